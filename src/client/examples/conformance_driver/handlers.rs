@@ -12,6 +12,7 @@ use serde_json::{Value, json, value::RawValue};
 use crate::output::emit;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const EXIT_STATUS: i32 = 70;
 
 #[derive(Serialize, Deserialize)]
 struct Echo(Value);
@@ -27,8 +28,12 @@ struct Fail {
 struct Crash(Value);
 
 #[derive(Serialize, Deserialize)]
+struct Exit(Value);
+
+#[derive(Serialize, Deserialize)]
 struct Snooze {
     delay_ms: u64,
+    times: Option<u32>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -58,7 +63,7 @@ macro_rules! kinds {
 }
 
 kinds!(Echo => "echo", Fail => "fail", Crash => "crash", Snooze => "snooze");
-kinds!(Hold => "hold", Report => "report", Block => "block");
+kinds!(Hold => "hold", Report => "report", Block => "block", Exit => "exit");
 
 pub fn worker(client: Client) -> Worker {
     Worker::new(client)
@@ -68,7 +73,11 @@ pub fn worker(client: Client) -> Worker {
             Err(if job.permanent { Failure::permanent(job.message) } else { job.message.into() })
         })
         .handle(async |_: Crash, _task| panic!("the job asked for a crash"))
-        .handle(async |job: Snooze, _task| Err(Failure::snooze(Duration::from_millis(job.delay_ms))))
+        .handle(async |_: Exit, _task| std::process::exit(EXIT_STATUS))
+        .handle(async |job: Snooze, task: Task| match job.times {
+            Some(times) if task.attempt() > times => Ok(Value::Null),
+            _ => Err(Failure::snooze(Duration::from_millis(job.delay_ms))),
+        })
         .handle(async |job: Hold, task| hold(&job.path, &task).await)
         .handle(async |job: Report, task: Task| {
             task.set_progress(job.progress)?;
@@ -96,6 +105,7 @@ async fn hold(path: &Path, task: &Task) -> Result<Value, Failure> {
             let cause = match interrupt {
                 Interrupt::Canceled => "canceled",
                 Interrupt::LeaseLost => "lost",
+                Interrupt::TimedOut => "timeout",
                 _ => "shutdown",
             };
             emit(json!({ "event": "interrupted", "job": task.id(), "cause": cause }));

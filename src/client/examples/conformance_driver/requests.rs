@@ -1,10 +1,17 @@
 //! Executes the suite's requests with the client's public API.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
 
 use raftq_client::{
-    Batch, Client, ClientBuilder, ClientError, JobHandle, NewJob, Schedule,
+    Batch, Client, ClientBuilder, ClientError, JobHandle, JobStatus, NewJob, Next, Schedule,
     api::{Depends, JobId},
+    testing::TestCluster,
 };
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -14,6 +21,9 @@ use crate::{
     handlers,
     output::{DriverError, emit},
 };
+
+/// Longer than any backoff.
+const SIMULATION_STEP: Duration = Duration::from_secs(86_400);
 
 #[derive(Clone)]
 pub struct Driver {
@@ -35,6 +45,7 @@ pub enum Request {
     Cancel { job: JobId },
     Schedule { name: String, cron: String, job: Job },
     Work { queue: String, slots: u32, grace_ms: u64 },
+    Simulate { job: Job },
     Stop,
 }
 
@@ -49,6 +60,9 @@ pub struct Job {
     unique: Option<String>,
     meta: Option<Map<String, Value>>,
     depends: Vec<Depends>,
+    rerun_on_loss: Option<bool>,
+    timeout_s: Option<f64>,
+    grace_s: Option<f64>,
 }
 
 impl Driver {
@@ -95,6 +109,7 @@ impl Driver {
                     self.stopped.cancel();
                 });
             }
+            Request::Simulate { job } => return Ok(simulate(job).await?),
             Request::Stop => self.stop.cancel(),
         }
         Ok(json!({}))
@@ -103,13 +118,41 @@ impl Driver {
 
 impl From<Job> for NewJob {
     fn from(job: Job) -> Self {
-        let new_job = NewJob::of_kind(&job.kind, &job.args).queue(&job.queue).customize(|spec| {
+        let mut new_job = NewJob::of_kind(&job.kind, &job.args).queue(&job.queue).customize(|spec| {
             spec.retries = job.retries;
             spec.delay_ms = job.delay_ms;
             spec.unique = job.unique.map(Into::into);
             spec.depends = job.depends;
         });
+        if job.rerun_on_loss == Some(false) {
+            new_job = new_job.at_most_once();
+        }
+        if let Some(seconds) = job.timeout_s {
+            new_job = new_job.timeout(Duration::from_secs_f64(seconds));
+        }
+        if let Some(seconds) = job.grace_s {
+            new_job = new_job.grace(Duration::from_secs_f64(seconds));
+        }
         job.meta.into_iter().flatten().fold(new_job, |new_job, (name, value)| new_job.meta(&name, value))
+    }
+}
+
+async fn simulate(job: Job) -> Result<Value, ClientError> {
+    let (cluster, runs) = (TestCluster::new(), Arc::new(AtomicU32::new(0)));
+    let counter = Arc::clone(&runs);
+    let worker = handlers::worker(cluster.client()).queue(&job.queue).middleware(move |task, next: Next| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        next.run(task)
+    });
+    let job = cluster.client().submit_job(NewJob::from(job)).await?;
+    loop {
+        cluster.drain(&worker).await?;
+        let info = job.info().await?;
+        if info.status != JobStatus::Delayed {
+            let runs = runs.load(Ordering::Relaxed);
+            return Ok(json!({ "status": info.status, "reason": info.fail_reason, "runs": runs }));
+        }
+        cluster.advance(SIMULATION_STEP);
     }
 }
 

@@ -98,7 +98,8 @@ impl<T> JobHandle<T> {
         }
     }
 
-    /// Cancels the job. A running handler is interrupted at its next lease renewal.
+    /// Cancels the job. A running handler is interrupted, and has the worker's
+    /// [stop timeout](crate::Worker::stop_timeout) to return, even if the job has a longer grace period.
     pub async fn cancel(&self) -> Result<(), ClientError> {
         let request = CancelRequest { kill: true, ..CancelRequest::default() };
         self.client.endpoint(CancelJob(self.id)).body(&request).execute().await

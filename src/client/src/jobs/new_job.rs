@@ -7,7 +7,7 @@ use std::{
 
 use raftq_api::{Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, OnConflict, OnFailure, Priority, Rate, Spec};
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Map, Value, value::to_raw_value};
+use serde_json::{Map, Number, Value, value::to_raw_value};
 
 use super::GroupOutcome;
 use crate::{ClientError, TraceContext, request::millis};
@@ -171,8 +171,19 @@ impl<Target> NewJob<Target> {
         self.customize(|spec| spec.lease_ms = Some(millis(duration)))
     }
 
-    /// Buries the job if its worker is lost, instead of running the job again. A snooze counts as a loss, and so does a
-    /// shutdown that interrupts the job or begins while the job is being claimed.
+    /// Limits the run time of each attempt, after which the handler receives
+    /// [`Interrupt::TimedOut`](crate::Interrupt::TimedOut). By default, a job has no limit.
+    pub fn timeout(self, limit: Duration) -> Self {
+        self.customize(|spec| spec.timeout_s = seconds(limit))
+    }
+
+    /// Sets how long the handler has to return after the [time limit](Self::timeout), a graceful cancellation or a
+    /// shutdown. This replaces the worker's [stop timeout](crate::Worker::stop_timeout).
+    pub fn grace(self, period: Duration) -> Self {
+        self.customize(|spec| spec.grace_s = seconds(period))
+    }
+
+    /// Buries the job if its worker is lost or a shutdown interrupts its handler, instead of running the job again.
     pub fn at_most_once(self) -> Self {
         self.customize(|spec| spec.rerun_on_loss = Some(false))
     }
@@ -300,6 +311,10 @@ impl<Target> NewJob<Target> {
         let accept = FinalStatuses { success: true, ..FinalStatuses::default() };
         self.customize(|spec| spec.depends.push(Depends { on, accept }))
     }
+}
+
+fn seconds(duration: Duration) -> Option<Number> {
+    Number::from_f64(millis(duration) as f64 / 1000.0)
 }
 
 pub(super) fn encoding_error(subject: &str, error: &serde_json::Error) -> ClientError {

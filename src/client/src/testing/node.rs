@@ -1,30 +1,37 @@
 //! Serves the routes of the typed API from the test cluster's queue.
 
-use std::{collections::HashMap, sync::Mutex};
+use std::{
+    collections::HashMap,
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::Mutex,
+};
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, Request, StatusCode, http::request::Parts};
 use raftq_api::{
-    AttemptRecord, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, ErrorBody, ErrorEnvelope, JobId,
-    JobRecord, LeaseResult, LeasesAnswer, LeasesRequest, Nothing, OnConflict, OpRecord, RunAnswer, ScheduleRequest,
-    SubmitAnswer, SubmitOutcome, SubmitRequest, SubmitResult, UserJson, WallMs, decode,
+    AttemptRecord, Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, ErrorBody,
+    ErrorEnvelope, JobId, JobRecord, LeaseResult, LeasesAnswer, LeasesRequest, Nothing, OnConflict, OpRecord,
+    RunAnswer, ScheduleRequest, StopCause, StopListResponse, StopView, SubmitAnswer, SubmitOutcome, SubmitRequest,
+    SubmitResult, UserJson, WallMs, decode,
     endpoints::{
         AddSchedule, CancelJob, ChangedJob, Claim, Endpoint, EnterWorker, KickJob, ListSchedules, LogResponse,
         PauseSchedule, ROUTES, RemoveSchedule, RemoveWorker, ResumeSchedule, Route, RunSchedule, ShowGroup, ShowJob,
-        ShowLog, SubmitJobs, UpdateLeases, WaitJob,
+        ShowLog, SubmitJobs, UpdateLeases, WaitJob, WatchStops, WithdrawOffers, WithdrawResponse,
     },
     status_of,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use super::queue::{Job, Queue};
 use crate::{Answer, JobStatus, transport::Body};
 
 /// Long enough that a lease survives a pause in a debugger.
 const LEASE_MS: u64 = 3_600_000;
+const CAPABILITIES: Capabilities =
+    Capabilities { prefetch: false, attempt_facts: false, offers: true, stop_requests: true, release_causes: true };
 
 /// The JSON text of a response, or an error.
 type Response = Result<Bytes, ErrorBody>;
@@ -81,6 +88,8 @@ impl MemoryNode {
             SubmitJobs::ROUTE => self.submit(head, body),
             Claim::ROUTE => Ok(encode(&self.claim(&decode(&body)?).await)),
             UpdateLeases::ROUTE => Ok(encode(&self.apply_lease_calls(decode(&body)?))),
+            WithdrawOffers::ROUTE => Ok(encode(&self.withdraw_offers(&parameter))),
+            WatchStops::ROUTE => Ok(encode(&self.watch_stops(head, &parameter).await)),
             EnterWorker::ROUTE | RemoveWorker::ROUTE => Ok(encode(&Nothing {})),
             ShowJob::ROUTE | WaitJob::ROUTE | ShowLog::ROUTE | CancelJob::ROUTE | KickJob::ROUTE => {
                 let id = parameter.parse().map_err(|_| unsupported(head))?;
@@ -153,25 +162,43 @@ impl MemoryNode {
     }
 
     async fn claim(&self, claim: &ClaimRequest) -> ClaimAnswer {
-        if claim.wait_ms > 0 {
-            self.wait_until(|queue| !queue.claimable(claim).is_empty()).await;
+        let empty = ClaimAnswer { capabilities: CAPABILITIES, ..ClaimAnswer::default() };
+        if claim.wait_ms == 0 {
+            return ClaimAnswer { jobs: self.change(|queue| grant(queue, claim)), ..empty };
         }
-        ClaimAnswer { jobs: self.change(|queue| grant(queue, claim)), ..ClaimAnswer::default() }
+        let (offer, arrived_at) = (rand::random(), Instant::now());
+        self.change(|queue| queue.offers.insert(offer, claim.worker.id.clone()));
+        self.wait_until(|queue| !queue.offers.contains_key(&offer) || !queue.claimable(claim).is_empty()).await;
+        let waited_ms = Some(arrived_at.elapsed().as_millis() as u64);
+        let jobs = self.change(|queue| queue.offers.remove(&offer).map(|_| grant(queue, claim)));
+        ClaimAnswer { jobs: jobs.unwrap_or_default(), waited_ms, ..empty }
+    }
+
+    fn withdraw_offers(&self, worker: &str) -> WithdrawResponse {
+        self.change(|queue| {
+            let waiting = queue.offers.len();
+            queue.offers.retain(|_, holder| **holder != *worker);
+            WithdrawResponse { withdrawn: waiting - queue.offers.len() }
+        })
+    }
+
+    async fn watch_stops(&self, head: &Parts, worker: &str) -> StopListResponse {
+        let number = |name| query_parameter(head, name).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
+        let (since, wait_ms) = (number("since"), number("wait_ms"));
+        self.wait_until(|queue| wait_ms == 0 || stop_list(queue, worker).version != since).await;
+        self.inspect(|queue| stop_list(queue, worker))
     }
 
     fn apply_lease_calls(&self, request: LeasesRequest) -> LeasesAnswer {
         self.change(|queue| {
             let results = request.items.into_iter().map(|call| match queue.apply(call) {
-                Ok(is_canceling) => {
-                    let cancel = if is_canceling { "kill" } else { "none" };
-                    LeaseResult { ok: true, cancel: Some(cancel.into()), ..LeaseResult::default() }
-                }
+                Ok(stop) => LeaseResult { ok: true, cancel: Some(signal_name(stop)), stop, ..LeaseResult::default() },
                 Err(error) => LeaseResult { error: Some(error), ..LeaseResult::default() },
             });
             let results = results.collect();
             queue.settle();
             let jobs = request.claim.map(|claim| grant(queue, &claim)).unwrap_or_default();
-            LeasesAnswer { results, jobs, ..LeasesAnswer::default() }
+            LeasesAnswer { results, jobs, capabilities: CAPABILITIES }
         })
     }
 }
@@ -214,12 +241,33 @@ fn route_schedule(queue: &mut Queue, route: Route, name: String) -> Response {
     Ok(encode(&Nothing {}))
 }
 
+fn stop_list(queue: &Queue, worker: &str) -> StopListResponse {
+    let view = |job: &Job| {
+        let stop = job.stop_cause(queue.now_ms)?;
+        Some(StopView { job: job.id, lease: job.lease?, stop, cancel: signal_name(Some(stop)) })
+    };
+    let stops: Vec<StopView> = queue.jobs.iter().filter(|job| *job.worker == *worker).filter_map(view).collect();
+    let mut hasher = DefaultHasher::new();
+    stops.iter().for_each(|stop| (stop.lease, &stop.cancel).hash(&mut hasher));
+    StopListResponse { version: if stops.is_empty() { 0 } else { hasher.finish().max(1) }, stops }
+}
+
+/// The typed API always cancels with `kill`.
+fn signal_name(stop: Option<StopCause>) -> Box<str> {
+    match stop {
+        None => "none".into(),
+        Some(StopCause::Canceled) => "kill".into(),
+        Some(_) => "term".into(),
+    }
+}
+
 fn grant(queue: &mut Queue, claim: &ClaimRequest) -> Vec<ClaimedJob> {
     queue.claim(claim).into_iter().map(claimed_job).collect()
 }
 
 fn claimed_job(job: Job) -> ClaimedJob {
     let (kind, queue) = (job.kind().into(), job.queue().into());
+    let (timeout_ms, grace_ms) = (job.timeout_ms(), job.grace_ms());
     let summary = ClaimedSummary {
         id: job.id,
         queue: Some(queue),
@@ -229,16 +277,17 @@ fn claimed_job(job: Job) -> ClaimedJob {
         failures: Some(job.failures),
         retries: Some(job.spec.retries.unwrap_or(0)),
         scheduled_at: Some(WallMs(job.scheduled_at_ms)),
+        grace_ms,
         ..ClaimedSummary::default()
     };
-    let op = ClaimedOp { kind, args: job.spec.args, attempts: job.attempts, ..ClaimedOp::default() };
+    let op = ClaimedOp { kind, args: job.spec.args, attempts: job.attempts, timeout_ms, ..ClaimedOp::default() };
     ClaimedJob {
         ok: true,
         job: summary,
         op: Some(op),
         lease: job.lease,
         lease_ms: Some(LEASE_MS),
-        started: false,
+        started: job.status == JobStatus::Running,
         error: None,
     }
 }

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, time::SystemTime};
 
 use raftq_api::{
     ClaimRequest, ErrorBody, FinalStatuses, JobId, JobRef, LeaseId, LeaseItem, LogDoc, OnConflict, OnFailure,
-    ScheduleRequest, Spec, SubmitOutcome, SubmitRequest, UniqueUntil, WallMs,
+    ReleaseCause, ScheduleRequest, Spec, StopCause, SubmitOutcome, SubmitRequest, UniqueUntil, WallMs,
 };
-use serde_json::value::RawValue;
+use serde_json::{Number, value::RawValue};
 
 use super::{group::Group, warnings::Warnings};
 use crate::{JobStatus, request::millis};
@@ -21,6 +21,8 @@ pub(crate) struct Queue {
     pub schedules: BTreeMap<String, ScheduleRequest>,
     pub now_ms: u64,
     pub warnings: Warnings,
+    /// The worker of each waiting claim, by a random ID.
+    pub offers: BTreeMap<u64, Box<str>>,
     leases: u64,
 }
 
@@ -30,6 +32,8 @@ pub(crate) struct Job {
     pub spec: Spec,
     pub status: JobStatus,
     pub lease: Option<LeaseId>,
+    /// The worker of the latest lease.
+    pub worker: Box<str>,
     pub attempts: u32,
     pub result: Option<Box<RawValue>>,
     pub fail_reason: Option<Box<str>>,
@@ -42,6 +46,7 @@ pub(crate) struct Job {
     /// Distinguishes the two reasons for [`JobStatus::Buried`].
     pub is_on_hold: bool,
     ready_at_ms: u64,
+    started_at_ms: u64,
     dependencies: Vec<Dependency>,
 }
 
@@ -57,7 +62,14 @@ pub(super) type Submitted = Result<(JobId, SubmitOutcome), ErrorBody>;
 impl Default for Queue {
     fn default() -> Self {
         let now_ms = millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
-        Self { jobs: Vec::new(), schedules: BTreeMap::new(), now_ms, warnings: Warnings::default(), leases: 0 }
+        Self {
+            jobs: Vec::new(),
+            schedules: BTreeMap::new(),
+            now_ms,
+            warnings: Warnings::default(),
+            offers: BTreeMap::new(),
+            leases: 0,
+        }
     }
 }
 
@@ -101,15 +113,17 @@ impl Queue {
             self.leases += 1;
             let job = &mut self.jobs[id.0 as usize - 1];
             job.lease = Some(LeaseId(self.leases));
-            job.status = if claim.start { JobStatus::Running } else { JobStatus::Reserved };
-            job.attempts += u32::from(claim.start);
+            (job.status, job.worker) = (JobStatus::Reserved, claim.worker.id.clone());
+            if claim.start || (claim.start_rerunnable && job.is_rerunnable()) {
+                job.start(self.now_ms);
+            }
             claimed.push(job.clone());
         }
         claimed
     }
 
-    /// Applies a lease call, and returns whether the job is being canceled.
-    pub fn apply(&mut self, call: LeaseItem) -> Result<bool, ErrorBody> {
+    /// Applies a lease call, and returns why the job must stop.
+    pub fn apply(&mut self, call: LeaseItem) -> Result<Option<StopCause>, ErrorBody> {
         let now_ms = self.now_ms;
         let job = self.job(call.job)?;
         if job.lease != Some(call.lease) {
@@ -122,11 +136,9 @@ impl Queue {
                 ErrorBody::new("invalid", "expected a limit group of this job").with("field", "delay_limit.name")
             );
         }
-        let is_canceling = job.status == JobStatus::Canceling;
+        let stop = job.stop_cause(now_ms);
         match &*call.verb {
-            "start" if job.status == JobStatus::Reserved => {
-                (job.status, job.attempts) = (JobStatus::Running, job.attempts + 1);
-            }
+            "start" if job.status == JobStatus::Reserved => job.start(now_ms),
             "start" | "touch" => job.touch(call, now_ms),
             _ => job.give_up_lease(call, now_ms),
         }
@@ -135,7 +147,7 @@ impl Queue {
                 self.apply_max_fails(&group);
             }
         }
-        Ok(is_canceling)
+        Ok(stop)
     }
 
     /// Recomputes the status of every waiting job.
@@ -211,6 +223,7 @@ impl Queue {
             spec: spec.clone(),
             status: JobStatus::Queued,
             lease: None,
+            worker: Box::default(),
             attempts: 0,
             result: None,
             fail_reason: None,
@@ -222,6 +235,7 @@ impl Queue {
             scheduled_at_ms: start_ms,
             is_on_hold: false,
             ready_at_ms: start_ms,
+            started_at_ms: 0,
             dependencies,
         });
         Ok((id, SubmitOutcome::Created))
@@ -251,6 +265,22 @@ impl Job {
         self.spec.kind.as_deref().unwrap_or_default()
     }
 
+    pub fn timeout_ms(&self) -> Option<u64> {
+        self.spec.timeout_s.as_ref().and_then(to_millis)
+    }
+
+    pub fn grace_ms(&self) -> Option<u64> {
+        self.spec.grace_s.as_ref().and_then(to_millis)
+    }
+
+    pub fn stop_cause(&self, now_ms: u64) -> Option<StopCause> {
+        match self.status {
+            JobStatus::Canceling => Some(StopCause::Canceled),
+            JobStatus::Running if now_ms - self.started_at_ms >= self.timeout_ms()? => Some(StopCause::Timeout),
+            _ => None,
+        }
+    }
+
     pub fn cancel(&mut self) -> Result<(), ErrorBody> {
         if self.is_finished() {
             return Err(ErrorBody::new("finished", "the job has already finished"));
@@ -272,6 +302,10 @@ impl Job {
 
     pub fn is_finished(&self) -> bool {
         matches!(self.status, JobStatus::Success | JobStatus::Error | JobStatus::Canceled)
+    }
+
+    fn is_rerunnable(&self) -> bool {
+        self.spec.rerun_on_loss != Some(false)
     }
 
     fn is_waiting(&self) -> bool {
@@ -311,6 +345,10 @@ impl Job {
         outcome
     }
 
+    fn start(&mut self, now_ms: u64) {
+        (self.status, self.attempts, self.started_at_ms) = (JobStatus::Running, self.attempts + 1, now_ms);
+    }
+
     fn touch(&mut self, call: LeaseItem, now_ms: u64) {
         self.progress = call.progress.or(self.progress.take());
         self.checkpoint = call.checkpoint.or(self.checkpoint.take());
@@ -325,11 +363,7 @@ impl Job {
         self.ready_at_ms = now_ms.saturating_add(call.delay_ms.unwrap_or(0));
         self.status = match (&*call.verb, call.outcome.as_deref()) {
             _ if self.status == JobStatus::Canceling => JobStatus::Canceled,
-            ("release", _) if self.status == JobStatus::Running && self.spec.rerun_on_loss == Some(false) => {
-                self.fail_reason = Some("lost_contact".into());
-                self.failed_status()
-            }
-            ("release", _) => JobStatus::Queued,
+            ("release", _) => self.release(call, now_ms),
             ("bury", _) => {
                 self.is_on_hold = true;
                 JobStatus::Buried
@@ -342,12 +376,31 @@ impl Job {
         };
     }
 
+    fn release(&mut self, call: LeaseItem, now_ms: u64) -> JobStatus {
+        if self.status == JobStatus::Reserved {
+            return JobStatus::Queued;
+        }
+        match call.cause {
+            Some(ReleaseCause::Unstarted) => self.attempts -= 1,
+            Some(ReleaseCause::Snoozed) => {}
+            _ if self.stop_cause(now_ms) == Some(StopCause::Timeout) => return self.fail(call, now_ms),
+            _ if self.is_rerunnable() => {}
+            _ => {
+                self.fail_reason = Some("lost_contact".into());
+                return self.failed_status();
+            }
+        }
+        JobStatus::Queued
+    }
+
     fn failed_status(&self) -> JobStatus {
         if self.spec.on_failure == Some(OnFailure::Error) { JobStatus::Error } else { JobStatus::Buried }
     }
 
     fn fail(&mut self, call: LeaseItem, now_ms: u64) -> JobStatus {
-        (self.fail_reason, self.error) = (call.fail_reason, call.error);
+        let has_timed_out = self.stop_cause(now_ms) == Some(StopCause::Timeout);
+        self.fail_reason = if has_timed_out { Some("time".into()) } else { call.fail_reason };
+        self.error = call.error;
         if call.retryable == Some(false) || self.failures >= self.spec.retries.unwrap_or(0) {
             return self.failed_status();
         }
@@ -358,4 +411,8 @@ impl Job {
         self.failures += 1;
         JobStatus::Queued
     }
+}
+
+fn to_millis(seconds: &Number) -> Option<u64> {
+    seconds.as_f64().map(|seconds| (seconds * 1000.0).round() as u64)
 }

@@ -18,7 +18,7 @@ use crate::{
 };
 
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Double(pub u64);
@@ -37,7 +37,7 @@ pub(super) fn statuses(cluster: &TestCluster) -> Vec<JobStatus> {
     cluster.jobs::<Double>().iter().map(|job| job.status).collect()
 }
 
-async fn failure_of<T: serde::de::DeserializeOwned + std::fmt::Debug>(job: &JobHandle<T>) -> JobFailure {
+pub(super) async fn failure_of<T: serde::de::DeserializeOwned + std::fmt::Debug>(job: &JobHandle<T>) -> JobFailure {
     match job.wait_timeout(TIMEOUT).await {
         Err(WaitError::Failed(failure)) => failure,
         other => panic!("expected a failed job, got {other:?}"),

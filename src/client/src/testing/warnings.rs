@@ -6,13 +6,14 @@ use raftq_api::Spec;
 use serde_json::Value;
 
 /// The job fields that have the same effect as in a real cluster. Any other field, including a future one, is ignored.
-const SUPPORTED_FIELDS: [&str; 23] = [
+const SUPPORTED_FIELDS: [&str; 25] = [
     "args",
     "as",
     "backoff",
     "comment",
     "delay_ms",
     "depends",
+    "grace_s",
     "groups",
     "kind",
     "max_fails",
@@ -28,6 +29,7 @@ const SUPPORTED_FIELDS: [&str; 23] = [
     "retries",
     "run_at_ms",
     "tenant",
+    "timeout_s",
     "unique",
     "unique_until",
 ];

@@ -1,16 +1,17 @@
 //! Takes one claimed job from its start to its outcome, and occupies a slot for that time.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
-use raftq_api::LeaseItem;
-use tokio::time::{Instant, sleep, sleep_until};
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use raftq_api::{LeaseItem, ReleaseCause};
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use super::{
-    Failure, Interrupt, Task,
-    claim::{ClaimOrigin, Grant, Slot},
+    Failure, Task,
+    claim::{Grant, Slot},
     lease::{self, Lease, LeaseError},
     session::Session,
+    supervisor::Supervisor,
 };
 
 /// Limits how often progress and log lines cause a write to the cluster.
@@ -22,92 +23,108 @@ struct Attempt {
     session: Arc<Session>,
     task: Task,
     lease: Lease,
+    /// Whether the cluster counts the job as started.
+    is_started: bool,
 }
 
-pub(super) async fn run(session: Arc<Session>, mut grant: Grant, slot: Slot, origin: ClaimOrigin) {
-    let claimed_at = match origin {
-        ClaimOrigin::StartedAt(sent_at) => sent_at,
-        ClaimOrigin::LongPoll => {
-            grant.op.attempts += 1;
-            Instant::now()
-        }
-    };
-    let lease = Lease::new(Arc::clone(&session), &grant, claimed_at);
+pub(super) async fn run(session: Arc<Session>, mut grant: Grant, slot: Slot, granted_at: Instant) {
+    let is_started = grant.started;
+    grant.op.attempts += u32::from(!is_started);
+    let lease = Lease::new(Arc::clone(&session), &grant, granted_at);
     let task = Task::new(session.application_client.clone(), grant);
-    let mut attempt = Attempt { session, task, lease };
-    if let Err(error) = attempt.run(slot, origin).await {
+    let mut attempt = Attempt { session, task, lease, is_started };
+    if let Err(error) = attempt.run(slot).await {
         tracing::warn!(job = attempt.task.id().0, %error, "cannot report the job's outcome; the job might run again");
     }
 }
 
 impl Attempt {
-    async fn run(&mut self, slot: Slot, origin: ClaimOrigin) -> Result<(), LeaseError> {
-        if !self.session.stopping.is_cancelled() {
-            self.confirm_lease(origin).await?;
+    async fn run(&mut self, slot: Slot) -> Result<(), LeaseError> {
+        if self.should_run() {
+            self.confirm_lease().await?;
         }
-        let outcome = match self.session.stopping.is_cancelled() || self.lease.is_canceled {
-            true => lease::call("release"),
-            false => self.supervise().await?,
-        };
+        let outcome = if self.should_run() { self.supervise().await? } else { lease::release(ReleaseCause::Unstarted) };
         self.report(outcome, slot).await
     }
 
-    /// Ensures that the job is started and that enough of its lease remains. No handler runs yet, so these calls can
-    /// safely continue past the local expiry, and the cluster decides whether the lease is still valid.
-    async fn confirm_lease(&mut self, origin: ClaimOrigin) -> Result<(), LeaseError> {
-        let deadline = self.session.client.deadline().max(self.lease.expiry());
-        if matches!(origin, ClaimOrigin::LongPoll) {
-            self.lease.send(lease::call("start"), None, deadline).await?;
+    fn should_run(&self) -> bool {
+        let is_listed = self.session.stops.borrow().contains_key(&(self.task.id(), self.task.lease()));
+        if is_listed || self.lease.stop.is_some() {
+            return false;
+        }
+        // Without a cause, the release of a started job would fail a job that must not run twice.
+        !self.session.stopping.is_cancelled() || (self.is_started && !self.session.capabilities().release_causes)
+    }
+
+    /// Ensures that the job is started and that enough of its lease remains.
+    async fn confirm_lease(&mut self) -> Result<(), LeaseError> {
+        if !self.is_started || self.lease.renewed_at.elapsed() > self.lease.duration / 2 {
+            // On an older cluster, a second `start` does not renew the lease.
+            let verb = if self.is_started && !self.session.capabilities().offers { "touch" } else { "start" };
+            self.lease.send(lease::call(verb), None).await?;
+            self.is_started = true;
         }
         while self.lease.renewed_at.elapsed() > self.lease.duration * 2 / 3 {
-            self.lease.send(lease::call("touch"), None, deadline).await?;
+            self.lease.send(lease::call("touch"), None).await?;
         }
         Ok(())
     }
 
     /// Runs the handler, and renews the lease until the handler has stopped.
     async fn supervise(&mut self) -> Result<LeaseItem, LeaseError> {
-        let (session, task, stopped) = (Arc::clone(&self.session), self.task.clone(), CancellationToken::new());
+        let supervisor = Supervisor::new(Arc::clone(&self.session), self.task.clone());
+        let stopped = CancellationToken::new();
         let handling = async {
             let _notify = stopped.clone().drop_guard();
-            tokio::select! {
-                biased;
-                outcome = run_handler(&session, &task) => Ok(outcome),
-                // A handler that still runs must not be released, so its lease is left to expire.
-                () = session.abandoning.cancelled() => Err(LeaseError::Abandoned),
+            supervisor.run().await
+        };
+        let renewing = async {
+            if let Err(error) = self.renew_until(&stopped, &supervisor).await {
+                tracing::warn!(job = self.task.id().0, %error, "cannot renew the job's lease");
+                supervisor.signal_lost_lease();
             }
         };
-        let renewing = async { self.renew_until(&stopped).await.inspect_err(|_| task.signal(Interrupt::LeaseLost)) };
-        let (outcome, renewed) = tokio::join!(handling, renewing);
-        renewed.and(outcome)
+        tokio::join!(handling, renewing).0
     }
 
-    async fn renew_until(&mut self, stopped: &CancellationToken) -> Result<(), LeaseError> {
+    async fn renew_until(&mut self, stopped: &CancellationToken, supervisor: &Supervisor) -> Result<(), LeaseError> {
         loop {
-            let interval = (self.lease.duration / 3).min(self.session.renewal_interval_max);
             let updates_due = async {
                 self.task.wait_for_updates().await;
                 sleep_until(self.lease.renewed_at + UPDATE_INTERVAL).await;
             };
             tokio::select! {
+                biased;
                 () = stopped.cancelled() => return Ok(()),
-                () = sleep_until(self.lease.renewed_at + interval) => {}
+                () = supervisor.renewal_requested.notified() => {}
+                () = sleep_until(self.lease.renewed_at + self.lease.duration / 3) => {}
                 () = updates_due => {}
             }
-            self.touch().await?;
-            if self.lease.is_canceled {
-                self.task.signal(Interrupt::Canceled);
+            self.renew(supervisor).await?;
+            if let Some(request) = self.lease.stop {
+                supervisor.stop(request);
             }
         }
+    }
+
+    /// The local expiry stops the handler but not the touch, so that the outcome cannot overtake the handler's updates.
+    async fn renew(&mut self, supervisor: &Supervisor) -> Result<(), LeaseError> {
+        let expiry = self.lease.expiry();
+        let mut touch = pin!(self.touch());
+        if let Ok(result) = timeout_at(expiry, &mut touch).await {
+            return result;
+        }
+        supervisor.signal_lost_lease();
+        touch.await
     }
 
     /// Sends pending updates, and renews the lease even if the cluster rejects the updates.
     async fn touch(&mut self) -> Result<(), LeaseError> {
         let touch = self.task.updates().take_touch();
-        match self.send_while_valid(touch, None).await {
+        match self.lease.send(touch, None).await {
             Err(LeaseError::Rejected(error)) => {
                 tracing::warn!(job = self.task.id().0, %error, "cannot store the job's progress, checkpoint or log");
-                self.send_while_valid(lease::call("touch"), None).await
+                self.lease.send(lease::call("touch"), None).await
             }
             result => result,
         }
@@ -117,7 +134,10 @@ impl Attempt {
         // The count is fixed, because a task that the handler left behind could keep logging.
         let touches = self.task.updates().pending_touches();
         for _ in 0..touches {
-            self.touch().await?;
+            // The cluster can still accept the outcome after it has stopped accepting renewals.
+            if self.touch().await.is_err() {
+                break;
+            }
         }
         if outcome.delay_limit.is_some() {
             let Err(error) = self.lease.send_alone(outcome.clone()).await else { return Ok(()) };
@@ -126,45 +146,14 @@ impl Attempt {
         }
         let mut slot = Some(slot);
         let result_bytes = outcome.result.as_ref().map_or(0, |result| result.get().len());
-        match self.send_while_valid(outcome, slot.take_if(|_| result_bytes <= RESULT_BYTES_WITH_CLAIM_MAX)).await {
+        match self.lease.send(outcome, slot.take_if(|_| result_bytes <= RESULT_BYTES_WITH_CLAIM_MAX)).await {
             // Without an outcome, the lease would expire and the job would run again with the same problem.
             Err(LeaseError::Rejected(error)) => {
                 tracing::warn!(job = self.task.id().0, %error, "cannot store the job's outcome; failing the job");
                 let failure = Failure::permanent(format!("cannot store the job's outcome: {error}"));
-                self.send_while_valid(failure.into_lease_call(None), slot).await
+                self.lease.send(failure.into_lease_call(None), slot).await
             }
             result => result,
         }
     }
-
-    async fn send_while_valid(&mut self, call: LeaseItem, slot: Option<Slot>) -> Result<(), LeaseError> {
-        self.lease.send(call, slot, self.lease.expiry()).await
-    }
-}
-
-/// Returns the outcome once no code of the handler runs anymore.
-async fn run_handler(session: &Session, task: &Task) -> LeaseItem {
-    let Some(chain) = session.chains.get(task.kind()) else { return lease::call("release") };
-    let mut handler = AbortOnDropHandle::new(session.application_runtime.spawn(chain.clone().run_job(task.clone())));
-    let overdue = async {
-        tokio::select! {
-            _ = task.interrupted() => {}
-            () = session.interrupting.cancelled() => task.signal(Interrupt::Shutdown),
-        }
-        sleep(session.stop_timeout).await;
-    };
-    let joined = tokio::select! {
-        joined = &mut handler => joined,
-        () = overdue => {
-            handler.abort();
-            handler.await
-        }
-    };
-    task.signal(Interrupt::Ended);
-    task.threads().close();
-    task.threads().wait().await;
-    joined.unwrap_or_else(|error| match error.try_into_panic() {
-        Ok(payload) => Failure::from_panic(payload).into_lease_call(None),
-        Err(_aborted) => lease::call("release"),
-    })
 }

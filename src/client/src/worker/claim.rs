@@ -1,18 +1,23 @@
-//! Claims jobs for the free slots: by long polling, and together with the lease calls that free slots.
+//! Claims jobs for the free slots: with an offer, which is a claim that waits, and together with the lease calls that
+//! free slots.
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use raftq_api::{
-    ClaimRequest, JobId, LeaseId, WallMs,
-    endpoints::{Claim, UpdateLeases},
+    Capabilities, ClaimRequest, JobId, LeaseId, StopCause, WallMs,
+    endpoints::{Claim, UpdateLeases, WithdrawOffers},
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+use tokio::{
+    sync::OwnedSemaphorePermit,
+    time::{Instant, sleep, timeout},
+};
 
-use super::{attempt, lease::LeaseStatus, session::Session};
+use super::{attempt, lease::LeaseStatus, session::Session, stops::StopRequest};
 use crate::{
-    Client, ClientError,
+    Client, ClientError, TIMEOUT_DEFAULT,
     batcher::{self, BatchRequest, BatchRoute, Batcher},
     error::ResponseError,
     request::millis,
@@ -20,8 +25,12 @@ use crate::{
 
 const JOBS_PER_CLAIM_MAX: usize = 1000;
 /// Bounds the time that a worker loses at a frozen leader.
-const LONG_POLL: Duration = Duration::from_secs(10);
+pub(super) const LONG_POLL: Duration = Duration::from_secs(10);
 const ERROR_PAUSE: Duration = Duration::from_millis(500);
+const LEASE_CALL_PAUSE: Duration = Duration::from_millis(15);
+/// A withdrawal is repeated, because it can overtake the claim.
+const WITHDRAWAL_INTERVAL: Duration = Duration::from_millis(250);
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The right to hold one job.
 pub(super) type Slot = OwnedSemaphorePermit;
@@ -33,6 +42,8 @@ pub(super) struct Grant {
     pub op: GrantedOp,
     pub lease: LeaseId,
     pub lease_ms: u64,
+    #[serde(default)]
+    pub started: bool,
 }
 
 #[derive(Deserialize)]
@@ -46,6 +57,7 @@ pub(super) struct GrantedJob {
     pub failures: Option<u32>,
     pub retries: Option<u32>,
     pub scheduled_at: Option<WallMs>,
+    pub grace_ms: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -53,15 +65,7 @@ pub(super) struct GrantedOp {
     pub kind: String,
     pub args: Option<Box<RawValue>>,
     pub attempts: u32,
-}
-
-/// How the worker received a job.
-#[derive(Clone, Copy)]
-pub(super) enum ClaimOrigin {
-    /// The job still needs a `start`, because the lease began at an unknown time during the wait.
-    LongPoll,
-    /// A claim that was first sent at this time started the job.
-    StartedAt(Instant),
+    pub timeout_ms: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -70,22 +74,49 @@ struct ClaimResponse {
     results: Vec<ItemResult>,
     #[serde(default)]
     jobs: Vec<Grant>,
+    waited_ms: Option<u64>,
+    #[serde(default)]
+    capabilities: Capabilities,
 }
 
 #[derive(Deserialize)]
 struct ItemResult {
     cancel: Option<String>,
+    stop: Option<StopCause>,
     lease_ms: Option<u64>,
     error: Option<ResponseError>,
 }
 
-/// Claims jobs until the cluster rejects the worker, and returns that error.
-pub(super) async fn claim_jobs(session: &Arc<Session>) -> ClientError {
+/// Claims jobs until the shutdown begins or the cluster rejects the worker.
+pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError> {
+    let mut knows_capabilities = false;
     loop {
-        let slots = acquire_free_slots(session).await;
-        match long_poll(session, slots.len()).await {
-            Ok(grants) => start_attempts(session, grants, slots, ClaimOrigin::LongPoll),
-            Err(error) => return error,
+        let slots = tokio::select! {
+            biased;
+            () = session.stopping.cancelled() => return Ok(()),
+            slots = acquire_free_slots(session) => slots,
+        };
+        let mut claim = ClaimRequest { max: Some(slots.len() as u32), ..session.claim.clone() };
+        if knows_capabilities {
+            (claim.wait_ms, claim.start_rerunnable) = (millis(LONG_POLL), session.capabilities().offers);
+        } else {
+            claim.start = true;
+        }
+        let sent_at = Instant::now();
+        let result = tokio::select! {
+            biased;
+            result = send_claim(session, &claim) => result,
+            () = end_claim_on_shutdown(session, &claim) => return Ok(()),
+        };
+        match result {
+            Ok(mut response) => {
+                knows_capabilities = true;
+                start_attempts(session, &claim, sent_at, &mut response, slots);
+            }
+            // The address can lead to an older cluster than before.
+            Err(error) if error.code() == Some("invalid") && claim.start_rerunnable => knows_capabilities = false,
+            Err(error) if matches!(error.code(), Some("invalid" | "unauthorized" | "forbidden")) => return Err(error),
+            Err(error) => pause_after(session, &error).await,
         }
     }
 }
@@ -96,31 +127,73 @@ async fn acquire_free_slots(session: &Session) -> Vec<Slot> {
     std::iter::once(first).chain(others).take(JOBS_PER_CLAIM_MAX).collect()
 }
 
-async fn long_poll(session: &Session, count: usize) -> Result<Vec<Grant>, ClientError> {
-    let client = &session.client;
-    let claim = ClaimRequest { max: Some(count as u32), wait_ms: millis(LONG_POLL), ..session.claim.clone() };
+/// Retries until the cluster responds, or until a call fails during the shutdown.
+async fn send_claim(session: &Session, claim: &ClaimRequest) -> Result<ClaimResponse, ClientError> {
+    let (client, wait) = (&session.client, Duration::from_millis(claim.wait_ms));
     // The key outlives each call's deadline, because only a retry under this key recovers the jobs of a lost response.
     let key = client.shared.keys.acquire();
     loop {
-        let call = client.endpoint(Claim).body(&claim).deadline(client.deadline() + LONG_POLL);
-        let error = match call.with_key(key.text()).waiting(LONG_POLL).fetch::<ClaimResponse>().await {
-            Ok(response) => return Ok(response.jobs),
-            Err(error) if matches!(error.code(), Some("invalid" | "unauthorized" | "forbidden")) => return Err(error),
-            Err(error) => error,
-        };
-        tracing::warn!(%error, "cannot claim jobs; retrying");
-        tokio::time::sleep(ERROR_PAUSE).await;
-        // A rejection can be stored under the key, so the next claim needs a new key.
-        if error.code().is_some() {
-            return Ok(Vec::new());
+        let call = client.endpoint(Claim).body(claim).deadline(client.deadline() + wait);
+        match call.with_key(key.text()).waiting(wait).fetch().await {
+            // A rejection can be stored under the key, so the next claim needs a new key.
+            Err(error) if error.code().is_none() && !session.stopping.is_cancelled() => {
+                pause_after(session, &error).await;
+            }
+            result => return result,
         }
     }
 }
 
-fn start_attempts(session: &Arc<Session>, grants: Vec<Grant>, slots: Vec<Slot>, origin: ClaimOrigin) {
-    for (grant, slot) in grants.into_iter().zip(slots) {
-        session.attempts.spawn(attempt::run(Arc::clone(session), grant, slot, origin));
+async fn pause_after(session: &Session, error: &ClientError) {
+    if !session.stopping.is_cancelled() {
+        tracing::warn!(%error, "cannot claim jobs; retrying");
+        session.stopping.run_until_cancelled(sleep(ERROR_PAUSE)).await;
     }
+}
+
+/// Makes the claim return once the shutdown begins. Completes when the response is no longer worth waiting for.
+async fn end_claim_on_shutdown(session: &Session, claim: &ClaimRequest) {
+    session.stopping.cancelled().await;
+    let limit = session.client.shared.options.timeout;
+    if claim.wait_ms == 0 {
+        sleep(limit).await;
+    } else if claim.start_rerunnable || session.capabilities().offers {
+        let _ = timeout(limit, withdraw_while_reachable(session)).await;
+    } else {
+        // This cluster cannot withdraw a claim. Any jobs on their way are only reserved, so they use no attempt.
+        return;
+    }
+    tracing::warn!("cannot read the response to the last claim; any jobs in it will wait for their leases to expire");
+}
+
+async fn withdraw_while_reachable(session: &Session) {
+    loop {
+        let call = session.client.endpoint(WithdrawOffers(session.worker_id())).without_key();
+        match call.deadline(Instant::now() + WITHDRAWAL_TIMEOUT).execute().await {
+            Ok(()) => {}
+            Err(ClientError::Unreachable { .. }) => return,
+            Err(error) => tracing::debug!(%error, "cannot withdraw the offer; retrying"),
+        }
+        sleep(WITHDRAWAL_INTERVAL).await;
+    }
+}
+
+/// Takes the capabilities and the jobs from the response to a claim that was first sent at `sent_at`.
+fn start_attempts(
+    session: &Arc<Session>,
+    claim: &ClaimRequest,
+    sent_at: Instant,
+    response: &mut ClaimResponse,
+    slots: Vec<Slot>,
+) {
+    session.set_capabilities(response.capabilities);
+    let granted_at = sent_at + Duration::from_millis(response.waited_ms.unwrap_or(0)).min(sent_at.elapsed());
+    for (mut grant, slot) in response.jobs.drain(..).zip(slots) {
+        // Older nodes omit this field.
+        grant.started |= claim.start;
+        session.attempts.spawn(attempt::run(Arc::clone(session), grant, slot, granted_at));
+    }
+    session.responded.notify_one();
 }
 
 /// Under load, the request that finishes jobs also claims their replacements, so each batch costs one round trip.
@@ -139,17 +212,38 @@ impl BatchRoute for Arc<Session> {
     async fn send(&self, request: BatchRequest<Slot>) -> Result<Vec<Result<LeaseStatus, ClientError>>, ClientError> {
         let slots = request.attachments;
         let mut body = batcher::begin_object("items", &request.items);
+        let claim = ClaimRequest { max: Some(slots.len() as u32), start: true, ..self.claim.clone() };
         if !slots.is_empty() && !self.stopping.is_cancelled() {
-            let claim = ClaimRequest { max: Some(slots.len() as u32), start: true, ..self.claim.clone() };
             body.extend_from_slice(b",\"claim\":");
             serde_json::to_writer(&mut body, &claim).expect("a claim has only strings and numbers");
         }
         body.push(b'}');
         let sent_at = Instant::now();
-        let call = self.client.endpoint(UpdateLeases).encoded_body(body).deadline(request.deadline);
-        let response: ClaimResponse = call.with_key(request.key).fetch().await?;
-        start_attempts(self, response.jobs, slots, ClaimOrigin::StartedAt(sent_at));
+        let mut response = send_lease_calls(&self.client, body.into(), &request.key, request.deadline).await?;
+        start_attempts(self, &claim, sent_at, &mut response, slots);
         Ok(response.results.into_iter().map(ItemResult::into_result).collect())
+    }
+}
+
+/// Outlasts an outage under one key, which recovers the jobs of a lost response. A single call with a distant deadline
+/// would do that too, but the timeouts of its tries would grow beyond the length of a lease.
+async fn send_lease_calls(
+    client: &Client,
+    body: Bytes,
+    key: &str,
+    deadline: Instant,
+) -> Result<ClaimResponse, ClientError> {
+    loop {
+        let end = client.deadline().max(Instant::now() + TIMEOUT_DEFAULT).min(deadline);
+        match client.endpoint(UpdateLeases).encoded_body(body.clone()).with_key(key).deadline(end).fetch().await {
+            Err(error)
+                if end < deadline && !matches!(error, ClientError::Refused(_) | ClientError::Protocol { .. }) =>
+            {
+                tracing::warn!(%error, "cannot send lease calls; retrying");
+                sleep(LEASE_CALL_PAUSE).await;
+            }
+            result => return result,
+        }
     }
 }
 
@@ -158,7 +252,7 @@ impl ItemResult {
         if let Some(error) = self.error {
             return Err(error.into());
         }
-        let is_canceled = self.cancel.is_some_and(|signal| signal != "none");
-        Ok(LeaseStatus { is_canceled, duration: self.lease_ms.filter(|ms| *ms > 0).map(Duration::from_millis) })
+        let stop = StopRequest::decode(self.stop, self.cancel.as_deref());
+        Ok(LeaseStatus { stop, duration: self.lease_ms.filter(|ms| *ms > 0).map(Duration::from_millis) })
     }
 }

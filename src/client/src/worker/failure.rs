@@ -2,7 +2,7 @@
 
 use std::{any::Any, error::Error, fmt, sync::Arc, time::Duration};
 
-use raftq_api::{DelayLimit, LeaseItem};
+use raftq_api::{DelayLimit, LeaseItem, ReleaseCause};
 
 use super::{lease, updates::truncate};
 use crate::request::millis;
@@ -41,7 +41,8 @@ pub enum Interrupt {
     /// A user canceled the job.
     #[error("the job was canceled")]
     Canceled,
-    /// Another worker might already run the job, so the handler's outcome is discarded.
+    /// Another worker might already run the job. The outcome counts only if the cluster has kept the lease, as it does
+    /// during an outage.
     #[error("the job's lease was lost")]
     LeaseLost,
     /// The grace period of a shutdown has expired. An error requeues the job without using a retry.
@@ -50,6 +51,10 @@ pub enum Interrupt {
     /// The attempt has an outcome, for example because middleware stopped waiting for a blocking handler.
     #[error("the attempt has ended")]
     Ended,
+    /// The attempt has exceeded the job's [time limit](crate::NewJob::timeout). An error fails the attempt with the
+    /// reason `time`, but a result still counts.
+    #[error("the job exceeded its time limit")]
+    TimedOut,
 }
 
 impl Failure {
@@ -107,25 +112,32 @@ impl Failure {
 
     pub(super) fn into_lease_call(self, interrupt: Option<Interrupt>) -> LeaseItem {
         let delay_ms = |delay| Some(millis(delay).min(DELAY_MS_MAX));
+        let has_timed_out = interrupt == Some(Interrupt::TimedOut);
+        let reason = match self.action {
+            _ if has_timed_out => "time",
+            Action::Panic => "panic",
+            _ => "error",
+        };
         let failure = LeaseItem {
             outcome: Some("failure".into()),
-            fail_reason: Some("error".into()),
+            fail_reason: Some(reason.into()),
             error: Some(truncate(&self.message).into()),
             ..lease::call("finish")
         };
         match self.action {
             // Libraries rarely preserve the cause, so any ordinary error after an interrupt counts as its consequence.
-            Action::Retry | Action::RetryAfter(_) if interrupt.is_some() => lease::call("release"),
-            Action::Retry => failure,
+            Action::Retry | Action::RetryAfter(_) if interrupt.is_some() && !has_timed_out => {
+                lease::release(ReleaseCause::Interrupted)
+            }
+            Action::Retry | Action::Panic => failure,
             Action::RetryAfter(delay) => LeaseItem { delay_ms: delay_ms(delay), ..failure },
             Action::Permanent => LeaseItem { retryable: Some(false), ..failure },
-            Action::Snooze(delay) => LeaseItem { delay_ms: delay_ms(delay), ..lease::call("release") },
+            Action::Snooze(delay) => LeaseItem { delay_ms: delay_ms(delay), ..lease::release(ReleaseCause::Snoozed) },
             Action::SnoozeLimit(delay, name) => LeaseItem {
                 delay_ms: delay_ms(delay),
                 delay_limit: delay_ms(delay).map(|delay_ms| DelayLimit { name, delay_ms }),
-                ..lease::call("release")
+                ..lease::release(ReleaseCause::Snoozed)
             },
-            Action::Panic => LeaseItem { fail_reason: Some("panic".into()), ..failure },
         }
     }
 }

@@ -3,18 +3,21 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use raftq_api::{JobId, LeaseId, LeaseItem, LeasesRequest, endpoints::UpdateLeases};
+use raftq_api::{JobId, LeaseId, LeaseItem, LeasesRequest, ReleaseCause, endpoints::UpdateLeases};
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::{
     claim::{Grant, Slot},
     session::Session,
+    stops::StopRequest,
 };
 use crate::{ClientError, batcher, error::ResponseError};
 
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(15);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
+/// How long the cluster remembers an idempotency key. A call that takes longer continues under a new key.
+const KEY_LIFETIME: Duration = Duration::from_secs(15 * 60);
 
 /// The exclusive right to run one job. A lease has one call in flight at a time, so its calls arrive in order.
 pub(super) struct Lease {
@@ -25,19 +28,19 @@ pub(super) struct Lease {
     /// When the latest successful call was first sent. The cluster starts counting later, so the lease expires here
     /// first.
     pub renewed_at: Instant,
-    pub is_canceled: bool,
+    /// What the latest successful call reported.
+    pub stop: Option<StopRequest>,
 }
 
 /// The result of a successful lease call.
 pub(super) struct LeaseStatus {
-    pub is_canceled: bool,
+    pub stop: Option<StopRequest>,
     pub duration: Option<Duration>,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LeaseError {
-    #[error("the lease has expired")]
-    Expired,
+    /// After the job's grace period, the cluster rejects renewals in this way but still accepts an outcome.
     #[error("the worker no longer holds the job: {0}")]
     Revoked(ClientError),
     /// The cluster rejected the call's content. The lease is still held, but was not renewed.
@@ -62,27 +65,29 @@ pub(super) fn call(verb: &str) -> LeaseItem {
     LeaseItem { verb: verb.into(), ..LeaseItem::default() }
 }
 
+pub(super) fn release(cause: ReleaseCause) -> LeaseItem {
+    LeaseItem { cause: Some(cause), ..call("release") }
+}
+
 impl Lease {
     pub fn new(session: Arc<Session>, grant: &Grant, renewed_at: Instant) -> Self {
         let duration = Duration::from_millis(grant.lease_ms);
-        Self { session, job: grant.job.id, id: grant.lease, duration, renewed_at, is_canceled: false }
+        Self { session, job: grant.job.id, id: grant.lease, duration, renewed_at, stop: None }
     }
 
     pub fn expiry(&self) -> Instant {
         self.renewed_at + self.duration
     }
 
-    /// Retries a call until the cluster accepts or rejects the call, or until `deadline`. If the call gives up the job,
-    /// `slot` lets the same request claim a replacement.
-    pub async fn send(&mut self, call: LeaseItem, slot: Option<Slot>, deadline: Instant) -> Result<(), LeaseError> {
-        let call = LeaseItem { job: self.job, lease: self.id, ..call };
-        let item = Bytes::from(serde_json::to_vec(&call).expect("the application's values are already JSON"));
+    /// Retries a call until the cluster accepts or rejects it, even past the local expiry, because leases do not expire
+    /// during an outage. If the call gives up the job, `slot` lets the same request claim a replacement.
+    pub async fn send(&mut self, call: LeaseItem, slot: Option<Slot>) -> Result<(), LeaseError> {
+        let item = serde_json::to_vec(&self.address(call)).expect("the application's values are already JSON");
         let sent_at = Instant::now();
-        let status = tokio::time::timeout_at(deadline, self.retry(item, slot, deadline)).await;
-        let status = status.unwrap_or(Err(LeaseError::Expired))?;
+        let status = self.retry(item.into(), slot).await?;
         self.renewed_at = sent_at;
         self.duration = status.duration.unwrap_or(self.duration);
-        self.is_canceled |= status.is_canceled;
+        self.stop = status.stop;
         Ok(())
     }
 
@@ -91,15 +96,22 @@ impl Lease {
     pub async fn send_alone(&self, call: LeaseItem) -> Result<(), ClientError> {
         let (client, now) = (&self.session.client, Instant::now());
         let deadline = client.deadline().min(now + self.expiry().saturating_duration_since(now) / 2);
-        let request = LeasesRequest { items: vec![LeaseItem { job: self.job, lease: self.id, ..call }], claim: None };
+        let request = LeasesRequest { items: vec![self.address(call)], claim: None };
         let SingleResponse { results: [result] } =
             client.endpoint(UpdateLeases).body(&request).deadline(deadline).fetch().await?;
         result.error.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    async fn retry(&self, item: Bytes, mut slot: Option<Slot>, deadline: Instant) -> Result<LeaseStatus, LeaseError> {
+    /// Completes a call for this lease and this cluster.
+    fn address(&self, call: LeaseItem) -> LeaseItem {
+        let cause = call.cause.filter(|_| self.session.capabilities().release_causes);
+        LeaseItem { job: self.job, lease: self.id, cause, ..call }
+    }
+
+    async fn retry(&self, item: Bytes, mut slot: Option<Slot>) -> Result<LeaseStatus, LeaseError> {
         let mut pause = RETRY_PAUSE_FIRST;
         loop {
+            let deadline = Instant::now() + KEY_LIFETIME;
             let error = match batcher::send(&self.session, item.clone(), slot.take(), deadline).await {
                 Ok(status) => return Ok(status),
                 Err(error) => error,

@@ -4,7 +4,7 @@
 //!   the application's runtime             the worker's own thread
 //!   ┌──────────────────────────┐          ┌───────────────────────────────────────────────┐
 //!   │ middleware ──► handler   │◄─ spawn ─│ attempt (one per job) ──► batcher ──► leases  │
-//!   │ (one task per job)       │─ Task ──►│ session: long poll, registration, shutdown    │
+//!   │ (one task per job)       │─ Task ──►│ session: offer, stops, registration, shutdown │
 //!   └──────────────────────────┘          └───────────────────────────────────────────────┘
 //! ```
 //!
@@ -17,6 +17,8 @@ mod failure;
 mod handler;
 mod lease;
 mod session;
+mod stops;
+mod supervisor;
 mod task;
 mod updates;
 
@@ -43,7 +45,6 @@ use crate::{Client, ClientError, Kind, transport::Transport};
 
 const SLOTS_DEFAULT: u32 = 10;
 const GRACE_PERIOD_DEFAULT: Duration = Duration::from_secs(5);
-const STOP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
 
 /// Claims jobs and runs their handlers as tasks of the current tokio runtime.
 ///
@@ -57,7 +58,7 @@ pub struct Worker {
     queues_of_kinds: BTreeSet<Arc<str>>,
     slots: u32,
     grace_period: Duration,
-    stop_timeout: Duration,
+    stop_timeout: Option<Duration>,
     handlers: BTreeMap<Arc<str>, Handler>,
     duplicate_kind: Option<&'static str>,
     middleware: Vec<Middleware>,
@@ -73,7 +74,7 @@ impl Worker {
             queues_of_kinds: BTreeSet::new(),
             slots: SLOTS_DEFAULT,
             grace_period: GRACE_PERIOD_DEFAULT,
-            stop_timeout: STOP_TIMEOUT_DEFAULT,
+            stop_timeout: None,
             handlers: BTreeMap::new(),
             duplicate_kind: None,
             middleware: Vec::new(),
@@ -102,9 +103,11 @@ impl Worker {
         Self { grace_period, ..self }
     }
 
-    /// Sets how long an interrupted handler has to return, before its future is dropped. The default is 3 s.
+    /// Sets how long an interrupted handler has to return, before its future is dropped. A job's own
+    /// [grace period](crate::NewJob::grace) takes precedence. The default is 3 s, or 5 s after a time limit or a
+    /// graceful cancellation.
     pub fn stop_timeout(self, stop_timeout: Duration) -> Self {
-        Self { stop_timeout, ..self }
+        Self { stop_timeout: Some(stop_timeout), ..self }
     }
 
     /// Runs jobs of the kind `K` with an async function.

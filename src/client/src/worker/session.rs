@@ -1,15 +1,21 @@
 //! One run of a worker: its shared state, its registration and the steps of its shutdown.
 
-use std::{collections::BTreeMap, ffi::CStr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    ffi::CStr,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
 
 use raftq_api::{
-    ClaimRequest, WorkerRef, WorkerRequest,
+    Capabilities, ClaimRequest, WorkerRef, WorkerRequest,
     endpoints::{EnterWorker, RemoveWorker},
 };
 use tokio::{
     runtime::Handle,
-    sync::Semaphore,
-    time::{Instant, sleep, timeout},
+    sync::{Notify, Semaphore, watch},
+    time::{Instant, sleep},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -17,15 +23,12 @@ use super::{
     Next, Worker,
     claim::{self, Slot},
     lease::LeaseStatus,
+    stops::{self, StopList},
 };
-use crate::{Client, ClientError, batcher::Batcher, request::millis, transport::Transport};
+use crate::{Client, ClientError, batcher::Batcher, request::millis};
 
 const REGISTRATION_TTL: Duration = Duration::from_secs(60);
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the application's runtime has to drop the futures of handlers that ignored the shutdown.
-const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Handlers learn of a cancellation from a renewal, which a test must not have to wait for.
-const TEST_RENEWAL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) struct Session {
     /// Used only on the worker's thread.
@@ -38,14 +41,17 @@ pub(super) struct Session {
     pub slots: Arc<Semaphore>,
     pub lease_calls: Batcher<Slot, LeaseStatus>,
     pub attempts: TaskTracker,
-    pub stop_timeout: Duration,
-    pub renewal_interval_max: Duration,
+    /// The attempts whose handlers are running.
+    pub handlers: TaskTracker,
+    pub stops: watch::Sender<StopList>,
+    /// Notified after each response that can change the capabilities or grant jobs.
+    pub responded: Notify,
+    pub stop_timeout: Option<Duration>,
     /// The first step of a shutdown stops claims.
     pub stopping: CancellationToken,
     /// The second step interrupts the handlers.
     pub interrupting: CancellationToken,
-    /// The last step stops waiting for handlers that block.
-    pub abandoning: CancellationToken,
+    capabilities: Mutex<Capabilities>,
     slot_count: u32,
     grace_period: Duration,
 }
@@ -66,20 +72,19 @@ impl Session {
         Ok(Arc::new(Self {
             client: worker.client.with_own_connections()?,
             chains: chains.collect(),
-            renewal_interval_max: match worker.transport() {
-                Transport::Http(_) => Duration::MAX,
-                Transport::Memory(_) => TEST_RENEWAL_INTERVAL,
-            },
             application_client: worker.client,
             application_runtime: Handle::current(),
             claim,
             slots: Arc::new(Semaphore::new((worker.slots as usize).min(Semaphore::MAX_PERMITS))),
             lease_calls: Batcher::default(),
             attempts: TaskTracker::new(),
+            handlers: TaskTracker::new(),
+            stops: watch::Sender::default(),
+            responded: Notify::new(),
             stop_timeout: worker.stop_timeout,
             stopping,
             interrupting: CancellationToken::new(),
-            abandoning: CancellationToken::new(),
+            capabilities: Mutex::default(),
             slot_count: worker.slots,
             grace_period: worker.grace_period,
         }))
@@ -88,39 +93,59 @@ impl Session {
     pub async fn run(self: Arc<Self>) -> Result<(), ClientError> {
         let result = tokio::select! {
             result = self.work() => result,
+            never = self.interrupt_after_grace_period() => match never {},
+            never = stops::watch(&self) => match never {},
             never = self.stay_registered() => match never {},
         };
         self.unregister().await;
         result
     }
 
+    pub fn worker_id(&self) -> String {
+        self.claim.worker.id.to_string()
+    }
+
+    /// Returns what the latest response listed.
+    pub fn capabilities(&self) -> Capabilities {
+        *self.lock_capabilities()
+    }
+
+    pub fn set_capabilities(&self, capabilities: Capabilities) {
+        *self.lock_capabilities() = capabilities;
+    }
+
+    fn lock_capabilities(&self) -> MutexGuard<'_, Capabilities> {
+        self.capabilities.lock().expect("nothing panics under this lock")
+    }
+
     async fn work(self: &Arc<Self>) -> Result<(), ClientError> {
-        let result = tokio::select! {
-            // Jobs from a claim that has already returned are released instead of being left to expire.
-            biased;
-            error = claim::claim_jobs(self) => Err(error),
-            () = self.stopping.cancelled() => Ok(()),
-        };
+        let result = claim::claim_jobs(self).await;
         self.stopping.cancel();
         self.attempts.close();
-        self.wait_for_attempts(self.grace_period).await;
-        self.interrupting.cancel();
-        self.wait_for_attempts(self.stop_timeout.saturating_add(ABORT_TIMEOUT)).await;
-        self.abandoning.cancel();
-        self.wait_for_attempts(self.client.shared.options.timeout).await;
-        if !self.attempts.is_empty() {
-            tracing::warn!(jobs = self.attempts.len(), "cannot report all outcomes; the jobs might run again");
+        self.handlers.close();
+        let reports_overdue = async {
+            self.interrupting.cancelled().await;
+            self.handlers.wait().await;
+            sleep(self.client.shared.options.timeout).await;
+        };
+        tokio::select! {
+            () = self.attempts.wait() => {}
+            () = reports_overdue => {
+                tracing::warn!(jobs = self.attempts.len(), "cannot report all outcomes; the jobs might run again");
+            }
         }
         result
     }
 
-    async fn wait_for_attempts(&self, limit: Duration) {
-        // The next step of the shutdown deals with the remaining attempts.
-        let _ = timeout(limit, self.attempts.wait()).await;
+    async fn interrupt_after_grace_period(&self) -> Infallible {
+        self.stopping.cancelled().await;
+        sleep(self.grace_period).await;
+        self.interrupting.cancel();
+        std::future::pending().await
     }
 
     /// Lists the worker in `raftq workers`. Claims work without a registration, so errors are only logged.
-    async fn stay_registered(&self) -> std::convert::Infallible {
+    async fn stay_registered(&self) -> Infallible {
         let registration = WorkerRequest {
             kind: Some("rust".into()),
             host: Some(self.claim.worker.host.to_string()),
@@ -131,7 +156,7 @@ impl Session {
             ..WorkerRequest::default()
         };
         loop {
-            let call = self.client.endpoint(EnterWorker(self.claim.worker.id.to_string())).body(&registration);
+            let call = self.client.endpoint(EnterWorker(self.worker_id())).body(&registration);
             if let Err(error) = call.execute().await {
                 tracing::warn!(%error, "cannot register the worker");
             }
@@ -140,7 +165,7 @@ impl Session {
     }
 
     async fn unregister(&self) {
-        let call = self.client.endpoint(RemoveWorker(self.claim.worker.id.to_string()));
+        let call = self.client.endpoint(RemoveWorker(self.worker_id()));
         if let Err(error) = call.deadline(Instant::now() + UNREGISTER_TIMEOUT).send_raw().await
             && error.code() != Some("not_found")
         {

@@ -162,6 +162,14 @@ impl Task {
         Self { state: Arc::new(state) }
     }
 
+    pub(super) fn time_limit(&self) -> Option<Duration> {
+        self.state.grant.op.timeout_ms.map(Duration::from_millis)
+    }
+
+    pub(super) fn grace_period(&self) -> Option<Duration> {
+        self.state.grant.job.grace_ms.map(Duration::from_millis)
+    }
+
     pub(super) fn interrupt(&self) -> Option<Interrupt> {
         self.state.interrupt.get().copied()
     }

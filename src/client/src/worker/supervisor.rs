@@ -1,0 +1,146 @@
+//! Runs one handler, and decides when to interrupt it and when to stop waiting for it.
+
+use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+
+use raftq_api::{LeaseItem, ReleaseCause};
+use tokio::{sync::Notify, time::sleep};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{
+    Failure, Interrupt, Task,
+    lease::{self, LeaseError},
+    session::Session,
+    stops::StopRequest,
+};
+
+/// The cluster's grace period for a job without its own.
+const JOB_GRACE_DEFAULT: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
+/// How long the application's runtime has to drop a handler's future, or to pass on the result of a handler's thread.
+const RUNTIME_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct Supervisor {
+    session: Arc<Session>,
+    task: Task,
+    /// Requests the touch that starts the grace period in the cluster.
+    pub renewal_requested: Notify,
+    /// The job was killed or might run elsewhere, so its grace period no longer applies.
+    grace_revoked: CancellationToken,
+    /// The handler has used up its time to return.
+    overdue: CancellationToken,
+}
+
+impl Supervisor {
+    pub fn new(session: Arc<Session>, task: Task) -> Self {
+        let (grace_revoked, overdue) = (CancellationToken::new(), CancellationToken::new());
+        Self { session, task, renewal_requested: Notify::new(), grace_revoked, overdue }
+    }
+
+    /// Returns the outcome once no code of the handler runs anymore.
+    pub async fn run(&self) -> Result<LeaseItem, LeaseError> {
+        let _running = self.session.handlers.token();
+        let outlasts_shutdown = async {
+            tokio::join!(self.relay_shutdown(), self.mark_overdue());
+            sleep(RUNTIME_TIMEOUT).await;
+        };
+        tokio::select! {
+            biased;
+            outcome = self.run_handler() => Ok(outcome),
+            never = self.relay_stop_requests() => match never {},
+            never = self.enforce_time_limit() => match never {},
+            // A handler that still runs must not be released, so its lease is left to expire.
+            () = outlasts_shutdown => Err(LeaseError::Abandoned),
+        }
+    }
+
+    pub fn stop(&self, request: StopRequest) {
+        self.task.signal(request.reason);
+        if request.skips_grace {
+            self.grace_revoked.cancel();
+        }
+    }
+
+    pub fn signal_lost_lease(&self) {
+        self.stop(StopRequest { reason: Interrupt::LeaseLost, skips_grace: true });
+    }
+
+    async fn run_handler(&self) -> LeaseItem {
+        let task = &self.task;
+        let Some(chain) = self.session.chains.get(task.kind()) else { return lease::release(ReleaseCause::Unstarted) };
+        let handler = self.session.application_runtime.spawn(chain.clone().run_job(task.clone()));
+        let mut handler = AbortOnDropHandle::new(handler);
+        task.threads().close();
+        let abort_due = async {
+            self.overdue.cancelled().await;
+            // Dropping the future would not stop a thread, and would only discard its result.
+            if !task.threads().is_empty() {
+                task.threads().wait().await;
+                sleep(RUNTIME_TIMEOUT).await;
+            }
+        };
+        let joined = tokio::select! {
+            joined = &mut handler => joined,
+            () = abort_due => {
+                handler.abort();
+                handler.await
+            }
+        };
+        let outcome = joined.unwrap_or_else(|error| match error.try_into_panic() {
+            Ok(payload) => Failure::from_panic(payload).into_lease_call(task.interrupt()),
+            Err(_aborted) => {
+                // Without an interrupt, the application's runtime has shut down.
+                let reason = task.interrupt().unwrap_or(Interrupt::Shutdown);
+                Failure::from(reason).into_lease_call(Some(reason))
+            }
+        });
+        task.signal(Interrupt::Ended);
+        task.threads().wait().await;
+        outcome
+    }
+
+    /// The limit counts from the handler's start, so it has also expired in the cluster when the touch arrives.
+    async fn enforce_time_limit(&self) -> Infallible {
+        if let Some(limit) = self.task.time_limit() {
+            sleep(limit).await;
+            self.task.signal(Interrupt::TimedOut);
+            self.renewal_requested.notify_one();
+        }
+        pending().await
+    }
+
+    async fn relay_stop_requests(&self) -> Infallible {
+        let (mut stops, key, mut known) = (self.session.stops.subscribe(), (self.task.id(), self.task.lease()), None);
+        loop {
+            let listed = stops.borrow_and_update().get(&key).copied();
+            if let Some(request) = listed.filter(|_| listed != known) {
+                known = listed;
+                self.stop(request);
+                self.renewal_requested.notify_one();
+            }
+            stops.changed().await.expect("the session owns the sender");
+        }
+    }
+
+    async fn relay_shutdown(&self) {
+        self.session.interrupting.cancelled().await;
+        self.task.signal(Interrupt::Shutdown);
+    }
+
+    async fn mark_overdue(&self) {
+        tokio::select! {
+            () = async { sleep(self.grace_period(self.task.interrupted().await)).await } => {}
+            () = async {
+                self.grace_revoked.cancelled().await;
+                sleep(self.session.stop_timeout.unwrap_or(STOP_TIMEOUT_DEFAULT)).await;
+            } => {}
+        }
+        self.overdue.cancel();
+    }
+
+    fn grace_period(&self, reason: Interrupt) -> Duration {
+        self.task.grace_period().or(self.session.stop_timeout).unwrap_or(match reason {
+            Interrupt::Canceled | Interrupt::TimedOut => JOB_GRACE_DEFAULT,
+            Interrupt::LeaseLost | Interrupt::Shutdown | Interrupt::Ended => STOP_TIMEOUT_DEFAULT,
+        })
+    }
+}
