@@ -11,13 +11,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::StreamExt;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{Client, ClientError, error::unexpected_response};
 
-/// With two requests in flight, the client prepares one batch while the cluster commits the other.
-const SENDERS_MAX: usize = 2;
+/// The cluster pipelines writes, so a call need not wait for earlier batches to commit. Batches can overtake each
+/// other, so a caller that needs an order waits for each result before its next call.
+const SENDERS_MAX: usize = 8;
 const ITEMS_MAX: usize = 1000;
 /// 8 MiB, minus an allowance for the separators and the other fields of the request.
 const BYTES_MAX: usize = (8 << 20) - (512 << 10);
@@ -60,6 +60,8 @@ struct Entry<A, R> {
     item: Bytes,
     attachment: Option<A>,
     deadline: Instant,
+    /// The item was part of a rejected request. Such entries are at the front of the queue.
+    is_isolated: bool,
     stage: Arc<Mutex<Stage>>,
     reply: oneshot::Sender<Result<R, ClientError>>,
 }
@@ -96,7 +98,7 @@ pub(crate) async fn send<B: BatchRoute>(
 ) -> Result<B::Reply, ClientError> {
     let (reply, mut result) = oneshot::channel();
     let stage = Arc::new(Mutex::new(Stage::Queued));
-    enqueue(route, Entry { item, attachment, deadline, stage: Arc::clone(&stage), reply });
+    enqueue(route, Entry { item, attachment, deadline, is_isolated: false, stage: Arc::clone(&stage), reply });
     match tokio::time::timeout_at(deadline, &mut result).await {
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err(abandon(route, &stage, "the runtime that sent the batch has shut down")),
@@ -127,7 +129,11 @@ pub(crate) fn begin_object(name: &str, items: &[Bytes]) -> Vec<u8> {
 
 fn enqueue<B: BatchRoute>(route: &B, entry: Entry<B::Attachment, B::Reply>) {
     let mut queue = lock(&route.batcher().queue);
-    queue.entries.push_back(entry);
+    if entry.is_isolated {
+        queue.entries.push_front(entry);
+    } else {
+        queue.entries.push_back(entry);
+    }
     if queue.senders < SENDERS_MAX {
         queue.senders += 1;
         drop(queue);
@@ -148,12 +154,9 @@ fn abandon(route: &impl BatchRoute, stage: &Mutex<Stage>, cause: &str) -> Client
 impl<B: BatchRoute> Sender<B> {
     async fn run(mut self) {
         while let Some(batch) = self.next_batch() {
-            let rejected = self.send_batch(batch).await;
-            let sender = &self;
-            let alone = futures::stream::iter(rejected).for_each_concurrent(SENDERS_MAX, |entry| async move {
-                sender.send_batch(vec![entry]).await;
-            });
-            alone.await;
+            for entry in self.send_batch(batch).await.into_iter().rev() {
+                enqueue(&self.route, Entry { is_isolated: true, ..entry });
+            }
         }
     }
 
@@ -168,7 +171,7 @@ impl<B: BatchRoute> Sender<B> {
         let mut bytes = 0;
         let fitting = queue.entries.iter().take(ITEMS_MAX).take_while(|entry| {
             bytes += entry.item.len();
-            bytes <= BYTES_MAX
+            bytes <= BYTES_MAX && !entry.is_isolated
         });
         let count = fitting.count().max(1);
         Some(queue.entries.drain(..count).collect())
@@ -228,4 +231,57 @@ impl<A, R> Entry<A, R> {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("nothing panics under this lock")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    use futures::future::join_all;
+    use raftq_api::ErrorBody;
+
+    use super::*;
+    use crate::testing::TestCluster;
+
+    /// Rejects merged requests, and echoes single items.
+    struct SingleItemRoute {
+        client: Client,
+        batcher: Batcher<(), Bytes>,
+        in_flight: AtomicUsize,
+        peak: AtomicUsize,
+    }
+
+    impl BatchRoute for Arc<SingleItemRoute> {
+        type Attachment = ();
+        type Reply = Bytes;
+
+        fn client(&self) -> &Client {
+            &self.client
+        }
+
+        fn batcher(&self) -> &Batcher<(), Bytes> {
+            &self.batcher
+        }
+
+        async fn send(&self, request: BatchRequest<()>) -> Result<Vec<Result<Bytes, ClientError>>, ClientError> {
+            self.peak.fetch_max(self.in_flight.fetch_add(1, Relaxed) + 1, Relaxed);
+            tokio::task::yield_now().await;
+            self.in_flight.fetch_sub(1, Relaxed);
+            match &request.items[..] {
+                [item] => Ok(vec![Ok(item.clone())]),
+                _ => Err(ClientError::Refused(ErrorBody::new("too_large", "expected one item"))),
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn split_of_rejected_batches_stays_within_limit_of_requests_in_flight() {
+        let (client, in_flight, peak) = (TestCluster::new().client(), AtomicUsize::new(0), AtomicUsize::new(0));
+        let route = Arc::new(SingleItemRoute { client, batcher: Batcher::default(), in_flight, peak });
+        let items: Vec<Bytes> = (0..2 * ITEMS_MAX).map(|number| number.to_string().into()).collect();
+        let deadline = Instant::now() + Duration::from_secs(120);
+        let replies = join_all(items.iter().map(|item| send(&route, item.clone(), None, deadline))).await;
+        assert_eq!(replies.into_iter().collect::<Result<Vec<_>, _>>().unwrap(), items);
+        assert_eq!(route.peak.load(Relaxed), SENDERS_MAX);
+    }
 }
