@@ -18,8 +18,12 @@ import {
   type Worker,
 } from "../src/index.js";
 import { decodeJson, encodeJson } from "../src/json.js";
+import { TestRaftq } from "../src/testing/index.js";
 
 const FILE_POLL_MS = 10;
+const EXIT_STATUS = 70;
+/** Longer than any delay. */
+const SKIP_MS = 10 * 366 * 86_400_000;
 
 interface JobFields {
   kind: string;
@@ -28,6 +32,9 @@ interface JobFields {
   retries?: number;
   delay_ms?: number;
   unique?: string;
+  rerun_on_loss?: boolean;
+  timeout_s?: number;
+  grace_s?: number;
   meta?: Record<string, unknown>;
   depends?: [number | string, FinalStatus[]][];
 }
@@ -39,6 +46,7 @@ type Request = { id: number } & (
   | { op: "get" | "cancel"; job: number }
   | { op: "wait"; job: number; timeout_ms: number }
   | { op: "schedule"; name: string; cron: string; job: JobFields }
+  | { op: "simulate"; job: JobFields }
   | { op: "work"; queue: string; slots: number; grace_ms: number }
 );
 
@@ -88,6 +96,8 @@ async function execute(request: Request): Promise<object> {
     case "schedule":
       await raftq.schedules.set(request.name, toRequest(request.job, []), { cron: request.cron });
       return {};
+    case "simulate":
+      return simulate(request.job);
     case "work":
       worker = addHandlers(
         raftq.worker({ queues: [request.queue], concurrency: request.slots, graceMs: request.grace_ms }),
@@ -97,6 +107,22 @@ async function execute(request: Request): Promise<object> {
     case "stop":
       void worker?.stop();
       return {};
+  }
+}
+
+async function simulate(fields: JobFields): Promise<object> {
+  const simulator = new TestRaftq();
+  let runs = 0;
+  const simulated = addHandlers(simulator.worker({ queues: [fields.queue] })).use((_, next) => {
+    runs += 1;
+    return next();
+  });
+  const [job] = await simulator.submitAll([toRequest(fields, [])]);
+  for (;;) {
+    await simulator.drain(simulated);
+    const { status, failReason } = await job.info();
+    if (status !== "delayed") return { status, reason: failReason, runs };
+    simulator.advance(SKIP_MS);
   }
 }
 
@@ -114,8 +140,22 @@ function toRequest(job: JobFields, earlier: JobRequest[]): JobRequest {
     if (reference === undefined) throw new RaftqError("unsupported", "a relative dependency needs a batch");
     return { job: reference, statuses };
   });
-  const { queue, retries, delay_ms: delayMs, unique, meta } = job;
-  return defineJob(job.kind).with(job.args, { queue, retries, delayMs, unique, meta, dependsOn });
+  const { queue, retries, delay_ms: delayMs, unique, meta, rerun_on_loss: rerunOnLoss } = job;
+  const limits = { timeLimitMs: toMs(job.timeout_s), gracePeriodMs: toMs(job.grace_s) };
+  return defineJob(job.kind).with(job.args, {
+    queue,
+    retries,
+    delayMs,
+    unique,
+    meta,
+    dependsOn,
+    rerunOnLoss,
+    ...limits,
+  });
+}
+
+function toMs(seconds: number | undefined): number | undefined {
+  return seconds === undefined ? undefined : seconds * 1_000;
 }
 
 function addHandlers(target: Worker): Worker {
@@ -134,8 +174,9 @@ function addHandlers(target: Worker): Worker {
     .handle(defineJob("crash"), () => {
       throw new TypeError("the handler crashed");
     })
-    .handle(defineJob<{ delay_ms: number }>("snooze"), (args) => {
-      throw new Snooze(args.delay_ms);
+    .handle(defineJob("exit"), () => process.exit(EXIT_STATUS))
+    .handle(defineJob<{ delay_ms: number; times?: number }>("snooze"), ({ delay_ms, times = Infinity }, job) => {
+      if (job.attempt <= times) throw new Snooze(delay_ms);
     })
     .handle(defineJob<{ path: string }>("hold"), ({ path }, job) => hold(path, job))
     .handle(defineJob<{ progress: unknown; log: string; path: string }>("report"), ({ progress, log, path }, job) => {
@@ -143,8 +184,11 @@ function addHandlers(target: Worker): Worker {
       job.log(log);
       return hold(path, job);
     })
-    .handle(defineJob<{ path: string }>("block"), ({ path }) => {
-      while (!existsSync(path)) blockFor(FILE_POLL_MS);
+    .handle(defineJob<{ path: string; async?: boolean }>("block"), async (args) => {
+      while (!existsSync(args.path)) {
+        if (args.async) await sleep(FILE_POLL_MS);
+        else blockFor(FILE_POLL_MS);
+      }
     });
 }
 

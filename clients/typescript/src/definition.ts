@@ -24,6 +24,8 @@ export const JOB_OPTION_NAMES: readonly (keyof JobOptions)[] = [
   "dependsOn",
   "leaseMs",
   "rerunOnLoss",
+  "timeLimitMs",
+  "gracePeriodMs",
   "meta",
   "spec",
 ];
@@ -83,6 +85,10 @@ export interface JobOptions {
   leaseMs?: number | undefined;
   /** Set to `false` for a job that must not run again after its worker crashed. */
   rerunOnLoss?: boolean | undefined;
+  /** How long each attempt can run. The handler's signal then aborts, and a handler that throws fails with `time`. */
+  timeLimitMs?: number | undefined;
+  /** How long the handler has to return after its signal aborts. Defaults to 5,000. */
+  gracePeriodMs?: number | undefined;
   /** Application data, up to 16 KiB. The keys of a submission are added to the keys of the definition. */
   meta?: Record<string, unknown> | undefined;
   /** Any other field of a job spec, named as in the HTTP API, such as `{ lost_limit: 10 }`. */

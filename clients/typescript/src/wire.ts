@@ -15,20 +15,34 @@ export type ItemResult<Fields> = ({ ok: true } & Fields) | { ok: false; error: W
 export type Submitted = Present<Schema.SubmitResult, "id" | "existed"> &
   Pick<Schema.SubmitResult, "outcome" | "limit_differences">;
 export type SubmitResult = ItemResult<Submitted>;
-export type LeaseResult = ItemResult<Pick<Schema.LeaseResult, "cancel" | "lease_ms">>;
+export type LeaseResult = ItemResult<Pick<Schema.LeaseResult, "cancel" | "stop" | "lease_ms">>;
 
-export interface Grant extends Present<Schema.Grant, "lease" | "lease_ms"> {
+export interface Grant extends Present<Schema.Grant, "lease" | "lease_ms">, Pick<Schema.Grant, "started"> {
   job: Present<Schema.GrantedJob, "id" | "queue" | "name" | "checkpoint"> &
-    Pick<Schema.GrantedJob, "tenant" | "failures" | "retries" | "scheduled_at"> &
+    Pick<Schema.GrantedJob, "tenant" | "failures" | "retries" | "scheduled_at" | "grace_ms"> &
     Present<Schema.Job, "meta">;
-  op: Pick<Schema.GrantedOp, "kind" | "args" | "attempts">;
+  op: Pick<Schema.GrantedOp, "kind" | "args" | "attempts" | "timeout_ms">;
+}
+
+export type Capabilities = Partial<Pick<Schema.Capabilities, "offers" | "stop_requests" | "release_causes">>;
+
+/** The response to a claim, alone or within a request with lease calls. */
+export interface ClaimResponse {
+  jobs?: Grant[];
+  capabilities?: Capabilities;
+  waited_ms?: number;
+}
+
+export interface StopList {
+  version: number | bigint;
+  stops: Pick<Schema.Stop, "lease" | "stop">[];
 }
 
 type JobField =
   "id" | "queue" | "kind" | "name" | "status" | "version" | "attempts" | "fail_reason" | "meta" | "progress";
 
 export interface WireJob extends Present<Schema.Job, JobField> {
-  ops: (Pick<Schema.JobOp, "kind" | "args" | "result" | "lease"> & { history: Pick<Schema.Attempt, "error">[] })[];
+  ops: (Pick<Schema.JobOp, "kind" | "args" | "result"> & { history: Pick<Schema.Attempt, "error">[] })[];
 }
 
 export type WireLogLine = Pick<Schema.LogLine, "serial" | "at" | "text">;

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { after, before, describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { defineJob, JobFailedError, PermanentError, Raftq, RetryError, Snooze } from "raftq";
 import { TestRaftq } from "raftq/testing";
 import { z } from "zod";
@@ -32,7 +33,7 @@ for (const [name, createClient] of Object.entries(clients)) {
       t.after(() => raftq.close());
       const task = defineJob("task", { queue: randomUUID(), ...defaults });
       const work = (handler, options = {}) => {
-        const worker = raftq.worker({ heartbeatMs: 20, onFailed: () => undefined, ...options }).handle(task, handler);
+        const worker = raftq.worker({ onFailed: () => undefined, ...options }).handle(task, handler);
         void worker.run();
         return worker;
       };
@@ -177,8 +178,8 @@ for (const [name, createClient] of Object.entries(clients)) {
       await assert.rejects(list({ status: [] }), { code: "invalid" });
     });
 
-    test("throw_snooze_uses_no_retry", async (t) => {
-      const { raftq, task, work } = setUp(t);
+    test("throw_snooze_uses_no_retry_and_reruns_an_at_most_once_job", async (t) => {
+      const { raftq, task, work } = setUp(t, { rerunOnLoss: false });
       const attempts = [];
       work((_, job) => {
         if (attempts.push(job.attempt) < 3) throw new Snooze(0);
@@ -234,6 +235,54 @@ for (const [name, createClient] of Object.entries(clients)) {
       await job.cancel();
       await assert.rejects(job.result(), { status: "canceled" });
       assert.equal(signal.reason.cause, "canceled");
+    });
+
+    test("exceed_time_limit_fails_the_attempt_unless_the_handler_returns", async (t) => {
+      const { raftq, task, work } = setUp(t, { timeLimitMs: 1_000, retries: 2, backoff: { baseMs: 0, capMs: 0 } });
+      const failures = [];
+      const handler = async (_, { signal, attempt }) => {
+        await aborted(signal);
+        if (attempt < 3) throw attempt === 1 ? signal.reason : new Snooze(HOUR_MS);
+        return signal.reason.cause;
+      };
+      work(handler, { onFailed: (error) => failures.push(error.name) });
+      assert.equal(await (await raftq.submit(task, null, { gracePeriodMs: HOUR_MS })).result(), "timeout");
+      assert.deepEqual(failures, ["AbortError", "Snooze"]);
+      await assert.rejects((await raftq.submit(task, null, { retries: 0 })).result(), { reason: "time" });
+      await assert.rejects(raftq.submit(task, null, { timeLimitMs: "1s" }), isInvalid({ field: "timeLimitMs" }));
+    });
+
+    test("stop_worker_waits_for_the_grace_period_of_the_job", async (t) => {
+      const { raftq, task, work } = setUp(t, { gracePeriodMs: HOUR_MS });
+      let started = false;
+      const handler = async (_, { signal }) => {
+        started = true;
+        await aborted(signal);
+        // The cleanup outlasts `abortTimeoutMs`.
+        return sleep(20, signal.reason.cause);
+      };
+      const worker = work(handler, { graceMs: 0, abortTimeoutMs: 0 });
+      const job = await raftq.submit(task);
+      await until(() => started);
+      await worker.stop();
+      assert.equal((await job.info()).result, "shutdown");
+    });
+
+    test("stop_worker_fails_only_the_at_most_once_job_that_it_interrupts", async (t) => {
+      const { raftq, task, work } = setUp(t, { rerunOnLoss: false });
+      const unique = randomUUID();
+      const [interrupted, unstarted] = await raftq.submitAll([task.with(1, { unique }), task.with(2)]);
+      const handler = async (_, { signal }) => {
+        void worker.stop();
+        await aborted(signal);
+        throw signal.reason;
+      };
+      const worker = work(handler, { concurrency: 2, graceMs: 0 });
+      await assert.rejects(interrupted.result(), { status: "buried", reason: "lost_contact" });
+      await worker.stop();
+      const { status, attempts } = await unstarted.info();
+      assert.deepEqual([status, attempts], ["queued", 0]);
+      assert.equal((await raftq.submit(task, 1, { unique, onConflict: "retry_failed" })).outcome, "existing");
     });
 
     test("stop_worker_releases_only_jobs_whose_handlers_returned", async (t) => {

@@ -2,10 +2,13 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Lease } from "../dist/worker/lease.js";
 
+const CAPABILITIES = { offers: true, release_causes: true };
+const rejection = (code) => ({ ok: false, error: { code, message: "" } });
+
 /** Returns a 3-second lease from a starting claim that was sent at time 0. */
 function startedLease() {
-  const grant = { job: { id: 7 }, op: { attempts: 1 }, lease: 9, lease_ms: 3_000 };
-  return new Lease(1, grant, { heartbeatMs: Infinity }, 0);
+  const grant = { job: { id: 7 }, op: { attempts: 1 }, lease: 9, lease_ms: 3_000, started: true };
+  return new Lease(1, grant, { heartbeatMs: Infinity, timeoutMs: 10_000 }, 0);
 }
 
 function runningLease() {
@@ -14,22 +17,60 @@ function runningLease() {
   return lease;
 }
 
-const takeCall = (lease) => JSON.parse(lease.takeCall(0));
+const takeCall = (lease, capabilities = CAPABILITIES) => JSON.parse(lease.takeCall(0, capabilities));
 
 test("run_after_a_slow_claim_renews_the_lease_first", () => {
-  const lease = startedLease();
-  assert.equal(lease.tryRun(2_500), false);
-  assert.equal(takeCall(lease).do, "touch");
-  lease.applyResult({ ok: true }, 2_500);
-  assert.equal(lease.tryRun(2_600), true);
-  assert.deepEqual([lease.dueAt, lease.expiresAt], [3_500, 5_500]);
+  for (const [capabilities, verb] of [
+    [CAPABILITIES, "start"],
+    [{}, "touch"],
+  ]) {
+    const lease = startedLease();
+    assert.equal(lease.tryRun(1_600), false);
+    assert.equal(takeCall(lease, capabilities).do, verb);
+    lease.applyResult({ ok: true }, 2_500);
+    assert.equal(lease.tryRun(2_600), true);
+    assert.deepEqual([lease.dueAt, lease.expiresAt], [3_500, 5_500]);
+  }
+});
+
+test("request_stop_touches_until_a_result_confirms_the_stop", () => {
+  const lease = runningLease();
+  const dueAfterRequest = [{ ok: true }, { ok: true, cancel: "term", stop: "timeout" }].map((result) => {
+    takeCall(lease);
+    lease.applyResult(result, 0);
+    lease.requestStop("timeout");
+    return lease.dueAt;
+  });
+  assert.deepEqual(dueAfterRequest, [0, 1_000]);
+});
+
+test("finish_after_the_grace_period_sends_the_outcome_without_the_update", () => {
+  const lease = runningLease();
+  lease.requestStop("timeout");
+  takeCall(lease);
+  assert.equal(lease.applyResult(rejection("stale_lease"), 0).type, "grace_ended");
+  lease.appendLog("late");
+  assert.deepEqual([lease.dueAt, lease.lostAt], [Infinity, Infinity]);
+  Object.assign(lease, { running: false, outcome: { type: "success", resultJson: "1" } });
+  assert.deepEqual([lease.callDeadline(0), takeCall(lease).do], [Infinity, "finish"]);
+});
+
+test("retry_outcome_after_the_lease_ends_only_if_the_cluster_rejects_it", (t) => {
+  t.mock.method(performance, "now", () => 4_000);
+  const events = ["busy", "forbidden", "invalid"].map((code) => {
+    const lease = startedLease();
+    lease.outcome = { type: "release", cause: "snoozed" };
+    takeCall(lease);
+    return lease.applyResult(rejection(code), 0).type;
+  });
+  assert.deepEqual(events, ["rejected", "lost", "lost"]);
 });
 
 test("retry_unconfirmed_touch_repeats_the_same_log_lines", () => {
   const lease = runningLease();
   lease.appendLog("first");
   const first = takeCall(lease);
-  lease.retryLater();
+  lease.retryLater("timeout");
   lease.appendLog("second");
   assert.deepEqual(takeCall(lease), first);
   lease.applyResult({ ok: true }, 0);
@@ -40,15 +81,15 @@ test("reject_update_renews_immediately_without_the_update", () => {
   const lease = runningLease();
   lease.setProgress("1");
   takeCall(lease);
-  lease.applyResult({ ok: false, error: { code: "too_large", message: "" } }, 100);
+  lease.applyResult(rejection("too_large"), 100);
   assert.deepEqual([lease.dueAt, lease.expiresAt], [0, 3_000]);
   assert.deepEqual(takeCall(lease), { job: 7, lease: 9, do: "touch" });
 });
 
 test("retry_failed_limit_delay_sends_a_plain_snooze", () => {
-  const lease = new Lease(1, { job: { id: 7 }, op: {}, lease: 9, lease_ms: 3_000 }, { timeoutMs: 10_000 }, 0);
+  const lease = startedLease();
   lease.outcome = { type: "release", delayMs: 5, limit: true };
   assert.deepEqual([lease.alone, lease.callDeadline(0), takeCall(lease).delay_limit], [true, 1_500, { delay_ms: 5 }]);
-  lease.retryLater();
+  lease.retryLater("timeout");
   assert.deepEqual([lease.alone, takeCall(lease)], [false, { job: 7, lease: 9, do: "release", delay_ms: 5 }]);
 });

@@ -86,14 +86,6 @@ for (const [mode, createClient] of Object.entries(clients)) {
       assert.equal((await raftq.submit(task, 1, { unique: `${name}error` })).existed, false);
     });
 
-    test("snooze_without_rerun_on_loss_fails_the_job", async (t) => {
-      const { raftq, name: unique, task, work } = await setUp(t, createClient);
-      const job = await raftq.submit(task, 1, { rerunOnLoss: false, retries: 3, unique });
-      work(() => Promise.reject(new Snooze(HOUR_MS)));
-      await assert.rejects(job.result(), { status: "buried", reason: "lost_contact" });
-      assert.equal((await raftq.submit(task, 1, { unique, onConflict: "retry_failed" })).outcome, "existing");
-    });
-
     test("succeed_in_a_group_cancels_the_error_callback", async (t) => {
       const { raftq, name: group, task, work } = await setUp(t, createClient);
       await raftq.submit(task, 1, { groups: [group] });

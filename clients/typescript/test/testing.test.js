@@ -3,6 +3,7 @@ import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { defineJob } from "raftq";
 import { TestRaftq } from "raftq/testing";
+import { aborted } from "./support/until.js";
 
 const ping = defineJob("ping");
 const pong = defineJob("pong");
@@ -45,6 +46,21 @@ test("advance_past_the_backoff_runs_the_retry", async () => {
     states.push(raftq.jobs().map(({ status, attempts }) => `${status} ${attempts}`));
   }
   assert.deepEqual(states.flat(), ["delayed 1", "delayed 1", "buried 2"]);
+});
+
+test("advance_to_the_time_limit_aborts_the_running_handler", async () => {
+  const raftq = new TestRaftq();
+  const worker = raftq.worker({ onFailed: () => undefined }).handle(ping, async (_, { signal }) => {
+    raftq.advance(3_600_000);
+    await aborted(signal);
+    throw signal.reason;
+  });
+  await raftq.submit(ping, null, { timeLimitMs: 3_600_000 });
+  await raftq.drain(worker);
+  assert.deepEqual(
+    raftq.jobs().map(({ status, failReason }) => [status, failReason]),
+    [["buried", "time"]],
+  );
 });
 
 test("drain_with_a_limit_group_respects_the_limit", async () => {

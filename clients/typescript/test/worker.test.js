@@ -12,8 +12,7 @@ import { join } from "node:path";
 import { pipeline } from "node:stream";
 import { after, before, test } from "node:test";
 import { defineJob, Raftq } from "raftq";
-import { Connection } from "../dist/transport/connection.js";
-import { WorkerApi } from "../dist/worker/worker-api.js";
+import { z } from "zod";
 import { freePorts, HOST, startCluster } from "./support/cluster.js";
 import { until } from "./support/until.js";
 
@@ -38,7 +37,7 @@ function runCli(...args) {
 test("block_event_loop_still_reports_progress_and_detects_cancellation", async (t) => {
   const { raftq, task } = setUp(t);
   let cause;
-  const worker = raftq.worker({ heartbeatMs: 20 }).handle(task, (_, job) => {
+  const worker = raftq.worker().handle(task, (_, job) => {
     const deadline = performance.now() + 60_000;
     job.progress("blocking");
     while (!runCli("--json", "show", String(job.id)).includes("blocking")) assert.ok(performance.now() < deadline);
@@ -54,6 +53,37 @@ test("block_event_loop_still_reports_progress_and_detects_cancellation", async (
   await until(() => cause);
   assert.equal(cause, "canceled");
   await assert.rejects(job.result(), { status: "canceled" });
+});
+
+test("block_event_loop_returns_unstarted_jobs_and_runs_them_once_after_recovery", async (t) => {
+  const { raftq, task } = setUp(t);
+  // With a schema, the handler blocks after an `await`.
+  const checked = defineJob("task", { ...task.defaults, schema: z.string(), rerunOnLoss: false });
+  const jobs = await raftq.submitAll(["block", "second", "third"].map((label) => checked.with(label)));
+  const isQueued = ({ id }) => JSON.parse(runCli("--json", "show", String(id))).status === "queued";
+  const runs = [];
+  const worker = raftq.worker({ concurrency: 4 }).handle(checked, (label, job) => {
+    runs.push(`${label} ${job.attempt}`);
+    const deadline = performance.now() + 60_000;
+    while (label === "block" && !jobs.slice(1).every(isQueued)) {
+      assert.ok(performance.now() < deadline);
+      // This call receives the lease thread's messages, but must not count as a sign of recovery.
+      job.throwIfAborted();
+    }
+  });
+  void worker.run();
+  await Promise.all(jobs.map((job) => job.result()));
+  assert.deepEqual(runs, ["block 1", "second 1", "third 1"]);
+});
+
+test("block_event_loop_past_the_time_limit_fails_with_time", async (t) => {
+  const { raftq, task } = setUp(t);
+  const worker = raftq.worker({ onFailed: () => undefined }).handle(task, (_, job) => {
+    for (const deadline = performance.now() + 60_000; performance.now() < deadline;) job.throwIfAborted();
+  });
+  const job = await raftq.submit(task, null, { timeLimitMs: 1_000 });
+  void worker.run();
+  await assert.rejects(job.result(), { status: "buried", reason: "time" });
 });
 
 test("block_thread_pool_still_reconnects_to_a_hostname", async (t) => {
@@ -108,22 +138,6 @@ test("run_without_a_cluster_reports_the_outage_and_keeps_running", async (t) => 
   assert.deepEqual([errors[0].code, worker.running], ["unreachable", true]);
   controller.abort();
   await run;
-});
-
-test("release_reserved_requeues_the_jobs_of_an_aborted_poll", async (t) => {
-  const { raftq, task } = setUp(t);
-  const job = await raftq.submit(task, null, { leaseMs: 3_600_000 });
-  const connection = new Connection({ nodes: cluster.servers, tls: false });
-  t.after(() => connection.close());
-  const settings = { workerId: "a b/c", queues: [task.defaults.queue], kinds: ["task"], timeoutMs: 60_000 };
-  const api = new WorkerApi(connection, settings);
-  assert.equal((await api.poll(1, t.signal, assert.ifError)).length, 1);
-  const status = await until(async () => {
-    await api.releaseReserved();
-    const info = await job.info();
-    return info.status !== "reserved" && info.status;
-  });
-  assert.equal(status, "queued");
 });
 
 test("configure_worker_incorrectly_is_invalid", async (t) => {

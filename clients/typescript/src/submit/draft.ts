@@ -11,7 +11,7 @@ import {
 } from "../definition.js";
 import { Job } from "../job.js";
 import { encodeJson, isRecord } from "../json.js";
-import { checkOptionNames, invalid } from "../validate.js";
+import { checkOptionNames, checkRange, invalid } from "../validate.js";
 
 /** A job on its way to the cluster, with the definition's defaults applied. */
 export interface JobDraft extends JobOptions {
@@ -72,6 +72,8 @@ export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
     depends: draft.dependsOn?.map((dependency) => encodeDependency(dependency, offsetOf)),
     lease_ms: draft.leaseMs,
     rerun_on_loss: draft.rerunOnLoss,
+    timeout_s: encodeSeconds("timeLimitMs", draft.timeLimitMs),
+    grace_s: encodeSeconds("gracePeriodMs", draft.gracePeriodMs),
     meta: Object.keys(draft.meta).length > 0 ? draft.meta : undefined,
     ...draft.spec,
   };
@@ -90,6 +92,10 @@ function encodeBackoff(backoff: NonNullable<JobOptions["backoff"]>): object {
   if (!isRecord(backoff)) throw invalid("backoff", "expected an object such as { baseMs: 1000, capMs: 60000 }");
   checkOptionNames(backoff, ["baseMs", "capMs"]);
   return { base_ms: backoff.baseMs, cap_ms: backoff.capMs };
+}
+
+function encodeSeconds(option: string, ms: number | undefined): number | undefined {
+  return ms === undefined ? undefined : checkRange(option, ms, 0, Number.MAX_SAFE_INTEGER) / 1_000;
 }
 
 function encodeDate(date: Date): number {

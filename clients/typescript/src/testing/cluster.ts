@@ -4,12 +4,22 @@ import { RaftqError } from "../errors.js";
 import { copyJson, decodeJson } from "../json.js";
 import { onAbort } from "../signals.js";
 import type { Call, Transport } from "../transport/call.js";
-import type { ItemResult, SubmitResult, WireGroup, WireSchedule } from "../wire.js";
+import type {
+  Capabilities,
+  ClaimResponse,
+  ItemResult,
+  StopList,
+  SubmitResult,
+  WireGroup,
+  WireSchedule,
+} from "../wire.js";
 import { toWireGroup } from "./groups.js";
 import { warnAboutFields, warnAboutSpec } from "./ignored-options.js";
 import { isActive, type Spec, type StoredJob, toWireJob } from "./job.js";
 import { listStoredJobs } from "./listing.js";
 import { type Claim, JobStore, type LeaseItem } from "./store.js";
+
+const CAPABILITIES: Capabilities = { offers: true, stop_requests: true, release_causes: true };
 
 interface Batch {
   jobs: Spec[];
@@ -25,7 +35,9 @@ export class MemoryCluster implements Transport {
   readonly #schedules = new Map<string, StoredSchedule>();
   readonly #responsesByKey = new Map<string, { request: string; response: unknown }>();
   /** The workers that wait for a job. */
-  readonly #pollingWorkers = new Set<string>();
+  readonly #offeringWorkers = new Set<string>();
+  /** The latest stop requests of each worker, as JSON, and their version. */
+  readonly #stopVersions = new Map<string, { json: string; version: number }>();
   /** Each function checks the condition of one pending `#until`. */
   readonly #waiters = new Set<() => void>();
 
@@ -50,7 +62,7 @@ export class MemoryCluster implements Transport {
   /** Resolves when no job is running and each of the workers waits for a job. */
   async untilIdle(workerIds: string[], signal: AbortSignal): Promise<void> {
     const isIdle = (): boolean =>
-      workerIds.every((id) => this.#pollingWorkers.has(id)) && ![...this.store.jobs.values()].some(isActive);
+      workerIds.every((id) => this.#offeringWorkers.has(id)) && ![...this.store.jobs.values()].some(isActive);
     // An earlier waiter can become idle before a later waiter claims a job, so the condition is checked again.
     while (!isIdle()) await this.#until(() => isIdle() || undefined, signal);
   }
@@ -64,9 +76,10 @@ export class MemoryCluster implements Transport {
     const [resource, name, action] = path.split("/").slice(2);
     const body = decodeJson(call.settings.body ?? "null");
     const verb = action ?? call.method;
-    if (resource === "claim") return this.#poll(body as Claim, signal);
+    const query = new URLSearchParams(queryText);
+    if (resource === "claim") return this.#claim(body as Claim, signal);
     if (resource === "leases") return this.#applyLeases(body as { items: LeaseItem[]; claim?: Claim });
-    if (resource === "workers") return {};
+    if (resource === "workers") return this.#routeWorker(decodeURIComponent(name ?? ""), verb, { query, signal });
     if (resource === "groups") {
       const read = (): WireGroup => this.#readGroup(decodeURIComponent(name ?? ""));
       return call.settings.waitMs ? this.#until(() => (read().settled ? read() : undefined), signal) : read();
@@ -76,7 +89,6 @@ export class MemoryCluster implements Transport {
         ? { schedules: [...this.#schedules.values()] }
         : this.#routeSchedule(decodeURIComponent(name), verb, body);
     }
-    const query = new URLSearchParams(queryText);
     if (name === undefined) {
       return call.isWrite ? { results: this.#submit(body as Batch) } : listStoredJobs(this.store.jobs.values(), query);
     }
@@ -102,6 +114,28 @@ export class MemoryCluster implements Transport {
       this.store.jobs.delete(job.id);
     }
     return toWireJob(job);
+  }
+
+  #routeWorker(
+    id: string,
+    verb: string,
+    request: { query: URLSearchParams; signal: AbortSignal | undefined },
+  ): unknown {
+    if (verb === "offers") return { withdrawn: Number(this.#offeringWorkers.delete(id)) };
+    if (verb !== "stops") return {};
+    return this.#until(() => {
+      const list = this.#readStops(id);
+      return list.version === Number(request.query.get("since")) ? undefined : list;
+    }, request.signal);
+  }
+
+  #readStops(worker: string): StopList {
+    const stops = this.store.stopRequests(worker);
+    const json = JSON.stringify(stops);
+    const previous = this.#stopVersions.get(worker) ?? { json: "[]", version: 0 };
+    const version = previous.version + (json === previous.json ? 0 : 1);
+    this.#stopVersions.set(worker, { json, version });
+    return { version, stops };
   }
 
   #readGroup(name: string): WireGroup {
@@ -149,18 +183,23 @@ export class MemoryCluster implements Transport {
 
   #applyLeases({ items, claim }: { items: LeaseItem[]; claim?: Claim }): unknown {
     const results = items.map((item) => toItemResult(() => this.store.applyLeaseItem(item)));
-    return { results, jobs: claim ? this.store.claim(claim) : [] };
+    return { results, jobs: claim ? this.store.claim(claim) : [], capabilities: CAPABILITIES };
   }
 
-  async #poll(claim: Claim, signal: AbortSignal | undefined): Promise<unknown> {
-    this.#pollingWorkers.add(claim.worker.id);
+  /** A waiting claim has no time limit. It ends with a job or a withdrawal. */
+  async #claim(claim: Claim, signal: AbortSignal | undefined): Promise<ClaimResponse> {
+    if (!claim.wait_ms) return { jobs: this.store.claim(claim), capabilities: CAPABILITIES };
+    const { id } = claim.worker;
+    this.#offeringWorkers.add(id);
     try {
-      return await this.#until(() => {
-        const jobs = this.store.claim(claim);
-        return jobs.length > 0 ? { jobs } : undefined;
+      const jobs = await this.#until(() => {
+        if (!this.#offeringWorkers.has(id)) return [];
+        const grants = this.store.claim(claim);
+        return grants.length > 0 ? grants : undefined;
       }, signal);
+      return { jobs, capabilities: CAPABILITIES };
     } finally {
-      this.#pollingWorkers.delete(claim.worker.id);
+      this.#offeringWorkers.delete(id);
     }
   }
 

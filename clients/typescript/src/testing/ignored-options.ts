@@ -12,6 +12,8 @@ const SIMULATED_FIELDS: Record<keyof Spec, true> = {
   backoff: true,
   on_failure: true,
   rerun_on_loss: true,
+  timeout_s: true,
+  grace_s: true,
   delay_ms: true,
   run_at_ms: true,
   unique: true,

@@ -14,9 +14,6 @@ import { unsupportedError } from "./listing.js";
 
 export { type NodeOptions, startNode, type TestNode } from "./node.js";
 
-/** Lets a handler see a cancellation almost immediately. */
-const HEARTBEAT_MS = 10;
-
 /** A `Raftq` that keeps its jobs in memory. Delays and backoff use a simulated clock that only `advance` moves. */
 export class TestRaftq extends Raftq {
   readonly #cluster: MemoryCluster;
@@ -29,7 +26,7 @@ export class TestRaftq extends Raftq {
         transport: cluster,
         runKeeper: (settings, port) => {
           warnAboutFields({ lease_ms: settings.leaseMs });
-          return new LeaseKeeper(cluster, { ...settings, heartbeatMs: HEARTBEAT_MS }, port).run();
+          return new LeaseKeeper(cluster, settings, port).run();
         },
       },
     );
@@ -66,7 +63,7 @@ export class TestRaftq extends Raftq {
     }
   }
 
-  /** Moves the simulated clock forward, which queues the delayed jobs that become due. */
+  /** Moves the simulated clock forward, which queues the delayed jobs that become due and counts toward time limits. */
   advance(ms: number): void {
     this.#cluster.store.advance(checkRange("ms", ms, 0, Number.MAX_SAFE_INTEGER));
     this.#cluster.notify();

@@ -17,6 +17,8 @@ export interface Spec {
   backoff?: { base_ms?: number; cap_ms?: number };
   on_failure?: "bury" | "error";
   rerun_on_loss?: boolean;
+  timeout_s?: number;
+  grace_s?: number;
   delay_ms?: number;
   run_at_ms?: number;
   unique?: string;
@@ -47,6 +49,10 @@ export interface StoredJob {
   attempts: number;
   failures: number;
   lease?: number;
+  /** The worker that holds or last held the lease. */
+  worker?: string;
+  /** When the running attempt reaches its time limit, on the simulated clock. */
+  timesOutAt?: number;
   result?: unknown;
   failReason?: string | undefined;
   error?: string | undefined;

@@ -3,7 +3,8 @@
 import type { ConflictPolicy } from "../definition.js";
 import { RaftqError } from "../errors.js";
 import { invalid } from "../validate.js";
-import type { Grant, JobStatus, SubmitOutcome, Submitted } from "../wire.js";
+import type { Grant, JobStatus, StopList, SubmitOutcome, Submitted } from "../wire.js";
+import type { ReleaseCause, StopCause } from "../worker/protocol.js";
 import { countMembers, isGroupDependencyMet } from "./groups.js";
 import { warnAboutSpec } from "./ignored-options.js";
 import { awaitsRetry, isActive, isFinal, isWaiting, type Spec, type StoredJob } from "./job.js";
@@ -20,12 +21,15 @@ export interface Claim {
   kinds: string[];
   max: number;
   start?: boolean;
+  start_rerunnable?: boolean;
+  wait_ms?: number;
 }
 
 export interface LeaseItem {
   job: number;
   lease: number;
   do: "start" | "touch" | "finish" | "release";
+  cause?: ReleaseCause;
   outcome?: "success" | "failure";
   result?: unknown;
   remove?: boolean;
@@ -94,7 +98,7 @@ export class JobStore {
     return this.#where((job) => job.spec.groups?.includes(group) ?? false);
   }
 
-  claim({ queues, kinds, max, start }: Claim): Grant[] {
+  claim({ worker, queues, kinds, max, start, start_rerunnable }: Claim): Grant[] {
     const ready = this.#where(
       (job) => job.status === "queued" && queues.includes(job.queue) && kinds.includes(job.spec.kind),
     );
@@ -104,9 +108,10 @@ export class JobStore {
       if (needsResources(job.spec) || !this.#limits.allows(job, this.#where(isActive), this.#clock)) continue;
       this.#limits.recordClaim(job, this.#clock);
       job.lease = this.#nextLease++;
-      if (start) job.attempts += 1;
-      this.#setStatus(job, start ? "running" : "reserved");
-      const { name = null, meta = null, kind, args, tenant, retries = 0 } = job.spec;
+      job.worker = worker.id;
+      if (start || (start_rerunnable && job.spec.rerun_on_loss !== false)) this.#start(job);
+      else this.#setStatus(job, "reserved");
+      const { name = null, meta = null, kind, args, tenant, retries = 0, timeout_s, grace_s } = job.spec;
       const { id, queue, checkpoint, failures, scheduledAt } = job;
       grants.push({
         job: {
@@ -119,8 +124,10 @@ export class JobStore {
           retries,
           scheduled_at: scheduledAt,
           ...(tenant && { tenant }),
+          ...(grace_s !== undefined && { grace_ms: grace_s * 1_000 }),
         },
-        op: { kind, args, attempts: job.attempts },
+        op: { kind, args, attempts: job.attempts, ...(timeout_s && { timeout_ms: timeout_s * 1_000 }) },
+        started: job.status === "running",
         lease: job.lease,
         lease_ms: LEASE_MS,
       });
@@ -128,17 +135,22 @@ export class JobStore {
     return grants;
   }
 
-  applyLeaseItem(item: LeaseItem): { cancel: string } {
+  applyLeaseItem(item: LeaseItem): { cancel: string; stop?: StopCause } {
     const job = this.get(item.job);
     if (job.lease !== item.lease || !isActive(job))
       throw new RaftqError("stale_lease", `cannot update job ${job.id}: its lease has ended`);
     if (item.do === "touch") this.#touch(job, item);
     else if (item.do !== "start") this.#endLease(job, item);
-    else if (job.status === "reserved") {
-      job.attempts += 1;
-      this.#setStatus(job, "running");
-    }
-    return { cancel: job.status === "canceling" ? "kill" : "none" };
+    else if (job.status === "reserved") this.#start(job);
+    const stop = this.#stopCauseOf(job);
+    return stop ? { cancel: "term", stop } : { cancel: "none" };
+  }
+
+  stopRequests(worker: string): StopList["stops"] {
+    return this.#where((job) => job.worker === worker).flatMap((job) => {
+      const stop = this.#stopCauseOf(job);
+      return stop && job.lease !== undefined ? [{ lease: job.lease, stop }] : [];
+    });
   }
 
   cancel(job: StoredJob, { kill }: { kill: boolean }): void {
@@ -209,6 +221,17 @@ export class JobStore {
     }
   }
 
+  #start(job: StoredJob): void {
+    job.attempts += 1;
+    job.timesOutAt = this.#clock + (job.spec.timeout_s || Infinity) * 1_000;
+    this.#setStatus(job, "running");
+  }
+
+  #stopCauseOf({ status, timesOutAt = Infinity }: StoredJob): StopCause | undefined {
+    if (status === "canceling") return "canceled";
+    return status === "running" && this.#clock >= timesOutAt ? "timeout" : undefined;
+  }
+
   #touch(job: StoredJob, { progress, checkpoint, log = [] }: LeaseItem): void {
     job.progress = progress ?? job.progress;
     job.checkpoint = checkpoint ?? job.checkpoint;
@@ -218,10 +241,16 @@ export class JobStore {
   }
 
   #endLease(job: StoredJob, item: LeaseItem): void {
-    if (job.status === "canceling") {
+    const stop = this.#stopCauseOf(job);
+    if (item.cause === "unstarted" && job.status === "running") job.attempts -= 1;
+    if (stop === "canceled") {
       this.#setStatus(job, "canceled");
+    } else if (stop === "timeout" && (item.outcome === "failure" || item.cause === "interrupted")) {
+      job.failReason = "time";
+      job.error = item.error;
+      this.#fail(job, item);
     } else if (item.do === "release") {
-      this.#release(job, item.delay_ms ?? 0);
+      this.#release(job, item);
       if (item.delay_limit) this.#limits.delay(job, item.delay_limit.name, this.#clock + item.delay_limit.delay_ms);
     } else {
       job.result = item.result;
@@ -241,9 +270,9 @@ export class JobStore {
     else this.#requeue(job, item.delay_ms ?? Math.min(base_ms * 2 ** (job.failures - 1), cap_ms));
   }
 
-  /** A started job that must not run twice is treated as lost. */
-  #release(job: StoredJob, delayMs: number): void {
-    if (job.status === "reserved" || job.spec.rerun_on_loss !== false) return this.#requeue(job, delayMs);
+  /** An interrupted job that must not run twice is treated as lost. */
+  #release(job: StoredJob, { cause, delay_ms = 0 }: LeaseItem): void {
+    if (cause !== "interrupted" || job.spec.rerun_on_loss !== false) return this.#requeue(job, delay_ms);
     job.failReason = "lost_contact";
     job.error = undefined;
     this.#giveUp(job);

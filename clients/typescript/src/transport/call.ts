@@ -28,6 +28,8 @@ export class Call {
   uncertain = false;
   /** Whether the last send failed because its deadline passed, rather than because of a final response. */
   expired = false;
+  /** Set when the caller needs only the response to a try that was already sent. */
+  isUnwanted = false;
 
   constructor(
     readonly method: Method,
@@ -48,6 +50,11 @@ export class Call {
 
   get isWrite(): boolean {
     return this.method !== "GET";
+  }
+
+  /** Whether a further try is pointless, because the call is unwanted and no earlier try was applied. */
+  get isAbandoned(): boolean {
+    return this.isUnwanted && !this.uncertain;
   }
 }
 

@@ -87,7 +87,7 @@ export class Connection implements Transport {
         backoffMs = Math.min(backoffMs * 2, MAX_BACKOFF_MS);
       }
       signal?.throwIfAborted();
-      if (deadline - monotonicNow() < MIN_TRY_MS) {
+      if (deadline - monotonicNow() < MIN_TRY_MS || call.isAbandoned) {
         call.expired = true;
         throw call.uncertain ? new OutcomeUnknownError(call.key ?? "", reported) : reported;
       }

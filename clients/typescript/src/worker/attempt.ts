@@ -92,11 +92,13 @@ export class Attempt implements ActiveJob {
 
   /** Never rejects. A job that was aborted while waiting for the event loop is released without running. */
   async execute(registration: Registration | undefined, middleware: readonly WorkerMiddleware[]): Promise<Outcome> {
-    if (this.#abortReason || !registration) return { type: "release" };
+    if (this.#abortReason || !registration) return { type: "release", cause: "unstarted" };
     try {
       return this.#toSuccess(await runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration)));
     } catch (error) {
       this.failureCause = error;
+      // The handler might have blocked the event loop past its time limit.
+      this.#link.receivePending();
       return this.#toFailure(error);
     } finally {
       this.#finished = true;
@@ -128,12 +130,16 @@ export class Attempt implements ActiveJob {
   }
 
   #toFailure(error: unknown): Outcome {
-    if (error instanceof Snooze) return { type: "release", delayMs: error.delayMs, limit: error.limit };
-    const failure = { type: "failure", reason: "error", error: describeError(error), retryable: true } as const;
+    const timedOut = this.#abortReason?.cause === "timeout";
+    if (error instanceof Snooze && !timedOut) {
+      return { type: "release", cause: "snoozed", delayMs: error.delayMs, limit: error.limit };
+    }
+    const reason = timedOut ? "time" : "error";
+    const failure = { type: "failure", reason, error: describeError(error), retryable: true } as const;
     if (error instanceof PermanentError) return { ...failure, retryable: false };
     if (error instanceof RetryError) return { ...failure, delayMs: error.delayMs };
     // Libraries wrap an abort in errors of their own, so any other error after an abort is attributed to the abort.
-    return this.#abortReason ? { type: "release" } : failure;
+    return this.#abortReason && !timedOut ? { type: "release", cause: "interrupted" } : failure;
   }
 
   #sendJson(type: keyof typeof MAX_BYTES, value: unknown): void {

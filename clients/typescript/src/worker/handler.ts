@@ -22,10 +22,10 @@ export interface ActiveJob<Payload = unknown> {
   readonly lease: number;
   /** The last value that an earlier attempt passed to `saveCheckpoint`, or `null`. */
   readonly checkpoint: unknown;
-  /** Aborts with a `JobAbortedError` when the job is canceled, the lease is lost, or the worker shuts down. */
+  /** Aborts with a `JobAbortedError` after a cancellation, at the time limit, after a lost lease, or at a shutdown. */
   readonly signal: AbortSignal;
 
-  /** Like `signal.throwIfAborted()`, but also detects a cancellation or a lost lease while the event loop is blocked. */
+  /** Like `signal.throwIfAborted()`, but also works while the event loop is blocked. */
   readonly throwIfAborted: () => void;
   /** Publishes a JSON value of up to 4 KiB. Frequent calls are cheap, because only the latest value is sent. */
   readonly progress: (value: unknown) => void;

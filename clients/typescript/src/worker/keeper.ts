@@ -2,8 +2,8 @@
  * The lease keeper claims jobs, renews their leases and reports their outcomes.
  *
  * Every event schedules `#step`, which sends all lease calls that are due in one request. A request that reports
- * outcomes also claims jobs for the slots that it frees, so a busy worker needs one round trip for each batch. A long
- * poll runs only for the slots that remain free.
+ * outcomes also claims jobs for the slots that it frees, so a busy worker needs one round trip for each batch. An
+ * offer is open only for the slots that remain free.
  */
 
 import type { MessagePort } from "node:worker_threads";
@@ -15,8 +15,11 @@ import type { Transport } from "../transport/call.js";
 import { FIRST_TRY_MS } from "../transport/connection.js";
 import { MAX_TIMER_MS } from "../validate.js";
 import { errorFromWire, type Grant, type LeaseResult, type WireError } from "../wire.js";
+import { Handoff } from "./handoff.js";
 import { Lease } from "./lease.js";
-import type { KeeperMessage, KeeperSettings, SessionMessage } from "./protocol.js";
+import type { KeeperMessage, KeeperSettings, Outcome, SessionMessage, StopCause } from "./protocol.js";
+import { StopWatcher } from "./stop-watcher.js";
+import { Watchdog } from "./watchdog.js";
 import { WorkerApi } from "./worker-api.js";
 
 const MAX_IN_FLIGHT = 2;
@@ -24,20 +27,27 @@ const MAX_IN_FLIGHT = 2;
 const MAX_IN_FLIGHT_WITH_RENEWALS = 4;
 const MAX_CLAIM_JOBS = 1_000;
 const MIN_FIRST_TRY_MS = 500;
-const POLL_RETRY_MS = 1_000;
+const MIN_RETRY_ROUND_MS = 10_000;
+const CLAIM_RETRY_MS = 1_000;
+const UNSTARTED: Outcome = { type: "release", cause: "unstarted" };
 
 export class LeaseKeeper {
   readonly #api: WorkerApi;
+  readonly #stops: StopWatcher;
+  readonly #handoff: Handoff;
+  readonly #watchdog = new Watchdog();
   readonly #leases = new Map<number, Lease>();
-  readonly #stopping = new AbortController();
   readonly #exiting = new AbortController();
   #outbox: KeeperMessage[] = [];
   #nextSlot = 1;
   /** The slots that claims in flight might fill. */
   #claimedSlots = 0;
   #requestsInFlight = 0;
-  #polling = false;
-  #pollAborted = false;
+  /** Set while a claim without lease calls is in flight. Aborting withdraws that claim. */
+  #offer: AbortController | undefined;
+  /** The phase is `stopped` once the session knows that no further job has to run. */
+  #phase: "working" | "stopping" | "stopped" = "working";
+  #sessionStuck = false;
   /** When to give up on the pending outcomes. Set when the session closes. */
   #closeDeadline: number | undefined;
   #stepScheduled = false;
@@ -48,7 +58,13 @@ export class LeaseKeeper {
     private readonly settings: KeeperSettings,
     private readonly port: MessagePort,
   ) {
-    this.#api = new WorkerApi(transport, settings);
+    this.#api = new WorkerApi(transport, settings, this.#exiting.signal);
+    this.#handoff = new Handoff(settings.handoff);
+    const listener = {
+      onPolled: () => this.#applyStopRequests(),
+      onError: (error: unknown) => this.#report("warning", "watch for canceled jobs", error),
+    };
+    this.#stops = new StopWatcher(this.#api, listener, this.#exiting.signal);
   }
 
   /** Runs until the session has closed and all outcomes are reported. */
@@ -58,36 +74,42 @@ export class LeaseKeeper {
       this.#scheduleStep();
     });
     this.#scheduleStep();
-    await this.#api.stayRegistered(this.#exiting.signal);
-    if (this.#pollAborted) await this.#api.releaseReserved();
+    await this.#api.stayRegistered();
     this.port.close();
   }
 
+  get #wantsJobs(): boolean {
+    return this.#phase === "working" && !this.#sessionStuck;
+  }
+
   #receive(message: SessionMessage): void {
+    if (message.type === "pong") return this.#watchdog.recordPong();
     if (message.type === "stop") return this.#stop();
     if (message.type === "close") return this.#close(message.abandoned);
     const lease = this.#leases.get(message.slot);
     if (!lease) return;
-    if (message.type === "outcome") {
-      lease.running = false;
-      lease.outcome = message.outcome;
-      if (lease.lost) this.#leases.delete(lease.slot);
-    } else if (message.type === "log") lease.appendLog(message.text);
+    if (message.type === "outcome") this.#complete(lease, message.outcome);
+    else if (message.type === "log") lease.appendLog(message.text);
     else if (message.type === "progress") lease.setProgress(message.json);
     else lease.setCheckpoint(message.json);
   }
 
   #stop(): void {
-    this.#stopping.abort();
-    for (const lease of this.#leases.values()) if (!lease.running) lease.outcome ??= { type: "release" };
+    if (this.#phase === "working") this.#phase = "stopping";
+    this.#stopClaiming();
+  }
+
+  #stopClaiming(): void {
+    this.#offer?.abort();
+    for (const lease of this.#leases.values()) this.#dispatch(lease);
   }
 
   #close(abandoned: number[]): void {
     this.#closeDeadline = monotonicNow() + this.settings.timeoutMs;
     // A job whose handler is still running must not be released, so its lease is left to expire.
     for (const slot of abandoned) this.#leases.delete(slot);
-    // Any other running job was still on its way to the session.
-    for (const lease of this.#leases.values()) lease.running = false;
+    // Any other running job was still on its way to the session, which starts no more handlers.
+    for (const lease of this.#leases.values()) if (lease.running) this.#complete(lease, UNSTARTED);
     this.#stop();
   }
 
@@ -102,9 +124,18 @@ export class LeaseKeeper {
 
   #step(): void {
     const now = monotonicNow();
-    for (const lease of this.#leases.values()) if (now >= expiryOf(lease)) this.#lose(lease);
+    this.#watchSession(now);
+    for (const lease of this.#leases.values()) {
+      if (now >= lease.timesOutAt) this.#requestStop(lease, "timeout");
+      if (now >= lease.lostAt) this.#lose(lease, "expired");
+    }
     while (this.#sendDueCalls(now));
-    if (!this.#polling && this.#claimableSlots() > 0) void this.#poll();
+    if (!this.#offer && this.#claimableSlots() > 0) void this.#claim();
+    if (this.#leases.size > 0 && this.#api.capabilities.stop_requests) this.#stops.watch();
+    if (this.#phase === "stopping" && !this.#mightHaveToRunJob()) {
+      this.#phase = "stopped";
+      this.#outbox.push({ type: "stopped" });
+    }
 
     clearTimeout(this.#timer);
     if (this.#shouldExit(now)) this.#exiting.abort();
@@ -113,9 +144,29 @@ export class LeaseKeeper {
     this.#outbox = [];
   }
 
+  /** While the application's event loop is stuck, other workers get the jobs that this worker has not started. */
+  #watchSession(now: number): void {
+    if (this.#watchdog.takePing(now)) this.#outbox.push({ type: "ping" });
+    const wasStuck = this.#sessionStuck;
+    this.#sessionStuck = this.#watchdog.isStuck(now);
+    if (wasStuck || !this.#sessionStuck) return;
+    this.#stopClaiming();
+    if (!this.#api.capabilities.release_causes) return;
+    const firstRevoked = this.#handoff.revokeUndecided();
+    for (const lease of this.#leases.values()) {
+      if (lease.ticket !== undefined && lease.ticket >= firstRevoked) this.#complete(lease, UNSTARTED);
+    }
+  }
+
+  /** Without release causes, a job that a request in flight starts cannot be returned. */
+  #mightHaveToRunJob(): boolean {
+    if (this.#api.capabilities.release_causes) return false;
+    return this.#offer !== undefined || [...this.#leases.values()].some((lease) => !lease.running);
+  }
+
   #shouldExit(now: number): boolean {
     if (this.#closeDeadline === undefined) return false;
-    if (now < this.#closeDeadline) return this.#leases.size === 0 && this.#requestsInFlight === 0 && !this.#polling;
+    if (now < this.#closeDeadline) return this.#leases.size === 0 && this.#requestsInFlight === 0 && !this.#offer;
     for (const { grant } of this.#leases.values()) {
       const cause = new RaftqError(
         "timeout",
@@ -128,16 +179,16 @@ export class LeaseKeeper {
 
   /** A call that is already due waits for a request in flight, and the end of that request schedules a step. */
   #nextWakeUp(now: number): number {
-    let next = this.#closeDeadline ?? Infinity;
+    let next = Math.min(this.#closeDeadline ?? Infinity, this.#sessionStuck ? Infinity : this.#watchdog.wakeUpAt);
     for (const lease of this.#leases.values()) {
-      for (const time of [lease.dueAt, lease.renewalDueAt, expiryOf(lease)])
+      for (const time of [lease.dueAt, lease.renewalDueAt, lease.lostAt, lease.timesOutAt])
         if (time > now) next = Math.min(next, time);
     }
     return next;
   }
 
   #claimableSlots(): number {
-    if (this.#stopping.signal.aborted) return 0;
+    if (!this.#wantsJobs) return 0;
     return Math.min(this.settings.concurrency - this.#leases.size - this.#claimedSlots, MAX_CLAIM_JOBS);
   }
 
@@ -157,10 +208,10 @@ export class LeaseKeeper {
     const items: string[] = [];
     let bytes = 0;
     for (const lease of candidates.slice(0, MAX_BATCH_ITEMS)) {
-      const item = lease.takeCall(now);
+      const item = lease.takeCall(now, this.#api.capabilities);
       bytes += Buffer.byteLength(item);
       if (batch.length > 0 && bytes > MAX_BATCH_BYTES) {
-        lease.inFlight = undefined;
+        lease.putBackCall();
         break;
       }
       batch.push(lease);
@@ -172,20 +223,21 @@ export class LeaseKeeper {
 
   async #send(batch: Lease[], items: string[], sentAt: number): Promise<void> {
     const freedSlots = batch.filter((lease) => lease.inFlight === "outcome").length;
-    const canClaim = freedSlots > 0 && !this.#stopping.signal.aborted && !batch[0]?.alone;
+    const canClaim = freedSlots > 0 && this.#wantsJobs && !batch[0]?.alone;
     const claimCount = canClaim ? Math.max(0, Math.min(freedSlots + this.#claimableSlots(), MAX_CLAIM_JOBS)) : 0;
     // The finishing leases keep their slots until the response arrives, so only the additional slots are counted.
     const additionalSlots = Math.max(0, claimCount - freedSlots);
     const deadline = Math.max(...batch.map((lease) => lease.callDeadline(sentAt)));
     const shortestIntervalMs = Math.min(...batch.map((lease) => lease.grant.lease_ms / 3));
     const firstTryMs = Math.max(MIN_FIRST_TRY_MS, Math.min(shortestIntervalMs, FIRST_TRY_MS));
+    const roundMs = Math.max(MIN_RETRY_ROUND_MS, shortestIntervalMs * 3);
 
     this.#requestsInFlight += 1;
     this.#claimedSlots += additionalSlots;
     try {
       const { results, grants } = await this.#api.sendLeases(
-        { items, claimCount, deadline, firstTryMs },
-        this.#exiting.signal,
+        { items, claimCount, deadline, roundMs, firstTryMs },
+        (error) => this.#report("warning", "update job leases", error),
       );
       results.forEach((result, index) => this.#applyResult(batch[index], result, sentAt));
       for (const grant of grants) this.#admit(grant, sentAt);
@@ -201,73 +253,107 @@ export class LeaseKeeper {
   #handleRequestError(batch: Lease[], claimCount: number, error: unknown): void {
     if (!hasCode(error, "invalid", "too_large")) {
       this.#report("warning", "update job leases", error);
-      for (const lease of batch) lease.retryLater();
+      const { code } = toWireError(error);
+      for (const lease of batch) if (!lease.retryLater(code)) this.#lose(lease, "revoked");
     } else if (batch.length === 1 && claimCount === 0) {
       this.#applyResult(batch[0], { ok: false, error: toWireError(error) }, 0);
     } else {
       for (const lease of batch) {
-        lease.inFlight = undefined;
+        lease.putBackCall();
         lease.isSuspect = true;
       }
     }
   }
 
   #applyResult(lease: Lease | undefined, result: LeaseResult, sentAt: number): void {
-    if (!lease || lease.lost || !this.#leases.has(lease.slot)) return;
-    const wasCanceled = lease.canceled;
+    if (!lease || !this.#leases.has(lease.slot)) return;
+    const previousStop = lease.stopCause;
     const event = lease.applyResult(result, sentAt);
     if (event.type === "done") this.#leases.delete(lease.slot);
-    else if (event.type === "lost") this.#lose(lease);
+    else if (event.type === "lost") this.#lose(lease, "revoked");
     else if (event.type === "rejected")
       this.#report("warning", `update job ${lease.grant.job.id}`, errorFromWire(event.error));
     else if (!lease.running) this.#dispatch(lease);
-    else if (lease.canceled && !wasCanceled) this.#outbox.push({ type: "abort", slot: lease.slot, cause: "canceled" });
+    else if (lease.stopCause && !previousStop) this.#abort(lease, lease.stopCause);
   }
 
-  async #poll(): Promise<void> {
-    const { signal } = this.#stopping;
+  async #claim(): Promise<void> {
     const count = this.#claimableSlots();
-    this.#polling = true;
+    const { signal } = (this.#offer = new AbortController());
     this.#claimedSlots += count;
     try {
-      const grants = await this.#api.poll(count, signal, (error) => this.#report("warning", "claim jobs", error));
-      for (const grant of grants) this.#admit(grant);
+      const onOutage = (error: unknown): void => this.#report("warning", "claim jobs", error);
+      const { grants, grantedAt } = await this.#api.claim(count, signal, onOutage);
+      for (const grant of grants) this.#admit(grant, grantedAt);
     } catch (error) {
-      if (signal.aborted) {
-        this.#pollAborted = true;
-      } else if (hasCode(error, "invalid", "unauthorized", "forbidden", "tls_required")) {
+      if (hasCode(error, "invalid", "unauthorized", "forbidden", "tls_required")) {
         this.#report("fatal", "claim jobs", error);
         this.#stop();
       } else {
         this.#report("warning", "claim jobs", error);
-        await pause(POLL_RETRY_MS, signal);
+        await pause(CLAIM_RETRY_MS, signal);
       }
     } finally {
-      this.#polling = false;
+      this.#offer = undefined;
       this.#claimedSlots -= count;
       this.#scheduleStep();
     }
   }
 
-  #admit(grant: Grant, startedAt?: number): void {
-    const lease = new Lease(this.#nextSlot++, grant, this.settings, startedAt);
+  #admit(grant: Grant, grantedAt: number): void {
+    const lease = new Lease(this.#nextSlot++, grant, this.settings, grantedAt);
     this.#leases.set(lease.slot, lease);
+    const cause = this.#stops.causeOf(grant.lease);
+    if (cause) lease.requestStop(cause);
     this.#dispatch(lease);
   }
 
+  /** Sends a job that has not run to the session, returns it to the cluster, or leaves it waiting for its `start`. */
   #dispatch(lease: Lease): void {
+    if (lease.running || lease.outcome || lease.inFlight) return;
     const { slot, grant, attempt } = lease;
-    if (this.#stopping.signal.aborted || lease.canceled) lease.outcome ??= { type: "release" };
-    else if (lease.tryRun(monotonicNow())) this.#outbox.push({ type: "run", slot, grant, attempt });
+    const isReturnable = !lease.started || this.#api.capabilities.release_causes === true;
+    if (lease.stopCause || this.#closeDeadline !== undefined || (isReturnable && !this.#wantsJobs)) {
+      this.#complete(lease, UNSTARTED);
+    } else if (lease.tryRun(monotonicNow())) {
+      lease.ticket = this.#handoff.issue();
+      this.#outbox.push({ type: "run", slot, ticket: lease.ticket, grant, attempt, isReturnable });
+    }
+  }
+
+  #complete(lease: Lease, outcome: Outcome): void {
+    lease.running = false;
+    lease.timesOutAt = Infinity;
+    lease.outcome ??= outcome;
+    if (lease.end === "revoked") this.#leases.delete(lease.slot);
+  }
+
+  #applyStopRequests(): void {
+    for (const lease of this.#leases.values()) {
+      const cause = this.#stops.causeOf(lease.grant.lease);
+      if (cause) this.#requestStop(lease, cause);
+    }
+    this.#scheduleStep();
+  }
+
+  #requestStop(lease: Lease, cause: StopCause): void {
+    if (!lease.stopCause) this.#abort(lease, cause);
+    lease.requestStop(cause);
   }
 
   /** A lost job keeps its slot until its handler returns. */
-  #lose(lease: Lease): void {
-    lease.lost = true;
-    if (lease.running) this.#outbox.push({ type: "abort", slot: lease.slot, cause: "lost" });
-    else this.#leases.delete(lease.slot);
+  #lose(lease: Lease, end: "expired" | "revoked"): void {
+    const wasReported = lease.end === "expired";
+    lease.end = end;
+    this.#abort(lease, "lost");
+    if (!lease.running) this.#leases.delete(lease.slot);
+    if (wasReported) return;
     const cause = new RaftqError("lease_lost", "the lease expired or was revoked; the job might run again");
     this.#report("warning", `complete job ${lease.grant.job.id}`, cause);
+  }
+
+  #abort({ running, slot }: Lease, cause: StopCause | "lost"): void {
+    if (running) this.#outbox.push({ type: "abort", slot, cause });
   }
 
   #report(type: "warning" | "fatal", action: string, cause: unknown): void {
@@ -275,11 +361,6 @@ export class LeaseKeeper {
     this.#outbox.push({ type, error: { ...error, message: `cannot ${action}: ${error.message}` } });
     this.#scheduleStep();
   }
-}
-
-/** When to declare the lease lost. If no handler is running, a call in flight can still settle the job. */
-function expiryOf(lease: Lease): number {
-  return lease.lost || (lease.inFlight && !lease.running) ? Infinity : lease.expiresAt;
 }
 
 function toWireError(error: unknown): WireError {

@@ -1,15 +1,17 @@
 /** The state of one claimed job: which lease call is due next, and what each result means. This module does no I/O. */
 
 import { monotonicNow } from "../timers.js";
-import type { Grant, LeaseResult, WireError } from "../wire.js";
-import type { KeeperSettings, Outcome } from "./protocol.js";
+import type { Capabilities, Grant, LeaseResult, WireError } from "../wire.js";
+import type { KeeperSettings, Outcome, StopCause } from "./protocol.js";
 import { truncate } from "./text.js";
 
 const LOST_CODES = ["stale_lease", "not_claimed", "not_found", "finished"];
 const REJECTED_CODES = ["invalid", "too_large", "conflict", "aborted"];
+const DENIED_CODES = ["unauthorized", "forbidden", "tls_required"];
 /** Limits how often one job sends progress and log lines. */
 const UPDATE_INTERVAL_MS = 250;
 const RETRY_DELAY_MS = 200;
+const RETRY_DELAY_AFTER_EXPIRY_MS = 2_000;
 const MAX_LINES_PER_TOUCH = 200;
 /** Bounds memory during an outage. The server also drops the oldest lines of a long log. */
 const MAX_BUFFERED_LINES = 20_000;
@@ -17,26 +19,38 @@ const MAX_BUFFERED_LINES = 20_000;
 type Verb = "start" | "touch" | "outcome";
 
 /** What the keeper has to do after a lease call. */
-export type LeaseEvent = { type: "renewed" | "done" | "lost" } | { type: "rejected"; error: WireError };
+export type LeaseEvent = { type: "renewed" | "grace_ended" | "done" | "lost" } | { type: "rejected"; error: WireError };
 
 export class Lease {
   readonly attempt: number;
-  /** The local deadline, which never comes after the cluster's deadline while a handler runs. */
+  /** The local deadline, which never comes after the cluster's deadline. It limits only a running handler. */
   expiresAt: number;
-  /** Whether the session has received the job and has not reported an outcome yet. */
+  /** Whether the cluster has started the job. */
+  started: boolean;
+  /** Whether the job was sent to the session, which has not reported an outcome yet. */
   running = false;
-  canceled = false;
-  lost = false;
+  /** The job's ticket in the `Handoff`, once the job is running. */
+  ticket: number | undefined;
+  /** When the running job reaches its time limit, until it has. */
+  timesOutAt = Infinity;
+  stopCause: StopCause | undefined;
+  /**
+   * Why the lease is no longer renewed. The cluster might still accept the outcome after the local deadline has passed
+   * (`expired`) or the grace period has ended, but not after the lease was `revoked`.
+   */
+  end: "expired" | "grace_ended" | "revoked" | undefined;
   outcome: Outcome | undefined;
   /** The call that awaits its result. A lease has at most one call in flight, which keeps its calls in order. */
   inFlight: Verb | undefined;
   /** Set after a merged request was rejected as a whole, to find the call at fault. */
   isSuspect = false;
 
-  #started: boolean;
   #leaseMs: number;
   #renewedAt: number;
   #revalidated = false;
+  /** Whether a result has told the job to stop, which starts the grace period. */
+  #stopConfirmed = false;
+  #touchNeeded = false;
   #notBefore = 0;
   #progress: string | undefined;
   #checkpoint: string | undefined;
@@ -46,18 +60,22 @@ export class Lease {
   /** The encoded update that the cluster has not acknowledged. A retry must repeat the same lines and `log_seq`. */
   #unconfirmedUpdate: string | undefined;
 
-  /** `startedAt` is when a claim with `"start": true` was sent. Without that time, the job needs a `start` call. */
   constructor(
     readonly slot: number,
     readonly grant: Grant,
     private readonly settings: KeeperSettings,
-    startedAt?: number,
+    grantedAt: number,
   ) {
-    this.#started = startedAt !== undefined;
-    this.attempt = grant.op.attempts + (this.#started ? 0 : 1);
+    this.started = grant.started ?? false;
+    this.attempt = grant.op.attempts + (this.started ? 0 : 1);
     this.#leaseMs = grant.lease_ms;
-    this.#renewedAt = startedAt ?? monotonicNow();
-    this.expiresAt = this.#renewedAt + this.#leaseMs;
+    this.#renewedAt = grantedAt;
+    this.expiresAt = grantedAt + this.#leaseMs;
+  }
+
+  /** When to stop the handler because its lease has run out. */
+  get lostAt(): number {
+    return this.running && !this.end ? this.expiresAt : Infinity;
   }
 
   get renewalIntervalMs(): number {
@@ -73,33 +91,37 @@ export class Lease {
     return this.isSuspect || this.#delaysLimit();
   }
 
-  /** When to give up on the next call. A delay of a limit group leaves time for a plain snooze. */
+  /** When to give up on the next call. An outcome has no deadline, but a limit delay leaves time for a plain snooze. */
   callDeadline(now: number): number {
-    if (!this.#delaysLimit()) return this.expiresAt;
-    return now + Math.min((this.expiresAt - now) / 2, this.settings.timeoutMs);
+    if (this.#delaysLimit()) return now + Math.min((this.expiresAt - now) / 2, this.settings.timeoutMs);
+    return this.running ? this.expiresAt : Infinity;
   }
 
   /** When the next call should be sent. */
   get dueAt(): number {
-    if (this.inFlight || this.lost) return Infinity;
-    if (!this.running || this.#unconfirmedUpdate !== undefined) return this.#notBefore;
+    if (this.inFlight || (this.running && this.end)) return Infinity;
+    if (!this.running || this.#touchNeeded || this.#unconfirmedUpdate !== undefined) return this.#notBefore;
     const updateDueAt = this.#lines.length > MAX_LINES_PER_TOUCH ? 0 : this.#updatedAt + UPDATE_INTERVAL_MS;
     return Math.max(this.#notBefore, Math.min(this.renewalDueAt, this.#hasUpdate() ? updateDueAt : Infinity));
   }
 
   /**
-   * Decides whether the handler can start. If a slow response has used up most of the lease, the lease is renewed once
+   * Decides whether the handler can start. If a slow response has used up half of the lease, the lease is renewed once
    * more first.
    */
   tryRun(now: number): boolean {
-    if (!this.#started || this.running || this.outcome) return false;
-    const remainingMs = this.expiresAt - now;
-    this.running = remainingMs > (this.#revalidated ? 0 : this.#leaseMs / 3);
-    if (!this.running && !this.#revalidated) {
-      this.#revalidated = true;
-      this.expiresAt = now + this.#leaseMs;
-    }
+    if (!this.started) return false;
+    this.running = this.expiresAt - now > (this.#revalidated ? 0 : this.#leaseMs / 2);
+    this.#revalidated = true;
+    if (this.running) this.timesOutAt = now + (this.grant.op.timeout_ms ?? Infinity);
     return this.running;
+  }
+
+  /** Records that the job has to stop, and schedules the `touch` that starts its grace period. */
+  requestStop(cause: StopCause): void {
+    this.stopCause ??= cause;
+    this.timesOutAt = Infinity;
+    this.#touchNeeded = !this.#stopConfirmed;
   }
 
   setProgress(json: string): void {
@@ -116,63 +138,83 @@ export class Lease {
   }
 
   /** Returns the next call as JSON, and marks that call as in flight. Updates always precede the outcome. */
-  takeCall(now: number): string {
+  takeCall(now: number, capabilities: Capabilities): string {
     const target = `"job":${this.grant.job.id},"lease":${this.grant.lease}`;
-    this.#unconfirmedUpdate ??= this.#takeUpdate(now);
-    if (this.outcome && this.#unconfirmedUpdate === undefined) {
+    // After a rejected update, a plain touch goes first, so that further rejections cannot cost the lease.
+    if (!this.#touchNeeded || this.outcome) this.#unconfirmedUpdate ??= this.#takeUpdate(now);
+    if (this.outcome && (this.#unconfirmedUpdate === undefined || this.end === "grace_ended")) {
       this.inFlight = "outcome";
-      return `{${target},${encodeOutcome(this.outcome, this.settings)}}`;
+      return `{${target},${encodeOutcome(this.outcome, this.settings, capabilities)}}`;
     }
-    this.inFlight = this.#started ? "touch" : "start";
+    // On a cluster without offers, `start` does not renew the lease of a job that has started.
+    const needsStart = !this.running && !this.outcome && (!this.started || capabilities.offers);
+    this.inFlight = needsStart ? "start" : "touch";
+    this.#touchNeeded = false;
     return `{${target},"do":"${this.inFlight}"${this.#unconfirmedUpdate ?? ""}}`;
+  }
+
+  /** Makes the call that was taken due again, because it was not sent or not applied. */
+  putBackCall(): void {
+    this.inFlight = undefined;
+    this.#touchNeeded = true;
   }
 
   /** Applies the result of the call that was first sent at `sentAt`. */
   applyResult(result: LeaseResult, sentAt: number): LeaseEvent {
-    const verb = this.inFlight;
+    const event = result.ok ? this.#applySuccess(result, sentAt) : this.#applyError(result.error);
     this.inFlight = undefined;
     this.isSuspect = false;
-    if (!result.ok) return this.#applyError(result.error, verb);
-    if (verb === "outcome") return { type: "done" };
-    this.#started = true;
+    return event;
+  }
+
+  /** Schedules a retry of a call that failed. Returns false if the call is still rejected after the lease. */
+  retryLater(code: string): boolean {
+    const now = monotonicNow();
+    const hasExpired = now >= this.expiresAt;
+    const canChange = this.inFlight === "outcome" && this.#delaysLimit();
+    if (canChange && this.outcome?.type === "release") this.outcome = { ...this.outcome, limit: false };
+    this.putBackCall();
+    this.#notBefore = now + (hasExpired ? RETRY_DELAY_AFTER_EXPIRY_MS : Math.min(RETRY_DELAY_MS, this.#leaseMs / 10));
+    return !hasExpired || canChange || !(REJECTED_CODES.includes(code) || DENIED_CODES.includes(code));
+  }
+
+  #applySuccess(result: LeaseResult & { ok: true }, sentAt: number): LeaseEvent {
+    if (this.inFlight === "outcome") return { type: "done" };
+    this.started = true;
     this.#unconfirmedUpdate = undefined;
     this.#leaseMs = result.lease_ms ?? this.#leaseMs;
     this.#renewedAt = sentAt;
     this.expiresAt = sentAt + this.#leaseMs;
-    this.canceled ||= (result.cancel ?? "none") !== "none";
+    if ((result.cancel ?? "none") !== "none") {
+      this.#stopConfirmed = true;
+      this.requestStop(result.stop === "timeout" ? "timeout" : "canceled");
+    }
     return { type: "renewed" };
   }
 
-  /** Schedules a retry of a call that got no result. */
-  retryLater(): void {
-    this.#dropLimitDelay(this.inFlight);
-    this.inFlight = undefined;
-    this.#notBefore = monotonicNow() + Math.min(RETRY_DELAY_MS, this.#leaseMs / 10);
-  }
-
-  #applyError(error: WireError, verb: Verb | undefined): LeaseEvent {
+  #applyError(error: WireError): LeaseEvent {
+    const verb = this.inFlight;
+    if (error.code === "stale_lease" && verb === "touch" && this.stopCause) {
+      this.end = "grace_ended";
+      return { type: "grace_ended" };
+    }
     if (LOST_CODES.includes(error.code)) return { type: "lost" };
-    this.#dropLimitDelay(verb);
     const isRejected = REJECTED_CODES.includes(error.code);
-    if (isRejected && this.#unconfirmedUpdate !== undefined) {
-      // The rejected touch renewed nothing, so an empty update makes a plain touch due immediately.
-      if (this.#unconfirmedUpdate === "") this.retryLater();
-      this.#unconfirmedUpdate = "";
+    if (isRejected && verb === "touch" && this.#unconfirmedUpdate !== undefined) {
+      // The rejected touch renewed nothing.
+      this.#unconfirmedUpdate = undefined;
+      this.#touchNeeded = true;
     } else if (isRejected && verb === "outcome" && this.outcome?.type === "success") {
       const text = truncate(`cannot store the result: ${error.message}`);
       this.outcome = { type: "failure", reason: "invalid_result", error: text, retryable: false };
-    } else {
-      this.retryLater();
+    } else if (!this.retryLater(error.code)) {
+      return { type: "lost" };
     }
     return { type: "rejected", error };
   }
 
   #delaysLimit(): boolean {
     return this.outcome?.type === "release" && Boolean(this.outcome.limit);
-  }
-
-  #dropLimitDelay(failed: Verb | undefined): void {
-    if (failed === "outcome" && this.outcome?.type === "release") this.outcome = { ...this.outcome, limit: false };
   }
 
   #hasUpdate(): boolean {
@@ -195,13 +237,17 @@ export class Lease {
   }
 }
 
-function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings): string {
+function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings, capabilities: Capabilities): string {
   if (outcome.type === "success") {
     return `"do":"finish","outcome":"success","result":${outcome.resultJson}${removeOnSuccess ? ',"remove":true' : ""}`;
   }
   const fields =
     outcome.type === "release"
-      ? { do: "release", delay_limit: encodeLimitDelay(outcome) }
+      ? {
+          do: "release",
+          cause: capabilities.release_causes ? outcome.cause : undefined,
+          delay_limit: encodeLimitDelay(outcome),
+        }
       : {
           do: "finish",
           outcome: "failure",

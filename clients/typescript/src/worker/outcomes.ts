@@ -10,6 +10,7 @@ const ABORT_MESSAGES = {
   canceled: "the job was canceled",
   lost: "the job's lease was lost, so another worker might run the job",
   shutdown: "the worker is shutting down",
+  timeout: "the job exceeded its time limit",
 };
 
 export type AbortCause = keyof typeof ABORT_MESSAGES;

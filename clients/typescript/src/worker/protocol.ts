@@ -19,6 +19,8 @@ export interface KeeperSettings {
   heartbeatMs: number;
   removeOnSuccess: boolean;
   timeoutMs: number;
+  /** The memory of the `Handoff`. */
+  handoff: SharedArrayBuffer;
 }
 
 export interface ThreadData {
@@ -27,22 +29,43 @@ export interface ThreadData {
   port: MessagePort;
 }
 
+/** Why the cluster wants a running job to stop. */
+export type StopCause = "canceled" | "timeout";
+
+export type ReleaseCause = "unstarted" | "snoozed" | "interrupted";
+
 export type Outcome =
   | { type: "success"; resultJson: string }
   | { type: "failure"; reason: string; error: string; retryable: boolean; delayMs?: number }
-  | { type: "release"; delayMs?: number; limit?: string | boolean };
+  | { type: "release"; cause: ReleaseCause; delayMs?: number; limit?: string | boolean };
 
 export type SessionMessage =
   | { type: "progress" | "checkpoint"; slot: number; json: string }
   | { type: "log"; slot: number; text: string }
   | { type: "outcome"; slot: number; outcome: Outcome }
+  /** The event loop has turned since the latest `ping`. */
+  | { type: "pong" }
   /** Stop claiming jobs. */
   | { type: "stop" }
   /** Send the pending outcomes and exit. The handlers in `abandoned` are still running. */
   | { type: "close"; abandoned: number[] };
 
+export interface RunMessage {
+  type: "run";
+  slot: number;
+  /** The job can start only if the `Handoff` accepts this ticket. */
+  ticket: number;
+  grant: Grant;
+  attempt: number;
+  /** False if the cluster would treat the release of this job as an interruption, even before its handler starts. */
+  isReturnable: boolean;
+}
+
 export type KeeperMessage =
-  | { type: "run"; slot: number; grant: Grant; attempt: number }
-  | { type: "abort"; slot: number; cause: "canceled" | "lost" }
+  | RunMessage
+  | { type: "abort"; slot: number; cause: StopCause | "lost" }
+  | { type: "ping" }
+  /** The response to `stop`: no further job has to run. */
+  | { type: "stopped" }
   /** The worker continues after a warning, and stops after a fatal error. */
   | { type: "warning" | "fatal"; error: WireError };

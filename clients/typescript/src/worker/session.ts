@@ -9,7 +9,8 @@ import { afterCurrentTurn, setImmediate } from "../timers.js";
 import { errorFromWire } from "../wire.js";
 import { Attempt, type KeeperLink, type Registration } from "./attempt.js";
 import type { FailureListener, WorkerMiddleware } from "./handler.js";
-import type { KeeperMessage, KeeperSettings, SessionMessage } from "./protocol.js";
+import { Handoff } from "./handoff.js";
+import type { KeeperMessage, KeeperSettings, RunMessage, SessionMessage } from "./protocol.js";
 
 export interface SessionSettings {
   keeper: KeeperSettings;
@@ -21,20 +22,31 @@ export interface SessionSettings {
   onFailed: FailureListener;
 }
 
+interface RunningJob {
+  attempt: Attempt;
+  gracePeriodMs: number;
+  finished: Promise<void>;
+}
+
 export class Session implements KeeperLink {
   readonly #channel = new MessageChannel();
   readonly #port: MessagePort = this.#channel.port1;
-  /** The jobs that have arrived and have no outcome yet, by slot. */
-  readonly #attempts = new Map<number, Attempt>();
-  readonly #unstarted = new Map<number, Attempt>();
-  /** Aborts when no attempt is left after a stop. */
+  readonly #handoff: Handoff;
+  /** The jobs that have arrived and wait for the event loop, by slot. */
+  readonly #waiting = new Map<number, Attempt>();
+  /** The jobs that have started and have no outcome yet, by slot. */
+  readonly #running = new Map<number, RunningJob>();
+  /** Aborts when a shutdown has no job left to wait for. */
   readonly #drained = new AbortController();
   #outbox: SessionMessage[] = [];
-  #startScheduled = false;
-  #stopping = false;
+  #phase: "working" | "draining" | "aborting" = "working";
+  #keeperStopped = false;
+  #startingBatch = false;
   #fatalError: RaftqError | undefined;
 
-  constructor(private readonly settings: SessionSettings) {}
+  constructor(private readonly settings: SessionSettings) {
+    this.#handoff = new Handoff(settings.keeper.handoff);
+  }
 
   async run(backend: Backend): Promise<void> {
     this.#port.on("message", (messages: KeeperMessage[]) => this.#receive(messages));
@@ -45,7 +57,7 @@ export class Session implements KeeperLink {
       const message = `cannot run the worker's lease thread: ${messageOf(cause)}; check the process's limits on threads, memory and open files`;
       this.#fatalError = new RaftqError("internal", message, { cause });
     } finally {
-      for (const attempt of this.#attempts.values()) attempt.abort("lost");
+      this.#abortAll("lost");
       this.#drained.abort();
       this.#port.close();
     }
@@ -53,8 +65,8 @@ export class Session implements KeeperLink {
   }
 
   stop(): void {
-    if (this.#stopping) return;
-    this.#stopping = true;
+    if (this.#phase !== "working") return;
+    this.#phase = "draining";
     void this.#shutDown();
   }
 
@@ -68,28 +80,46 @@ export class Session implements KeeperLink {
   }
 
   async #shutDown(): Promise<void> {
+    const { signal } = this.#drained;
     this.send({ type: "stop" });
-    this.#checkDrained();
-    await pause(this.settings.graceMs, this.#drained.signal);
-    for (const attempt of this.#attempts.values()) attempt.abort("shutdown");
-    await pause(this.settings.abortTimeoutMs, this.#drained.signal);
-    this.send({ type: "close", abandoned: [...this.#attempts.keys()] });
-    for (const { id } of this.#attempts.values()) {
-      const message = `cannot release job ${id}: its handler is still running; pass job.signal to slow operations`;
+    await pause(this.settings.graceMs, signal);
+    this.#abortAll("shutdown");
+    await Promise.all(
+      [...this.#running.values()].map(({ gracePeriodMs, finished }) =>
+        Promise.race([finished, pause(Math.max(this.settings.abortTimeoutMs, gracePeriodMs), signal)]),
+      ),
+    );
+    this.#drained.abort();
+    this.send({ type: "close", abandoned: [...this.#running.keys()] });
+    for (const { attempt } of this.#running.values()) {
+      const message = `cannot release job ${attempt.id}: its handler is still running; pass job.signal to slow operations`;
       this.#warn(new RaftqError("timeout", message));
     }
   }
 
+  /** No further handler starts after this call. */
+  #abortAll(cause: "lost" | "shutdown"): void {
+    this.#phase = "aborting";
+    for (const { attempt } of this.#running.values()) attempt.abort(cause);
+  }
+
+  /** `throwIfAborted` calls this method inside a handler, so starts and pongs are left to the event loop. */
   #receive(messages: KeeperMessage[]): void {
+    const starts: (() => void)[] = [];
     for (const message of messages) {
       if (message.type === "run") {
         // Under Jest, messages consist of objects from outside the test's sandbox.
         const grant = Object.getPrototypeOf(message) === Object.prototype ? message.grant : copyJson(message.grant);
         const attempt = new Attempt(message.slot, grant, message.attempt, this);
-        this.#attempts.set(message.slot, attempt);
-        this.#unstarted.set(message.slot, attempt);
+        this.#waiting.set(message.slot, attempt);
+        starts.push(() => this.#start(message, attempt));
       } else if (message.type === "abort") {
-        this.#attempts.get(message.slot)?.abort(message.cause);
+        (this.#running.get(message.slot)?.attempt ?? this.#waiting.get(message.slot))?.abort(message.cause);
+      } else if (message.type === "ping") {
+        setImmediate(() => this.send({ type: "pong" }));
+      } else if (message.type === "stopped") {
+        this.#keeperStopped = true;
+        this.#checkDrained();
       } else if (message.type === "warning") {
         this.#warn(errorFromWire(message.error));
       } else {
@@ -97,33 +127,45 @@ export class Session implements KeeperLink {
         this.stop();
       }
     }
-    // This method can run inside a handler, through `throwIfAborted`, where no other handler must start.
-    if (this.#unstarted.size > 0 && !this.#startScheduled) {
-      this.#startScheduled = true;
-      setImmediate(() => this.#startHandlers());
-    }
+    if (starts.length > 0) this.#scheduleBatch(starts);
   }
 
-  #startHandlers(): void {
-    this.#startScheduled = false;
-    const batch = [...this.#unstarted];
-    this.#unstarted.clear();
-    this.#flush();
-    for (const [slot, attempt] of batch) {
-      // The previous handler might have blocked the event loop until this job was canceled or lost.
-      this.receivePending();
-      if (this.#stopping) attempt.abort("shutdown");
-      void this.#execute(slot, attempt);
+  /**
+   * Each job starts in its own callback, so that a handler that blocks after an `await`, such as that of its schema,
+   * leaves the later jobs unstarted. The outcomes of handlers that return immediately still share a message.
+   */
+  #scheduleBatch(starts: (() => void)[]): void {
+    setImmediate(() => {
+      this.#flush();
+      this.#startingBatch = true;
+    });
+    for (const start of starts) setImmediate(start);
+    setImmediate(() => {
+      this.#startingBatch = false;
+      this.#flush();
+    });
+  }
+
+  #start({ slot, ticket, grant, isReturnable }: RunMessage, attempt: Attempt): void {
+    // The previous handler might have blocked the event loop until this job was canceled or lost.
+    this.receivePending();
+    if (this.#handoff.accept(ticket)) {
+      if (this.#phase === "aborting" || (this.#phase === "draining" && isReturnable)) attempt.abort("shutdown");
+      const finished = this.#execute(slot, attempt);
+      this.#running.set(slot, { attempt, gracePeriodMs: grant.job.grace_ms ?? 0, finished });
     }
+    this.#waiting.delete(slot);
+    this.#checkDrained();
   }
 
   async #execute(slot: number, attempt: Attempt): Promise<void> {
     const outcome = await attempt.execute(this.settings.registrations.get(attempt.kind), this.settings.middleware);
-    this.#attempts.delete(slot);
+    this.#running.delete(slot);
     // Outcomes from the same turn of the event loop share a message, and therefore a request.
-    if (this.#outbox.push({ type: "outcome", slot, outcome }) === 1) afterCurrentTurn(() => this.#flush());
+    const isFirst = this.#outbox.push({ type: "outcome", slot, outcome }) === 1;
+    if (isFirst && !this.#startingBatch) afterCurrentTurn(() => this.#flush());
     this.#checkDrained();
-    if (outcome.type === "failure") await this.#announceFailure(attempt);
+    if (outcome.type === "failure") void this.#announceFailure(attempt);
   }
 
   async #announceFailure(attempt: Attempt): Promise<void> {
@@ -142,7 +184,7 @@ export class Session implements KeeperLink {
   }
 
   #checkDrained(): void {
-    if (this.#stopping && this.#attempts.size === 0) this.#drained.abort();
+    if (this.#keeperStopped && this.#waiting.size + this.#running.size === 0) this.#drained.abort();
   }
 
   /** The callback runs separately, so that an exception in the callback cannot drop the remaining messages. */

@@ -1,86 +1,146 @@
 /** The requests that a worker sends. */
 
 import { hostname } from "node:os";
-import { pause } from "../signals.js";
+import { onAbort, pause, withLinkedController } from "../signals.js";
 import { monotonicNow } from "../timers.js";
 import { Call, resultsOf, type Transport } from "../transport/call.js";
-import type { Grant, LeaseResult, WireJob } from "../wire.js";
+import type { Capabilities, ClaimResponse, Grant, LeaseResult, StopList } from "../wire.js";
 import type { KeeperSettings } from "./protocol.js";
 
-/** Bounds how long a frozen leader can delay the next job. */
+/** Bounds how long a frozen leader can delay the next job or a stop request. */
 const POLL_MS = 5_000;
+/** A withdrawal can overtake its claim, so it is repeated. */
+const WITHDRAWAL_INTERVAL_MS = 250;
 const REGISTRATION_TTL_MS = 60_000;
 /** Cleanup is optional, so an outage must not delay a shutdown for long. */
 const CLEANUP_TIMEOUT_MS = 2_000;
 const RETRY_CODES = ["no_space", "unavailable"];
 
+export interface Claimed {
+  grants: Grant[];
+  /** The `monotonicNow()` time from which the leases count. */
+  grantedAt: number;
+}
+
 export interface LeasesRequest {
   items: string[];
   /** How many jobs to claim and start after the items are applied. */
   claimCount: number;
+  /** `Infinity` retries until the cluster responds. */
   deadline: number;
+  /** Without a deadline, how long to retry before the time limit of a try returns to `firstTryMs`. */
+  roundMs: number;
   firstTryMs: number;
 }
 
+/** Receives the cause of an outage, once for each request. */
+type OutageListener = (error: unknown) => void;
+
 export class WorkerApi {
   readonly #host = hostname();
-  readonly #registrationPath: string;
+  readonly #workerPath: string;
+  #capabilities: Capabilities | undefined;
 
+  /** `exiting` aborts every request except the registration. */
   constructor(
     private readonly transport: Transport,
     private readonly settings: KeeperSettings,
+    private readonly exiting: AbortSignal,
   ) {
-    this.#registrationPath = `/v1/workers/${encodeURIComponent(settings.workerId)}`;
+    this.#workerPath = `/v1/workers/${encodeURIComponent(settings.workerId)}`;
   }
 
-  /** Waits for up to `max` jobs. During an outage, reports the cause once and keeps retrying with the same key. */
-  async poll(max: number, signal: AbortSignal, onOutage: (error: unknown) => void): Promise<Grant[]> {
-    const body = JSON.stringify({ ...this.#claimFields(max), wait_ms: POLL_MS });
-    const call = new Call("POST", "/v1/claim", { body, waitMs: POLL_MS, retryCodes: RETRY_CODES });
+  /** What the latest response listed. */
+  get capabilities(): Capabilities {
+    return this.#capabilities ?? {};
+  }
+
+  /**
+   * Claims up to `max` jobs. The first claim returns immediately with the capabilities, and later claims are offers.
+   * After `withdrawn` aborts, the claim returns as soon as possible, but can still return jobs.
+   */
+  async claim(max: number, withdrawn: AbortSignal, onOutage: OutageListener): Promise<Claimed> {
+    const waitMs = this.#capabilities ? POLL_MS : 0;
+    const mode =
+      waitMs > 0 ? { wait_ms: waitMs, start_rerunnable: this.capabilities.offers || undefined } : { start: true };
+    const body = JSON.stringify({ ...this.#claimFields(max), ...mode });
+    const call = new Call("POST", "/v1/claim", { body, waitMs, retryCodes: RETRY_CODES });
+    const sentAt = monotonicNow();
+    return withLinkedController([this.exiting], async (returned) => {
+      const unsubscribe = onAbort(withdrawn, () => {
+        call.isUnwanted = true;
+        if (waitMs > 0) void this.#withdrawUntil(returned.signal);
+      });
+      try {
+        const response = (await this.#sendPersistently(call, this.settings.timeoutMs, onOutage)) as ClaimResponse;
+        return { grants: this.#readGrants(response, waitMs === 0), grantedAt: sentAt + (response.waited_ms ?? 0) };
+      } catch (error) {
+        if (call.isAbandoned) return { grants: [], grantedAt: sentAt };
+        throw error;
+      } finally {
+        unsubscribe();
+        returned.abort();
+      }
+    });
+  }
+
+  async sendLeases(
+    { items, claimCount, deadline, roundMs, firstTryMs }: LeasesRequest,
+    onOutage: OutageListener,
+  ): Promise<{ results: LeaseResult[]; grants: Grant[] }> {
+    const claim = claimCount > 0 ? `,"claim":${JSON.stringify({ ...this.#claimFields(claimCount), start: true })}` : "";
+    const body = `{"items":[${items.join(",")}]${claim}}`;
+    const call = new Call("POST", "/v1/leases", { body, firstTryMs, retryCodes: RETRY_CODES });
+    const response = await (deadline === Infinity
+      ? this.#sendPersistently(call, roundMs, onOutage)
+      : this.transport.send(call, deadline, this.exiting));
+    return { results: resultsOf(response, items.length), grants: this.#readGrants(response as ClaimResponse, true) };
+  }
+
+  /** Waits until the stop requests differ from the list with the version `since`. */
+  async pollStops(since: StopList["version"]): Promise<StopList> {
+    const call = new Call("GET", `${this.#workerPath}/stops?since=${since}&wait_ms=${POLL_MS}`, { waitMs: POLL_MS });
+    return (await this.transport.send(call, monotonicNow() + POLL_MS, this.exiting)) as StopList;
+  }
+
+  /** Keeps the worker listed in `raftq workers` until it exits. Claims work without a registration. */
+  async stayRegistered(): Promise<void> {
+    const entry = { kind: "typescript", host: this.#host, pid: process.pid, slots: this.settings.concurrency };
+    const body = JSON.stringify({ ...entry, ttl_ms: REGISTRATION_TTL_MS });
+    while (!this.exiting.aborted) {
+      // Aborting the request could let the registration arrive after its removal.
+      await this.#sendOptional(new Call("PUT", this.#workerPath, { body }));
+      await pause(REGISTRATION_TTL_MS / 3, this.exiting);
+    }
+    await this.#sendOptional(new Call("DELETE", this.#workerPath));
+  }
+
+  /** On a cluster that cannot withdraw offers, the claim returns when its wait ends. */
+  async #withdrawUntil(returned: AbortSignal): Promise<void> {
+    while (this.capabilities.offers && !returned.aborted) {
+      const interval = pause(WITHDRAWAL_INTERVAL_MS, returned);
+      await this.#sendOptional(new Call("DELETE", `${this.#workerPath}/offers`), this.exiting);
+      await interval;
+    }
+  }
+
+  /** Retries with the same key for as long as an outage lasts, because the response might hold started jobs. */
+  async #sendPersistently(call: Call, roundMs: number, onOutage: OutageListener): Promise<unknown> {
     for (let reported = false; ; reported = true) {
       try {
-        return grantsOf(await this.transport.send(call, monotonicNow() + this.settings.timeoutMs, signal));
+        return await this.transport.send(call, monotonicNow() + roundMs, this.exiting);
       } catch (error) {
-        if (!call.expired) throw error;
+        if (!call.expired || call.isAbandoned) throw error;
         if (!reported) onOutage(error);
       }
     }
   }
 
-  async sendLeases(request: LeasesRequest, signal: AbortSignal): Promise<{ results: LeaseResult[]; grants: Grant[] }> {
-    const { items, claimCount, deadline, firstTryMs } = request;
-    const claim = claimCount > 0 ? `,"claim":${JSON.stringify({ ...this.#claimFields(claimCount), start: true })}` : "";
-    const body = `{"items":[${items.join(",")}]${claim}}`;
-    const call = new Call("POST", "/v1/leases", { body, firstTryMs, retryCodes: RETRY_CODES });
-    const response = await this.transport.send(call, deadline, signal);
-    return { results: resultsOf(response, items.length), grants: grantsOf(response) };
-  }
-
-  /** Keeps the worker listed in `raftq workers` until `signal` aborts. Claims work without a registration. */
-  async stayRegistered(signal: AbortSignal): Promise<void> {
-    const entry = { kind: "typescript", host: this.#host, pid: process.pid, slots: this.settings.concurrency };
-    const body = JSON.stringify({ ...entry, ttl_ms: REGISTRATION_TTL_MS });
-    while (!signal.aborted) {
-      // Aborting the request could let the registration arrive after its removal.
-      await this.#sendOptional(new Call("PUT", this.#registrationPath, { body }));
-      await pause(REGISTRATION_TTL_MS / 3, signal);
-    }
-    await this.#sendOptional(new Call("DELETE", this.#registrationPath));
-  }
-
-  /**
-   * Releases the jobs that an aborted poll claimed just before its connection closed. Those jobs would otherwise wait
-   * for their leases to expire.
-   */
-  async releaseReserved(): Promise<void> {
-    const query = `status=reserved&worker=${encodeURIComponent(this.settings.workerId)}&fields=id,ops&limit=1000`;
-    const response = (await this.#sendOptional(new Call("GET", `/v1/jobs?${query}`))) as
-      { jobs?: WireJob[] } | undefined;
-    const items = (response?.jobs ?? []).flatMap(({ id, ops }) => {
-      const lease = ops.findLast((op) => typeof op.lease === "number")?.lease;
-      return lease === undefined ? [] : [{ job: id, lease, do: "release" }];
-    });
-    if (items.length > 0) await this.#sendOptional(new Call("POST", "/v1/leases", { body: JSON.stringify({ items }) }));
+  /** Older clusters do not mark the jobs that a claim with `start` has started. */
+  #readGrants({ jobs = [], capabilities = {} }: ClaimResponse, allStarted: boolean): Grant[] {
+    this.#capabilities = capabilities;
+    if (allStarted) for (const grant of jobs) grant.started = true;
+    return jobs;
   }
 
   #claimFields(max: number): object {
@@ -88,11 +148,7 @@ export class WorkerApi {
     return { worker: { id: workerId, host: this.#host, pid: process.pid }, queues, kinds, max, lease_ms: leaseMs };
   }
 
-  #sendOptional(call: Call): Promise<unknown> {
-    return this.transport.send(call, monotonicNow() + CLEANUP_TIMEOUT_MS).catch(() => undefined);
+  #sendOptional(call: Call, signal?: AbortSignal): Promise<unknown> {
+    return this.transport.send(call, monotonicNow() + CLEANUP_TIMEOUT_MS, signal).catch(() => undefined);
   }
-}
-
-function grantsOf(response: unknown): Grant[] {
-  return (response as { jobs?: Grant[] }).jobs ?? [];
 }

@@ -10,6 +10,7 @@ import { onAbort } from "../signals.js";
 import { checkOptionNames, checkRange, invalid, MAX_TIMER_MS } from "../validate.js";
 import type { Registration } from "./attempt.js";
 import type { ActiveJob, FailureListener, Handler, WorkerMiddleware } from "./handler.js";
+import { Handoff } from "./handoff.js";
 import { Session, type SessionSettings } from "./session.js";
 import { describeError } from "./text.js";
 
@@ -37,11 +38,15 @@ export interface WorkerOptions {
   name?: string | undefined;
   /** How long running handlers can continue after a stop before their signals abort. Defaults to 5,000. */
   graceMs?: number | undefined;
-  /** How long a stop then waits for the aborted handlers. Defaults to 5,000. */
+  /** How long a stop then waits for an aborted handler, unless its job has a longer grace period. Defaults to 5,000. */
   abortTimeoutMs?: number | undefined;
   /** Overrides the lease duration of every job. */
   leaseMs?: number | undefined;
-  /** Renews leases at least this often, to detect cancellations sooner. Defaults to a third of each lease. */
+  /**
+   * Renews leases at least this often. Defaults to a third of each lease.
+   *
+   * @deprecated The cluster reports a cancellation immediately, so frequent renewals only add load.
+   */
   heartbeatMs?: number | undefined;
   /** Deletes each job when it succeeds, together with its result and log. */
   removeOnSuccess?: boolean | undefined;
@@ -152,6 +157,7 @@ export class Worker {
         heartbeatMs: options.heartbeatMs ?? Infinity,
         removeOnSuccess: options.removeOnSuccess ?? false,
         timeoutMs: this.#owner.api.timeoutMs,
+        handoff: Handoff.allocate(),
       },
       registrations: this.#registrations,
       middleware: this.#middleware,

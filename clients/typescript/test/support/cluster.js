@@ -30,6 +30,19 @@ export async function freePorts(count) {
 }
 
 /**
+ * A new cluster lists all capabilities only after it has raised its feature level.
+ *
+ * @param {string} server
+ * @returns {Promise<boolean>}
+ */
+async function isReady(server) {
+  if (!(await fetch(`http://${server}/readyz`)).ok) return false;
+  const response = await fetch(`http://${server}/v1/cluster`);
+  const cluster = await response.json();
+  return response.ok && cluster.feature_level === cluster.feature_level_known;
+}
+
+/**
  * @param {number} size
  * @returns {Promise<{ servers: string[], stop: () => Promise<void> }>}
  */
@@ -65,13 +78,7 @@ export async function startCluster(size = 1) {
   };
 
   try {
-    for (const server of servers)
-      await until(() =>
-        fetch(`http://${server}/readyz`).then(
-          ({ ok }) => ok,
-          () => false,
-        ),
-      );
+    for (const server of servers) await until(() => isReady(server).catch(() => false));
   } catch (cause) {
     const output = readFileSync(logPath, "utf8");
     await stop();
