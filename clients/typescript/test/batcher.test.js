@@ -5,6 +5,8 @@ import { SubmitBatcher } from "../dist/submit/batcher.js";
 import { FakeTransport } from "./support/fake-transport.js";
 
 const TIMEOUT_MS = 10_000;
+/** Submitted one at a time, these jobs reach the limit of requests in flight. */
+const FILLERS = [11, 12, 13, 14, 15, 16, 17, 18];
 
 /** Each job is a number, and each outcome is that number or an error code. */
 function setUp(t) {
@@ -28,12 +30,7 @@ async function expireFirstOfTwo(t, { uncertain, code }) {
     reject(new RaftqError(code, "expired"));
   };
   const outcomes = [];
-  for (const [id, at] of [
-    [8, 0],
-    [9, 0],
-    [1, 1_000],
-    [2, 5_000],
-  ]) {
+  for (const [id, at] of [...FILLERS.map((filler) => [filler, 0]), [1, 1_000], [2, 5_000]]) {
     clock.now = at;
     outcomes.push(submit(id));
     await transport.batches();
@@ -43,21 +40,22 @@ async function expireFirstOfTwo(t, { uncertain, code }) {
   await transport.batches();
   clock.now = 1_000 + TIMEOUT_MS;
   expire(transport.sends[0]);
-  return { transport, first: outcomes[2], second: outcomes[3] };
+  return { transport, first: outcomes.at(-2), second: outcomes.at(-1) };
 }
 
 test("submit_at_the_request_limit_merges_the_waiting_calls", async (t) => {
   const { transport, submit } = setUp(t);
   const outcomes = [];
-  for (const id of [1, 2, 3, 4]) {
+  for (const id of [...FILLERS, 1, 2]) {
     outcomes.push(submit(id));
     await transport.batches();
   }
-  assert.deepEqual(await transport.batches(), [[1], [2]]);
+  const separate = FILLERS.map((id) => [id]);
+  assert.deepEqual(await transport.batches(), separate);
   transport.sends[0].accept();
-  assert.deepEqual(await transport.batches(), [[1], [2], [3, 4]]);
+  assert.deepEqual(await transport.batches(), [...separate, [1, 2]]);
   transport.sends.forEach((send) => send.accept());
-  assert.deepEqual(await Promise.all(outcomes), [1, 2, 3, 4]);
+  assert.deepEqual(await Promise.all(outcomes), [...FILLERS, 1, 2]);
 });
 
 test("submit_more_than_a_batch_splits_at_1000_jobs", async (t) => {

@@ -15,7 +15,7 @@ const TIMEOUT_MS = 10_000;
 const queues = {
   merged: (transport) => {
     const batcher = new SubmitBatcher(transport, TIMEOUT_MS);
-    return { submit: (id, signal) => batcher.submit(String(id), signal), capacity: 2_000 };
+    return { submit: (id, signal) => batcher.submit(String(id), signal), capacity: 8_000 };
   },
   separate: (transport) => {
     const queue = new RequestQueue(transport, TIMEOUT_MS);

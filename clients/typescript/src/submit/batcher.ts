@@ -17,8 +17,8 @@ import type { SubmitResult } from "../wire.js";
 export const MAX_BATCH_ITEMS = 1_000;
 /** Leaves room for the JSON around the items within 8 MiB. */
 export const MAX_BATCH_BYTES = 8 * 1024 * 1024 - 256 * 1024;
-/** With two requests, the client prepares one batch while the cluster commits the other batch. */
-const MAX_IN_FLIGHT = 2;
+/** The leader pipelines writes, so a call need not wait for the commits of earlier batches. */
+const MAX_IN_FLIGHT = 8;
 
 interface Entry {
   spec: string;

@@ -22,9 +22,10 @@ import { StopWatcher } from "./stop-watcher.js";
 import { Watchdog } from "./watchdog.js";
 import { WorkerApi } from "./worker-api.js";
 
-const MAX_IN_FLIGHT = 2;
+/** The leader pipelines writes. The calls of one lease stay in order, because each lease has only one in flight. */
+const MAX_IN_FLIGHT = 8;
 /** A due renewal gets extra capacity, so that slow outcome requests cannot cost a lease. */
-const MAX_IN_FLIGHT_WITH_RENEWALS = 4;
+const MAX_IN_FLIGHT_WITH_RENEWALS = MAX_IN_FLIGHT + 2;
 const MAX_CLAIM_JOBS = 1_000;
 const MIN_FIRST_TRY_MS = 500;
 const MIN_RETRY_ROUND_MS = 10_000;
