@@ -15,7 +15,7 @@
 //! |---|---|---|
 //! | Lease duration | While the node is the leader | Until a deadline, which each touch renews |
 //! | After a lost response | The pool reads the state | The client retries with the same idempotency key |
-//! | A granted job starts | As soon as a slot is free | The same, but a reserved job waits for the queue's confirmation |
+//! | A granted job starts | As soon as a slot is free | The same, but a reserved job waits for a confirmation |
 //! | Stop requests arrive | As effects of log entries | Through a long poll, and in the results of renewals |
 
 pub mod actions;

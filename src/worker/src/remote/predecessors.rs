@@ -49,7 +49,7 @@ pub async fn run(context: WorkerContext<'_>, root: Arc<Path>, leases: watch::Rec
         report_all(context, &root, &origin),
         lease_record::maintain(Arc::clone(&root), origin.clone(), leases)
     );
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 /// Waits until a node of a cluster responds.

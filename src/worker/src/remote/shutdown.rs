@@ -1,4 +1,4 @@
-//! When and how the remote worker stops: on a signal, at the end of its lifetime, when idle, or after a permanent error.
+//! When and how the remote worker stops: on a signal, at the end of its lifetime, when idle, or after a fatal error.
 
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ impl RemoteWorker<'_> {
     /// wait until their leases expire.
     pub(super) fn shutdown_deadline(&self) -> Option<Instant> {
         let since = self.stopping_since?;
-        let has_commands = self.holder.table().running().next().is_some();
+        let has_commands = self.runner.running() > 0 || self.holder.table().running().next().is_some();
         let last_exit = if has_commands { since + self.longest_grace } else { self.last_ended.max(since) };
         let report_deadline = last_exit + SHUTDOWN_TIMEOUT;
         let unserved_since = self.context.client.unserved_since().filter(|_| !has_commands);

@@ -303,7 +303,7 @@ async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, action: 
     }
     progress.finish_and_clear();
     report::print_counts(context, action, target, &total)?;
-    report::note_recalls(context, action, target, &total).await;
+    Box::pin(report::note_recalls(context, action, target, &total)).await;
     if total.matched == 0 && matches!(action.operation, Operation::Kick | Operation::Retry) {
         report::note_archived_failures(context, &target.selection).await;
     }

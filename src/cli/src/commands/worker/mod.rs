@@ -13,9 +13,9 @@
 //! cluster stores them. The worker uses the same [`LeaseHolder`](raftq_worker::leases::LeaseHolder) as a node's own
 //! pool.
 //!
-//! On SIGTERM, SIGHUP or Ctrl-C, the worker stops its commands and releases their jobs. A second signal kills the commands
-//! immediately. If no node responds, the worker waits only briefly, and the cluster recovers the jobs when the leases
-//! expire.
+//! On SIGTERM, SIGHUP or Ctrl-C, the worker stops its commands, each within its grace period, and releases their jobs.
+//! A second signal kills the commands immediately. If no node responds, the worker waits only briefly, and the cluster
+//! recovers the jobs when the leases expire.
 
 mod idle_exit_warning;
 mod progress;
