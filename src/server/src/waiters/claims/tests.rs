@@ -239,8 +239,8 @@ fn replay_for_duplicate_leaves_job_to_next_claim() {
 #[test]
 fn register_beyond_the_limit_is_rejected() {
     let claims = ClaimQueue::default();
-    let shared = Arc::new(claim("a"));
-    let register = || claims.register(Arc::clone(&shared), None);
+    let shared = offer(&claim("a"), None);
+    let register = || claims.register(Arc::clone(&shared));
     let all: Vec<_> = (0..WAITING_MAX).map(|_| register().unwrap()).collect();
     assert!(register().is_none());
     drop(all);
