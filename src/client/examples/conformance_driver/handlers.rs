@@ -65,6 +65,7 @@ macro_rules! kinds {
 kinds!(Echo => "echo", Fail => "fail", Crash => "crash", Snooze => "snooze");
 kinds!(Hold => "hold", Report => "report", Block => "block", Exit => "exit");
 
+#[expect(clippy::exit, reason = "the `exit` handler simulates a crash of the process")]
 pub fn worker(client: Client) -> Worker {
     Worker::new(client)
         .middleware(emit_events)
