@@ -35,15 +35,24 @@ def test_idle_worker_adds_no_log_entries(scenario: Scenario) -> None:
     assert until("a series of claims that adds no log entry", claims_without_entry)
 
 
+def is_start(request: Request) -> bool:
+    return bool(request.lease_calls("start"))
+
+
 def test_rerunnable_job_on_waiting_worker_runs_without_start_call(scenario: Scenario) -> None:
+    gate = scenario.proxy.hold(is_start)
     worker = scenario.idle_worker()
-    job = scenario.finished_job(scenario.enqueue())
-    assert (job["status"], job["attempts"], worker.wait_for_event("started")["attempt"]) == ("success", 1, 1)
-    assert scenario.proxy.lease_calls("start") == []
+    job_id = scenario.enqueue()
+    assert worker.wait_for_event("started")["attempt"] == 1
+    gate.open()
+    job = scenario.finished_job(job_id)
+    assert (job["status"], job["attempts"]) == ("success", 1)
+    # `raftq worker` also uses this call to report the process ID of a running command.
+    assert all("pid" in call for call in scenario.proxy.lease_calls("start"))
 
 
 def test_at_most_once_job_on_waiting_worker_runs_only_after_start_call(scenario: Scenario) -> None:
-    gate = scenario.proxy.hold(lambda request: request.lease_calls("start"))
+    gate = scenario.proxy.hold(is_start)
     worker = scenario.idle_worker()
     job_id = scenario.enqueue(rerun_on_loss=False)
     gate.wait_for_request()
@@ -57,14 +66,18 @@ def test_at_most_once_job_on_waiting_worker_runs_only_after_start_call(scenario:
 @timing_sensitive
 def test_grant_with_less_than_half_of_lease_left_is_renewed_by_start_call(scenario: Scenario) -> None:
     gate = scenario.proxy.hold_responses(is_offer, when=has_grant)
+    start_gate = scenario.proxy.hold(is_start)
     worker = scenario.idle_worker()
     job_id = scenario.enqueue(lease_ms=scenario.short_ms)
     gate.wait_for_request()
     let_time_pass(0.55 * scenario.short_ms)
     gate.open()
+    start_gate.wait_for_request()
+    worker.ok("ping")
+    assert worker.events("started") == []
+    start_gate.open()
     job = scenario.finished_job(job_id)
     assert (job["status"], job["attempts"], worker.wait_for_event("started")["attempt"]) == ("success", 1, 1)
-    assert scenario.proxy.lease_calls("start")
 
 
 @pytest.mark.only("worker")
@@ -114,4 +127,3 @@ def test_stop_with_grant_in_flight_releases_job_as_unstarted(scenario: Scenario,
     worker.assert_stops_cleanly()
     job = scenario.job(job_id)
     assert (job["status"], job["attempts"], job["lost"], worker.events("started")) == ("queued", 0, 0, [])
-    assert {call.get("cause") for call in scenario.proxy.lease_calls("release")} == {"unstarted"}

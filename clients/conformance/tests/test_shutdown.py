@@ -80,7 +80,8 @@ def test_stop_gives_interrupted_job_its_own_grace_period(scenario: Scenario) -> 
     scenario.release()
     worker.wait_for_event("ended", job=job_id)
     worker.assert_stops_cleanly()
-    assert scenario.job(job_id)["status"] == "success"
+    # An interrupted command can exit with code 0 after saving its state, so that code doesn't mean success.
+    assert scenario.job(job_id)["status"] == ("queued" if scenario.client.name == "worker" else "success")
 
 
 @every_worker
