@@ -240,7 +240,7 @@ rules! {
         backup_role,
         /// Responses and rows contain the typed cause of a rejection instead of text ([`crate::refusal`]).
         typed_rejections,
-        /// A claim from queues stops granting jobs once they reach [`crate::limits::CLAIM_BYTES_MAX`].
+        /// A claim stops granting jobs once they reach [`crate::limits::CLAIM_BYTES_MAX`].
         claims_are_bounded_in_bytes,
         /// A claim can start only the jobs that could be rerun, and `start` always renews the lease.
         offers,

@@ -191,7 +191,7 @@ impl Model {
             ClaimTarget::AnyState(_) => job.depends[job.current()].iter().all(Dependency::is_met),
             _ => status == Status::Queued && !self.is_paused(&job.spec.queue),
         };
-        let is_suitable = claimant.accepts(job) && self.fits(&claimant.capacity, job);
+        let is_suitable = !claimant.is_full() && claimant.accepts(job) && self.fits(&claimant.capacity, job);
         if !is_ready || !is_suitable || !self.has_slots(job) || self.paused_workers.contains(&*claimant.claim.worker) {
             return Err(not_claimable(status));
         }

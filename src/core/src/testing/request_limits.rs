@@ -9,7 +9,7 @@ use raftq_types::{
     ids::{JobId, NUMBER_LIMIT},
     job::{Json, LEASE_MS_MAX, LEASE_MS_MIN, Payload, Spec},
     limits,
-    refusal::Refusal,
+    refusal::{ClaimCause, Refusal},
 };
 
 use crate::{
@@ -164,6 +164,20 @@ fn claim_of_large_jobs_leaves_the_rest_for_the_next_claim() {
         other => panic!("{other:?}"),
     });
     assert_eq!(granted, [17, 17, 6]);
+}
+
+#[test]
+fn claim_by_id_rejects_the_jobs_beyond_the_size_limit() {
+    let mut large = spec("");
+    large.ops[0].payload = Payload::Text(text(1_000_000));
+    let mut bench = TestReplica::default();
+    bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(large)); 18], atomic: false });
+    let by_id = Claim { wanted: ClaimTarget::Ids((1..=18).map(JobId).collect()), ..claim("") };
+    let CommandResponse::Claimed(results) = bench.apply("t", None, Command::Claim(by_id)).answers.remove(0) else {
+        panic!("the claim is valid")
+    };
+    assert!(results[..17].iter().all(Result::is_ok));
+    assert!(matches!(results[17], Err(Refusal::Claim { cause: ClaimCause::ResponseFull, .. })));
 }
 
 #[test]

@@ -195,6 +195,8 @@ pub enum ClaimCause {
     LimitFull {
         name: Box<str>,
     },
+    /// The jobs before this one have filled the response.
+    ResponseFull,
 }
 
 /// The syntax that a malformed field must have.

@@ -235,6 +235,7 @@ texts!(ClaimCause {
     WorkerPaused { name } => "worker {name} is paused",
     Mismatch => "its kind, resource group or needs do not fit this claim",
     LimitFull { name } => "limit group {name} is full",
+    ResponseFull => "the response is full",
 });
 
 texts!(Syntax {

@@ -286,6 +286,7 @@ impl Display for ClaimCause {
             Self::WorkerPaused { name } => write!(f, "worker {name} is paused"),
             Self::Mismatch => f.write_str("its kind, resource group or resource requests do not match this claim"),
             Self::LimitFull { name } => write!(f, "limit group {name} is full"),
+            Self::ResponseFull => f.write_str("the response has reached its size limit; claim this job again"),
         }
     }
 }

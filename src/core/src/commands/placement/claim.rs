@@ -157,7 +157,7 @@ fn follows_constrained_job(step: &ApplyContext, queues: &[Arc<str>], next: Rank)
 /// Claims a job that the request specifies by ID.
 fn claim_by_id(step: &mut ApplyContext, context: &mut ClaimContext, id: JobId) -> Result<ClaimGrant, Refusal> {
     let job = step.find_authorized(id)?.require_waiting()?;
-    match obstacle(step, context, job) {
+    match obstacle(step, context, job).or_else(|| context.is_full(step).then_some(ClaimCause::ResponseFull)) {
         Some(cause) => Err(Refusal::Claim { status: job.status(), cause }),
         None => context.try_grant(step, id).ok_or_else(panic_record::panic_rejection),
     }

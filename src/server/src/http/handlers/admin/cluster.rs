@@ -22,7 +22,6 @@ use crate::{
     },
     views::{
         cluster::{self, public_status::redact_status},
-        jobs::read::query_state,
         queues::pool_view,
     },
 };
@@ -32,8 +31,8 @@ use crate::{
 pub async fn status(call: ApiRequest) -> JsonResult<ClusterStatus> {
     let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
     let scope = call.read_scope();
-    let result = query_state(&view, |state| (pool_view(state, scope.as_ref()), state.access().mode));
-    let (pool, auth) = result.value;
+    let (pool, auth) =
+        view.with_state(|reading| (pool_view(reading.state(), scope.as_ref()), reading.state().access().mode));
     let status = call.http.node.status();
     let whole = cluster::cluster_status(&status, auth, call.http.local_users.as_ref(), &call.http.tls, pool);
     let shown = if call.principal.is_missing_role(Role::Read) { redact_status(whole) } else { whole };
