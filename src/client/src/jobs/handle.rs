@@ -98,8 +98,8 @@ impl<T> JobHandle<T> {
         }
     }
 
-    /// Cancels the job. A running handler is interrupted, and has the worker's
-    /// [stop timeout](crate::Worker::stop_timeout) to return, even if the job has a longer grace period.
+    /// Cancels the job. A running handler is interrupted, and has the job's [grace period](crate::NewJob::grace) to
+    /// return. A second call shortens that time to the worker's [stop timeout](crate::Worker::stop_timeout).
     pub async fn cancel(&self) -> Result<(), ClientError> {
         let request = CancelRequest { kill: true, ..CancelRequest::default() };
         self.client.endpoint(CancelJob(self.id)).body(&request).execute().await

@@ -177,8 +177,8 @@ impl<Target> NewJob<Target> {
         self.customize(|spec| spec.timeout_s = seconds(limit))
     }
 
-    /// Sets how long the handler has to return after the [time limit](Self::timeout), a graceful cancellation or a
-    /// shutdown. This replaces the worker's [stop timeout](crate::Worker::stop_timeout).
+    /// Sets how long the handler has to return after the [time limit](Self::timeout), a cancellation or a shutdown.
+    /// This replaces the worker's [stop timeout](crate::Worker::stop_timeout).
     pub fn grace(self, period: Duration) -> Self {
         self.customize(|spec| spec.grace_s = seconds(period))
     }

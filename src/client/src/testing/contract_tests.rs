@@ -78,10 +78,34 @@ async fn blocking_handler_that_outlasts_grace_period_still_delivers_result() {
 }
 
 #[tokio::test]
-async fn cancel_with_kill_skips_grace_period_of_job() {
+async fn cancel_once_gives_handler_grace_period_of_job() {
+    let cluster = TestCluster::new();
+    let node = Arc::clone(&cluster.node);
+    let worker = Worker::new(cluster.client()).stop_timeout(Duration::ZERO).handle(move |_: Double, task: Task| {
+        let node = Arc::clone(&node);
+        async move {
+            task.client().job::<u64>(task.id()).cancel().await?;
+            let interrupt = task.interrupted().await;
+            task.log("cleaning up");
+            node.wait_until(|queue| !queue.jobs[0].log.is_empty()).await;
+            task.log("done");
+            Err(interrupt.into())
+        }
+    });
+    let job = cluster.client().submit(Double(0)).grace(HOUR).await.unwrap();
+    drain(&cluster, &worker).await;
+    assert_eq!(job.log().await.unwrap().len(), 2);
+    assert_eq!(failure_of(&job).await.reason.as_deref(), Some("killed"));
+}
+
+#[tokio::test]
+async fn cancel_twice_skips_grace_period_of_job() {
     let cluster = TestCluster::new();
     let worker = Worker::new(cluster.client()).slots(1).stop_timeout(SHORT).handle(async |_: Double, task: Task| {
-        task.client().job::<u64>(task.id()).cancel().await?;
+        let job = task.client().job::<u64>(task.id());
+        job.cancel().await?;
+        task.interrupted().await;
+        job.cancel().await?;
         pending().await
     });
     cluster.client().submit(Double(0)).grace(HOUR).await.unwrap();

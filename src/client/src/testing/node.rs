@@ -12,8 +12,8 @@ use hyper::{HeaderMap, Request, StatusCode, http::request::Parts};
 use raftq_api::{
     AttemptRecord, Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, ErrorBody,
     ErrorEnvelope, JobId, JobRecord, LeaseResult, LeasesAnswer, LeasesRequest, Nothing, OnConflict, OpRecord,
-    RunAnswer, ScheduleRequest, StopCause, StopListResponse, StopView, SubmitAnswer, SubmitOutcome, SubmitRequest,
-    SubmitResult, UserJson, WallMs, decode,
+    RunAnswer, ScheduleRequest, StopListResponse, StopView, SubmitAnswer, SubmitOutcome, SubmitRequest, SubmitResult,
+    UserJson, WallMs, decode,
     endpoints::{
         AddSchedule, CancelJob, ChangedJob, Claim, Endpoint, EnterWorker, KickJob, ListSchedules, LogResponse,
         PauseSchedule, ROUTES, RemoveSchedule, RemoveWorker, ResumeSchedule, Route, RunSchedule, ShowGroup, ShowJob,
@@ -191,11 +191,8 @@ impl MemoryNode {
 
     fn apply_lease_calls(&self, request: LeasesRequest) -> LeasesAnswer {
         self.change(|queue| {
-            let results = request.items.into_iter().map(|call| match queue.apply(call) {
-                Ok(stop) => LeaseResult { ok: true, cancel: Some(signal_name(stop)), stop, ..LeaseResult::default() },
-                Err(error) => LeaseResult { error: Some(error), ..LeaseResult::default() },
-            });
-            let results = results.collect();
+            let rejected = |error| LeaseResult { error: Some(error), ..LeaseResult::default() };
+            let results = request.items.into_iter().map(|call| queue.apply(call).unwrap_or_else(rejected)).collect();
             queue.settle();
             let jobs = request.claim.map(|claim| grant(queue, &claim)).unwrap_or_default();
             LeasesAnswer { results, jobs, capabilities: CAPABILITIES }
@@ -244,21 +241,12 @@ fn route_schedule(queue: &mut Queue, route: Route, name: String) -> Response {
 fn stop_list(queue: &Queue, worker: &str) -> StopListResponse {
     let view = |job: &Job| {
         let stop = job.stop_cause(queue.now_ms)?;
-        Some(StopView { job: job.id, lease: job.lease?, stop, cancel: signal_name(Some(stop)) })
+        Some(StopView { job: job.id, lease: job.lease?, stop, cancel: job.signal(queue.now_ms).into() })
     };
     let stops: Vec<StopView> = queue.jobs.iter().filter(|job| *job.worker == *worker).filter_map(view).collect();
     let mut hasher = DefaultHasher::new();
     stops.iter().for_each(|stop| (stop.lease, &stop.cancel).hash(&mut hasher));
     StopListResponse { version: if stops.is_empty() { 0 } else { hasher.finish().max(1) }, stops }
-}
-
-/// The typed API always cancels with `kill`.
-fn signal_name(stop: Option<StopCause>) -> Box<str> {
-    match stop {
-        None => "none".into(),
-        Some(StopCause::Canceled) => "kill".into(),
-        Some(_) => "term".into(),
-    }
 }
 
 fn grant(queue: &mut Queue, claim: &ClaimRequest) -> Vec<ClaimedJob> {

@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, time::SystemTime};
 
 use raftq_api::{
-    ClaimRequest, ErrorBody, FinalStatuses, JobId, JobRef, LeaseId, LeaseItem, LogDoc, OnConflict, OnFailure,
-    ReleaseCause, ScheduleRequest, Spec, StopCause, SubmitOutcome, SubmitRequest, UniqueUntil, WallMs,
+    ClaimRequest, ErrorBody, FinalStatuses, JobId, JobRef, LeaseId, LeaseItem, LeaseResult, LogDoc, OnConflict,
+    OnFailure, ReleaseCause, ScheduleRequest, Spec, StopCause, SubmitOutcome, SubmitRequest, UniqueUntil, WallMs,
 };
 use serde_json::{Number, value::RawValue};
 
@@ -45,6 +45,8 @@ pub(crate) struct Job {
     pub scheduled_at_ms: u64,
     /// Distinguishes the two reasons for [`JobStatus::Buried`].
     pub is_on_hold: bool,
+    /// The running job was canceled twice.
+    is_killed: bool,
     ready_at_ms: u64,
     started_at_ms: u64,
     dependencies: Vec<Dependency>,
@@ -122,8 +124,8 @@ impl Queue {
         claimed
     }
 
-    /// Applies a lease call, and returns why the job must stop.
-    pub fn apply(&mut self, call: LeaseItem) -> Result<Option<StopCause>, ErrorBody> {
+    /// Applies a lease call, and returns its result.
+    pub fn apply(&mut self, call: LeaseItem) -> Result<LeaseResult, ErrorBody> {
         let now_ms = self.now_ms;
         let job = self.job(call.job)?;
         if job.lease != Some(call.lease) {
@@ -136,7 +138,7 @@ impl Queue {
                 ErrorBody::new("invalid", "expected a limit group of this job").with("field", "delay_limit.name")
             );
         }
-        let stop = job.stop_cause(now_ms);
+        let (stop, cancel) = (job.stop_cause(now_ms), Some(job.signal(now_ms).into()));
         match &*call.verb {
             "start" if job.status == JobStatus::Reserved => job.start(now_ms),
             "start" | "touch" => job.touch(call, now_ms),
@@ -147,7 +149,7 @@ impl Queue {
                 self.apply_max_fails(&group);
             }
         }
-        Ok(stop)
+        Ok(LeaseResult { ok: true, stop, cancel, ..LeaseResult::default() })
     }
 
     /// Recomputes the status of every waiting job.
@@ -234,6 +236,7 @@ impl Queue {
             failures: 0,
             scheduled_at_ms: start_ms,
             is_on_hold: false,
+            is_killed: false,
             ready_at_ms: start_ms,
             started_at_ms: 0,
             dependencies,
@@ -281,10 +284,19 @@ impl Job {
         }
     }
 
+    pub fn signal(&self, now_ms: u64) -> &'static str {
+        match self.stop_cause(now_ms) {
+            None => "none",
+            Some(StopCause::Canceled) if self.is_killed => "kill",
+            Some(_) => "term",
+        }
+    }
+
     pub fn cancel(&mut self) -> Result<(), ErrorBody> {
         if self.is_finished() {
             return Err(ErrorBody::new("finished", "the job has already finished"));
         }
+        self.is_killed = self.status == JobStatus::Canceling;
         self.status = if self.lease.is_some() { JobStatus::Canceling } else { JobStatus::Canceled };
         Ok(())
     }
@@ -362,7 +374,12 @@ impl Job {
         self.lease = None;
         self.ready_at_ms = now_ms.saturating_add(call.delay_ms.unwrap_or(0));
         self.status = match (&*call.verb, call.outcome.as_deref()) {
-            _ if self.status == JobStatus::Canceling => JobStatus::Canceled,
+            _ if self.status == JobStatus::Canceling => {
+                if call.cause == Some(ReleaseCause::Interrupted) {
+                    self.fail_reason = Some("killed".into());
+                }
+                JobStatus::Canceled
+            }
             ("release", _) => self.release(call, now_ms),
             ("bury", _) => {
                 self.is_on_hold = true;

@@ -105,7 +105,7 @@ impl Worker {
 
     /// Sets how long an interrupted handler has to return, before its future is dropped. A job's own
     /// [grace period](crate::NewJob::grace) takes precedence. The default is 3 s, or 5 s after a time limit or a
-    /// graceful cancellation.
+    /// cancellation.
     pub fn stop_timeout(self, stop_timeout: Duration) -> Self {
         Self { stop_timeout: Some(stop_timeout), ..self }
     }
