@@ -351,7 +351,7 @@ async fn claim_granted_after_step_down_is_released_as_never_run() {
     // The pool claims this job in the entry that reports the end of the first one.
     let job = stage.bench.submit_sleep_once(30.0);
     stage.bench.inject_fault(InjectedFault::TermLost);
-    poll(|| stage.bench.job(job).ops[0].runs().recorded == 1, "its lease has ended").await;
+    poll(|| stage.bench.job(job).ops[0].runs().last.is_some(), "its lease has ended").await;
     let stored = stage.bench.job(job);
     let runs = stored.ops[0].runs();
     assert_eq!(
