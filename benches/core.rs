@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
+use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use raftq_core::{
     State,
     rows::{Row, RowKey, RowReader},
@@ -20,6 +20,7 @@ use raftq_types::{
         Claim, ClaimTarget, Command, CommandRequest, EntryClocks, FinishReport, LeaseAction, LeaseItem, PolicyChange,
         QueueEntry,
     },
+    feature_level::FeatureLevel,
     ids::{ClusterMs, Index, WallMs},
     job::{Json, LeaderTerm, OpSpec, Payload, Spec},
 };
@@ -62,6 +63,7 @@ impl Engine {
     fn with_live(live: usize) -> Self {
         let (background, measured) = (Arc::new(spec("background")), Arc::new(spec(MEASURED)));
         let mut engine = Self { state: State::default(), rows: Map::default(), index: 0, background, measured };
+        engine.state.set_level(FeatureLevel::NEWEST);
         // The default limit would leave no capacity for the measured jobs.
         let limit = PolicyChange { live_jobs_max: Some(2 * LIVE[2] as u64), ..PolicyChange::default() };
         engine.apply(Command::Policy(limit));
@@ -86,6 +88,12 @@ impl Engine {
         let mut applied = self.state.apply(&self.rows, Index(self.index), &entry);
         let changes = self.state.take_changes();
         let took = began.elapsed();
+        for id in changes.dropped_jobs {
+            // The measured jobs have no other rows.
+            for key in [RowKey::Ended(id), RowKey::Archived(id), RowKey::Spec(id), RowKey::Result(id, 0)] {
+                self.rows.0.remove(&key);
+            }
+        }
         for (key, row) in changes.rows {
             match row {
                 Some(row) => self.rows.0.insert(key, row),
@@ -106,6 +114,29 @@ impl Engine {
             (CommandResponse::Claimed(mut claimed), took) => (claimed.remove(0).expect("a job was submitted"), took),
             (answer, _) => panic!("a claim answered {answer:?}"),
         }
+    }
+
+    /// Submits, claims and finishes [`FILL`] jobs, with one entry for each step.
+    fn run_batch(&mut self) -> Duration {
+        let jobs = vec![Ok(self.measured.clone()); FILL];
+        let (_, submitting) = self.apply(Command::Submit { jobs, atomic: false });
+        let wanted = ClaimTarget::Queues(vec![MEASURED.into()]);
+        let claim = Claim { start: true, max: FILL as u32, ..Claim::of("bench", wanted) };
+        let (CommandResponse::Claimed(grants), claiming) = self.apply(Command::Claim(claim)) else {
+            panic!("the claim was rejected");
+        };
+        let finish = |grant: ClaimGrant| LeaseItem { job: grant.job, lease: grant.lease, action: success() };
+        let items = grants.into_iter().flatten().map(finish).collect();
+        submitting + claiming + self.apply(Command::Leases { items, claim: None }).1
+    }
+
+    /// Archives all finished jobs, or deletes them if `delete_after_ms` is set, and returns the duration of the tick.
+    fn apply_retention(&mut self, delete_after_ms: Option<u64>) -> Duration {
+        let (archive_after_ms, delete_after_ms) = (Some(Some(0)), Some(delete_after_ms));
+        self.apply(Command::Policy(PolicyChange { archive_after_ms, delete_after_ms, ..PolicyChange::default() }));
+        let (_, took) = self.apply(Command::Tick { hold_wall: false });
+        assert_eq!(self.state.next_deadline().wall, None, "one tick handles a batch");
+        took
     }
 
     fn lease(&mut self, held: &ClaimGrant, action: LeaseAction) -> Duration {
@@ -175,5 +206,34 @@ fn lives(criterion: &mut Criterion) {
     }
 }
 
-criterion_group!(benches, lives);
+/// Compares the cost of running a batch of jobs with the cost of removing it again.
+fn retention(criterion: &mut Criterion) {
+    let cases: [(&str, Life); 3] = [
+        ("run", |engine| {
+            let took = engine.run_batch();
+            engine.apply_retention(Some(0));
+            took
+        }),
+        ("delete", |engine| {
+            engine.run_batch();
+            engine.apply_retention(Some(0))
+        }),
+        ("archive_then_delete", |engine| {
+            engine.run_batch();
+            engine.apply_retention(None) + engine.apply_retention(Some(0))
+        }),
+    ];
+    let mut engine = Engine::with_live(LIVE[0]);
+    let mut group = criterion.benchmark_group("retention");
+    group.sample_size(20).measurement_time(Duration::from_secs(2)).warm_up_time(Duration::from_millis(500));
+    group.throughput(Throughput::Elements(FILL as u64));
+    for (name, life) in cases {
+        group.bench_function(name, |bencher| {
+            bencher.iter_custom(|batches| (0..batches).map(|_| life(&mut engine)).sum());
+        });
+    }
+    group.finish();
+}
+
+criterion_group!(benches, lives, retention);
 criterion_main!(benches);

@@ -11,8 +11,8 @@ use crate::log::{Log, after, cancel, request, spec};
 
 /// How many deadlines one tick handles.
 const CHUNK: usize = 2_048;
-/// How many jobs one tick archives or deletes by policy.
-const RETENTION_CHUNK: usize = 256;
+/// How many jobs one tick archives or deletes by policy, unless many more jobs have just finished.
+const RETENTION_CHUNK: usize = 1_024;
 /// How many dependents one entry wakes.
 const WAKES: usize = 10_000;
 
@@ -58,16 +58,12 @@ fn tick_with_many_old_jobs_archives_and_deletes_in_chunks() {
     let archived = |log: &Log| log.pair.model.jobs.values().filter(|job| job.archived).count();
     let left = |log: &Log| log.pair.model.jobs.len();
     let all = CHUNK + 10;
-    for ticks in 1..=CHUNK / RETENTION_CHUNK {
-        tick(&mut log);
-        assert_eq!(archived(&log), ticks * RETENTION_CHUNK);
-    }
     tick(&mut log);
-    assert_eq!((archived(&log), left(&log)), (all, all));
+    assert_eq!((archived(&log), left(&log)), (RETENTION_CHUNK, all));
     log.cluster_ms += 10;
     for ticks in 1..=CHUNK / RETENTION_CHUNK {
         tick(&mut log);
-        assert_eq!(left(&log), all - ticks * RETENTION_CHUNK);
+        assert_eq!((archived(&log), left(&log)), (0, all - ticks * RETENTION_CHUNK));
     }
     tick(&mut log);
     assert_eq!(left(&log), 0);

@@ -100,8 +100,7 @@ pub const LIVE_JOBS_MAX_MAX: u64 = 1_000_000_000;
 /// The number of jobs archived per call, and of deadlines handled per tick. An entry must not delay later entries.
 pub const AUTOARCHIVE_CHUNK: u32 = 10_000;
 pub const TICK_CHUNK: usize = 2_048;
-/// The number of jobs that one tick archives, and deletes, by retention policy. Ticks occur every 20 ms and delay later
-/// entries by a few milliseconds.
+/// The number of jobs that one tick archives, and deletes, by retention policy below feature level 12.
 pub const RETENTION_CHUNK: usize = 256;
 /// The number of dependents that one entry wakes. The next tick continues with the rest.
 pub const WAKES_CHUNK: usize = 10_000;

@@ -13,10 +13,16 @@ use super::{
     job::{Job, OpStatus},
 };
 
-/// How many leases, delays, `run_at` times and archive operations one tick handles. The next tick continues the work.
+/// How many leases, delays and `run_at` times one tick handles. The next tick continues the work.
 const CHUNK: usize = 2_048;
-/// How many jobs one tick archives or deletes by policy.
-const RETENTION_CHUNK: usize = 256;
+const MINUTE_MS: u64 = 60_000;
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Retention {
+    DeleteArchived,
+    DeleteDirectly,
+    Archive,
+}
 
 fn cluster_deadline(job: &Job) -> Option<ClusterMs> {
     job.held().map_or(job.wait.next_expiry(), |(_, lease)| lease.deadline)
@@ -48,7 +54,7 @@ impl Model {
                 self.settle(id);
             }
             self.check_changed_jobs();
-            self.apply_retention(left);
+            self.apply_retention();
         }
         self.submit_deferred_children();
         self.expire_limits();
@@ -79,26 +85,36 @@ impl Model {
         }
     }
 
-    /// Applies the retention policy, which archives and later deletes finished jobs that exceed the configured ages.
-    fn apply_retention(&mut self, chunk: usize) {
-        let chunk = chunk.min(RETENTION_CHUNK);
-        let now = self.now.wall.0;
-        let old = |job: &Job, age: Option<u64>| {
-            let end = job.ended_at.filter(|end| age.is_some_and(|age| end.0.saturating_add(age) < now))?;
-            Some((end, job.id))
-        };
-        let first = |due: Vec<(WallMs, JobId)>| {
-            let mut due = due;
-            due.sort();
-            due.into_iter().take(chunk).map(|(_, id)| id)
-        };
-        let (archive_after, delete_after) = (self.settings.archive_after_ms, self.settings.delete_after_ms);
-        let fresh = self.jobs.values().filter(|job| !job.archived);
-        for id in first(fresh.filter_map(|job| old(job, archive_after)).collect()) {
-            self.archive(id).expect("the job has ended");
+    /// Deletes the archived jobs that exceed the delete age, then deletes the other jobs that exceed both ages, and
+    /// then archives the jobs that exceed the archive age. One tick does a limited amount, oldest first.
+    fn apply_retention(&mut self) {
+        let (now, archive_after, delete_after) =
+            (self.now.wall.0, self.settings.archive_after_ms, self.settings.delete_after_ms);
+        let (mut due, mut recent) = (Vec::new(), 0);
+        for (job, end) in self.jobs.values().filter_map(|job| Some((job, job.ended_at?))) {
+            let exceeds = |age: Option<u64>| age.is_some_and(|age| end.0.saturating_add(age) < now);
+            let is_recent = (now / MINUTE_MS).checked_sub(end.0 / MINUTE_MS).is_some_and(|minutes| minutes <= 1);
+            recent += usize::from(is_recent && !job.archived);
+            let action = match (job.archived, exceeds(archive_after), exceeds(delete_after)) {
+                (true, _, true) => Retention::DeleteArchived,
+                (false, true, true) => Retention::DeleteDirectly,
+                (false, true, false) => Retention::Archive,
+                _ => continue,
+            };
+            due.push((action, end, job.id, job.spec.bytes() + job.output_bytes() + job.log_bytes()));
         }
-        let archived = self.jobs.values().filter(|job| job.archived);
-        first(archived.filter_map(|job| old(job, delete_after)).collect()).for_each(|id| self.remove(id));
+        due.sort();
+        let mut total_bytes = 0;
+        for (action, _, id, bytes) in due.into_iter().take((recent / 4).clamp(1_024, 8_192)) {
+            if total_bytes >= 32 << 20 {
+                return;
+            }
+            total_bytes += bytes;
+            match action {
+                Retention::Archive => assert!(self.archive(id).is_ok(), "the job has ended"),
+                Retention::DeleteArchived | Retention::DeleteDirectly => self.remove(id),
+            }
+        }
     }
 
     /// A reserved job is requeued without changing its counters. A started job is marked lost, and is rerun or fails

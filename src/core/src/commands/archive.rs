@@ -4,12 +4,13 @@
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     ids::JobId,
+    job::Job,
     refusal::Refusal,
 };
 
 use crate::{
     commands::legacy,
-    rows::RowKey,
+    rows::{FinishedJob, JobSpan, RowKey},
     step::{
         ApplyContext,
         authorized_job::{AuthorizedJob, FoundJob},
@@ -37,18 +38,25 @@ fn archive_one(step: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> 
     Ok(step.brief(id, true))
 }
 
-/// Moves a finished job to the archive.
-pub fn move_to_archive(step: &mut ApplyContext, named: AuthorizedJob) {
-    let mut ended = step.finished_row(named.id()).expect("only jobs that have ended are archived");
-    step.index_as_archived(&ended.job);
-    let job = &mut ended.job;
-    let (id, end) = (job.id, job.ended_at.time().expect("an ended job has the time of its end"));
-    let state = &mut *step.state;
-    state.ended_index.remove_finished(&mut state.changes, step.rows, end, id);
-    state.ended_index.add_archived(&mut state.changes, step.rows, end, id);
-    state.changes.delete(RowKey::Ended(id));
-    job.archived = true;
-    (job.version, job.changed_at) = (step.index, step.clocks.wall);
-    step.state.changes.put(RowKey::Archived(id), ended.into());
-    step.state.counters.archived += 1;
+fn move_to_archive(step: &mut ApplyContext, named: AuthorizedJob) {
+    let ended = step.finished_row(named.id()).expect("only jobs that have ended are archived");
+    move_all_to_archive(step, vec![ended]);
+}
+
+/// Moves unarchived jobs to the archive. The caller must have access to all of them.
+pub fn move_all_to_archive(step: &mut ApplyContext, finished: Vec<FinishedJob>) {
+    let jobs: Vec<&Job> = finished.iter().map(|ended| &*ended.job).collect();
+    for (job, ids) in JobSpan::of_finished(&jobs) {
+        step.index_as_archived(job, ids);
+        let (state, end) = (&mut *step.state, job.ended_at.time().expect("an ended job has the time of its end"));
+        state.ended_index.remove_finished(&mut state.changes, step.rows, end, ids);
+        state.ended_index.add_archived(&mut state.changes, step.rows, end, ids);
+        state.counters.archived += ids.count();
+    }
+    for mut ended in finished {
+        let (id, job) = (ended.job.id, &mut ended.job);
+        (job.archived, job.version, job.changed_at) = (true, step.index, step.clocks.wall);
+        step.state.changes.delete(RowKey::Ended(id));
+        step.state.changes.put(RowKey::Archived(id), ended.into());
+    }
 }

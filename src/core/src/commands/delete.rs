@@ -1,6 +1,6 @@
 //! The `delete` command, which removes jobs permanently. A leased job cannot be deleted.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     applied::{CommandResponse, Effect, JobBrief},
@@ -11,7 +11,7 @@ use raftq_types::{
 
 use crate::{
     commands::submit::deferred_children,
-    rows::RowKey,
+    rows::{JobSpan, RowKey},
     step::{
         ApplyContext,
         authorized_job::{AuthorizedJob, FoundJob},
@@ -87,27 +87,66 @@ pub fn remove(step: &mut ApplyContext, named: AuthorizedJob) {
 /// Deletes a job, using `ended` to avoid a second read if the caller has already loaded the finished job.
 fn remove_loaded(step: &mut ApplyContext, named: AuthorizedJob, ended: Option<Box<Job>>) {
     let id = named.id();
-    let job = if let Some(job) = step.state.live.remove(&id) {
+    if let Some(job) = step.state.live.remove(&id) {
         remove_live(step, &job);
-        job
-    } else {
-        let job = ended.or_else(|| step.finished_job(id)).expect("a job to be deleted exists");
-        remove_ended(step, &job);
-        job
-    };
-    deferred_children::record_deletion(step, &job);
-    if let Some((spec, _)) = step.spec(id) {
-        step.unindex_name(id, spec.name.as_deref());
-        for group in &spec.groups {
-            step.uncount_finished(group, &job);
-            step.state.changes.delete(RowKey::Group(group.clone(), id));
+        return remove_rows(step, &[&job]);
+    }
+    let job = ended.or_else(|| step.finished_job(id)).expect("a job to be deleted exists");
+    remove_finished(step, &[&job]);
+}
+
+/// Deletes finished jobs. The caller must have access to all of them.
+pub fn remove_finished(step: &mut ApplyContext, jobs: &[&Job]) {
+    for (job, ids) in JobSpan::of_finished(jobs) {
+        step.unindex_finished(job, ids);
+        let (state, end) = (&mut *step.state, job.ended_at.time().expect("an ended job has the time of its end"));
+        if job.archived {
+            state.ended_index.remove_archived(&mut state.changes, step.rows, end, ids);
+            state.counters.archived = state.counters.archived.saturating_sub(ids.count());
+        } else {
+            state.ended_index.remove_finished(&mut state.changes, step.rows, end, ids);
         }
-        if let Some(digest) = spec.environment {
-            step.state.environments.remove_use(&mut step.state.changes, digest);
+        state.counters.ended = state.counters.ended.saturating_sub(ids.count());
+    }
+    for job in jobs {
+        let Some(unique) = &job.extras().unique else { continue };
+        step.state.changes.delete(RowKey::Unique(unique.clone(), job.id));
+        if job.status() == Status::Success {
+            step.state.changes.delete(RowKey::Succeeded(unique.clone(), job.id));
         }
     }
-    step.state.changes.drop_job(id);
-    step.emit(Effect::Removed { job: id, queue: job.shape.queue.clone() });
+    remove_rows(step, jobs);
+}
+
+/// Deletes what live and finished jobs have in common: their own rows, and the references that their specs create.
+fn remove_rows(step: &mut ApplyContext, jobs: &[&Job]) {
+    for job in jobs {
+        deferred_children::record_deletion(step, job);
+        step.emit(Effect::Removed { job: job.id, queue: job.shape.queue.clone() });
+    }
+    let mut jobs = jobs.to_vec();
+    jobs.sort_unstable_by_key(|job| job.id);
+    let ids: Vec<JobId> = jobs.iter().map(|job| job.id).collect();
+    let (mut names, mut environments) = (Vec::new(), Vec::new());
+    let mut groups: BTreeMap<Arc<str>, Vec<&Job>> = BTreeMap::new();
+    step.state.changes.read_each(step.rows, &ids, RowKey::Spec, |id, row| {
+        let Some((spec, _)) = row.into_spec() else { return };
+        names.extend(spec.name.clone().map(|name| (id, name)));
+        environments.extend(spec.environment);
+        for group in &spec.groups {
+            groups.entry(group.clone()).or_default().push(jobs[ids.partition_point(|other| *other < id)]);
+        }
+    });
+    names.iter().for_each(|(id, name)| step.unindex_name(*id, Some(name)));
+    for digest in environments {
+        step.state.environments.remove_use(&mut step.state.changes, digest);
+    }
+    for (group, mut members) in groups {
+        members.sort_unstable_by_key(|job| job.id);
+        step.uncount_finished(&group, &members);
+        members.iter().for_each(|job| step.state.changes.delete(RowKey::Group(group.clone(), job.id)));
+    }
+    step.state.changes.drop_jobs(&ids);
 }
 
 fn remove_live(step: &mut ApplyContext, job: &Job) {
@@ -121,24 +160,4 @@ fn remove_live(step: &mut ApplyContext, job: &Job) {
     if job.reservation().is_some() {
         step.wake_all();
     }
-}
-
-fn remove_ended(step: &mut ApplyContext, job: &Job) {
-    step.unindex_finished(job);
-    let id = job.id;
-    let end = job.ended_at.time().expect("an ended job has the time of its end");
-    let state = &mut *step.state;
-    if let Some(unique) = &job.extras().unique {
-        state.changes.delete(RowKey::Unique(unique.clone(), id));
-        if job.status() == Status::Success {
-            state.changes.delete(RowKey::Succeeded(unique.clone(), id));
-        }
-    }
-    if job.archived {
-        state.ended_index.remove_archived(&mut state.changes, step.rows, end, id);
-        state.counters.archived = state.counters.archived.saturating_sub(1);
-    } else {
-        state.ended_index.remove_finished(&mut state.changes, step.rows, end, id);
-    }
-    state.counters.ended = state.counters.ended.saturating_sub(1);
 }

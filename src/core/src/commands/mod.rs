@@ -20,6 +20,7 @@ pub mod placement;
 pub mod priority;
 pub mod recall;
 pub mod removal;
+pub mod retention;
 pub mod schedule;
 pub mod submit;
 pub mod totals;

@@ -136,9 +136,9 @@ macro_rules! declare {
                 }
             }
 
-            /// Calls `each` with the first and last key of every row kind that is deleted with this job.
-            pub(super) fn for_each_job_range(job: JobId, mut each: impl FnMut(Self, Self)) {
-                $(range!($own $name job each $($($type),+)?);)*
+            /// Calls `each` with the first and last key of every row kind that is deleted with the jobs in this range.
+            pub(super) fn for_each_job_range(first: JobId, last: JobId, mut each: impl FnMut(Self, Self)) {
+                $(range!($own $name first last each $($($type),+)?);)*
             }
         }
     };
@@ -154,9 +154,9 @@ macro_rules! job {
 }
 
 macro_rules! range {
-    (Independent $name:ident $job:ident $each:ident $($type:ty),*) => {};
-    ($own:ident $name:ident $job:ident $each:ident $id:ty $(, $type:ty)*) => {
-        $each(Self::$name($job $(, <$type>::MIN)*), Self::$name($job $(, <$type>::MAX)*))
+    (Independent $name:ident $first:ident $last:ident $each:ident $($type:ty),*) => {};
+    ($own:ident $name:ident $first:ident $last:ident $each:ident $id:ty $(, $type:ty)*) => {
+        $each(Self::$name($first $(, <$type>::MIN)*), Self::$name($last $(, <$type>::MAX)*))
     };
 }
 

@@ -9,6 +9,7 @@
 //! Until then, 64 consecutive IDs share a row ([`submitted_only`], [`first_grant`]).
 
 pub mod first_grant;
+mod job_span;
 mod keys;
 pub mod live;
 mod overlay;
@@ -38,6 +39,7 @@ use raftq_types::{
 };
 use serde::{Deserialize, Serialize};
 
+pub use job_span::JobSpan;
 pub use keys::RowKey;
 pub use scheduling::{GroupTotals, LimitGroup, Turn, UpgradeProgress};
 pub use workers::{DepartedWorker, EXPOSES_THE_NODE, StartFailureStreak, WorkerDetails, WorkerOffer, WorkerRecord};

@@ -6,6 +6,11 @@ use raftq_types::ids::{JobId, WallMs};
 
 use crate::rows::{Row, RowChanges, RowKey, RowReader};
 
+/// A scan passes over the rows of at most this many other jobs to reach the next job.
+const RUN_GAP_MAX: u64 = 4;
+/// Starting a scan costs about as much as this many point reads.
+const SCAN_JOBS_MIN: usize = 3;
+
 impl RowChanges {
     pub fn put(&mut self, key: RowKey, row: Row) {
         self.rows.insert(key, Some(row));
@@ -21,6 +26,36 @@ impl RowChanges {
             Some(changed) => changed.clone(),
             None if self.is_dropped(key) => None,
             None => rows.get(key),
+        }
+    }
+
+    /// Reads one row for each of the sorted IDs, in no particular order. Adjacent IDs share a scan, which costs much
+    /// less per row than a point read. The keys must sort like the IDs.
+    pub fn read_each(
+        &self,
+        rows: &dyn RowReader,
+        ids: &[JobId],
+        key_of: impl Fn(JobId) -> RowKey,
+        mut each: impl FnMut(JobId, Row),
+    ) {
+        let is_pending = |key: RowKey| self.rows.contains_key(&key) || self.is_dropped(&key);
+        let (mut single, stored): (Vec<JobId>, Vec<JobId>) = ids.iter().partition(|id| is_pending(key_of(**id)));
+        for run in runs(&stored) {
+            if run.len() < SCAN_JOBS_MIN {
+                single.extend(run);
+                continue;
+            }
+            let mut wanted = run.iter().map(|id| (*id, key_of(*id))).peekable();
+            rows.scan(&key_of(run[0]), &mut |key, row| {
+                while wanted.next_if(|(_, missing)| *missing < key).is_some() {}
+                if let Some((id, _)) = wanted.next_if(|(_, next)| *next == key) {
+                    each(id, row);
+                }
+                wanted.peek().is_some()
+            });
+        }
+        for id in single {
+            self.read(rows, &key_of(id)).into_iter().for_each(|row| each(id, row));
         }
     }
 
@@ -60,13 +95,21 @@ impl RowChanges {
 
     /// Deletes every row whose key starts with the job's ID. The caller deletes the job's other rows.
     pub fn drop_job(&mut self, id: JobId) {
-        RowKey::for_each_job_range(id, |first, last| {
-            let gone: Vec<RowKey> = self.rows.range(first..=last).map(|(key, _)| key.clone()).collect();
-            for key in gone {
-                self.rows.remove(&key);
-            }
-        });
-        self.dropped_jobs.insert(id);
+        self.drop_jobs(&[id]);
+    }
+
+    /// Like [`Self::drop_job`], for sorted IDs.
+    pub fn drop_jobs(&mut self, ids: &[JobId]) {
+        for run in runs(ids) {
+            RowKey::for_each_job_range(run[0], run[run.len() - 1], |first, last| {
+                let keys = self.rows.range(first..=last).map(|(key, _)| key);
+                let is_dropped = |key: &&RowKey| key.job().is_some_and(|id| run.binary_search(&id).is_ok());
+                for key in keys.filter(is_dropped).cloned().collect::<Vec<_>>() {
+                    self.rows.remove(&key);
+                }
+            });
+        }
+        self.dropped_jobs.extend(ids);
     }
 
     /// Deletes an idempotency name and all of its responses.
@@ -92,6 +135,11 @@ impl RowChanges {
         });
         first
     }
+}
+
+/// Splits sorted IDs wherever they are far apart.
+fn runs(ids: &[JobId]) -> impl Iterator<Item = &[JobId]> {
+    ids.chunk_by(|id, next| next.0 - id.0 <= RUN_GAP_MAX + 1)
 }
 
 #[cfg(test)]
@@ -125,6 +173,22 @@ mod tests {
             true
         });
         assert_eq!(seen, [JobId(1), JobId(3)]);
+    }
+
+    #[test]
+    fn read_each_with_gaps_and_pending_changes_matches_point_reads() {
+        let (mut rows, mut changes) = (MemoryRows::default(), RowChanges::default());
+        rows.rows.extend((1..40).filter(|id| id % 7 > 0).map(|id| (RowKey::Ended(JobId(id)), Row::Count(id))));
+        [3, 5, 7, 50].into_iter().for_each(|id| changes.put(RowKey::Ended(JobId(id)), Row::Mark));
+        changes.delete(RowKey::Ended(JobId(4)));
+        changes.drop_jobs(&[JobId(2), JobId(5)]);
+        let ids = [1, 2, 3, 4, 5, 7, 8, 11, 14, 15, 25, 37, 39, 41, 50].map(JobId);
+        let mut found = Vec::new();
+        changes.read_each(&rows, &ids, RowKey::Ended, |id, row| found.push((id, row)));
+        found.sort_by_key(|(id, _)| *id);
+        let expected = ids.into_iter().filter_map(|id| Some((id, changes.read(&rows, &RowKey::Ended(id))?)));
+        assert_eq!(found, expected.collect::<Vec<_>>());
+        assert_eq!(found.iter().map(|(id, _)| id.0).collect::<Vec<_>>(), [1, 3, 7, 8, 11, 15, 25, 37, 39, 50]);
     }
 
     #[test]

@@ -5,13 +5,9 @@
 
 use std::sync::Arc;
 
-use raftq_types::{
-    id_bitmap,
-    ids::JobId,
-    job::{Job, Status},
-};
+use raftq_types::job::{Job, Status};
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader};
+use crate::rows::{JobSpan, Row, RowChanges, RowKey, RowReader};
 
 /// A property by which jobs are indexed. Live jobs are indexed by queue and status in memory instead.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,16 +31,14 @@ impl SearchTerm {
     }
 }
 
-/// Adds a job to a term. Adding a job again changes nothing.
-pub(crate) fn insert(changes: &mut RowChanges, rows: &dyn RowReader, term: SearchTerm, id: JobId) {
-    let (span, bit) = id_bitmap::span_and_bit(id);
-    update(changes, rows, RowKey::Search(term, span), |bits| bits | bit);
+/// Adds jobs to a term. Adding a job again changes nothing.
+pub(crate) fn insert(changes: &mut RowChanges, rows: &dyn RowReader, term: SearchTerm, jobs: JobSpan) {
+    update(changes, rows, RowKey::Search(term, jobs.span), |bits| bits | jobs.bits);
 }
 
-/// Removes a job from a term, if the term includes the job.
-pub(crate) fn remove(changes: &mut RowChanges, rows: &dyn RowReader, term: SearchTerm, id: JobId) {
-    let (span, bit) = id_bitmap::span_and_bit(id);
-    update(changes, rows, RowKey::Search(term, span), |bits| bits & !bit);
+/// Removes those of the jobs that the term includes.
+pub(crate) fn remove(changes: &mut RowChanges, rows: &dyn RowReader, term: SearchTerm, jobs: JobSpan) {
+    update(changes, rows, RowKey::Search(term, jobs.span), |bits| bits & !jobs.bits);
 }
 
 fn update(changes: &mut RowChanges, rows: &dyn RowReader, key: RowKey, change: impl FnOnce(u64) -> u64) {

@@ -12,7 +12,7 @@ use raftq_types::{
     settings::ClusterPolicy,
 };
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader, load};
+use crate::rows::{JobSpan, Row, RowChanges, RowKey, RowReader, load};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -26,6 +26,13 @@ pub struct FinishedIndex {
     /// Set when the current command removed a job with the oldest finish time, which [`Self::refresh`] must then
     /// recompute.
     stale: bool,
+}
+
+/// Where the row of a finished job is stored.
+#[derive(Clone, Copy, Debug)]
+pub enum FinishedPlace {
+    Unarchived,
+    Archived,
 }
 
 impl FinishedIndex {
@@ -43,7 +50,7 @@ impl FinishedIndex {
     }
 
     pub fn add_finished(&mut self, changes: &mut RowChanges, rows: &dyn RowReader, end: WallMs, id: JobId) {
-        add(changes, rows, RowKey::EndedAt, end, id);
+        add(changes, rows, RowKey::EndedAt, end, id.into());
         self.oldest_ended = Some(self.oldest_ended.map_or(end, |oldest| oldest.min(end)));
         let minute = end.0 / MINUTE_MS;
         let jobs = self.minutes.entry(minute).or_default();
@@ -51,12 +58,19 @@ impl FinishedIndex {
         changes.put(RowKey::EndedMinute(minute), Row::Count(*jobs));
     }
 
-    pub fn remove_finished(&mut self, changes: &mut RowChanges, rows: &dyn RowReader, end: WallMs, id: JobId) {
-        remove(changes, rows, RowKey::EndedAt, end, id);
+    pub fn remove_finished(
+        &mut self,
+        changes: &mut RowChanges,
+        rows: &dyn RowReader,
+        end: WallMs,
+        ids: impl Into<JobSpan>,
+    ) {
+        let ids = ids.into();
+        remove(changes, rows, RowKey::EndedAt, end, ids);
         self.stale |= self.oldest_ended == Some(end);
         let minute = end.0 / MINUTE_MS;
         let jobs = self.minutes.get_mut(&minute).expect("an ended job was counted");
-        *jobs -= 1;
+        *jobs -= ids.count();
         if *jobs > 0 {
             changes.put(RowKey::EndedMinute(minute), Row::Count(*jobs));
             return;
@@ -65,13 +79,25 @@ impl FinishedIndex {
         changes.delete(RowKey::EndedMinute(minute));
     }
 
-    pub fn add_archived(&mut self, changes: &mut RowChanges, rows: &dyn RowReader, end: WallMs, id: JobId) {
-        add(changes, rows, RowKey::ArchivedAt, end, id);
+    pub fn add_archived(
+        &mut self,
+        changes: &mut RowChanges,
+        rows: &dyn RowReader,
+        end: WallMs,
+        ids: impl Into<JobSpan>,
+    ) {
+        add(changes, rows, RowKey::ArchivedAt, end, ids.into());
         self.oldest_archived = Some(self.oldest_archived.map_or(end, |oldest| oldest.min(end)));
     }
 
-    pub fn remove_archived(&mut self, changes: &mut RowChanges, rows: &dyn RowReader, end: WallMs, id: JobId) {
-        remove(changes, rows, RowKey::ArchivedAt, end, id);
+    pub fn remove_archived(
+        &mut self,
+        changes: &mut RowChanges,
+        rows: &dyn RowReader,
+        end: WallMs,
+        ids: impl Into<JobSpan>,
+    ) {
+        remove(changes, rows, RowKey::ArchivedAt, end, ids.into());
         self.stale |= self.oldest_archived == Some(end);
     }
 
@@ -110,14 +136,38 @@ impl FinishedIndex {
         self.minutes.values().sum()
     }
 
-    /// Returns a lower bound for the finish times of unarchived jobs.
-    pub fn oldest_finished(&self) -> WallMs {
-        self.oldest_ended.unwrap_or_default()
+    /// Returns the number of unarchived jobs that finished in this minute or the previous minute.
+    pub fn recent_count(&self, now: WallMs) -> u64 {
+        let minute = now.0 / MINUTE_MS;
+        self.minutes.range(minute.saturating_sub(1)..=minute).map(|(_, jobs)| jobs).sum()
     }
 
-    /// Returns a lower bound for the finish times of archived jobs.
-    pub fn oldest_archived(&self) -> WallMs {
-        self.oldest_archived.unwrap_or_default()
+    /// Returns the first `limit` jobs that finished before `cutoff` and sort after `after`, in order of finish time.
+    pub fn oldest_jobs(
+        &self,
+        (changes, rows): (&RowChanges, &dyn RowReader),
+        place: FinishedPlace,
+        after: Option<(WallMs, JobId)>,
+        cutoff: WallMs,
+        limit: usize,
+    ) -> Vec<(WallMs, JobId)> {
+        let (index, oldest): (IndexKeyFn, _) = match place {
+            FinishedPlace::Unarchived => (RowKey::EndedAt, self.oldest_ended),
+            FinishedPlace::Archived => (RowKey::ArchivedAt, self.oldest_archived),
+        };
+        let mut chunk = Vec::new();
+        // Only deleted rows precede the oldest time, and a scan would have to step over them.
+        let Some(oldest) = oldest.filter(|oldest| *oldest < cutoff && limit > 0) else { return chunk };
+        let from = after.map_or(index(oldest, 0), |(at, id)| index(at, JobSpan::from(id).span));
+        changes.scan(rows, &from, &mut |key, row| {
+            let (end, span, bits) = decode_index_row(key, row);
+            if end < cutoff {
+                let jobs = id_bitmap::ids(span, bits).map(|id| (end, id));
+                chunk.extend(jobs.filter(|job| after.is_none_or(|after| *job > after)).take(limit - chunk.len()));
+            }
+            end < cutoff && chunk.len() < limit
+        });
+        chunk
     }
 
     /// Returns when the next job must be archived or deleted, which is 1 ms after it reaches the configured age.
@@ -131,20 +181,21 @@ impl FinishedIndex {
 /// Builds the key of an index row from a finish time and a span.
 type IndexKeyFn = fn(WallMs, u64) -> RowKey;
 
-fn add(changes: &mut RowChanges, rows: &dyn RowReader, index: IndexKeyFn, end: WallMs, id: JobId) {
-    let (span, bit) = id_bitmap::span_and_bit(id);
-    let key = index(end, span);
-    let bits = bits(changes, rows, &key) | bit;
+fn add(changes: &mut RowChanges, rows: &dyn RowReader, index: IndexKeyFn, end: WallMs, ids: JobSpan) {
+    let key = index(end, ids.span);
+    let bits = bits(changes, rows, &key) | ids.bits;
     changes.put(key, Row::Count(bits));
 }
 
-fn remove(changes: &mut RowChanges, rows: &dyn RowReader, index: IndexKeyFn, end: WallMs, id: JobId) {
-    let (span, bit) = id_bitmap::span_and_bit(id);
-    let key = index(end, span);
-    match bits(changes, rows, &key) {
-        bits if bits & bit == 0 => changes.delete(index(end, id.0)),
-        bits if bits == bit => changes.delete(key),
-        bits => changes.put(key, Row::Count(bits & !bit)),
+fn remove(changes: &mut RowChanges, rows: &dyn RowReader, index: IndexKeyFn, end: WallMs, ids: JobSpan) {
+    let key = index(end, ids.span);
+    let stored = bits(changes, rows, &key);
+    // The jobs that the bitmap lacks have legacy rows.
+    id_bitmap::ids(ids.span, ids.bits & !stored).for_each(|id| changes.delete(index(end, id.0)));
+    match stored & !ids.bits {
+        left if left == stored => {}
+        0 => changes.delete(key),
+        left => changes.put(key, Row::Count(left)),
     }
 }
 
@@ -157,7 +208,7 @@ fn bits(changes: &RowChanges, rows: &dyn RowReader, key: &RowKey) -> u64 {
 
 /// Decodes a row of a finish-time index into the time, the span and the bitmap of jobs. Legacy rows are a [`Row::Mark`]
 /// for a single job, keyed by the job's ID.
-pub fn decode_index_row(key: &RowKey, row: &Row) -> (WallMs, u64, u64) {
+fn decode_index_row(key: &RowKey, row: &Row) -> (WallMs, u64, u64) {
     let (RowKey::EndedAt(end, number) | RowKey::ArchivedAt(end, number)) = key else {
         panic!("a scan stays within its kind")
     };

@@ -164,8 +164,8 @@ impl ApplyContext<'_> {
     /// Makes a finished job live again.
     pub fn revive(&mut self, mut job: Box<Job>, deps: Box<[Dependency]>, edit: impl FnOnce(&mut Job)) {
         let (spec, _) = self.spec(job.id).expect("a job that is kicked has a spec");
-        spec.groups.iter().for_each(|group| self.uncount_finished(group, &job));
-        self.unindex_finished(&job);
+        spec.groups.iter().for_each(|group| self.uncount_finished(group, &[&job]));
+        self.unindex_finished(&job, job.id.into());
         let (state, was) = (&mut *self.state, job.status());
         let end = job.ended_at.time().expect("an ended job has the time of its end");
         let key = if job.archived {

@@ -74,15 +74,28 @@ impl ApplyContext<'_> {
         self.state.changes.put(RowKey::GroupTotals(group.clone()), Row::GroupTotals(totals));
     }
 
-    /// Removes a finished job from the totals of a group, because the job is being retried or deleted.
-    pub fn uncount_finished(&mut self, group: &Arc<str>, job: &Job) {
-        let member = RowKey::Group(group.clone(), job.id);
-        let Some(Row::CountedIn(batch)) = self.read(&member) else { return };
-        self.state.changes.put(member, Row::Mark);
-        let Some(mut totals) = self.state.group_totals(self.rows, group).filter(|totals| totals.batch == batch) else {
+    /// Removes finished jobs from the totals of a group, because they are being retried or deleted. The jobs must be
+    /// sorted by ID.
+    pub fn uncount_finished(&mut self, group: &Arc<str>, jobs: &[&Job]) {
+        let ids: Vec<JobId> = jobs.iter().map(|job| job.id).collect();
+        let (member, mut counted) = (|id| RowKey::Group(group.clone(), id), Vec::new());
+        self.state.changes.read_each(self.rows, &ids, member, |id, row| {
+            if let Row::CountedIn(batch) = row {
+                counted.push((jobs[ids.partition_point(|other| *other < id)], batch));
+            }
+        });
+        if counted.is_empty() {
             return;
-        };
-        totals.by_queue.get_mut(&job.shape.queue).expect("the job was counted").uncount(job.status());
+        }
+        counted.iter().for_each(|(job, _)| self.state.changes.put(member(job.id), Row::Mark));
+        let Some(mut totals) = self.state.group_totals(self.rows, group) else { return };
+        counted.retain(|(_, batch)| *batch == totals.batch);
+        if counted.is_empty() {
+            return;
+        }
+        for (job, _) in counted {
+            totals.by_queue.get_mut(&job.shape.queue).expect("the job was counted").uncount(job.status());
+        }
         totals.by_queue.retain(|_, ends| *ends != Ends::default());
         let row = (!totals.by_queue.is_empty()).then_some(Row::GroupTotals(totals));
         self.state.changes.rows.insert(RowKey::GroupTotals(group.clone()), row);

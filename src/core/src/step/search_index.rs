@@ -3,46 +3,50 @@
 use raftq_types::{ids::JobId, job::Job};
 
 use crate::{
-    rows::search::{self, SearchTerm},
+    rows::{
+        JobSpan,
+        search::{self, SearchTerm},
+    },
     step::ApplyContext,
 };
 
 impl ApplyContext<'_> {
     pub fn index_name(&mut self, id: JobId, name: Option<&str>) {
-        self.insert_terms(id, name.map(|name| SearchTerm::Name(name.into())));
+        self.insert_terms(id.into(), name.map(|name| SearchTerm::Name(name.into())));
     }
 
     pub fn unindex_name(&mut self, id: JobId, name: Option<&str>) {
-        self.remove_terms(id, name.map(|name| SearchTerm::Name(name.into())));
+        self.remove_terms(id.into(), name.map(|name| SearchTerm::Name(name.into())));
     }
 
     /// Indexes a finished or archived job by queue and status.
     pub fn index_finished(&mut self, job: &Job) {
-        self.insert_terms(job.id, SearchTerm::for_finished_job(job));
+        self.insert_terms(job.id.into(), SearchTerm::for_finished_job(job));
     }
 
-    pub fn unindex_finished(&mut self, job: &Job) {
-        self.remove_terms(job.id, SearchTerm::for_finished_job(job));
+    /// Removes finished jobs that have the same terms as `job`.
+    pub fn unindex_finished(&mut self, job: &Job, jobs: JobSpan) {
+        self.remove_terms(jobs, SearchTerm::for_finished_job(job));
     }
 
-    /// Records that a finished job moves to the archive. The job's other terms are unaffected.
-    pub fn index_as_archived(&mut self, job: &Job) {
-        self.remove_terms(job.id, [SearchTerm::Finished(job.status())]);
-        self.insert_terms(job.id, [SearchTerm::Archived(job.status())]);
+    /// Records that finished jobs with the same status as `job` move to the archive. Their other terms are unaffected.
+    pub fn index_as_archived(&mut self, job: &Job, jobs: JobSpan) {
+        self.remove_terms(jobs, [SearchTerm::Finished(job.status())]);
+        self.insert_terms(jobs, [SearchTerm::Archived(job.status())]);
     }
 
-    fn insert_terms(&mut self, id: JobId, terms: impl IntoIterator<Item = SearchTerm>) {
+    fn insert_terms(&mut self, jobs: JobSpan, terms: impl IntoIterator<Item = SearchTerm>) {
         if self.state.rules().search_index {
             for term in terms {
-                search::insert(&mut self.state.changes, self.rows, term, id);
+                search::insert(&mut self.state.changes, self.rows, term, jobs);
             }
         }
     }
 
-    fn remove_terms(&mut self, id: JobId, terms: impl IntoIterator<Item = SearchTerm>) {
+    fn remove_terms(&mut self, jobs: JobSpan, terms: impl IntoIterator<Item = SearchTerm>) {
         if self.state.rules().search_index {
             for term in terms {
-                search::remove(&mut self.state.changes, self.rows, term, id);
+                search::remove(&mut self.state.changes, self.rows, term, jobs);
             }
         }
     }

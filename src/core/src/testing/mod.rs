@@ -17,6 +17,8 @@ mod request_limits;
 #[cfg(test)]
 mod reservation;
 #[cfg(test)]
+mod retention;
+#[cfg(test)]
 mod row_layout;
 #[cfg(test)]
 mod schedules;

@@ -16,10 +16,10 @@ use raftq_types::{
 use crate::{
     commands::{
         admin::{limit, pause},
-        autoarchive,
         lease::{release::is_canceling, stop},
         legacy,
         placement::{reservation, unschedulable},
+        retention,
         submit::deferred_children,
         worker,
     },
@@ -50,9 +50,7 @@ pub fn tick(step: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
         .unwrap_or(0);
     if !hold_wall {
         chunk -= queue_due_jobs(step, chunk);
-        step.run_background_task(BackgroundTask::ArchiveAndDelete, |step| {
-            autoarchive::apply_retention_policy(step, chunk);
-        });
+        step.run_background_task(BackgroundTask::ArchiveAndDelete, |step| retention::apply_policy(step, chunk));
     }
     step.run_background_task(BackgroundTask::SubmitDeferredChildren, deferred_children::submit_next);
     // Units are numbered for panic isolation, so older levels must not see additional units.
