@@ -93,7 +93,8 @@ def faults_of_parameters(contract: Contract, name: str) -> Iterator[str]:
         for value, fits in edges(contract, parameter["schema"]) if is_range else ():
             given = {parameter["name"]: str(value)}
             headers, query = (given, {}) if parameter["in"] == "header" else ({}, given)
-            answer = contract.send(name, path, headers=headers, query=query)
+            outdated = {"since": "1"} if name == "watchStops" else {}  # Makes the long poll return immediately.
+            answer = contract.send(name, path, headers=headers, query={**outdated, **query})
             if (answer.status == 400) == fits:
                 yield f"{name}: {given} is answered {answer.status} {answer.body!r}"
 
@@ -103,6 +104,10 @@ def parts(contract: Contract) -> list[Part]:
     job = {**queue, "body": ""}
     aside, worker, claimed = submitted(contract, job), {"id": "w"}, {"queues": ["edges"]}
     chosen = {"select": {"ids": [aside]}}
+
+    def claim(fields: Fields) -> Fields:
+        submitted(contract, job)  # Makes a claim that waits return immediately.
+        return {"worker": worker, **fields}
 
     def item(fields: Fields) -> Fields:
         submitted(contract, {"queue": "held", "body": ""})
@@ -114,7 +119,7 @@ def parts(contract: Contract) -> list[Part]:
         Part("Op", "submitJobs", lambda op: {**queue, "ops": [op]}, {"body": ""}),
         Part("Needs", "submitJobs", lambda needs: {**job, "needs": needs}, {}),
         Part("Backoff", "submitJobs", lambda backoff: {**job, "backoff": backoff}, {}),
-        Part("Claim", "claim", lambda claim: {"worker": worker, **claim}, claimed),
+        Part("Claim", "claim", claim, claimed),
         Part("Claimer", "claim", lambda claimer: {"worker": {**worker, **claimer}, **claimed}, {}),
         Part("Free", "claim", lambda free: {"worker": worker, "free": free, **claimed}, {}),
         Part("LeaseItem", "updateLeases", item, FAILURE),

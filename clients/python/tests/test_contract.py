@@ -98,6 +98,7 @@ def submit(contract: Contract) -> None:
         "rerun_on_loss": False,
         "retries": 2,
         "lost_limit": 2,
+        "grace_s": 30,
         "backoff": {"base_ms": 1, "cap_ms": 2},
         "no_retry_after_ms": 100_000,
         "meta": {"any": [1, None]},
@@ -110,7 +111,7 @@ def submit(contract: Contract) -> None:
             {"shell": "true", "stdin_file": "/dev/null", "stdout_file": "/dev/null", "stderr_file": "/dev/null"},
             {"shell": "true", "env_file": "/dev/null", "run_as": "nobody"},
             {"sleep": 0.1},
-            {"kind": "mail", "args": {"to": "ann"}},
+            {"kind": "mail", "args": {"to": "ann"}, "timeout_s": 5},
             {"body": {"base64": "AAE="}},
         ],
     }
@@ -138,7 +139,7 @@ def work(contract: Contract) -> None:
     free = {"cores": 4, "ram_mb": 1000, "disk_mb": None, "time_s": 100}
     job, lease = claim(contract, "work", kinds=["body"], max=1, wait_ms=100, lease_ms=60_000, free=free)
     ask("claim", body={"worker": {"id": "v"}, "ids": [job, 10**9], "start": True})
-    ask("claim", body={"worker": {"id": "v"}, "queues": ["nothing"], "wait_ms": 1})
+    ask("claim", body={"worker": {"id": "v"}, "queues": ["nothing"], "wait_ms": 1, "start_rerunnable": True})
     ask("claim", body={"queues": ["work"]}, expect=400)
     held = {"job": job, "lease": lease}
     log = [{"text": "t"}, {"type": "note", "text": "u"}]
@@ -179,11 +180,15 @@ def work(contract: Contract) -> None:
         "exit_code": 3,
     }
     ask("updateLeases", body={"items": [{**held, "do": "finish", **failed}]})
-    for verb in ({"do": "release", "delay_ms": 5, "reason": "r"}, {"do": "bury", "reason": "r"}):
+    for verb in ({"do": "release", "delay_ms": 5, "reason": "r", "cause": "unstarted"}, {"do": "bury", "reason": "r"}):
         job, lease = claim(contract, "work")
         ask("updateLeases", body={"items": [{"job": job, "lease": lease, **verb}]})
     job, lease = claim(contract, "work", start=True)
     ask("cancelJob", job, body={"kill": True, "reason": "r"})
+    assert ask("watchStops", "w", since=0, wait_ms=10_000)["stops"][0]["lease"] == lease
+    ask("watchStops", "w", colour=1, expect=400)
+    ask("withdrawOffers", "w")
+    ask("withdrawOffers", "w", colour=1, expect=400)
     ask("showJob", job)
     assert ask("updateLeases", body={"items": [{"job": job, "lease": lease, "do": "touch"}]})["results"][0]["cancel"] == "term"
     ask("updateLeases", body={"items": [{"job": job, "lease": lease, "do": "leap"}]}, expect=400)
