@@ -53,6 +53,7 @@ BESIDE: dict[tuple[str, str], Fields] = {
     ("LeaseItem", "outcome"): {"do": "finish", "exit_code": 1},
     ("LeaseItem", "reason"): {"do": "bury"},
     ("LeaseItem", "priority"): {"do": "release"},
+    ("LeaseItem", "cause"): {"do": "release"},
     ("SetQueue", "for_ms"): {"paused": True},
 }
 # These fields have constraints other than ranges, or require a real job and lease.
