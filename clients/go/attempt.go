@@ -196,10 +196,6 @@ func (a *attempt) finishWithoutLease(ctx context.Context, outcomes chan leaseCal
 	if !isStopping && renewalErr == ErrLeaseLost {
 		return leaseCall{}, renewalErr
 	}
-	if cause == ErrLeaseLost && outcome.Cause == releaseInterrupted {
-		// A release would hide the loss, and a job that always costs its worker the lease would run forever.
-		return leaseCall{}, ErrLeaseLost
-	}
 	return outcome, err
 }
 

@@ -141,6 +141,33 @@ func TestWork_OutageOutlastsLease_SignalsHandlerAndDeliversUpdatesAndResult(t *t
 	}
 }
 
+func TestWork_OutageInterruptsHandler_ReleasesTheJob(t *testing.T) {
+	var outage atomic.Bool
+	var releases atomic.Int32
+	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+		if outage.Load() && r.URL.Path == "/v1/leases" {
+			return reject("no_space")
+		}
+		if strings.Contains(r.body, `"cause":"interrupted"`) {
+			releases.Add(1)
+		}
+		return nil
+	})
+	job := e.submit("a", raftq.Lease(300*time.Millisecond))
+	e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		if task.Attempt > 1 {
+			return "rerun", nil
+		}
+		outage.Store(true)
+		<-ctx.Done()
+		assertIs(t, context.Cause(ctx), raftq.ErrLeaseLost)
+		outage.Store(false)
+		return "", ctx.Err()
+	})
+	assertEqual(t, must(job.Wait(e.ctx)), "rerun")
+	assertEqual(t, releases.Load(), 1)
+}
+
 func TestRun_TokenRevokedWhileAllSlotsAreBusy_ReturnsTheError(t *testing.T) {
 	var revoked atomic.Bool
 	e, _ := intercepted(t, func(sentRequest) *http.Response {
