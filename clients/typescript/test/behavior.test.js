@@ -252,6 +252,15 @@ for (const [name, createClient] of Object.entries(clients)) {
       await assert.rejects(raftq.submit(task, null, { timeLimitMs: "1s" }), isInvalid({ field: "timeLimitMs" }));
     });
 
+    test("snooze_after_time_limit_fails_with_an_error_that_names_the_limit", async (t) => {
+      const { raftq, task, work } = setUp(t, { timeLimitMs: 1_000, gracePeriodMs: HOUR_MS, retries: 0 });
+      work(async (_, { signal }) => {
+        await aborted(signal);
+        throw new Snooze(HOUR_MS);
+      });
+      await assert.rejects((await raftq.submit(task)).result(), { reason: "time", message: /exceeded its time limit/ });
+    });
+
     test("stop_worker_waits_for_the_grace_period_of_the_job", async (t) => {
       const { raftq, task, work } = setUp(t, { gracePeriodMs: HOUR_MS });
       let started = false;

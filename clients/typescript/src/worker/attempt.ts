@@ -12,6 +12,7 @@ import type { Outcome, SessionMessage } from "./protocol.js";
 import { describeError, truncate } from "./text.js";
 
 const MAX_BYTES = { progress: 4 * 1024, checkpoint: 256 * 1024 };
+const LATE_SNOOZE_ERROR = "cannot snooze the job: it exceeded its time limit";
 
 export interface Registration {
   definition: JobDefinition;
@@ -131,7 +132,8 @@ export class Attempt implements ActiveJob {
 
   #toFailure(error: unknown): Outcome {
     const timedOut = this.#abortReason?.cause === "timeout";
-    if (error instanceof Snooze && !timedOut) {
+    if (error instanceof Snooze) {
+      if (timedOut) return { type: "failure", reason: "time", error: LATE_SNOOZE_ERROR, retryable: true };
       return { type: "release", cause: "snoozed", delayMs: error.delayMs, limit: error.limit };
     }
     const reason = timedOut ? "time" : "error";
