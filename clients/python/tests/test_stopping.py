@@ -31,6 +31,10 @@ def save():
         time.sleep(0.05)
     task.checkpoint(task.stop_cause)
 
+@client.task(kind="hang")
+def hang():
+    time.sleep(600)
+
 @client.task(kind="native")
 def native():
     raftq.current_task().progress("began")
@@ -111,6 +115,14 @@ def test_time_limit_of_job_stops_function(start_worker: Run, client: raftq.Clien
     with pytest.raises(raftq.JobFailed) as raised:
         job.wait(60)
     assert (raised.value.reason, job.fields["lost"]) == ("time", 0)
+
+
+def test_error_line_of_interrupted_function_names_time_limit(start_worker: Run, client: raftq.Client, queue: str) -> None:
+    job = client.submit(queue=queue, kind="hang", timeout_s=0.5)
+    start_worker()
+    with pytest.raises(raftq.JobFailed):
+        job.wait(60)
+    assert job.refresh().fields["error_line"] == "the job took longer than its timeout_s of 0.5 s"
 
 
 def test_own_grace_period_protects_native_code(

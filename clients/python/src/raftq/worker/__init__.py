@@ -329,7 +329,7 @@ class Worker:
 
             release_after_exit(self._client, running)
         if unheard:
-            log.warning("cannot report the outcomes of these jobs, so they will run again: %s", [task.id for task in unheard])
+            log.warning("cannot report the outcomes of these jobs, so they count as lost: %s", [task.id for task in unheard])
 
     def _wait_for_tasks(self, has_time: Callable[[Task], bool]) -> None:
         while any(has_time(task) and not task.is_revoked for task in self._stop_watcher.tasks):

@@ -364,7 +364,8 @@ class Task:
         if self.stop.cause != "timeout":
             return self.requeue("interrupted")
         limit = f" of {self.stop.limit_s:g} s" if math.isfinite(self.stop.limit_s) else ""
-        error = _shorten(f"the job took longer than its timeout_s{limit}\n{details}", ERROR_BYTES_MAX)
+        # The last line becomes the job's `error_line`.
+        error = _shorten(f"{details.rstrip()}\nthe job took longer than its timeout_s{limit}".lstrip(), ERROR_BYTES_MAX)
         self._end({"do": "finish", "outcome": "failure", "fail_reason": "time", "error": error})
 
     def release_item(self, cause: ReleaseCause, delay: float = 0, fields: Mapping[str, Any] | None = None) -> bytes:
