@@ -103,7 +103,10 @@ mod tests {
             let value: Value = serde_json::from_str(&escape_numbers(json)).expect(json);
             assert_eq!(restore_numbers(value.to_string()), json);
         }
-        assert!(matches!(escape_numbers(r#"{"id":17,"rate":0.0,"cores":1.5}"#), Cow::Borrowed(_)));
+        assert!(matches!(
+            escape_numbers(r#"{"id":17,"rate":0.0,"cores":1.5,"progress":0.9866666666666667}"#),
+            Cow::Borrowed(_)
+        ));
     }
 
     #[test]
