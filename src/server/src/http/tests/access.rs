@@ -49,6 +49,8 @@ const NEEDS: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/workers/{id}", "work"),
     ("DELETE", "/v1/workers/{id}", "work"),
     ("POST", "/v1/workers/{id}/evict", "work"),
+    ("DELETE", "/v1/workers/{id}/offers", "work"),
+    ("GET", "/v1/workers/{id}/stops", "work"),
     ("GET", "/v1/workers", "read"),
     ("GET", "/v1/groups", "read"),
     ("GET", "/v1/groups/{name}", "read"),
@@ -311,7 +313,7 @@ async fn revoked_worker_loses_streams_and_waits_but_job_continues() {
     let revoke = format!("/v1/tokens/{}/revoke", hands.id());
     guarded.request(&guarded.admin, Method::POST, &revoke, "").await.ok();
     let response = read_response(&mut waiting, "").await;
-    assert!(response.starts_with("HTTP/1.1") && !response.contains("lease"), "{response}");
+    assert!(response.starts_with("HTTP/1.1") && !response.contains("lease_ms"), "{response}");
     let mut rest = Vec::new();
     tokio::time::timeout(TEST_TIMEOUT, events.read_to_end(&mut rest))
         .await

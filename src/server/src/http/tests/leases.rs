@@ -151,7 +151,7 @@ async fn promise_07_claim_retried_during_wait_gets_same_response() {
     };
     let all = async { tokio::join!(claim(), claim(), submit) };
     let (first, second, id) = tokio::time::timeout(TEST_TIMEOUT, all).await.expect("neither waits in vain");
-    assert_eq!((&first["jobs"][0]["job"]["id"], &first), (&id.into(), &second));
+    assert_eq!((&first["jobs"][0]["job"]["id"], &first["jobs"]), (&id.into(), &second["jobs"]));
     stage.end().await;
 }
 
@@ -185,7 +185,7 @@ async fn many_waiters_are_cheap_and_all_are_notified() {
 }
 
 /// Waits until `count` claims wait.
-async fn in_line(stage: &TestCluster, count: usize) {
+pub(super) async fn in_line(stage: &TestCluster, count: usize) {
     let line = format!("raftq_waiting_claims {count}\n");
     stage.until("claims in line", async || stage.get(0, "/metrics").await.text.contains(&line)).await;
 }
@@ -195,7 +195,7 @@ async fn waiting_claim_times_out_with_empty_response() {
     let stage = TestCluster::formed(1).await;
     let began = Instant::now();
     let claim = r#"{"worker": {"id": "w"}, "queues": ["default"], "wait_ms": 50}"#;
-    assert_eq!(stage.post(0, "/v1/claim", claim).await.ok(), json!({ "jobs": [] }));
+    assert_eq!(stage.post(0, "/v1/claim", claim).await.ok()["jobs"], json!([]));
     assert!(began.elapsed() >= Duration::from_millis(50));
     stage.end().await;
 }

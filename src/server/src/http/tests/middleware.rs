@@ -120,7 +120,7 @@ async fn half_closed_client_gets_immediate_response() {
         (post("/v1/jobs", "expect: 100-continue", r#"{"sleep": 1}"#), r#""id":7"#),
         (get("/v1/jobs?queue=default"), r#""id":7"#),
         (get("/v1/jobs?queue=large&fields=ops"), r#""next":null"#),
-        (post("/v1/claim", "connection: close", claim), r#"{"jobs":[]}"#),
+        (post("/v1/claim", "connection: close", claim), r#"{"jobs":[],"#),
         (get("/v1/jobs?queue=none&wait_ms=60000"), r#""jobs":[]"#),
         (get("/v1/jobs/1/wait?since=99&timeout_ms=60000"), r#"{"unchanged":true}"#),
         (get("/v1/events"), "id: "),

@@ -4,7 +4,7 @@ use futures::future::join_all;
 use raftq_types::feature_level::FeatureLevel;
 use serde_json::json;
 
-use super::*;
+use super::{leases::in_line, *};
 
 async fn start_cluster() -> TestCluster {
     let cluster = TestCluster::formed(1).await;
@@ -35,7 +35,7 @@ async fn show(cluster: &TestCluster, id: u64) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn submit_with_idle_workers_and_blocked_jobs_costs_at_most_five_log_requests() {
-    const WORKERS: u64 = 50;
+    const WORKERS: usize = 50;
     const JOBS: u64 = 10;
     let cluster = start_cluster().await;
     let limited = r#"{"sleep": 0, "limits": ["database:1"]}"#;
@@ -44,15 +44,14 @@ async fn submit_with_idle_workers_and_blocked_jobs_costs_at_most_five_log_reques
     cluster.submit(limited).await;
     cluster.submit(r#"{"sleep": 0, "needs": {"ram_mb": 5000}}"#).await;
     let requests = || node(&cluster).status().proposed_requests;
-    let serve = async |number: u64| loop {
+    let serve = async |number: usize| loop {
         let waiting = json!({ "free": { "ram_mb": 1_000 }, "wait_ms": 25_000 });
         for granted in claim(&cluster, &format!("idle-{number}"), waiting).await {
             call_lease(&cluster, &granted, json!({ "do": "finish", "outcome": "success" })).await;
         }
     };
-    let before_workers = requests();
     let measure = async {
-        cluster.until("every worker's first attempt", async || requests() >= before_workers + WORKERS).await;
+        in_line(&cluster, WORKERS).await;
         let before_jobs = requests();
         for _ in 0..JOBS {
             let id = cluster.submit(r#"{"sleep": 0}"#).await;
@@ -74,9 +73,8 @@ async fn pause_worker_keeps_its_claim_waiting_until_resume() {
     cluster.put(0, "/v1/workers/w1", "{}").await.ok();
     assert_eq!(cluster.post(0, "/v1/workers/w1/pause", "").await.ok()["paused"], true);
     let id = cluster.submit(r#"{"sleep": 0}"#).await;
-    let before = node(&cluster).status().proposed_requests;
     let resume = async {
-        cluster.until("the first attempt", async || node(&cluster).status().proposed_requests > before).await;
+        in_line(&cluster, 1).await;
         assert_eq!(show(&cluster, id).await["status"], "queued");
         assert_eq!(cluster.post(0, "/v1/workers/w1/resume", "").await.ok()["paused"], false);
     };
