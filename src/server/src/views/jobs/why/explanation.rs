@@ -4,7 +4,7 @@ use raftq_api::{JobDetails, WaitCause, attempt_signal, summary_line};
 use raftq_core::rows::RowReader;
 use raftq_types::{
     fail_reason,
-    job::{Attempt, LeasePhase, Status},
+    job::{Attempt, CancelSignal, Job, LeasePhase, LossHistory, Status, StopRequest},
 };
 
 use super::history;
@@ -13,6 +13,7 @@ use super::history;
 pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
     let job = &parts.job;
     let mut lines = describe_wait(parts);
+    lines.extend(describe_stop_request(job));
     if job.lease().is_none() {
         lines.extend(describe_last_attempt(parts));
     }
@@ -27,24 +28,52 @@ pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
 }
 
 fn describe_wait(parts: &JobDetails) -> Vec<String> {
-    if parts.job.lease_phase() == Some(LeasePhase::Prefetched) {
+    if parts.job.lease_phase() == Some(LeasePhase::Prefetched) && parts.job.stop_request().is_none() {
         return vec!["the worker starts the job as soon as a slot is free".to_owned()];
     }
     if parts.job.status() == Status::Queued && parts.wait_reasons.is_empty() {
-        return vec!["ready to run when a worker claims the job".to_owned()];
+        let is_isolated = parts.job.shape.loss_history == LossHistory::LastChance;
+        let isolation =
+            "one more loss would fail the job, so it needs a worker that runs no other job that has been lost";
+        return ["ready to run when a worker claims the job"]
+            .into_iter()
+            .chain(is_isolated.then_some(isolation))
+            .map(str::to_owned)
+            .collect();
     }
     // The last attempt describes a failure more precisely.
     let reasons = parts.wait_reasons.iter().filter(|reason| reason.cause != WaitCause::Failed);
     reasons.map(|reason| reason.message.clone()).collect()
 }
 
+fn describe_stop_request(job: &Job) -> Vec<String> {
+    let (Some(request), Some(lease)) = (job.stop_request(), job.lease()) else { return Vec::new() };
+    let state = match request {
+        StopRequest::Canceled(CancelSignal::Term) => {
+            "the job is canceled once its worker has stopped it, which can take its grace period"
+        }
+        StopRequest::Canceled(CancelSignal::Kill) => "the job is canceled once its worker has killed it",
+        StopRequest::Timeout => "the job has exceeded its time limit, and fails once its worker has stopped it",
+        StopRequest::Recall if lease.cancel_after => "the job is canceled once its worker returns it",
+        StopRequest::Recall => "the job is put on hold once its worker returns it",
+    };
+    let eviction = format!("if the worker is dead, evict it with `raftq workers --forget {}`", lease.holder.worker);
+    [state.to_owned()].into_iter().chain(lease.holder.leader_term.is_none().then_some(eviction)).collect()
+}
+
 fn describe_last_attempt(parts: &JobDetails) -> Vec<String> {
     let Some(attempt) = parts.last_attempt() else { return Vec::new() };
     let mut lines = vec![match attempt.fail_reason.as_deref() {
         None if parts.job.status() == Status::Success => "the last attempt succeeded".to_owned(),
+        None if parts.job.status() == Status::Canceled => {
+            "the last attempt completed its work although the job was being canceled".to_owned()
+        }
         None => return Vec::new(),
         Some(fail_reason::RESOURCES_IMPOSSIBLE) if !parts.job.has_failed() => return Vec::new(),
         Some(fail_reason::INTERRUPTED) => "the last attempt was interrupted and did not use a retry".to_owned(),
+        Some(fail_reason::LOST_CONTACT) if parts.job.is_in_doubt() => {
+            "the last attempt was interrupted or lost, and the job must not run twice".to_owned()
+        }
         Some(reason) => format!("the last attempt failed: {}", describe_failure(attempt, reason)),
     }];
     lines.extend(attempt.stderr.as_deref().and_then(summary_line).map(|line| format!("last line of stderr: {line}")));
