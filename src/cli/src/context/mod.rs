@@ -115,6 +115,13 @@ impl CliContext {
         self.servers().iter().any(|server| server.starts_with("unix:"))
     }
 
+    /// Warns if a command that defines a job has `--timeout`, which is easily mistaken for the job's time limit.
+    pub fn warn_about_timeout(&self) {
+        if self.wait_deadline().is_some() {
+            self.output.note("--timeout limits how long this command waits; to limit the job, use --time-limit");
+        }
+    }
+
     /// Whether `--local` was given.
     pub fn is_local(&self) -> bool {
         self.local

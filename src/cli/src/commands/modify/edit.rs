@@ -21,7 +21,7 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("changes")
-    .args(["set", "gpus", "resource", "limit", "tenant", "max_fails", "grace"])
+    .args(["set", "gpus", "resource", "limit", "tenant", "max_fails", "time_limit", "grace"])
     .required(true)
     .multiple(true))]
 pub struct EditArgs {
@@ -46,6 +46,9 @@ pub struct EditArgs {
     /// Put the job on hold once this many jobs in its group have failed [default: unchanged]
     #[arg(long, value_name = "N")]
     max_fails: Option<u32>,
+    /// Time limit of each attempt [default: unchanged]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
+    time_limit: Option<Duration>,
     /// Time that the job gets to stop after its time limit, a cancellation or a worker's shutdown [default: unchanged]
     #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
     grace: Option<Duration>,
@@ -68,6 +71,7 @@ impl EditArgs {
             ("limits", (!self.limit.is_empty()).then(|| json!(self.limit))),
             ("tenant", self.tenant.as_deref().map(Value::from)),
             ("max_fails", self.max_fails.map(Value::from)),
+            ("timeout_s", self.time_limit.map(|limit| limit.as_secs_f64().into())),
             ("grace_s", self.grace.map(|grace| grace.as_secs_f64().into())),
             ("version", self.if_version.map(Value::from)),
         ];
@@ -82,6 +86,7 @@ impl EditArgs {
 }
 
 pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
+    context.warn_about_timeout();
     let patch = args.patch().map_err(CliError::usage)?;
     let action = JobAction::new(Operation::Edit(EditRequest(patch)), "edit", "edit --set retries=3");
     let target = &args.select;

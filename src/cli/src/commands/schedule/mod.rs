@@ -150,6 +150,7 @@ impl AddArgs {
 pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
     match args.command.unwrap_or(ScheduleCommand::List) {
         ScheduleCommand::Add(add) => {
+            context.warn_about_timeout();
             add.spec.warnings().iter().for_each(|remark| context.output.note(remark));
             let (name, replaces) = (add.schedule.clone(), add.replace);
             match context.request(AddSchedule(name.clone())).body(&add.into_request()?).send().await {

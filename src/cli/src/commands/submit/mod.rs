@@ -95,8 +95,8 @@ pub async fn submit_and_follow(context: &CliContext, args: SubmitArgs) -> CliRes
 
 pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
     args.spec.warnings().iter().for_each(|remark| context.output.note(remark));
-    if !args.wait && !args.follow && context.wait_deadline().is_some() {
-        context.output.note("--timeout limits how long this command waits; to limit the job, use --time-limit");
+    if !args.wait && !args.follow {
+        context.warn_about_timeout();
     }
     let SubmitArgs { conflict, atomic, wait, follow, .. } = args;
     let (references, queue) = (args.spec.references(), args.spec.queue());
