@@ -254,6 +254,8 @@ rules! {
         lost_jobs_are_isolated,
         /// A tick sizes its retention step by the backlog, and deletes due jobs without archiving them first.
         retention_follows_backlog,
+        /// A lease records the process that claimed it, so that the leases of a dead process can be expired together.
+        instances,
     }
 }
 

@@ -12,6 +12,7 @@ fn worker_contract_holds_through_failover() {
         ("cancellation", cancellation_reaches_a_long_lease),
         ("recall", hold_and_cancel_wait_for_a_recalled_job),
         ("release", only_an_interruption_fails_an_at_most_once_job),
+        ("instance", eviction_of_an_instance_spares_its_namesake),
         ("timeout", hung_job_times_out_instead_of_being_lost),
     ]);
 }
@@ -68,6 +69,16 @@ fn only_an_interruption_fails_an_at_most_once_job(world: &World) {
         let job = world.job(id);
         assert_eq!((&job["status"], &job["ops"][0]["attempts"]), (&json!(status), &json!(attempts)), "{cause}");
     }
+}
+
+fn eviction_of_an_instance_spares_its_namesake(world: &World) {
+    let ids = world.submit_each(&vec![world.task(1); 3]);
+    for instance in [json!(7), json!(8), Value::Null] {
+        world.claim_with(json!({"worker": {"id": world.queue, "instance": instance}, "start": true}));
+    }
+    let evicted = world.post(&format!("/v1/workers/{}/evict", world.queue), &json!({"instance": 7})).ok();
+    assert_eq!(evicted["lost"], json!([ids[0]]));
+    assert_eq!([0, 1, 2].map(|at| world.status(ids[at])), ["queued", "running", "running"]);
 }
 
 fn hung_job_times_out_instead_of_being_lost(world: &World) {

@@ -24,10 +24,12 @@ fn start_busy_worker(cluster: &Cluster, scratch: &Path) -> (Process, u64, PathBu
     let id = World::new(cluster, "q").submit(&spec);
     let worker = start_worker(cluster, scratch, "first");
     let prefix = format!("raftq-worker-{}-", worker.pid());
-    let root = eventually("the lease is recorded", SETTLE, || {
+    World::new(cluster, "q").wait_status(id, "running");
+    let root = eventually("the instance is recorded", SETTLE, || {
         let mut entries = fs::read_dir(scratch).ok()?.flatten();
         let root = entries.find(|entry| entry.file_name().to_string_lossy().starts_with(&prefix))?.path();
-        fs::read_to_string(root.join("leases")).ok()?.contains(r#""has_begun":true"#).then_some(root)
+        let has_supervisor = root.join("supervisor").exists();
+        (has_supervisor && fs::read_to_string(root.join("instance")).ok()?.ends_with('}')).then_some(root)
     });
     (worker, id, root)
 }
@@ -49,6 +51,22 @@ fn restarted_worker_reports_jobs_of_killed_worker_as_lost() {
     let _second = start_worker(&cluster, &scratch, "second");
     assert_eq!(World::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);
     eventually("the directory is removed", SETTLE, || (!root.exists()).then_some(()));
+}
+
+#[test]
+fn repeated_crashes_strand_no_short_job() {
+    let cluster = Cluster::of_one();
+    let (world, scratch) = (World::new(&cluster, "q"), cluster.directory().join("scratch"));
+    let spec = json!({"queue": "short", "argv": ["true"], "lease_ms": 3_600_000, "lost_limit": 10});
+    let succeeded = || world.get("/v1/stats").ok()["totals"]["success"].as_u64().expect("a count");
+    for round in 1..=3 {
+        world.submit_each(&vec![spec.clone(); 200]);
+        let worker = start_worker(&cluster, &scratch, "short");
+        eventually("the worker is busy", SETTLE, || (succeeded() > 200 * round - 150).then_some(()));
+        worker.end_with(Signal::SIGKILL, SETTLE);
+    }
+    let _last = start_worker(&cluster, &scratch, "short");
+    eventually("every job succeeds", SETTLE, || (succeeded() == 600).then_some(()));
 }
 
 #[test]
@@ -77,8 +95,8 @@ fn worker_does_not_report_jobs_of_other_machine() {
     let (worker, id, root) = start_busy_worker(&cluster, &scratch);
     worker.end_with(Signal::SIGKILL, SETTLE);
     fs::write(root.join("lock"), "another boot").expect("writable");
-    let record = fs::read_to_string(root.join("leases")).expect("readable");
-    fs::write(root.join("leases"), record.replace(r#""host":""#, r#""host":"other-"#)).expect("writable");
+    let record = fs::read_to_string(root.join("instance")).expect("readable");
+    fs::write(root.join("instance"), record.replace(r#""host":""#, r#""host":"other-"#)).expect("writable");
     check_not_reported(&cluster, &scratch, id);
 }
 

@@ -154,7 +154,10 @@ fn extend_registration(change: &mut WorkerChange, random: &mut StdRng) {
         WorkerChange::Pool { info, resources, .. } => {
             (pool_name(random.random_range(1..4)), info, None, Some(resources), Vec::new())
         }
-        WorkerChange::Remove { .. } | WorkerChange::Register(_) | WorkerChange::Evict { .. } => return,
+        WorkerChange::Remove { .. }
+        | WorkerChange::Register(_)
+        | WorkerChange::Evict { .. }
+        | WorkerChange::EvictInstance { .. } => return,
     };
     let instance = random.random_range(0..2);
     let capabilities = WorkerCapabilities { named_resources: supplies(random), instance, exposes_the_node: false };

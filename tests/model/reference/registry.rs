@@ -84,6 +84,10 @@ impl Model {
                 return self.remove_worker(&id).then_some(CommandResponse::Done).ok_or_else(|| unknown(&id));
             }
             WorkerChange::Evict { id, force } => return self.evict(&id, force),
+            // No generated claim has an instance.
+            WorkerChange::EvictInstance { .. } => {
+                return Ok(CommandResponse::Evicted { removed: false, jobs: Vec::new() });
+            }
         };
         self.register(registration)
     }

@@ -107,6 +107,9 @@ pub struct WorkerRef {
     #[serde(default, deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(range(max = u32::MAX)))]
     pub pid: u32,
+    /// A random number per process, with which its leases can be evicted together. Requires the capability `instances`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance: Option<u64>,
 }
 
 /// The free resources on a worker's machine. Absent or null means unlimited.
@@ -178,6 +181,7 @@ impl ClaimRequest {
             named_resources: self.named_resources.0,
             largest_first: self.largest_first,
             start_rerunnable: self.start_rerunnable,
+            instance: self.worker.instance.unwrap_or(0),
         })
     }
 }
@@ -246,6 +250,8 @@ pub struct Capabilities {
     pub stop_requests: bool,
     /// A release accepts `cause`.
     pub release_causes: bool,
+    /// A claim and an eviction accept `instance`.
+    pub instances: bool,
 }
 
 impl Capabilities {
@@ -259,6 +265,7 @@ impl Capabilities {
             offers: rules.offers,
             stop_requests: rules.recalls,
             release_causes: rules.release_causes,
+            instances: rules.instances,
         }
     }
 }

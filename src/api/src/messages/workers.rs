@@ -91,6 +91,10 @@ pub struct EvictRequest {
     /// Evicts the worker even if it holds jobs and may still be alive.
     #[serde(deserialize_with = "object::or_absent")]
     pub force: bool,
+    /// Expires only the leases that were claimed with this `instance`, even without `force`, and leaves the
+    /// registration. Requires the capability `instances`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instance: Option<u64>,
 }
 
 /// The result of an eviction.

@@ -15,7 +15,8 @@ use crate::{
 
 pub async fn evict_worker(context: &CliContext, worker: &str, force: bool) -> CliResult {
     let (lost, removed) = if legacy::cluster_rules(context).await?.worker_controls {
-        let response = context.request(EvictWorker(worker.to_owned())).body(&EvictRequest { force }).send().await;
+        let response =
+            context.request(EvictWorker(worker.to_owned())).body(&EvictRequest { force, instance: None }).send().await;
         let response = response.map_err(|failure| with_force_hint(worker, failure))?;
         (response.lost, response.removed)
     } else {

@@ -30,8 +30,14 @@ use crate::{Answer, JobStatus, transport::Body};
 
 /// Long enough that a lease survives a pause in a debugger.
 const LEASE_MS: u64 = 3_600_000;
-const CAPABILITIES: Capabilities =
-    Capabilities { prefetch: false, attempt_facts: false, offers: true, stop_requests: true, release_causes: true };
+const CAPABILITIES: Capabilities = Capabilities {
+    prefetch: false,
+    attempt_facts: false,
+    offers: true,
+    stop_requests: true,
+    release_causes: true,
+    instances: false,
+};
 
 /// The JSON text of a response, or an error.
 type Response = Result<Bytes, ErrorBody>;

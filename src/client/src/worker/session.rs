@@ -62,7 +62,7 @@ impl Session {
         let (host, pid) = (hostname(), std::process::id());
         let id = worker.id.clone().unwrap_or_else(|| format!("{host}-{pid}-{:04x}", rand::random::<u16>()));
         let claim = ClaimRequest {
-            worker: WorkerRef { id: id.into(), host: host.into(), pid },
+            worker: WorkerRef { id: id.into(), host: host.into(), pid, instance: None },
             queues: Some(worker.served_queues().iter().cloned().collect()),
             kinds: Some(worker.handlers.keys().cloned().collect()),
             ..ClaimRequest::default()

@@ -65,6 +65,17 @@ pub fn evict(step: &mut ApplyContext, id: &Arc<str>, force: bool) -> Result<Comm
     Ok(CommandResponse::Evicted { removed, jobs })
 }
 
+/// Expires the leases that one process claimed. The registration stays, because a successor may have taken it over.
+pub fn evict_instance(step: &mut ApplyContext, id: &str, instance: u64) -> CommandResponse {
+    let is_of_instance =
+        |job: &Job| instance != 0 && job.lease().is_some_and(|lease| lease.holder.instance == instance);
+    let held = step.state.jobs_leased_by(id).filter_map(|job| step.live_job(job));
+    let jobs: Vec<JobId> =
+        held.filter(|job| is_of_instance(job) && step.can_revoke_lease(job)).map(|job| job.id).collect();
+    jobs.iter().for_each(|job| expire::expire_lease(step, *job));
+    CommandResponse::Evicted { removed: false, jobs }
+}
+
 /// A worker does not have to register, so a claim or renewal also counts as a sign of life.
 fn presumed_alive_until(job: &Job) -> Option<ClusterMs> {
     let lease = job.lease()?;

@@ -40,6 +40,7 @@ pub fn change_worker(step: &mut ApplyContext, change: &WorkerChange) -> CommandR
         }
         WorkerChange::Pool { id, info, resources } => register(step, &old_form(id, info, None, Some(*resources), &[])),
         WorkerChange::Remove { id } => deregister(step, id),
+        WorkerChange::EvictInstance { id, instance } => return evict::evict_instance(step, id, *instance),
         WorkerChange::Evict { id, force } => {
             return evict::evict(step, id, *force).unwrap_or_else(CommandResponse::Refused);
         }

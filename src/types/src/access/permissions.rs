@@ -156,7 +156,8 @@ fn worker_action(change: &WorkerChange) -> AccessAction {
         WorkerChange::Put { .. }
         | WorkerChange::Serving { .. }
         | WorkerChange::Remove { .. }
-        | WorkerChange::Evict { .. } => false,
+        | WorkerChange::Evict { .. }
+        | WorkerChange::EvictInstance { .. } => false,
     };
     if is_pool { AccessAction::AdministerAll } else { AccessAction::Work }
 }

@@ -96,6 +96,7 @@ impl Command {
             Self::PauseWorker { .. } | Self::Worker(WorkerChange::Evict { .. }) => {
                 require(rules.worker_controls, "this command")
             }
+            Self::Worker(WorkerChange::EvictInstance { .. }) => require(rules.instances, "instance"),
             Self::Claim(claim) => claim.check_level(rules),
             Self::Leases { items, claim } => {
                 items.iter().try_for_each(|item| item.action.check_level(rules))?;
@@ -151,6 +152,9 @@ impl TokenChange {
 impl Claim {
     fn downgrade(&mut self, rules: &Rules) {
         self.start_rerunnable &= rules.offers;
+        if !rules.instances {
+            self.instance = 0;
+        }
         if !rules.named_resources {
             (self.named_resources, self.largest_first) = (Supplies::default(), false);
         }

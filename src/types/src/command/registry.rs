@@ -43,6 +43,11 @@ pub enum WorkerChange {
         id: Arc<str>,
         force: bool,
     },
+    /// Expires the leases of one process of a worker, which the sender knows to be dead. Requires feature level 12.
+    EvictInstance {
+        id: Arc<str>,
+        instance: u64,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

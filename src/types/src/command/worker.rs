@@ -40,11 +40,13 @@ pub struct Claim {
     pub largest_first: bool,
     /// Whether to start the jobs that would survive a loss, and only reserve the others.
     pub start_rerunnable: bool,
+    /// See [`crate::job::LeaseOwner::instance`].
+    pub instance: u64,
 }
 
 extended_layout!(Claim {
     worker, host, pid, pool, wanted, kinds, resource_groups, max, lease_ms, start, [free]
-} adds { (named_resources, largest_first), start_rerunnable });
+} adds { (named_resources, largest_first), start_rerunnable, instance });
 
 impl Claim {
     /// Creates a claim that reserves one job, with defaults for all other fields.
@@ -64,6 +66,7 @@ impl Claim {
             named_resources: Supplies::default(),
             largest_first: false,
             start_rerunnable: false,
+            instance: 0,
         }
     }
 }

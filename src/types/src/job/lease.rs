@@ -81,9 +81,11 @@ pub struct LeaseOwner {
     pub leader_term: Option<LeaderTerm>,
     /// Whether the job waits for a slot of this holder. Use [`Lease::is_prefetched`], which also covers older leases.
     pub prefetched: bool,
+    /// Identifies the process that claimed the job, or is 0 if the claim did not say.
+    pub instance: u64,
 }
 
-extended_layout!(LeaseOwner { worker, host, pid, [leader_term] } adds { prefetched });
+extended_layout!(LeaseOwner { worker, host, pid, [leader_term] } adds { prefetched, instance });
 
 /// One node's period as leader. A pool lease has no deadline until another process becomes the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

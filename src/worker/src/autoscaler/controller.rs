@@ -93,6 +93,7 @@ impl<'a> Autoscaler<'a> {
         launch.prefix = format!("raftq-{scope}-");
         let name = format!("runners-{via}-{scope}");
         let worker_ref = WorkerRef {
+            instance: None,
             id: format!("{name}-{host}-{}", std::process::id()).into(),
             host: host.as_str().into(),
             pid: std::process::id(),

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use raftq_api::{
-    ClaimAnswer, ClaimRequest, ErrorBody,
+    ClaimAnswer, ClaimRequest, ErrorBody, WorkerRef,
     endpoints::{Claim, WithdrawOffers},
 };
 use raftq_client::ClientError;
@@ -50,7 +50,11 @@ impl RemoteWorker<'_> {
             return;
         }
         let wait = self.claim_wait(now);
-        let Some(request) = self.next_claim(wait) else { return };
+        let Some(mut request) = self.next_claim(wait) else { return };
+        if self.capabilities.is_none() {
+            // A lease without an instance could not be reported after a crash, so the first claim takes no job.
+            (request.queues, request.ids) = (None, Some(Vec::new()));
+        }
         self.offer = Some(Offer {
             terms: ClaimTerms::of(&request),
             shows_idleness: self.capabilities.is_some() && self.holder.table().is_idle(),
@@ -91,7 +95,10 @@ impl RemoteWorker<'_> {
         // A job must also fit if it is granted at the end of the wait.
         let time_s = self.lifetime.time_for_jobs(Instant::now() + wait).map(|time| time.as_secs());
         Some(ClaimRequest {
-            worker: self.worker_ref.clone(),
+            worker: WorkerRef {
+                instance: self.worker_ref.instance.filter(|_| self.supports().instances),
+                ..self.worker_ref.clone()
+            },
             queues: Some(self.config.queues.iter().map(|queue| queue.as_str().into()).collect()),
             kinds: Some(crate::claimable_kinds(&self.config.kinds).into_iter().map(Into::into).collect()),
             max: Some(left.slots + prefetch),

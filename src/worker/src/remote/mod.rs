@@ -3,8 +3,8 @@
 mod claims;
 mod config;
 mod heartbeat;
+mod instance_record;
 mod lease_deadlines;
-mod lease_record;
 mod lease_requests;
 mod lifetime;
 mod live_output;
@@ -27,14 +27,14 @@ use raftq_api::{
 };
 use raftq_client::ClientError;
 use raftq_common::{clock::boottime::Boottime, os::systemd};
+use raftq_types::ids::NUMBER_LIMIT;
 use raftq_types::job::GRACE_MS_DEFAULT;
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
 use self::{
     claims::Offer,
     heartbeat::{OutputLoss, Registration, ReportedDiskSpace},
     lease_deadlines::LeaseRenewals,
-    lease_record::RecordedLease,
     lifetime::Lifetime,
     live_output::LiveOutputCollector,
     output_upload::OutputUploader,
@@ -87,8 +87,6 @@ struct RemoteWorker<'a> {
     renewals: LeaseRenewals,
     live: LiveOutputCollector,
     granted: BTreeMap<LeaseId, GrantedJob>,
-    /// The leases to record for the next worker.
-    recorded: watch::Sender<Vec<RecordedLease>>,
     pending_report: PendingRequest<'a, (LeasesRequest, Result<LeasesAnswer, ClientError>)>,
     /// Whether the request in flight carries a claim.
     report_has_claim: bool,
@@ -145,11 +143,12 @@ pub async fn run(
     let time_s = config.max_time.map(|time| time.saturating_sub(DEFAULT_GRACE).as_secs());
     let disk = &ReportedDiskSpace::new(capacity.disk_mb);
     let loss = OutputLoss::for_outputs(runner.outputs());
+    let instance = rand::random_range(1..NUMBER_LIMIT);
     let registration = Registration {
         context,
         name: name.clone(),
         host: host.clone(),
-        instance: format!("{:016x}", rand::random::<u64>()),
+        instance: instance.to_string(),
         capacity,
         named_resources: resources.supplies.clone(),
         disk,
@@ -158,7 +157,8 @@ pub async fn run(
         kinds,
         time_s,
     };
-    let worker_ref = WorkerRef { id: name.into(), host: host.into(), pid: std::process::id() };
+    let worker_ref =
+        WorkerRef { id: name.as_str().into(), host: host.into(), pid: std::process::id(), instance: Some(instance) };
     let remote_worker = RemoteWorker::new(context, config, worker_ref, (capacity, disk), resources, runner.clone());
     let mut outputs = runner.outputs().map(|outputs| OutputUploader::new(context, Arc::clone(outputs))).transpose()?;
     let sending = async {
@@ -167,7 +167,7 @@ pub async fn run(
             None => std::future::pending().await,
         }
     };
-    let recording = predecessors::run(context, runner.scratch_root().into(), remote_worker.recorded.subscribe());
+    let recording = predecessors::run(context, runner.scratch_root().into(), name, instance);
     let ended = tokio::select! {
         ended = remote_worker.run() => ended,
         () = recording => unreachable!("it never ends"),
@@ -205,7 +205,6 @@ impl<'a> RemoteWorker<'a> {
             renewals: LeaseRenewals::default(),
             live: LiveOutputCollector::default(),
             granted: BTreeMap::new(),
-            recorded: watch::Sender::default(),
             pending_report: None,
             report_has_claim: false,
             claims_separately: false,
@@ -237,7 +236,6 @@ impl<'a> RemoteWorker<'a> {
         loop {
             self.apply_stop_requests();
             self.start_prefetched();
-            self.record_leases();
             let now = Instant::now();
             self.send_reports(now);
             if self.is_done() || self.shutdown_deadline().is_some_and(|at| Instant::now() >= at) {
@@ -262,12 +260,6 @@ impl<'a> RemoteWorker<'a> {
             }
             self.check_lifetime(Instant::now());
         }
-    }
-
-    fn record_leases(&self) {
-        let record = |(job, lease)| RecordedLease { job, lease, has_begun: !self.granted.contains_key(&lease) };
-        let leases: Vec<_> = self.holder.table().jobs().map(record).collect();
-        self.recorded.send_if_modified(|recorded| std::mem::replace(recorded, leases) != *recorded);
     }
 
     fn supports(&self) -> Capabilities {

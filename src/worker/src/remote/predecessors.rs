@@ -2,29 +2,25 @@
 //! leases to expire.
 //!
 //! A false report would run a job twice at the same time, so a worker's name is never used as evidence. The worker's
-//! lock must be free, its [`LeaseRecord`] must be for the same cluster, and its commands must be provably dead: by
+//! lock must be free, its [`InstanceRecord`] must be for the same cluster, and its commands must be provably dead: by
 //! [`crate::supervisor::exit_proof`], or because this machine has rebooted since.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
 use nix::sys::statfs::statfs;
 use raftq_api::{
-    LeaseItem, LeasesRequest,
-    endpoints::{IsAlive, UpdateLeases},
+    EvictRequest,
+    endpoints::{EvictWorker, IsAlive},
 };
 use raftq_client::Client;
-use raftq_types::{
-    command::{FinishReport, LeaseAction},
-    fail_reason,
-};
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
 use super::{
-    REPORT_TIMEOUT, RETRY_DELAY, WorkerContext, is_fatal,
-    lease_record::{self, LeaseRecord, Origin, RecordedLease},
+    REPORT_TIMEOUT, RETRY_DELAY, WorkerContext,
+    instance_record::{InstanceRecord, Origin},
+    is_fatal,
 };
 use crate::{
-    leases::actions,
     run_blocking,
     runner::scratch_root::{SUPERVISOR_STATE, UnlockedRoot},
     supervisor::exit_proof::have_commands_exited,
@@ -33,22 +29,22 @@ use crate::{
 /// How long to wait for proof. A supervisor outlives its worker by about a second.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(30);
 const PROOF_INTERVAL: Duration = Duration::from_millis(200);
-const LEASES_PER_REQUEST: usize = 500;
 /// The types of the file systems that only one running machine can mount: ext4, XFS, Btrfs, ZFS, F2FS and overlayfs.
 const LOCAL_FILE_SYSTEMS: [u32; 6] = [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0xf2f5_2010, 0x794c_7630];
 
 struct Predecessor {
     root: UnlockedRoot,
-    leases: Vec<RecordedLease>,
+    record: InstanceRecord,
 }
 
-/// Reports the leases of earlier workers, and records this worker's `leases` in `root` for the next. Never returns.
-pub async fn run(context: WorkerContext<'_>, root: Arc<Path>, leases: watch::Receiver<Vec<RecordedLease>>) {
+/// Records this worker in `root` for its successor, and reports the jobs of earlier workers. Never returns.
+pub async fn run(context: WorkerContext<'_>, root: Arc<Path>, worker: String, instance: u64) {
     let origin = Origin::of_this_process(cluster_id(context.client).await);
-    tokio::join!(
-        report_all(context, &root, &origin),
-        lease_record::maintain(Arc::clone(&root), origin.clone(), leases)
-    );
+    let (record, directory) = (InstanceRecord { origin: origin.clone(), worker, instance }, Arc::clone(&root));
+    if let Err(error) = run_blocking(move || record.write(&directory)).await.and_then(|written| written) {
+        tracing::debug!(%error, "cannot record the worker's instance");
+    }
+    report_all(context, &root, &origin).await;
     std::future::pending::<()>().await;
 }
 
@@ -75,9 +71,9 @@ fn find_predecessors(own_root: &Path, origin: &Origin) -> Vec<Predecessor> {
     // Machines that were cloned from one image can have the same identity, and can share a network file system.
     let is_local = statfs(all).is_ok_and(|found| LOCAL_FILE_SYSTEMS.contains(&(found.filesystem_type().0 as u32)));
     let predecessor = |root: UnlockedRoot| {
-        let record = LeaseRecord::read(&root.path).filter(|record| record.origin.cluster == origin.cluster)?;
+        let record = InstanceRecord::read(&root.path).filter(|record| record.origin.cluster == origin.cluster)?;
         let has_rebooted = root.is_from_other_boot && is_local && record.origin == *origin;
-        (root.is_from_this_boot || has_rebooted).then_some(Predecessor { root, leases: record.leases })
+        (root.is_from_this_boot || has_rebooted).then_some(Predecessor { root, record })
     };
     UnlockedRoot::list(all).filter(|root| root.path != own_root).filter_map(predecessor).collect()
 }
@@ -86,18 +82,13 @@ impl Predecessor {
     async fn report(self, context: WorkerContext<'_>) {
         if self.root.is_from_this_boot && !self.wait_for_proof().await {
             return context.observer.note(
-                "cannot confirm that the commands of a previous worker have exited; its jobs wait for their leases \
-                 to expire",
+                "cannot confirm that the commands of a previous worker have exited; any jobs that it held wait for \
+                 their leases to expire",
             );
         }
-        let mut accepted = 0;
-        for leases in self.leases.chunks(LEASES_PER_REQUEST) {
-            // A worker with another token may be allowed to report these jobs.
-            let Some(count) = send_reports(context.client, leases).await else { return };
-            accepted += count;
-        }
-        if accepted > 0 {
-            context.observer.note(&format!("reported the jobs of a previous worker as lost: {accepted}"));
+        let lost = evict(context.client, &self.record).await;
+        if lost > 0 {
+            context.observer.note(&format!("reported the jobs of a previous worker as lost: {lost}"));
         }
         drop(run_blocking(move || std::fs::remove_dir_all(&self.root.path)).await);
     }
@@ -115,28 +106,15 @@ impl Predecessor {
     }
 }
 
-/// Returns how many reports the cluster accepted, or `None` if this worker is not allowed to send them.
-async fn send_reports(client: &Client, leases: &[RecordedLease]) -> Option<usize> {
-    let request = LeasesRequest { items: leases.iter().map(loss_report).collect(), claim: None };
+/// Returns the number of leases that were expired. An older cluster rejects the request, and its leases expire later.
+async fn evict(client: &Client, record: &InstanceRecord) -> usize {
+    let request = EvictRequest { force: false, instance: Some(record.instance) };
     loop {
-        match client.endpoint(UpdateLeases).body(&request).deadline(Instant::now() + REPORT_TIMEOUT).send().await {
-            Ok(response) => {
-                let mut errors = response.results.iter().filter_map(|result| result.error.as_ref());
-                let is_allowed = errors.all(|error| error.code != "forbidden");
-                return is_allowed.then(|| response.results.iter().filter(|result| result.ok).count());
-            }
-            Err(error) if is_fatal(&error) => return None,
+        let call = client.endpoint(EvictWorker(record.worker.clone())).body(&request);
+        match call.deadline(Instant::now() + REPORT_TIMEOUT).send().await {
+            Ok(response) => return response.lost.len(),
+            Err(error) if is_fatal(&error) => return 0,
             Err(_) => tokio::time::sleep(RETRY_DELAY).await,
         }
     }
-}
-
-/// The record cannot prove that a job never began. A release without a cause leaves that to the cluster, which knows
-/// whether the job was only reserved.
-fn loss_report(&RecordedLease { job, lease, has_begun }: &RecordedLease) -> LeaseItem {
-    let report = Box::new(FinishReport { error: Some("the worker exited".into()), ..FinishReport::default() });
-    let lost =
-        LeaseAction::Failure { fail_reason: fail_reason::LOST_CONTACT.into(), retryable: None, delay_ms: None, report };
-    let action = if has_begun { lost } else { actions::release() };
-    LeaseItem { job, lease, ..action.into() }
 }

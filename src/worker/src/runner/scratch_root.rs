@@ -32,8 +32,8 @@ const NAME_PREFIX: &str = "raftq-worker-";
 const LOCK: &str = "lock";
 /// See [`crate::supervisor::exit_proof`].
 pub const SUPERVISOR_STATE: &str = "supervisor";
-/// The leases of a remote worker. The file is empty or missing while the worker holds none.
-pub const LEASE_RECORD: &str = "leases";
+/// Identifies the leases of a remote worker.
+pub const INSTANCE_RECORD: &str = "instance";
 /// Differs after each start of a machine, and between machines.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// How often an owner updates the modification time of its lock file.
@@ -136,8 +136,8 @@ impl UnlockedRoot {
         })
     }
 
-    fn has_leases(&self) -> bool {
-        fs::symlink_metadata(self.path.join(LEASE_RECORD)).is_ok_and(|record| record.len() > 0)
+    fn may_have_leases(&self) -> bool {
+        fs::symlink_metadata(self.path.join(INSTANCE_RECORD)).is_ok_and(|record| record.len() > 0)
     }
 
     /// Removes the files of the commands, which are all in subdirectories.
@@ -167,7 +167,7 @@ fn boot_id() -> String {
 /// Removes directories whose owner is dead. Directories that cannot be checked or removed are harmless and remain.
 fn remove_stale(all: &Path, own: &File) {
     for root in UnlockedRoot::list(all) {
-        if is_heartbeat_expired(&root.lock, own) || (root.is_from_this_boot && !root.has_leases()) {
+        if is_heartbeat_expired(&root.lock, own) || (root.is_from_this_boot && !root.may_have_leases()) {
             // The next process tries again.
             drop(fs::remove_dir_all(&root.path));
         } else if root.is_from_this_boot {

@@ -165,6 +165,9 @@ fn of_worker(change: &mut WorkerChange) -> Vec<Number<'_>> {
             resources.iter_mut().flat_map(of_free).chain([Number::U64(ttl_ms)]).collect()
         }
         WorkerChange::Pool { resources, .. } => of_free(resources).collect(),
-        WorkerChange::Remove { .. } | WorkerChange::Register(_) | WorkerChange::Evict { .. } => Vec::new(),
+        WorkerChange::Remove { .. }
+        | WorkerChange::Register(_)
+        | WorkerChange::Evict { .. }
+        | WorkerChange::EvictInstance { .. } => Vec::new(),
     }
 }

@@ -137,7 +137,12 @@ impl BeanstalkdArgs {
     /// Builds the options. `worker` is the worker ID of this process in the cluster.
     fn options(&self, worker: String) -> BridgeOptions {
         BridgeOptions {
-            worker: WorkerRef { id: worker.into(), host: raftq_worker::host_name().into(), pid: std::process::id() },
+            worker: WorkerRef {
+                id: worker.into(),
+                host: raftq_worker::host_name().into(),
+                pid: std::process::id(),
+                instance: None,
+            },
             job_bytes_max: self.job_bytes.min(JOB_BYTES_MAX) as u32,
             keep_finished: self.keep_finished,
             owns_cluster: false,

@@ -31,7 +31,8 @@ impl<'a> ClaimContext<'a> {
     pub fn new(step: &ApplyContext, claim: &'a Claim) -> Self {
         let leader_term = claim.pool.then_some(step.leader_term);
         let (worker, host) = (claim.worker.clone(), claim.host.clone());
-        let holder = LeaseOwner { worker, host, pid: claim.pid, leader_term, prefetched: false };
+        let holder =
+            LeaseOwner { worker, host, pid: claim.pid, leader_term, prefetched: false, instance: claim.instance };
         Self { claim, holder: Arc::new(holder), capacity: Capacity::of_claim(claim), granted_bytes: 0 }
     }
 

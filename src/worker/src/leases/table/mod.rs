@@ -163,11 +163,6 @@ impl LeaseTable {
         self.stage(lease) == Some(LeaseStage::Reserved)
     }
 
-    /// The jobs of all known leases.
-    pub fn jobs(&self) -> impl Iterator<Item = (JobId, LeaseId)> + '_ {
-        self.held.iter().map(|(lease, held)| (held.grant.job, *lease))
-    }
-
     /// Every lease that is known.
     pub fn leases(&self) -> BTreeSet<LeaseId> {
         self.held.keys().copied().collect()

@@ -90,8 +90,12 @@ pub async fn evict(
     NamePath(id): NamePath,
     WithBody(call, request): WithBody<EvictRequest>,
 ) -> JsonResult<EvictResponse> {
-    let EvictRequest { force } = request;
-    let command = Command::Worker(WorkerChange::Evict { id: id.as_str().into(), force });
+    let command = Command::Worker(match request {
+        EvictRequest { instance: Some(instance), .. } => {
+            WorkerChange::EvictInstance { id: id.as_str().into(), instance }
+        }
+        EvictRequest { instance: None, force } => WorkerChange::Evict { id: id.as_str().into(), force },
+    });
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
     let CommandResponse::Evicted { removed, jobs } = committed.answer else {
