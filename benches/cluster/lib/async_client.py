@@ -54,8 +54,10 @@ class AsyncClient:
         self.idle: list[Connection] = []
 
     async def send(self, method: str, path: str, body: Json | None = None) -> bytes:
+        return await self.send_encoded(method, path, b"" if body is None else json.dumps(body).encode())
+
+    async def send_encoded(self, method: str, path: str, encoded: bytes) -> bytes:
         connection = await self.take_connection()
-        encoded = b"" if body is None else json.dumps(body).encode()
         try:
             status, content = await connection.exchange(method, path, encoded, self.headers)
         except BaseException:

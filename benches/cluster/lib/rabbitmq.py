@@ -52,7 +52,7 @@ def find_program(name: str) -> str:
 
 @contextlib.contextmanager
 def start_rabbitmq() -> Iterator[RabbitMqCluster]:
-    """Runs the nodes with default settings and no plugins, independently of any RabbitMQ service on the machine."""
+    """Runs the nodes without plugins, independently of any RabbitMQ service on the machine."""
     with temporary_directory() as directory, contextlib.ExitStack() as stack:
         cookie = directory / ".erlang.cookie"
         cookie.write_text(secrets.token_hex())
@@ -111,6 +111,8 @@ def start_node(parent: pathlib.Path, number: int, cluster_variables: Mapping[str
 
 def format_config(number: int, amqp_port: int) -> str:
     lines = [f"listeners.tcp.default = 127.0.0.1:{amqp_port}", "log.console.level = warning"]
+    # By default, a channel is throttled at 32 unconfirmed messages.
+    lines += ["quorum_commands_soft_limit = 1024"]
     lines += ["cluster_formation.peer_discovery_backend = classic_config"]
     lines += [f"cluster_formation.classic_config.nodes.{peer} = {node_name(peer)}" for peer in range(1, number + 1)]
     return "\n".join(lines) + "\n"

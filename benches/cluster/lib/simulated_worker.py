@@ -8,7 +8,9 @@ from .activity import Activity
 from .async_client import AsyncClient
 from .client import Json
 
-CLAIM_WAIT_SECONDS = 3
+CLAIM_WAIT_SECONDS = 20
+# The first claims are spread over this time, and each waits until a different point of the later intervals.
+RAMP_UP_SECONDS = 3
 HEARTBEAT_SECONDS = 10
 MEMBER_REFRESH_SECONDS = 1
 SLOTS = 4
@@ -23,11 +25,13 @@ class SimulatedWorker:
     client: AsyncClient
     # Sends `raftq-consistency: local`.
     local_client: AsyncClient
+    next_wait_seconds: float = CLAIM_WAIT_SECONDS
 
     def activities(self, phase: float) -> list[Activity]:
         """`phase` is between 0 and 1, and spreads the requests of different workers over each interval."""
+        self.next_wait_seconds = (1 - phase) * CLAIM_WAIT_SECONDS
         return [
-            Activity("Worker claims", self.claim_and_finish, 0, phase * CLAIM_WAIT_SECONDS),
+            Activity("Worker claims", self.claim_and_finish, 0, phase * RAMP_UP_SECONDS),
             Activity("Worker heartbeats", self.register, HEARTBEAT_SECONDS, phase * HEARTBEAT_SECONDS),
             Activity("Worker member refreshes", self.refresh_members, MEMBER_REFRESH_SECONDS, phase * MEMBER_REFRESH_SECONDS),
         ]
@@ -43,9 +47,9 @@ class SimulatedWorker:
     async def claim_and_finish(self) -> None:
         worker = {"id": self.name, "host": self.name, "pid": 1}
         claim: Json = {"worker": worker, "queues": [self.queue], "kinds": KINDS, "max": SLOTS, "free": RESOURCES}
-        granted = (await self.client.call("POST", "/v1/claim", {**claim, "wait_ms": CLAIM_WAIT_SECONDS * 1000}))["jobs"]
-        if granted:
-            await self.client.send("POST", "/v1/leases", {"items": lease_items(granted, {"do": "start"})})
+        offer = {**claim, "wait_ms": round(self.next_wait_seconds * 1000), "start_rerunnable": True}
+        self.next_wait_seconds = CLAIM_WAIT_SECONDS
+        granted = (await self.client.call("POST", "/v1/claim", offer))["jobs"]
         while granted:
             finishes = lease_items(granted, {"do": "finish", "outcome": "success"})
             request = {"items": finishes, "claim": {**claim, "start": True}}

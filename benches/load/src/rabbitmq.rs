@@ -1,18 +1,21 @@
 //! The workloads for RabbitMQ: persistent messages in one quorum queue, with publisher confirms.
 //!
-//! Each loop has its own channel. A loop that also consumes has a prefetch count of 1, which corresponds to one slot of a
-//! raftq worker.
+//! The clients are structured like raftq's, and as RabbitMQ's manual recommends. All loops share one channel, on which
+//! many confirms are outstanding. One consumer on a separate connection has a prefetch count of one per loop.
 
-use anyhow::{Context, Result, ensure};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail, ensure};
 use futures::StreamExt;
 use lapin::{
-    BasicProperties, Channel, Connection, ConnectionProperties, Consumer,
+    BasicProperties, Channel, Connection, ConnectionProperties,
     options::{
         BasicAckOptions, BasicConsumeOptions, BasicPublishOptions, BasicQosOptions, ConfirmSelectOptions,
         QueueDeclareOptions, QueueDeleteOptions,
     },
     types::{AMQPValue, FieldTable},
 };
+use tokio::sync::Semaphore;
 
 use crate::{
     LoadConfig, PAYLOAD_BYTES, Workload,
@@ -21,29 +24,17 @@ use crate::{
 
 const QUEUE: &str = "raftq-load";
 const REPLICAS: i32 = 3;
-/// AMQP applications multiplex their channels over a few connections.
-const CONNECTIONS_MAX: u16 = 8;
 const DELIVERY_MODE_PERSISTENT: u8 = 2;
 const REPLY_SUCCESS: u16 = 200;
 
+#[derive(Clone)]
 struct Publisher {
     channel: Channel,
-    consumer: Option<Consumer>,
+    /// Receives a permit for each message that the consumer handles. Absent if there is no consumer.
+    handled_messages: Option<Arc<Semaphore>>,
 }
 
 impl Publisher {
-    async fn open(connection: &Connection, workload: Workload) -> Result<Self> {
-        let channel = connection.create_channel().await?;
-        channel.confirm_select(ConfirmSelectOptions::default()).await?;
-        if workload == Workload::Submit {
-            return Ok(Self { channel, consumer: None });
-        }
-        channel.basic_qos(1, BasicQosOptions::default()).await?;
-        let options = BasicConsumeOptions::default();
-        let consumer = channel.basic_consume(QUEUE.into(), "".into(), options, FieldTable::default()).await?;
-        Ok(Self { channel, consumer: Some(consumer) })
-    }
-
     async fn publish(&self) -> Result<()> {
         let (options, payload) = (BasicPublishOptions::default(), [b'x'; PAYLOAD_BYTES]);
         let properties = BasicProperties::default().with_delivery_mode(DELIVERY_MODE_PERSISTENT);
@@ -56,9 +47,8 @@ impl Publisher {
 impl Operation for Publisher {
     async fn perform(&mut self) -> Result<()> {
         self.publish().await.context("cannot publish a message")?;
-        if let Some(consumer) = &mut self.consumer {
-            let delivery = consumer.next().await.context("cannot receive a message: the consumer was canceled")??;
-            delivery.ack(BasicAckOptions::default()).await.context("cannot acknowledge a message")?;
+        if let Some(handled_messages) = &self.handled_messages {
+            handled_messages.acquire().await?.forget();
         }
         Ok(())
     }
@@ -66,23 +56,44 @@ impl Operation for Publisher {
 
 /// Creates a queue, measures it and deletes it.
 pub async fn measure(config: &LoadConfig) -> Result<Summary> {
-    let control_connection = connect(&config.address).await?;
-    let control = control_connection.create_channel().await?;
-    declare_queue(&control).await?;
+    let connection = connect(&config.address).await?;
+    let channel = connection.create_channel().await?;
+    declare_queue(&channel).await?;
+    channel.confirm_select(ConfirmSelectOptions::default()).await?;
 
-    let mut connections = Vec::new();
-    for _ in 0..config.concurrency.min(CONNECTIONS_MAX) {
-        connections.push(connect(&config.address).await?);
-    }
-    let mut publishers = Vec::new();
-    for connection in connections.iter().cycle().take(config.concurrency.into()) {
-        publishers.push(Publisher::open(connection, config.workload).await.context("cannot open a channel")?);
-    }
-    let summary = closed_loop::run(config, publishers).await?;
+    let handled_messages = (config.workload == Workload::Complete).then(|| Arc::new(Semaphore::new(0)));
+    let publisher = Publisher { channel: channel.clone(), handled_messages: handled_messages.clone() };
+    let load = closed_loop::run(config, vec![publisher; config.concurrency.into()]);
+    let summary = match handled_messages {
+        None => load.await?,
+        Some(handled_messages) => tokio::select! {
+            summary = load => summary?,
+            ended = tokio::spawn(consume(config.address.clone(), config.concurrency, handled_messages)) => {
+                ended?.context("cannot consume messages")?;
+                bail!("cannot consume messages: the consumer was canceled");
+            }
+        },
+    };
 
-    control.queue_delete(QUEUE.into(), QueueDeleteOptions::default()).await.context("cannot delete the queue")?;
-    control_connection.close(REPLY_SUCCESS, "".into()).await?;
+    channel.queue_delete(QUEUE.into(), QueueDeleteOptions::default()).await.context("cannot delete the queue")?;
+    connection.close(REPLY_SUCCESS, "".into()).await?;
     Ok(summary)
+}
+
+/// Acknowledges the messages that have arrived together with one call, as a raftq worker batches its results.
+async fn consume(address: String, prefetch_count: u16, handled_messages: Arc<Semaphore>) -> Result<()> {
+    let connection = connect(&address).await?;
+    let channel = connection.create_channel().await?;
+    channel.basic_qos(prefetch_count, BasicQosOptions::default()).await?;
+    let options = BasicConsumeOptions::default();
+    let consumer = channel.basic_consume(QUEUE.into(), "".into(), options, FieldTable::default()).await?;
+    let mut batches = consumer.ready_chunks(prefetch_count.into());
+    while let Some(mut deliveries) = batches.next().await {
+        handled_messages.add_permits(deliveries.len());
+        let last = deliveries.pop().context("a batch is never empty")??;
+        last.ack(BasicAckOptions { multiple: true }).await?;
+    }
+    Ok(())
 }
 
 async fn connect(address: &str) -> Result<Connection> {
