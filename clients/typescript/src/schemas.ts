@@ -120,6 +120,7 @@ export type Cancel = {
 
 export type Capabilities = {
   attempt_facts: boolean;
+  instances: boolean;
   offers: boolean;
   prefetch: boolean;
   release_causes: boolean;
@@ -170,6 +171,7 @@ export type ClaimAnswer = {
 export type Claimer = {
   id: Name;
   host?: string;
+  instance?: number;
   pid?: number;
 };
 
@@ -367,6 +369,7 @@ export type Event = {
 
 export type Evict = {
   force?: boolean;
+  instance?: number;
 };
 
 export type Evicted = {
