@@ -69,7 +69,7 @@ pub enum WorkerError {
     /// The cluster rejected a request for a reason that no retry can fix.
     #[error(transparent)]
     Client(#[from] ClientError),
-    #[error("cannot report the results of some jobs; the cluster will run those jobs again")]
+    #[error("cannot report the results of some jobs; those jobs count as lost")]
     UnreportedResults,
     /// A signal handler could not be installed.
     #[error(transparent)]

@@ -59,7 +59,7 @@ impl ScratchRoot {
         let path = all.join(format!("{NAME_PREFIX}{}-{:08x}", std::process::id(), rand::random::<u32>()));
         DirBuilder::new().mode(0o700).create(&path)?;
         let lock = lock(&path)?;
-        File::create_new(path.join(SUPERVISOR_STATE))?;
+        OpenOptions::new().write(true).create_new(true).mode(0o600).open(path.join(SUPERVISOR_STATE))?;
         remove_stale(all, &lock);
         let directory_lock = File::open(&path).and_then(|file| file.lock_shared().map(|()| file)).ok();
         Ok(Self { path, lock, _directory_lock: directory_lock })
