@@ -135,6 +135,11 @@ impl<'de> Deserialize<'de> for Cores {
     }
 }
 
+/// Converts milliseconds to seconds. Whole seconds are written as an integer.
+pub(crate) fn to_seconds(ms: u64) -> Option<serde_json::Number> {
+    if ms.is_multiple_of(1000) { Some((ms / 1000).into()) } else { serde_json::Number::from_f64(ms as f64 / 1000.0) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -177,7 +177,7 @@ impl JobParts {
             Field::Tenant => map.serialize_value(&job.shape.tenant),
             Field::Resources => map.serialize_value(&to_amounts(&job.shape.resources)),
             Field::MaxFails => map.serialize_value(&policy.max_fails),
-            Field::GraceS => map.serialize_value(&policy.grace_ms.and_then(crate::spec::from_model::to_seconds)),
+            Field::GraceS => map.serialize_value(&policy.grace_ms.and_then(crate::json::number::to_seconds)),
             Field::WaitReasons => map.serialize_value(wait_reasons),
             Field::Suspended => map.serialize_value(&job.wait.suspension),
             Field::FailedAt => map.serialize_value(&job.failed_at()),

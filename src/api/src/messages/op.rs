@@ -14,7 +14,10 @@ use serde::{
 use serde_json::{json, value::RawValue};
 
 use super::{job::JobParts, job_actions::StatusName};
-use crate::{Depends, attempt_process_started, attempt_signal, json::raw::RawJson, spec::from_model::to_seconds};
+use crate::{
+    Depends, attempt_process_started, attempt_signal,
+    json::{number::to_seconds, raw::RawJson},
+};
 
 pub(crate) struct OpDoc<'a> {
     pub parts: &'a JobParts,

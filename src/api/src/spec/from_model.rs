@@ -7,10 +7,7 @@ use raftq_types::{
     job::{self, KIND_EXEC, KIND_SLEEP, Payload, StartTime, is_command},
     refusal::Refusal,
 };
-use serde_json::{
-    Number,
-    value::{RawValue, to_raw_value},
-};
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::{
     Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil,
@@ -22,6 +19,7 @@ use crate::json::{
     self,
     decode::{decode, is_object},
     lenient_integers::parse_integer,
+    number::to_seconds,
     raw::raw_value,
 };
 
@@ -242,11 +240,6 @@ impl From<&job::Spec> for Spec {
             ..Self::default()
         }
     }
-}
-
-/// Writes whole seconds as an integer.
-pub(crate) fn to_seconds(ms: u64) -> Option<Number> {
-    if ms.is_multiple_of(1000) { Some((ms / 1000).into()) } else { Number::from_f64(ms as f64 / 1000.0) }
 }
 
 impl From<&job::OpSpec> for OpSpec {
