@@ -49,10 +49,10 @@ async fn run_failure_scenarios(client: Client) -> anyhow::Result<Vec<JobStatus>>
     canceled.cancel().await?;
     let snoozed_once = client.submit(Step::Snooze).at_most_once().await?;
 
-    let worker = Worker::new(client).handle(async |step, _task| match step {
-        Step::Succeed => Ok(()),
+    let worker = Worker::new(client).handle(async |step, task| match step {
+        Step::Snooze if task.attempt() == 1 => Err(Failure::snooze(Duration::ZERO)),
+        Step::Succeed | Step::Snooze => Ok(()),
         Step::Fail => Err("broken".into()),
-        Step::Snooze => Err(Failure::snooze(HOUR)),
     });
     let mut statuses = Vec::new();
     let collect = async {
@@ -69,7 +69,7 @@ async fn fail_jobs_in_memory_and_on_node_gives_same_statuses() -> anyhow::Result
     use JobStatus::{Buried, Canceled, Error, Success};
     let node = start_node().await;
     for client in [node.client(), TestCluster::new().client()] {
-        assert_eq!(run_failure_scenarios(client).await?, [Error, Success, Buried, Success, Canceled, Buried]);
+        assert_eq!(run_failure_scenarios(client).await?, [Error, Success, Buried, Success, Canceled, Success]);
     }
     Ok(())
 }

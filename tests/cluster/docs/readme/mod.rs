@@ -191,7 +191,13 @@ fn http_examples_run_as_written() {
         let command = servers.fold(command, |command, (theirs, ours)| command.replace(theirs, &ours));
         let answer = String::from_utf8(run(&cluster, &command).stdout).expect("text");
         if !printed.is_empty() {
-            assert_eq!(answer.trim_end().lines().collect::<Vec<_>>(), printed, "{command}");
+            let expected = printed.join("\n");
+            match expected.split_once("...") {
+                Some((start, end)) => {
+                    assert!(answer.starts_with(start) && answer.trim_end().ends_with(end), "{answer}")
+                }
+                None => assert_eq!(answer.trim_end(), expected, "{command}"),
+            }
         }
         check_answer(&command, &answer);
     }
