@@ -326,6 +326,7 @@ fn obstacle(held_by: &WaitReason) -> &'static str {
         WaitReason::NoFittingWorker => "unfit",
         WaitReason::RateLimited { .. } => "rate",
         WaitReason::WorkerPaused => "worker paused",
+        WaitReason::Step(_) => "step",
     }
 }
 
@@ -344,5 +345,8 @@ fn action(action: &LeaseAction) -> &'static str {
         LeaseAction::With(_, LeaseActionModifier::Remove) => "remove",
         LeaseAction::With(_, LeaseActionModifier::Priority(_)) => "with priority",
         LeaseAction::With(_, LeaseActionModifier::DelayLimit { .. }) => "delay limit",
+        LeaseAction::Record(_)
+        | LeaseAction::Suspend(_)
+        | LeaseAction::With(_, LeaseActionModifier::FailedSteps(_)) => "steps",
     }
 }

@@ -138,8 +138,9 @@ impl Guarantees {
                     let Ok(state) = result else { continue };
                     match item.action {
                         LeaseAction::Touch { .. } => self.touched(entry, item.lease, state.lease_ms),
-                        LeaseAction::Start { .. } => {}
-                        LeaseAction::Success { .. }
+                        LeaseAction::Start { .. } | LeaseAction::Record(_) => {}
+                        LeaseAction::Suspend(_)
+                        | LeaseAction::Success { .. }
                         | LeaseAction::SuccessKeepingJobs { .. }
                         | LeaseAction::Failure { .. }
                         | LeaseAction::Release { .. }

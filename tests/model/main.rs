@@ -22,3 +22,4 @@ mod store;
 mod tokens;
 mod upgrades;
 mod worker_contract;
+mod workflows;

@@ -99,9 +99,13 @@ pub use messages::queue_admin::{
     ScheduleRemovedResponse,
 };
 pub use messages::rerun::{RerunJobsRequest, RerunJobsResponse, RerunResult};
+#[doc(hidden)]
+pub use messages::results::{ResultPage, ResultRecord};
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
 pub use messages::stats::{HistoryResponse, LearnedNeedsView, RatesView, StatsResponse, TotalsView};
+#[doc(hidden)]
+pub use messages::steps::{ChildRecord, SignalRequest, StepPage, StepRecord, StepSpec};
 pub use messages::stops::StopCause;
 #[doc(hidden)]
 pub use messages::stops::{StopListResponse, StopView};
@@ -117,6 +121,8 @@ pub use plain_text::summary_line;
 pub use raftq_types::job::DEFERRED_CODE as KEPT;
 #[doc(hidden)]
 pub use raftq_types::limits::JOB_BYTES_MAX;
+#[doc(hidden)]
+pub use raftq_types::workflow::{StepStatus, StepType};
 pub use raftq_types::{
     applied::SubmitOutcome,
     command::ReleaseCause,

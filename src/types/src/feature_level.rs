@@ -256,6 +256,8 @@ rules! {
         retention_follows_backlog,
         /// A lease records the process that claimed it, so that the leases of a dead process can be expired together.
         instances,
+        /// Jobs record steps, suspend themselves and receive signals ([`crate::workflow`]).
+        workflows,
     }
 }
 

@@ -31,3 +31,4 @@ pub mod spec;
 pub mod template;
 mod text;
 pub mod totals;
+pub mod workflow;

@@ -68,6 +68,14 @@ pub const START_FAILURES_MAX: u32 = 5;
 pub const CLAIM_MAX: u32 = 1_000;
 /// A claim from queues grants no further job once the specs and results of its jobs have reached this size.
 pub const CLAIM_BYTES_MAX: u64 = 16 << 20;
+/// The maximum number of steps of one job, and separately of its signals.
+pub const STEPS_MAX: u32 = 10_000;
+/// The maximum size of a step's result or a signal's value.
+pub const STEP_VALUE_BYTES_MAX: usize = 2 << 20;
+/// The maximum total size of a job's steps, child outcomes and signals.
+pub const WORKFLOW_BYTES_MAX: u64 = 64 << 20;
+/// The maximum size of the steps that a grant includes. The worker reads the rest in pages.
+pub const GRANTED_STEP_BYTES_MAX: u64 = 64 << 10;
 /// Each of these objects takes memory, and lists include all of them.
 pub const QUEUES_MAX: usize = 10_000;
 pub const RESOURCE_GROUPS_MAX: usize = 10_000;

@@ -104,5 +104,6 @@ fn shape(spec: &Spec) -> JobShape {
         resources: spec.resources.clone(),
         tenant: spec.tenant.clone(),
         loss_history: LossHistory::Clean,
+        has_steps: false,
     }
 }

@@ -125,6 +125,11 @@ impl Model {
                 self.add_reason(id, reason.as_deref());
                 self.bury_held(id, op, lease);
             }
+            LeaseAction::Record(_)
+            | LeaseAction::Suspend(_)
+            | LeaseAction::With(_, LeaseActionModifier::FailedSteps(_)) => {
+                unreachable!("workflows/ has the tests of steps")
+            }
             LeaseAction::With(action, LeaseActionModifier::Remove) => {
                 self.holders_call(id, op, lease, action)?;
                 if self.jobs[&id].status().is_final() {
@@ -460,7 +465,8 @@ fn is_identical_repeat(job: &Job, lease: LeaseId, action: &LeaseAction) -> bool 
         LeaseAction::Failure { .. } => LeaseEnd::FinishedFailure,
         LeaseAction::Release { .. } | LeaseAction::ReleaseWithCause { .. } => LeaseEnd::Released,
         LeaseAction::Bury { .. } => LeaseEnd::Buried,
-        LeaseAction::Start { .. } | LeaseAction::Touch { .. } => return false,
+        LeaseAction::Start { .. } | LeaseAction::Touch { .. } | LeaseAction::Record(_) => return false,
+        LeaseAction::Suspend(_) => LeaseEnd::Suspended,
         LeaseAction::With(action, _) => return is_identical_repeat(job, lease, action),
     };
     job.ops.iter().any(|op| op.last == Some((lease, outcome)))

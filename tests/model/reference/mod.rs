@@ -226,6 +226,7 @@ impl Model {
             Command::ForgetQueue { queue } => self.forget_queue(queue),
             Command::Worker(change) => respond(self.change_worker(change)),
             Command::PauseWorker { id, paused } => respond(self.pause_worker(id, *paused)),
+            Command::Signal { .. } => unreachable!("workflows/ has the tests of steps"),
             Command::As(..) | Command::Anonymous(_) | Command::Token(_) | Command::AuthMode(_) => {
                 unreachable!("src/core/src/testing/tokens/mod.rs has the tests of tokens")
             }

@@ -141,6 +141,11 @@ pub fn wrong_call(action: &LeaseAction) -> Field {
             more("delay_ms", *delay_ms, TEN_YEARS_MS).or_else(|| long("reason", reason.as_deref(), TEXT_BYTES))
         }
         LeaseAction::Bury { reason } => long("reason", reason.as_deref(), TEXT_BYTES),
+        LeaseAction::Record(_)
+        | LeaseAction::Suspend(_)
+        | LeaseAction::With(_, LeaseActionModifier::FailedSteps(_)) => {
+            unreachable!("workflows/ has the tests of steps")
+        }
         LeaseAction::With(action, LeaseActionModifier::Remove) => wrong_call(action),
         LeaseAction::With(action, LeaseActionModifier::DelayLimit { delay_ms, .. }) => {
             more("delay_limit.delay_ms", *delay_ms, TEN_YEARS_MS).or_else(|| wrong_call(action))

@@ -72,6 +72,29 @@ pub struct LogQuery {
     pub limit: Option<usize>,
 }
 
+/// The parameters of [`ListSteps`](super::ListSteps) and the lists of results.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PageQuery {
+    /// The maximum number of entries per page.
+    #[cfg_attr(test, schemars(range(min = 1, max = 1_000), extend("default" = 1_000)))]
+    pub limit: Option<usize>,
+    /// The `next` cursor of the previous page.
+    pub after: Option<String>,
+}
+
+/// The parameters of [`ReplaySteps`](super::ReplaySteps) and [`ListInputs`](super::ListInputs).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LeasedPageQuery {
+    /// The job's current lease.
+    pub lease: u64,
+    /// The `next` cursor of the previous page.
+    pub after: Option<String>,
+}
+
 /// The parameters of [`ShowOutput`](super::ShowOutput).
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]

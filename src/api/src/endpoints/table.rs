@@ -49,6 +49,21 @@ endpoints! {
         /// Shows the log of a job.
         ShowLog(JobId) = Get "/jobs/{id}/log", ReadJobs, query: queries::LogQuery => bodies::LogResponse;
 
+        /// Lists the steps of a job, and their children.
+        ///
+        /// A page has at most about 4 MiB, but at least one entry.
+        ListSteps(JobId) = Get "/jobs/{id}/steps", ReadJobs, query: queries::PageQuery => api::StepPage;
+
+        /// Lists the results of the jobs and groups that a job depends on.
+        ///
+        /// The results follow the order of the dependencies. A group contributes its finished and failed jobs.
+        ListDependencies(JobId) = Get "/jobs/{id}/dependencies", ReadJobs, query: queries::PageQuery => api::ResultPage;
+
+        /// Sends a signal to a job.
+        ///
+        /// The job stores the signal until a step waits for it. `changed` is false if the job already received `key`.
+        SendSignal(JobId) = Post "/jobs/{id}/signals", ChangeJobs, body: api::SignalRequest => api::JobAnswer;
+
         /// Returns a job's output, updated live while the job runs.
         #[openapi(reads_on_leader())]
         ShowOutput(JobId) = Get "/jobs/{id}/output", ReadJobs, query: queries::OutputQuery => bodies::OutputResponse;
@@ -108,6 +123,9 @@ endpoints! {
 
         /// Returns a group's progress and outcome.
         ShowGroup(String) = Get "/groups/{name}", ReadCluster, query: queries::GroupQuery => api::GroupView;
+
+        /// Lists the results of a group's jobs, by ID.
+        ListGroupResults(String) = Get "/groups/{name}/results", ReadJobs, query: queries::PageQuery => api::ResultPage;
     }
 
     "workers" {
@@ -138,6 +156,16 @@ endpoints! {
             "The total bytes that each command has written, as comma-separated LEASE:STDOUT:STDERR."
         ))]
         UpdateLeases = Post "/leases", Work, body: api::LeasesRequest => api::LeasesAnswer;
+
+        /// Lists the steps that the holder of a lease must replay.
+        ///
+        /// A wait that ended after the grant is still listed as waiting.
+        ReplaySteps(JobId) = Get "/jobs/{id}/replay", Work, query: queries::LeasedPageQuery => api::StepPage;
+
+        /// Lists the results of a job's dependencies for the holder of its lease.
+        ///
+        /// The list has the jobs that the job's submitter can see.
+        ListInputs(JobId) = Get "/jobs/{id}/inputs", Work, query: queries::LeasedPageQuery => api::ResultPage;
 
         /// Makes a worker's waiting claims return immediately.
         ///

@@ -23,7 +23,7 @@ pub struct CauseDetails {
     /// The job that the error concerns.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The schedule, worker, queue, group, token or idempotency key that the error concerns.
+    /// The schedule, worker, queue, group, step, token or idempotency key that the error concerns.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// `version_mismatch`: the job's current version.
@@ -96,6 +96,7 @@ impl CauseDetails {
             | StateCause::Replaced { id }
             | StateCause::DependencyFailed { id, .. } => self.id = Some(id.0),
             StateCause::IdempotencyKeyReused { name, .. }
+            | StateCause::StepChanged { name }
             | StateCause::TokenExists { name }
             | StateCause::TokenRevoked { name }
             | StateCause::TokenStillValid { name }
@@ -103,7 +104,11 @@ impl CauseDetails {
             | StateCause::PoolNameTaken { name }
             | StateCause::WorkerNameTaken { name } => self.name = Some(name.to_string()),
             StateCause::LimitReached { kind, max } => (self.kind, self.max) = (variant_name(kind), Some((*max).into())),
-            StateCause::SpecTooLarge { max } | StateCause::JobTooLarge { max } => self.max = Some((*max).into()),
+            StateCause::TooManySteps { max }
+            | StateCause::TooManySignals { max }
+            | StateCause::WorkflowTooLarge { max }
+            | StateCause::SpecTooLarge { max }
+            | StateCause::JobTooLarge { max } => self.max = Some((*max).into()),
             StateCause::NeedsUpgrade { feature } => self.feature = Some(feature.to_string()),
             _ => {}
         }

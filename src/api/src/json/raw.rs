@@ -1,6 +1,6 @@
 //! Embeds user-supplied JSON in raftq's own JSON as unparsed text.
 
-use raftq_types::job::Json;
+use raftq_types::{job::Json, refusal::Refusal};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
@@ -29,4 +29,9 @@ pub(crate) fn validate_json(raw: Box<RawValue>) -> Result<Json, String> {
 /// Returns an owned copy, for responses that are assembled before they are written.
 pub fn raw_value(json: &Json) -> Option<Box<RawValue>> {
     RawValue::from_string(json.0.to_string()).ok()
+}
+
+/// Like [`validate_json`], for an optional field of a request.
+pub fn validate_optional_json(field: &'static str, raw: Option<Box<RawValue>>) -> Result<Option<Json>, Refusal> {
+    raw.map(validate_json).transpose().map_err(|message| Refusal::invalid(field, message))
 }

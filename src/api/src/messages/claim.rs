@@ -12,6 +12,7 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::steps::StepPage;
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
@@ -91,6 +92,10 @@ pub struct ClaimRequest {
     #[serde(default, skip_serializing_if = "is_zero", deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(extend("default" = 0)))]
     pub prefetch: u32,
+    /// Also claims jobs that have steps, which the worker must replay. Requires the capability `steps`.
+    #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
+    pub steps: bool,
 }
 
 /// The worker that claims.
@@ -182,6 +187,7 @@ impl ClaimRequest {
             largest_first: self.largest_first,
             start_rerunnable: self.start_rerunnable,
             instance: self.worker.instance.unwrap_or(0),
+            steps: self.steps,
         })
     }
 }
@@ -252,6 +258,8 @@ pub struct Capabilities {
     pub release_causes: bool,
     /// A claim and an eviction accept `instance`.
     pub instances: bool,
+    /// A claim accepts `steps`, and a job can record steps and suspend itself.
+    pub steps: bool,
 }
 
 impl Capabilities {
@@ -266,6 +274,7 @@ impl Capabilities {
             stop_requests: rules.recalls,
             release_causes: rules.release_causes,
             instances: rules.instances,
+            steps: rules.workflows,
         }
     }
 }
@@ -355,6 +364,9 @@ pub struct ClaimedSummary {
     /// How long the job can take to stop. Absent means five seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace_ms: Option<u64>,
+    /// The first page of the steps to replay. Absent if the op has no steps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps: Option<StepPage>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]

@@ -1,4 +1,4 @@
-//! Lease operations: start, touch, finish, release and bury. One request can carry many.
+//! Lease operations: start, touch, record, suspend, finish, release and bury. One request can carry many.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use raftq_types::{
     cycles::reject_in_request as reject_cycles,
     fail_reason,
     ids::{JobId, LeaseId},
-    job::{Json, StopRequest},
+    job::StopRequest,
     limits,
     refusal::Refusal,
 };
@@ -17,6 +17,7 @@ use serde_json::value::RawValue;
 
 use super::{
     claim::{Capabilities, ClaimRequest, ClaimedJob},
+    steps::{StepSpec, to_new_steps},
     stops::{StopCause, cancel_name, stop_cause},
     submit::decode_spec,
 };
@@ -29,7 +30,7 @@ use crate::{
         lossy_text,
         number::Priority,
         object,
-        raw::{raw_value, validate_json},
+        raw::{raw_value, validate_optional_json},
     },
 };
 
@@ -58,9 +59,10 @@ pub struct LeaseItem {
     pub job: JobId,
     /// The lease ID from the claim.
     pub lease: LeaseId,
-    /// The action: `start` when the work begins, `touch` while the work continues, and one of the others at the end.
+    /// The action: `start` when the work begins, `touch` and `record` while the work continues, and one of the others
+    /// at the end.
     #[serde(rename = "do")]
-    #[cfg_attr(test, schemars(extend("enum" = ["start", "touch", "finish", "release", "bury"])))]
+    #[cfg_attr(test, schemars(extend("enum" = ["start", "touch", "finish", "release", "bury", "record", "suspend"])))]
     pub verb: Box<str>,
     /// For start. Longer text is truncated.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
@@ -170,6 +172,14 @@ pub struct LeaseItem {
     /// For release. Requires the capability `release_causes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<ReleaseCause>,
+    /// For record and suspend, which require the capability `steps`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
+    #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
+    pub steps: Vec<StepSpec>,
+    /// For a failure: the failed steps after which no other step started. A retry of the job reopens them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
+    #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
+    pub failed_steps: Vec<Arc<str>>,
 }
 
 /// Blocks a limit group, for example after an HTTP 429 response.
@@ -204,7 +214,7 @@ fn message() -> Box<str> {
     "message".into()
 }
 
-/// The inverse of [`LeaseItem::into_call`], except for `jobs`: submitted specs stay as the command wrote them.
+/// The inverse of [`LeaseItem::into_call`], except for `jobs` and `steps`, which stay as the worker wrote them.
 impl From<LeaseAction> for LeaseItem {
     fn from(action: LeaseAction) -> Self {
         match action {
@@ -240,6 +250,11 @@ impl From<LeaseAction> for LeaseItem {
                 Self { cause: Some(cause), ..LeaseAction::Release { delay_ms, reason }.into() }
             }
             LeaseAction::Bury { reason } => Self { verb: "bury".into(), reason, ..Self::default() },
+            LeaseAction::Record(_) => Self { verb: "record".into(), ..Self::default() },
+            LeaseAction::Suspend(_) => Self { verb: "suspend".into(), ..Self::default() },
+            LeaseAction::With(action, LeaseActionModifier::FailedSteps(failed_steps)) => {
+                Self { failed_steps, ..(*action).into() }
+            }
             LeaseAction::With(action, LeaseActionModifier::Remove) => Self { remove: true, ..(*action).into() },
             LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
                 Self { priority: Some(priority.into()), ..(*action).into() }
@@ -321,8 +336,8 @@ impl LeaseItem {
             "touch" => LeaseAction::Touch {
                 log: lines(self.log),
                 log_seq: self.log_seq,
-                progress: json("progress", self.progress)?,
-                checkpoint: json("checkpoint", self.checkpoint)?,
+                progress: validate_optional_json("progress", self.progress)?,
+                checkpoint: validate_optional_json("checkpoint", self.checkpoint)?,
             },
             "finish" => self.finish()?,
             "release" => {
@@ -333,10 +348,14 @@ impl LeaseItem {
                 }
             }
             "bury" => LeaseAction::Bury { reason: self.reason },
+            "record" => LeaseAction::Record(to_new_steps(self.steps)?),
+            "suspend" => LeaseAction::Suspend(to_new_steps(self.steps)?),
             other => {
                 return Err(Refusal::invalid(
                     "do",
-                    format!("invalid action '{other}': expected one of start, touch, finish, release, bury"),
+                    format!(
+                        "invalid action '{other}': expected one of start, touch, finish, release, bury, record, suspend"
+                    ),
                 ));
             }
         };
@@ -373,7 +392,9 @@ impl LeaseItem {
         let priority = self.priority.map(|priority| LeaseActionModifier::Priority(priority.into()));
         let delay = self.delay_limit.take();
         let delay = delay.map(|DelayLimit { name, delay_ms }| LeaseActionModifier::DelayLimit { name, delay_ms });
-        [priority, self.remove.then_some(LeaseActionModifier::Remove), delay].into_iter().flatten()
+        let failed = Some(std::mem::take(&mut self.failed_steps)).filter(|names| !names.is_empty());
+        let remove = self.remove.then_some(LeaseActionModifier::Remove);
+        [priority, remove, delay, failed.map(LeaseActionModifier::FailedSteps)].into_iter().flatten()
     }
 
     fn finish(mut self) -> Result<LeaseAction, Refusal> {
@@ -382,7 +403,7 @@ impl LeaseItem {
             Some(Self::SUCCESS) => {
                 let mut jobs: Vec<_> = self.jobs.iter().map(|raw| decode_spec(raw.get().as_bytes())).collect();
                 reject_cycles(&mut jobs);
-                let (result, atomic_children) = (json("result", self.result)?, self.atomic_children);
+                let (result, atomic_children) = (validate_optional_json("result", self.result)?, self.atomic_children);
                 Ok(LeaseAction::Success { result, jobs, atomic_children, report })
             }
             Some("failure") => {
@@ -462,6 +483,8 @@ impl LeaseItem {
             ("worker_expired", self.worker_expired, finish),
             ("delay_limit", self.delay_limit.is_some(), failure || verb == "release"),
             ("cause", self.cause.is_some(), verb == "release"),
+            ("steps", !self.steps.is_empty(), verb == "record" || verb == "suspend"),
+            ("failed_steps", !self.failed_steps.is_empty(), failure),
         ];
         match fields.into_iter().find(|(_, present, allowed)| *present && !allowed) {
             Some((field, ..)) if finish => {
@@ -471,10 +494,6 @@ impl LeaseItem {
             None => Ok(()),
         }
     }
-}
-
-fn json(field: &'static str, raw: Option<Box<RawValue>>) -> Result<Option<Json>, Refusal> {
-    raw.map(validate_json).transpose().map_err(|message| Refusal::invalid(field, message))
 }
 
 fn lines(log: Vec<LogEntry>) -> Vec<(Box<str>, Box<str>)> {

@@ -76,6 +76,23 @@ pub enum WaitCause {
     PoolInactive,
     NoWorker,
     NoFittingWorker,
+    /// The job has suspended itself until the children of this step have ended.
+    Children {
+        step: String,
+        /// The number of children that have not ended.
+        pending: u32,
+    },
+    /// The job has suspended itself for a time.
+    Sleep {
+        step: String,
+        until: Option<u64>,
+    },
+    /// The job has suspended itself until it receives this signal.
+    Signal {
+        step: String,
+        signal: String,
+        until: Option<u64>,
+    },
     /// raftq postponed the job after a panic.
     InternalError,
     /// Other jobs come first. Only `why` reports this cause and the following causes.
@@ -151,6 +168,10 @@ impl fmt::Display for WaitCause {
             Self::PoolInactive => f.write_str("the pool is paused"),
             Self::NoWorker => f.write_str("no known worker serves the job's queue and kind"),
             Self::NoFittingWorker => f.write_str("no active worker has the requested resources"),
+            Self::Children { step, pending: 1 } => write!(f, "waiting for 1 child job of step {step}"),
+            Self::Children { step, pending } => write!(f, "waiting for {pending} child jobs of step {step}"),
+            Self::Sleep { step, .. } => write!(f, "sleeping in step {step}"),
+            Self::Signal { signal, .. } => write!(f, "waiting for signal {signal}"),
             Self::InternalError => f.write_str("postponed after an internal error; see the node logs"),
             Self::TenantTurn { tenant: Some(tenant) } => write!(f, "waiting for the turn of tenant {tenant}"),
             Self::TenantTurn { tenant: None } => f.write_str("waiting for its turn in a fair queue"),

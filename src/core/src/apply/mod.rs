@@ -100,6 +100,7 @@ fn dispatch(step: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::Delete { ids } => commands::delete::delete(step, ids),
         Command::Edit { id, edit } => commands::edit::edit(step, *id, edit, false),
         Command::EditNeeds { id, edit } => commands::edit::edit(step, *id, edit, true),
+        Command::Signal { id, signal } => commands::workflow::signal::send(step, *id, signal),
         Command::Drain { drained, reason } => commands::admin::drain::drain(step, *drained, reason.as_deref()),
         Command::Pause { queue, paused } => commands::admin::pause::pause(step, queue.as_ref(), *paused),
         Command::PauseFor { queue, for_ms } => commands::admin::pause::pause_for(step, queue.as_ref(), *for_ms),
@@ -140,6 +141,7 @@ fn dispatch(step: &mut ApplyContext, command: &Command) -> CommandResponse {
         },
     };
     wake::dependents(step);
+    commands::workflow::cancel_orphans(step);
     let state = &mut *step.state;
     state.finish_request();
     state.ended_index.refresh(&state.changes, step.rows);

@@ -27,6 +27,9 @@ pub fn cancel_one(
     let found = step.find_authorized(id)?;
     let named = found.authorized();
     let status = found.require_live()?.status();
+    if how == CancelHow::Kill && step.state.live[&id].has_steps() {
+        step.change_silently(named, |job, _| job.workflow_mut().kills_children = true);
+    }
     let changed = match status {
         Status::Queued | Status::Delayed | Status::Blocked | Status::Buried => {
             cancel_waiting(step, named, reason);

@@ -156,6 +156,7 @@ fn remove_live(step: &mut ApplyContext, job: &Job) {
     step.state.dependencies.groups.leave(job.id);
     step.state.shared.release(job);
     step.state.live_rows.remove(&mut step.state.changes, job.id);
+    step.settle_waits(job.id, false);
     // The capacity that was reserved for this job is now available to other jobs.
     if job.reservation().is_some() {
         step.wake_all();

@@ -23,6 +23,7 @@ use crate::{
         lease::touch::current_lease,
         legacy,
         submit::{cardinality, depend},
+        workflow::reopen,
     },
     query::deferred_children,
     rows::{Row, RowKey},
@@ -106,6 +107,7 @@ fn kick_one(step: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
         reset(job);
         job.wait = WaitState::until(not_before);
     });
+    reopen::reopen_failed_steps(step, id);
     counts::update(step, id, |counts| counts.kicks += 1);
     Ok(step.brief(id, true))
 }
@@ -155,6 +157,7 @@ fn kick_live(step: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Refusa
         reset(job);
         job.wait = WaitState::until(not_before);
     });
+    reopen::reopen_failed_steps(step, id);
     counts::update(step, id, |counts| counts.kicks += 1);
     Ok(())
 }

@@ -25,6 +25,7 @@ pub mod schedule;
 pub mod submit;
 pub mod totals;
 pub mod worker;
+pub mod workflow;
 
 use raftq_types::{
     applied::{CommandResponse, JobBrief},

@@ -14,6 +14,7 @@ impl State {
         if self.dependencies.has_pending_wakeups()
             || self.feasibility_scan.due
             || deferred_children::is_due(self)
+            || self.waits.first_orphan().is_some()
             || !self.halting.is_empty()
             || self.is_upgrading()
         {
@@ -29,6 +30,7 @@ impl State {
                 .filter(|_| self.settings.bury_impossible || self.rules().unified_placement),
             self.limits.first_deadline().map(|(at, _)| *at),
             self.paused.next_deadline(),
+            self.waits.deadlines().next().map(|(at, _)| at),
         ];
         let cluster = others.into_iter().chain([due]).flatten().min();
         let run_at = self.indexes.first_run_at().map(|(at, _)| at);

@@ -286,7 +286,7 @@ impl State {
     }
 
     /// Converts a future cluster time to wall-clock time, assuming that the cluster has a leader until then.
-    pub(super) fn to_wall_time(&self, at: ClusterMs) -> WallMs {
+    pub fn to_wall_time(&self, at: ClusterMs) -> WallMs {
         let now = self.position().clocks;
         WallMs(now.wall.0.saturating_add(at.0.saturating_sub(now.cluster.0)))
     }

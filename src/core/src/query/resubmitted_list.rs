@@ -38,10 +38,10 @@ pub enum LineOutcome {
     Job(JobId),
 }
 
-/// Returns whether a resubmission can change the job. A job that is leased, is on hold or has an unknown outcome is
-/// left unchanged.
+/// Returns whether a resubmission can change the job. A job that is leased, is on hold, has steps or has an unknown
+/// outcome is left unchanged.
 fn is_updatable(job: &Job) -> bool {
-    job.lease().is_none() && !job.is_on_hold() && !job.is_in_doubt()
+    job.lease().is_none() && !job.is_on_hold() && !job.has_steps() && !job.is_in_doubt()
 }
 
 /// Merges the new spec with the parts of the old spec that cannot change. Returns `None` if the job is left unchanged.
@@ -51,7 +51,8 @@ pub fn updated_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
 
 /// Like [`updated_spec`], regardless of the job's state. Returns `None` only if the number of ops differs.
 pub fn merged_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
-    if new.ops.len() != old.ops.len() {
+    // A new payload must not be combined with the results of old steps.
+    if new.ops.len() != old.ops.len() || job.has_steps() {
         return None;
     }
     let tenant = new.tenant.clone().or_else(|| old.tenant.clone());

@@ -9,7 +9,7 @@ use raftq_types::{
 };
 
 use crate::{
-    rows::WorkerRecord,
+    rows::{WorkerRecord, workflow::OpenWait},
     scheduler::placement::{Availability, Fit, Placement},
     state::State,
 };
@@ -52,7 +52,12 @@ pub enum WaitReason {
     /// The pool does not run this job. A suitable worker may still exist, because workers do not have to register.
     NoWorker,
     NoFittingWorker,
+    /// The job has suspended itself, and this wait can resume it.
+    Step(OpenWait),
 }
+
+/// The maximum number of waits that are listed as reasons.
+const WAITS_LISTED_MAX: usize = 10;
 
 /// The sentences of `held_by`. Released clients match them, so they must not change.
 impl fmt::Display for WaitReason {
@@ -83,6 +88,7 @@ impl fmt::Display for WaitReason {
                 f.write_str("the pool takes no jobs of its queue and kind, and no worker is known that may")
             }
             WaitReason::NoFittingWorker => f.write_str("no known worker has what it needs"),
+            WaitReason::Step(wait) => write!(f, "waits in step {}", wait.name),
         }
     }
 }
@@ -100,6 +106,9 @@ impl State {
             WaitState { suspension: Some(Suspension::Unschedulable), .. } => vec![WaitReason::Unschedulable],
             WaitState { not_before: Some(NotBefore::Cluster(_)), .. } => vec![WaitReason::Delay],
             WaitState { not_before: Some(NotBefore::Wall(_)), .. } => vec![WaitReason::RunAt],
+            _ if job.awaits_steps() => {
+                self.waits.of_job(id).take(WAITS_LISTED_MAX).map(|(_, wait)| WaitReason::Step(wait.clone())).collect()
+            }
             WaitState { blocked: true, .. } => {
                 let jobs = self.blocked_by(id).into_iter().map(WaitReason::Job);
                 jobs.chain(self.awaited_groups(job).map(WaitReason::Group)).collect()

@@ -114,6 +114,14 @@ macro_rules! row_keys {
             Upgrade = SETTINGS 26 Independent;
             /// The jobs of this span that match a search term ([`crate::rows::search`]).
             Search(term: SearchTerm, span: u64) = INDEX 12 Independent;
+            /// A job's steps, children and signals ([`crate::rows::workflow`]). Requires feature level 12, as do the
+            /// following kinds.
+            Workflow(job: JobId, table: u32, id: u128) = JOBS 11 Several;
+            /// A wait that has not ended. Read at startup, as are `AwaitedChild` and `Orphan`.
+            OpenWait(job: JobId, step: u32) = INDEX 13 Independent;
+            AwaitedChild(parent: JobId, step: u32, index: u32) = INDEX 14 Independent;
+            /// A child that must be canceled because its parent has ended.
+            Orphan(child: JobId) = INDEX 15 Independent;
         }
     };
 }

@@ -17,6 +17,7 @@ mod scheduling;
 pub mod search;
 pub mod submitted_only;
 mod workers;
+pub mod workflow;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +27,7 @@ use std::{
 use raftq_types::{
     access::{AuthMode, Token},
     applied::{CommandResponse, EntryPosition},
-    command::{WorkerCapabilities, panic_record::PanicRecord},
+    command::{CancelHow, WorkerCapabilities, panic_record::PanicRecord},
     grants::SpanGrants,
     ids::{ClusterMs, Index, JobId, LeaseId},
     job::{Attempt, Dependency, Job, JobCounts, Json, LogLine, Needs, OpResult, Reason, Spec, Status},
@@ -36,6 +37,7 @@ use raftq_types::{
     settings::{ClusterPolicy, Drain, Pool},
     template::SubmittedAt,
     totals::Ends,
+    workflow::{Child, ChildOutcome, Step},
 };
 use serde::{Deserialize, Serialize};
 
@@ -138,6 +140,14 @@ pub enum Row {
     /// Like [`Row::Mark`], for a group member that the totals of this batch include.
     CountedIn(Index),
     Upgrade(UpgradeProgress),
+    /// Requires feature level 12, as do the following variants.
+    Step(Box<Step>),
+    Child(Child, Option<Box<ChildOutcome>>),
+    Signal(Option<Json>),
+    /// The serial numbers of the oldest unread signal with a name, and of the next signal.
+    SignalQueue(u32, u32),
+    OpenWait(Box<workflow::OpenWait>),
+    Orphan(CancelHow),
 }
 
 /// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.

@@ -58,7 +58,8 @@ impl ClaimForecast<'_> {
     pub fn has_jobs(&self, queue: &str) -> bool {
         let lanes = || self.state.ready.lanes(queue);
         let queues = [Arc::from(queue)];
-        let (claim, capacity) = (Claim::of("", ClaimTarget::Queues(Vec::new())), Capacity::default());
+        let claim = Claim { steps: true, ..Claim::of("", ClaimTarget::Queues(Vec::new())) };
+        let capacity = Capacity::default();
         let search = Search { tentative: &self.tentative, ..Search::new(self.state, &claim, &capacity) };
         // A claim without named resources does not see the lanes that need them.
         let needs_named = || lanes().any(|(key, lane)| !key.resources.is_empty() && lane.first_rank().is_some());

@@ -104,10 +104,12 @@ fn place(job: &Job, needs: &Needs, free: &Free, named: &Supplies, is_excluded: b
     }
 }
 
-/// Returns whether the claim's kind and resource group filters match.
+/// Returns whether the claim's kind and resource group filters match, and the worker can replay the job's steps.
 pub fn claim_accepts(claim: &Claim, kind: &Arc<str>, shape: &JobShape) -> bool {
     let is_in = |groups: &Vec<Arc<str>>| shape.resource_group.as_ref().is_some_and(|group| groups.contains(group));
-    claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(kind)) && claim.resource_groups.as_ref().is_none_or(is_in)
+    claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(kind))
+        && claim.resource_groups.as_ref().is_none_or(is_in)
+        && (claim.steps || !shape.has_steps)
 }
 
 impl State {

@@ -29,6 +29,7 @@ pub fn check(state: &State) {
     assert_eq!(order, state.indexes, "the order is that of the live jobs");
     check_shared(state);
     state.dependencies.check(&state.live);
+    state.waits.check(&state.live);
     state.check_ready_index();
 }
 
@@ -107,6 +108,7 @@ impl State {
             totals,
             dependencies,
             deferred_children,
+            waits,
             failure_command,
             notices,
             access,
@@ -126,7 +128,7 @@ impl State {
             && (deferred_children, failure_command, notices)
                 == (&other.deferred_children, &other.failure_command, &other.notices)
             && (workers, feasibility_scan) == (&other.workers, &other.feasibility_scan)
-            && (access, faults) == (&other.access, &other.faults)
+            && (access, faults, waits) == (&other.access, &other.faults, &other.waits)
             && (environments, schedules) == (&other.environments, &other.schedules)
     }
 }

@@ -27,6 +27,7 @@ pub mod single_use_keys;
 pub mod totals;
 pub mod turns;
 pub mod workers;
+pub(crate) mod workflows;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,6 +54,7 @@ use crate::{
         idempotency_keys::IdempotencyKeys, indexes::JobIndexes, intern::Interner, limit_groups::LimitTable,
         live_rows::LiveRows, pauses::Pauses, ready::ReadyIndex, schedules::Schedules, shapes::ShapeTable,
         single_use_keys::SingleUseKeys, totals::TotalsByQueue, turns::TurnTable, workers::WorkerRegistry,
+        workflows::WaitIndex,
     },
 };
 
@@ -88,6 +90,7 @@ pub struct State {
     pub(crate) totals: TotalsByQueue,
     pub(crate) dependencies: DependencyIndex,
     pub(crate) deferred_children: DeferredChildren,
+    pub(crate) waits: WaitIndex,
     /// The cluster's failure hook.
     pub(crate) failure_command: Option<Arc<str>>,
     pub(crate) notices: PendingNotices,
@@ -164,6 +167,7 @@ impl State {
         state.totals = TotalsByQueue::load(rows);
         state.dependencies = DependencyIndex::load(rows, &state.live);
         state.deferred_children = DeferredChildren::load(rows);
+        state.waits = WaitIndex::load(rows);
         state.access = AccessState::load(rows);
         state.refresh_ready();
         state
@@ -187,6 +191,7 @@ impl State {
                 | RowKey::Search(..)
                 | RowKey::KeySlot(..)
                 | RowKey::WasHeldBy(..)
+                | RowKey::Workflow(..)
         )
     }
 

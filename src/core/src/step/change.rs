@@ -45,7 +45,7 @@ impl ApplyContext<'_> {
         let had_reservation = job.reservation().is_some();
         let answer = edit(job, &mut writer);
         if writer.rules.lost_jobs_are_isolated {
-            job.update_loss_history();
+            job.update_shape();
         }
         self.state.units.record_job_change(job);
         apply_dependency_outcomes(job, self.state.dependencies.for_job(id), &mut writer);
@@ -211,7 +211,7 @@ impl ApplyContext<'_> {
     fn insert_live(&mut self, mut job: Box<Job>, was: Status) {
         let (id, state) = (job.id, &mut *self.state);
         if state.rules().lost_jobs_are_isolated {
-            job.update_loss_history();
+            job.update_shape();
         }
         state.shared.intern_job(&mut job);
         let mut writer = JobRowWriter::new(&mut state.changes, self.rows, self.clocks, state.level.rules());
@@ -252,6 +252,7 @@ impl ApplyContext<'_> {
                 }
                 if has_failed {
                     self.state.dependencies.on_buried(&mut self.state.changes, id);
+                    self.report_to_parents(id);
                 }
             }
             _ => {}
@@ -283,9 +284,11 @@ impl ApplyContext<'_> {
         let (only, others) = if job.has_one_attempt() { (attempt, None) } else { (None, attempt) };
         state.changes.put_attempt(others);
         let (id, policy) = (job.id, job.policy.clone());
+        let kills_children = job.workflow().is_some_and(|workflow| workflow.kills_children);
         let ended = FinishedJob { job, attempt: only.map(|(_, attempt)| attempt) };
         state.changes.put(RowKey::Ended(id), ended.into());
         notices::record_job_failure(self, id, &policy, status);
+        self.settle_waits(id, kills_children);
     }
 }
 

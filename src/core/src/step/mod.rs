@@ -20,6 +20,7 @@ mod resolve_dependencies;
 mod search_index;
 mod submitter;
 pub mod unschedulable;
+mod waits;
 pub mod wake;
 pub mod writer;
 

@@ -19,7 +19,7 @@ pub fn apply_dependency_outcomes(job: &mut Job, deps: &[Dependency], writer: &mu
     match evaluate(deps, job.current()) {
         DependencyState::Failed(dep) => fail(job, dep, writer),
         _ if job.status() == Status::Delayed => {}
-        DependencyState::Satisfied => job.wait.blocked = false,
+        DependencyState::Satisfied => job.wait.blocked = job.awaits_steps(),
         DependencyState::Pending => job.wait.blocked = true,
     }
 }

@@ -24,6 +24,7 @@ use raftq_types::{
     resources::{GPU, Supplies, Supply},
     schedule::{Missed, NextSlot, Overlap, Timing},
     template::SubmittedAt,
+    workflow::{NewStep, NewSteps, Signal, StepAction},
 };
 use serde_json::Value;
 
@@ -256,6 +257,25 @@ async fn take_turns(leader: &Node) {
     propose_ok(leader, Command::PauseWorker { id, paused: true }).await;
 }
 
+/// Suspends a job with steps of every type and an unread signal.
+async fn workflow(leader: &Node) {
+    let submitted = propose_ok(leader, Command::Submit { jobs: vec![Ok(spec(|_| {}))], atomic: true }).await;
+    let CommandResponse::Submitted(submitted) = submitted else { panic!("{submitted:?}") };
+    let id = submitted[0].as_ref().expect("there is room").id;
+    let signal = Signal { name: "unread".into(), value: Some(json()), key: Some("key".into()) };
+    propose_ok(leader, Command::Signal { id, signal }).await;
+    let lease = claim(leader, id, false).await;
+    let actions = [
+        StepAction::Run { outcome: Ok(Some(json())), wall_ms: 1 },
+        StepAction::Run { outcome: Err("error".into()), wall_ms: 1 },
+        StepAction::Children { count: 2 },
+        StepAction::Signal { name: "go".into(), timeout_ms: Some(9_000_000) },
+    ];
+    let steps = (0..).zip(actions).map(|(at, action)| NewStep { name: format!("step {at}").into(), action }).collect();
+    call(leader, id, lease, LeaseAction::Suspend(NewSteps { steps, jobs: vec![Ok(spec(|_| {})); 2] })).await;
+    succeed(leader, JobId(id.0 + 1), "1", Vec::new()).await;
+}
+
 async fn fill(leader: &Node) {
     propose_ok(leader, Command::Environment { digest: 7, value: json() }).await;
     propose_ok(leader, Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into()))).await;
@@ -298,6 +318,7 @@ async fn fill(leader: &Node) {
         leader.propose(CommandRequest { key, ..request(again) }, test_deadline()).await.expect("commits");
     }
     take_turns(leader).await;
+    workflow(leader).await;
     tokens(leader).await;
     let parent = spec(|spec| spec.unique = Some("done".into()));
     let parent = propose_ok(leader, Command::Submit { jobs: vec![Ok(parent)], atomic: false }).await;

@@ -18,7 +18,7 @@ use super::{
     fast_routes::FastRoute,
     handlers::{
         admin::{backup, cluster, limits, policy, recover, schedules, settings, tokens},
-        jobs::{actions, archive, bulk, edit, list, output_upload, read, rerun, wait, why},
+        jobs::{actions, archive, bulk, edit, list, output_upload, read, rerun, results, steps, wait, why},
         monitoring::{events, failures, groups, health, probes, stats},
         openapi, stream, ui,
         workers::{self, demand},
@@ -52,6 +52,9 @@ fn job_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::EditJob, _>(edit::edit)
         .route::<api::WhyJob, _>(why::why)
         .route::<api::ShowLog, _>(read::log)
+        .route::<api::ListSteps, _>(steps::list)
+        .route::<api::ListDependencies, _>(results::dependencies)
+        .route::<api::SendSignal, _>(steps::signal)
         .route::<api::ShowOutput, _>(read::output)
         .route::<api::ReadStdout, _>(stream::stdout)
         .route::<api::ReadStderr, _>(stream::stderr)
@@ -66,12 +69,15 @@ fn job_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::Autoarchive, _>(archive::autoarchive)
         .route::<api::ListGroups, _>(groups::list)
         .route::<api::ShowGroup, _>(groups::show)
+        .route::<api::ListGroupResults, _>(results::group)
 }
 
 fn worker_routes(router: GuardedRouter) -> GuardedRouter {
     router
         .route::<api::KeepStdout, _>(output_upload::stdout)
         .route::<api::KeepStderr, _>(output_upload::stderr)
+        .route::<api::ReplaySteps, _>(steps::replay)
+        .route::<api::ListInputs, _>(results::inputs)
         .route::<api::WithdrawOffers, _>(workers::claim::withdraw)
         .route::<api::WatchStops, _>(workers::stops::watch)
         .route::<api::ListWorkers, _>(workers::workers)

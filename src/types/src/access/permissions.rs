@@ -103,6 +103,7 @@ impl AccessAction {
             | Command::Archive { .. }
             | Command::Delete { .. }
             | Command::Edit { .. }
+            | Command::Signal { .. }
             | Command::EditNeeds { .. } => Self::ChangeJobs,
             Command::Claim(claim) | Command::Leases { claim: Some(claim), .. } => {
                 return (Self::Work, claimed_queues(claim));

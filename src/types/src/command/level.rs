@@ -97,6 +97,7 @@ impl Command {
                 require(rules.worker_controls, "this command")
             }
             Self::Worker(WorkerChange::EvictInstance { .. }) => require(rules.instances, "instance"),
+            Self::Signal { .. } => require(rules.workflows, "a signal"),
             Self::Claim(claim) => claim.check_level(rules),
             Self::Leases { items, claim } => {
                 items.iter().try_for_each(|item| item.action.check_level(rules))?;
@@ -152,6 +153,7 @@ impl TokenChange {
 impl Claim {
     fn downgrade(&mut self, rules: &Rules) {
         self.start_rerunnable &= rules.offers;
+        self.steps &= rules.workflows;
         if !rules.instances {
             self.instance = 0;
         }
@@ -194,9 +196,11 @@ impl LeaseAction {
                     LeaseActionModifier::Remove => require(rules.lease_modifiers, "remove"),
                     LeaseActionModifier::Priority(_) => require(rules.lease_modifiers, "priority"),
                     LeaseActionModifier::DelayLimit { .. } => require(rules.rate_limits, "delay_limit"),
+                    LeaseActionModifier::FailedSteps(_) => require(rules.workflows, "failed_steps"),
                 }?;
                 action.check_level(rules)
             }
+            Self::Record(_) | Self::Suspend(_) => require(rules.workflows, "steps"),
             Self::SuccessKeepingJobs { .. } => require(rules.deferred_children, "jobs that are kept"),
             Self::Start { .. }
             | Self::Touch { .. }

@@ -22,6 +22,7 @@ use crate::{
     refusal::Refusal,
     schedule::{Missed, NextSlot, Overlap, Timing},
     text,
+    workflow::Signal,
 };
 
 /// One entry of the Raft log.
@@ -212,6 +213,11 @@ pub enum Command {
     /// An API request without a token. A command with neither this wrapper nor [`Self::As`] comes from the node itself
     /// or from its admin socket. Requires feature level 12.
     Anonymous(Box<Command>),
+    /// Sends a signal to a job. Requires feature level 12.
+    Signal {
+        id: JobId,
+        signal: Signal,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,6 +10,7 @@ use crate::{
     job::{Json, LeaseEnd, Spec},
     refusal::Refusal,
     resources::Supplies,
+    workflow::NewSteps,
 };
 
 /// One job of a batch: its spec, or the API's reason for rejecting the job.
@@ -42,11 +43,13 @@ pub struct Claim {
     pub start_rerunnable: bool,
     /// See [`crate::job::LeaseOwner::instance`].
     pub instance: u64,
+    /// Whether the worker can replay a job that has steps.
+    pub steps: bool,
 }
 
 extended_layout!(Claim {
     worker, host, pid, pool, wanted, kinds, resource_groups, max, lease_ms, start, [free]
-} adds { (named_resources, largest_first), start_rerunnable, instance });
+} adds { (named_resources, largest_first), start_rerunnable, instance, steps });
 
 impl Claim {
     /// Creates a claim that reserves one job, with defaults for all other fields.
@@ -67,6 +70,7 @@ impl Claim {
             largest_first: false,
             start_rerunnable: false,
             instance: 0,
+            steps: false,
         }
     }
 }
@@ -168,6 +172,10 @@ pub enum LeaseAction {
         delay_ms: u64,
         reason: Option<Box<str>>,
     },
+    /// Records steps. Requires feature level 12, as does `Suspend`.
+    Record(NewSteps),
+    /// Records steps, and blocks the job until one of its waits ends.
+    Suspend(NewSteps),
 }
 
 /// What happened to a job that its worker releases. `unstarted`: none of its code ran, so no attempt is counted.
@@ -187,7 +195,8 @@ impl LeaseAction {
     /// Returns how the call terminates its lease, or `None` if the lease continues.
     pub fn ends_lease(&self) -> Option<LeaseEnd> {
         match self {
-            Self::Start { .. } | Self::Touch { .. } => None,
+            Self::Start { .. } | Self::Touch { .. } | Self::Record(_) => None,
+            Self::Suspend(_) => Some(LeaseEnd::Suspended),
             Self::Success { .. } | Self::SuccessKeepingJobs { .. } => Some(LeaseEnd::FinishedSuccess),
             Self::Failure { .. } => Some(LeaseEnd::FinishedFailure),
             Self::Release { .. } | Self::ReleaseWithCause { .. } => Some(LeaseEnd::Released),
@@ -196,10 +205,15 @@ impl LeaseAction {
         }
     }
 
-    /// Returns the child jobs that this finish submits.
+    pub fn renews_lease(&self) -> bool {
+        !matches!(self, Self::Record(_)) && self.ends_lease().is_none()
+    }
+
+    /// Returns the child jobs that this call submits.
     pub fn jobs_mut(&mut self) -> &mut [BatchItem] {
         match self {
             LeaseAction::Success { jobs, .. } | LeaseAction::SuccessKeepingJobs { jobs, .. } => jobs,
+            LeaseAction::Record(new) | LeaseAction::Suspend(new) => &mut new.jobs,
             LeaseAction::With(action, _) => action.jobs_mut(),
             _ => &mut [],
         }
@@ -216,6 +230,8 @@ impl LeaseAction {
             | Self::Touch { .. }
             | Self::Release { .. }
             | Self::ReleaseWithCause { .. }
+            | Self::Record(_)
+            | Self::Suspend(_)
             | Self::Bury { .. } => None,
         }
     }
@@ -241,6 +257,8 @@ pub enum LeaseActionModifier {
     Priority(Priority),
     /// Blocks one of the job's limit groups, or all of them, for example after an HTTP 429. Requires feature level 11.
     DelayLimit { name: Option<Arc<str>>, delay_ms: u64 },
+    /// Names the steps whose errors caused this failure. Requires feature level 12.
+    FailedSteps(Vec<Arc<str>>),
 }
 
 /// The measurements and output of an attempt, which the holder sends with the finish.

@@ -12,6 +12,7 @@ use crate::{
         LossHistory, Op, OpStatus, RunStats, Status, StopRequest, Suspension, TimeLimit, WaitState,
     },
     limits,
+    workflow::Workflow,
 };
 
 static NO_RUNS: RunStats = RunStats {
@@ -35,6 +36,7 @@ static NO_EXTRAS: JobExtras = JobExtras {
     reasons: 0,
     waits: false,
     replaced_by: None,
+    workflow: None,
 };
 
 impl OpStatus {
@@ -149,16 +151,42 @@ impl Job {
         self.policy.rerun_on_loss && self.current_op().runs().lost < self.policy.lost_limit
     }
 
-    /// Copies the current op's losses into the shape, by which claims index jobs.
-    pub fn update_loss_history(&mut self) {
+    /// Copies the current op's losses, and whether it has steps, into the shape, by which claims index jobs.
+    pub fn update_shape(&mut self) {
         let history = match self.current_op().runs().lost {
             0 => LossHistory::Clean,
             _ if self.survives_loss() => LossHistory::Lost,
             _ => LossHistory::LastChance,
         };
-        if self.shape.loss_history != history {
-            Arc::make_mut(&mut self.shape).loss_history = history;
+        let has_steps = self.workflow().is_some_and(Workflow::has_steps);
+        if (self.shape.loss_history, self.shape.has_steps) != (history, has_steps) {
+            let shape = Arc::make_mut(&mut self.shape);
+            (shape.loss_history, shape.has_steps) = (history, has_steps);
         }
+    }
+
+    pub fn workflow(&self) -> Option<&Workflow> {
+        self.extras().workflow.as_deref()
+    }
+
+    /// Returns the workflow's counters, which are created if necessary.
+    pub fn workflow_mut(&mut self) -> &mut Workflow {
+        self.extras_mut().workflow.get_or_insert_default()
+    }
+
+    /// Changes the workflow's counters, if the job has any.
+    pub fn update_workflow(&mut self, edit: impl FnOnce(&mut Workflow)) {
+        self.extras.as_mut().and_then(|extras| extras.workflow.as_deref_mut()).map(edit);
+    }
+
+    /// Returns whether any op has steps.
+    pub fn has_steps(&self) -> bool {
+        self.workflow().is_some_and(|workflow| workflow.steps > 0)
+    }
+
+    /// Returns whether the job has suspended itself until one of its waits ends.
+    pub fn awaits_steps(&self) -> bool {
+        self.workflow().is_some_and(|workflow| workflow.is_suspended)
     }
 
     /// Returns what the job's holder is asked to do. A paused queue or worker also recalls a prefetched job.
@@ -267,6 +295,7 @@ impl Job {
     pub fn grant(&mut self, lease: Lease, start: bool, wall: WallMs) {
         self.wait.suspension = None;
         self.wait.set_not_before(None);
+        self.update_workflow(Workflow::begin_run);
         self.reserve(lease, wall);
         if start {
             self.start(wall);
@@ -354,6 +383,7 @@ impl Job {
     /// Marks the current op as successful.
     pub fn succeed(&mut self, wall: WallMs) {
         self.current_op_mut().status = OpStatus::Success;
+        self.update_workflow(|workflow| workflow.first_step = workflow.steps);
         if self.status().is_final() {
             self.seal(wall);
         }
@@ -361,6 +391,7 @@ impl Job {
 
     fn seal(&mut self, wall: WallMs) {
         self.wait = WaitState::default();
+        self.update_workflow(|workflow| workflow.is_suspended = false);
         self.ended_at = OptionalWallMs::at(wall);
     }
 

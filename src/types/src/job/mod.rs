@@ -27,6 +27,7 @@ use crate::{
     ids::{Index, JobId, LeaseId, OptionalWallMs, Priority, WallMs},
     order::order_by,
     resources::ResourceRequests,
+    workflow::Workflow,
 };
 pub use child_result::{ChildResult, DEFERRED_CODE};
 
@@ -89,6 +90,7 @@ pub enum LeaseEnd {
     Buried,
     Expired,
     Canceled,
+    Suspended,
 }
 
 /// The mutable state of a live job. The job's row has the same structure.
@@ -130,11 +132,12 @@ pub struct JobExtras {
     pub waits: bool,
     /// The job that took over this job's work when its list was resubmitted.
     pub replaced_by: Option<JobId>,
+    pub workflow: Option<Box<Workflow>>,
 }
 
 extended_layout!(JobExtras {
     [unique], log_serial, log_dropped, log_bytes, output_bytes, reasons, waits
-} adds { replaced_by });
+} adds { replaced_by, workflow });
 
 /// How often a job was released by its holder, buried for any reason, and kicked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,17 +172,19 @@ pub struct JobShape {
     pub time_floor_s: u64,
     pub resources: ResourceRequests,
     pub tenant: Option<Arc<str>>,
-    /// Maintained by [`Job::update_loss_history`].
+    /// [`Job::update_shape`] maintains this field and `has_steps`.
     pub loss_history: LossHistory,
+    /// Whether the current op has steps, so that only a worker that can replay them may claim the job.
+    pub has_steps: bool,
 }
 
 extended_layout!(JobShape {
     queue, limits, needs, needs_override, [resource_group], ram_floor_mb, time_floor_s
-} adds { (resources, tenant), loss_history });
+} adds { (resources, tenant), loss_history, has_steps });
 
 order_by!(
     JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s, resources, tenant,
-    loss_history
+    loss_history, has_steps
 );
 
 /// Whether workers were lost while they ran the current op. The op may be what crashed them.

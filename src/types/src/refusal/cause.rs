@@ -163,6 +163,20 @@ pub enum StateCause {
     },
     /// The lease holder was told to stop the job, and the job's grace period is over.
     GraceExpired,
+    /// The job already has this step, with another type or another number of children.
+    StepChanged {
+        name: Box<str>,
+    },
+    TooManySteps {
+        max: u64,
+    },
+    TooManySignals {
+        max: u64,
+    },
+    /// The steps, child outcomes and signals of a job together have more than `max` bytes.
+    WorkflowTooLarge {
+        max: u64,
+    },
 }
 
 /// Why a job cannot be claimed by its ID.
@@ -197,6 +211,8 @@ pub enum ClaimCause {
     },
     /// The jobs before this one have filled the response.
     ResponseFull,
+    /// The job has suspended itself.
+    AwaitsSteps,
 }
 
 /// The syntax that a malformed field must have.
@@ -237,6 +253,9 @@ pub enum Constraint {
     AdminWithQueues,
     BackupWithQueues,
     WorkerWithRunAs,
+    RepeatedStep,
+    /// A step would wait for a job that waits for the step's own job.
+    WaitCycle,
 }
 
 /// The things whose number is limited per cluster.
@@ -277,7 +296,11 @@ pub enum BatchLabel {
 impl StateCause {
     pub(super) fn code(&self) -> &'static str {
         match self {
-            Self::SpecTooLarge { .. } | Self::JobTooLarge { .. } => "too_large",
+            Self::SpecTooLarge { .. }
+            | Self::JobTooLarge { .. }
+            | Self::TooManySteps { .. }
+            | Self::TooManySignals { .. }
+            | Self::WorkflowTooLarge { .. } => "too_large",
             Self::DependentsPending
             | Self::LimitReached { .. }
             | Self::TooManyIdempotencyNames

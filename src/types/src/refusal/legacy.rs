@@ -219,6 +219,10 @@ texts!(StateCause {
     JobTooLarge { max } => "spec, outputs and results of a job must have at most {max} bytes",
     NeedsUpgrade { feature } => "{feature} can be used once all members of the cluster run this version",
     GraceExpired => "the grace period is over",
+    StepChanged { name } => "step {name} has changed",
+    TooManySteps { max } => "a job can have {max} steps",
+    TooManySignals { max } => "a job can receive {max} signals",
+    WorkflowTooLarge { max } => "the steps of a job can have {max} bytes",
 });
 
 texts!(ClaimCause {
@@ -236,6 +240,7 @@ texts!(ClaimCause {
     Mismatch => "its kind, resource group or needs do not fit this claim",
     LimitFull { name } => "limit group {name} is full",
     ResponseFull => "the response is full",
+    AwaitsSteps => "it is suspended",
 });
 
 texts!(Syntax {
@@ -267,6 +272,8 @@ texts!(Constraint {
     AdminWithQueues => "an administrator reaches all queues: leave this out, or take the role operate",
     BackupWithQueues => "a backup contains all queues, so the role backup cannot be limited",
     WorkerWithRunAs => "this is for tokens that submit, without the roles work and admin",
+    RepeatedStep => "the step is repeated",
+    WaitCycle => "the job would wait for itself",
 });
 
 texts!(ClusterLimit {

@@ -174,6 +174,10 @@ fn describe_constraint(constraint: Constraint) -> String {
             "an administrator has access to all queues; omit this field, or use the role operate"
         }
         Constraint::BackupWithQueues => "a backup contains all queues, so the role backup cannot be limited",
+        Constraint::RepeatedStep => "another step has this name; give each step its own name",
+        Constraint::WaitCycle => {
+            "this job would wait for its parent, which would wait for it; remove the dependency or unique key"
+        }
         Constraint::WorkerWithRunAs => {
             "applies only to tokens that submit jobs and have neither the role work nor the role admin"
         }
@@ -243,6 +247,14 @@ fn describe_state(cause: &StateCause) -> String {
             "the job did not stop within its grace period, so its lease is not renewed; report its outcome".to_owned()
         }
         StateCause::JobTooLarge { max } => format!("spec, outputs and results of a job must have at most {max} bytes"),
+        StateCause::StepChanged { name } => format!(
+            "step '{name}' was recorded with another type or number of children; rename the step, or rerun the job"
+        ),
+        StateCause::TooManySteps { max } => format!("a job can have at most {max} steps; move some into child jobs"),
+        StateCause::TooManySignals { max } => format!("a job can receive at most {max} signals"),
+        StateCause::WorkflowTooLarge { max } => format!(
+            "the steps, child results and signals of a job must have at most {max} bytes; store large values elsewhere"
+        ),
         StateCause::NeedsUpgrade { feature } => needs_upgrade_message(feature, ALL_MEMBERS_UPGRADED),
     }
 }
@@ -286,6 +298,7 @@ impl Display for ClaimCause {
             Self::WorkerPaused { name } => write!(f, "worker {name} is paused"),
             Self::Mismatch => f.write_str("its kind, resource group or resource requests do not match this claim"),
             Self::LimitFull { name } => write!(f, "limit group {name} is full"),
+            Self::AwaitsSteps => f.write_str("it is suspended until one of its steps ends"),
             Self::ResponseFull => f.write_str("the response has reached its size limit; claim this job again"),
         }
     }

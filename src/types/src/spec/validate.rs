@@ -266,6 +266,11 @@ impl LeaseAction {
                 check_text("reason", reason.as_deref(), limits::TEXT_BYTES_MAX)
             }
             LeaseAction::Bury { reason } => check_text("reason", reason.as_deref(), limits::TEXT_BYTES_MAX),
+            LeaseAction::Record(new) | LeaseAction::Suspend(new) => new.check(),
+            LeaseAction::With(action, LeaseActionModifier::FailedSteps(names)) => {
+                check_count("failed_steps", names.len(), limits::STEPS_MAX as usize)?;
+                action.check()
+            }
             LeaseAction::With(action, LeaseActionModifier::Remove) => action.check(),
             LeaseAction::With(action, LeaseActionModifier::DelayLimit { delay_ms, .. }) => {
                 check_range("delay_limit.delay_ms", *delay_ms, 0, limits::DELAY_MS_MAX)?;

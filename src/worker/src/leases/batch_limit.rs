@@ -44,7 +44,7 @@ fn estimated_bytes(call: &LeaseCall) -> usize {
         | LeaseAction::ReleaseWithCause { reason, .. }
         | LeaseAction::Bury { reason } => text(reason),
         // raftq's own workers make no such calls.
-        LeaseAction::With(..) => 0,
+        LeaseAction::With(..) | LeaseAction::Record(_) | LeaseAction::Suspend(_) => 0,
     };
     texts + CALL_BYTES
 }

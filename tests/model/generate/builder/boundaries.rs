@@ -136,10 +136,11 @@ fn of_action(action: &mut LeaseAction) -> Vec<Number<'_>> {
         LeaseAction::Release { delay_ms, .. } | LeaseAction::ReleaseWithCause { delay_ms, .. } => {
             vec![Number::U64(delay_ms)]
         }
-        LeaseAction::Bury { .. } => Vec::new(),
-        LeaseAction::With(action, LeaseActionModifier::Remove | LeaseActionModifier::DelayLimit { .. }) => {
-            of_action(action)
-        }
+        LeaseAction::Bury { .. } | LeaseAction::Record(_) | LeaseAction::Suspend(_) => Vec::new(),
+        LeaseAction::With(
+            action,
+            LeaseActionModifier::FailedSteps(_) | LeaseActionModifier::Remove | LeaseActionModifier::DelayLimit { .. },
+        ) => of_action(action),
         LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
             let mut numbers = of_action(action);
             numbers.push(Number::I64(&mut priority.0));

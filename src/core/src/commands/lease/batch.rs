@@ -26,6 +26,7 @@ use crate::{
         placement::{claim, start_failure},
         priority, removal,
         submit::children::ChildRejectionPolicy,
+        workflow::{record, reopen},
     },
     step::{ApplyContext, authorized_job::AuthorizedJob, wake},
 };
@@ -59,7 +60,7 @@ fn apply_lease_call(step: &mut ApplyContext, item: &LeaseItem) -> Result<LeaseSt
     match caller {
         LeaseCaller::Retry => Ok(LeaseState::default()),
         LeaseCaller::Holder => {
-            if item.action.ends_lease().is_none() {
+            if item.action.renews_lease() {
                 stop::check_renewal(step, named)?;
             }
             let state = lease_state(step.live_job(item.job).expect("a job under a lease is live"));
@@ -102,6 +103,12 @@ fn apply_action(step: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAct
             release::release(step, named, Some(*cause), *delay_ms, reason.as_deref());
         }
         LeaseAction::Bury { reason } => bury::bury_leased(step, named, reason.as_deref()),
+        LeaseAction::Record(new) => return record::record(step, named, new),
+        LeaseAction::Suspend(new) => return record::suspend(step, named, new),
+        LeaseAction::With(action, LeaseActionModifier::FailedSteps(names)) => {
+            reopen::mark_failed_steps(step, named, names);
+            apply_action(step, named, action)?;
+        }
         LeaseAction::With(action, LeaseActionModifier::Remove) => {
             let lease = step.live_job(named.id()).and_then(Job::lease).expect("a job under a lease is live").id;
             apply_action(step, named, action)?;

@@ -21,7 +21,7 @@ use crate::{
         placement::{reservation, unschedulable},
         retention,
         submit::deferred_children,
-        worker,
+        worker, workflow,
     },
     rows::RowKey,
     state::idempotency_keys::response_row_key,
@@ -36,6 +36,7 @@ pub fn tick(step: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
         step.run_background_task(BackgroundTask::Job(id), |step| expire(step, id));
         chunk -= 1;
     }
+    chunk -= workflow::expire_waits(step, chunk);
     step.run_background_task(BackgroundTask::DropNames, |step| {
         evict_single_use_keys(step, limits::KEY_SINGLES_CHUNK);
         evict_key_names(step, limits::KEY_NAMES_CHUNK)

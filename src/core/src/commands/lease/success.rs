@@ -57,6 +57,8 @@ pub fn finish_with_success(step: &mut ApplyContext, named: AuthorizedJob, done: 
             job.cancel_rest(writer.clocks.wall);
         }
     });
+    // The steps belong to the op, so its open waits end even if another op follows.
+    step.cancel_waits(id, false);
     Ok(())
 }
 

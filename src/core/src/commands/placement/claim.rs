@@ -176,6 +176,7 @@ fn obstacle(step: &ApplyContext, context: &ClaimContext, job: &Job) -> Option<Cl
             WaitReason::Job(id) if step.can_disclose(*id) => ClaimCause::Dependency { id: *id },
             WaitReason::Job(_) => ClaimCause::HiddenDependency,
             WaitReason::Group(name) => ClaimCause::Group { name: (&**name).into() },
+            WaitReason::Step(_) => ClaimCause::AwaitsSteps,
             reason => panic!("{reason:?} applies only to ready or leased jobs"),
         });
     }

@@ -52,6 +52,7 @@ impl<'a> ClaimContext<'a> {
         let job = step.live_job(id).expect("a granted job is live");
         self.capacity.take(step.state, job);
         self.granted_bytes += u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes);
+        self.granted_bytes += job.workflow().map_or(0, |workflow| workflow.bytes.min(limits::GRANTED_STEP_BYTES_MAX));
         let shape = job.shape.clone();
         limit::record_claim(step, &shape);
         fair::end_turn(step, &shape, lease_id);

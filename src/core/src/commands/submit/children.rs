@@ -69,7 +69,7 @@ fn submit_authorized(
     }
 }
 
-fn with_inherited_defaults(step: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Vec<BatchItem> {
+pub fn with_inherited_defaults(step: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Vec<BatchItem> {
     let parent = InheritedDefaults::of(step, parent);
     jobs.iter().map(|job| job.clone().map(|spec| parent.inherit(spec))).collect()
 }

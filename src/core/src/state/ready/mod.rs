@@ -53,6 +53,7 @@ pub struct LaneKey {
     pub kind: Arc<str>,
     pub resources: Vec<Arc<str>>,
     pub excluded: ExcludedWorkers,
+    pub has_steps: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -120,6 +121,7 @@ impl LaneKey {
             kind: class.kind.clone(),
             resources: class.shape.resources.keys().cloned().collect(),
             excluded: class.excluded.clone(),
+            has_steps: class.shape.has_steps,
         }
     }
 }

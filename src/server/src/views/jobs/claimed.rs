@@ -16,7 +16,7 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::read;
+use super::{read, steps};
 
 /// Describes the results of a claim. If the claim listed job IDs, `named_ids` holds them, and the results follow that
 /// order.
@@ -85,6 +85,7 @@ fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails, s
         retries: Some(parts.job.policy.retries),
         scheduled_at: Some(scheduled_at(rows, &parts.job, spec)),
         grace_ms: parts.job.policy.grace_ms,
+        steps: steps::granted_steps(rows, &parts.job),
     }
 }
 

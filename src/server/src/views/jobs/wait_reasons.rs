@@ -1,7 +1,7 @@
 //! Converts the core's wait reasons to the API's.
 
-use raftq_api::{WaitCause, WaitReasonView};
-use raftq_core::{State, query::wait_reasons::WaitReason};
+use raftq_api::{StepType, WaitCause, WaitReasonView};
+use raftq_core::{State, query::wait_reasons::WaitReason, rows::workflow::OpenWait};
 use raftq_types::job::Job;
 
 use super::released_text;
@@ -41,5 +41,15 @@ fn to_cause(state: &State, job: &Job, reason: WaitReason) -> WaitCause {
         WaitReason::PoolInactive => WaitCause::PoolInactive,
         WaitReason::NoWorker => WaitCause::NoWorker,
         WaitReason::NoFittingWorker => WaitCause::NoFittingWorker,
+        WaitReason::Step(wait) => step_cause(state, wait),
+    }
+}
+
+fn step_cause(state: &State, wait: OpenWait) -> WaitCause {
+    let (step, until) = (wait.name.to_string(), wait.deadline.map(|at| state.to_wall_time(at).0));
+    match (wait.signal, wait.step_type) {
+        (Some(signal), _) => WaitCause::Signal { step, signal: signal.to_string(), until },
+        (None, StepType::Children) => WaitCause::Children { step, pending: wait.pending },
+        (None, _) => WaitCause::Sleep { step, until },
     }
 }

@@ -220,6 +220,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             free: Some(free_capacity.to_claim_resources(None)),
             named_resources,
             start_rerunnable: false,
+            steps: false,
             instance: 0,
             largest_first: false,
         }

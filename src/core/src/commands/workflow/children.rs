@@ -1,0 +1,128 @@
+//! Submits the children of steps, and retries the children of a step that a worker sends again.
+//!
+//! A drain accepts these jobs, because their parents could not finish otherwise.
+
+use raftq_types::{
+    command::BatchItem,
+    ids::JobId,
+    job::{JobRef, Status},
+    refusal::Refusal,
+    workflow::{Child, StepStatus},
+};
+
+use super::{cycles, record::PlannedStep};
+use crate::{
+    commands::{kick, submit},
+    rows::{Row, workflow::StepId},
+    step::ApplyContext,
+};
+
+/// The children that one step must wait for.
+#[derive(Default)]
+pub struct AwaitedChildren {
+    /// The children by index. A child that has succeeded earlier is not included.
+    pub pending: Vec<(u32, Child)>,
+    /// The number of children that have failed earlier and cannot run again.
+    pub failed: u32,
+}
+
+/// What happens to one child of a step.
+enum ChildPlan {
+    Submit,
+    Await(Child),
+    KeepSuccess,
+    KeepFailure,
+}
+
+/// Submits the jobs of all planned steps, or none of them. Returns the children of each step.
+pub fn submit(
+    step: &mut ApplyContext,
+    parent: JobId,
+    planned: &[PlannedStep],
+) -> Result<Vec<AwaitedChildren>, Refusal> {
+    let mut awaited: Vec<_> = planned.iter().map(|_| AwaitedChildren::default()).collect();
+    if planned.iter().all(|planned| planned.jobs.is_empty()) {
+        return Ok(awaited);
+    }
+    let (mut jobs, mut places, mut retried) = (Vec::new(), Vec::new(), Vec::new());
+    for (number, planned) in planned.iter().enumerate() {
+        for (index, job) in (0..).zip(planned.jobs) {
+            match plan_child(step, planned, index, job) {
+                ChildPlan::Submit => {
+                    jobs.push(job.clone());
+                    places.push((number, index));
+                }
+                ChildPlan::Await(child) => {
+                    retried.extend(child.is_owned.then_some(child.id));
+                    awaited[number].pending.push((index, child));
+                }
+                ChildPlan::KeepSuccess => {}
+                ChildPlan::KeepFailure => awaited[number].failed += 1,
+            }
+        }
+    }
+    let jobs = submit::children::with_inherited_defaults(step, parent, &jobs);
+    let submitter = step.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
+    let children = step.with_permissions_of(submitter.as_deref(), |step| {
+        let children = submit_all(step, parent, &jobs)?;
+        retry(step, &retried);
+        Ok(children)
+    });
+    let children = children.map_err(|(at, refusal): (usize, Refusal)| {
+        let (number, index) = places[at];
+        refusal.within(&format!("steps[{}].jobs[{index}]", planned[number].at))
+    })?;
+    for ((number, index), child) in places.into_iter().zip(children) {
+        awaited[number].pending.push((index, child));
+    }
+    Ok(awaited)
+}
+
+fn plan_child(step: &ApplyContext, planned: &PlannedStep, index: u32, job: &BatchItem) -> ChildPlan {
+    let stored = planned.old.as_ref().and_then(|_| step.read(&planned.id.child_key(index)));
+    let Some(Row::Child(child, outcome)) = stored else { return ChildPlan::Submit };
+    // The positions and names of a batch mean nothing once only a part of it is submitted.
+    let refers_to_siblings = |on: &JobRef| matches!(on, JobRef::Back(_) | JobRef::Named(_));
+    match outcome.map(|outcome| outcome.status) {
+        Some(Status::Success) => ChildPlan::KeepSuccess,
+        status if (child.is_owned || status.is_none()) && step.find_unchecked(child.id).is_some() => {
+            ChildPlan::Await(child)
+        }
+        _ if job.as_ref().is_ok_and(|spec| spec.awaited().any(refers_to_siblings)) => ChildPlan::KeepFailure,
+        _ => ChildPlan::Submit,
+    }
+}
+
+/// Submits an atomic batch. An error includes the position of the rejected job.
+fn submit_all(step: &mut ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Result<Vec<Child>, (usize, Refusal)> {
+    cycles::check(step, parent, jobs)?;
+    let results = submit::submit_batch(step, jobs, true);
+    let is_cause =
+        |(_, result): &(usize, &Result<_, Refusal>)| matches!(result, Err(refusal) if *refusal != Refusal::Aborted);
+    if let Some((at, Err(refusal))) = results.iter().enumerate().find(is_cause) {
+        return Err((at, refusal.clone()));
+    }
+    Ok(results.iter().flatten().map(|submitted| Child { id: submitted.id, is_owned: !submitted.existed() }).collect())
+}
+
+/// Retries the children that have failed or were canceled. A child that cannot be retried reports its outcome again.
+fn retry(step: &mut ApplyContext, ids: &[JobId]) {
+    for id in ids {
+        step.state.waits.remove_orphan(&mut step.state.changes, *id);
+    }
+    let has_ended = |id: &JobId| step.live_job(*id).is_none_or(|job| job.awaits_retry());
+    let ended: Vec<JobId> = ids.iter().copied().filter(has_ended).collect();
+    kick::kick(step, &ended);
+}
+
+/// Makes an open wait follow its children, and delivers the outcomes that they already have.
+pub fn begin_waiting(step: &mut ApplyContext, id: StepId, awaited: &AwaitedChildren) {
+    if awaited.pending.is_empty() {
+        return step.end_wait(id, if awaited.failed == 0 { StepStatus::Success } else { StepStatus::Error }, None);
+    }
+    for (index, child) in &awaited.pending {
+        step.state.changes.put(id.child_key(*index), Row::Child(*child, None));
+        step.state.waits.add_child(&mut step.state.changes, (id, *index), *child);
+    }
+    awaited.pending.iter().for_each(|(_, child)| step.report_to_parents(child.id));
+}

@@ -1,0 +1,110 @@
+//! The rows of a job's steps, children and signals.
+//!
+//! These tables share one row kind, because deleting any job costs one scan per kind. Names are keyed by a 128-bit
+//! hash, because the rows that are deleted with a job must have keys of a fixed size.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    ids::{ClusterMs, JobId},
+    workflow::{Child, ChildOutcome, Step, StepType},
+};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
+
+use crate::rows::{Row, RowKey, RowReader};
+
+const STEPS: u32 = 0;
+const CHILDREN: u32 = 1;
+const STEP_NAMES: u32 = 2;
+const SIGNALS: u32 = 3;
+const SIGNAL_QUEUES: u32 = 4;
+const SIGNAL_KEYS: u32 = 5;
+
+/// A step, by its position among the steps of its job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StepId {
+    pub job: JobId,
+    pub position: u32,
+}
+
+/// The part of a waiting step that stays in memory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenWait {
+    pub name: Arc<str>,
+    pub step_type: StepType,
+    pub deadline: Option<ClusterMs>,
+    pub signal: Option<Arc<str>>,
+    /// The number of children that have not ended, and the number that ended without succeeding.
+    pub pending: u32,
+    pub failed: u32,
+}
+
+impl StepId {
+    /// The key of a [`Row::Step`].
+    pub fn key(self) -> RowKey {
+        RowKey::Workflow(self.job, STEPS, self.position.into())
+    }
+
+    /// The key of a [`Row::Child`].
+    pub fn child_key(self, index: u32) -> RowKey {
+        RowKey::Workflow(self.job, CHILDREN, u128::from(self.position) << 32 | u128::from(index))
+    }
+}
+
+/// The key of a [`Row::Count`] with the position of the op's step with this name.
+pub fn step_name_key(job: JobId, op: u32, name: &str) -> RowKey {
+    RowKey::Workflow(job, STEP_NAMES, hash(name, op))
+}
+
+/// The key of a [`Row::Signal`] that no wait has consumed.
+pub fn signal_key(job: JobId, name: &str, serial: u32) -> RowKey {
+    RowKey::Workflow(job, SIGNALS, hash(name, serial))
+}
+
+/// The key of a [`Row::SignalQueue`].
+pub fn signal_queue_key(job: JobId, name: &str) -> RowKey {
+    RowKey::Workflow(job, SIGNAL_QUEUES, hash(name, 0))
+}
+
+/// The key of a [`Row::Mark`] for a deduplication key that the job has received.
+pub fn received_key(job: JobId, key: &str) -> RowKey {
+    RowKey::Workflow(job, SIGNAL_KEYS, hash(key, 0))
+}
+
+fn hash(name: &str, number: u32) -> u128 {
+    xxh3_128_with_seed(name.as_bytes(), number.into())
+}
+
+pub fn read_step(rows: &dyn RowReader, id: StepId) -> Option<Box<Step>> {
+    rows.get(&id.key()).and_then(Row::into_step)
+}
+
+/// Visits a job's steps in order, starting at `from`, until `each` returns false.
+pub fn scan_steps(rows: &dyn RowReader, from: StepId, mut each: impl FnMut(u32, Step) -> bool) {
+    rows.scan(&from.key(), &mut |key, row| match (key, row) {
+        (RowKey::Workflow(job, STEPS, position), Row::Step(step)) if job == from.job => each(position as u32, *step),
+        _ => false,
+    });
+}
+
+/// Visits the children of a job's steps in order, starting at one child of `from`, until `each` returns false. `each`
+/// receives the step's position and the child's index.
+pub fn scan_children(
+    rows: &dyn RowReader,
+    (from, index): (StepId, u32),
+    mut each: impl FnMut((u32, u32), Child, Option<Box<ChildOutcome>>) -> bool,
+) {
+    rows.scan(&from.child_key(index), &mut |key, row| match (key, row) {
+        (RowKey::Workflow(job, CHILDREN, id), Row::Child(child, outcome)) if job == from.job => {
+            each(((id >> 32) as u32, id as u32), child, outcome)
+        }
+        _ => false,
+    });
+}
+
+impl Row {
+    pub fn into_step(self) -> Option<Box<Step>> {
+        if let Self::Step(step) = self { Some(step) } else { None }
+    }
+}

@@ -1,0 +1,162 @@
+//! The open waits of live jobs, indexed by what can end them: a deadline, a signal or a child.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use raftq_types::{
+    command::CancelHow,
+    ids::{ClusterMs, JobId},
+    job::{Job, Status},
+    workflow::Child,
+};
+
+use crate::rows::{
+    Row, RowChanges, RowKey, RowReader, load,
+    workflow::{OpenWait, StepId},
+};
+
+/// A step and the index of one of its children.
+pub type ChildSlot = (StepId, u32);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WaitIndex {
+    waits: BTreeMap<StepId, OpenWait>,
+    deadlines: BTreeSet<(ClusterMs, StepId)>,
+    /// The waits for signals, by job, signal name and position.
+    listeners: BTreeSet<(JobId, Arc<str>, u32)>,
+    /// The children that have not ended.
+    children: BTreeMap<ChildSlot, Child>,
+    /// `children`, indexed by the child's ID.
+    parents: BTreeSet<(JobId, ChildSlot)>,
+    /// The children that must be canceled because their parent has ended.
+    orphans: BTreeMap<JobId, CancelHow>,
+}
+
+impl WaitIndex {
+    pub fn load(rows: &dyn RowReader) -> Self {
+        let mut index = Self::default();
+        load!(rows, RowKey::OpenWait(JobId(0), 0), RowKey::OpenWait(job, position), Row::OpenWait(wait) => {
+            index.insert_wait(StepId { job, position }, *wait);
+        });
+        let first_child = RowKey::AwaitedChild(JobId(0), 0, 0);
+        load!(rows, first_child, RowKey::AwaitedChild(job, position, at), Row::Child(child, _) => {
+            index.insert_child((StepId { job, position }, at), child);
+        });
+        load!(rows, RowKey::Orphan(JobId(0)), RowKey::Orphan(id), Row::Orphan(how) => index.orphans.insert(id, how));
+        index
+    }
+
+    /// Adds a wait, or updates its counts.
+    pub fn put(&mut self, changes: &mut RowChanges, id: StepId, wait: OpenWait) {
+        changes.put(RowKey::OpenWait(id.job, id.position), Row::OpenWait(Box::new(wait.clone())));
+        self.insert_wait(id, wait);
+    }
+
+    fn insert_wait(&mut self, id: StepId, wait: OpenWait) {
+        self.deadlines.extend(wait.deadline.map(|deadline| (deadline, id)));
+        self.listeners.extend(wait.signal.clone().map(|signal| (id.job, signal, id.position)));
+        self.waits.insert(id, wait);
+    }
+
+    /// Removes a wait, and returns the children that it still waited for.
+    pub fn remove(&mut self, changes: &mut RowChanges, id: StepId) -> Vec<Child> {
+        let wait = self.waits.remove(&id).expect("only an open wait ends");
+        changes.delete(RowKey::OpenWait(id.job, id.position));
+        if let Some(deadline) = wait.deadline {
+            self.deadlines.remove(&(deadline, id));
+        }
+        if let Some(signal) = wait.signal {
+            self.listeners.remove(&(id.job, signal, id.position));
+        }
+        let slots: Vec<ChildSlot> = self.children.range((id, 0)..=(id, u32::MAX)).map(|(slot, _)| *slot).collect();
+        slots.into_iter().map(|slot| self.remove_child(changes, slot)).collect()
+    }
+
+    pub fn get(&self, id: StepId) -> Option<&OpenWait> {
+        self.waits.get(&id)
+    }
+
+    /// Returns a job's open waits, oldest first.
+    pub fn of_job(&self, job: JobId) -> impl Iterator<Item = (StepId, &OpenWait)> {
+        let all = StepId { job, position: 0 }..=StepId { job, position: u32::MAX };
+        self.waits.range(all).map(|(id, wait)| (*id, wait))
+    }
+
+    /// Returns the waits that have a deadline, earliest first.
+    pub fn deadlines(&self) -> impl Iterator<Item = (ClusterMs, StepId)> {
+        self.deadlines.iter().copied()
+    }
+
+    /// Returns the job's oldest wait for this signal.
+    pub fn listener(&self, job: JobId, signal: &Arc<str>) -> Option<StepId> {
+        let mut listeners = self.listeners.range((job, signal.clone(), 0)..=(job, signal.clone(), u32::MAX));
+        listeners.next().map(|(_, _, position)| StepId { job, position: *position })
+    }
+
+    pub fn add_child(&mut self, changes: &mut RowChanges, slot @ (step, at): ChildSlot, child: Child) {
+        changes.put(RowKey::AwaitedChild(step.job, step.position, at), Row::Child(child, None));
+        self.insert_child(slot, child);
+    }
+
+    fn insert_child(&mut self, slot: ChildSlot, child: Child) {
+        self.children.insert(slot, child);
+        self.parents.insert((child.id, slot));
+    }
+
+    pub fn remove_child(&mut self, changes: &mut RowChanges, slot @ (step, at): ChildSlot) -> Child {
+        let child = self.children.remove(&slot).expect("only an awaited child ends");
+        self.parents.remove(&(child.id, slot));
+        changes.delete(RowKey::AwaitedChild(step.job, step.position, at));
+        child
+    }
+
+    /// Returns the places at which steps wait for this job.
+    pub fn slots_of(&self, child: JobId) -> impl Iterator<Item = ChildSlot> {
+        let first = (child, (StepId { job: JobId(0), position: 0 }, 0));
+        self.parents.range(first..).take_while(move |(id, _)| *id == child).map(|(_, slot)| *slot)
+    }
+
+    /// Returns the unfinished children of a job's steps.
+    pub fn children_of(&self, job: JobId) -> impl Iterator<Item = Child> {
+        let children = self.children.range((StepId { job, position: 0 }, 0)..);
+        children.take_while(move |((step, _), _)| step.job == job).map(|(_, child)| *child)
+    }
+
+    pub fn add_orphan(&mut self, changes: &mut RowChanges, id: JobId, how: CancelHow) {
+        changes.put(RowKey::Orphan(id), Row::Orphan(how));
+        self.orphans.insert(id, how);
+    }
+
+    pub fn remove_orphan(&mut self, changes: &mut RowChanges, id: JobId) {
+        if self.orphans.remove(&id).is_some() {
+            changes.delete(RowKey::Orphan(id));
+        }
+    }
+
+    pub fn first_orphan(&self) -> Option<(JobId, CancelHow)> {
+        self.orphans.first_key_value().map(|(id, how)| (*id, *how))
+    }
+
+    /// Checks that every wait can end, and that every suspended job has a wait.
+    pub(super) fn check(&self, live: &BTreeMap<JobId, Box<Job>>) {
+        for (id, wait) in &self.waits {
+            assert!(live.contains_key(&id.job), "job {} has ended and has an open wait", id.job);
+            let pending = self.children.range((*id, 0)..=(*id, u32::MAX)).count();
+            assert_eq!(wait.pending as usize, pending, "job {} counts its unfinished children", id.job);
+            assert!(pending > 0 || wait.deadline.is_some() || wait.signal.is_some(), "a wait of {} never ends", id.job);
+        }
+        for Child { id, .. } in self.children.values() {
+            assert!(live.get(id).is_some_and(|job| !job.awaits_retry()), "job {id} has ended and is awaited");
+        }
+        for job in live.values().filter(|job| job.awaits_steps()) {
+            assert!(self.of_job(job.id).next().is_some(), "job {} is suspended without a wait", job.id);
+            assert!(
+                job.lease().is_none() && job.wait.status() != Status::Queued,
+                "job {} runs while suspended",
+                job.id
+            );
+        }
+    }
+}

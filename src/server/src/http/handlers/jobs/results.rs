@@ -1,0 +1,89 @@
+//! The lists of results: GET /v1/groups/{name}/results, /v1/jobs/{id}/dependencies and /v1/jobs/{id}/inputs.
+
+use std::sync::Arc;
+
+use raftq_api::{
+    ResultPage,
+    endpoints::{LeasedPageQuery, PageQuery},
+};
+use raftq_core::rows::RowReader;
+use raftq_raft::StateView;
+use raftq_types::{
+    access::AuthMode,
+    ids::{JobId, LeaseId},
+};
+
+use super::{
+    leased::find_leased,
+    paging::{parse_cursor, parse_limit},
+    read::find,
+};
+use crate::{
+    http::request::{
+        ApiRequest,
+        params::{JobPath, NamePath, QueryParams},
+        response::{JsonResponse, JsonResult},
+        run_blocking,
+    },
+    views::{
+        jobs::{
+            page::PAGE_ENTRIES_MAX,
+            read::{WithRows, query_state, read_submitter},
+            results::ResultReader,
+        },
+        read_scope::ReadScope,
+    },
+};
+
+pub async fn group(
+    NamePath(name): NamePath,
+    QueryParams(params): QueryParams<PageQuery>,
+    call: ApiRequest,
+) -> JsonResult<ResultPage> {
+    let (from, limit) = (parse_cursor(params.after.as_deref())?, parse_limit(params.limit)?);
+    let (view, scope) = (call.view().await?, call.read_scope());
+    run_blocking(move || {
+        let page = ResultReader::new(&view, scope, limit).group(&name, from);
+        Ok(JsonResponse::json(&page).at_index(view.min_index()))
+    })
+    .await
+}
+
+pub async fn dependencies(
+    JobPath(id): JobPath,
+    QueryParams(params): QueryParams<PageQuery>,
+    call: ApiRequest,
+) -> JsonResult<ResultPage> {
+    let (from, limit) = (parse_cursor(params.after.as_deref())?, parse_limit(params.limit)?);
+    let (view, scope) = (call.view().await?, call.read_scope());
+    let WithRows { index, rows, value } = find(&call, &view, id, &[])?;
+    run_blocking(move || {
+        let page = ResultReader::new(&view, scope, limit).dependencies(&*rows, &value, from);
+        Ok(JsonResponse::json(&page).at_index(index))
+    })
+    .await
+}
+
+pub async fn inputs(
+    JobPath(id): JobPath,
+    QueryParams(params): QueryParams<LeasedPageQuery>,
+    call: ApiRequest,
+) -> JsonResult<ResultPage> {
+    let (from, view) = (parse_cursor(params.after.as_deref())?, call.view().await?);
+    let WithRows { index, rows, value } = find_leased(&call, &view, id, LeaseId(params.lease))?;
+    run_blocking(move || {
+        let reader = ResultReader::new(&view, submitter_scope(&view, &*rows, id), PAGE_ENTRIES_MAX);
+        Ok(JsonResponse::json(&reader.dependencies(&*rows, &value, from)).at_index(index))
+    })
+    .await
+}
+
+/// Returns what the job's submitter can see, so that a job cannot reveal more to its submitter.
+fn submitter_scope(view: &StateView, rows: &dyn RowReader, id: JobId) -> Option<ReadScope> {
+    let user = read_submitter(rows, id)?;
+    let token = query_state(view, |state| {
+        let access = state.access();
+        access.combined_token(&user).filter(|_| !matches!(access.mode, AuthMode::Off | AuthMode::Observe))
+    });
+    ReadScope::for_token(&Arc::new(token.value?.1), &user.into(), true)
+}

@@ -1,0 +1,164 @@
+//! Reads the results of a group, or of a job's dependencies, in pages.
+
+use std::{fmt, str::FromStr, sync::Arc};
+
+use raftq_api::{Field, JobDetails, ResultPage, ResultRecord, raw_value};
+use raftq_core::rows::{RowKey, RowReader};
+use raftq_raft::StateView;
+use raftq_types::{
+    ids::JobId,
+    job::{JobRef, Status},
+};
+
+use super::{page::PageRoom, read};
+use crate::views::read_scope::ReadScope;
+
+/// The number of group members that are read at a time.
+const MEMBERS_PER_READ: usize = 256;
+/// The maximum number of jobs that one page examines, including hidden jobs.
+const EXAMINED_MAX: usize = 10_000;
+
+/// The position of the next source, and the last member of that source that was examined.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ResultCursor {
+    source: usize,
+    after: JobId,
+}
+
+impl fmt::Display for ResultCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.source, self.after)
+    }
+}
+
+impl FromStr for ResultCursor {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (source, after) = text.split_once('.').unwrap_or((text, ""));
+        Ok(Self { source: source.parse()?, after: JobId(after.parse()?) })
+    }
+}
+
+/// Builds one page.
+pub struct ResultReader<'a> {
+    view: &'a StateView,
+    scope: Option<ReadScope>,
+    /// The job whose dependencies are listed.
+    dependent: Option<JobId>,
+    room: PageRoom,
+    examined: usize,
+    page: ResultPage,
+}
+
+impl<'a> ResultReader<'a> {
+    pub fn new(view: &'a StateView, scope: Option<ReadScope>, limit: usize) -> Self {
+        Self { view, scope, dependent: None, room: PageRoom::new(limit), examined: 0, page: ResultPage::default() }
+    }
+
+    pub fn group(self, name: &str, from: ResultCursor) -> ResultPage {
+        self.build(&[JobRef::Group(name.into())], from)
+    }
+
+    /// Lists the dependencies of the job's current op and its earlier ops.
+    pub fn dependencies(self, rows: &dyn RowReader, job: &JobDetails, from: ResultCursor) -> ResultPage {
+        let mut sources: Vec<JobRef> = Vec::new();
+        let spec = read::stored_spec(rows, job.job.id);
+        for depends in spec.iter().flat_map(|spec| &spec.ops[..=job.job.current()]).flat_map(|op| &op.depends) {
+            if !sources.contains(&depends.on) {
+                sources.push(depends.on.clone());
+            }
+        }
+        Self { dependent: Some(job.job.id), ..self }.build(&sources, from)
+    }
+
+    fn build(mut self, sources: &[JobRef], from: ResultCursor) -> ResultPage {
+        let next = sources.iter().enumerate().skip(from.source).find_map(|(source, on)| {
+            let after = if source == from.source { from.after } else { JobId(0) };
+            let stopped_after = match on {
+                JobRef::Id(id) => (!self.add_job(*id)).then_some(after),
+                JobRef::Group(name) => self.add_group(name, after),
+                JobRef::Back(_) | JobRef::Named(_) => None,
+            };
+            stopped_after.map(|after| ResultCursor { source, after })
+        });
+        ResultPage { next: next.map(|cursor| cursor.to_string()), ..self.page }
+    }
+
+    /// Returns whether the job fit into the page.
+    fn add_job(&mut self, id: JobId) -> bool {
+        let read::WithRows { rows, mut value, .. } = read::read_job(self.view, id, &[]);
+        let record = value.take_if(|parts| self.is_visible(&*rows, parts)).map(|parts| describe(&*rows, parts));
+        self.push(record.unwrap_or_else(|| ResultRecord { id, ..ResultRecord::default() }))
+    }
+
+    /// Returns the last member that was examined, if the page is full.
+    fn add_group(&mut self, name: &Arc<str>, mut after: JobId) -> Option<JobId> {
+        loop {
+            let ids = members_after(&*read::query_and_pin(self.view, |_| ()).rows, name, after);
+            if ids.is_empty() {
+                return None;
+            }
+            let jobs = read::read_jobs(self.view, &ids, &[]);
+            for (id, parts) in ids.into_iter().zip(jobs.value) {
+                self.examined += 1;
+                let record = parts.and_then(|parts| self.describe_member(&*jobs.rows, name, parts));
+                if self.examined > EXAMINED_MAX || record.is_some_and(|record| !self.push(record)) {
+                    return Some(after);
+                }
+                after = id;
+            }
+        }
+    }
+
+    fn describe_member(&self, rows: &dyn RowReader, name: &Arc<str>, mut parts: JobDetails) -> Option<ResultRecord> {
+        let (job, is_input) = (&parts.job, self.dependent.is_some());
+        let has_outcome = job.status().is_final() || job.has_failed();
+        if job.extras().replaced_by.is_some() || (is_input && !has_outcome) || !self.is_visible(rows, &mut parts) {
+            return None;
+        }
+        read::load_fields(rows, &mut parts, &[Field::Name]);
+        // The callbacks of a group are not among its results.
+        let is_callback = parts.spec.as_ref()?.awaited().any(|on| matches!(on, JobRef::Group(group) if group == name));
+        (!is_callback).then(|| ResultRecord { group: is_input.then(|| name.to_string()), ..describe(rows, parts) })
+    }
+
+    fn is_visible(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
+        self.scope.as_ref().is_none_or(|scope| scope.is_visible(rows, parts))
+    }
+
+    fn push(&mut self, record: ResultRecord) -> bool {
+        let bytes = record.result.as_ref().map_or(0, |result| result.get().len());
+        let fits = self.room.take((bytes + record.error.as_ref().map_or(0, String::len)) as u64);
+        self.page.results.extend(fits.then_some(record));
+        fits
+    }
+}
+
+/// Returns the next members of a group.
+fn members_after(rows: &dyn RowReader, name: &Arc<str>, after: JobId) -> Vec<JobId> {
+    let mut ids = Vec::new();
+    rows.scan(&RowKey::Group(name.clone(), JobId(after.0.saturating_add(1))), &mut |key, _| match key {
+        RowKey::Group(group, id) if group == *name => {
+            ids.push(id);
+            ids.len() < MEMBERS_PER_READ
+        }
+        _ => false,
+    });
+    ids
+}
+
+fn describe(rows: &dyn RowReader, mut parts: JobDetails) -> ResultRecord {
+    read::load_fields(rows, &mut parts, &[Field::Ops]);
+    let (job, has_failed) = (&parts.job, parts.job.has_failed());
+    let stored = parts.results.get(&(job.current() as u32)).filter(|_| job.status() == Status::Success);
+    ResultRecord {
+        id: job.id,
+        name: parts.spec.as_ref().and_then(|spec| spec.name.clone()),
+        group: None,
+        status: Some(job.status().into()),
+        result: stored.and_then(|stored| raw_value(stored.result.as_ref()?)),
+        fail_reason: parts.last_attempt().filter(|_| has_failed).and_then(|attempt| attempt.fail_reason.clone()),
+        error: has_failed.then(|| parts.error_summary()).flatten(),
+    }
+}
