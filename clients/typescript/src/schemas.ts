@@ -124,6 +124,7 @@ export type Capabilities = {
   offers: boolean;
   prefetch: boolean;
   release_causes: boolean;
+  steps: boolean;
   stop_requests: boolean;
 };
 
@@ -158,6 +159,7 @@ export type Claim = {
   resource_groups?: string[];
   start?: boolean;
   start_rerunnable?: boolean;
+  steps?: boolean;
   wait_ms?: number;
   worker: Claimer;
 };
@@ -464,6 +466,7 @@ export type GrantedJob = {
   results: unknown[];
   retries?: number;
   scheduled_at?: number;
+  steps?: StepPage;
   tenant?: string;
 };
 
@@ -639,6 +642,16 @@ export type JobOp = {
   worker?: string;
 };
 
+export type JobResult = {
+  id: number;
+  name?: string;
+  error?: string;
+  fail_reason?: string;
+  group?: string;
+  result?: unknown;
+  status: Status | null;
+};
+
 export type Kept = {
   next: number;
 };
@@ -662,10 +675,11 @@ export type LeaseItem = {
   delay_limit?: DelayLimit;
   delay_ms?: number;
   disk_full?: boolean;
-  do: "start" | "touch" | "finish" | "release" | "bury";
+  do: "start" | "touch" | "finish" | "release" | "bury" | "record" | "suspend";
   error?: string;
   exit_code?: number;
   fail_reason?: string;
+  failed_steps?: string[];
   host?: string;
   job: number;
   jobs?: Spec[];
@@ -690,6 +704,7 @@ export type LeaseItem = {
   signal?: number;
   stderr?: string;
   stdout?: string;
+  steps?: StepSpec[];
   wall_ms?: number;
   worker_expired?: boolean;
 };
@@ -1023,6 +1038,12 @@ export type Restored = {
   paused: boolean;
 };
 
+export type ResultPage = {
+  deleted: number;
+  next: string | null;
+  results: JobResult[];
+};
+
 export type RevokeToken = {
   at?: number | null;
   release?: boolean;
@@ -1141,6 +1162,12 @@ export type SetQueue = {
   paused?: boolean;
 };
 
+export type Signal = {
+  name: Name;
+  key?: string;
+  value?: unknown;
+};
+
 export type Slot = {
   error?: ErrorBody;
   job?: number;
@@ -1233,6 +1260,55 @@ export type Stats = {
 };
 
 export type Status = "queued" | "delayed" | "blocked" | "buried" | "reserved" | "running" | "canceling" | "success" | "error" | "canceled";
+
+export type Step = {
+  name: string;
+  type: StepType;
+  children?: number;
+  ended_at?: number;
+  error?: string;
+  op: number;
+  order?: number;
+  result?: unknown;
+  signal?: string;
+  started_at: number;
+  status: StepStatus;
+  until?: number;
+};
+
+export type StepChild = {
+  id: number;
+  error?: string;
+  fail_reason?: string;
+  index: number;
+  op: number;
+  result?: unknown;
+  run_ms?: number;
+  status: Status | null;
+  step: string;
+};
+
+export type StepPage = {
+  children: StepChild[];
+  next: string | null;
+  steps: Step[];
+};
+
+export type StepSpec = {
+  name: Name;
+  type: StepType;
+  error?: string;
+  jobs?: Spec[];
+  ms?: number;
+  result?: unknown;
+  signal?: string;
+  timeout_ms?: number;
+  wall_ms?: number;
+};
+
+export type StepStatus = "waiting" | "success" | "error" | "timeout" | "canceled" | "reopened";
+
+export type StepType = "run" | "children" | "sleep" | "signal";
 
 export type Stop = {
   cancel: "none" | "term" | "kill";
@@ -1372,11 +1448,14 @@ export type WaitReason = {
   max?: number;
   max_fails?: number;
   message: string;
+  pending?: number;
   rate?: string | null;
   resource?: string;
   resources?: string[];
+  signal?: string;
   slots?: number;
   status?: string;
+  step?: string;
   tenant?: string | null;
   until?: number | null;
   worker?: string;

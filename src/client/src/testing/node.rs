@@ -37,6 +37,7 @@ const CAPABILITIES: Capabilities = Capabilities {
     stop_requests: true,
     release_causes: true,
     instances: false,
+    steps: false,
 };
 
 /// The JSON text of a response, or an error.

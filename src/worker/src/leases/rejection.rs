@@ -124,6 +124,8 @@ impl LeaseCall {
                 strip_success(success, &mut self.children, refused)
             }
             LeaseAction::With(action, _) => *action,
+            // Commands have no steps.
+            LeaseAction::Record(_) | LeaseAction::Suspend(_) => return None,
             LeaseAction::Failure { fail_reason, retryable, delay_ms, mut report } => {
                 match truncate_report(&mut report, refused) {
                     true => LeaseAction::Failure { fail_reason, retryable, delay_ms, report },
