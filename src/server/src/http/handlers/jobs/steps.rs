@@ -14,7 +14,6 @@ use super::{
 };
 use crate::{
     http::{
-        error::ApiError,
         request::{
             ApiRequest,
             body::WithBody,
