@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import http.client
 import json
+import select
+import socket
 from typing import Any
 
 Json = dict[str, Any]
@@ -20,6 +22,12 @@ class Rejected(Exception):
 REQUEST_ERRORS = (OSError, http.client.HTTPException, Rejected)
 
 
+def is_readable(connection: socket.socket) -> bool:
+    poller = select.poll()
+    poller.register(connection, select.POLLIN)
+    return bool(poller.poll(0))
+
+
 class Client:
     """One persistent connection to a loopback port. The client neither retries nor follows redirects."""
 
@@ -28,6 +36,9 @@ class Client:
         self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=2 * REQUEST_TIMEOUT_SECONDS)
 
     def send(self, method: str, path: str, body: Json | None = None) -> str:
+        # An idle connection is readable only if the server has closed it.
+        if self.connection.sock and is_readable(self.connection.sock):
+            self.connection.close()
         try:
             self.connection.request(method, path, None if body is None else json.dumps(body).encode(), HEADERS)
             response = self.connection.getresponse()

@@ -70,7 +70,12 @@ def start_process(
             child.wait()
 
 
-def run_process(command: Sequence[str | pathlib.Path], seconds: float, variables: Mapping[str, str] | None = None) -> str:
+def run_process(
+    command: Sequence[str | pathlib.Path],
+    seconds: float,
+    variables: Mapping[str, str] | None = None,
+    exit_codes: Sequence[int] = (0,),
+) -> str:
     """Runs a command to completion and returns its standard output. Exits if the command fails or takes too long."""
     environment = {**clean_environment(), **(variables or {})}
     try:
@@ -79,7 +84,7 @@ def run_process(command: Sequence[str | pathlib.Path], seconds: float, variables
         )
     except subprocess.TimeoutExpired:
         sys.exit(f"cannot continue: {command[0]} did not finish within {seconds:g} s")
-    if result.returncode != 0:
+    if result.returncode not in exit_codes:
         sys.exit(f"cannot continue: {command[0]} exited with code {result.returncode}: {result.stdout}{result.stderr}")
     return result.stdout
 

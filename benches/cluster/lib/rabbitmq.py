@@ -88,6 +88,8 @@ def start_node(parent: pathlib.Path, number: int, cluster_variables: Mapping[str
     directory = parent / f"node{number}"
     directory.mkdir()
     (directory / "rabbitmq.conf").write_text(format_config(number, amqp_port))
+    # By default, a channel is throttled at 32 unconfirmed messages.
+    (directory / "advanced.config").write_text("[{rabbit, [{quorum_commands_soft_limit, 1024}]}].\n")
     (directory / "enabled_plugins").write_text("[].\n")
     variables = {
         **cluster_variables,
@@ -111,8 +113,6 @@ def start_node(parent: pathlib.Path, number: int, cluster_variables: Mapping[str
 
 def format_config(number: int, amqp_port: int) -> str:
     lines = [f"listeners.tcp.default = 127.0.0.1:{amqp_port}", "log.console.level = warning"]
-    # By default, a channel is throttled at 32 unconfirmed messages.
-    lines += ["quorum_commands_soft_limit = 1024"]
     lines += ["cluster_formation.peer_discovery_backend = classic_config"]
     lines += [f"cluster_formation.classic_config.nodes.{peer} = {node_name(peer)}" for peer in range(1, number + 1)]
     return "\n".join(lines) + "\n"
