@@ -6,6 +6,7 @@
 //! | Submit jobs | [`Kind`], [`Client::submit`], [`Client::submit_batch`], [`Client::set_schedule`] |
 //! | Find jobs | [`Client::list_jobs`], [`Client::count_jobs`] |
 //! | Run jobs | [`Worker`], [`Task`], [`Failure`] |
+//! | Write workflows | [`Task::step`], [`Task::all`], [`Task::sleep`], [`Task::wait_for`] |
 //! | Test an application | [`testing::TestNode`], [`testing::TestCluster`] |
 //! | Call any other route | [`Client::get`], [`Client::request`], [`Client::call`], [`api`] |
 //!
@@ -80,15 +81,15 @@ pub use error::ClientError;
 pub use events::{Event, Events};
 pub use hyper::Method;
 pub use jobs::{
-    Batch, GroupInfo, GroupOutcome, JobFailure, JobFilter, JobHandle, JobInfo, JobStatus, Kind, NewJob, Schedule,
-    ScheduleInfo, Submit, WaitError,
+    Batch, GroupInfo, GroupOutcome, JobFailure, JobFilter, JobHandle, JobInfo, JobOutcome, JobStatus, Kind, NewJob,
+    ResultError, Results, Schedule, ScheduleInfo, Submit, WaitError,
 };
 pub use raftq_api as api;
 pub use raftq_api::{OnConflict, OnFailure, SubmitOutcome};
 pub use streaming::Download;
 pub use trace::TraceContext;
 pub use transport::Answer;
-pub use worker::{Failure, Interrupt, Next, Task, Worker};
+pub use worker::{ChildJob, Failure, Interrupt, Next, StepError, Task, WaitFor, Worker};
 
 pub use crate::raw::{
     connection::{RawAnswer, RawConnection, RawRequest},
@@ -115,7 +116,7 @@ use self::{
     call::AttemptHeaders,
     credential_reload::CredentialFiles,
     idempotency::{KeyPool, PooledKey},
-    jobs::{LimitWarnings, SubmitMiddleware, Submitted},
+    jobs::{LimitWarnings, SubmitMiddleware, Submitted, Waiter},
     nodes::NodeSelector,
     retry::RetryDecision,
     retry_state::RetryState,
@@ -163,6 +164,7 @@ struct ClientInner {
     nodes: NodeSelector,
     keys: KeyPool,
     submissions: Batcher<(), Submitted>,
+    waiter: Waiter,
     limit_warnings: LimitWarnings,
     transport: Transport,
     security: SecurityConfig,
@@ -253,6 +255,7 @@ impl Client {
             options,
             keys: KeyPool::default(),
             submissions: Batcher::default(),
+            waiter: Waiter::default(),
             limit_warnings: LimitWarnings::default(),
             transport,
             security,

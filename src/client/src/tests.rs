@@ -160,6 +160,20 @@ async fn nobody() -> String {
 }
 
 #[tokio::test]
+async fn wait_for_many_jobs_shares_one_request_and_outlasts_outage() {
+    let jobs = json!([{ "id": 1, "status": "success", "ops": [{ "result": 7 }] }, { "id": 2, "missing": true }]);
+    let timeout = json!({ "error": { "code": "timeout", "message": "as scripted", "details": { "waited": true } } });
+    let script = [(504, timeout), (200, json!({ "jobs": jobs }))];
+    let node = MockNode::start(script.map(|(status, body)| ScriptedReply::Respond(status, body))).await;
+    let client = client(&[&node]);
+    let [done, deleted] = [1, 2].map(|id| client.job::<u8>(raftq_api::JobId(id)));
+    let (first, again, deleted) = tokio::join!(done.wait(), done.wait(), deleted.wait());
+    assert_eq!((first.unwrap(), again.unwrap()), (7, 7));
+    assert!(matches!(deleted, Err(crate::WaitError::Client(error)) if error.code() == Some("not_found")));
+    assert_eq!(node.heard().iter().map(|request| request.line.contains("ids=1%2C2&")).collect::<Vec<_>>(), [true; 2]);
+}
+
+#[tokio::test]
 async fn redirect_is_followed_with_the_same_key_and_remembered() {
     let leader = MockNode::start([
         ScriptedReply::Respond(200, json!({ "n": 1 })),

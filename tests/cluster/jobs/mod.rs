@@ -15,6 +15,7 @@ mod queue_wide;
 mod registry;
 mod resubmit;
 mod rust_client;
+mod rust_workflows;
 pub mod schedules;
 mod stops;
 mod submission;

@@ -6,7 +6,7 @@ use raftq_api::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::handle::{LONG_POLL, OUTAGE_PAUSE, is_outage};
+use super::waiter::{LONG_POLL, OUTAGE_PAUSE, is_outage};
 use crate::{Client, ClientError, request::millis};
 
 /// How a group ended.

@@ -3,20 +3,14 @@
 use std::{fmt, marker::PhantomData, time::Duration};
 
 use raftq_api::{
-    self as api, CancelRequest, Field, JobId, JobRecord, LogDoc, SubmitOutcome,
-    endpoints::{
-        CancelJob, DeleteJob, KickJob, LogQuery, LogResponse, ShowJob, ShowLog, WaitJob, WaitQuery, WaitResponse,
-    },
+    CancelRequest, JobId, LogDoc, SignalRequest, SubmitOutcome, UserJson,
+    endpoints::{CancelJob, DeleteJob, KickJob, LogQuery, LogResponse, SendSignal, ShowJob, ShowLog},
 };
-use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Value, value::to_raw_value};
 
-use super::{JobInfo, JobStatus};
-use crate::{Client, ClientError, request::millis};
-
-/// Short enough for proxies, which close idle connections.
-pub(super) const LONG_POLL: Duration = Duration::from_secs(20);
-pub(super) const OUTAGE_PAUSE: Duration = Duration::from_millis(200);
+use super::{JobInfo, JobStatus, new_job::encoding_error, waiter};
+use crate::{Client, ClientError};
 
 /// A submitted job whose result has the type `T`. Dropping the handle does not affect the job.
 pub struct JobHandle<T = Value> {
@@ -115,49 +109,33 @@ impl<T> JobHandle<T> {
         self.client.endpoint(DeleteJob(self.id)).execute().await
     }
 
-    async fn next_change(&self, since: u64) -> Result<Option<JobRecord>, ClientError> {
-        let query = WaitQuery {
-            since: Some(since),
-            fields: Some(Field::join(&[Field::Status, Field::Version, Field::FailReason, Field::Ops])),
-            timeout_ms: Some(millis(LONG_POLL)),
-            ..WaitQuery::default()
-        };
-        let poll = self.client.endpoint(WaitJob(self.id)).query(&query).waiting(LONG_POLL);
-        match poll.deadline(self.client.deadline() + LONG_POLL).fetch::<WaitResponse>().await {
-            Ok(WaitResponse::Changed(changed)) => Ok(Some(changed.job)),
-            Ok(WaitResponse::Unchanged(_)) => Ok(None),
-            Err(error) if is_outage(&error) => {
-                tracing::warn!(job = self.id.0, %error, "cannot wait for the job; retrying");
-                tokio::time::sleep(OUTAGE_PAUSE).await;
-                Ok(None)
-            }
-            Err(error) => Err(error),
-        }
+    /// Sends a signal, which the job stores until a step [waits for it](crate::Task::wait_for).
+    pub async fn send_signal(&self, name: &str, value: impl Serialize) -> Result<(), ClientError> {
+        self.send_signal_with_key(name, value, &format!("{:032x}", rand::random::<u128>())).await
+    }
+
+    /// Like [`JobHandle::send_signal`], but safe to repeat: the job accepts only the first signal with this key.
+    pub async fn send_signal_with_key(&self, name: &str, value: impl Serialize, key: &str) -> Result<(), ClientError> {
+        let value = to_raw_value(&value).map_err(|error| encoding_error("the signal's value", &error))?;
+        let signal = SignalRequest { name: name.into(), value: Some(value), key: Some(key.into()) };
+        self.client.endpoint(SendSignal(self.id)).body(&signal).execute().await
     }
 }
 
 impl<T: DeserializeOwned> JobHandle<T> {
     /// Waits for the job's result, without a time limit. Waiting continues through failovers and outages.
     ///
-    /// Dropping the future stops waiting, and does not affect the job.
+    /// All waits of a client share a few connections. Dropping the future stops waiting, and does not affect the job.
+    /// In a handler, use [`Task::child`](crate::Task::child) instead.
     pub async fn wait(&self) -> Result<T, WaitError> {
-        let mut since = 0;
-        loop {
-            let Some(mut job) = self.next_change(since).await? else { continue };
-            since = job.version;
-            let status = match job.status {
-                api::JobStatus::Success => {
-                    let result = job.ops.pop().unwrap_or_default().result;
-                    return result.decode().map_err(|error| WaitError::Decode(self.id, error));
-                }
-                api::JobStatus::Buried => JobStatus::Buried,
-                api::JobStatus::Error => JobStatus::Error,
-                api::JobStatus::Canceled => JobStatus::Canceled,
-                _ => continue,
-            };
-            let error = job.ops.into_iter().rev().find_map(|mut op| op.history.pop()?.error);
-            return Err(WaitError::Failed(JobFailure { id: self.id, status, reason: job.fail_reason, error }));
+        let job = waiter::wait_for_end(&self.client, self.id).await?;
+        let status = JobStatus::of_record(&job.status);
+        if status == JobStatus::Success {
+            let result = job.ops.last().map_or_else(|| UserJson(None).decode(), |op| op.result.decode());
+            return result.map_err(|error| WaitError::Decode(self.id, error));
         }
+        let error = job.ops.iter().rev().find_map(|op| op.history.last()?.error.clone());
+        Err(WaitError::Failed(JobFailure { id: self.id, status, reason: job.fail_reason.clone(), error }))
     }
 
     /// Like [`JobHandle::wait`], but returns [`WaitError::Timeout`] after `timeout`.
@@ -180,9 +158,4 @@ impl<T> fmt::Debug for JobHandle<T> {
             .field("outcome", &self.outcome)
             .finish_non_exhaustive()
     }
-}
-
-pub(super) fn is_outage(error: &ClientError) -> bool {
-    matches!(error, ClientError::Unreachable { .. } | ClientError::NoLeader { .. } | ClientError::Timeout { .. })
-        || matches!(error.code(), Some("busy" | "timeout"))
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use raftq_api::{Field, JobId, WallMs};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::value::StrDeserializer};
 use serde_json::Value;
 
 /// The stage of a job's life (docs/reference/jobs.md).
@@ -15,7 +15,7 @@ pub enum JobStatus {
     Queued,
     /// Waiting for its delay or its retry backoff.
     Delayed,
-    /// Waiting for other jobs.
+    /// Waiting for other jobs, or suspended in a step.
     Blocked,
     /// Failed or put on hold, until a user retries the job.
     Buried,
@@ -77,6 +77,10 @@ impl JobStatus {
     /// Returns whether the job will not succeed unless a user retries the job.
     pub fn is_unsuccessful(self) -> bool {
         matches!(self, Self::Buried | Self::Error | Self::Canceled)
+    }
+
+    pub(super) fn of_record(status: &raftq_api::JobStatus) -> Self {
+        Self::deserialize(StrDeserializer::<serde_json::Error>::new(status.name())).unwrap_or(Self::Unknown)
     }
 }
 

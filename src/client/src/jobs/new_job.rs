@@ -292,7 +292,7 @@ impl<Target> NewJob<Target> {
         self
     }
 
-    pub(super) fn replace_target<Other>(self, target: Other) -> (NewJob<Other>, Target) {
+    pub(crate) fn replace_target<Other>(self, target: Other) -> (NewJob<Other>, Target) {
         (NewJob { draft: self.draft, target }, self.target)
     }
 

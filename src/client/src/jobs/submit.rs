@@ -6,7 +6,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use raftq_api::{JobId, LimitDifference, SubmitOutcome, SubmitRequest, endpoints::SubmitJobs};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{
+    Value,
+    value::{RawValue, to_raw_value},
+};
 
 use super::{JobHandle, Kind, NewJob, new_job::encoding_error};
 use crate::{
@@ -102,6 +105,11 @@ impl Client {
         let middleware: SubmitMiddleware = Arc::new(middleware);
         self.submit_middleware = self.submit_middleware.iter().cloned().chain([middleware]).collect();
         self
+    }
+
+    /// Encodes a job that a step submits.
+    pub(crate) fn encode_child(&self, job: NewJob) -> Result<Box<RawValue>, ClientError> {
+        to_raw_value(&self.finalize(job).into_spec()?).map_err(|error| encoding_error("the job", &error))
     }
 
     fn prepare<T>(&self, job: NewJob) -> NewJob<Submit<T>> {

@@ -11,9 +11,13 @@ mod group;
 mod node;
 mod process;
 mod queue;
+mod results;
 #[cfg(test)]
 mod tests;
 mod warnings;
+mod workflow;
+#[cfg(test)]
+mod workflow_tests;
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,8 +32,10 @@ use crate::{
 /// An in-memory cluster with a clock that moves only when you [advance](TestCluster::advance) it.
 ///
 /// The cluster supports queues, priorities, delays, retries, unique keys, conflict policies, dependencies, groups,
-/// cancellation, time limits, progress, logs and checkpoints. As in a real cluster, a [`Worker`] never receives a job
-/// that requests resources. Limit groups are not enforced, leases do not expire, and a schedule runs only through
+/// cancellation, time limits, progress, logs, checkpoints and workflows. As in a real cluster, a [`Worker`] never
+/// receives a job that requests resources.
+///
+/// Limit groups are not enforced, leases do not expire, and a schedule runs only through
 /// [`Client::run_schedule`]. The cluster warns about each option that it ignores. Use a [`TestNode`] to test those.
 #[derive(Clone, Default)]
 pub struct TestCluster {
@@ -89,8 +95,8 @@ impl TestCluster {
         worker.clone().run_until(self.node.wait_until(|queue| !queue.jobs.iter().any(is_active))).await
     }
 
-    /// Advances the cluster's clock, which makes delayed jobs and retries due. It also counts toward the time limits
-    /// of running jobs, which otherwise expire in real time.
+    /// Advances the cluster's clock, which makes delayed jobs, retries, sleeps and the timeouts of signals due. It also
+    /// counts toward the time limits of running jobs, which otherwise expire in real time.
     pub fn advance(&self, duration: Duration) {
         self.node.change(|queue| queue.now_ms = queue.now_ms.saturating_add(millis(duration)));
     }

@@ -4,6 +4,7 @@ use std::{
     collections::HashMap,
     hash::{DefaultHasher, Hash, Hasher},
     sync::Mutex,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -15,15 +16,19 @@ use raftq_api::{
     RunAnswer, ScheduleRequest, StopListResponse, StopView, SubmitAnswer, SubmitOutcome, SubmitRequest, SubmitResult,
     UserJson, WallMs, decode,
     endpoints::{
-        AddSchedule, CancelJob, ChangedJob, Claim, Endpoint, EnterWorker, KickJob, ListSchedules, LogResponse,
-        PauseSchedule, ROUTES, RemoveSchedule, RemoveWorker, ResumeSchedule, Route, RunSchedule, ShowGroup, ShowJob,
-        ShowLog, SubmitJobs, UpdateLeases, WaitJob, WatchStops, WithdrawOffers, WithdrawResponse,
+        AddSchedule, CancelJob, ChangedJob, Claim, Endpoint, EnterWorker, JobListResponse, KickJob, ListGroupResults,
+        ListInputs, ListJobs, ListSchedules, LogResponse, PauseSchedule, ROUTES, RemoveSchedule, RemoveWorker,
+        ResumeSchedule, Route, RunSchedule, SendSignal, ShowGroup, ShowJob, ShowLog, SubmitJobs, UpdateLeases, WaitJob,
+        WatchStops, WithdrawOffers, WithdrawResponse,
     },
     status_of,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 
 use super::queue::{Job, Queue};
 use crate::{Answer, JobStatus, transport::Body};
@@ -37,7 +42,7 @@ const CAPABILITIES: Capabilities = Capabilities {
     stop_requests: true,
     release_causes: true,
     instances: false,
-    steps: false,
+    steps: true,
 };
 
 /// The JSON text of a response, or an error.
@@ -98,6 +103,16 @@ impl MemoryNode {
             WithdrawOffers::ROUTE => Ok(encode(&self.withdraw_offers(&parameter))),
             WatchStops::ROUTE => Ok(encode(&self.watch_stops(head, &parameter).await)),
             EnterWorker::ROUTE | RemoveWorker::ROUTE => Ok(encode(&Nothing {})),
+            ListJobs::ROUTE => self.wait_for_jobs(head).await,
+            SendSignal::ROUTE => {
+                let id = JobId(parameter.parse().map_err(|_| unsupported(head))?);
+                self.change(|queue| queue.send_signal(id, decode(&body)?)).map(|()| encode(&Nothing {}))
+            }
+            ListInputs::ROUTE => {
+                let id = JobId(parameter.parse().map_err(|_| unsupported(head))?);
+                self.change(|queue| queue.inputs(id)).map(|page| encode(&page))
+            }
+            ListGroupResults::ROUTE => Ok(encode(&self.inspect(|queue| queue.group_results(&parameter)))),
             ShowJob::ROUTE | WaitJob::ROUTE | ShowLog::ROUTE | CancelJob::ROUTE | KickJob::ROUTE => {
                 let id = parameter.parse().map_err(|_| unsupported(head))?;
                 self.route_job(route, JobId(id), head).await
@@ -135,6 +150,29 @@ impl MemoryNode {
             }
             Ok(encode(&ChangedJob { job: job_record(job), log: Vec::new() }))
         })
+    }
+
+    /// Serves the one form of a job list that waiting for results needs.
+    async fn wait_for_jobs(&self, head: &Parts) -> Response {
+        let [Some(ids), Some(statuses), Some(wait_ms)] =
+            ["ids", "status", "wait_ms"].map(|name| query_parameter(head, name))
+        else {
+            return Err(unsupported(head));
+        };
+        let ids: Vec<JobId> = ids.split(',').filter_map(|id| id.parse().ok()).map(JobId).collect();
+        let list = |queue: &Queue| -> Vec<JobRecord> {
+            let describe = |id: &JobId| match id.0.checked_sub(1).and_then(|index| queue.jobs.get(index as usize)) {
+                Some(job) => {
+                    statuses.split(',').any(|status| status == job.status.to_string()).then(|| job_record(job))
+                }
+                None => Some(JobRecord { id: *id, missing: true, ..JobRecord::default() }),
+            };
+            ids.iter().filter_map(describe).collect()
+        };
+        let wait = Duration::from_millis(wait_ms.parse().unwrap_or(0));
+        // An expired wait responds with an empty list.
+        let _ = timeout(wait, self.wait_until(|queue| !list(queue).is_empty())).await;
+        Ok(encode(&JobListResponse { jobs: self.inspect(list), next: None }))
     }
 
     async fn group(&self, head: &Parts, name: &str) -> Response {
@@ -273,6 +311,7 @@ fn claimed_job(job: Job) -> ClaimedJob {
         retries: Some(job.spec.retries.unwrap_or(0)),
         scheduled_at: Some(WallMs(job.scheduled_at_ms)),
         grace_ms,
+        steps: job.workflow.replay(),
         ..ClaimedSummary::default()
     };
     let op = ClaimedOp { kind, args: job.spec.args, attempts: job.attempts, timeout_ms, ..ClaimedOp::default() };

@@ -1,15 +1,16 @@
 //! The jobs of the test cluster. This is a small model of the server's state machine, which is too large a dependency
 //! for a client.
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::{collections::BTreeMap, mem, time::SystemTime};
 
 use raftq_api::{
     ClaimRequest, ErrorBody, FinalStatuses, JobId, JobRef, LeaseId, LeaseItem, LeaseResult, LogDoc, OnConflict,
-    OnFailure, ReleaseCause, ScheduleRequest, Spec, StopCause, SubmitOutcome, SubmitRequest, UniqueUntil, WallMs,
+    OnFailure, ReleaseCause, ScheduleRequest, Spec, StepType, StopCause, SubmitOutcome, SubmitRequest, UniqueUntil,
+    WallMs,
 };
 use serde_json::{Number, value::RawValue};
 
-use super::{group::Group, warnings::Warnings};
+use super::{group::Group, warnings::Warnings, workflow::Workflow};
 use crate::{JobStatus, request::millis};
 
 const BACKOFF_BASE_MS: u64 = 30_000;
@@ -50,6 +51,7 @@ pub(crate) struct Job {
     ready_at_ms: u64,
     started_at_ms: u64,
     dependencies: Vec<Dependency>,
+    pub(super) workflow: Workflow,
 }
 
 #[derive(Clone)]
@@ -103,6 +105,7 @@ impl Queue {
         let is_served = |job: &Job| {
             claim.queues.iter().flatten().any(|queue| **queue == *job.queue())
                 && claim.kinds.as_ref().is_none_or(|kinds| kinds.iter().any(|kind| **kind == *job.kind()))
+                && (claim.steps || !job.workflow.has_steps())
         };
         let mut jobs: Vec<&Job> = self.jobs.iter().filter(|job| job.is_claimable() && is_served(job)).collect();
         jobs.sort_by_key(|job| job.spec.priority.map_or(0, |priority| priority.0));
@@ -115,6 +118,7 @@ impl Queue {
             self.leases += 1;
             let job = &mut self.jobs[id.0 as usize - 1];
             job.lease = Some(LeaseId(self.leases));
+            job.workflow.begin_run();
             (job.status, job.worker) = (JobStatus::Reserved, claim.worker.id.clone());
             if claim.start || (claim.start_rerunnable && job.is_rerunnable()) {
                 job.start(self.now_ms);
@@ -125,7 +129,7 @@ impl Queue {
     }
 
     /// Applies a lease call, and returns its result.
-    pub fn apply(&mut self, call: LeaseItem) -> Result<LeaseResult, ErrorBody> {
+    pub fn apply(&mut self, mut call: LeaseItem) -> Result<LeaseResult, ErrorBody> {
         let now_ms = self.now_ms;
         let job = self.job(call.job)?;
         if job.lease != Some(call.lease) {
@@ -139,7 +143,15 @@ impl Queue {
             );
         }
         let (stop, cancel) = (job.stop_cause(now_ms), Some(job.signal(now_ms).into()));
+        if matches!(&*call.verb, "record" | "suspend") {
+            call.clone().into_call()?;
+            let is_ending = &*call.verb == "suspend" && job.is_ending();
+            call.steps.retain(|step| !is_ending || step.step_type == StepType::Run);
+            self.record_steps(call.job, mem::take(&mut call.steps))?;
+        }
+        let job = self.job(call.job)?;
         match &*call.verb {
+            "record" => {}
             "start" if job.status == JobStatus::Reserved => job.start(now_ms),
             "start" | "touch" => job.touch(call, now_ms),
             _ => job.give_up_lease(call, now_ms),
@@ -152,8 +164,15 @@ impl Queue {
         Ok(LeaseResult { ok: true, stop, cancel, ..LeaseResult::default() })
     }
 
-    /// Recomputes the status of every waiting job.
+    /// Recomputes the status of every waiting job and step.
     pub fn settle(&mut self) {
+        self.settle_dependencies();
+        while self.settle_workflows() {
+            self.settle_dependencies();
+        }
+    }
+
+    fn settle_dependencies(&mut self) {
         for index in 0..self.jobs.len() {
             let job = &self.jobs[index];
             if !job.is_waiting() {
@@ -162,6 +181,7 @@ impl Queue {
             let forced = job.dependencies.iter().filter_map(|dependency| self.dependent_status(dependency));
             let status = match forced.max_by_key(|status| *status != JobStatus::Blocked) {
                 Some(status) => status,
+                None if job.workflow.is_suspended => JobStatus::Blocked,
                 None if job.ready_at_ms > self.now_ms => JobStatus::Delayed,
                 None => JobStatus::Queued,
             };
@@ -240,6 +260,7 @@ impl Queue {
             ready_at_ms: start_ms,
             started_at_ms: 0,
             dependencies,
+            workflow: Workflow::default(),
         });
         Ok((id, SubmitOutcome::Created))
     }
@@ -304,6 +325,7 @@ impl Job {
     pub fn kick(&mut self) {
         if self.status.is_unsuccessful() || self.status == JobStatus::Delayed {
             (self.status, self.failures, self.ready_at_ms, self.is_on_hold) = (JobStatus::Queued, 0, 0, false);
+            self.workflow.reopen_failed_steps();
         }
     }
 
@@ -324,11 +346,21 @@ impl Job {
         matches!(self.status, JobStatus::Queued | JobStatus::Delayed | JobStatus::Blocked)
     }
 
-    fn is_in_group(&self, name: &str) -> bool {
+    pub(super) fn is_in_group(&self, name: &str) -> bool {
         self.spec.groups.iter().any(|group| **group == *name)
     }
 
-    fn awaits_retry(&self) -> bool {
+    pub(super) fn awaited_jobs(&self) -> impl Iterator<Item = JobId> {
+        self.dependencies
+            .iter()
+            .flat_map(|dependency| match dependency {
+                Dependency::Job(id, _) => std::slice::from_ref(id),
+                Dependency::Group(members, _) => members,
+            })
+            .copied()
+    }
+
+    pub(super) fn awaits_retry(&self) -> bool {
         self.status == JobStatus::Buried && !self.is_on_hold
     }
 
@@ -353,7 +385,9 @@ impl Job {
             }
             _ => return SubmitOutcome::Existing,
         };
-        (self.spec, self.ready_at_ms, self.scheduled_at_ms) = (spec.clone(), start_ms, start_ms);
+        if !self.workflow.has_steps() {
+            (self.spec, self.ready_at_ms, self.scheduled_at_ms) = (spec.clone(), start_ms, start_ms);
+        }
         outcome
     }
 
@@ -381,6 +415,10 @@ impl Job {
                 JobStatus::Canceled
             }
             ("release", _) => self.release(call, now_ms),
+            ("suspend", _) => {
+                self.workflow.suspend();
+                JobStatus::Queued
+            }
             ("bury", _) => {
                 self.is_on_hold = true;
                 JobStatus::Buried
@@ -417,7 +455,7 @@ impl Job {
     fn fail(&mut self, call: LeaseItem, now_ms: u64) -> JobStatus {
         let has_timed_out = self.stop_cause(now_ms) == Some(StopCause::Timeout);
         self.fail_reason = if has_timed_out { Some("time".into()) } else { call.fail_reason };
-        self.error = call.error;
+        (self.error, self.workflow.failed_steps) = (call.error, call.failed_steps);
         if call.retryable == Some(false) || self.failures >= self.spec.retries.unwrap_or(0) {
             return self.failed_status();
         }

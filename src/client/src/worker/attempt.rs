@@ -7,11 +7,12 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Failure, Task,
+    Failure, Interrupt, Task,
     claim::{Grant, Slot},
     lease::{self, Lease, LeaseError},
     session::Session,
     supervisor::Supervisor,
+    workflow::{self, Workflow},
 };
 
 /// Limits how often progress and log lines cause a write to the cluster.
@@ -31,7 +32,7 @@ pub(super) async fn run(session: Arc<Session>, mut grant: Grant, slot: Slot, gra
     let is_started = grant.started;
     grant.op.attempts += u32::from(!is_started);
     let lease = Lease::new(Arc::clone(&session), &grant, granted_at);
-    let task = Task::new(session.application_client.clone(), grant);
+    let task = Task::new(session.application_client.clone(), grant, Workflow::new(session.capabilities().steps));
     let mut attempt = Attempt { session, task, lease, is_started };
     if let Err(error) = attempt.run(slot).await {
         tracing::warn!(job = attempt.task.id().0, %error, "cannot report the job's outcome; the job might run again");
@@ -82,9 +83,17 @@ impl Attempt {
             if let Err(error) = self.renew_until(&stopped, &supervisor).await {
                 tracing::warn!(job = self.task.id().0, %error, "cannot renew the job's lease");
                 supervisor.signal_lost_lease();
+                // A step that is finishing must still learn whether it was recorded.
+                while stopped.run_until_cancelled(self.task.workflow().wait_for_outbox()).await.is_some() {
+                    self.record(&supervisor).await;
+                }
             }
         };
-        tokio::join!(handling, renewing).0
+        let outcome = tokio::join!(handling, renewing).0?;
+        while self.task.workflow().change(|run| !run.outbox.is_empty()) {
+            self.record(&supervisor).await;
+        }
+        Ok(self.task.workflow().change(|run| run.conclude(outcome)))
     }
 
     async fn renew_until(&mut self, stopped: &CancellationToken, supervisor: &Supervisor) -> Result<(), LeaseError> {
@@ -99,23 +108,36 @@ impl Attempt {
                 () = supervisor.renewal_requested.notified() => {}
                 () = sleep_until(self.lease.renewed_at + self.lease.duration / 3) => {}
                 () = updates_due => {}
+                () = self.task.workflow().wait_for_outbox() => {
+                    self.record(supervisor).await;
+                    continue;
+                }
             }
-            self.renew(supervisor).await?;
+            let expiry = self.lease.expiry();
+            watch_expiry(expiry, supervisor, self.touch()).await?;
             if let Some(request) = self.lease.stop {
                 supervisor.stop(request);
             }
         }
     }
 
-    /// The local expiry stops the handler but not the touch, so that the outcome cannot overtake the handler's updates.
-    async fn renew(&mut self, supervisor: &Supervisor) -> Result<(), LeaseError> {
-        let expiry = self.lease.expiry();
-        let mut touch = pin!(self.touch());
-        if let Ok(result) = timeout_at(expiry, &mut touch).await {
-            return result;
+    /// Records the next steps from the outbox, and tells the handler the result.
+    async fn record(&mut self, supervisor: &Supervisor) {
+        let steps = self.task.workflow().change(|run| run.outbox.take_call());
+        let recorded = watch_expiry(self.lease.expiry(), supervisor, self.lease.record(steps.clone())).await;
+        // The stop comes first, so that the next step does not start.
+        if let Some(request) = self.lease.stop {
+            supervisor.stop(request);
         }
-        supervisor.signal_lost_lease();
-        touch.await
+        let (failure, interrupt) = match recorded {
+            Ok(()) => return self.task.workflow().change(|run| run.commit(steps)),
+            Err(LeaseError::Rejected(error)) => workflow::rejection(&steps, &error),
+            Err(error) => {
+                supervisor.signal_lost_lease();
+                (error.into(), Some(Interrupt::LeaseLost))
+            }
+        };
+        self.task.workflow().change(|run| run.end(failure, interrupt));
     }
 
     /// Sends pending updates, and renews the lease even if the cluster rejects the updates.
@@ -144,16 +166,38 @@ impl Attempt {
             tracing::warn!(job = self.task.id().0, %error, "cannot delay the limit group; snoozing only the job");
             outcome.delay_limit = None;
         }
+        let waits = (&*outcome.verb == "suspend").then(|| outcome.steps.clone());
         let mut slot = Some(slot);
         let result_bytes = outcome.result.as_ref().map_or(0, |result| result.get().len());
         match self.lease.send(outcome, slot.take_if(|_| result_bytes <= RESULT_BYTES_WITH_CLAIM_MAX)).await {
             // Without an outcome, the lease would expire and the job would run again with the same problem.
             Err(LeaseError::Rejected(error)) => {
                 tracing::warn!(job = self.task.id().0, %error, "cannot store the job's outcome; failing the job");
-                let failure = Failure::permanent(format!("cannot store the job's outcome: {error}"));
-                self.lease.send(failure.into_lease_call(None), slot).await
+                let (failure, interrupt) = match waits {
+                    Some(waits) => workflow::rejection(&waits, &error),
+                    None => (Failure::permanent(format!("cannot store the job's outcome: {error}")), None),
+                };
+                let call = self.task.workflow().change(|run| run.conclude(failure.to_lease_call(interrupt)));
+                self.lease.send(call, slot).await
             }
             result => result,
         }
     }
+}
+
+/// Releases a blocking handler that outlives its worker while it waits for a commit.
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        self.task.workflow().change(|run| run.abort(Interrupt::Ended.into(), Some(Interrupt::Ended)));
+    }
+}
+
+/// The local expiry stops the handler but not the call, so that the outcome cannot overtake the handler's updates.
+async fn watch_expiry<T>(expiry: Instant, supervisor: &Supervisor, call: impl Future<Output = T>) -> T {
+    let mut call = pin!(call);
+    if let Ok(result) = timeout_at(expiry, &mut call).await {
+        return result;
+    }
+    supervisor.signal_lost_lease();
+    call.await
 }

@@ -58,6 +58,8 @@ pub(super) struct GrantedJob {
     pub retries: Option<u32>,
     pub scheduled_at: Option<WallMs>,
     pub grace_ms: Option<u64>,
+    /// Decoded separately, so that one job's steps cannot invalidate a whole claim.
+    pub steps: Option<Box<RawValue>>,
 }
 
 #[derive(Deserialize)]
@@ -99,6 +101,7 @@ pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError
         let mut claim = ClaimRequest { max: Some(slots.len() as u32), ..session.claim.clone() };
         if knows_capabilities {
             (claim.wait_ms, claim.start_rerunnable) = (millis(LONG_POLL), session.capabilities().offers);
+            claim.steps = session.capabilities().steps;
         } else {
             claim.start = true;
         }
@@ -114,7 +117,9 @@ pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError
                 start_attempts(session, &claim, sent_at, &mut response, slots);
             }
             // The address can lead to an older cluster than before.
-            Err(error) if error.code() == Some("invalid") && claim.start_rerunnable => knows_capabilities = false,
+            Err(error) if error.code() == Some("invalid") && (claim.start_rerunnable || claim.steps) => {
+                knows_capabilities = false
+            }
             Err(error) if matches!(error.code(), Some("invalid" | "unauthorized" | "forbidden")) => return Err(error),
             Err(error) => pause_after(session, &error).await,
         }
@@ -212,7 +217,8 @@ impl BatchRoute for Arc<Session> {
     async fn send(&self, request: BatchRequest<Slot>) -> Result<Vec<Result<LeaseStatus, ClientError>>, ClientError> {
         let slots = request.attachments;
         let mut body = batcher::begin_object("items", &request.items);
-        let claim = ClaimRequest { max: Some(slots.len() as u32), start: true, ..self.claim.clone() };
+        let steps = self.capabilities().steps;
+        let claim = ClaimRequest { max: Some(slots.len() as u32), start: true, steps, ..self.claim.clone() };
         if !slots.is_empty() && !self.stopping.is_cancelled() {
             body.extend_from_slice(b",\"claim\":");
             serde_json::to_writer(&mut body, &claim).expect("a claim has only strings and numbers");

@@ -4,7 +4,7 @@ use std::{any::Any, error::Error, fmt, sync::Arc, time::Duration};
 
 use raftq_api::{DelayLimit, LeaseItem, ReleaseCause};
 
-use super::{lease, updates::truncate};
+use super::{lease, updates::truncate, workflow::StepCause};
 use crate::request::millis;
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -12,7 +12,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// The longest delay that the cluster accepts, which is ten years.
 const DELAY_MS_MAX: u64 = 316_224_000_000;
 
-/// The error of a handler. `?` converts any error or string to a failure that uses one of the job's retries.
+/// The error of a handler. `?` converts any error or string to a failure that uses one of the job's retries, except
+/// that a [`StepError`](crate::StepError) is permanent.
 ///
 /// Like `anyhow::Error`, this type does not implement [`Error`], which would rule out that conversion.
 #[derive(Debug)]
@@ -32,6 +33,7 @@ enum Action {
     /// Also delays this limit group, or all of the job's limit groups.
     SnoozeLimit(Duration, Option<Arc<str>>),
     Panic,
+    Suspend,
 }
 
 /// The reason why a handler should stop.
@@ -89,9 +91,14 @@ impl Failure {
         self.action == Action::Permanent
     }
 
-    /// Returns whether the handler [snoozed](Self::snooze).
+    /// Returns whether the handler [snoozed](Self::snooze) or [was suspended](Self::is_suspension).
     pub fn is_snooze(&self) -> bool {
-        matches!(self.action, Action::Snooze(_) | Action::SnoozeLimit(..))
+        matches!(self.action, Action::Snooze(_) | Action::SnoozeLimit(..) | Action::Suspend)
+    }
+
+    /// Returns whether the handler was stopped because its job waits for children, a time or a signal.
+    pub fn is_suspension(&self) -> bool {
+        self.action == Action::Suspend
     }
 
     /// Returns whether the handler panicked.
@@ -110,7 +117,16 @@ impl Failure {
         Self { action: Action::Panic, message, source: None }
     }
 
-    pub(super) fn into_lease_call(self, interrupt: Option<Interrupt>) -> LeaseItem {
+    pub(super) fn suspension() -> Self {
+        Self { action: Action::Suspend, message: "the job is suspended".to_owned(), source: None }
+    }
+
+    /// Returns a copy, and moves the original error into the copy.
+    pub(super) fn take_source(&mut self) -> Self {
+        Self { action: self.action.clone(), message: self.message.clone(), source: self.source.take() }
+    }
+
+    pub(super) fn to_lease_call(&self, interrupt: Option<Interrupt>) -> LeaseItem {
         let delay_ms = |delay| Some(millis(delay).min(DELAY_MS_MAX));
         let has_timed_out = interrupt == Some(Interrupt::TimedOut);
         let reason = match self.action {
@@ -124,12 +140,13 @@ impl Failure {
             error: Some(truncate(&self.message).into()),
             ..lease::call("finish")
         };
-        match self.action {
+        match self.action.clone() {
             // Libraries rarely preserve the cause, so any ordinary error after an interrupt counts as its consequence.
             Action::Retry | Action::RetryAfter(_) if interrupt.is_some() && !has_timed_out => {
                 lease::release(ReleaseCause::Interrupted)
             }
             Action::Retry | Action::Panic => failure,
+            Action::Suspend => lease::call("suspend"),
             Action::RetryAfter(delay) => LeaseItem { delay_ms: delay_ms(delay), ..failure },
             Action::Permanent => LeaseItem { retryable: Some(false), ..failure },
             Action::Snooze(delay) => LeaseItem { delay_ms: delay_ms(delay), ..lease::release(ReleaseCause::Snoozed) },
@@ -146,8 +163,10 @@ impl<E: Into<BoxError>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error = error.into();
         let chain = std::iter::successors(Some(&*error as &dyn Error), |&error| error.source());
+        // A retry would only replay the step's error.
+        let action = if chain.clone().any(<dyn Error>::is::<StepCause>) { Action::Permanent } else { Action::Retry };
         let message = chain.map(ToString::to_string).collect::<Vec<_>>().join(": ");
-        Self { action: Action::Retry, message, source: Some(error) }
+        Self { action, message, source: Some(error) }
     }
 }
 

@@ -10,7 +10,7 @@ use raftq_api::LeaseItem;
 use serde_json::value::{RawValue, to_raw_value};
 use tracing::{Instrument, Span};
 
-use super::{Failure, Task, lease};
+use super::{Failure, Task, lease, workflow};
 use crate::{Kind, TraceContext};
 
 pub(super) type HandlerResult = Result<Box<RawValue>, Failure>;
@@ -44,7 +44,7 @@ impl Next {
                 LeaseItem { outcome: Some(LeaseItem::SUCCESS.into()), result: Some(result), ..lease::call("finish") }
             }
             Err(failure) => {
-                let call = failure.into_lease_call(task.interrupt());
+                let call = failure.to_lease_call(task.interrupt());
                 if let Some(error) = call.error.as_deref() {
                     tracing::warn!(parent: &span, error, "job failed");
                 }
@@ -55,6 +55,19 @@ impl Next {
 }
 
 pub(super) fn from_async<K, F, R>(function: F) -> Handler
+where
+    K: Kind,
+    F: Fn(K, Task) -> R + Send + Sync + 'static,
+    R: Future<Output = Result<K::Output, Failure>> + Send + 'static,
+{
+    with_json(move |args: K, task: Task| {
+        // Each layer of `async` would otherwise hold its own copy of a large future.
+        let handling = Box::pin(function(args, task.clone()));
+        async move { workflow::drive(&task, handling).await? }
+    })
+}
+
+fn with_json<K, F, R>(function: F) -> Handler
 where
     K: Kind,
     F: Fn(K, Task) -> R + Send + Sync + 'static,
@@ -75,7 +88,7 @@ where
     F: Fn(K, Task) -> Result<K::Output, Failure> + Send + Sync + 'static,
 {
     let function = Arc::new(function);
-    from_async(move |args: K, task: Task| {
+    with_json(move |args: K, task: Task| {
         let (function, span, trace) = (Arc::clone(&function), Span::current(), TraceContext::current());
         let threads = task.threads().clone();
         let thread = threads.spawn_blocking(move || span.in_scope(|| trace.sync_scope(|| function(args, task))));

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use raftq_api::{JobId, LeaseId, LeaseItem, LeasesRequest, ReleaseCause, endpoints::UpdateLeases};
+use raftq_api::{JobId, LeaseId, LeaseItem, LeasesRequest, ReleaseCause, StepSpec, endpoints::UpdateLeases};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -82,12 +82,18 @@ impl Lease {
     /// Retries a call until the cluster accepts or rejects it, even past the local expiry, because leases do not expire
     /// during an outage. If the call gives up the job, `slot` lets the same request claim a replacement.
     pub async fn send(&mut self, call: LeaseItem, slot: Option<Slot>) -> Result<(), LeaseError> {
-        let item = serde_json::to_vec(&self.address(call)).expect("the application's values are already JSON");
         let sent_at = Instant::now();
-        let status = self.retry(item.into(), slot).await?;
+        let status = self.retry(&self.address(call), slot).await?;
         self.renewed_at = sent_at;
         self.duration = status.duration.unwrap_or(self.duration);
         self.stop = status.stop;
+        Ok(())
+    }
+
+    /// Like [`Lease::send`], for a call that stores steps and does not renew the lease.
+    pub async fn record(&mut self, steps: Vec<StepSpec>) -> Result<(), LeaseError> {
+        let status = self.retry(&self.address(LeaseItem { steps, ..call("record") }), None).await?;
+        self.stop = status.stop.or(self.stop);
         Ok(())
     }
 
@@ -108,7 +114,9 @@ impl Lease {
         LeaseItem { job: self.job, lease: self.id, cause, ..call }
     }
 
-    async fn retry(&self, item: Bytes, mut slot: Option<Slot>) -> Result<LeaseStatus, LeaseError> {
+    async fn retry(&self, call: &LeaseItem, mut slot: Option<Slot>) -> Result<LeaseStatus, LeaseError> {
+        let item = Bytes::from(serde_json::to_vec(call).expect("the application's values are already JSON"));
+        let has_children = call.steps.iter().any(|step| !step.jobs.is_empty());
         let mut pause = RETRY_PAUSE_FIRST;
         loop {
             let deadline = Instant::now() + KEY_LIFETIME;
@@ -121,6 +129,9 @@ impl Lease {
                     return Err(LeaseError::Revoked(error));
                 }
                 Some("invalid" | "too_large" | "conflict" | "aborted") => return Err(LeaseError::Rejected(error)),
+                Some("forbidden" | "canceling") if !call.steps.is_empty() => return Err(LeaseError::Rejected(error)),
+                // Parents that waited for room could fill the cluster.
+                Some("queue_full" | "busy") if has_children => return Err(LeaseError::Rejected(error)),
                 // An identical lease call is idempotent, even under a new key.
                 _ => tracing::debug!(job = self.job.0, %error, "cannot send a lease call; retrying"),
             }

@@ -21,6 +21,7 @@ mod stops;
 mod supervisor;
 mod task;
 mod updates;
+mod workflow;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,6 +37,7 @@ pub use self::{
     failure::{Failure, Interrupt},
     handler::Next,
     task::Task,
+    workflow::{ChildJob, StepError, WaitFor},
 };
 use self::{
     handler::{Handler, HandlerResult, Middleware},
@@ -121,7 +123,7 @@ impl Worker {
     }
 
     /// Runs jobs of the kind `K` on tokio's blocking threads. A thread cannot be stopped from outside, so a long
-    /// handler should call [`Task::check_interrupt`] regularly.
+    /// handler should call [`Task::check_interrupt`] regularly. It runs steps with [`Task::block_on`].
     pub fn handle_blocking<K, F>(self, handler: F) -> Self
     where
         K: Kind,

@@ -11,6 +11,7 @@ use super::{
     lease::{self, LeaseError},
     session::Session,
     stops::StopRequest,
+    workflow,
 };
 
 /// The cluster's grace period for a job without its own.
@@ -67,6 +68,9 @@ impl Supervisor {
     async fn run_handler(&self) -> LeaseItem {
         let task = &self.task;
         let Some(chain) = self.session.chains.get(task.kind()) else { return lease::release(ReleaseCause::Unstarted) };
+        if let Err(failure) = self.load_steps().await {
+            return failure.to_lease_call(task.interrupt());
+        }
         let handler = self.session.application_runtime.spawn(chain.clone().run_job(task.clone()));
         let mut handler = AbortOnDropHandle::new(handler);
         task.threads().close();
@@ -86,16 +90,26 @@ impl Supervisor {
             }
         };
         let outcome = joined.unwrap_or_else(|error| match error.try_into_panic() {
-            Ok(payload) => Failure::from_panic(payload).into_lease_call(task.interrupt()),
+            Ok(payload) => Failure::from_panic(payload).to_lease_call(task.interrupt()),
             Err(_aborted) => {
                 // Without an interrupt, the application's runtime has shut down.
                 let reason = task.interrupt().unwrap_or(Interrupt::Shutdown);
-                Failure::from(reason).into_lease_call(Some(reason))
+                Failure::from(reason).to_lease_call(Some(reason))
             }
         });
         task.signal(Interrupt::Ended);
         task.threads().wait().await;
         outcome
+    }
+
+    async fn load_steps(&self) -> Result<(), Failure> {
+        tokio::select! {
+            biased;
+            loaded = workflow::load_replay(&self.session.client, &self.task) => {
+                loaded.map_err(|error| format!("cannot read the job's steps: {error}").into())
+            }
+            reason = self.task.interrupted() => Err(reason.into()),
+        }
     }
 
     /// The limit counts from the handler's start, so it has also expired in the cluster when the touch arrives.

@@ -15,8 +15,8 @@ use serde_json::{
 use tokio::sync::Notify;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{Interrupt, claim::Grant, updates::Updates};
-use crate::{Client, ClientError, TraceContext};
+use super::{Interrupt, claim::Grant, updates::Updates, workflow::Workflow};
+use crate::{Client, ClientError, Results, TraceContext};
 
 const PROGRESS_BYTES_MAX: usize = 4 << 10;
 const CHECKPOINT_BYTES_MAX: usize = 256 << 10;
@@ -40,6 +40,7 @@ struct TaskState {
     updated: Notify,
     /// Blocking handlers, which outlive their futures.
     threads: TaskTracker,
+    workflow: Workflow,
 }
 
 impl Task {
@@ -64,9 +65,10 @@ impl Task {
     }
 
     /// Returns how many retries the job has used. If this equals [`Task::retries`], a failure is permanent. Unlike
-    /// [`Task::attempt`], the count excludes snoozes and lost leases. Older nodes do not report the count.
+    /// [`Task::attempt`], the count excludes snoozes and lost leases, and each recorded step resets it. Older nodes do
+    /// not report the count.
     pub fn failures(&self) -> Option<u32> {
-        self.state.grant.job.failures
+        if self.workflow().has_recorded() { Some(0) } else { self.state.grant.job.failures }
     }
 
     /// Returns the job's retry limit, which older nodes do not report.
@@ -110,6 +112,11 @@ impl Task {
         &self.state.client
     }
 
+    /// Reads the results of the jobs and groups that this job depends on, in the order of the dependencies.
+    pub fn inputs(&self) -> Results {
+        self.client().inputs(self.id(), self.lease())
+    }
+
     /// Completes when the handler should stop. This method is cancel safe.
     pub async fn interrupted(&self) -> Interrupt {
         self.state.interrupted.cancelled().await;
@@ -146,7 +153,7 @@ impl Task {
         self.state.grant.job.checkpoint.as_deref().map(|saved| serde_json::from_str(saved.get())).transpose()
     }
 
-    pub(super) fn new(client: Client, grant: Grant) -> Self {
+    pub(super) fn new(client: Client, grant: Grant, workflow: Workflow) -> Self {
         // `meta` is decoded separately, so that one job's unusual data cannot invalidate a whole claim.
         let meta = grant.job.meta.as_deref().and_then(|meta| serde_json::from_str(meta.get()).ok());
         let state = TaskState {
@@ -158,6 +165,7 @@ impl Task {
             updates: Mutex::default(),
             updated: Notify::new(),
             threads: TaskTracker::new(),
+            workflow,
         };
         Self { state: Arc::new(state) }
     }
@@ -178,6 +186,14 @@ impl Task {
     pub(super) fn signal(&self, reason: Interrupt) {
         self.state.interrupt.get_or_init(|| reason);
         self.state.interrupted.cancel();
+    }
+
+    pub(super) fn workflow(&self) -> &Workflow {
+        &self.state.workflow
+    }
+
+    pub(super) fn granted_steps(&self) -> Option<&RawValue> {
+        self.state.grant.job.steps.as_deref()
     }
 
     pub(super) fn threads(&self) -> &TaskTracker {
@@ -206,7 +222,7 @@ impl fmt::Debug for Task {
     }
 }
 
-fn encode(name: &str, value: &impl Serialize, limit: usize) -> Result<Box<RawValue>, ClientError> {
+pub(super) fn encode(name: &str, value: &impl Serialize, limit: usize) -> Result<Box<RawValue>, ClientError> {
     let json = to_raw_value(value).map_err(|error| ClientError::Usage(format!("cannot encode the {name}: {error}")))?;
     match json.get().len() {
         bytes if bytes > limit => {

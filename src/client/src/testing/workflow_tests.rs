@@ -1,0 +1,355 @@
+//! Tests how steps interact with Rust's futures, and the failure rules. tests/cluster repeats the rules on a real node.
+
+use std::{
+    collections::HashMap,
+    future::pending,
+    pin::pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures::future::{self, Either, try_join_all};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::{sync::Notify, time::timeout};
+
+use super::{
+    TestCluster,
+    tests::{Double, HOUR, TIMEOUT, doubler, failure_of, statuses},
+};
+use crate::{Failure, JobHandle, JobStatus, Kind, NewJob, Next, StepError, Task, Worker};
+
+#[derive(Serialize, Deserialize)]
+struct Flow;
+
+impl Kind for Flow {
+    const NAME: &'static str = "flow";
+    type Output = Value;
+}
+
+/// The side effects of a workflow.
+#[derive(Clone, Default)]
+struct Effects(Arc<Mutex<Vec<String>>>);
+
+struct Fixture {
+    cluster: TestCluster,
+    worker: Worker,
+    job: JobHandle<Value>,
+    effects: Effects,
+}
+
+impl Effects {
+    /// Returns how often the effect has happened.
+    fn add(&self, name: &str) -> usize {
+        let mut all = self.0.lock().unwrap();
+        all.push(name.to_owned());
+        all.iter().filter(|other| *other == name).count()
+    }
+
+    fn list(&self) -> Vec<String> {
+        self.0.lock().unwrap().clone()
+    }
+
+    async fn step(&self, task: &Task, name: &str) -> Result<usize, StepError> {
+        task.step(name, async || Ok(self.add(name))).await
+    }
+}
+
+impl Fixture {
+    async fn start<F, R>(retries: u32, handler: F) -> Self
+    where
+        F: Fn(Task, Effects) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<Value, Failure>> + Send + 'static,
+    {
+        let (cluster, effects) = (TestCluster::new(), Effects::default());
+        let shared = effects.clone();
+        let worker = doubler(&cluster).slots(1).handle(move |Flow, task| handler(task, shared.clone()));
+        let job = cluster.client().submit(Flow).retries(retries).backoff(Duration::ZERO, Duration::ZERO).await.unwrap();
+        let fixture = Self { cluster, worker, job, effects };
+        fixture.drain().await;
+        fixture
+    }
+
+    async fn drain(&self) -> JobStatus {
+        timeout(TIMEOUT, self.cluster.drain(&self.worker)).await.expect("the runs end").unwrap();
+        self.job.info().await.unwrap().status
+    }
+
+    async fn advance(&self) -> JobStatus {
+        self.cluster.advance(HOUR);
+        self.drain().await
+    }
+
+    async fn result(&self) -> Value {
+        self.job.wait_timeout(TIMEOUT).await.unwrap()
+    }
+
+    async fn assert_fails_once_with(&self, hint: &str) {
+        let error = failure_of(&self.job).await.error.unwrap();
+        assert!(error.contains(hint), "{error}");
+        assert_eq!(self.job.info().await.unwrap().attempts, 1, "{hint}");
+    }
+}
+
+async fn failing_step(task: &Task, name: &str, failure: impl FnOnce() -> Failure) -> Result<(), StepError> {
+    task.step(name, async || Err(failure())).await
+}
+
+#[tokio::test]
+async fn workflow_with_every_step_type_runs_code_once_on_one_slot() {
+    let fixture = Fixture::start(0, async |task, effects| {
+        effects.step(&task, "list").await?;
+        let doubled = task.all("double", [3, 1, 2].map(Double)).await?;
+        let none = task.all("none", Vec::<Double>::new()).await?;
+        let typed = task.child("typed", task.client().submit(Double(4)).retries(1)).await?;
+        let untyped = task.child("untyped", NewJob::of_kind("double", &5).queue("math")).await?;
+        task.sleep("pause", HOUR).await?;
+        let first: String = task.wait_for("vote").await?;
+        let second = task.wait_for::<String>("again").signal("vote").timeout(HOUR).await;
+        Ok(json!([doubled, none, typed, untyped, first, second.is_err_and(|error| error.is_timeout())]))
+    })
+    .await;
+    for value in ["yes", "repeated"] {
+        fixture.job.send_signal_with_key("vote", value, "key").await.unwrap();
+    }
+    assert_eq!([fixture.drain().await, fixture.advance().await], [JobStatus::Blocked; 2]);
+    assert_eq!(fixture.advance().await, JobStatus::Success);
+    assert_eq!(fixture.result().await, json!([[6, 2, 4], [], 8, 10, "yes", true]));
+    assert_eq!((fixture.effects.list().len(), statuses(&fixture.cluster).len()), (1, 5));
+    assert_eq!(fixture.job.send_signal("vote", ()).await.unwrap_err().code(), Some("finished"));
+}
+
+#[tokio::test]
+async fn select_over_waits_that_have_all_ended_keeps_first_winner() {
+    let fixture = Fixture::start(0, async |task, effects| {
+        let winner = tokio::select! {
+            biased;
+            _ = task.wait_for::<()>("late") => "late",
+            _ = task.wait_for::<()>("early") => "early",
+        };
+        effects.add(winner);
+        task.sleep("pause", HOUR).await?;
+        Ok(json!(winner))
+    })
+    .await;
+    for name in ["early", "late"] {
+        fixture.job.send_signal(name, ()).await.unwrap();
+    }
+    assert_eq!([fixture.drain().await, fixture.advance().await], [JobStatus::Blocked, JobStatus::Success]);
+    assert_eq!(fixture.effects.list(), ["early", "early"]);
+}
+
+#[tokio::test]
+async fn select_with_dropped_losers_suspends_and_does_not_restart_them() {
+    let fixture = Fixture::start(0, async |task, effects| {
+        let hang = async || {
+            effects.add("hang");
+            pending::<Result<(), _>>().await
+        };
+        let winner = tokio::select! {
+            biased;
+            _ = task.sleep("nap", Duration::ZERO) => "nap",
+            _ = task.step("hang", hang) => "hang",
+            _ = effects.step(&task, "first") => "first",
+            _ = effects.step(&task, "second") => "second",
+        };
+        task.sleep("pause", HOUR).await?;
+        Ok(json!(winner))
+    })
+    .await;
+    assert_eq!(fixture.advance().await, JobStatus::Success);
+    assert_eq!(fixture.result().await, "first");
+    assert_eq!(fixture.effects.list(), ["hang", "first", "second"]);
+}
+
+#[tokio::test]
+async fn loser_that_is_kept_but_not_polled_neither_blocks_nor_causes_suspension() {
+    let fixture = Fixture::start(0, async |task, effects| {
+        let mut signal = task.wait_for::<u8>("go");
+        let (hang, quick) = (pin!(task.step("hang", pending::<Result<(), _>>)), pin!(effects.step(&task, "quick")));
+        let _losers = future::select(future::select(hang, &mut signal), quick).await;
+        for _ in 0..20 {
+            tokio::task::yield_now().await;
+        }
+        let next = pin!(effects.step(&task, "next"));
+        let has_won = matches!(future::select(&mut signal, next).await, Either::Right(_));
+        Ok(json!([has_won, signal.await?]))
+    })
+    .await;
+    assert_eq!(fixture.effects.list(), ["quick", "next"]);
+    fixture.job.send_signal("go", 7).await.unwrap();
+    fixture.drain().await;
+    assert_eq!(fixture.result().await, json!([true, 7]));
+}
+
+#[tokio::test]
+async fn join_of_many_branches_records_all_code_before_suspending() {
+    let fixture = Fixture::start(0, async |task, effects| {
+        let (task, effects) = (&task, &effects);
+        let branches = (0..200).map(|index| async move {
+            tokio::task::consume_budget().await;
+            effects.step(task, &format!("before-{index}")).await?;
+            task.sleep(format!("pause-{index}"), HOUR).await?;
+            effects.step(task, &format!("after-{index}")).await
+        });
+        Ok(json!(try_join_all(branches).await?.iter().sum::<usize>()))
+    })
+    .await;
+    assert_eq!(fixture.effects.list().len(), 200);
+    fixture.advance().await;
+    assert_eq!((fixture.result().await, fixture.job.info().await.unwrap().attempts), (json!(200), 2));
+}
+
+#[tokio::test]
+async fn step_errors_use_retries_that_each_recorded_step_resets() {
+    let fixture = Fixture::start(1, async |task, effects| {
+        for name in ["a", "b"] {
+            task.step(name, async || if effects.add(name) == 1 { Err("flaky".into()) } else { Ok(()) }).await?;
+        }
+        let broken = failing_step(&task, "c", || panic!("try {}", effects.add("c"))).await.unwrap_err();
+        let declined = failing_step(&task, "d", || Failure::permanent(effects.add("d").to_string())).await.unwrap_err();
+        task.sleep("pause", Duration::ZERO).await?;
+        Ok(json!([broken.name(), broken.message(), declined.message()]))
+    })
+    .await;
+    assert_eq!(fixture.result().await, json!(["c", "the handler panicked: try 2", "1"]));
+    assert_eq!(fixture.effects.list(), ["a", "a", "b", "b", "c", "c", "d"]);
+}
+
+#[tokio::test]
+async fn step_error_with_retries_left_lets_concurrent_code_finish_but_starts_nothing() {
+    let fixture = Fixture::start(1, async |task, effects| {
+        let failed = Notify::new();
+        let flaky = task.step("flaky", async || {
+            failed.notify_one();
+            if effects.add("flaky") == 1 { Err("flaky".into()) } else { Ok(()) }
+        });
+        let slow = async {
+            task.step("slow", async || {
+                failed.notified().await;
+                Ok(effects.add("slow"))
+            })
+            .await?;
+            effects.step(&task, "next").await
+        };
+        let (slow, flaky) = futures::join!(slow, flaky);
+        Ok(json!([slow?, flaky?, task.attempt()]))
+    })
+    .await;
+    assert_eq!(fixture.result().await, json!([1, null, 2]));
+    assert_eq!(fixture.effects.list(), ["flaky", "slow", "next", "flaky"]);
+}
+
+#[tokio::test]
+async fn snooze_in_step_is_not_recorded() {
+    let fixture = Fixture::start(0, async |task, effects| {
+        let code = async || if effects.add("poll") == 1 { Err(Failure::snooze(HOUR)) } else { Ok(json!("ready")) };
+        Ok(task.step("poll", code).await.unwrap_or_default())
+    })
+    .await;
+    assert_eq!([fixture.drain().await, fixture.advance().await], [JobStatus::Delayed, JobStatus::Success]);
+    assert_eq!(fixture.result().await, "ready");
+}
+
+#[tokio::test]
+async fn interrupt_in_step_is_not_recorded_and_starts_no_further_step() {
+    for swallows_interrupt in [false, true] {
+        let fixture = Fixture::start(0, move |task, effects| async move {
+            let code = async || {
+                task.client().job::<()>(task.id()).cancel().await?;
+                let reason = task.interrupted().await;
+                if swallows_interrupt { Ok(()) } else { Err(reason.into()) }
+            };
+            let _ignored = task.step("work", code).await;
+            Ok(json!(effects.step(&task, "cleanup").await?))
+        })
+        .await;
+        assert_eq!((fixture.drain().await, fixture.effects.list().len()), (JobStatus::Canceled, 0));
+        let has_steps = fixture.cluster.node.inspect(|queue| queue.jobs[0].workflow.has_steps());
+        assert_eq!(has_steps, swallows_interrupt);
+    }
+}
+
+#[tokio::test]
+async fn misuse_fails_job_permanently_even_if_handler_ignores_errors() {
+    let hints =
+        ["used twice", "inside another", "outside the handler", "cannot encode", "exceed", "cannot decode", "1 to 200"];
+    for (case, hint) in hints.into_iter().enumerate() {
+        let fixture = Fixture::start(3, move |task, effects| async move {
+            let (spawned, shared) = (task.clone(), effects.clone());
+            match case {
+                0 => drop(tokio::join!(effects.step(&task, "a"), task.sleep("a", HOUR))),
+                1 => drop(task.step("a", async || Ok(effects.step(&task, "b").await.is_ok())).await),
+                2 => drop(tokio::spawn(async move { shared.step(&spawned, "a").await }).await),
+                3 => drop(task.step("a", async || Ok(HashMap::from([((1, 2), 3)]))).await),
+                4 => drop(task.step("a", async || Ok("x".repeat(2 << 20))).await),
+                5 => drop(task.step("a", async || Ok(f64::NAN)).await),
+                _ => drop(effects.step(&task, "").await),
+            }
+            Ok(json!(effects.step(&task, "after").await.is_ok()))
+        })
+        .await;
+        fixture.assert_fails_once_with(hint).await;
+        assert!(fixture.effects.list().is_empty(), "{hint}");
+    }
+}
+
+#[tokio::test]
+async fn replay_with_changed_number_of_children_fails_job() {
+    let fixture =
+        Fixture::start(3, async |task, _| Ok(json!(task.all("a", (task.attempt()..2).map(|_| Double(1))).await?)))
+            .await;
+    let error = failure_of(&fixture.job).await.error.unwrap();
+    assert!(error.contains("recorded as a wait for 1 children, but is now a wait for 0"), "{error}");
+}
+
+#[tokio::test]
+async fn uncaught_step_error_fails_job_and_retry_reopens_it_unless_another_step_followed() {
+    for (compensates, expected) in [(false, JobStatus::Success), (true, JobStatus::Buried)] {
+        let fixture = Fixture::start(3, move |task, effects| async move {
+            effects.step(&task, "reserve").await?;
+            let code = async || if effects.add("pay") == 1 { Err(Failure::permanent("declined")) } else { Ok(()) };
+            let paid = task.step("pay", code).await;
+            if compensates && paid.is_err() {
+                effects.step(&task, "release").await?;
+            }
+            Ok(json!(paid?))
+        })
+        .await;
+        fixture.assert_fails_once_with("step 'pay' failed: declined").await;
+        fixture.job.retry().await.unwrap();
+        assert_eq!(fixture.drain().await, expected);
+        assert_eq!(fixture.effects.list(), ["reserve", "pay", if compensates { "release" } else { "pay" }]);
+    }
+}
+
+#[tokio::test]
+async fn cancel_of_suspended_parent_cancels_its_children() {
+    let fixture =
+        Fixture::start(0, async |task, _| Ok(task.child("a", NewJob::new(&Double(1)).delay(HOUR)).await?)).await;
+    fixture.job.cancel().await.unwrap();
+    assert_eq!(statuses(&fixture.cluster), [JobStatus::Canceled]);
+}
+
+#[tokio::test]
+async fn blocking_handler_and_middleware_that_swallow_suspension_cannot_undo_it() {
+    let (cluster, effects) = (TestCluster::new(), Effects::default());
+    let (in_handler, in_middleware) = (effects.clone(), effects.clone());
+    let worker = Worker::new(cluster.client()).handle_blocking(move |Flow, task| {
+        task.block_on(in_handler.step(&task, "before"))??;
+        let _ignored = task.block_on(task.sleep("pause", HOUR));
+        Ok(json!(task.block_on(in_handler.step(&task, "after"))??))
+    });
+    let worker = worker.middleware(move |task, next: Next| {
+        let effects = in_middleware.clone();
+        async move {
+            let result = next.run(task).await;
+            effects.add(if result.as_ref().is_err_and(Failure::is_suspension) { "suspended" } else { "ended" });
+            Ok(result.unwrap_or_default())
+        }
+    });
+    let job = cluster.client().submit(Flow).await.unwrap();
+    let fixture = Fixture { cluster, worker, job, effects };
+    assert_eq!([fixture.drain().await, fixture.advance().await], [JobStatus::Blocked, JobStatus::Success]);
+    assert_eq!(fixture.effects.list(), ["before", "suspended", "after", "ended"]);
+}

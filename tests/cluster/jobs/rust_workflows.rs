@@ -1,0 +1,173 @@
+//! The Rust client's workflows on a `TestNode`. Tests that also run on a `TestCluster` keep that model faithful.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use raftq_client::{
+    Batch, Client, Failure, JobHandle, JobStatus, Kind, NewJob, OnFailure, ResultError, Task, WaitError, Worker,
+    testing::{TestCluster, TestNode},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+const DEADLINE: Duration = Duration::from_secs(120);
+/// More than one page of results, and than one request of the waiter.
+const MANY: u64 = 1001;
+
+/// Fails in its first attempt if the number is 0.
+#[derive(Serialize, Deserialize)]
+struct Square(u64);
+
+#[derive(Serialize, Deserialize)]
+enum Flow {
+    Order,
+    Race,
+    FailingChild,
+    Cycle,
+    InvalidChild,
+    Sum,
+    FanOut,
+}
+
+impl Kind for Square {
+    const NAME: &'static str = "square";
+    type Output = u64;
+}
+
+impl Kind for Flow {
+    const NAME: &'static str = "flow";
+    type Output = Value;
+}
+
+async fn run_flow(flow: Flow, task: Task) -> Result<Value, Failure> {
+    Ok(match flow {
+        Flow::Order => {
+            let code = async || if task.attempt() == 1 { Err("flaky".into()) } else { Ok(task.attempt()) };
+            let attempt = task.step("charge", code).await?;
+            let (squares, ()) =
+                tokio::try_join!(task.all("pack", [2, 3].map(Square)), task.sleep("pause", Duration::ZERO))?;
+            let approval: String = task.wait_for("approval").await?;
+            let silence = task.wait_for::<()>("silence").timeout(Duration::from_millis(1)).await;
+            json!([attempt, squares, approval, silence.is_err_and(|error| error.is_timeout())])
+        }
+        Flow::Race => {
+            let winner = tokio::select! {
+                biased;
+                _ = task.wait_for::<Value>("approval") => "signal",
+                _ = task.step("hang", std::future::pending::<Result<(), _>>) => "hang",
+                _ = task.step("quick", async || Ok(())) => "quick",
+            };
+            task.sleep("pause", Duration::from_millis(1)).await?;
+            json!(winner)
+        }
+        Flow::FailingChild => json!(task.all("parts", [2, 0].map(Square)).await.context("cannot build")?),
+        Flow::Cycle => task.child("loop", NewJob::new(&Square(1)).after(task.id())).await?,
+        Flow::InvalidChild => task.child("bad", NewJob::new(&Square(1)).queue("a b")).await?,
+        Flow::Sum => json!(task.inputs().values::<u64>().await?.iter().sum::<u64>()),
+        Flow::FanOut => {
+            let large = task.step("large", async || Ok("x".repeat(1 << 20))).await?;
+            let squares = task.all("parts", (1..=MANY).map(Square)).await?;
+            json!([large.len(), squares.into_iter().eq((1..=MANY).map(|number| number * number))])
+        }
+    })
+}
+
+async fn with_worker(
+    client: &Client,
+    slots: u32,
+    test: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let worker =
+        Worker::new(client.clone()).slots(slots).handle(run_flow).handle(async |Square(number), task: Task| {
+            if number == 0 && task.attempt() == 1 { Err("zero".into()) } else { Ok(number * number) }
+        });
+    let mut result = None;
+    Box::pin(worker.run_until(async { result = Some(tokio::time::timeout(DEADLINE, test).await) })).await?;
+    result.context("the worker stopped early")??
+}
+
+async fn start_node() -> TestNode {
+    TestNode::start_binary(env!("CARGO_BIN_EXE_raftq")).await.expect("a node")
+}
+
+async fn error_of(job: &JobHandle) -> String {
+    match job.wait().await {
+        Err(WaitError::Failed(failure)) => failure.error.expect("an error"),
+        other => panic!("expected a failed job, got {other:?}"),
+    }
+}
+
+async fn check_rules(client: &Client) -> anyhow::Result<()> {
+    for (flow, expected) in [(Flow::Order, json!([2, [4, 9], "yes", true])), (Flow::Race, json!("quick"))] {
+        let job = client.submit(flow).retries(1).backoff(Duration::ZERO, Duration::ZERO).delay(DEADLINE * 1000).await?;
+        job.send_signal("approval", "yes").await?;
+        job.retry().await?;
+        assert_eq!(job.wait().await?, expected);
+    }
+
+    let parent = client.submit(Flow::FailingChild).retries(3).await?;
+    let error = error_of(&parent).await;
+    assert!(error.contains("step 'parts' failed: 1 of 2 children failed") && error.ends_with("zero"), "{error}");
+    parent.retry().await?;
+    assert_eq!(parent.wait().await?, json!([4, 0]));
+
+    for flow in [Flow::Cycle, Flow::InvalidChild] {
+        let error = error_of(&client.submit(flow).retries(3).await?).await;
+        assert!(error.starts_with("cannot record step"), "{error}");
+    }
+
+    let first = client.submit(Square(2)).await?;
+    client.submit(Square(3)).group("parts").await?;
+    assert_eq!(client.submit(Flow::Sum).after(first.id()).after_group("parts").await?.wait().await?, 13);
+    let failed = client.submit_job(NewJob::new(&Square(0))).group("parts").on_failure(OnFailure::Error).await?;
+    assert_eq!(error_of(&failed).await, "zero");
+    let values = client.group_results("parts").values::<Option<u64>>().await;
+    assert!(matches!(values, Err(ResultError::Failed(failure)) if failure.status == JobStatus::Error));
+    Ok(())
+}
+
+#[tokio::test]
+async fn run_workflows_on_node_with_one_slot_follows_rules() -> anyhow::Result<()> {
+    let node = start_node().await;
+    let client = node.client();
+    with_worker(&client, 1, Box::pin(check_rules(&client))).await
+}
+
+#[tokio::test]
+async fn run_workflows_in_memory_follows_same_rules() -> anyhow::Result<()> {
+    let cluster = TestCluster::new();
+    let client = cluster.client();
+    let clock = async {
+        let mut ticks = tokio::time::interval(Duration::from_millis(1));
+        loop {
+            ticks.tick().await;
+            cluster.advance(ticks.period());
+        }
+    };
+    tokio::select! {
+        result = with_worker(&client, 1, Box::pin(check_rules(&client))) => result,
+        never = clock => never,
+    }
+}
+
+#[tokio::test]
+async fn read_more_results_than_fit_in_one_page_returns_all_in_order() -> anyhow::Result<()> {
+    let node = start_node().await;
+    let client = node.client();
+    let test = async {
+        assert_eq!(client.submit(Flow::FanOut).await?.wait().await?, json!([1 << 20, true]));
+        let batch: Batch = (1..=MANY).map(|number| NewJob::new(&Square(number)).group("many")).collect();
+        let jobs = client.submit_batch(batch).await?.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let expected: Vec<u64> = (1..=MANY).map(|number| number * number).collect();
+        let waits: Vec<_> = jobs.iter().cloned().map(|job| tokio::spawn(async move { job.wait().await })).collect();
+        for (wait, expected) in waits.into_iter().zip(&expected) {
+            assert_eq!(wait.await??, *expected);
+        }
+        assert_eq!(client.group_results("many").values::<u64>().await?, expected);
+
+        jobs[0].delete().await?;
+        assert!(matches!(jobs[0].wait().await, Err(WaitError::Client(error)) if error.code() == Some("not_found")));
+        Ok(())
+    };
+    with_worker(&client, 200, Box::pin(test)).await
+}
