@@ -5,13 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
 const (
 	// updateInterval limits how often progress and log lines cause a write to the cluster.
 	updateInterval = 250 * time.Millisecond
-	// The cluster might reject a larger outcome, and a replacement job would then exceed the worker's slots.
+	// The cluster might reject children or a larger outcome, and a replacement job would then exceed the worker's slots.
 	maxBytesWithClaim = 64 << 10
 	// The cluster starts counting a time limit slightly before the handler starts. Its stop request waits this long, so that
 	// the context normally ends at the deadline that the handler was given.
@@ -31,6 +32,8 @@ type attempt struct {
 	start       *batchItem
 	startSentAt time.Time
 	logSequence int64
+	// firstSteps is nil unless the job has steps to replay.
+	firstSteps *stepPage
 
 	// signal ends ctx, from which the handler's context is derived.
 	ctx    context.Context
@@ -48,9 +51,9 @@ func (s *session) newAttempt(g grant, grantedAt time.Time) *attempt {
 		task: &RawTask{
 			JobID: g.Job.ID, Kind: g.Op.Kind, Queue: g.Job.Queue, Attempt: g.Op.Attempts, Lease: g.Lease, Meta: g.Job.Meta,
 			Tenant: g.Job.Tenant, Failures: g.Job.Failures, Retries: g.Job.Retries, ScheduledAt: fromTimestamp(g.Job.ScheduledAt),
-			RawArgs: g.Op.Args, checkpoint: g.Job.Checkpoint, updated: make(chan struct{}, 1),
+			RawArgs: g.Op.Args, checkpoint: g.Job.Checkpoint, updated: make(chan struct{}, 1), client: s.client,
 		},
-		stopRequested: make(chan struct{}, 1), executed: make(chan struct{}),
+		firstSteps: g.Job.Steps, stopRequested: make(chan struct{}, 1), executed: make(chan struct{}),
 	}
 	if !g.Started {
 		a.task.Attempt++
@@ -140,7 +143,8 @@ func (a *attempt) supervise() (leaseCall, error) {
 		defer time.AfterFunc(a.timeLimit, func() { notify(a.stopRequested) }).Stop()
 	}
 	outcomes := make(chan leaseCall, 1)
-	go runHandler(ctx, a.session.handlers[a.task.Kind], a.task, outcomes)
+	recordLease := *a.lease
+	go func() { outcomes <- a.runWorkflow(ctx, &recordLease) }()
 
 	due := a.lease.renewalDue()
 	for {
@@ -252,8 +256,12 @@ func (a *attempt) report(outcome leaseCall) error {
 		outcome.DelayLimit = nil
 	}
 	item := a.lease.newItem(outcome)
-	item.freesSlot = len(item.body) <= maxBytesWithClaim
+	hasChildren := slices.ContainsFunc(outcome.Steps, func(step stepSpec) bool { return len(step.Jobs) > 0 })
+	item.freesSlot = len(item.body) <= maxBytesWithClaim && !hasChildren
 	err := a.lease.send(ctx, item)
+	if _, isResponse := err.(*Error); isResponse && item.hasSteps && ctx.Err() == nil {
+		return a.report(unrecordedStepsCall(outcome.Steps, err))
+	}
 	if !isRejection(err) {
 		return err
 	}

@@ -33,7 +33,9 @@ type batchItem struct {
 	body []byte
 	// freesSlot marks a lease call that ends a job, so that the same request can claim a replacement.
 	freesSlot bool
-	done      chan struct{}
+	// hasSteps marks a record or suspend call, for which every error in the result is final.
+	hasSteps bool
+	done     chan struct{}
 
 	// alone is set after a request was rejected as a whole, to find the item at fault.
 	alone bool

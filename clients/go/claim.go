@@ -22,6 +22,7 @@ type capabilities struct {
 	Offers        bool
 	StopRequests  bool `json:"stop_requests"`
 	ReleaseCauses bool `json:"release_causes"`
+	Steps         bool
 }
 
 type claimRequest struct {
@@ -32,6 +33,7 @@ type claimRequest struct {
 	WaitMs          int64          `json:"wait_ms,omitempty"`
 	Start           bool           `json:"start,omitempty"`
 	StartRerunnable bool           `json:"start_rerunnable,omitempty"`
+	Steps           bool           `json:"steps,omitempty"`
 }
 
 type workerIdentity struct {
@@ -52,6 +54,7 @@ type grant struct {
 		Retries     int
 		ScheduledAt int64 `json:"scheduled_at"`
 		GraceMs     int64 `json:"grace_ms"`
+		Steps       *stepPage
 	}
 	Op struct {
 		Kind      string
@@ -106,7 +109,7 @@ func (s *session) claimJobs() error {
 // nextClaim returns a claim that waits, except at first, when the worker has yet to learn the cluster's capabilities.
 func (s *session) nextClaim(count int) claimRequest {
 	claim := s.claim
-	claim.Max = count
+	claim.Max, claim.Steps = count, s.supports().Steps
 	if supported := s.capabilities.Load(); supported == nil {
 		claim.Start = true
 	} else {
@@ -176,7 +179,7 @@ func (s *session) launch(claim claimRequest, response *batchResponse, sentAt tim
 func (s *session) prepareLeaseCalls(items []*batchItem) (request, func(*batchResponse)) {
 	r := request{method: http.MethodPost, path: "/v1/leases", body: appendArray([]byte(`{"items":`), items), persistent: true}
 	claim := s.claim
-	claim.Start = true
+	claim.Start, claim.Steps = true, s.supports().Steps
 	for _, item := range items {
 		if item.freesSlot && s.claiming.Err() == nil {
 			claim.Max++

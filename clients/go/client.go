@@ -12,6 +12,7 @@ import (
 type Client struct {
 	transport     *transport
 	submits       *batcher
+	waiter        *jobWaiter
 	middleware    []SubmitMiddleware
 	limitWarnings limitWarnings
 }
@@ -28,6 +29,7 @@ func NewClient(config Config) (*Client, error) {
 	return &Client{
 		transport:  transport,
 		submits:    &batcher{transport: transport, prepare: prepareMergedSubmission},
+		waiter:     &jobWaiter{transport: transport},
 		middleware: slices.Clone(config.Middleware),
 	}, nil
 }

@@ -133,3 +133,35 @@ func ExampleWorker_Use() {
 	cluster.Drain(worker)
 	// Output: running mail for acme
 }
+
+func ExampleStep() {
+	ctx, cluster := context.Background(), raftqtest.New(exampleT{})
+	client := cluster.Client()
+	worker := raftq.NewWorker(client, raftq.WorkerConfig{})
+	order := raftq.NewKind[string, string]("order")
+	order.Handle(worker, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		receipt, err := raftq.Step(ctx, "charge", func(context.Context) (string, error) {
+			fmt.Println("charging", task.Args)
+			return "receipt 7", nil
+		})
+		if err != nil {
+			return "", err
+		}
+		if err := raftq.Sleep(ctx, "cool-off", 24*time.Hour); err != nil {
+			return "", err
+		}
+		address, err := raftq.WaitFor[string](ctx, "address", raftq.WaitOptions{})
+		return receipt + " to " + address, err
+	})
+
+	job := must(order.Submit(ctx, client, "ann"))
+	cluster.Drain(worker)
+	cluster.Advance(24 * time.Hour)
+	fmt.Println(job.SendSignal(ctx, raftq.Signal{Name: "address", Value: "Oslo"}))
+	cluster.Drain(worker)
+	fmt.Println(job.Wait(ctx))
+	// Output:
+	// charging ann
+	// <nil>
+	// receipt 7 to Oslo <nil>
+}

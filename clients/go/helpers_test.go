@@ -39,12 +39,19 @@ type environment struct {
 	ctx    context.Context
 	client *raftq.Client
 	queue  string
+	// advance moves the clock of a cluster in memory. A node's clock moves by itself.
+	advance func(time.Duration)
 }
 
 // onEachCluster runs a test in memory and on a real node, which also keeps the in-memory cluster faithful.
 func onEachCluster(t *testing.T, test func(e environment)) {
 	t.Parallel()
-	t.Run("memory", func(t *testing.T) { test(newEnvironment(t, raftqtest.New(t).Config())) })
+	t.Run("memory", func(t *testing.T) {
+		cluster := raftqtest.New(t)
+		e := newEnvironment(t, cluster.Config())
+		e.advance = cluster.Advance
+		test(e)
+	})
 	t.Run("node", func(t *testing.T) { test(onNode(t)) })
 }
 
@@ -57,7 +64,8 @@ func newEnvironment(t *testing.T, config raftq.Config) environment {
 	t.Cleanup(cancel)
 	client := must(raftq.NewClient(config))
 	t.Cleanup(client.Close)
-	return environment{T: t, ctx: ctx, client: client, queue: fmt.Sprintf("%s-%d", t.Name(), time.Now().UnixNano())}
+	queue := fmt.Sprintf("%s-%d", t.Name(), time.Now().UnixNano())
+	return environment{T: t, ctx: ctx, client: client, queue: queue, advance: func(time.Duration) {}}
 }
 
 func (e environment) submit(args string, options ...raftq.Option) *raftq.Job[string] {

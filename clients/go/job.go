@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"time"
 )
@@ -21,7 +22,7 @@ type Status string
 const (
 	StatusQueued    Status = "queued"    // Waits for a worker.
 	StatusDelayed   Status = "delayed"   // Waits for its start time or a retry.
-	StatusBlocked   Status = "blocked"   // Waits for other jobs.
+	StatusBlocked   Status = "blocked"   // Waits for other jobs, or is suspended.
 	StatusReserved  Status = "reserved"  // Is claimed, but not started.
 	StatusRunning   Status = "running"   // Runs on a worker.
 	StatusCanceling Status = "canceling" // Runs, but was told to stop.
@@ -68,7 +69,8 @@ type LogLine struct {
 }
 
 // Wait blocks until the job succeeds and returns the result. If the job is buried, fails or is canceled, the error is a
-// [*JobError]. Only ctx limits the wait, which continues through failovers and outages.
+// [*JobError]. Only ctx limits the wait, which continues through failovers and outages. All waits of a client
+// share at most four connections. Inside a handler, use [All] or [Kind.Call], which don't hold a slot.
 func (j *Job[R]) Wait(ctx context.Context) (R, error) {
 	var result R
 	info, err := j.client.Wait(ctx, j.ID)
@@ -89,30 +91,15 @@ func (j *Job[R]) Cancel(ctx context.Context) error { return j.client.Cancel(ctx,
 
 // Wait is the untyped form of [Job.Wait]. A [*JobError] comes with the job's final state.
 func (c *Client) Wait(ctx context.Context, id int64) (*JobInfo, error) {
-	var version int64
-	for {
-		path := fmt.Sprintf("/v1/jobs/%d/wait?since=%d&timeout_ms=%d", id, version, longPollDuration.Milliseconds())
-		var response struct {
-			Job *jobRecord `json:"job"`
-		}
-		poll := request{method: http.MethodGet, path: path, longPoll: longPollDuration, persistent: true}
-		if err := c.transport.do(ctx, poll, &response); err != nil {
-			if ctx.Err() != nil {
-				return nil, fmt.Errorf("raftq: cannot wait any longer for job %d: %w", id, ctx.Err())
-			}
-			return nil, err
-		}
-		if response.Job == nil {
-			continue
-		}
-		version = response.Job.Version
-		switch info := response.Job.toInfo(); info.Status {
-		case StatusSuccess:
-			return info, nil
-		case StatusBuried, StatusError, StatusCanceled:
-			return info, &JobError{JobID: id, Status: info.Status, Reason: info.FailReason, Message: info.Error}
-		}
+	record, err := c.waiter.wait(ctx, id)
+	if err != nil {
+		return nil, err
 	}
+	info := record.toInfo()
+	if info.Status != StatusSuccess {
+		return info, &JobError{JobID: id, Status: info.Status, Reason: info.FailReason, Message: info.Error}
+	}
+	return info, nil
 }
 
 // JobInfo returns the current state of a job.
@@ -166,11 +153,12 @@ func (c *Client) Delete(ctx context.Context, id int64) error {
 }
 
 // jobRecordFields names the fields of a jobRecord, because a list contains only the fields that the request names.
-const jobRecordFields = "id,version,kind,queue,name,status,attempts,meta,progress,fail_reason,received_at,started_at,ended_at,ops"
+const jobRecordFields = "id,kind,queue,name,status,attempts,meta,progress,fail_reason,received_at,started_at,ended_at,ops"
 
 // A jobRecord is a job in the format of the HTTP API.
 type jobRecord struct {
-	ID, Version       int64
+	ID                int64
+	Missing           bool
 	Kind, Queue, Name string
 	Status            Status
 	Attempts          int
@@ -189,7 +177,7 @@ type jobRecord struct {
 
 func (r *jobRecord) toInfo() *JobInfo {
 	info := &JobInfo{
-		ID: r.ID, Kind: r.Kind, Queue: r.Queue, Name: r.Name, Status: r.Status, Attempts: r.Attempts, Meta: r.Meta,
+		ID: r.ID, Kind: r.Kind, Queue: r.Queue, Name: r.Name, Status: r.Status, Attempts: r.Attempts, Meta: maps.Clone(r.Meta),
 		Progress: r.Progress, FailReason: r.FailReason,
 		SubmittedAt: fromTimestamp(r.ReceivedAt), StartedAt: fromTimestamp(r.StartedAt), FinishedAt: fromTimestamp(r.EndedAt),
 	}

@@ -25,7 +25,9 @@ func (l *lease) renewalDue() time.Time { return l.renewedAt.Add(l.duration / 3) 
 func (l *lease) newItem(call leaseCall) *batchItem {
 	call.Job, call.Lease = l.id.Job, l.id.Lease
 	body, _ := encodeJSON(call) // The application's values were encoded earlier.
-	return newBatchItem(body)
+	item := newBatchItem(body)
+	item.hasSteps = call.Action == "record" || call.Action == "suspend"
+	return item
 }
 
 // send retries an item until the cluster accepts or rejects it, or until ctx is done. The error is ErrLeaseLost if the
@@ -48,7 +50,7 @@ func (l *lease) await(ctx context.Context, item *batchItem, sentAt time.Time) er
 			return err
 		case hasCode(err, errStaleLease, errNotClaimed, ErrNotFound, ErrFinished):
 			return ErrLeaseLost
-		case ctx.Err() != nil:
+		case ctx.Err() != nil, item.hasSteps && result.Error != nil:
 			return err
 		case hasCode(err, ErrUnauthorized, ErrForbidden) && time.Now().After(l.expiry()):
 			// The cluster is up, so the lease has expired there too, and a new token would come too late.

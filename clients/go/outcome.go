@@ -106,6 +106,9 @@ type leaseCall struct {
 	Retryable  *bool           `json:"retryable,omitempty"`
 	DelayMs    *int64          `json:"delay_ms,omitempty"`
 	DelayLimit *delayLimit     `json:"delay_limit,omitempty"`
+
+	Steps       []stepSpec `json:"steps,omitempty"`
+	FailedSteps []string   `json:"failed_steps,omitempty"`
 }
 
 type delayLimit struct {
@@ -124,11 +127,14 @@ func runHandler(ctx context.Context, handler HandlerFunc, task *RawTask, outcome
 		outcomes <- outcome
 	}()
 	result, err := handler(ctx, task)
+	outcome = handlerOutcome(ctx, result, err)
+}
+
+func handlerOutcome(ctx context.Context, result any, err error) leaseCall {
 	if err != nil && hasTimedOut(ctx) {
-		outcome = timeoutCall(ctx, err)
-	} else {
-		outcome = outcomeCall(ctx, result, err)
+		return timeoutCall(ctx, err)
 	}
+	return outcomeCall(ctx, result, err)
 }
 
 // hasTimedOut also looks at the clock, because a library that copies the deadline can fail just before the context ends.
@@ -193,8 +199,8 @@ func timeoutCall(ctx context.Context, err error) leaseCall {
 
 // isPermanent excludes the context's own error, which a handler can wrap by accident.
 func isPermanent(ctx context.Context, err error) bool {
-	var permanent *PermanentError
-	return errors.As(err, &permanent) && !errors.Is(err, ctx.Err()) && !errors.Is(err, context.Cause(ctx))
+	isMarked := errors.As(err, new(*PermanentError)) || errors.As(err, new(*StepError))
+	return isMarked && !errors.Is(err, ctx.Err()) && !errors.Is(err, context.Cause(ctx))
 }
 
 // delayMillis returns a pointer, because a delay of zero overrides the backoff and an absent delay doesn't.

@@ -48,6 +48,7 @@ type SubmitFunc func(ctx context.Context, batch *Batch) ([]SubmitResult, error)
 
 // A SubmitMiddleware wraps every submission, and runs in the caller's goroutine before any merging. A single job appears
 // as a batch of one. The middleware can change the batch, in which every [Spec.Meta] is a non-nil copy.
+// The children of a step appear as an atomic batch with empty results, because they are submitted later.
 type SubmitMiddleware func(next SubmitFunc) SubmitFunc
 
 // Submit creates one job. Prefer [Kind.Submit], which checks the payload type.

@@ -21,16 +21,17 @@ type Task[A any] struct {
 	Args A
 }
 
-// A RawTask is the part of a [Task] that doesn't depend on the payload type. The methods never block and are safe for
-// concurrent use. Their updates reach the cluster within about a second, and before the job's outcome.
+// A RawTask is the part of a [Task] that doesn't depend on the payload type. The methods are safe for concurrent use,
+// and only Inputs blocks. Updates reach the cluster within about a second, and before the job's outcome.
 type RawTask struct {
 	JobID int64
 	Kind  string
 	Queue string
-	// Attempt is 1 for the first run of a job. A snooze increments Attempt without using a retry.
+	// Attempt is 1 for the first run of a job. A snooze or a suspension increments Attempt without using a retry.
 	Attempt int
 	// Failures is the number of retries that the job has used, and Retries is the limit. If they are equal, a failure is
-	// permanent. Older nodes report neither, so both are then zero.
+	// permanent. Older nodes report neither, so both are then zero. Recording a [Step] resets the job's count, but
+	// doesn't change this field.
 	Failures, Retries int
 	// ScheduledAt is when the job was meant to start: its schedule's occurrence, its start time or its submission.
 	ScheduledAt time.Time
@@ -41,6 +42,7 @@ type RawTask struct {
 	Meta    map[string]any
 	RawArgs json.RawMessage
 
+	client     *Client
 	checkpoint json.RawMessage
 	// updated wakes the goroutine that holds the lease.
 	updated chan struct{}

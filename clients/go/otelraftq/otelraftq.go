@@ -68,7 +68,7 @@ func WorkerMiddleware(provider trace.TracerProvider) raftq.Middleware {
 
 			result, err := next(ctx, task)
 			var snooze *raftq.SnoozeError
-			if !errors.As(err, &snooze) {
+			if !errors.As(err, &snooze) && !errors.Is(err, raftq.ErrSuspended) {
 				recordError(span, err)
 			}
 			return result, err

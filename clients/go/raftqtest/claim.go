@@ -19,13 +19,13 @@ const (
 	stopTimeout  = "timeout"
 )
 
-var capabilities = object{"offers": true, "stop_requests": true, "release_causes": true}
+var capabilities = object{"offers": true, "stop_requests": true, "release_causes": true, "steps": true}
 
 type claim struct {
 	Worker          struct{ ID string }
 	Queues, Kinds   []string
 	Max             int
-	Start           bool
+	Start, Steps    bool
 	StartRerunnable bool  `json:"start_rerunnable"`
 	WaitMs          int64 `json:"wait_ms"`
 }
@@ -46,7 +46,8 @@ func (c *Cluster) poll(r *http.Request, request claim) any {
 			return true
 		}
 		grants = c.claim(request)
-		if draining && !slices.ContainsFunc(c.jobs, (*job).isClaimed) {
+		// A worker's first claim doesn't ask for jobs that have steps.
+		if draining && request.Steps && !slices.ContainsFunc(c.jobs, (*job).isClaimed) {
 			stopDrain()
 			return true
 		}
@@ -70,7 +71,7 @@ func (c *Cluster) withdrawOffers(r *http.Request, _ []byte) any {
 func (c *Cluster) claim(request claim) []object {
 	candidates := slices.DeleteFunc(slices.Clone(c.jobs), func(j *job) bool {
 		return c.statusOf(j) != raftq.StatusQueued || !slices.Contains(request.Queues, j.Queue) ||
-			!slices.Contains(request.Kinds, j.Kind)
+			!slices.Contains(request.Kinds, j.Kind) || len(j.steps) > 0 && !request.Steps
 	})
 	slices.SortStableFunc(candidates, func(a, b *job) int { return cmp.Compare(a.Priority, b.Priority) })
 	var grants []object
@@ -83,6 +84,7 @@ func (c *Cluster) claim(request claim) []object {
 			continue
 		}
 		c.recordClaim(j)
+		j.beginRun()
 		c.leases++
 		j.status, j.lease, j.worker = raftq.StatusReserved, c.leases, request.Worker.ID
 		if request.Start || request.StartRerunnable && j.isRerunnable() {
@@ -100,6 +102,9 @@ func (j *job) grant() object {
 	}
 	if j.GraceS != nil {
 		fields["grace_ms"] = secondsToMs(*j.GraceS)
+	}
+	if len(j.steps) > 0 {
+		fields["steps"] = j.replay()
 	}
 	op := object{"kind": j.Kind, "args": j.Args, "attempts": j.attempts}
 	if j.TimeoutS > 0 {

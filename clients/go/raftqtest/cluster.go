@@ -4,8 +4,9 @@
 //
 // A [Cluster] is a simplified cluster in memory, which needs no binary and has a clock that the test controls. It supports
 // queues, priorities, delays, retries, unique keys, conflict policies, concurrency and rate limits, groups, dependencies,
-// time limits and cancellation. As in a real cluster, a [raftq.Worker] never receives a job that requests resources. The
-// cluster enforces no size limits and never expires a lease, and it logs a warning about each option that it ignores.
+// workflows, time limits and cancellation. As in a real cluster, a [raftq.Worker] never receives a job that requests
+// resources. The cluster enforces no size limits and never expires a lease, and it logs a warning about each option that
+// it ignores.
 package raftqtest
 
 import (
@@ -109,9 +110,9 @@ func (c *Cluster) Drain(worker *raftq.Worker) {
 	}
 }
 
-// Advance moves the clock forward, so that delayed jobs become due and running jobs reach their time limits. A time limit
-// also expires in real time, because it is the deadline of the handler's context. Schedules run only through
-// [raftq.Client.RunSchedule].
+// Advance moves the clock forward, so that delayed jobs become due, sleeps end, waits for signals time out and running jobs
+// reach their time limits. A time limit also expires in real time, because it is the deadline of the handler's context.
+// Schedules run only through [raftq.Client.RunSchedule].
 func (c *Cluster) Advance(duration time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 
 type job struct {
 	spec
+	workflow
 	id int64
 	// status is StatusQueued for every waiting job. Cluster.statusOf tells delayed and blocked jobs apart.
 	status             raftq.Status
@@ -22,6 +23,8 @@ type job struct {
 	scheduledAt        time.Time
 	// onHold distinguishes the two reasons for StatusBuried.
 	onHold bool
+	// isOrphan marks a running child whose parent has ended. Such a job never runs again.
+	isOrphan bool
 
 	lease              int64
 	worker             string
@@ -67,13 +70,30 @@ func (c *Cluster) statusOf(j *job) raftq.Status {
 	switch {
 	case j.status != raftq.StatusQueued:
 		return j.status
-	case slices.ContainsFunc(j.prerequisites, func(p prerequisite) bool { return !p.isMet() }),
+	case j.isSuspended, slices.ContainsFunc(j.prerequisites, func(p prerequisite) bool { return !p.isMet() }),
 		slices.ContainsFunc(j.groupPrerequisites, func(p groupPrerequisite) bool { return !c.isGroupPrerequisiteMet(p) }):
 		return raftq.StatusBlocked
 	case j.dueAt.After(c.now):
 		return raftq.StatusDelayed
 	}
 	return raftq.StatusQueued
+}
+
+// settle applies the effects that jobs have on each other, until nothing changes.
+func (c *Cluster) settle() {
+	for changed := true; changed; {
+		changed = false
+		for _, j := range c.jobs {
+			if j.isOrphan && !j.isClaimed() {
+				j.isOrphan = false
+				cancel(nil, j)
+			}
+		}
+		c.failUnsatisfiable()
+		for _, j := range c.jobs {
+			changed = c.settleWaits(j) || changed
+		}
+	}
 }
 
 // failUnsatisfiable finishes the jobs whose prerequisites finished with another status. One pass is enough, because a job
@@ -105,11 +125,6 @@ func (c *Cluster) describe(j *job) object {
 	}
 }
 
-func (c *Cluster) wait(r *http.Request, j *job) any {
-	c.await(r.Context(), func() bool { return j.isFinished() || j.status == raftq.StatusBuried })
-	return object{"job": c.describe(j)}
-}
-
 func readLog(r *http.Request, j *job) any {
 	after, _ := strconv.Atoi(r.URL.Query().Get("after")) // The default is 0.
 	return object{"log": j.log[min(max(after, 0), len(j.log)):], "log_serial": len(j.log)}
@@ -130,6 +145,7 @@ func cancel(_ *http.Request, j *job) any {
 func (c *Cluster) retry(_ *http.Request, j *job) any {
 	if j.status != raftq.StatusSuccess && !j.isClaimed() {
 		j.status, j.dueAt, j.failures, j.onHold = raftq.StatusQueued, c.now, 0, false
+		j.reopenFailedSteps()
 	}
 	return object{}
 }

@@ -25,8 +25,10 @@ type leaseCall struct {
 	Result, Progress, Checkpoint json.RawMessage
 	Log                          []struct{ Text string }
 	Retryable                    *bool
-	FailReason                   string `json:"fail_reason"`
-	DelayMs                      *int64 `json:"delay_ms"`
+	Steps                        []stepSpec
+	FailedSteps                  []string `json:"failed_steps"`
+	FailReason                   string   `json:"fail_reason"`
+	DelayMs                      *int64   `json:"delay_ms"`
 	DelayLimit                   struct {
 		Name    string
 		DelayMs int64 `json:"delay_ms"`
@@ -45,8 +47,13 @@ func (c *Cluster) applyLeaseCalls(_ *http.Request, request leaseRequest) any {
 		if stop := c.stopOf(j); stop != "" {
 			results[index]["stop"], results[index]["cancel"] = stop, "term"
 		}
-		c.applyLeaseCall(j, call)
+		if call.Do != "record" && call.Do != "suspend" {
+			c.applyLeaseCall(j, call)
+		} else if failure := c.recordSteps(j, call); failure != nil {
+			results[index] = object{"ok": false, "error": failure}
+		}
 	}
+	c.settle()
 	return object{"results": results, "jobs": c.claim(request.Claim), "capabilities": capabilities}
 }
 
@@ -90,7 +97,7 @@ func (c *Cluster) release(j *job, call leaseCall) {
 
 func (c *Cluster) failAttempt(j *job, call leaseCall) {
 	j.failures++
-	j.failReason, j.error = call.FailReason, call.Error
+	j.failReason, j.error, j.failedSteps = call.FailReason, call.Error, call.FailedSteps
 	if c.stopOf(j) == stopTimeout {
 		j.failReason = "time"
 	}

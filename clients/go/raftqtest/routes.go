@@ -40,11 +40,14 @@ func (c *Cluster) newRoutes() *http.ServeMux {
 	routes := map[string]route{
 		"POST /v1/jobs":                    withBody(c.submitBatch),
 		"GET /v1/jobs/{id}":                c.withJob(func(_ *http.Request, j *job) any { return c.describe(j) }),
-		"GET /v1/jobs/{id}/wait":           c.withJob(c.wait),
+		"GET /v1/jobs":                     c.awaitJobs,
+		"GET /v1/jobs/{id}/inputs":         c.withJob(c.listInputs),
+		"POST /v1/jobs/{id}/signals":       withBody(c.sendSignal),
 		"GET /v1/jobs/{id}/log":            c.withJob(readLog),
 		"POST /v1/jobs/{id}/cancel":        c.withJob(cancel),
 		"POST /v1/jobs/{id}/kick":          c.withJob(c.retry),
 		"GET /v1/groups/{name}":            c.describeGroup,
+		"GET /v1/groups/{name}/results":    c.listGroupResults,
 		"POST /v1/claim":                   withBody(c.poll),
 		"POST /v1/leases":                  withBody(c.applyLeaseCalls),
 		"/v1/workers/{id}":                 func(*http.Request, []byte) any { return object{} },
@@ -56,15 +59,17 @@ func (c *Cluster) newRoutes() *http.ServeMux {
 		"POST /v1/schedules/{name}/run":    c.withSchedule(c.runSchedule),
 		"POST /v1/schedules/{name}/pause":  c.withSchedule(pauseSchedule),
 		"POST /v1/schedules/{name}/resume": c.withSchedule(resumeSchedule),
-		"/": func(r *http.Request, _ []byte) any {
-			return fail(raftq.ErrNotFound, "cannot serve %s %s: raftqtest lacks this route; use StartNode", r.Method, r.URL.Path)
-		},
+		"/":                                lacksRoute,
 	}
 	mux := http.NewServeMux()
 	for pattern, handle := range routes {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { c.serve(w, r, handle) })
 	}
 	return mux
+}
+
+func lacksRoute(r *http.Request, _ []byte) any {
+	return fail(raftq.ErrNotFound, "cannot serve %s %s: raftqtest lacks this route; use StartNode", r.Method, r.URL.Path)
 }
 
 func (c *Cluster) serve(w http.ResponseWriter, r *http.Request, handle route) {
@@ -103,21 +108,23 @@ func (c *Cluster) applyOnce(r *http.Request, body []byte, handle route) any {
 }
 
 func (c *Cluster) publishChange() {
-	c.failUnsatisfiable()
+	c.settle()
 	close(c.changed)
 	c.changed = make(chan struct{})
 }
 
 // await unlocks the cluster until ready returns true or the long poll expires.
-func (c *Cluster) await(ctx context.Context, ready func() bool) {
-	ctx, cancel := context.WithTimeout(ctx, pollDuration)
+func (c *Cluster) await(ctx context.Context, ready func() bool) { c.awaitFor(ctx, pollDuration, ready) }
+
+func (c *Cluster) awaitFor(ctx context.Context, duration time.Duration, ready func() bool) {
+	expiry, cancel := context.WithTimeout(ctx, duration)
 	defer cancel()
-	for ctx.Err() == nil && !ready() {
+	for ctx.Err() == nil && !ready() && expiry.Err() == nil {
 		changed := c.changed
 		c.mu.Unlock()
 		select {
 		case <-changed:
-		case <-ctx.Done():
+		case <-expiry.Done():
 		}
 		c.mu.Lock()
 	}

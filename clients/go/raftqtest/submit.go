@@ -86,12 +86,9 @@ func (d *dependency) UnmarshalJSON(data []byte) error {
 }
 
 func (c *Cluster) submitBatch(_ *http.Request, b batch) any {
-	jobsBefore, limitsBefore := len(c.jobs), maps.Clone(c.limits)
-	var statesBefore []job
+	var rollBack func()
 	if b.Atomic {
-		for _, j := range c.jobs {
-			statesBefore = append(statesBefore, *j)
-		}
+		rollBack = c.savepoint()
 	}
 	policy := raftq.ConflictKeep
 	if b.Once {
@@ -110,10 +107,7 @@ func (c *Cluster) submitBatch(_ *http.Request, b batch) any {
 		}
 	}
 	if b.Atomic && slices.Contains(earlier, nil) {
-		c.jobs, c.limits = c.jobs[:jobsBefore], limitsBefore
-		for index, state := range statesBefore {
-			*c.jobs[index] = state
-		}
+		rollBack()
 		for index, j := range earlier {
 			if j != nil {
 				results[index] = object{"ok": false, "error": fail(raftq.ErrAborted, "cannot submit the job: another job was rejected")}
@@ -121,6 +115,20 @@ func (c *Cluster) submitBatch(_ *http.Request, b batch) any {
 		}
 	}
 	return object{"results": results}
+}
+
+// savepoint returns a function that undoes all later submissions.
+func (c *Cluster) savepoint() (rollBack func()) {
+	limits, states := maps.Clone(c.limits), make([]job, len(c.jobs))
+	for index, j := range c.jobs {
+		states[index] = *j
+	}
+	return func() {
+		c.jobs, c.limits = c.jobs[:len(states)], limits
+		for index, state := range states {
+			*c.jobs[index] = state
+		}
+	}
 }
 
 func (c *Cluster) submit(s spec, defaultPolicy raftq.ConflictPolicy, earlier []*job) (*job, raftq.SubmitOutcome, *apiError) {
@@ -176,7 +184,11 @@ func (c *Cluster) resolveConflict(holder *job, s spec) raftq.SubmitOutcome {
 		return raftq.OutcomeReplaced
 	case s.OnConflict != raftq.ConflictKeep && holder.awaitsRetry():
 		holder.status, holder.failures = raftq.StatusQueued, 0
-		c.setSpec(holder, s)
+		holder.reopenFailedSteps()
+		// The stored steps belong to the original payload.
+		if len(holder.steps) == 0 {
+			c.setSpec(holder, s)
+		}
 		return raftq.OutcomeRetried
 	}
 	return raftq.OutcomeExisting

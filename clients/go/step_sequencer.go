@@ -1,0 +1,128 @@
+package raftq
+
+import (
+	"bytes"
+	"runtime"
+	"slices"
+	"sort"
+	"strconv"
+	"time"
+)
+
+// Go cannot tell whether a handler's goroutines are all blocked, so the sequencer waits until they have been quiet for a
+// while. It counts ticks instead of reading the clock, so that a stalled process doesn't use up a period.
+const (
+	tickInterval = time.Millisecond
+	// sequentialQuietTicks applies while only the handler's own goroutine has called steps.
+	sequentialQuietTicks = 2
+	concurrentQuietTicks = 100
+	// maxHandoffTicks is how long a goroutine has to act on an outcome before another goroutine receives the next one. The
+	// pause shrinks to one tick in a run with many handoffs.
+	maxHandoffTicks = 10
+)
+
+// A stepSequencer lets steps return one at a time, in the order of their commits. The run's mutex guards it.
+type stepSequencer struct {
+	handler      goroutineID
+	isConcurrent bool
+	// queue holds the calls that wait for their turn, by position.
+	queue []*stepCall
+	// replayed has an entry for each outcome of earlier runs, which is true once the outcome was delivered.
+	replayed []bool
+	// next is the position of the outcome that the replay expects.
+	next int
+	// isLive means that the replay has nothing to deliver before a new step.
+	isLive bool
+
+	isDelivering           bool
+	lastReceiver           goroutineID
+	handoffs, handoffTicks int
+	// quietTicks restarts at every event, and ticksSinceCall only when the handler calls a step.
+	quietTicks, ticksSinceCall int
+}
+
+// A goroutineID tells a handler's sequential steps from its concurrent ones. A context can't, because goroutines share it.
+type goroutineID uint64
+
+func currentGoroutine() goroutineID {
+	var buffer [32]byte
+	header := bytes.TrimPrefix(buffer[:runtime.Stack(buffer[:], false)], []byte("goroutine "))
+	digits, _, _ := bytes.Cut(header, []byte(" "))
+	id, _ := strconv.ParseUint(string(digits), 10, 64) // Every Go release has started a stack trace with the ID.
+	return goroutineID(id)
+}
+
+func (s *stepSequencer) noteCall(caller goroutineID) {
+	s.isConcurrent = s.isConcurrent || caller != s.handler
+	s.quietTicks, s.ticksSinceCall = 0, 0
+	if caller == s.lastReceiver {
+		s.handoffTicks = 0
+	}
+}
+
+func (s *stepSequencer) noteActivity() { s.quietTicks = 0 }
+
+// noteDelivery starts the pause only once the receiver is running, however long the scheduler took to wake it.
+func (s *stepSequencer) noteDelivery(receiver goroutineID) {
+	if receiver != s.lastReceiver {
+		s.handoffs++
+	}
+	s.isDelivering, s.lastReceiver, s.quietTicks = false, receiver, 0
+	s.handoffTicks = max(maxHandoffTicks-s.handoffs/4, 1)
+}
+
+func (s *stepSequencer) tick() {
+	s.quietTicks++
+	s.ticksSinceCall++
+	s.handoffTicks = max(s.handoffTicks-1, 0)
+}
+
+func (s *stepSequencer) quietPeriod() int {
+	if s.isConcurrent {
+		return concurrentQuietTicks
+	}
+	return sequentialQuietTicks
+}
+
+func (s *stepSequencer) isIdle() bool { return len(s.queue) == 0 && !s.isDelivering }
+
+// position puts a step that has yet to start directly after the replayed outcomes.
+func (s *stepSequencer) position(c *stepCall) int {
+	if c.stored == nil {
+		return len(s.replayed)
+	}
+	return c.stored.position
+}
+
+func (s *stepSequencer) add(c *stepCall) {
+	index := sort.Search(len(s.queue), func(index int) bool { return s.position(s.queue[index]) > s.position(c) })
+	s.queue = slices.Insert(s.queue, index, c)
+}
+
+// dispatch wakes the calls whose turn has come.
+func (s *stepSequencer) dispatch() {
+	for len(s.queue) > 0 && !s.isDelivering && s.handoffTicks == 0 && s.isDue(s.queue[0]) {
+		c := s.queue[0]
+		s.queue = s.queue[1:]
+		position := s.position(c)
+		if s.isLive = position >= len(s.replayed); !s.isLive {
+			s.replayed[position] = true
+			s.next = position + 1
+		}
+		s.isDelivering = c.stored != nil
+		notify(c.turn)
+	}
+}
+
+func (s *stepSequencer) isDue(c *stepCall) bool {
+	// A step that is called after a failure keeps a retry from reopening that failure, so its siblings must arrive first.
+	if s.isConcurrent && c.stored.hasFailed() && s.ticksSinceCall < concurrentQuietTicks {
+		return false
+	}
+	for s.next < len(s.replayed) && s.replayed[s.next] {
+		s.next++
+	}
+	position := min(s.position(c), len(s.replayed))
+	// An earlier outcome might never be requested, because a deploy can remove or reorder steps.
+	return position <= s.next || s.isLive && position == len(s.replayed) || s.quietTicks >= s.quietPeriod()
+}

@@ -1,0 +1,334 @@
+package raftq_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"raftq.invalid/raftq"
+	"raftq.invalid/raftq/raftqtest"
+)
+
+var flow = raftq.NewKind[string, string]("flow", raftq.Backoff(0, time.Millisecond))
+
+type flowHandler = func(ctx context.Context, task *raftq.Task[string]) (string, error)
+
+// A stepLog lists the step functions that have run.
+type stepLog struct {
+	mu    sync.Mutex
+	names []string
+}
+
+// step runs a step that returns its name and err.
+func (l *stepLog) step(ctx context.Context, name string, err error) (string, error) {
+	return raftq.Step(ctx, name, func(context.Context) (string, error) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.names = append(l.names, name)
+		return name, err
+	})
+}
+
+func (l *stepLog) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Join(l.names, " ")
+}
+
+// workOnFlows runs flows and their children in a single slot.
+func (e environment) workOnFlows(handler flowHandler) (stop func()) {
+	e.awaitFeatures()
+	worker := e.newWorker(raftq.WorkerConfig{Slots: 1, GracePeriod: -1, StopTimeout: patience})
+	flow.Handle(worker, handler)
+	echo.Handle(worker, failOnEmpty)
+	return e.run(worker)
+}
+
+func (e environment) submitFlow(args string, options ...raftq.Option) *raftq.Job[string] {
+	return must(flow.Submit(e.ctx, e.client, args, append(options, raftq.Queue(e.queue))...))
+}
+
+func (e environment) awaitStatus(id int64, status raftq.Status) {
+	e.Helper()
+	eventually(e.T, func() bool { return must(e.client.JobInfo(e.ctx, id)).Status == status })
+}
+
+func (e environment) signal(job *raftq.Job[string], name string, value any) {
+	e.Helper()
+	assertIs(e.T, job.SendSignal(e.ctx, raftq.Signal{Name: name, Value: value}), nil)
+}
+
+func waitFor(ctx context.Context, name string) error {
+	_, err := raftq.WaitFor[any](ctx, name, raftq.WaitOptions{})
+	return err
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+func TestWorkflow_EveryTypeOfStep_RunsOnceInOneSlot(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		var log stepLog
+		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+			// Ignoring the errors must change nothing.
+			defer log.step(ctx, "deferred", nil)
+			first, _ := log.step(ctx, "first", nil)
+			none, _ := raftq.All[string](ctx, "none")
+			both, _ := raftq.All(ctx, "both", echo.Child("a", raftq.Queue(e.queue), raftq.Priority(1)), echo.Child("b", raftq.Queue(e.queue)))
+			one, _ := echo.Call(ctx, "one", "c", raftq.Queue(e.queue))
+			_ = raftq.Sleep(ctx, "nap", time.Millisecond)
+			early, _ := raftq.WaitFor[int](ctx, "early", raftq.WaitOptions{Signal: "vote"})
+			late, _ := raftq.WaitFor[int](ctx, "late", raftq.WaitOptions{Signal: "vote", Timeout: time.Hour})
+			decoded, _ := raftq.Step(ctx, "decoded", func(context.Context) (any, error) { return 1, nil })
+			return fmt.Sprintf("%v %T", []any{first, none, both, one, early, late}, decoded), nil
+		})
+		job := e.submitFlow("", raftq.AtMostOnce())
+		for range 2 {
+			assertIs(e.T, job.SendSignal(e.ctx, raftq.Signal{Name: "vote", Value: 1, Key: "once"}), nil)
+		}
+		e.signal(job, "vote", 2)
+		eventually(e.T, func() bool {
+			e.advance(time.Millisecond)
+			return must(job.Info(e.ctx)).Status == raftq.StatusSuccess
+		})
+		assertEqual(e.T, must(job.Wait(e.ctx)), "[first [] [a b] c 1 2] json.Number")
+		assertEqual(e.T, log.String(), "first deferred")
+		assertIs(e.T, job.SendSignal(e.ctx, raftq.Signal{Name: "vote"}), raftq.ErrFinished)
+	})
+}
+
+func TestStep_Errors_UseRetriesThatEachRecordResets(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		var log stepLog
+		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+			_, flaky := log.step(ctx, "a", errors.New("down"))
+			_, _ = log.step(ctx, "b", errors.New("down"))
+			_, _ = log.step(ctx, "c", raftq.Permanent(errors.New("declined")))
+			_, timeout := raftq.WaitFor[int](ctx, "wait", raftq.WaitOptions{Timeout: -1})
+			return fmt.Sprint(flaky, "; ", timeout), nil
+		})
+		job := e.submitFlow("", raftq.Retries(1))
+		eventually(e.T, func() bool {
+			e.advance(time.Second)
+			return must(job.Info(e.ctx)).Status == raftq.StatusSuccess
+		})
+		assertEqual(e.T, must(job.Wait(e.ctx)), `raftq: step "a" failed: down; raftq: step "wait" timed out`)
+		assertEqual(e.T, log.String(), "a a b b c")
+	})
+}
+
+func TestRetry_FailedStep_ContinuesUnlessAnotherStepFollowed(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		var log stepLog
+		e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+			_, _ = log.step(ctx, "reserve", nil)
+			_, err := log.step(ctx, "pay", raftq.Permanent(errors.New("declined")))
+			if task.Args == "refund" {
+				_, _ = log.step(ctx, "refund", nil)
+			}
+			return "", fmt.Errorf("order: %w", err)
+		})
+		for _, args := range []string{"plain", "refund"} {
+			job := e.submitFlow(args, raftq.Retries(5))
+			assertContains(e.T, e.awaitFailure(job).Message, "declined")
+			assertIs(e.T, e.client.Retry(e.ctx, job.ID), nil)
+			e.awaitFailure(job)
+			assertEqual(e.T, must(job.Info(e.ctx)).Attempts, 2)
+		}
+		assertEqual(e.T, log.String(), "reserve pay pay reserve pay refund")
+	})
+}
+
+func TestAll_FailedChild_ExposesEveryOutcomeAndIsRetriedWithItsParent(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		failures := make(chan *raftq.StepError, 2)
+		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+			_, err := raftq.All(ctx, "both", echo.Child("a", raftq.Queue(e.queue)), echo.Child("", raftq.Queue(e.queue)))
+			var failure *raftq.StepError
+			if errors.As(err, &failure) {
+				failures <- failure
+			}
+			return "", err
+		})
+		job := e.submitFlow("")
+		assertContains(e.T, e.awaitFailure(job).Message, "1 of 2 children did not succeed")
+		children := receive(e.T, failures).Children
+		assertEqual(e.T, must(raftq.DecodeResults[string](children[:1])), []string{"a"})
+		assertEqual(e.T, []any{children[1].Status, children[1].Message}, []any{raftq.StatusError, "empty"})
+
+		assertIs(e.T, e.client.Retry(e.ctx, job.ID), nil)
+		assertEqual(e.T, receive(e.T, failures).Children, children)
+		for index, child := range children {
+			assertEqual(e.T, must(e.client.JobInfo(e.ctx, child.JobID)).Attempts, index+1)
+		}
+	})
+}
+
+func TestWorkflow_Misuse_FailsPermanentlyEvenIfIgnored(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		var log stepLog
+		nest := func(ctx context.Context, inner func(context.Context) error) {
+			_, _ = raftq.Step(ctx, "outer", func(ctx context.Context) (int, error) { return 0, inner(ctx) })
+		}
+		cases := map[string]func(ctx context.Context, attempt int){
+			"twice in one run": func(ctx context.Context, _ int) { _, _ = raftq.All[int](ctx, "a"); _ = waitFor(ctx, "a") },
+			"printable text":   func(ctx context.Context, _ int) { _, _ = log.step(ctx, "", nil) },
+			`"own" inside`: func(ctx context.Context, _ int) {
+				nest(ctx, func(ctx context.Context) error { return <-inBackground(func() error { return waitFor(ctx, "own") }) })
+			},
+			`"captured" inside`: func(ctx context.Context, _ int) {
+				nest(ctx, func(context.Context) error { return waitFor(ctx, "captured") })
+			},
+			"cannot encode": func(ctx context.Context, _ int) {
+				_, _ = raftq.Step(ctx, "a", func(context.Context) (float64, error) { return math.NaN(), nil })
+			},
+			"the limit is": func(ctx context.Context, _ int) {
+				_, _ = raftq.Step(ctx, "a", func(context.Context) ([]byte, error) { return make([]byte, 2<<20), nil })
+			},
+			"cannot decode": func(ctx context.Context, _ int) {
+				_, _ = raftq.All(ctx, "a", raftq.Child[int]{Spec: echo.Spec("text", raftq.Queue(e.queue))})
+			},
+			"type changed": func(ctx context.Context, attempt int) {
+				if attempt == 1 {
+					_ = raftq.Sleep(ctx, "a", 0)
+				}
+				_ = waitFor(ctx, "a")
+			},
+			"from 1 to 0": func(ctx context.Context, attempt int) {
+				_, _ = raftq.All(ctx, "a", []raftq.Child[string]{echo.Child("a", raftq.Queue(e.queue))}[attempt-1:]...)
+			},
+			`record step "cycle"`: func(ctx context.Context, _ int) {
+				_, _ = echo.Call(ctx, "cycle", "a", raftq.Unique(`record step "cycle"`))
+			},
+			`record step "orphan"`: func(ctx context.Context, _ int) { _, _ = echo.Call(ctx, "orphan", "a", raftq.After(1<<40)) },
+		}
+		e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+			cases[task.Args](ctx, task.Attempt)
+			_, _ = log.step(ctx, "afterward", nil)
+			return "ignored", nil
+		})
+		for message := range cases {
+			job := e.submitFlow(message, raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour), raftq.Unique(message))
+			assertContains(e.T, e.awaitFailure(job).Message, message)
+		}
+		assertEqual(e.T, log.String(), "")
+		assertIs(e.T, waitFor(e.ctx, "outside"), raftq.ErrInvalid)
+	})
+}
+
+func TestStep_SnoozeShutdownOrTimeLimit_IsNotRecorded(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		started := make(chan struct{}, 1)
+		var isRepaired atomic.Bool
+		handler := func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+			result, _ := raftq.Step(ctx, "work", func(ctx context.Context) (string, error) {
+				if task.Attempt == 1 {
+					return "", raftq.Snooze(0)
+				} else if isRepaired.Load() {
+					return "done", nil
+				}
+				raftq.Notify(started)
+				<-ctx.Done()
+				return "", errors.New("broken pipe")
+			})
+			return result, nil
+		}
+		stop := e.workOnFlows(handler)
+		limited := e.submitFlow("", raftq.TimeLimit(time.Second), raftq.GracePeriod(time.Hour))
+		assertEqual(e.T, e.awaitFailure(limited).Reason, "time")
+		select {
+		case <-started:
+		default: // On a slow machine, the limit expires before the step starts.
+		}
+		interrupted := e.submitFlow("")
+		receive(e.T, started)
+		stop()
+		isRepaired.Store(true)
+		e.workOnFlows(handler)
+		assertEqual(e.T, must(interrupted.Wait(e.ctx)), "done")
+	})
+}
+
+func TestCancel_SuspendedParent_CancelsItsChildren(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+			return echo.Call(ctx, "child", "a", raftq.Queue("unserved"))
+		})
+		job := e.submitFlow("")
+		e.awaitStatus(job.ID, raftq.StatusBlocked)
+		assertIs(e.T, job.Cancel(e.ctx), nil)
+		assertEqual(e.T, e.awaitFailure(echo.Job(e.client, job.ID+1)).Status, raftq.StatusCanceled)
+	})
+}
+
+func TestReplay_StepsBeyondTheGrant_AreReadInPages(t *testing.T) {
+	t.Parallel()
+	e := onNode(t)
+	large := strings.Repeat("x", 100<<10)
+	var calls atomic.Int32
+	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		text, _ := raftq.Step(ctx, "large", func(context.Context) (string, error) { calls.Add(1); return large, nil })
+		return echo.Call(ctx, "child", text, raftq.Queue(e.queue))
+	})
+	assertEqual(t, must(e.submitFlow("").Wait(e.ctx)) == large, true)
+	assertEqual(t, calls.Load(), 1)
+}
+
+func TestSuspend_Rejected_EndsTheAttemptAccordingToTheCode(t *testing.T) {
+	for code, want := range map[string]raftq.Status{
+		"queue_full": raftq.StatusDelayed, "busy": raftq.StatusDelayed, "forbidden": raftq.StatusBuried, "too_large": raftq.StatusBuried,
+	} {
+		t.Run(code, func(t *testing.T) {
+			e, _ := intercepted(t, func(r sentRequest) *http.Response {
+				if !strings.Contains(r.body, `"do":"suspend"`) {
+					return nil
+				}
+				return respond(http.StatusOK, fmt.Sprintf(`{"results": [{"error": {"code": %q, "message": "injected"}}]}`, code))
+			})
+			e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) { return echo.Call(ctx, "child", "a") })
+			job := e.submitFlow("", raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour))
+			e.awaitStatus(job.ID, want)
+			assertContains(t, must(job.Info(e.ctx)).Error, "injected")
+		})
+	}
+}
+
+func TestStep_ClusterWithoutWorkflows_FailsWithAHint(t *testing.T) {
+	var cluster *raftqtest.Cluster
+	var e environment
+	e, cluster = intercepted(t, func(r sentRequest) *http.Response {
+		if r.URL.Path != "/v1/claim" && r.URL.Path != "/v1/leases" {
+			return nil
+		}
+		assertEqual(t, strings.Contains(r.body, `"steps"`), false)
+		var fields map[string]json.RawMessage
+		assertIs(t, json.NewDecoder(must(cluster.Config().Transport.RoundTrip(r.Request)).Body).Decode(&fields), nil)
+		fields["capabilities"] = json.RawMessage(`{"offers": true}`)
+		return respond(http.StatusOK, string(must(json.Marshal(fields))))
+	})
+	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) { return "", waitFor(ctx, "a") })
+	assertContains(t, e.awaitFailure(e.submitFlow("")).Message, "feature level 12")
+}
+
+func TestAll_SubmitMiddleware_ChangesTheChildren(t *testing.T) {
+	cluster := raftqtest.New(t)
+	client := cluster.Client(func(next raftq.SubmitFunc) raftq.SubmitFunc {
+		return func(ctx context.Context, batch *raftq.Batch) ([]raftq.SubmitResult, error) {
+			batch.Jobs[0].Meta["trace"] = "t"
+			return next(ctx, batch)
+		}
+	})
+	worker := raftq.NewWorker(client, raftq.WorkerConfig{})
+	flow.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) { return echo.Call(ctx, "child", "a") })
+	must(flow.Submit(context.Background(), client, "", raftq.Tenant("acme")))
+	cluster.Drain(worker)
+	child := raftqtest.Jobs(cluster, echo)[0]
+	assertEqual(t, []any{child.Meta["trace"], child.Tenant}, []any{"t", "acme"})
+}
