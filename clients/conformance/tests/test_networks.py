@@ -84,7 +84,7 @@ def test_wait_with_gateway_errors_beyond_call_deadline_continues(scenario: Scena
     waiting = driver.send("wait", job=job, timeout_ms=int(PATIENCE_S * 1000))
     # A wait begins with a request that returns at once, and a client may give up on an address that has never responded.
     version = scenario.cluster.request("GET", f"/v1/jobs/{job}")["version"]
-    until("a long poll", lambda: scenario.proxy.requests(lambda request: request.query.get("since") == str(version)))
+    until("a long poll", lambda: scenario.proxy.requests(lambda r: r.query.get("since") == str(version) or "wait_ms" in r.query))
 
     statuses = itertools.cycle((502, 503, 504))
     outage = scenario.proxy.intercept(bool, lambda _request, _forward: Response.foreign(next(statuses)))
