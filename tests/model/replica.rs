@@ -24,6 +24,8 @@ use crate::{
 
 /// The last level of the previous scheduler, from which tests upgrade.
 pub const PREVIOUS_SCHEDULER_LEVEL: FeatureLevel = FeatureLevel(10);
+/// The level at which groups have totals instead of batches.
+pub const GROUP_TOTALS_LEVEL: FeatureLevel = FeatureLevel(11);
 /// How many of the most recent entries are printed if a test fails.
 const TRACE_ENTRIES: usize = 40;
 /// More consecutive ticks than this mean that a deadline never clears, which would flood the log.

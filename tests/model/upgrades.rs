@@ -17,7 +17,7 @@ use crate::{
     log::success,
     long_logs::log,
     random::for_each_seed,
-    replica::{PREVIOUS_SCHEDULER_LEVEL, Replica},
+    replica::{GROUP_TOTALS_LEVEL, PREVIOUS_SCHEDULER_LEVEL, Replica},
 };
 
 const ENTRIES: usize = 250;
@@ -50,7 +50,8 @@ impl RandomRun {
 
     /// Applies the log of a seed and returns its entries. With an odd seed, the level rises in the middle of the log.
     pub fn complete(seed: u64, entries: usize) -> (Self, Vec<LogStep>) {
-        let first_level = if seed.is_multiple_of(2) { FeatureLevel::NEWEST } else { PREVIOUS_SCHEDULER_LEVEL };
+        let levels = [FeatureLevel::NEWEST, PREVIOUS_SCHEDULER_LEVEL, FeatureLevel::NEWEST, GROUP_TOTALS_LEVEL];
+        let first_level = levels[(seed % 4) as usize];
         let (mut run, mut applied) = (Self::at(first_level), Vec::new());
         for (number, entry) in log(seed, entries).iter().enumerate() {
             if number == entries / 2 {

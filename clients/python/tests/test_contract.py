@@ -246,6 +246,8 @@ def operate(contract: Contract) -> None:
     ask("listGroups", limit=0, expect=400)
     ask("showGroup", "sweep")
     ask("showGroup", "unknown", expect=404)
+    ask("resetGroup", "sweep")
+    ask("resetGroup", "unknown", expect=404)
     ask("setQueue", "sweep", body={"fair": True})
     ask("setLimit", "smtp", body={"rate": "100/m", "delay_ms": 1000})
     ask("removeWorker", "another")

@@ -70,7 +70,7 @@ pub use messages::cluster_status::{
 };
 pub use messages::demand::{DemandAnswer, DemandView};
 pub use messages::failures::{FailureGroupView, FailureSelector, FailuresResponse};
-pub use messages::groups::{GroupCountsView, GroupListResponse, GroupView};
+pub use messages::groups::{GroupCountsView, GroupListResponse, GroupResetResponse, GroupView};
 pub use messages::health::{HealthLevel, HealthProblemView, HealthResponse, LivenessResponse, ReadinessResponse};
 pub use messages::job::{Blocker, JobDoc, JobParts, last_line};
 pub use messages::job_actions::{

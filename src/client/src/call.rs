@@ -56,6 +56,7 @@ pub struct Call {
     /// Sent as a header that only the node which handles the call needs.
     output_bytes: Option<String>,
     keeps_jobs: bool,
+    parent_job: Option<u64>,
     time_zone: Option<String>,
     range: Option<String>,
     pub(super) media_type: &'static str,
@@ -86,6 +87,7 @@ impl Call {
             is_persistent: false,
             output_bytes: None,
             keeps_jobs: false,
+            parent_job: None,
             time_zone: None,
             range: None,
             media_type: "application/json",
@@ -150,6 +152,11 @@ impl Call {
     /// Retries on other nodes if a node does not know the path, because some nodes are older during an upgrade.
     pub fn of_new_versions(self) -> Self {
         Self { is_new: true, ..self }
+    }
+
+    /// Names the running job that sends this submission, so that the callbacks of its batch wait for the new members.
+    pub fn sent_by_job(self, id: Option<u64>) -> Self {
+        Self { parent_job: id, ..self }
     }
 
     /// Sets the user's time zone, for times such as `yesterday` in a filter.
@@ -239,6 +246,9 @@ impl Call {
         }
         if self.keeps_jobs {
             request = request.header("raftq-keep-jobs", "true");
+        }
+        if let Some(id) = self.parent_job {
+            request = request.header("raftq-parent-job", id);
         }
         if let Some(name) = &self.time_zone {
             request = request.header("raftq-time-zone", name);

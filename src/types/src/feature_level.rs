@@ -258,6 +258,8 @@ rules! {
         instances,
         /// Jobs record steps, suspend themselves and receive signals ([`crate::workflow`]).
         workflows,
+        /// A group's outcome belongs to a stored batch of one user, which deleting its jobs does not change.
+        batches,
     }
 }
 

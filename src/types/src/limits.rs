@@ -87,6 +87,10 @@ pub const TOKENS_MAX: usize = 10_000;
 pub const LIMIT_GROUPS_MAX: usize = 10_000;
 /// A group is idle this long before the next submission restarts its counts, so a nightly batch can reuse its name.
 pub const GROUP_IDLE_MS: u64 = 6 * 3_600_000;
+/// How long a batch with failures is retained after its last job finished, if all of its jobs were deleted.
+pub const FAILED_BATCH_KEPT_MS: u64 = 30 * 86_400_000;
+/// The number of batches that a job can inherit from its ancestors.
+pub const INHERITED_BATCHES_MAX: usize = 2 * GROUPS_MAX;
 /// Each pattern is compared with the queue of every job that the token's requests reference.
 pub const TOKEN_QUEUES_MAX: usize = 100;
 /// More frequent work belongs in a loop inside a worker.

@@ -72,8 +72,28 @@ fn wait_for_group_after_cancel_fails_and_reports_totals() {
     let wait = typed(&cluster, "raftq wait -g night");
     assert!(wait.code == 1 && wait.stderr.contains("3 jobs: 2 succeeded, 1 canceled"), "{}", wait.stderr);
 
-    succeed(&cluster, "raftq delete 1");
-    succeed(&cluster, "raftq wait -g night");
+    assert_eq!(typed(&cluster, "raftq delete 1 && raftq wait -g night").code, 1);
+    succeed(&cluster, "raftq groups night --reset && raftq submit -g night -- true && raftq wait -g night");
+    assert_ne!(typed(&cluster, "raftq groups nihgt --reset").code, 0);
+}
+
+#[test]
+fn submit_after_cancel_of_whole_group_starts_new_batch() {
+    let cluster = newest_cluster();
+    succeed(&cluster, "raftq submit -g s -q idle --array 1-2 -- true && raftq cancel -g s");
+    succeed(&cluster, "raftq submit -g s --array 1-2 -- true && raftq submit -d group:s:success --wait -- true");
+    assert!(succeed(&cluster, "raftq groups s").starts_with("s\t2\t"));
+}
+
+#[test]
+fn submit_member_from_running_member_is_awaited_until_its_rerun_succeeds() {
+    let cluster = newest_cluster();
+    let crawl = format!("{} submit -g crawl -- test -e fixed", env!("CARGO_BIN_EXE_raftq"));
+    succeed(&cluster, &format!("raftq submit -g crawl --delay 1d -- {crawl}"));
+    succeed(&cluster, "raftq submit -d group:crawl:success -- true && raftq submit -d group:crawl:error -- true");
+    succeed(&cluster, "raftq retry 1 && raftq wait 3");
+    assert_eq!(statuses(&cluster).split_whitespace().collect::<Vec<_>>(), ["success", "blocked", "success", "buried"]);
+    succeed(&cluster, "touch fixed && raftq rerun 4 && raftq wait 2 && raftq wait -g crawl");
 }
 
 #[test]

@@ -576,7 +576,9 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
         "it is set aside"
     );
     assert_eq!(
-        typed(&cluster, "raftq delete 1 >&2; raftq wait -g p >&2 && raftq wait 4 >&2; cat ran").stdout,
+        typed(&cluster, "raftq delete 1 >&2; raftq wait -g p >&2; raftq wait 4 >&2; cat ran").stdout,
         "part\nmerge\n"
     );
+    let again = format!("raftq groups p --reset; {}; raftq wait -g p", list("echo part >> ran"));
+    assert_eq!(typed(&cluster, &again).code, 0);
 }

@@ -149,16 +149,10 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
     rows.extend(ended.into_iter().map(|(key, bits)| (key, ExpectedRow::Exactly(Row::Count(bits)))));
 }
 
-/// Expects the live jobs of each group, with 64 IDs per row, and the totals of its finished jobs.
+/// Expects the live jobs of each group, with 64 IDs per row, and its current batch.
 fn expect_groups(rows: &mut Expected<'_>, model: &Model) {
-    for (group, batch) in &model.batches {
-        let mut by_queue: BTreeMap<Arc<str>, BTreeMap<Status, u64>> = BTreeMap::new();
-        for (id, status) in &batch.finished {
-            *by_queue.entry(model.jobs[id].spec.queue.clone()).or_default().entry(*status).or_default() += 1;
-        }
-        let by_queue = by_queue.into_iter().map(|(queue, counts)| (queue, as_ends(&counts))).collect();
-        rows.insert(RowKey::GroupTotals(group.clone()), ExpectedRow::GroupTotals(by_queue));
-    }
+    let current = model.batches.current.keys().map(|group| RowKey::CurrentBatch(group.clone(), "".into()));
+    rows.extend(current.map(|key| (key, ExpectedRow::Present)));
     let mut members: BTreeMap<RowKey, u64> = BTreeMap::new();
     for job in model.live() {
         for group in &job.spec.groups {

@@ -11,6 +11,7 @@ use raftq_types::{
 };
 
 use super::{
+    batches::same_batches,
     compare::{adopt_jitter, plain, same_jobs, same_stop_requests},
     effects::same_effects,
     rows::same_rows,
@@ -177,6 +178,7 @@ impl Pair {
         adopt_jitter(&mut self.model, &self.core);
         same_jobs(&self.model, &self.store)?;
         same_views(&self.model, &self.core)?;
+        same_batches(&self.model, &self.core, &self.store)?;
         same_stop_requests(&self.model, &self.core)?;
         same_rows(&self.model, &self.store)?;
         self.check_invariants()?;

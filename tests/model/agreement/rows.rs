@@ -1,6 +1,6 @@
 //! Compares the stored rows with the rows that the model expects, and rejects both missing and extra rows.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use raftq_core::rows::{KeyNameRecord, Row, RowKey, StoredResponse};
 use raftq_types::{
@@ -8,7 +8,6 @@ use raftq_types::{
     ids::ClusterMs,
     job::{Attempt, LogLine, OpResult, Reason, Spec},
     settings::{ClusterPolicy, Pool},
-    totals::Ends,
 };
 
 use super::{
@@ -40,7 +39,6 @@ pub enum ExpectedRow<'a> {
     Log(&'a LogLine),
     Reason(&'a Reason),
     Name(&'a Name),
-    GroupTotals(BTreeMap<Arc<str>, Ends>),
     Answer(u64, u128, &'a CommandResponse),
 }
 
@@ -72,10 +70,18 @@ fn as_ordinary(key: &RowKey, row: &Row) -> Option<[(RowKey, Row); 2]> {
 }
 
 /// A name's ring buffer retains expired responses until their slots are reused. Notices are compared with the core's
-/// state instead, ignoring the numbers in their keys.
+/// state instead, ignoring the numbers in their keys, and batches are compared by their counts.
 fn may_be_left(model: &Model, key: &RowKey, row: &Row) -> bool {
-    if matches!(key, RowKey::Notice(_)) {
-        return true;
+    match key {
+        RowKey::Memberships(id) | RowKey::AwaitedBatches(id) => return model.jobs.contains_key(id),
+        RowKey::Notice(_)
+        | RowKey::Batch(_)
+        | RowKey::BatchSpan(_)
+        | RowKey::BatchFailure(..)
+        | RowKey::FailedKey(..)
+        | RowKey::BatchExpiry(..)
+        | RowKey::LastBatch => return true,
+        _ => {}
     }
     let (RowKey::KeySlot(principal, name, _), Row::KeySlot(slot)) = (key, row) else { return false };
     model.keys.get(&(principal.clone(), name.clone())).is_some_and(|name| slot.number < name.oldest())
@@ -98,7 +104,6 @@ impl ExpectedRow<'_> {
             (ExpectedRow::Attempt(mine), Row::Attempt(theirs)) => same("it", *mine, theirs),
             (ExpectedRow::Log(mine), Row::Log(theirs)) => same("it", *mine, theirs),
             (ExpectedRow::Reason(mine), Row::Reason(theirs)) => same("it", *mine, theirs),
-            (ExpectedRow::GroupTotals(mine), Row::GroupTotals(theirs)) => same("it", mine, &theirs.by_queue),
             (ExpectedRow::Result(mine), Row::Result(theirs)) => same_result(mine, theirs),
             (ExpectedRow::Name(mine), Row::KeyName(KeyNameRecord { highest, used })) => {
                 same("it", &(mine.highest, mine.used), &(*highest, *used))

@@ -1,11 +1,10 @@
-//! Compares the counts of each group with a scan of all jobs.
+//! Compares the counts of each group with a scan of all jobs, at the level where deleting a job removes it from them.
 
 use std::sync::Arc;
 
 use raftq_core::query::groups::GroupCounts;
 use raftq_types::{
     command::{CancelHow, Command, JobEdit, LeaseAction, LeaseActionModifier},
-    feature_level::FeatureLevel,
     ids::JobId,
     job::{FailureRule, JobRef, OnConflict, Spec, StartTime, Status},
     limits::GROUP_IDLE_MS,
@@ -17,7 +16,7 @@ use crate::{
     generate::StateView,
     log::{after, spec, success},
     random::{for_each_seed, pick},
-    replica::{PREVIOUS_SCHEDULER_LEVEL, Replica},
+    replica::{GROUP_TOTALS_LEVEL, PREVIOUS_SCHEDULER_LEVEL, Replica},
 };
 
 const STEPS: usize = 300;
@@ -33,7 +32,7 @@ fn count_group_after_random_commands_matches_scan() {
         for _ in 0..if seed.is_multiple_of(2) { 0 } else { STEPS / 2 } {
             step(&mut replica, random);
         }
-        replica.state.set_level(FeatureLevel::NEWEST);
+        replica.state.set_level(GROUP_TOTALS_LEVEL);
         // Commands can arrive before the ticks have counted the jobs that finished before the upgrade.
         for _ in 0..10 {
             step(&mut replica, random);
@@ -53,7 +52,7 @@ fn upgrade_with_more_finished_jobs_than_one_tick_counts_each_job_once() {
     replica.checks_every_entry = false;
     let ids: Vec<JobId> = replica.submit_all(vec![in_group("a"); JOBS as usize]).iter().map(|job| job.id).collect();
     replica.accept(Command::Cancel { ids, how: CancelHow::Waiting, reason: None });
-    replica.state.set_level(FeatureLevel::NEWEST);
+    replica.state.set_level(GROUP_TOTALS_LEVEL);
     replica.run(Command::Tick { hold_wall: false });
     // Change jobs on both sides of the position that the first tick has reached.
     replica.accept(Command::Kick { ids: vec![JobId(1), JobId(JOBS)] });

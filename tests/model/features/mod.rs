@@ -1,5 +1,6 @@
 //! Tests each scheduling feature of the newest level against a naive scan or against the feature's guarantee.
 
+mod batches;
 mod cardinality;
 mod claims;
 mod conflicts;

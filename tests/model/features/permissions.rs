@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// A token and its user.
-struct Client {
+pub struct Client {
     id: Arc<str>,
     user: &'static str,
 }
@@ -124,7 +124,7 @@ fn release_with_delay_limit_cannot_delay_unrelated_group() {
     assert_eq!(replica.state.limit("sms").blocked_until, None);
 }
 
-fn with_tokens() -> Replica {
+pub fn with_tokens() -> Replica {
     let mut replica = Replica::new();
     Client::new(&mut replica, "ops", Role::Admin, "*");
     replica.accept(Command::AuthMode(AuthMode::RequireApart));
@@ -133,7 +133,7 @@ fn with_tokens() -> Replica {
 
 impl Client {
     /// Creates a token for a user whose name has three letters.
-    fn new(replica: &mut Replica, user: &'static str, role: Role, queue: &str) -> Self {
+    pub fn new(replica: &mut Replica, user: &'static str, role: Role, queue: &str) -> Self {
         let token = NewToken {
             name: user.into(),
             user: user.into(),
@@ -149,12 +149,12 @@ impl Client {
         Self { id, user }
     }
 
-    fn run(&self, replica: &mut Replica, command: Command) -> CommandResponse {
+    pub fn run(&self, replica: &mut Replica, command: Command) -> CommandResponse {
         let command = Command::As(self.id.clone(), Box::new(command));
         replica.send(CommandRequest { principal: self.user.into(), key: None, command })
     }
 
-    fn submit(&self, replica: &mut Replica, spec: Spec) {
+    pub fn submit(&self, replica: &mut Replica, spec: Spec) {
         let spec = Spec { submitted_by: Some(self.user.into()), ..spec };
         self.run(replica, Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false });
     }

@@ -7,6 +7,8 @@ use raftq_types::{
         AttemptFacts, Claim, ClaimTarget, Command, LeaseAction, LeaseActionModifier, LimitChange, ReleaseCause,
         ScheduleChange, WorkerCapabilities, WorkerChange, WorkerRegistration, pool_name,
     },
+    ids::JobId,
+    job::Origin,
     job::{FinalStatuses, JobRef, OnConflict, Spec},
     rate::Rate,
     resources::{GPU, ResourceRequests, Supplies, Supply},
@@ -45,10 +47,11 @@ pub fn extend(command: &mut Command, random: &mut StdRng) {
     }
 }
 
-/// Returns a command that changes fairness, a limit group or a worker.
+/// Returns a command that changes fairness, a limit group, a batch or a worker.
 pub fn command(random: &mut StdRng) -> Command {
     let worker: Arc<str> = format!("worker{}", random.random_range(0..4)).into();
-    match random.random_range(0..5) {
+    match random.random_range(0..6) {
+        5 => Command::EndBatch { group: format!("g{}", random.random_range(0..3)).into() },
         0 => Command::Fair { queue: pick(random, &["default", "slow", "q.$3", "-no"]).into(), fair: random.random() },
         1 => Command::PauseWorker { id: worker, paused: random.random_bool(0.3) },
         2 => Command::Worker(WorkerChange::Evict { id: worker, force: random.random() }),
@@ -77,6 +80,10 @@ fn extend_spec(spec: &mut Arc<Spec>, random: &mut StdRng) {
     }
     if spec.groups.is_empty() && random.random_bool(0.3) {
         spec.groups.insert(format!("g{}", random.random_range(0..3)).into());
+    }
+    if random.random_bool(0.3) {
+        let id = JobId(random.random_range(1..12));
+        spec.origin = Some(pick(random, &[Origin::Rerun(id), Origin::RunningJob(id)]));
     }
     if !spec.groups.is_empty() && random.random_bool(0.3) {
         spec.policy.max_fails = Some(random.random_range(1..3));

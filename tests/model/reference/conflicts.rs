@@ -59,7 +59,7 @@ impl Job {
 
 /// These options apply only to the submission, so a job does not store them.
 pub fn without_conflict_options(spec: &Spec) -> Spec {
-    Spec { on_conflict: None, unique_until_start: false, ..spec.clone() }
+    Spec { on_conflict: None, unique_until_start: false, origin: None, ..spec.clone() }
 }
 
 impl Model {

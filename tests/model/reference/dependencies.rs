@@ -79,16 +79,6 @@ pub enum Target {
 /// The targets of a job's dependencies, op by op.
 pub type Targets = Vec<Vec<Target>>;
 
-impl Job {
-    /// Returns the job's unresolved dependencies on a group.
-    pub(super) fn pending_on<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Dependency> {
-        self.depends
-            .iter()
-            .flatten()
-            .filter(move |dependency| dependency.outcome.is_none() && dependency.group.as_deref() == Some(group))
-    }
-}
-
 impl Model {
     /// Resolves the dependencies of a job. The error reports the first dependency that refers to no job.
     pub(super) fn targets(&self, jobs: &[Result<Arc<Spec>, Refusal>], at: usize) -> Result<Targets, Refusal> {
@@ -167,35 +157,24 @@ impl Model {
         }
     }
 
-    /// Returns the group's outcome once all of its jobs that were submitted before this job have finished.
-    pub(super) fn outcome_before(&self, group: &str, id: JobId, accept: FinalStatuses) -> Option<Status> {
-        self.members(group).all(|job| job.id >= id).then(|| observed(self.group_outcome(group), accept))
-    }
-
-    /// Wakes the next job whose group has finished, or else the failure callbacks of a group that has failed. Returns
-    /// false if there is no such job.
+    /// Wakes the next job whose group has finished or failed. Returns false if there is no such job.
     pub(super) fn wake_for_group(&mut self) -> bool {
-        let mut pending: Vec<(Arc<str>, JobId, FinalStatuses)> = Vec::new();
+        let mut due = Vec::new();
         for job in self.live() {
-            let dependencies = job.depends.iter().flatten().filter(|dependency| dependency.outcome.is_none());
-            pending.extend(
-                dependencies.filter_map(|dependency| Some((dependency.group.clone()?, job.id, dependency.accept))),
-            );
+            for dependency in job.depends.iter().flatten().filter(|dependency| dependency.outcome.is_none()) {
+                let (Some(group), accept) = (&dependency.group, dependency.accept) else { continue };
+                let batch = self.awaited_batch(group, job.id).filter(|_| !accept.is_empty());
+                let finished = self.group_outcome(group, job.id, accept);
+                let has_failed = || wants_failure(accept) && batch.is_some_and(|it| self.has_batch_failed(it, job.id));
+                let outcome = finished.or_else(|| has_failed().then_some(Status::Error));
+                due.extend(outcome.map(|it| (batch, group.clone(), finished.is_none(), job.id, dependency.on, it)));
+            }
         }
-        pending.sort_by_key(|(group, id, _)| (group.clone(), *id));
-        let finished = pending.iter().find(|(group, id, accept)| self.outcome_before(group, *id, *accept).is_some());
-        let mut callbacks =
-            pending.iter().filter(|(group, _, accept)| wants_failure(*accept) && self.has_group_failed(group));
-        let Some((group, id, _)) = finished.or_else(|| callbacks.next()) else { return false };
-        let others = callbacks.filter(|(other, ..)| finished.is_none() && other == group).map(|(_, id, _)| *id);
-        let woken: Vec<JobId> = [*id].into_iter().chain(others).collect();
-        let outcome = self.group_outcome(group);
-        for id in woken {
-            self.wakes_left = self.wakes_left.saturating_sub(1);
-            self.resolve(id, |dependency| {
-                (dependency.group.as_ref() == Some(group)).then(|| observed(outcome, dependency.accept))
-            });
-        }
+        let Some((batch, group, _, id, on, outcome)) = due.into_iter().min() else { return false };
+        self.wakes_left -= 1;
+        batch.inspect(|batch| self.note_delivery(*batch, id));
+        let is_alike = |it: &Dependency| batch.is_none() && it.accept.is_empty() && it.group.as_ref() == Some(&group);
+        self.resolve(id, |dependency| (dependency.on == on || is_alike(dependency)).then_some(outcome));
         true
     }
 
@@ -211,6 +190,7 @@ impl Model {
         }
         self.settle(id);
         self.check_changed_jobs();
+        self.halt_batches();
     }
 
     /// Recomputes the dependencies of a kicked job. The job waits for unfinished dependencies, even if they had
@@ -223,7 +203,7 @@ impl Model {
             let job = self.jobs.get(&dependency.on);
             let other = job.map(Job::status);
             let outcome = match &dependency.group {
-                Some(group) => self.outcome_before(group, id, dependency.accept),
+                Some(group) => self.group_outcome(group, id, dependency.accept),
                 None if other.is_some_and(|status| !status.is_final()) => Self::outcome_for(job?, dependency.accept),
                 None if dependency.is_met() => dependency.outcome,
                 None => Some(other.or(dependency.outcome)?),
@@ -243,11 +223,6 @@ impl Model {
         };
         self.live().filter(|job| !deleted.contains(&job.id)).find(waits).map(|job| job.id)
     }
-}
-
-/// A dependency on a group that lists no statuses is met however the group ends.
-fn observed(outcome: Status, accept: FinalStatuses) -> Status {
-    if accept == FinalStatuses::default() { Status::Success } else { outcome }
 }
 
 fn wants_failure(accept: FinalStatuses) -> bool {

@@ -8,6 +8,7 @@
 //! If the model and the core disagree, the docs determine which has the bug.
 
 mod attempts;
+mod batches;
 mod cancel;
 mod children;
 mod claim;
@@ -87,10 +88,7 @@ pub struct Model {
     pub limits: BTreeMap<Arc<str>, LimitGroup>,
     pub fair_queues: BTreeSet<Arc<str>>,
     pub turns: BTreeMap<order::Tenant, order::Turn>,
-    /// The current batch of each group.
-    pub batches: BTreeMap<Arc<str>, groups::Batch>,
-    /// Groups that have reached a failure limit in this request.
-    halting: BTreeSet<Arc<str>>,
+    pub batches: batches::Batches,
     pub paused_workers: BTreeSet<Arc<str>>,
     pub schedules: BTreeMap<Arc<str>, Schedule>,
     pub workers: BTreeMap<Arc<str>, Worker>,
@@ -161,7 +159,7 @@ impl Model {
     }
 
     fn wake_all(&mut self) {
-        self.hold_failed_groups();
+        self.halt_batches();
         while self.wakes_left > 0 {
             if let Some((id, status)) = self.ended.first_key_value() {
                 self.wake_dependents(*id, *status);
@@ -226,6 +224,7 @@ impl Model {
             Command::ForgetQueue { queue } => self.forget_queue(queue),
             Command::Worker(change) => respond(self.change_worker(change)),
             Command::PauseWorker { id, paused } => respond(self.pause_worker(id, *paused)),
+            Command::EndBatch { group } => self.end_batch(group),
             Command::Signal { .. } => unreachable!("workflows/ has the tests of steps"),
             Command::As(..) | Command::Anonymous(_) | Command::Token(_) | Command::AuthMode(_) => {
                 unreachable!("src/core/src/testing/tokens/mod.rs has the tests of tokens")

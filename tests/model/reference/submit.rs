@@ -81,11 +81,16 @@ impl Model {
 
     pub(super) fn submit_each(&mut self, plans: Vec<Result<Plan, Refusal>>, default: OnConflict) -> Vec<Verdict> {
         let ids = self.future_ids(&plans);
+        let skipped = |plan: &Plan| if let Plan::Done(spec, id) = plan { Some((*id, spec.clone())) } else { None };
+        let skipped: Vec<_> = plans.iter().flatten().filter_map(skipped).collect();
         let submit = |(plan, id): (Result<Plan, Refusal>, &Option<JobId>)| {
             let (plan, id) = (plan?, id.expect("an accepted job has an ID"));
             Ok(Submitted { id, outcome: self.carry_out(plan, id, &ids, default)? })
         };
-        plans.into_iter().zip(&ids).map(submit).collect()
+        let verdicts = plans.into_iter().zip(&ids).map(submit).collect();
+        // A later job may have started a new batch.
+        skipped.iter().for_each(|(id, spec)| self.join_batches_by_key(*id, spec));
+        verdicts
     }
 
     fn carry_out(
@@ -101,7 +106,8 @@ impl Model {
                 self.create_limits(&spec);
                 self.create_resource_group(&spec);
                 let job = self.new_job(&spec, &targets, ids);
-                self.restart_idle_groups(&spec.groups);
+                self.bind(&job);
+                self.join_batches(id, &job.spec, spec.origin);
                 self.jobs.insert(id, job);
                 self.settle(id);
                 self.unchecked.insert(id);
@@ -114,6 +120,7 @@ impl Model {
             Plan::Duplicate(spec, _) | Plan::Done(spec, _) => (OnConflict::Keep, spec),
         };
         self.join(id, &spec);
+        self.join_batches_by_key(id, &spec);
         self.resolve_conflict(id, &spec, policy)
     }
 
@@ -125,11 +132,10 @@ impl Model {
         if added.is_empty() || check_size(&spec, job.output_bytes()).is_some() {
             return;
         }
-        self.restart_idle_groups(&added);
         let job = self.job_mut(id);
         job.spec = Arc::new(spec);
         if job.status().is_final() {
-            return self.count_finished(id, &added);
+            return;
         }
         job.evict_log_lines();
         self.changed(id);
@@ -162,7 +168,7 @@ impl Model {
                 (Target::Job(id), _) => *id,
                 (Target::Member(at), _) => ids[*at].expect("a job that waits for a refused one is refused"),
                 (Target::Group, JobRef::Group(group)) => {
-                    let outcome = self.outcome_before(group, self.last_job, depends.accept);
+                    let outcome = self.group_outcome(group, self.last_job, depends.accept);
                     return Dependency {
                         on: on_group(position),
                         accept: depends.accept,

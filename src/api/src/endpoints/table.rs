@@ -13,7 +13,10 @@ endpoints! {
         /// Submits a job or a batch.
         ///
         /// A batch returns 200 with one result per job. A single rejected job returns the status of the error.
-        #[openapi(error("SubmitRefusal", "An error, or the rejection of a single job."))]
+        #[openapi(
+            error("SubmitRefusal", "An error, or the rejection of a single job."),
+            request_header("raftq-parent-job", "The ID of the running job that submits these jobs.")
+        )]
         SubmitJobs = Post "/jobs", Submit, body: api::SubmitRequest => api::SubmitAnswer;
 
         /// Lists jobs.
@@ -123,6 +126,12 @@ endpoints! {
 
         /// Returns a group's progress and outcome.
         ShowGroup(String) = Get "/groups/{name}", ReadCluster, query: queries::GroupQuery => api::GroupView;
+
+        /// Ends a group's batch.
+        ///
+        /// The next job that is submitted while the batch has no live jobs starts a new batch.
+        ResetGroup(String) = Post "/groups/{name}/reset", ChangeJobs,
+            optional_body: api::Nothing => api::GroupResetResponse;
 
         /// Lists the results of a group's jobs, by ID.
         ListGroupResults(String) = Get "/groups/{name}/results", ReadJobs, query: queries::PageQuery => api::ResultPage;

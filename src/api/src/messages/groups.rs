@@ -1,4 +1,4 @@
-//! The responses of `GET /v1/groups` and `GET /v1/groups/{name}`.
+//! The responses of the routes under `/v1/groups`.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,8 +14,15 @@ pub struct GroupListResponse {
     pub next: Option<String>,
 }
 
-/// The progress of a group. The counts restart when a job is submitted after the group has had no live job for six
-/// hours.
+/// The group whose batch has ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "GroupReset"))]
+pub struct GroupResetResponse {
+    pub name: String,
+}
+
+/// The progress of a group's current batch, including jobs that were deleted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Group"))]

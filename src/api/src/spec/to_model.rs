@@ -99,6 +99,7 @@ impl Spec {
             on_conflict,
             unique_until_start,
             slot: None,
+            origin: None,
         })
     }
 

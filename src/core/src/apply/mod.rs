@@ -101,6 +101,7 @@ fn dispatch(step: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::Edit { id, edit } => commands::edit::edit(step, *id, edit, false),
         Command::EditNeeds { id, edit } => commands::edit::edit(step, *id, edit, true),
         Command::Signal { id, signal } => commands::workflow::signal::send(step, *id, signal),
+        Command::EndBatch { group } => commands::batch::end(step, group),
         Command::Drain { drained, reason } => commands::admin::drain::drain(step, *drained, reason.as_deref()),
         Command::Pause { queue, paused } => commands::admin::pause::pause(step, queue.as_ref(), *paused),
         Command::PauseFor { queue, for_ms } => commands::admin::pause::pause_for(step, queue.as_ref(), *for_ms),

@@ -146,13 +146,15 @@ fn remove_rows(step: &mut ApplyContext, jobs: &[&Job]) {
         step.uncount_finished(&group, &members);
         members.iter().for_each(|job| step.state.changes.delete(RowKey::Group(group.clone(), job.id)));
     }
+    step.delete_from_batches(&jobs);
     step.state.changes.drop_jobs(&ids);
 }
 
 fn remove_live(step: &mut ApplyContext, job: &Job) {
     step.state.indexes.remove(job);
+    step.state.dependencies.uncount(job);
+    step.finish_in_batches(job, if job.has_failed() { Status::Error } else { Status::Canceled });
     step.state.dependencies.remove(job.id);
-    step.state.dependencies.groups.uncount(job);
     step.state.dependencies.groups.leave(job.id);
     step.state.shared.release(job);
     step.state.live_rows.remove(&mut step.state.changes, job.id);

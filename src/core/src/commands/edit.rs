@@ -122,12 +122,13 @@ fn replace(
         step.index_name(id, new.name.as_deref());
     }
     step.restart_idle_groups(new.groups.difference(&old.groups));
+    step.change_batches(id, old, new);
     step.leave_groups(id);
     step.join_groups(id, &new.groups);
     let mut spec = new.clone();
     let stored = Arc::make_mut(&mut spec);
     (stored.submitted_by, stored.parent) = (old.submitted_by.clone(), old.parent);
-    (stored.on_conflict, stored.unique_until_start) = (None, false);
+    (stored.on_conflict, stored.unique_until_start, stored.origin) = (None, false, None);
     stored.tenant = stored.tenant.take().or_else(|| old.tenant.clone());
     let changes = &mut step.state.changes;
     spec.environment.inspect(|digest| step.state.environments.add_use(changes, *digest));

@@ -5,6 +5,7 @@
 //! they run in that order regardless of how the request lists them.
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -153,6 +154,10 @@ fn kick_live(step: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Refusa
         let deps = satisfiable_deps(step, job)?;
         step.replace_dependencies(id, deps);
     }
+    if step.state.live[&id].awaits_retry() {
+        step.note_arrival(id);
+    }
+    step.rejoin_batches_if_superseded(id);
     step.change(named, |job, _| {
         reset(job);
         job.wait = WaitState::until(not_before);
@@ -184,10 +189,11 @@ fn satisfiable_deps(step: &ApplyContext, job: &Job) -> Result<Box<[Dependency]>,
 /// deleted before its outcome was recorded is dropped.
 fn refreshed_deps(step: &ApplyContext, job: &Job) -> Box<[Dependency]> {
     let (deps, groups) = stored_deps(step, job);
+    let spec = LazyCell::new(|| step.spec(job.id).expect("each job has a spec").0);
     let check_dependency = |dep: &Dependency| {
         let outcome = match dep.group_position() {
             _ if (dep.op as usize) < job.current() => return Some(*dep),
-            Some(position) => depend::group_outcome(step, &groups[&position], job.id, dep.accept),
+            Some(position) => depend::group_outcome(step, &groups[&position], (job.id, &spec), dep.accept),
             None if step.live_job(dep.on).is_some() => depend::known_outcome(step, dep.on, dep.accept),
             None => {
                 let accepted = dep.outcome.filter(|outcome| dep.accepts(*outcome));

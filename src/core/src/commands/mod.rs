@@ -6,6 +6,7 @@
 pub mod admin;
 pub mod archive;
 pub mod autoarchive;
+pub mod batch;
 pub mod bulk;
 pub mod bury;
 pub mod cancel;

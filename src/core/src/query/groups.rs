@@ -2,11 +2,17 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_types::ids::{JobId, WallMs};
+use raftq_types::{
+    ids::{JobId, WallMs},
+    totals::Ends,
+};
 
 pub use crate::state::group_counts::GroupCounts;
 use crate::{
-    rows::{GroupTotals, Row, RowKey, RowReader},
+    rows::{
+        GroupTotals, Row, RowKey, RowReader,
+        batches::{Batch, Membership},
+    },
     state::State,
 };
 
@@ -22,8 +28,53 @@ pub struct GroupSummary {
 }
 
 impl State {
-    /// Summarizes the group's jobs in the queues that `in_scope` accepts. Returns `None` if there are no such jobs.
+    /// Like [`Self::group_for`], for a user without members.
     pub fn group(&self, rows: &dyn RowReader, name: &str, in_scope: impl Fn(&str) -> bool) -> Option<GroupSummary> {
+        self.group_for(rows, name, None, in_scope)
+    }
+
+    /// Summarizes the batches that the group's name means to `user`. Counts only the members in the queues that
+    /// `in_scope` accepts, and returns `None` if there are none.
+    pub fn group_for(
+        &self,
+        rows: &dyn RowReader,
+        name: &str,
+        user: Option<&str>,
+        in_scope: impl Fn(&str) -> bool,
+    ) -> Option<GroupSummary> {
+        let (name, has_jobs) = (Arc::from(name), |summary: &GroupSummary| summary.counts.total() > 0);
+        Some(self.summarize(&self.batches_for(rows, &name, user), &in_scope)).filter(has_jobs).or_else(|| {
+            // A newer batch that is out of scope must not hide an older batch that is in scope.
+            let summary = match &*self.current_batches(rows, &name) {
+                [] => self.legacy_group(rows, &name, &in_scope),
+                batches => self.summarize(batches, &in_scope),
+            };
+            Some(summary).filter(has_jobs)
+        })
+    }
+
+    fn summarize(&self, batches: &[Batch], in_scope: impl Fn(&str) -> bool) -> GroupSummary {
+        let mut summary = GroupSummary::default();
+        for batch in batches {
+            let counts = self.batch_counts(batch, &in_scope);
+            summary.counts.add_live(&counts);
+            let (success, error, canceled) = (counts.succeeded, counts.errors, counts.canceled);
+            summary.counts.add_finished(&Ends { success, error, canceled });
+            if counts.total() > counts.live() {
+                summary.started_at = summary.started_at.into_iter().chain(batch.started_at).min();
+                summary.last_finished_at = summary.last_finished_at.max(Some(batch.last_finished_at));
+            }
+        }
+        summary
+    }
+
+    /// Summarizes a group that has no batch, because it was last used before feature level 12.
+    pub(crate) fn legacy_group(
+        &self,
+        rows: &dyn RowReader,
+        name: &str,
+        in_scope: impl Fn(&str) -> bool,
+    ) -> GroupSummary {
         let mut summary = GroupSummary::default();
         let live = self.dependencies.groups.live_counts(name);
         live.filter(|(queue, _)| in_scope(queue)).for_each(|(_, counts)| summary.counts.add_live(counts));
@@ -33,22 +84,25 @@ impl State {
                 (summary.started_at, summary.last_finished_at) = (totals.started_at, Some(totals.last_finished_at));
             }
         }
-        (summary.counts.total() > 0).then_some(summary)
+        summary
     }
 
     /// Returns the first `limit` groups whose names sort after `after`.
     pub fn group_names(&self, rows: &dyn RowReader, after: &str, limit: usize) -> Vec<Arc<str>> {
-        let mut finished = BTreeSet::new();
-        self.changes.scan(rows, &RowKey::GroupTotals(after.into()), &mut |key, _| {
-            if let RowKey::GroupTotals(name) = key
-                && **name != *after
-            {
-                finished.insert(name.clone());
-            }
-            finished.len() < limit
-        });
-        finished.extend(self.active_group_names(after, limit));
-        finished.into_iter().take(limit).collect()
+        let mut names: BTreeSet<Arc<str>> = self.active_group_names(after, limit).into_iter().collect();
+        for first in [RowKey::CurrentBatch(after.into(), Arc::default()), RowKey::GroupTotals(after.into())] {
+            let mut stored = BTreeSet::new();
+            self.changes.scan(rows, &first, &mut |key, _| {
+                if let RowKey::CurrentBatch(name, _) | RowKey::GroupTotals(name) = key
+                    && **name != *after
+                {
+                    stored.insert(name.clone());
+                }
+                stored.len() < limit
+            });
+            names.append(&mut stored);
+        }
+        names.into_iter().take(limit).collect()
     }
 
     /// Like [`Self::group_names`], for the groups that have live jobs.
@@ -58,9 +112,24 @@ impl State {
 
     /// Returns the jobs that wait for this live job because they depend on one of its groups.
     pub fn group_waiters_of(&self, id: JobId) -> Vec<JobId> {
-        let groups = &self.dependencies.groups;
-        let waiters: BTreeSet<JobId> = groups.groups_of(id).flat_map(|group| groups.waiters_after(group, id)).collect();
-        waiters.into_iter().collect()
+        let (groups, batches) = (&self.dependencies.groups, &self.dependencies.batches);
+        let mut waiters: BTreeSet<_> = groups.groups_of(id).flat_map(|group| groups.waiters_after(group, id)).collect();
+        for membership in batches.counted_memberships(id) {
+            let later = JobId(membership.rank(id).0 + 1)..=JobId(u64::MAX);
+            waiters.extend(batches.callbacks(membership.batch, later).map(|(callback, _)| callback));
+        }
+        waiters.into_iter().filter(|waiter| *waiter != id).collect()
+    }
+
+    /// Returns whether the dependency of job `id` at this position is a dependency on a group that waits for `member`.
+    pub(crate) fn awaits_member(&self, id: JobId, position: u32, member: JobId) -> bool {
+        let (groups, batches) = (&self.dependencies.groups, &self.dependencies.batches);
+        let Some(wait) = batches.wait(id, position) else {
+            return member < id
+                && groups.awaited_group(id, position).is_some_and(|group| groups.contains(group, member));
+        };
+        let is_awaited = |it: Membership| wait.batches.contains(&it.batch) && it.rank(member) < id;
+        batches.counted_memberships(member).into_iter().any(is_awaited)
     }
 
     pub(crate) fn group_counts(&self, rows: &dyn RowReader, name: &str) -> GroupCounts {

@@ -175,8 +175,7 @@ impl State {
     pub(super) fn awaited_groups(&self, job: &Job) -> impl Iterator<Item = Arc<str>> {
         let current = job.current() as u32;
         let open = self.dependencies.for_job(job.id).iter().filter(move |dep| dep.op == current && dep.is_pending());
-        let group =
-            move |dep: &Dependency| self.dependencies.groups.awaited_group(job.id, dep.group_position()?).cloned();
+        let group = move |dep: &Dependency| self.dependencies.awaited_group(job.id, dep.group_position()?).cloned();
         open.filter_map(group)
     }
 
@@ -184,14 +183,15 @@ impl State {
     /// buried.
     pub fn buried_in_awaited_groups(&self, id: JobId) -> Vec<JobId> {
         let Some(job) = self.job(id).filter(|job| job.status() == Status::Blocked) else { return Vec::new() };
-        let groups: Vec<Arc<str>> = self.awaited_groups(job).collect();
-        if groups.is_empty() {
+        if self.awaited_groups(job).next().is_none() {
             return Vec::new();
         }
         let buried =
             self.ids(LiveJobFilter { queue: None, status: Some(Status::Buried) }, JobId(0), BURIED_EXAMINED_MAX);
-        let is_awaited = |other: &JobId| groups.iter().any(|group| self.dependencies.groups.contains(group, *other));
-        buried.into_iter().take_while(|other| *other < id).filter(is_awaited).take(BURIED_REPORTED_MAX).collect()
+        let current = self.dependencies.for_job(id).iter().filter(|dep| dep.op as usize == job.current());
+        let positions: Vec<u32> = current.filter_map(Dependency::group_position).collect();
+        let is_awaited = |other: &JobId| positions.iter().any(|at| self.awaits_member(id, *at, *other));
+        buried.into_iter().filter(is_awaited).take(BURIED_REPORTED_MAX).collect()
     }
 
     /// Every dependency of a live job, with the outcomes known so far.

@@ -1,5 +1,7 @@
 //! Read-only queries: why a job waits, its position in the queue, and how many workers are needed.
 
+pub mod batches;
+mod callbacks;
 mod deadline;
 pub mod deferred_children;
 pub(crate) mod demand;
@@ -12,3 +14,4 @@ pub mod queue_position;
 pub mod resubmitted_list;
 mod stops;
 pub mod wait_reasons;
+pub(crate) mod waiters;

@@ -56,7 +56,7 @@ pub fn merged_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
         return None;
     }
     let tenant = new.tenant.clone().or_else(|| old.tenant.clone());
-    let mut spec = Spec { tenant, on_conflict: None, unique_until_start: false, ..new.clone() };
+    let mut spec = Spec { tenant, on_conflict: None, unique_until_start: false, origin: None, ..new.clone() };
     for ((new, old), op) in spec.ops.iter_mut().zip(&old.ops).zip(&job.ops) {
         match op.status {
             OpStatus::Queued => new.depends.clone_from(&old.depends),
@@ -162,7 +162,7 @@ fn has_stale_failed_dependency(
     });
     let declared: BTreeSet<_> = declared.collect();
     state.dependencies(job.id).iter().filter(|dep| dep.is_pending()).any(|dep| {
-        let group = dep.group_position().and_then(|position| groups.awaited_group(job.id, position));
+        let group = dep.group_position().and_then(|position| state.dependencies.awaited_group(job.id, position));
         let awaited = group.and_then(|group| groups.next_member(group, JobId(0))).unwrap_or(dep.on);
         has_failed(state, awaited)
             && !declared.contains(&(group.is_none().then_some(dep.on), group, statuses(dep.accept)))

@@ -107,7 +107,7 @@ macro_rules! row_keys {
             /// The next turn of a tenant in a fair queue.
             Turn(queue: Arc<str>, tenant: Arc<str>) = SETTINGS 23 Independent;
             PausedWorker(name: Arc<str>) = SETTINGS 24 Independent;
-            /// The finished jobs of a group's current batch.
+            /// The finished jobs of a group's current batch. A `Batch` replaces this row at feature level 12.
             GroupTotals(group: Arc<str>) = INDEX 11 Independent;
             /// A group that is being put on hold, and the last member that was examined.
             Halting(group: Arc<str>) = SETTINGS 25 Independent;
@@ -122,6 +122,27 @@ macro_rules! row_keys {
             AwaitedChild(parent: JobId, step: u32, index: u32) = INDEX 14 Independent;
             /// A child that must be canceled because its parent has ended.
             Orphan(child: JobId) = INDEX 15 Independent;
+            /// One run of a group by one user ([`crate::rows::batches`]).
+            Batch(batch: u64) = INDEX 16 Independent;
+            /// The newest batch of a user in a group.
+            CurrentBatch(group: Arc<str>, owner: Arc<str>) = INDEX 17 Independent;
+            /// The memberships of the live jobs of this span. Read at startup.
+            BatchSpan(span: u64) = INDEX 18 Independent;
+            /// The memberships of a finished job.
+            Memberships(job: JobId) = INDEX 19 Independent;
+            /// The batches to which a job's dependencies on groups are bound.
+            AwaitedBatches(job: JobId) = INDEX 20 Independent;
+            BatchFailure(batch: u64, is_canceled: u32, rank: JobId, job: JobId) = INDEX 21 Independent;
+            /// Indexes `BatchFailure` by unique key.
+            FailedKey(group: Arc<str>, unique: Arc<str>) = INDEX 22 Independent;
+            /// Indexes the batches to which no job refers by the time of their deletion.
+            BatchExpiry(at: WallMs, batch: u64) = INDEX 23 Independent;
+            /// The ID of the newest batch.
+            LastBatch = SETTINGS 27 Independent;
+            /// The batches whose callbacks the next tick must check.
+            DueBatches = SETTINGS 28 Independent;
+            /// The batches whose members the next tick must put on hold.
+            HaltingBatches = SETTINGS 29 Independent;
         }
     };
 }

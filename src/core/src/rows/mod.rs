@@ -8,6 +8,7 @@
 //! Most jobs are submitted, claimed once and finished. A live job gets a dedicated row only after any other change.
 //! Until then, 64 consecutive IDs share a row ([`submitted_only`], [`first_grant`]).
 
+pub mod batches;
 pub mod first_grant;
 mod job_span;
 mod keys;
@@ -148,6 +149,14 @@ pub enum Row {
     SignalQueue(u32, u32),
     OpenWait(Box<workflow::OpenWait>),
     Orphan(CancelHow),
+    Batch(Box<batches::Batch>),
+    /// The jobs of a span that have each membership.
+    BatchSpan(Vec<(batches::Membership, u64)>),
+    Memberships(Vec<batches::Membership>),
+    AwaitedBatches(Vec<(Arc<str>, batches::BatchId)>),
+    BatchFailure(Box<batches::BatchFailure>),
+    FailedKey(JobId, batches::Membership),
+    BatchIds(BTreeSet<batches::BatchId>),
 }
 
 /// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.

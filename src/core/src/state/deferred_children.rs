@@ -60,6 +60,10 @@ impl DeferredChildren {
         from.take_while(move |(on, ..)| *on == id).map(|(_, accept, parent, op)| (*accept, (*parent, *op)))
     }
 
+    pub fn has_parent(&self, parent: JobId) -> bool {
+        self.by_parent.range((parent, 0)..=(parent, u32::MAX)).next().is_some()
+    }
+
     pub fn total(&self) -> u64 {
         self.total
     }

@@ -15,13 +15,15 @@ use std::{
 
 use raftq_types::{
     ids::JobId,
-    job::{Dependency, FinalStatuses, Job, Spec, Status, dependency::group_dependencies},
-    template::SubmittedAt,
+    job::{Dependency, FinalStatuses, Job, Status, dependency::group_dependencies},
 };
 
 use crate::{
     rows::{Row, RowChanges, RowKey, RowReader, load},
-    state::groups::GroupIndex,
+    state::{
+        batches::{BatchIndex, BatchWait},
+        groups::GroupIndex,
+    },
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,6 +37,7 @@ pub struct DependencyIndex {
     /// The work list: finished or buried jobs that still have dependents to wake.
     waking: BTreeMap<JobId, Status>,
     pub groups: GroupIndex,
+    pub batches: BatchIndex,
 }
 
 impl DependencyIndex {
@@ -52,29 +55,67 @@ impl DependencyIndex {
             RowKey::Waking(id), Row::Status(status) => waits.waking.insert(id, status),
         );
         waits.groups = GroupIndex::load(rows);
+        waits.batches = BatchIndex::load(rows);
         let jobs: Vec<JobId> = waits.deps.keys().copied().collect();
-        jobs.into_iter().for_each(|id| waits.await_groups(id, || rows.get(&RowKey::Spec(id)).and_then(Row::into_spec)));
-        live.values().for_each(|job| waits.groups.count(job));
+        jobs.into_iter().for_each(|id| waits.await_groups(id, |key| rows.get(key)));
+        live.values().for_each(|job| waits.count(job));
+        waits.batches.load_work(rows);
         // Failure callbacks were already checked when the last request completed.
         while waits.groups.pop_changed_with_callbacks().is_some() {}
         waits
     }
 
     /// Registers a job as a waiter for its pending group dependencies. Only the spec contains the group names.
-    pub fn await_groups(&mut self, id: JobId, spec: impl FnOnce() -> Option<(Arc<Spec>, SubmittedAt)>) {
+    pub fn await_groups(&mut self, id: JobId, read: impl Fn(&RowKey) -> Option<Row>) {
         let pending = self.for_job(id).iter().filter(|dep| dep.is_pending());
         let open: BTreeMap<u32, FinalStatuses> =
             pending.filter_map(|dep| Some((dep.group_position()?, dep.accept))).collect();
         if open.is_empty() {
             return;
         }
-        let (spec, _) = spec().expect("a live job has a spec");
+        let (spec, _) = read(&RowKey::Spec(id)).and_then(Row::into_spec).expect("a live job has a spec");
+        let bindings =
+            if let Some(Row::AwaitedBatches(all)) = read(&RowKey::AwaitedBatches(id)) { all } else { vec![] };
         for (position, group) in group_dependencies(&spec).filter(|(position, _)| open.contains_key(position)) {
-            if open[&position].wants_failure() {
+            let accept = open[&position];
+            let batches: Vec<_> = bindings.iter().filter(|(of, _)| *of == group).map(|(_, batch)| *batch).collect();
+            if !accept.is_empty() && !batches.is_empty() {
+                self.batches.add_wait(id, position, BatchWait { group, batches, accept });
+                continue;
+            }
+            if accept.wants_failure() {
                 self.groups.add_failure_callback(id, group.clone());
             }
             self.groups.add_waiter(id, position, group);
         }
+    }
+
+    /// Adds a live job to the counts of its groups and batches, which exclude a job while it changes.
+    pub fn count(&mut self, job: &Job) {
+        self.groups.count(job);
+        self.batches.count(job);
+    }
+
+    pub fn uncount(&mut self, job: &Job) {
+        self.groups.uncount(job);
+        self.batches.uncount(job);
+    }
+
+    pub fn has_pending(&self, id: JobId) -> bool {
+        self.for_job(id).iter().any(Dependency::is_pending)
+    }
+
+    /// Call this when an existing job waits again or is awaited again. A descendant that waits for this job may now
+    /// wait for its own callback, which must then ignore the descendant.
+    pub fn recheck_callbacks(&mut self, id: JobId) {
+        if self.has_pending(id) {
+            self.batches.recheck_descendants();
+        }
+    }
+
+    /// Returns the group of a pending dependency.
+    pub fn awaited_group(&self, id: JobId, position: u32) -> Option<&Arc<str>> {
+        self.groups.awaited_group(id, position).or_else(|| Some(&self.batches.wait(id, position)?.group))
     }
 
     /// Adds the dependencies of a job that is now live.
@@ -89,6 +130,7 @@ impl DependencyIndex {
     pub fn remove(&mut self, id: JobId) -> Option<Box<[Dependency]>> {
         let deps = self.deps.remove(&id)?;
         self.groups.remove_waiter(id);
+        self.batches.remove_waits(id);
         for dep in &deps {
             self.dependents.remove(&(dep.on, id));
             self.for_failure.remove(&(dep.on, id));
@@ -140,7 +182,7 @@ impl DependencyIndex {
 
     /// Returns whether the next tick has dependents to wake.
     pub fn has_pending_wakeups(&self) -> bool {
-        !self.waking.is_empty() || self.groups.has_ready()
+        !self.waking.is_empty() || self.groups.has_ready() || self.batches.has_work()
     }
 
     /// Delivers the outcome of the first job on the work list to one dependent, and returns that dependent.
@@ -179,6 +221,22 @@ impl DependencyIndex {
             dep.outcome = Some(dep.accept.group_outcome(|| outcome));
         }
         changes.put(RowKey::Dependencies(id), Row::Dependencies(deps.clone()));
+    }
+
+    /// Delivers the outcome of its batches to one dependency.
+    pub fn resolve_batches(
+        &mut self,
+        changes: &mut RowChanges,
+        id: JobId,
+        position: u32,
+        outcome: Status,
+    ) -> BatchWait {
+        let deps = self.deps.get_mut(&id).expect("a callback has dependencies");
+        deps.iter_mut()
+            .filter(|dep| dep.group_position() == Some(position))
+            .for_each(|dep| dep.outcome = Some(outcome));
+        changes.put(RowKey::Dependencies(id), Row::Dependencies(deps.clone()));
+        self.batches.remove_wait(id, position)
     }
 
     /// Tells the failure callbacks of a group that the group has failed, and returns them.

@@ -76,6 +76,8 @@ impl GroupCounts {
         match (job.status(), job.wait.suspension) {
             (Status::Queued, _) => &mut self.ready,
             (Status::Delayed, _) => &mut self.delayed,
+            // A suspended workflow continues without a user, like a delayed job.
+            (Status::Blocked, _) if job.awaits_steps() => &mut self.delayed,
             (Status::Blocked, _) => &mut self.blocked,
             (Status::Reserved | Status::Running | Status::Canceling, _) => &mut self.running,
             (Status::Buried, Some(Suspension::OnHold)) => &mut self.on_hold,

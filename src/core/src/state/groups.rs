@@ -1,5 +1,5 @@
 //! Group dependencies: the live members of each group and the jobs that wait for a group (docs/guides/pipelines.md,
-//! Dependencies).
+//! Dependencies). Since feature level 12, dependencies with a status are in [`super::batches`] instead.
 //!
 //! A job that depends on a group waits for the live members with lower IDs. IDs increase, so cycles are impossible, and
 //! the job can run once the lowest live member's ID is not below its own. Submitting or finishing a member inspects
@@ -169,6 +169,10 @@ impl GroupIndex {
     pub fn waiters_after(&self, group: &Arc<str>, id: JobId) -> impl Iterator<Item = JobId> + use<'_> {
         let later = (group.clone(), JobId(id.0 + 1))..=(group.clone(), JobId(u64::MAX));
         self.waiters.range(later).map(|(_, waiter)| *waiter)
+    }
+
+    pub fn all_waiters(&self) -> BTreeSet<JobId> {
+        self.waits.keys().map(|(id, _)| *id).collect()
     }
 
     pub fn is_awaited_by(&self, group: &Arc<str>, id: JobId) -> bool {

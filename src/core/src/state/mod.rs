@@ -5,6 +5,7 @@
 //! rows ([`State::load`]), and the rows are a function of the log.
 
 pub mod access;
+pub(crate) mod batches;
 pub(crate) mod deferred_children;
 pub mod dependencies;
 pub mod ended_index;
@@ -131,6 +132,7 @@ impl State {
         self.live_rows.store(&mut self.changes, &self.live);
         self.totals.store(&mut self.changes);
         self.dependencies.groups.store(&mut self.changes);
+        self.dependencies.batches.store(&mut self.changes);
         self.changes.put(RowKey::Counters, Row::Counters(Box::new(self.counters)));
         std::mem::take(&mut self.changes)
     }
@@ -192,6 +194,12 @@ impl State {
                 | RowKey::KeySlot(..)
                 | RowKey::WasHeldBy(..)
                 | RowKey::Workflow(..)
+                | RowKey::Batch(_)
+                | RowKey::CurrentBatch(..)
+                | RowKey::Memberships(_)
+                | RowKey::BatchFailure(..)
+                | RowKey::FailedKey(..)
+                | RowKey::BatchExpiry(..)
         )
     }
 

@@ -40,7 +40,7 @@ impl ApplyContext<'_> {
         let mut writer = JobRowWriter::new(&mut self.state.changes, self.rows, self.clocks, self.state.level.rules());
         let job = self.state.live.get_mut(&id).expect("a verb changes a job that it found");
         self.state.indexes.remove(job);
-        self.state.dependencies.groups.uncount(job);
+        self.state.dependencies.uncount(job);
         let (was, held, shape) = (job.status(), job.lease().is_some(), job.shape.clone());
         let had_reservation = job.reservation().is_some();
         let answer = edit(job, &mut writer);
@@ -64,18 +64,21 @@ impl ApplyContext<'_> {
         let releases_reservation = had_reservation && job.reservation().is_none();
         let frees_worker = held && job.lease().is_none() && shape.loss_history != LossHistory::Clean;
         let failure_limit = job.policy.max_fails.filter(|_| given_up.is_some() && job.has_failed());
-        let status = job.status();
+        let (status, has_lost_lease) = (job.status(), held && job.lease().is_none());
         if status.is_final() {
             let job = self.state.live.remove(&id).expect("the job was found above");
             self.retire(job, was, attempt);
         } else {
             self.state.indexes.insert(job);
-            self.state.dependencies.groups.count(job);
+            self.state.dependencies.count(job);
             mark_ready(&mut self.ready, job, status);
             self.state.changes.put_attempt(attempt);
             self.state.live_rows.mark_changed(id);
             let queue = job.shape.queue.clone();
             self.announce(id, queue, was, status);
+            if has_lost_lease {
+                self.note_arrival(id);
+            }
         }
         if releases_reservation || frees_worker {
             self.wake_all();
@@ -122,7 +125,7 @@ impl ApplyContext<'_> {
         let id = named.id();
         let mut job = self.state.live.remove(&id).expect("a verb changes a job that it found");
         self.state.indexes.remove(&job);
-        self.state.dependencies.groups.uncount(&job);
+        self.state.dependencies.uncount(&job);
         self.state.shared.release(&job);
         let was = job.status();
         let mut writer = JobRowWriter::new(&mut self.state.changes, self.rows, self.clocks, self.state.level.rules());
@@ -155,9 +158,12 @@ impl ApplyContext<'_> {
 
     /// Replaces a live job's dependencies and their recorded outcomes.
     pub fn replace_dependencies(&mut self, id: JobId, deps: Box<[Dependency]>) {
+        let (spec, _) = self.spec(id).expect("a live job has a spec");
+        self.bind_batches(id, &spec, &deps);
         self.state.dependencies.remove(id);
         self.state.changes.put(RowKey::Dependencies(id), Row::Dependencies(deps.clone()));
         self.state.dependencies.add(id, deps);
+        self.state.dependencies.recheck_callbacks(id);
         self.await_groups(id);
     }
 
@@ -165,6 +171,8 @@ impl ApplyContext<'_> {
     pub fn revive(&mut self, mut job: Box<Job>, deps: Box<[Dependency]>, edit: impl FnOnce(&mut Job)) {
         let (spec, _) = self.spec(job.id).expect("a job that is kicked has a spec");
         spec.groups.iter().for_each(|group| self.uncount_finished(group, &[&job]));
+        self.bind_batches(job.id, &spec, &deps);
+        self.revive_in_batches(&job, &spec);
         self.unindex_finished(&job, job.id.into());
         let (state, was) = (&mut *self.state, job.status());
         let end = job.ended_at.time().expect("an ended job has the time of its end");
@@ -189,6 +197,7 @@ impl ApplyContext<'_> {
         if !deps.is_empty() {
             state.changes.put(RowKey::Dependencies(job.id), Row::Dependencies(deps.clone()));
             state.dependencies.add(job.id, deps);
+            state.dependencies.recheck_callbacks(job.id);
         } else if job.extras().waits {
             // No dependencies remain. Delete the row, or a restart would load the old dependencies.
             state.changes.delete(RowKey::Dependencies(job.id));
@@ -202,9 +211,9 @@ impl ApplyContext<'_> {
         self.insert_live(job, was);
     }
 
-    fn await_groups(&mut self, id: JobId) {
+    pub(super) fn await_groups(&mut self, id: JobId) {
         let State { dependencies, changes, .. } = &mut *self.state;
-        dependencies.await_groups(id, || changes.read(self.rows, &RowKey::Spec(id))?.into_spec());
+        dependencies.await_groups(id, |key| changes.read(self.rows, key));
     }
 
     /// Inserts a new, revived or reshaped job into the live jobs.
@@ -223,10 +232,11 @@ impl ApplyContext<'_> {
         }
         state.changes.put_attempt(attempt);
         state.indexes.insert(&job);
-        state.dependencies.groups.count(&job);
+        state.dependencies.count(&job);
         mark_ready(&mut self.ready, &job, status);
         let queue = job.shape.queue.clone();
         state.live.insert(id, job);
+        self.note_arrival(id);
         self.announce(id, queue, was, status);
     }
 
@@ -252,6 +262,7 @@ impl ApplyContext<'_> {
                 }
                 if has_failed {
                     self.state.dependencies.on_buried(&mut self.state.changes, id);
+                    self.state.dependencies.batches.on_failure(id);
                     self.report_to_parents(id);
                 }
             }
@@ -263,6 +274,7 @@ impl ApplyContext<'_> {
     fn retire(&mut self, job: Box<Job>, was: Status, attempt: Option<PendingAttempt>) {
         let groups: Vec<Arc<str>> = self.state.dependencies.groups.groups_of(job.id).cloned().collect();
         groups.iter().for_each(|group| self.count_finished(group, &job));
+        self.finish_in_batches(&job, job.status());
         self.index_finished(&job);
         let (state, status) = (&mut *self.state, job.status());
         state.shared.release(&job);

@@ -12,6 +12,7 @@ use crate::{
 impl State {
     /// Completes a request. Cleanup waits until now because a job briefly has no shape while it is edited.
     pub(crate) fn finish_request(&mut self) {
+        self.dependencies.batches.store_work(&mut self.changes);
         self.refresh_ready();
         for shape in self.shared.shapes.take_released() {
             if self.turns.is_fair(&shape.queue) && !self.shared.shapes.has_tenant(&tenant_of(&shape)) {

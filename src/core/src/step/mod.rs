@@ -7,10 +7,12 @@
 pub mod attempt;
 pub mod authorize;
 pub mod authorized_job;
+pub mod batches;
 mod change;
 mod cleanup;
 pub mod counts;
 mod groups;
+mod legacy;
 pub mod notices;
 mod observe;
 mod old_pool;
@@ -40,7 +42,7 @@ use crate::{
     rows::{Counters, FinishedJob, Row, RowKey, RowReader, UpgradeProgress},
     scheduler::starvation::Moment,
     state::{State, indexes::JobClass},
-    step::{authorized_job::FoundJob, permissions::RequestPermissions},
+    step::{authorized_job::FoundJob, batches::BatchContext, permissions::RequestPermissions},
 };
 
 pub struct ApplyContext<'a> {
@@ -59,6 +61,7 @@ pub struct ApplyContext<'a> {
     pub searches_left: usize,
     /// The template of the last created job, which the next job can usually reuse.
     pub last: Option<Arc<JobTemplate>>,
+    batches: BatchContext,
     effects: Vec<Effect>,
     /// Queues that may have newly claimable jobs.
     ready: BTreeSet<Arc<str>>,
@@ -83,6 +86,7 @@ impl<'a> ApplyContext<'a> {
             wakes_left: limits::WAKES_CHUNK,
             searches_left: limits::GROUP_SEARCHES_CHUNK,
             last: None,
+            batches: BatchContext::default(),
             effects: Vec::new(),
             ready: BTreeSet::new(),
         };
@@ -103,6 +107,7 @@ impl<'a> ApplyContext<'a> {
                 next_to_index: (ended > 0 || !step.state.live.is_empty()).then_some(JobId(0)),
             });
         }
+        step.adopt_live_groups();
         step
     }
 

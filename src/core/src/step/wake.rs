@@ -13,12 +13,14 @@ use crate::step::{ApplyContext, authorized_job::AuthorizedJob, resolve_dependenc
 /// Wakes the dependents of finished jobs, up to the entry's remaining budget.
 pub fn dependents(step: &mut ApplyContext) {
     step.hold_failed_groups();
+    step.halt_batches();
     loop {
         while step.wakes_left > 0
             && let Some(dependent) = resolve_next(step)
         {
             step.wakes_left -= 1;
             wake(step, dependent);
+            step.halt_batches();
         }
         // The list of changed groups is not stored, so it must be emptied regardless of the budget.
         let Some(group) = step.state.dependencies.groups.pop_changed_with_callbacks() else { return };
@@ -36,8 +38,11 @@ fn resolve_next(step: &mut ApplyContext) -> Option<JobId> {
     if let Some(dependent) = state.dependencies.resolve_next(&mut state.changes) {
         return Some(dependent);
     }
-    let (group, dependent) = state.dependencies.groups.first_ready()?;
-    let outcome = state.group_counts(step.rows, &group).worst_status();
+    let Some((group, dependent)) = state.dependencies.groups.first_ready() else {
+        return step.resolve_next_callback();
+    };
+    // Since feature level 12, these dependencies have no status and ignore the outcome.
+    let outcome = state.legacy_group(step.rows, &group, |_| true).counts.worst_status();
     state.dependencies.resolve_group(&mut state.changes, &group, dependent, outcome);
     Some(dependent)
 }

@@ -68,8 +68,8 @@ fn delete_due_jobs_reads_spans_and_skips_archive() {
         replica.run_jobs(&spec, 1_000);
         let cost = replica.apply_retention_after(11);
         assert_eq!(replica.replica.state.ended_count(), 0);
-        assert!(cost.seeks < 100 && cost.writes < 100 + 1_000 * spec.groups.len(), "{cost:?}");
-        assert!(cost.decoded_rows < 2_200 + 1_000 * spec.groups.len(), "{cost:?}");
+        assert!(cost.seeks < 100 && cost.writes < 100 + 2_000 * spec.groups.len(), "{cost:?}");
+        assert!(cost.decoded_rows < 2_200 + 2_000 * spec.groups.len(), "{cost:?}");
         assert!(!replica.replica.rows.rows.keys().any(|key| key.job().is_some() || matches!(key, RowKey::Search(..))));
     }
 }

@@ -111,6 +111,7 @@ fn frees_space_or_holds_work(command: &Command) -> bool {
         Command::Tick { .. }
             | Command::Delete { .. }
             | Command::Cancel { .. }
+            | Command::EndBatch { .. }
             | Command::Drain { .. }
             | Command::Pause { .. }
             | Command::PauseFor { .. }

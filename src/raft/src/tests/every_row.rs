@@ -18,7 +18,7 @@ use raftq_types::{
     },
     feature_level::FeatureLevel,
     ids::{Index, LeaseId, Priority, WallMs},
-    job::{Depends, FailureRule, FinalStatuses, JobRef, KIND_EXEC, Needs, Reason, StartTime},
+    job::{Depends, FailureRule, FinalStatuses, JobRef, KIND_EXEC, Needs, Origin, Reason, StartTime},
     rate::Rate,
     refusal::Refusal,
     resources::{GPU, Supplies, Supply},
@@ -33,11 +33,11 @@ use super::*;
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
 const UNSET_FIELDS: [&str; 15] = [
+    ".Batch.legacy",
+    ".Batch.owner",
     ".CapableWorker[].queues",
     ".CapableWorker[].resources",
     ".CapableWorker[].failure_streak",
-    ".GroupTotals.by_queue.fair.canceled",
-    ".GroupTotals.by_queue.fair.error",
     ".Job.wait.Facts[].awaits_peer",
     ".Job.wait.Facts[].backoff_until",
     ".Job.wait.Facts[].excluded.w.Instance",
@@ -49,6 +49,9 @@ const UNSET_FIELDS: [&str; 15] = [
     ".Upgrade.next_to_index",
     ".WorkerAndMore[].failure_streak.rests_until",
 ];
+
+/// These kinds of rows exist only while more than 10,000 jobs are being woken or put on hold, or at an older level.
+const UNWRITTEN_KINDS: [&str; 5] = ["Waking", "Halting", "DueBatches", "HaltingBatches", "GroupTotals"];
 
 fn kind(key: &RowKey) -> String {
     format!("{key:?}").split('(').next().unwrap_or_default().to_owned()
@@ -276,6 +279,34 @@ async fn workflow(leader: &Node) {
     succeed(leader, JobId(id.0 + 1), "1", Vec::new()).await;
 }
 
+/// Leaves a batch to which no job refers, and a second batch in which a callback and a descendant were canceled.
+async fn batches(leader: &Node) {
+    let submit = async |job: Arc<Spec>| {
+        let answer = propose_ok(leader, Command::Submit { jobs: vec![Ok(job)], atomic: true }).await;
+        let CommandResponse::Submitted(submitted) = answer else { panic!("{answer:?}") };
+        submitted[0].as_ref().expect("there is room").id
+    };
+    let member = |on: Option<JobRef>, origin: Option<Origin>| {
+        spec(|spec| {
+            (spec.queue, spec.groups, spec.origin) = ("fair".into(), [Arc::from("night")].into(), origin);
+            spec.unique = origin.map(|_| "descendant".into());
+            spec.ops[0].depends.extend(
+                on.map(|on| Depends { on, accept: FinalStatuses { success: true, ..FinalStatuses::default() } }),
+            );
+        })
+    };
+    let deleted = submit(member(None, None)).await;
+    propose_ok(leader, Command::Delete { ids: vec![deleted] }).await;
+    propose_ok(leader, Command::EndBatch { group: "night".into() }).await;
+    let parent = submit(member(None, None)).await;
+    let callback = submit(member(Some(JobRef::Group("night".into())), None)).await;
+    let lease = claim(leader, parent, false).await;
+    let origin = Some(Origin::RunningJob(parent));
+    let descendant = submit(member(Some(JobRef::Id(callback)), origin)).await;
+    propose_ok(leader, Command::Cancel { ids: vec![descendant], how: CancelHow::Waiting, reason: None }).await;
+    call(leader, parent, lease, LeaseAction::Release { delay_ms: 0, reason: None }).await;
+}
+
 async fn fill(leader: &Node) {
     propose_ok(leader, Command::Environment { digest: 7, value: json() }).await;
     propose_ok(leader, Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into()))).await;
@@ -319,6 +350,7 @@ async fn fill(leader: &Node) {
     }
     take_turns(leader).await;
     workflow(leader).await;
+    batches(leader).await;
     tokens(leader).await;
     let parent = spec(|spec| spec.unique = Some("done".into()));
     let parent = propose_ok(leader, Command::Submit { jobs: vec![Ok(parent)], atomic: false }).await;
@@ -468,8 +500,7 @@ async fn snapshot_of_every_row_and_field_matches_live_state() {
     let missing: Vec<_> = rows::every_kind()
         .iter()
         .map(kind)
-        // These kinds of rows exist only while more than 10,000 jobs are being woken or put on hold.
-        .filter(|kind| kind != "Waking" && kind != "Halting" && !found.contains(kind))
+        .filter(|kind| !UNWRITTEN_KINDS.contains(&kind.as_str()) && !found.contains(kind))
         .collect();
     assert!(missing.is_empty(), "no row of {missing:?} among {found:?}");
     let unset = fields(&leader).into_iter().filter(|(_, has_value)| !has_value).map(|(path, _)| path);

@@ -69,6 +69,7 @@ fn job_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::Autoarchive, _>(archive::autoarchive)
         .route::<api::ListGroups, _>(groups::list)
         .route::<api::ShowGroup, _>(groups::show)
+        .route::<api::ResetGroup, _>(groups::reset)
         .route::<api::ListGroupResults, _>(results::group)
 }
 

@@ -30,6 +30,8 @@ pub struct GroupReader<'a> {
     /// The rows that match `state`.
     pub rows: &'a dyn RowReader,
     pub scope: Option<&'a ReadScope>,
+    /// The user whose batches the names refer to.
+    pub user: Option<&'a str>,
     pub now: WallMs,
 }
 
@@ -41,7 +43,7 @@ impl GroupReader<'_> {
 
     fn describe_if(&self, name: &str, has_enough_live_jobs: impl Fn(u64) -> bool) -> Option<GroupView> {
         let in_scope = |queue: &str| self.scope.is_none_or(|scope| scope.includes_queue(queue));
-        let summary = self.state.group(self.rows, name, in_scope)?;
+        let summary = self.state.group_for(self.rows, name, self.user, in_scope)?;
         let counts = Some(summary.counts).filter(|counts| counts.total() > 0 && has_enough_live_jobs(counts.live()))?;
         let view = GroupCountsView {
             waiting: counts.ready + counts.delayed + counts.blocked + counts.unschedulable,
@@ -101,7 +103,7 @@ mod tests {
     use crate::views::testing::{TestQueue, reader_scope};
 
     fn reader<'a>(queue: &'a TestQueue, scope: Option<&'a ReadScope>) -> GroupReader<'a> {
-        GroupReader { state: queue.state(), rows: queue.rows(), scope, now: WallMs(0) }
+        GroupReader { state: queue.state(), rows: queue.rows(), scope, user: None, now: WallMs(0) }
     }
 
     #[test]

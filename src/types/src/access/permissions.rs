@@ -104,6 +104,7 @@ impl AccessAction {
             | Command::Delete { .. }
             | Command::Edit { .. }
             | Command::Signal { .. }
+            | Command::EndBatch { .. }
             | Command::EditNeeds { .. } => Self::ChangeJobs,
             Command::Claim(claim) | Command::Leases { claim: Some(claim), .. } => {
                 return (Self::Work, claimed_queues(claim));
@@ -208,6 +209,7 @@ pub fn command_name(command: &Command) -> &'static str {
         Command::Archive { .. } | Command::Autoarchive(_) => "archive",
         Command::Delete { .. } => "delete",
         Command::Edit { .. } | Command::EditNeeds { .. } => "edit",
+        Command::EndBatch { .. } => "reset",
         Command::Claim(_) => "claim",
         Command::Leases { .. } => "leases",
         Command::Schedule(_) => "schedule",

@@ -98,6 +98,7 @@ impl Command {
             }
             Self::Worker(WorkerChange::EvictInstance { .. }) => require(rules.instances, "instance"),
             Self::Signal { .. } => require(rules.workflows, "a signal"),
+            Self::EndBatch { .. } => require(rules.batches, "resetting a group"),
             Self::Claim(claim) => claim.check_level(rules),
             Self::Leases { items, claim } => {
                 items.iter().try_for_each(|item| item.action.check_level(rules))?;

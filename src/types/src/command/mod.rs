@@ -218,6 +218,10 @@ pub enum Command {
         id: JobId,
         signal: Signal,
     },
+    /// Ends the group's current batches, as far as the request may change their jobs. Requires feature level 12.
+    EndBatch {
+        group: Arc<str>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -177,6 +177,10 @@ pub enum StateCause {
     WorkflowTooLarge {
         max: u64,
     },
+    /// The group has no batch whose jobs the request may change.
+    NoBatch {
+        group: Box<str>,
+    },
 }
 
 /// Why a job cannot be claimed by its ID.
@@ -301,6 +305,7 @@ impl StateCause {
             | Self::TooManySteps { .. }
             | Self::TooManySignals { .. }
             | Self::WorkflowTooLarge { .. } => "too_large",
+            Self::NoBatch { .. } => "not_found",
             Self::DependentsPending
             | Self::LimitReached { .. }
             | Self::TooManyIdempotencyNames

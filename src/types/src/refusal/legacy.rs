@@ -223,6 +223,7 @@ texts!(StateCause {
     TooManySteps { max } => "a job can have {max} steps",
     TooManySignals { max } => "a job can receive {max} signals",
     WorkflowTooLarge { max } => "the steps of a job can have {max} bytes",
+    NoBatch { group } => "there is no batch of group {group}",
 });
 
 texts!(ClaimCause {

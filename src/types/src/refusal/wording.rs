@@ -215,6 +215,9 @@ fn describe_state(cause: &StateCause) -> String {
         StateCause::HiddenDependencyFailed => {
             "cannot retry the job: a dependency did not have the required outcome; submit the job again".to_owned()
         }
+        StateCause::NoBatch { group } => {
+            format!("there is no group '{group}' whose jobs you may change; `raftq groups` lists the groups")
+        }
         StateCause::DependentsPending => "the job's dependents are still being updated; retry shortly".to_owned(),
         StateCause::DeferredDependent => {
             "a deferred child job depends on this job; cancel the child job first".to_owned()

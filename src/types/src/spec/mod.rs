@@ -263,6 +263,15 @@ pub enum OnConflict {
     Replace,
 }
 
+/// The job whose position in its batches a new job takes (docs/reference/batches.md).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    /// The new job is a copy of this job.
+    Rerun(JobId),
+    /// This job submits the new job while it is running.
+    RunningJob(JobId),
+}
+
 /// One entry in a job's reason history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reason {
@@ -311,12 +320,14 @@ pub struct Spec {
     pub unique_until_start: bool,
     /// The occurrence for which a schedule submitted the job.
     pub slot: Option<WallMs>,
+    /// Describes the submission and is not stored with the job. Requires feature level 12.
+    pub origin: Option<Origin>,
 }
 
 extended_layout!(Spec {
     queue, name, groups, priority, unique, limits, needs, policy, when, meta, comment, reasons, keep_output,
     batch_name, environment, ops, submitted_by, [parent]
-} adds { (tenant, resources, rates, on_conflict, unique_until_start, slot) });
+} adds { (tenant, resources, rates, on_conflict, unique_until_start, slot), origin });
 
 impl Spec {
     /// Returns the dependency targets of all ops.
@@ -351,6 +362,7 @@ impl Spec {
             on_conflict: None,
             unique_until_start: false,
             slot: None,
+            origin: None,
         }
     }
 }

@@ -60,8 +60,12 @@ impl Spec {
         require(rules.conflict_policies || (self.on_conflict.is_none() && !self.unique_until_start), "on_conflict")
     }
 
-    /// Drops the time limits of commands if an older member could not decode them. The runner still enforces them.
+    /// Drops the origin and the time limits of commands if an older member could not decode them. The runner still
+    /// enforces the limits.
     pub fn downgrade(spec: &mut Arc<Self>, rules: &Rules) {
+        if !rules.batches && spec.origin.is_some() {
+            Arc::make_mut(spec).origin = None;
+        }
         if !rules.enforced_stops && !spec.policy.time_limits_ms.is_empty() {
             let mut limits = spec.policy.time_limits_ms.clone();
             limits.retain(|op, _| !spec.runs_command(*op));

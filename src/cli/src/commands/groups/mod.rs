@@ -1,10 +1,10 @@
-//! `raftq groups`: shows the progress of job groups.
+//! `raftq groups`: shows the progress of job groups, and resets a group.
 
 mod view;
 
 use raftq_api::{
     GroupCountsView, GroupListResponse, GroupView,
-    endpoints::{GroupListQuery, ListGroups, ShowGroup},
+    endpoints::{GroupListQuery, ListGroups, ResetGroup, ShowGroup},
 };
 use serde_json::{Value, json};
 
@@ -30,14 +30,27 @@ pub struct GroupsArgs {
     /// List only groups whose names start with this text [default: all names]
     #[arg(long, value_name = "TEXT", conflicts_with = "name")]
     prefix: Option<String>,
+    /// End the group's batch, so that its next job starts a new batch without the old failures
+    #[arg(long, requires = "name")]
+    reset: bool,
 }
 
 pub async fn run(context: &CliContext, args: GroupsArgs) -> CliResult {
     match &args.name {
+        Some(name) if args.reset => reset(context, name).await?,
         Some(name) => show(context, name).await?,
         None => list(context, &args).await?,
     }
     Ok(ExitKind::Ok)
+}
+
+async fn reset(context: &CliContext, name: &str) -> Result<(), CliError> {
+    let response = context.request(ResetGroup(name.to_owned())).send_decoded().await?;
+    if context.output.is_json() {
+        context.output.json(&response.raw)?;
+    }
+    context.output.note(&format!("the next job in group {name} starts a new batch, unless a job is still unfinished"));
+    Ok(())
 }
 
 async fn show(context: &CliContext, name: &str) -> Result<(), CliError> {

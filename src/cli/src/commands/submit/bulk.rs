@@ -158,7 +158,8 @@ struct Batch {
 async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> Result<SubmitAnswer, CliError> {
     let send = async |more: String| {
         let body = format!("{{{more}{fields}}}");
-        context.client.endpoint(SubmitJobs).encoded_body(body).deadline(context.deadline()).send().await
+        let call = super::from_running_job(context.client.endpoint(SubmitJobs));
+        call.encoded_body(body).deadline(context.deadline()).send().await
     };
     let answer = match send(earlier.map(|id| format!(r#""earlier":{id},"#)).unwrap_or_default()).await {
         // Older nodes do not support `earlier`.

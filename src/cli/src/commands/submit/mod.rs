@@ -37,6 +37,7 @@ use crate::{
     parse::input::InputFile,
     requests::legacy,
 };
+use raftq_client::EndpointCall;
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("many").args(["file", "commands", "array"]))]
@@ -191,7 +192,7 @@ async fn send(context: &CliContext, mut spec: Spec, once: bool) -> Result<Submit
         spec.on_conflict = Some(OnConflict::RetryFailed);
     }
     let request = SubmitRequest { jobs: vec![spec], once, ..SubmitRequest::default() };
-    let response = context.request(SubmitJobs).body(&request).send().await?;
+    let response = context.request(SubmitJobs).map_call(from_running_job).body(&request).send().await?;
     Ok(response.results.into_iter().next().unwrap_or_default())
 }
 
@@ -219,6 +220,12 @@ fn into_accepted(result: &SubmitResult) -> Result<(u64, bool), CliError> {
         (None, Some(error)) => Err(CliError::Rejected(error.clone())),
         (None, None) => Err(anyhow::anyhow!("invalid response to the submission: expected an ID or an error").into()),
     }
+}
+
+/// Names the job whose command runs this CLI, so that the callbacks of its batch also wait for the new members.
+fn from_running_job(call: EndpointCall<'_, SubmitJobs>) -> EndpointCall<'_, SubmitJobs> {
+    let id = std::env::var("RAFTQ_JOB_ID").ok().and_then(|id| id.parse().ok());
+    call.map_call(|call| call.sent_by_job(id))
 }
 
 #[cfg(test)]

@@ -52,12 +52,13 @@ impl SubmittedGroups {
         Some(match left.len() - 1 {
             0 => format!(
                 "job {first} has failed and is not in this list, but blocks group `{group}`; if you fixed its line, \
-                 discard it: `raftq delete {ids}`"
+                 discard it with `raftq delete {ids}`, run `raftq groups {group} --reset`, and submit the list again"
             ),
             more => format!(
                 "job {first} of group `{group}` and {more} more have failed and are not in this list, but block their \
-                 groups; if you fixed their lines, discard them: `raftq delete {ids}`{}",
-                if more < BURIED_LISTED_MAX { "" } else { ", and so on" }
+                 groups; if you fixed their lines, discard them with `raftq delete {ids}`{}, run `raftq groups \
+                 {group} --reset`, and submit the list again",
+                if more < BURIED_LISTED_MAX { "" } else { " and so on" }
             ),
         })
     }
@@ -80,7 +81,7 @@ mod tests {
         let on_hold = json!({ "id": 5, "groups": ["parts"], "status": "buried", "held_by": ["put aside until it is kicked by its id"] });
         assert_eq!(warning(vec![job(7, "parts"), job(6, "other"), on_hold]), "");
         let two = warning(vec![job(4, "parts"), job(2, "parts")]);
-        assert!(two.starts_with("job 2 of group `parts` and 1 more ") && two.ends_with("`raftq delete 2 4`"), "{two}");
-        assert!(warning((10..99).map(|id| job(id, "parts")).collect()).ends_with(" 28 29`, and so on"));
+        assert!(two.starts_with("job 2 of group `parts` and 1 more ") && two.contains("`raftq delete 2 4`,"), "{two}");
+        assert!(warning((10..99).map(|id| job(id, "parts")).collect()).contains(" 28 29` and so on,"));
     }
 }

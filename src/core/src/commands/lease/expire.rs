@@ -51,7 +51,10 @@ pub fn tick(step: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
         .unwrap_or(0);
     if !hold_wall {
         chunk -= queue_due_jobs(step, chunk);
-        step.run_background_task(BackgroundTask::ArchiveAndDelete, |step| retention::apply_policy(step, chunk));
+        step.run_background_task(BackgroundTask::ArchiveAndDelete, |step| {
+            retention::apply_policy(step, chunk);
+            step.expire_batches();
+        });
     }
     step.run_background_task(BackgroundTask::SubmitDeferredChildren, deferred_children::submit_next);
     // Units are numbered for panic isolation, so older levels must not see additional units.

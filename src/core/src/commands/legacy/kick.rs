@@ -36,7 +36,9 @@ pub fn refreshed_deps(step: &ApplyContext, job: &Job) -> Box<[Dependency]> {
     let (deps, groups) = kick::stored_deps(step, job);
     let check_dependency = |dep: &Dependency| match dep.group_position() {
         Some(position) if dep.is_pending() => {
-            Some(Dependency { outcome: depend::group_outcome(step, &groups[&position], job.id, dep.accept), ..*dep })
+            let (spec, _) = step.spec(job.id).expect("each job has a spec");
+            let outcome = depend::group_outcome(step, &groups[&position], (job.id, &spec), dep.accept);
+            Some(Dependency { outcome, ..*dep })
         }
         Some(_) => Some(*dep),
         None => refreshed(step, *dep),

@@ -28,8 +28,12 @@ fn count(step: &mut ApplyContext, job: &Job, progress: &UpgradeProgress) {
     for group in &spec.groups {
         let is_current = age_ms < limits::GROUP_IDLE_MS || step.state.dependencies.groups.is_active(group);
         let is_counted = step.read(&RowKey::Group(group.clone(), job.id)) != Some(Row::Mark);
-        if is_current && !is_counted && kick::replacement_reason(step, job).is_none() {
-            step.count_finished(group, job);
+        if !is_current || is_counted || kick::replacement_reason(step, job).is_some() {
+            continue;
+        }
+        match step.state.rules().batches {
+            true => step.adopt_uncounted_member(job, &spec, group),
+            false => step.count_finished(group, job),
         }
     }
 }

@@ -16,7 +16,7 @@ use raftq_types::{
 use crate::{
     commands::submit::{self, deferred_children},
     rows::{Row, RowKey},
-    step::ApplyContext,
+    step::{ApplyContext, batches::Parent},
 };
 
 /// How a finish call handles rejected child jobs.
@@ -45,7 +45,9 @@ pub fn submit(
     }
     let jobs = with_inherited_defaults(step, parent, jobs);
     let submitter = step.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
-    step.with_permissions_of(submitter.as_deref(), |step| submit_authorized(step, parent, jobs, on_refusal))
+    step.with_parent(Parent::Finishing(parent), |step| {
+        step.with_permissions_of(submitter.as_deref(), |step| submit_authorized(step, parent, jobs, on_refusal))
+    })
 }
 
 fn submit_authorized(

@@ -30,7 +30,7 @@ use crate::{
     commands::submit::{self, environment},
     query::deferred_children::next_parent,
     rows::{Row, RowKey},
-    step::ApplyContext,
+    step::{ApplyContext, batches::Parent},
 };
 
 /// Defers the children of a finish call. Returns the entries for the parent's result, which explain why each child has
@@ -40,6 +40,7 @@ pub fn defer(step: &mut ApplyContext, parent: JobId, jobs: Vec<Arc<Spec>>, close
     let children = vec![ChildResult::deferred(closed, step.state.rules()); jobs.len()];
     let jobs: Vec<_> = jobs.into_iter().map(|spec| submit::with_submitter(spec, &step.principal)).collect();
     step.state.deferred_children.insert(parent, op, &jobs);
+    step.reserve_for_deferred_children(parent);
     step.state.changes.put(RowKey::DeferredChildren(parent, op), Row::DeferredChildren(jobs));
     children
 }
@@ -89,7 +90,10 @@ pub fn submit_next(step: &mut ApplyContext) {
     step.state.changes.delete(row);
     if step.state.rules().deferred_children_are_reauthorized {
         let user = jobs.first().and_then(|job| job.submitted_by.clone());
-        return step.with_permissions_of(user.as_deref(), |step| submit_part(step, parent, op, &jobs));
+        step.with_parent(Parent::Deferred(parent), |step| {
+            step.with_permissions_of(user.as_deref(), |step| submit_part(step, parent, op, &jobs));
+        });
+        return step.release_deferred_children(parent);
     }
     if step.state.rules().deferred_children_submit_in_parts {
         return submit_part(step, parent, op, &jobs);

@@ -83,8 +83,22 @@ pub fn with_ids(mut spec: Arc<Spec>, ids: &[JobId]) -> Arc<Spec> {
     spec
 }
 
-/// Returns the group's outcome once all of its jobs that were submitted before job `id` have finished.
-pub fn group_outcome(step: &ApplyContext, group: &Arc<str>, id: JobId, accept: FinalStatuses) -> Option<Status> {
+/// Returns the group's outcome for job `id`, if all jobs that the dependency waits for have finished.
+pub fn group_outcome(
+    step: &ApplyContext,
+    group: &Arc<str>,
+    (id, spec): (JobId, &Spec),
+    accept: FinalStatuses,
+) -> Option<Status> {
+    if step.state.rules().batches && !accept.is_empty() {
+        let batches = step.state.awaited_batches(step.rows, group, id, spec.submitted_by.as_deref());
+        let batches: Vec<_> = batches.iter().map(|batch| batch.id).collect();
+        if !batches.is_empty() {
+            return step.state.batch_outcome(step.rows, &batches, id);
+        }
+        let totals = step.state.legacy_group(step.rows, group, |_| true);
+        return Some(totals.counts.worst_status());
+    }
     let actual = || step.state.group_counts(step.rows, group).worst_status();
     (!step.state.dependencies.groups.blocks(group, id)).then(|| accept.group_outcome(actual))
 }

@@ -349,6 +349,7 @@ fn execute_plans(
 ) -> Vec<Result<Submitted, Refusal>> {
     let ids = assign_ids(step, &plans);
     let mut results: Vec<Result<Submitted, Refusal>> = Vec::with_capacity(plans.len());
+    let mut skipped = Vec::new();
     for plan in plans {
         let result = match plan {
             Err(refusal) => Err(refusal),
@@ -364,6 +365,7 @@ fn execute_plans(
                 if step.state.rules().skipped_jobs_merge_groups {
                     merge_groups(step, &spec, id);
                 }
+                skipped.push((id, spec));
                 Ok(Submitted { id, outcome: SubmitOutcome::Existing })
             }
             Ok(JobPlan::Duplicate(spec, earlier)) => results[earlier].clone().and_then(|first| {
@@ -374,6 +376,8 @@ fn execute_plans(
         };
         results.push(result);
     }
+    // A later job of the list may have started a new batch, which must include the results of the entire list.
+    skipped.iter().for_each(|(id, spec)| step.join_batches_by_key(*id, spec));
     results
 }
 
@@ -395,8 +399,16 @@ fn assign_ids(step: &ApplyContext, plans: &JobPlans) -> Vec<Option<JobId>> {
     ids
 }
 
-/// Adds the groups of a duplicate submission to the job that has its unique key, if they fit the size limits.
+/// Adds the job that has the unique key of a duplicate submission to the groups of that submission.
 fn merge_groups(step: &mut ApplyContext, spec: &Spec, id: JobId) {
+    if !step.state.rules().batches || step.can_change(id) {
+        extend_groups(step, spec, id);
+    }
+    step.join_batches_by_key(id, spec);
+}
+
+/// Adds the groups to the job's spec, if they fit the size limits.
+fn extend_groups(step: &mut ApplyContext, spec: &Spec, id: JobId) {
     let (mut stored, submitted_at) = step.spec(id).expect("each job has a spec");
     let added: Vec<Arc<str>> = spec.groups.difference(&stored.groups).cloned().collect();
     if added.is_empty() {
@@ -437,7 +449,8 @@ fn set_spec_size(step: &mut ApplyContext, id: JobId, spec_bytes: usize) {
 
 fn create(step: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[JobId]) -> JobId {
     let id = step.next_job_id();
-    let spec = depend::with_ids(spec, on);
+    let mut spec = depend::with_ids(spec, on);
+    let origin = spec.origin.and_then(|_| Arc::make_mut(&mut spec).origin.take());
     cardinality::create_groups(step, &spec);
     if let Some(digest) = spec.environment {
         step.state.environments.add_use(&mut step.state.changes, digest);
@@ -452,6 +465,8 @@ fn create(step: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, 
     step.last = Some(template);
     let deps = deps(step, id, &spec);
     step.restart_idle_groups(&spec.groups);
+    step.bind_batches(id, &spec, &deps);
+    step.join_batches(id, &spec, origin);
     step.join_groups(id, &spec.groups);
     if !deps.is_empty() {
         job.extras_mut().waits = true;
@@ -468,9 +483,10 @@ fn deps(step: &ApplyContext, id: JobId, spec: &Spec) -> Box<[Dependency]> {
         for depend in &depends.depends {
             let (on, outcome) = match &depend.on {
                 JobRef::Id(on) => (*on, depend::known_outcome(step, *on, depend.accept)),
-                JobRef::Group(group) => {
-                    (Dependency::group_marker(deps.len()), depend::group_outcome(step, group, id, depend.accept))
-                }
+                JobRef::Group(group) => (
+                    Dependency::group_marker(deps.len()),
+                    depend::group_outcome(step, group, (id, spec), depend.accept),
+                ),
                 JobRef::Back(_) | JobRef::Named(_) => panic!("a stored spec names jobs by their ids"),
             };
             deps.push(Dependency { op: op as u32, on, accept: depend.accept, outcome });

@@ -14,7 +14,7 @@ use super::{cycles, record::PlannedStep};
 use crate::{
     commands::{kick, submit},
     rows::{Row, workflow::StepId},
-    step::ApplyContext,
+    step::{ApplyContext, batches::Parent},
 };
 
 /// The children that one step must wait for.
@@ -96,7 +96,7 @@ fn plan_child(step: &ApplyContext, planned: &PlannedStep, index: u32, job: &Batc
 /// Submits an atomic batch. An error includes the position of the rejected job.
 fn submit_all(step: &mut ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Result<Vec<Child>, (usize, Refusal)> {
     cycles::check(step, parent, jobs)?;
-    let results = submit::submit_batch(step, jobs, true);
+    let results = step.with_parent(Parent::Step(parent), |step| submit::submit_batch(step, jobs, true));
     let is_cause =
         |(_, result): &(usize, &Result<_, Refusal>)| matches!(result, Err(refusal) if *refusal != Refusal::Aborted);
     if let Some((at, Err(refusal))) = results.iter().enumerate().find(is_cause) {

@@ -42,14 +42,14 @@ fn job_waits_for_group_with_out_of_scope_jobs() {
 }
 
 #[test]
-fn key_of_other_users_job_returns_it_and_adds_groups() {
+fn key_of_other_users_job_returns_it_and_keeps_its_groups() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     let job = submitted(apply_command(&mut bench, submission_of(keyed("build"))));
     let again = submission_of(Spec { groups: ["mine".into()].into(), ..keyed("build") });
     assert_eq!(submitted(by(&mut bench, "aaaaaaaa", again)), job);
     let (stored, _) = bench.rows.get(&RowKey::Spec(job)).and_then(Row::into_spec).expect("a live job has a spec");
-    assert!(stored.groups.contains("mine"));
+    assert!(stored.groups.is_empty());
     assert_eq!(cancel(&mut bench, "aaaaaaaa", job), Err(Refusal::NotFound { id: job }), "it is not hers for that");
 }
 

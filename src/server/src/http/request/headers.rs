@@ -9,6 +9,7 @@ use std::{
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use raftq_api::ErrorBody;
 use raftq_raft::Consistency;
+use raftq_types::ids::JobId;
 use raftq_types::{command::IdempotencyKey, ids::NUMBER_LIMIT, refusal::Refusal};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
@@ -39,12 +40,26 @@ pub const OUTPUT_BYTES: &str = "raftq-output-bytes";
 /// Sent with lease calls to keep the jobs that a finish submits even if the queue is not accepting new jobs.
 pub const KEEP_JOBS: &str = "raftq-keep-jobs";
 
+/// The ID of the running job that sends a submission. This is a header because older nodes reject unknown fields.
+pub const PARENT_JOB: &str = "raftq-parent-job";
+
 /// The client's time zone, used to interpret filter values such as `yesterday` and `06:10`.
 pub const TIME_ZONE: &str = "raftq-time-zone";
 
 /// The client's headers that a forwarding node passes on to the leader.
-const FORWARDED_HEADERS: [&str; 10] =
-    [KEY, MIN_INDEX, CONSISTENCY, USER, OUTPUT_BYTES, KEEP_JOBS, TIME_ZONE, "content-type", "range", "if-range"];
+const FORWARDED_HEADERS: [&str; 11] = [
+    KEY,
+    MIN_INDEX,
+    CONSISTENCY,
+    USER,
+    OUTPUT_BYTES,
+    KEEP_JOBS,
+    PARENT_JOB,
+    TIME_ZONE,
+    "content-type",
+    "range",
+    "if-range",
+];
 
 const TIMEOUT_MS_DEFAULT: u64 = 10_000;
 /// Longer than any election. A client that wants to wait longer should retry.
@@ -216,6 +231,11 @@ fn header_text<'h>(name: &str, value: Option<&'h [u8]>) -> Result<Option<&'h str
     let is_plain = value.iter().all(|byte| matches!(byte, b'\t' | b' '..=b'~'));
     let text = std::str::from_utf8(value).ok().filter(|_| is_plain);
     text.map(|text| Some(text.trim())).ok_or_else(|| invalid(name, "expected plain text"))
+}
+
+pub fn parent_job(headers: &HeaderMap) -> Result<Option<JobId>, ApiError> {
+    let text = header_text(PARENT_JOB, headers.get(PARENT_JOB).map(|value| value.as_bytes()))?;
+    text.map(|text| parse_number(PARENT_JOB, text).map(JobId)).transpose()
 }
 
 fn parse_number(name: &str, text: &str) -> Result<u64, ApiError> {

@@ -123,7 +123,9 @@ impl CancelCascade<'_> {
     /// Returns whether `accept` rejects every outcome that the group can still have after the cancel.
     fn rejects_outcome(&self, accept: FinalStatuses, group: &Arc<str>, waiter: &Spec) -> bool {
         let Some(canceled) = self.canceled_members.get(group).filter(|_| !accept.is_empty()) else { return false };
-        let Some(summary) = self.state.group(self.rows, group, |_| true) else { return false };
+        let Some(summary) = self.state.group_for(self.rows, group, waiter.submitted_by.as_deref(), |_| true) else {
+            return false;
+        };
         let remaining = summary.counts.live().saturating_sub(canceled + u64::from(waiter.groups.contains(group)));
         let (can_fail, can_be_canceled) = (summary.counts.errors > 0 || remaining > 0, summary.counts.errors == 0);
         !(can_fail && accept.error || can_be_canceled && accept.canceled)

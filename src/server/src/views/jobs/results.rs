@@ -3,7 +3,10 @@
 use std::{fmt, str::FromStr, sync::Arc};
 
 use raftq_api::{Field, JobDetails, ResultPage, ResultRecord, raw_value};
-use raftq_core::rows::{RowKey, RowReader};
+use raftq_core::{
+    query::batches::ResultMembers,
+    rows::{RowKey, RowReader},
+};
 use raftq_raft::StateView;
 use raftq_types::{
     ids::JobId,
@@ -46,6 +49,8 @@ pub struct ResultReader<'a> {
     scope: Option<ReadScope>,
     /// The job whose dependencies are listed.
     dependent: Option<JobId>,
+    /// The user whose batches the names of groups refer to.
+    user: Option<Box<str>>,
     room: PageRoom,
     examined: usize,
     page: ResultPage,
@@ -53,11 +58,19 @@ pub struct ResultReader<'a> {
 
 impl<'a> ResultReader<'a> {
     pub fn new(view: &'a StateView, scope: Option<ReadScope>, limit: usize) -> Self {
-        Self { view, scope, dependent: None, room: PageRoom::new(limit), examined: 0, page: ResultPage::default() }
+        Self {
+            view,
+            scope,
+            dependent: None,
+            user: None,
+            room: PageRoom::new(limit),
+            examined: 0,
+            page: ResultPage::default(),
+        }
     }
 
-    pub fn group(self, name: &str, from: ResultCursor) -> ResultPage {
-        self.build(&[JobRef::Group(name.into())], from)
+    pub fn group(self, name: &str, user: &str, from: ResultCursor) -> ResultPage {
+        Self { user: Some(user.into()), ..self }.build(&[JobRef::Group(name.into())], from)
     }
 
     /// Lists the dependencies of the job's current op and its earlier ops.
@@ -69,7 +82,8 @@ impl<'a> ResultReader<'a> {
                 sources.push(depends.on.clone());
             }
         }
-        Self { dependent: Some(job.job.id), ..self }.build(&sources, from)
+        let user = spec.and_then(|spec| spec.submitted_by.clone());
+        Self { dependent: Some(job.job.id), user, ..self }.build(&sources, from)
     }
 
     fn build(mut self, sources: &[JobRef], from: ResultCursor) -> ResultPage {
@@ -94,14 +108,19 @@ impl<'a> ResultReader<'a> {
 
     /// Returns the last member that was examined, if the page is full.
     fn add_group(&mut self, name: &Arc<str>, mut after: JobId) -> Option<JobId> {
+        let members = self.members(name);
+        after = after.max(JobId(members.first.0.saturating_sub(1)));
         loop {
             let ids = members_after(&*read::query_and_pin(self.view, |_| ()).rows, name, after);
             if ids.is_empty() {
+                // Count last and only once, because members can be deleted while the pages are read.
+                self.page.deleted += self.members(name).deleted;
                 return None;
             }
             let jobs = read::read_jobs(self.view, &ids, &[]);
             for (id, parts) in ids.into_iter().zip(jobs.value) {
                 self.examined += 1;
+                let parts = parts.filter(|parts| members.contains(&*jobs.rows, id, !parts.job.status().is_final()));
                 let record = parts.and_then(|parts| self.describe_member(&*jobs.rows, name, parts));
                 if self.examined > EXAMINED_MAX || record.is_some_and(|record| !self.push(record)) {
                     return Some(after);
@@ -109,6 +128,16 @@ impl<'a> ResultReader<'a> {
                 after = id;
             }
         }
+    }
+
+    fn members(&self, name: &Arc<str>) -> ResultMembers {
+        self.view.with_state(|reading| {
+            let (state, rows, user) = (reading.state(), &**reading.rows(), self.user.as_deref());
+            match self.dependent {
+                Some(id) => state.awaited_members(rows, name, id, user),
+                None => state.group_members(rows, name, user),
+            }
+        })
     }
 
     fn describe_member(&self, rows: &dyn RowReader, name: &Arc<str>, mut parts: JobDetails) -> Option<ResultRecord> {

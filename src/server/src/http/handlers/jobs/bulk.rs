@@ -7,6 +7,7 @@
 use raftq_api::{BulkAnswer, BulkRefusal, BulkRequest, BulkResult, ErrorBody, NamedAnswer, decode_bulk};
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
+    command::Command,
     ids::{Index, JobId},
     refusal::Refusal,
 };
@@ -30,6 +31,8 @@ const REJECTIONS_MAX: usize = 100;
 /// The state machine skips a job that changed between selection and apply. The call then selects and proposes the job
 /// again in another round. After the last round, the job is reported as rejected.
 const ROUNDS_MAX: u64 = 8;
+/// Identifies the proposal that follows the rounds of a cancellation or deletion.
+const END_BATCH_PART: u64 = ROUNDS_MAX;
 
 /// One bulk request in progress.
 struct BulkCall<'a> {
@@ -65,11 +68,31 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
     };
     let bulk = BulkCall { call: &call, request: &request, selection, cursor, cursor_format, proposals: 0 };
     let BulkOutcome { index, answer, mut results, .. } = bulk.run().await?;
+    if let Some(group) = discarded_group(&request, &verb).filter(|_| answer.next.is_none()) {
+        end_batch(&call, group).await?;
+    }
     if is_named && !request.dry_run {
         results.sort_by_key(|result| result.id);
         return Ok(JsonResponse::json(&NamedAnswer { counts: answer, results }).at_index(index));
     }
     Ok(JsonResponse::equivalent(&answer).at_index(index))
+}
+
+/// Returns the group that the request cancels or deletes as a whole.
+fn discarded_group<'a>(request: &'a BulkRequest, verb: &Command) -> Option<&'a str> {
+    let discards = matches!(verb, Command::Cancel { .. } | Command::Delete { .. }) && !request.dry_run;
+    request.select.get("group")?.as_str().filter(|_| discards && request.select.len() == 1)
+}
+
+/// A group without a batch is not an error here, because the selection can be empty.
+async fn end_batch(call: &ApiRequest, group: &str) -> Result<(), ApiError> {
+    if call.http.node.feature_level().rules().batches {
+        let (key, command) =
+            (call.context.key_for_part(END_BATCH_PART, &call.body), Command::EndBatch { group: group.into() });
+        // The jobs have already changed, so a failure makes the call's outcome unknown.
+        call.propose_until(key, command, call.context.deadline).await.map_err(|_| ApiError::outcome_unknown())?;
+    }
+    Ok(())
 }
 
 impl BulkCall<'_> {

@@ -16,7 +16,7 @@ use raftq_types::{
     applied::{CommandResponse, Submitted},
     command::{BatchItem, Command},
     ids::JobId,
-    job::{Depends, OpSpec, Spec, StartTime},
+    job::{Depends, OpSpec, Origin, Spec, StartTime},
     refusal::Refusal,
 };
 
@@ -44,7 +44,7 @@ pub async fn rerun(JobPath(id): JobPath, WithBody(call, request): WithBody<Rerun
     let RerunRequest { mut depends } = request;
     call.leader_only().await?;
     let original = read_original(&call, &call.view().await?, id).map_err(|refusal| api_error(&call, refusal))?;
-    let copy = copy_spec(&original, |_| depends.drain(..).map(Into::into).collect());
+    let copy = copy_spec(id, &original, |_| depends.drain(..).map(Into::into).collect());
     let committed = call.propose(Command::Submit { jobs: vec![Ok(Arc::new(copy))], atomic: false }).await?;
     let CommandResponse::Submitted(mut submitted) = committed.answer else { return Err(ApiError::unexpected_result()) };
     let copy = submitted.pop().ok_or_else(ApiError::unexpected_result)?.and_then(require_new)?;
@@ -94,7 +94,7 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
         }
         let batch_name = named.insert(id).then(|| batch_name(id));
         let copy =
-            |original: Arc<Spec>| Arc::new(Spec { batch_name, ..copy_spec(&original, |op| set.translate(id, op)) });
+            |original: Arc<Spec>| Arc::new(Spec { batch_name, ..copy_spec(id, &original, |op| set.translate(id, op)) });
         jobs.push(originals[&id].clone().map(copy));
     }
     (positions, jobs)
@@ -138,13 +138,14 @@ fn check_key_is_free(call: &ApiRequest, view: &StateView, spec: &Spec) -> Result
 }
 
 /// Builds the spec of a copy, which belongs to the requester, keeps the tenant and has no delay.
-fn copy_spec(original: &Spec, mut depends_of: impl FnMut(&OpSpec) -> Vec<Depends>) -> Spec {
+fn copy_spec(id: JobId, original: &Spec, mut depends_of: impl FnMut(&OpSpec) -> Vec<Depends>) -> Spec {
     let mut spec = original.clone();
     spec.ops.iter_mut().for_each(|op| op.depends = depends_of(op));
     Spec {
         submitted_by: None,
         parent: None,
         slot: None,
+        origin: Some(Origin::Rerun(id)),
         batch_name: None,
         reasons: Vec::new(),
         when: StartTime::Now,

@@ -82,7 +82,7 @@ impl RerunSet {
         let mut translated = Vec::new();
         for depends in &op.depends {
             let mut copies = self.targets(id, &depends.on).map(|target| JobRef::Named(batch_name(target)));
-            // A group also contains the failed originals, so its copies are listed individually where possible.
+            // A group can contain other failures, so its copies are listed individually where possible.
             let accept = match depends.on {
                 JobRef::Group(_) => member_statuses(depends.accept).filter(|_| can_list_all),
                 _ => Some(depends.accept),

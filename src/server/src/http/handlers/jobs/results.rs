@@ -42,8 +42,9 @@ pub async fn group(
 ) -> JsonResult<ResultPage> {
     let (from, limit) = (parse_cursor(params.after.as_deref())?, parse_limit(params.limit)?);
     let (view, scope) = (call.view().await?, call.read_scope());
+    let user = call.context.principal.clone();
     run_blocking(move || {
-        let page = ResultReader::new(&view, scope, limit).group(&name, from);
+        let page = ResultReader::new(&view, scope, limit).group(&name, &user, from);
         Ok(JsonResponse::json(&page).at_index(view.min_index()))
     })
     .await

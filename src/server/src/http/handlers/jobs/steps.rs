@@ -13,14 +13,12 @@ use super::{
     read::find,
 };
 use crate::{
-    http::{
-        request::{
-            ApiRequest,
-            body::WithBody,
-            params::{JobPath, QueryParams},
-            response::{JsonResponse, JsonResult},
-            run_blocking,
-        },
+    http::request::{
+        ApiRequest,
+        body::WithBody,
+        params::{JobPath, QueryParams},
+        response::{JsonResponse, JsonResult},
+        run_blocking,
     },
     views::jobs::{
         page::PAGE_ENTRIES_MAX,

@@ -5,13 +5,18 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures::future::join_all;
 use raftq_api::{Submission, SubmitAnswer, SubmitResult, decode_submission, status_of};
 use raftq_raft::CommittedResponse;
-use raftq_types::{applied::CommandResponse, command::Command, job::Json, refusal::Refusal};
+use raftq_types::{
+    applied::CommandResponse,
+    command::Command,
+    job::{Json, Origin},
+    refusal::Refusal,
+};
 
 use super::{legacy, limit_differences::RequestedLimits, unique_keys};
 use crate::http::{
     error::ApiError,
     request::{
-        ApiRequest, params,
+        ApiRequest, headers, params,
         response::{JsonResponse, JsonResult},
         run_blocking,
     },
@@ -93,7 +98,11 @@ pub(crate) async fn store_environment(call: &ApiRequest, digest: u128, value: Js
 pub async fn submit(call: ApiRequest) -> JsonResult<SubmitAnswer> {
     params::reject_any(&call.context.path)?;
     let submitter = Arc::clone(&call.context.principal);
+    let parent = headers::parent_job(&call.headers)?;
     let mut submission = call.decode_with(move |body| Ok(decode_submission(body, &submitter)?)).await?;
+    for spec in submission.jobs.iter_mut().flatten().filter(|spec| parent.is_some() && !spec.groups.is_empty()) {
+        Arc::make_mut(spec).origin = parent.map(Origin::RunningJob);
+    }
     let until_start = legacy::until_start::take_positions(&call, &mut submission);
     let submission = unique_keys::expand_keys(&call, submission).await?;
     let submission = store_environments(&call, submission).await?;

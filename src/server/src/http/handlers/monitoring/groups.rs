@@ -1,15 +1,15 @@
-//! GET /v1/groups and /v1/groups/{name}: the progress of job groups.
+//! The routes under /v1/groups that show the progress of job groups, and that reset a group.
 //!
-//! The counters do not distinguish submitters, so these routes require the role that can read every user's jobs.
+//! The counts can include several users' jobs, so reading them requires the role that can read every user's jobs.
 
 use std::time::Duration;
 
 use raftq_api::{
-    GroupListResponse, GroupView, WAIT_MS_MAX,
+    GroupListResponse, GroupResetResponse, GroupView, Nothing, WAIT_MS_MAX,
     endpoints::{GroupListQuery, GroupQuery},
 };
 use raftq_raft::{Consistency, StateView};
-use raftq_types::ids::WallMs;
+use raftq_types::{command::Command, ids::WallMs};
 use tokio::time::Instant;
 
 use crate::{
@@ -67,6 +67,15 @@ pub async fn show(
     }
 }
 
+pub async fn reset(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<GroupResetResponse> {
+    let Nothing {} = call.decode_or_empty().await?;
+    let command = Command::EndBatch { group: name.as_str().into() };
+    call.leader_only().await?;
+    call.check_level(&command)?;
+    let committed = call.propose(command).await?;
+    Ok(JsonResponse::json(&GroupResetResponse { name }).at_index(committed.index))
+}
+
 /// Runs a query on a blocking thread, because the counters of finished groups are rows.
 async fn read_groups<T: Send + 'static>(
     call: &ApiRequest,
@@ -74,13 +83,14 @@ async fn read_groups<T: Send + 'static>(
     query: impl FnOnce(&GroupReader<'_>) -> T + Send + 'static,
 ) -> Result<AtIndex<T>, ApiError> {
     let (scope, now) = (call.read_scope(), WallMs(call.http.node.clock().wall_ms()));
+    let user = call.context.principal.clone();
     run_blocking(move || {
         view.with_state(|reading| {
             let state = reading.state();
             if !state.level().rules().group_outcomes {
                 return Err(ApiError::new("busy", "group counts can be used once all members have been upgraded"));
             }
-            let reader = GroupReader { state, rows: &**reading.rows(), scope: scope.as_ref(), now };
+            let reader = GroupReader { state, rows: &**reading.rows(), scope: scope.as_ref(), user: Some(&user), now };
             Ok(AtIndex { index: reading.index(), value: query(&reader) })
         })
     })

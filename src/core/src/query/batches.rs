@@ -1,0 +1,166 @@
+//! Decides which batches a group's name means to a user.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    access::{AuthMode, Role},
+    ids::{Index, JobId},
+};
+
+use crate::{
+    rows::{
+        Row, RowKey, RowReader,
+        batches::{Batch, BatchId, BatchRole, SHARED_OWNER, read_memberships},
+    },
+    state::{State, group_counts::GroupCounts},
+};
+
+/// The members whose results a group or a dependency on a group lists.
+#[derive(Clone, Debug)]
+pub struct ResultMembers {
+    /// No member has a lower ID.
+    pub first: JobId,
+    /// The number of members that were deleted.
+    pub deleted: u64,
+    group: Arc<str>,
+    batches: Vec<BatchId>,
+    /// The values in the rows of the members that finished before feature level 12.
+    counted_in: Vec<Index>,
+    /// Members have a lower rank.
+    end: JobId,
+}
+
+impl ResultMembers {
+    /// Returns whether a job of the group is one of these members.
+    pub fn contains(&self, rows: &dyn RowReader, id: JobId, is_live: bool) -> bool {
+        let memberships = read_memberships(rows, id);
+        let is_member = memberships.iter().any(|it| {
+            it.is_counted()
+                && it.role == BatchRole::Member
+                && self.batches.contains(&it.batch)
+                && it.rank(id) < self.end
+        });
+        let is_legacy_member = || match rows.get(&RowKey::Group(self.group.clone(), id)) {
+            Some(Row::CountedIn(batch)) => self.counted_in.contains(&batch),
+            _ => is_live && memberships.is_empty(),
+        };
+        is_member || (id < self.end && is_legacy_member())
+    }
+}
+
+impl State {
+    /// Returns the members of the batches that the group's name means to `user`.
+    pub fn group_members(&self, rows: &dyn RowReader, group: &Arc<str>, user: Option<&str>) -> ResultMembers {
+        self.result_members(rows, group, &self.batches_for(rows, group, user), JobId(u64::MAX))
+    }
+
+    /// Returns the members that job `id` of `user` waits for, or has waited for.
+    pub fn awaited_members(
+        &self,
+        rows: &dyn RowReader,
+        group: &Arc<str>,
+        id: JobId,
+        user: Option<&str>,
+    ) -> ResultMembers {
+        self.result_members(rows, group, &self.awaited_batches(rows, group, id, user), id)
+    }
+
+    fn result_members(&self, rows: &dyn RowReader, group: &Arc<str>, batches: &[Batch], end: JobId) -> ResultMembers {
+        let has_gaps = |batch: &&Batch| batch.first_deleted.is_some_and(|rank| rank < end);
+        let legacy = batches.iter().filter_map(|batch| Some(batch.legacy?.counted_in));
+        ResultMembers {
+            first: batches.iter().map(|batch| batch.first_member).min().unwrap_or_default(),
+            deleted: batches.iter().filter(has_gaps).map(|batch| batch.deleted).sum(),
+            group: group.clone(),
+            batches: batches.iter().map(|batch| batch.id).collect(),
+            counted_in: legacy.chain(self.group_totals(rows, group).map(|totals| totals.batch)).collect(),
+            end,
+        }
+    }
+
+    /// Returns the batches to which a job's dependency on the group is bound, or else would be bound now.
+    pub(crate) fn awaited_batches(
+        &self,
+        rows: &dyn RowReader,
+        group: &Arc<str>,
+        id: JobId,
+        user: Option<&str>,
+    ) -> Vec<Batch> {
+        let bound = self.bindings(rows, id).into_iter().filter(|(of, _)| of == group);
+        let bound: Vec<Batch> = bound.map(|(_, batch)| self.batch(rows, batch)).collect();
+        if bound.is_empty() { self.batches_for(rows, group, user) } else { bound }
+    }
+
+    pub(crate) fn bindings(&self, rows: &dyn RowReader, id: JobId) -> Vec<(Arc<str>, BatchId)> {
+        match self.changes.read(rows, &RowKey::AwaitedBatches(id)) {
+            Some(Row::AwaitedBatches(bindings)) => bindings,
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the user's own batch, and the batches of the users who may change its jobs. For a user without members,
+    /// returns the batches of all users, so that hiding members never satisfies a dependency.
+    pub(crate) fn batches_for(&self, rows: &dyn RowReader, group: &Arc<str>, user: Option<&str>) -> Vec<Batch> {
+        let (mut batches, owner) = (self.current_batches(rows, group), self.batch_owner(user));
+        let now = self.position().clocks.wall;
+        let has_members = |batch: &&Batch| batch.last_member.is_some() && !(batch.is_outdated && batch.is_idle(now));
+        let own = batches.iter().filter(has_members).find(|batch| owner != SHARED_OWNER && *batch.owner == *owner);
+        match own.cloned() {
+            Some(own) => batches.retain(|batch| {
+                batch.id == own.id || (!batch.is_outdated && self.may_change_batch(&batch.owner, &own))
+            }),
+            None => batches.retain(|batch| !batch.is_outdated),
+        }
+        batches
+    }
+
+    /// Returns the newest batch of each user in the group.
+    pub(crate) fn current_batches(&self, rows: &dyn RowReader, group: &Arc<str>) -> Vec<Batch> {
+        let mut ids = Vec::new();
+        let first = RowKey::CurrentBatch(group.clone(), Arc::default());
+        self.changes.scan(rows, &first, &mut |key, row| match (key, row) {
+            (RowKey::CurrentBatch(of, _), Row::Count(id)) if of == group => {
+                ids.push(*id);
+                true
+            }
+            _ => false,
+        });
+        ids.into_iter().map(|id| self.batch(rows, id)).collect()
+    }
+
+    pub(crate) fn batch(&self, rows: &dyn RowReader, id: BatchId) -> Batch {
+        match self.changes.read(rows, &RowKey::Batch(id)) {
+            Some(Row::Batch(batch)) => *batch,
+            _ => panic!("batch {id} was deleted although something refers to it"),
+        }
+    }
+
+    /// Returns the owner of the batches that this user's jobs start. Without required tokens, anyone can claim to be
+    /// any user and can change any job, so all users share their batches.
+    pub(crate) fn batch_owner<'u>(&self, user: Option<&'u str>) -> &'u str {
+        user.filter(|_| self.access.mode == AuthMode::Require).unwrap_or(SHARED_OWNER)
+    }
+
+    /// Returns whether the user's tokens permit changes to all jobs of the batch.
+    pub(crate) fn may_change_batch(&self, user: &str, batch: &Batch) -> bool {
+        if self.batch_owner(Some(user)) == SHARED_OWNER || *batch.owner == *user {
+            return true;
+        }
+        self.access.combined_token(user).is_none_or(|(_, token)| {
+            token.roles.allows(Role::Operate) && self.batch_queues(batch).all(|queue| token.reaches(queue))
+        })
+    }
+
+    pub(crate) fn batch_queues<'a>(&'a self, batch: &'a Batch) -> impl Iterator<Item = &'a Arc<str>> {
+        batch.finished.keys().chain(self.dependencies.batches.live_counts(batch.id).map(|(queue, _)| queue))
+    }
+
+    /// Counts the batch's members in the queues that `in_scope` accepts.
+    pub(crate) fn batch_counts(&self, batch: &Batch, in_scope: impl Fn(&str) -> bool) -> GroupCounts {
+        let mut counts = GroupCounts::default();
+        let live = self.dependencies.batches.live_counts(batch.id);
+        live.filter(|(queue, _)| in_scope(queue)).for_each(|(_, live)| counts.add_live(live));
+        batch.finished.iter().filter(|(queue, _)| in_scope(queue)).for_each(|(_, ends)| counts.add_finished(ends));
+        counts
+    }
+}

@@ -1,0 +1,153 @@
+//! The stored form of batches (docs/reference/batches.md). A batch is one run of a group by one user.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use raftq_types::{
+    id_bitmap,
+    ids::{Index, JobId, WallMs},
+    job::Status,
+    limits,
+    totals::Ends,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::rows::{Row, RowKey, RowReader};
+
+pub type BatchId = u64;
+
+/// The owner of the batches that all users share, because they started while tokens were not required.
+pub const SHARED_OWNER: &str = "";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    pub id: BatchId,
+    pub group: Arc<str>,
+    pub owner: Arc<str>,
+    /// The finished members, including deleted ones. They are counted per queue, because a token may have access to
+    /// only some queues.
+    pub finished: BTreeMap<Arc<str>, Ends>,
+    /// The number of [`BatchFailure`] rows.
+    pub failures: u64,
+    pub started_at: Option<WallMs>,
+    /// When a job last finished, or else when the batch was created.
+    pub last_finished_at: WallMs,
+    /// No member has a lower ID.
+    pub first_member: JobId,
+    /// The newest member that is neither a callback nor a descendant.
+    pub last_member: Option<JobId>,
+    /// Whether a callback has received the outcome of all members, or a user has ended the batch.
+    pub has_ended: bool,
+    /// Whether a user has ended the batch. Even a resubmitted job that has succeeded then starts a new batch.
+    pub is_reset: bool,
+    /// Whether a newer batch of the group started after this batch was over. Only the owner still sees this batch.
+    pub is_outdated: bool,
+    /// Whether the owner has a newer batch in the group.
+    pub is_replaced: bool,
+    /// The number of deleted members whose results would otherwise be listed, and their lowest rank.
+    pub deleted: u64,
+    pub first_deleted: Option<JobId>,
+    /// The number of finished jobs and of dependents whose rows refer to this batch.
+    pub references: u64,
+    /// The time in the key of the batch's [`RowKey::BatchExpiry`] row.
+    pub expires_at: Option<WallMs>,
+    pub legacy: Option<LegacyMembers>,
+}
+
+/// The members that finished before feature level 12, and that have no [`Membership`] yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LegacyMembers {
+    /// The value in their [`Row::CountedIn`] rows.
+    pub counted_in: Index,
+    pub ends: Ends,
+}
+
+/// A job's place in a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Membership {
+    pub batch: BatchId,
+    /// The rank of the ancestor or of the superseded job.
+    pub inherited_rank: Option<JobId>,
+    pub role: BatchRole,
+    pub standing: Standing,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum BatchRole {
+    Member,
+    /// A member that also depends on the group.
+    Callback,
+    /// A job outside the group, such as a member's child. It affects callbacks, but not the group's counts.
+    Outsider,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Standing {
+    Counted,
+    /// A superseded failure, or a callback that was not needed. The job counts again if it is retried.
+    Dropped,
+    /// The child of a step, which counts only through its parent.
+    Exempt,
+    /// Represents the job's deferred children, which have no IDs yet.
+    Deferred,
+}
+
+/// A job that failed or was canceled, and that nothing has superseded. The row outlives the job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BatchFailure {
+    pub queue: Arc<str>,
+    pub unique: Option<Arc<str>>,
+    /// The callbacks that the job was waiting for, which this failure therefore does not affect.
+    pub awaited_callbacks: Vec<JobId>,
+}
+
+impl Batch {
+    pub fn is_idle(&self, now: WallMs) -> bool {
+        now.0.saturating_sub(self.last_finished_at.0) >= limits::GROUP_IDLE_MS
+    }
+
+    pub fn legacy_ends(&self) -> Ends {
+        self.legacy.map(|legacy| legacy.ends).unwrap_or_default()
+    }
+}
+
+impl Membership {
+    pub fn new(batch: BatchId, role: BatchRole) -> Self {
+        Self { batch, inherited_rank: None, role, standing: Standing::Counted }
+    }
+
+    /// Returns the position of job `id` in the batch. A callback waits for the jobs whose rank is below its own ID.
+    pub fn rank(self, id: JobId) -> JobId {
+        self.inherited_rank.unwrap_or(id)
+    }
+
+    /// Returns the membership of a job that takes the position of job `id`.
+    pub fn inherited_from(self, id: JobId) -> Self {
+        Self { inherited_rank: Some(self.rank(id)), standing: Standing::Counted, ..self }
+    }
+
+    pub fn is_counted(self) -> bool {
+        self.standing == Standing::Counted
+    }
+
+    pub fn is_in_group(self) -> bool {
+        self.role != BatchRole::Outsider
+    }
+
+    pub fn failure_key(self, id: JobId, status: Status) -> RowKey {
+        failure_key(self.batch, status, self.rank(id), id)
+    }
+}
+
+pub fn failure_key(batch: BatchId, status: Status, rank: JobId, id: JobId) -> RowKey {
+    RowKey::BatchFailure(batch, u32::from(status == Status::Canceled), rank, id)
+}
+
+/// Reads the memberships of a live or finished job.
+pub fn read_memberships(rows: &dyn RowReader, id: JobId) -> Vec<Membership> {
+    if let Some(Row::Memberships(memberships)) = rows.get(&RowKey::Memberships(id)) {
+        return memberships;
+    }
+    let (span, bit) = id_bitmap::span_and_bit(id);
+    let Some(Row::BatchSpan(all)) = rows.get(&RowKey::BatchSpan(span)) else { return Vec::new() };
+    all.into_iter().filter(|(_, bits)| bits & bit != 0).map(|(membership, _)| membership).collect()
+}

@@ -1,0 +1,90 @@
+//! Deletes batches to which no job refers. A batch outlives its jobs, because deleting them must not change its outcome.
+
+use raftq_types::{
+    ids::{JobId, WallMs},
+    job::Status,
+    limits,
+    totals::Ends,
+};
+
+use crate::{
+    rows::{
+        Row, RowKey,
+        batches::{Batch, BatchId, failure_key},
+    },
+    step::ApplyContext,
+};
+
+impl ApplyContext<'_> {
+    /// Call this when something stops referring to a batch. New references leave the row alone, because
+    /// [`Self::expire_batches`] checks again.
+    pub(super) fn schedule_expiry(&mut self, id: BatchId) {
+        let batch = self.batch(id);
+        let Some(at) = self.expiry(&batch).filter(|at| batch.expires_at.is_none_or(|old| *at < old)) else { return };
+        batch.expires_at.inspect(|old| self.state.changes.delete(RowKey::BatchExpiry(*old, id)));
+        self.state.changes.put(RowKey::BatchExpiry(at, id), Row::Mark);
+        self.save_batch(Batch { expires_at: Some(at), ..batch });
+    }
+
+    /// Deletes the batches that are due, up to one tick's budget. They do not cause a tick, because they are small.
+    pub fn expire_batches(&mut self) {
+        if self.state.dependencies.batches.last_id == 0 {
+            return;
+        }
+        let (mut due, mut budget, now) = (Vec::new(), limits::TICK_CHUNK, self.wall());
+        self.state.changes.scan(self.rows, &RowKey::BatchExpiry(WallMs(0), 0), &mut |key, _| match key {
+            RowKey::BatchExpiry(at, id) if *at <= now => {
+                due.push((*at, *id));
+                due.len() < limits::TICK_CHUNK
+            }
+            _ => false,
+        });
+        for (at, id) in due {
+            let mut batch = self.batch(id);
+            let is_due = self.expiry(&batch).is_some_and(|at| at <= now);
+            if is_due && !self.delete_failures(&mut batch, &mut budget) {
+                return self.save_batch(batch);
+            }
+            self.state.changes.delete(RowKey::BatchExpiry(at, id));
+            if is_due {
+                self.state.changes.delete(RowKey::Batch(id));
+            } else {
+                self.save_batch(Batch { expires_at: None, ..batch });
+                self.schedule_expiry(id);
+            }
+        }
+    }
+
+    fn expiry(&self, batch: &Batch) -> Option<WallMs> {
+        let has_legacy_members = !batch.is_replaced && batch.legacy_ends() != Ends::default();
+        if batch.references > 0 || has_legacy_members || self.state.dependencies.batches.is_referenced(batch.id) {
+            return None;
+        }
+        let kept_ms = match batch.failures {
+            _ if batch.is_replaced => 0,
+            0 => limits::GROUP_IDLE_MS,
+            _ => limits::FAILED_BATCH_KEPT_MS,
+        };
+        Some(WallMs(batch.last_finished_at.0.saturating_add(kept_ms)))
+    }
+
+    /// Detaches the batch from its group, and returns whether the budget sufficed to delete all of its failures.
+    fn delete_failures(&mut self, batch: &mut Batch, budget: &mut usize) -> bool {
+        if !std::mem::replace(&mut batch.is_replaced, true) {
+            self.state.changes.delete(RowKey::CurrentBatch(batch.group.clone(), batch.owner.clone()));
+        }
+        let (mut failures, wanted) = (Vec::new(), (*budget).min(batch.failures as usize));
+        if wanted > 0 {
+            let first = failure_key(batch.id, Status::Error, JobId(0), JobId(0));
+            self.state.changes.scan(self.rows, &first, &mut |key, row| {
+                let Row::BatchFailure(failure) = row else { panic!("the row of {key:?} holds something else") };
+                failures.push((key.clone(), failure.clone()));
+                failures.len() < wanted
+            });
+        }
+        failures.into_iter().for_each(|(key, failure)| self.delete_failure_rows(key, &failure, &batch.group));
+        *budget -= wanted;
+        batch.failures -= wanted as u64;
+        batch.failures == 0
+    }
+}

@@ -1,0 +1,256 @@
+//! Records the outcomes of jobs in their batches. Only a retry, a rerun or a resubmission removes a failure.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use raftq_types::{
+    ids::JobId,
+    job::{Dependency, Job, Spec, Status},
+    totals::Ends,
+};
+
+use crate::{
+    rows::{
+        Row, RowKey,
+        batches::{BatchFailure, BatchRole, Membership, Standing},
+    },
+    step::ApplyContext,
+};
+
+/// How many jobs are examined to find the callbacks that a job was waiting for. Beyond that, its cancellation counts
+/// like any other, which can cancel a success callback but never runs one.
+const CAUSES_EXAMINED_MAX: usize = 8;
+
+/// Why a job with dependencies did not succeed.
+#[derive(Default)]
+struct Causes {
+    /// The callbacks that the job was still waiting for, or whose outcome it did not accept.
+    callbacks: Vec<JobId>,
+    /// Whether the job is, or ended because of, a callback that handles a failure that did not occur.
+    is_unneeded: bool,
+}
+
+impl ApplyContext<'_> {
+    /// Records that a job has finished with this status, or is being deleted. The job must not be counted, and must
+    /// still have its dependencies.
+    pub fn finish_in_batches(&mut self, job: &Job, status: Status) {
+        let memberships = self.batch_memberships(job.id);
+        if memberships.is_empty() {
+            return;
+        }
+        if status == Status::Error {
+            self.state.dependencies.batches.on_failure(job.id);
+        }
+        memberships.iter().for_each(|membership| self.state.dependencies.batches.remove(job.id, *membership));
+        let Some(successor) = job.extras().replaced_by else {
+            return self.record_outcome(job, status, Vec::new(), &memberships);
+        };
+        memberships.iter().for_each(|membership| self.schedule_expiry(membership.batch));
+        let counted = memberships.into_iter().filter(|it| it.is_counted());
+        self.batches.bequests.insert(successor, counted.map(|it| it.inherited_from(job.id)).collect());
+    }
+
+    /// Adds a finished job to the batches of `new`. `recorded` lists its other memberships.
+    pub(in crate::step) fn record_outcome(
+        &mut self,
+        job: &Job,
+        status: Status,
+        mut recorded: Vec<Membership>,
+        new: &[Membership],
+    ) {
+        let causes = if status != Status::Success && job.extras().waits { self.causes(job) } else { Causes::default() };
+        for mut membership in new.iter().copied() {
+            if membership.is_counted() && status == Status::Canceled && causes.is_unneeded {
+                membership.standing = Standing::Dropped;
+            }
+            let mut batch = self.batch(membership.batch);
+            batch.references += 1;
+            batch.last_finished_at = batch.last_finished_at.max(self.wall());
+            if membership.is_counted() && membership.is_in_group() {
+                batch.finished.entry(job.shape.queue.clone()).or_default().count(status);
+                let started_at = job.started_at.time().or(job.ended_at.time());
+                batch.started_at = batch.started_at.into_iter().chain(started_at).min();
+            }
+            if membership.is_counted() && status != Status::Success {
+                batch.failures += 1;
+                self.store_failure(job, status, (membership, &batch.group), causes.callbacks.clone());
+            }
+            self.save_batch(batch);
+            recorded.push(membership);
+        }
+        self.state.changes.put(RowKey::Memberships(job.id), Row::Memberships(recorded));
+    }
+
+    pub(in crate::step) fn store_failure(
+        &mut self,
+        job: &Job,
+        status: Status,
+        (membership, group): (Membership, &Arc<str>),
+        awaited_callbacks: Vec<JobId>,
+    ) {
+        let unique = job.extras().unique.clone().filter(|_| membership.is_in_group());
+        if let Some(key) = &unique {
+            self.state.changes.put(RowKey::FailedKey(group.clone(), key.clone()), Row::FailedKey(job.id, membership));
+        }
+        let failure = BatchFailure { queue: job.shape.queue.clone(), unique, awaited_callbacks };
+        self.state.changes.put(membership.failure_key(job.id, status), Row::BatchFailure(Box::new(failure)));
+    }
+
+    /// Moves a finished job that is about to be retried back among the live jobs of its batches.
+    pub fn revive_in_batches(&mut self, job: &Job, spec: &Spec) {
+        if !self.state.rules().batches {
+            return;
+        }
+        let memberships = self.finished_memberships(job, spec);
+        for membership in &memberships {
+            self.remove_failure(job.id, *membership);
+            self.edit_batch(membership.batch, |batch| batch.references -= 1);
+        }
+        if !memberships.is_empty() {
+            self.state.changes.delete(RowKey::Memberships(job.id));
+        }
+        self.rejoin_batches(job.id, spec, memberships);
+    }
+
+    /// Removes what refers to jobs that are being deleted, which must be sorted by ID. Their outcomes remain.
+    pub fn delete_from_batches(&mut self, jobs: &[&Job]) {
+        if self.state.dependencies.batches.last_id == 0 {
+            return;
+        }
+        let (ids, mut found): (Vec<JobId>, _) = (jobs.iter().map(|job| job.id).collect(), Vec::new());
+        self.state.changes.read_each(self.rows, &ids, RowKey::Memberships, |id, row| found.push((id, row)));
+        found.sort_unstable_by_key(|(id, _)| *id);
+        for (id, row) in found {
+            let Row::Memberships(memberships) = row else { panic!("the row of job {id} holds something else") };
+            self.state.changes.delete(RowKey::Memberships(id));
+            self.release_memberships(id, &memberships);
+        }
+        jobs.iter().filter(|job| job.extras().waits).for_each(|job| self.unbind_batches(job.id));
+    }
+
+    /// Records that the result of a finished job is no longer available to these batches.
+    pub(super) fn release_memberships(&mut self, id: JobId, memberships: &[Membership]) {
+        for membership in memberships {
+            self.edit_batch(membership.batch, |batch| {
+                batch.references -= 1;
+                if membership.is_counted() && membership.role == BatchRole::Member {
+                    batch.deleted += 1;
+                    batch.first_deleted = batch.first_deleted.into_iter().chain([membership.rank(id)]).min();
+                }
+            });
+            self.schedule_expiry(membership.batch);
+        }
+    }
+
+    pub(super) fn finished_memberships(&mut self, job: &Job, spec: &Spec) -> Vec<Membership> {
+        self.adopt_legacy_member(job, spec);
+        self.stored_memberships(job.id)
+    }
+
+    pub(in crate::step) fn stored_memberships(&self, id: JobId) -> Vec<Membership> {
+        match self.read(&RowKey::Memberships(id)) {
+            Some(Row::Memberships(memberships)) => memberships,
+            _ => Vec::new(),
+        }
+    }
+
+    /// Supersedes the original of a rerun if it failed or was canceled, and returns the memberships for the copy.
+    pub(super) fn supersede_original(&mut self, id: JobId) -> Vec<Membership> {
+        let Some(job) = self.find_unchecked(id).map(|found| found.job().clone()) else { return Vec::new() };
+        if !(job.has_failed() || job.status() == Status::Canceled) || !self.can_change_job(&job) {
+            return Vec::new();
+        }
+        let (spec, _) = self.spec(id).expect("each job has a spec");
+        let is_live = !job.status().is_final();
+        let memberships = if is_live { self.batch_memberships(id) } else { self.finished_memberships(&job, &spec) };
+        memberships.into_iter().filter(|it| it.is_counted()).map(|it| self.supersede(id, it)).collect()
+    }
+
+    /// Supersedes the failure with this unique key in a current batch, and returns the membership for the new job.
+    /// Older batches are left alone, because a recurring batch reuses its keys.
+    pub(super) fn supersede_key(&mut self, group: &Arc<str>, key: &Arc<str>) -> Option<Membership> {
+        let holder = self.state.indexes.job_with_unique_key(key).filter(|id| self.state.live[id].has_failed());
+        let live = holder.into_iter().flat_map(|id| {
+            let counted = self.state.dependencies.batches.counted_memberships(id);
+            counted.into_iter().filter(|it| it.is_in_group()).map(move |membership| (id, membership))
+        });
+        let finished = match self.read(&RowKey::FailedKey(group.clone(), key.clone())) {
+            Some(Row::FailedKey(id, membership)) => Some((id, membership)),
+            _ => None,
+        };
+        let (id, membership) = live.chain(finished).find(|(_, membership)| {
+            let batch = self.batch(membership.batch);
+            batch.group == *group && !batch.is_replaced && self.can_change_batch(&batch)
+        })?;
+        Some(self.supersede(id, membership))
+    }
+
+    /// Drops a failure from a batch, and returns the membership for the job that takes its place.
+    fn supersede(&mut self, id: JobId, membership: Membership) -> Membership {
+        let is_live = self.live_job(id).is_some();
+        let mut memberships = if is_live { self.batch_memberships(id) } else { self.stored_memberships(id) };
+        self.remove_failure(id, membership);
+        match memberships.iter_mut().find(|it| **it == membership) {
+            Some(own) => own.standing = Standing::Dropped,
+            None if membership.role == BatchRole::Member => {
+                self.edit_batch(membership.batch, |batch| batch.deleted -= 1);
+            }
+            None => {}
+        }
+        if is_live {
+            self.set_memberships(id, &memberships);
+        } else if !memberships.is_empty() {
+            self.state.changes.put(RowKey::Memberships(id), Row::Memberships(memberships));
+        }
+        membership.inherited_from(id)
+    }
+
+    /// Removes the outcome of a finished job from a batch, if the job counts as a failure there.
+    fn remove_failure(&mut self, id: JobId, membership: Membership) {
+        for status in [Status::Error, Status::Canceled] {
+            let key = membership.failure_key(id, status);
+            let Some(Row::BatchFailure(failure)) = self.read(&key) else { continue };
+            let mut batch = self.batch(membership.batch);
+            self.delete_failure_rows(key, &failure, &batch.group);
+            batch.failures -= 1;
+            if membership.is_in_group() {
+                batch.finished.get_mut(&failure.queue).expect("the failure was counted").uncount(status);
+                batch.finished.retain(|_, ends| *ends != Ends::default());
+            }
+            self.save_batch(batch);
+            self.state.dependencies.batches.mark_due(membership.batch);
+        }
+    }
+
+    pub(super) fn delete_failure_rows(&mut self, key: RowKey, failure: &BatchFailure, group: &Arc<str>) {
+        // The key's row belongs to a newer failure if there is one.
+        if let Some(unique) = failure.unique.clone().map(|unique| RowKey::FailedKey(group.clone(), unique))
+            && let (Some(Row::FailedKey(id, membership)), RowKey::BatchFailure(batch, .., failed)) =
+                (self.read(&unique), &key)
+            && (membership.batch, id) == (*batch, *failed)
+        {
+            self.state.changes.delete(unique);
+        }
+        self.state.changes.delete(key);
+    }
+
+    /// Follows the dependencies that a job is still waiting for or did not accept, nearest first.
+    fn causes(&self, job: &Job) -> Causes {
+        let (mut causes, mut unvisited) = (Causes::default(), VecDeque::from([(job.id, true)]));
+        for _ in 0..CAUSES_EXAMINED_MAX {
+            let Some((id, has_ended_job)) = unvisited.pop_front() else { break };
+            let Some(Row::Dependencies(deps)) = self.read(&RowKey::Dependencies(id)) else { continue };
+            if id != job.id && deps.iter().any(|dep| dep.group_position().is_some()) {
+                causes.callbacks.push(id);
+            }
+            let is_unmet = |dep: &&Dependency| dep.outcome.is_none_or(|outcome| !dep.accepts(outcome));
+            for dep in deps.iter().filter(is_unmet) {
+                let has_ended_job = has_ended_job && !dep.is_pending();
+                match dep.group_position() {
+                    Some(_) => causes.is_unneeded |= has_ended_job && !dep.accepts(Status::Success),
+                    None => unvisited.push_back((dep.on, has_ended_job)),
+                }
+            }
+        }
+        causes
+    }
+}

@@ -1,0 +1,73 @@
+//! Enforces `max_fails`. A member is put on hold if its batch is at the member's limit when another member fails, or
+//! when the member arrives or is requeued. Lifting a hold is neither, so a user can still let a job run.
+
+use raftq_types::{
+    command::panic_record::BackgroundTask,
+    ids::JobId,
+    job::{Job, Suspension},
+};
+
+use crate::{
+    query::groups::MAX_FAILS_SOURCE,
+    rows::batches::Batch,
+    state::batches::failure_limit,
+    step::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
+};
+
+impl ApplyContext<'_> {
+    /// Schedules a check of a live job's failure limit. The check waits for the end of the request, which may also
+    /// retry the failures.
+    pub fn note_arrival(&mut self, id: JobId) {
+        let has_limit = |job: &Job| job.policy.max_fails.is_some();
+        if self.state.rules().batches && self.live_job(id).is_some_and(has_limit) {
+            self.batches.arrivals.insert(id);
+        }
+    }
+
+    /// Holds the jobs whose limits are reached. If the entry's budget runs out, the next tick does the rest.
+    pub(in crate::step) fn halt_batches(&mut self) {
+        while let Some(id) = self.batches.arrivals.pop_first() {
+            if let Some(batch) = self.halted_batch(id) {
+                self.run_unit(|step| step.hold(id, &batch));
+            }
+        }
+        while self.wakes_left > 0
+            && let Some(batch) = self.state.dependencies.batches.halting.pending.first()
+        {
+            let batch = self.batch(*batch);
+            if self.run_background_task(BackgroundTask::HoldFailedGroups, |step| step.halt(&batch)).is_none() {
+                return;
+            }
+        }
+    }
+
+    fn halted_batch(&self, id: JobId) -> Option<Batch> {
+        let job = self.live_job(id)?;
+        self.state.dependencies.batches.counted_memberships(id).into_iter().find_map(|membership| {
+            let (limit, batch) = (failure_limit(job, membership)?, self.batch(membership.batch));
+            (self.failures(&batch) >= u64::from(limit)).then_some(batch)
+        })
+    }
+
+    fn halt(&mut self, batch: &Batch) {
+        let failures = self.failures(batch);
+        while let Some(id) = self.state.dependencies.batches.first_stoppable(batch.id, failures) {
+            let Some(wakes_left) = self.wakes_left.checked_sub(1) else { return };
+            self.wakes_left = wakes_left;
+            self.hold(id, batch);
+        }
+        self.state.dependencies.batches.halting.pending.remove(&batch.id);
+    }
+
+    fn failures(&self, batch: &Batch) -> u64 {
+        self.state.batch_counts(batch, |_| true).failures()
+    }
+
+    fn hold(&mut self, id: JobId, batch: &Batch) {
+        let reason = format!("group {} reached its failure limit", batch.group);
+        self.change(AuthorizedJob::system(id), |job, writer| {
+            append_reason(job, writer, MAX_FAILS_SOURCE, &reason);
+            job.wait.suspend(Suspension::OnHold);
+        });
+    }
+}

@@ -1,0 +1,106 @@
+//! Maintains batches (docs/reference/batches.md). Applies since feature level 12.
+//!
+//! | Module | Decides |
+//! |---|---|
+//! | `join` | Which batches a job joins, and when a new batch starts |
+//! | `finish` | What a job leaves behind when it finishes, and what a retry or a deletion changes about that |
+//! | `callbacks` | Which batches a dependency waits for |
+//! | `halt` | Which jobs `max_fails` puts on hold |
+//! | `expiry` | When the rows of a batch are deleted |
+
+mod callbacks;
+mod expiry;
+mod finish;
+mod halt;
+mod join;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use raftq_types::{access::Role, ids::JobId};
+
+pub(super) use self::join::{Arrival, role};
+use crate::{
+    rows::{
+        Row, RowKey,
+        batches::{Batch, BatchId, Membership},
+    },
+    step::ApplyContext,
+};
+
+/// The job whose children are being submitted.
+#[derive(Clone, Copy, Debug)]
+pub enum Parent {
+    Finishing(JobId),
+    /// The job finished earlier, and its children were deferred.
+    Deferred(JobId),
+    /// A step of the job waits for the children.
+    Step(JobId),
+}
+
+/// What batches need to remember during one request.
+#[derive(Default)]
+pub struct BatchContext {
+    parent: Option<Parent>,
+    /// The memberships that replaced jobs pass on to successors that do not exist yet.
+    bequests: BTreeMap<JobId, Vec<Membership>>,
+    /// Jobs with a failure limit that have begun to wait.
+    arrivals: BTreeSet<JobId>,
+}
+
+impl ApplyContext<'_> {
+    /// Runs `submit`, and treats the jobs that it creates as the children of `parent`.
+    pub fn with_parent<T>(&mut self, parent: Parent, submit: impl FnOnce(&mut Self) -> T) -> T {
+        let outer = self.batches.parent.replace(parent);
+        let answer = submit(self);
+        self.batches.parent = outer;
+        answer
+    }
+
+    /// Ends the group's batches whose jobs the request may change. Returns whether there is such a batch.
+    pub fn end_batches(&mut self, group: &Arc<str>) -> bool {
+        self.adopt_legacy_totals(group);
+        let mut batches = self.state.current_batches(self.rows, group);
+        batches.retain(|batch| self.can_change_batch(batch));
+        let has_batch = !batches.is_empty();
+        batches.into_iter().for_each(|batch| self.save_batch(Batch { has_ended: true, is_reset: true, ..batch }));
+        has_batch
+    }
+
+    fn can_change_batch(&self, batch: &Batch) -> bool {
+        let Some(rights) = self.rights.as_ref().filter(|rights| rights.observed.is_none()) else { return true };
+        let token = &rights.token;
+        let user = if token.speaks_for_others { &self.principal } else { &token.user };
+        (token.roles.allows(Role::Operate) || *user == batch.owner)
+            && self.state.batch_queues(batch).all(|queue| token.reaches(queue))
+    }
+
+    pub(super) fn batch(&self, id: BatchId) -> Batch {
+        self.state.batch(self.rows, id)
+    }
+
+    pub(super) fn save_batch(&mut self, batch: Batch) {
+        self.state.changes.put(RowKey::Batch(batch.id), Row::Batch(Box::new(batch)));
+    }
+
+    fn edit_batch(&mut self, id: BatchId, edit: impl FnOnce(&mut Batch)) {
+        let mut batch = self.batch(id);
+        edit(&mut batch);
+        self.save_batch(batch);
+    }
+
+    /// Replaces the memberships of a job that is live or about to become live.
+    pub(super) fn set_memberships(&mut self, id: JobId, new: &[Membership]) {
+        let (job, index) = (self.state.live.get(&id), &mut self.state.dependencies.batches);
+        let old = index.memberships(id);
+        if old == new {
+            return;
+        }
+        job.inspect(|job| index.uncount(job));
+        old.iter().for_each(|membership| index.remove(id, *membership));
+        new.iter().for_each(|membership| index.add(id, *membership));
+        job.inspect(|job| index.count(job));
+    }
+}

@@ -1,0 +1,180 @@
+//! No success callback runs while a job that it waits for is failed or unfinished, and no other user can cancel it.
+//!
+//! The oracle remembers the status of every job, including deleted jobs. It assumes that a batch may end whenever its
+//! outcome could have reached a callback, so it requires a subset of what the callback waits for.
+
+use std::collections::BTreeMap;
+
+use raftq_types::{
+    access::Role,
+    command::{CancelHow, Command},
+    ids::JobId,
+    job::{FailureRule, Origin, Spec, Status},
+};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+use super::{
+    GROUP, callback, delete_after, member, success_with,
+    users::{submit, two_users},
+};
+use crate::{
+    features::{failure, permissions::Client},
+    generate::StateView,
+    log::cancel,
+    random::{for_each_seed, pick},
+    replica::Replica,
+};
+
+const STEPS: usize = 400;
+
+/// A member or a descendant, or a callback.
+#[derive(Clone, Copy)]
+struct Tracked {
+    user: usize,
+    /// The number of the user's batch.
+    batch: usize,
+    /// The ID of the original member.
+    rank: JobId,
+    status: Status,
+}
+
+struct Run {
+    replica: Replica,
+    users: [Client; 2],
+    random: StdRng,
+    /// The jobs that nothing has superseded.
+    jobs: BTreeMap<JobId, Tracked>,
+    callbacks: BTreeMap<JobId, Tracked>,
+    /// For each user, the number of the current batch, and whether that batch may have ended.
+    batches: [(usize, bool); 2],
+    succeeded_callbacks: usize,
+}
+
+#[test]
+fn success_callback_after_random_commands_runs_only_if_awaited_jobs_succeeded() {
+    for_each_seed(16, |seed| {
+        let (mut replica, ann, bob) = two_users(Role::Submit, "default");
+        replica.accept(delete_after(1_000));
+        let (random, jobs, callbacks) = (StdRng::seed_from_u64(seed), BTreeMap::new(), BTreeMap::new());
+        let batches = [(0, false); 2];
+        let mut run = Run { replica, users: [ann, bob], random, jobs, callbacks, batches, succeeded_callbacks: 0 };
+        (0..2).for_each(|user| run.submit_member(user));
+        for _ in 0..STEPS {
+            run.step();
+            run.check();
+        }
+        for user in [0, 1, 0, 1] {
+            run.finish_batch(user);
+        }
+        assert!(run.succeeded_callbacks > 0, "a new batch must be able to succeed");
+    });
+}
+
+impl Run {
+    fn step(&mut self) {
+        let user = self.random.random_range(0..2);
+        let live = self.choose(|job| job.status == Status::Queued);
+        let running = self.choose(|job| job.status == Status::Running);
+        let failed = self.choose(|job| matches!(job.status, Status::Buried | Status::Error | Status::Canceled));
+        match (self.random.random_range(0..32), live, running, failed) {
+            (0..2, ..) => self.submit_member(user),
+            (2..4, ..) => self.submit_callback(user),
+            (4..12, Some(id), ..) => self.replica.start(id),
+            (12..20, _, Some(id), _) => self.succeed(id),
+            (20, _, Some(id), _) => self.replica.call(id, failure()),
+            (21, _, Some(id), _) => self.submit_for(id, Origin::RunningJob(id)),
+            (22, Some(id), ..) => self.replica.accept(cancel(id.0, CancelHow::Waiting)),
+            (23, live, _, failed) => {
+                self.replica.run(Command::Delete { ids: failed.or(live).into_iter().collect() });
+            }
+            (24..26, .., Some(id)) => self.replica.accept(Command::Kick { ids: vec![id] }),
+            (26..28, .., Some(id)) => {
+                self.submit_for(id, Origin::Rerun(id));
+                self.jobs.remove(&id);
+            }
+            (28, ..) => self.replica.advance(2_000),
+            (29, ..) => self.replica.reload(),
+            _ => {}
+        }
+    }
+
+    fn choose(&mut self, is_match: impl Fn(&Tracked) -> bool) -> Option<JobId> {
+        let matching = self.jobs.iter().filter(|(id, job)| is_match(job) && self.replica.spec(**id).is_some());
+        let ids: Vec<JobId> = matching.map(|(id, _)| *id).collect();
+        (!ids.is_empty()).then(|| pick(&mut self.random, &ids))
+    }
+
+    fn submit_member(&mut self, user: usize) {
+        let (batch, may_have_ended) = self.batches[user];
+        let is_live = self.jobs.values().any(|job| (job.user, job.batch) == (user, batch) && !job.status.is_final());
+        let batch = batch + usize::from(may_have_ended && !is_live);
+        self.batches[user] = (batch, false);
+        let mut spec = member();
+        spec.policy.on_failure = pick(&mut self.random, &[FailureRule::Bury, FailureRule::Error]);
+        let id = submit(&mut self.replica, &self.users[user], spec);
+        self.jobs.insert(id, Tracked { user, batch, rank: id, status: Status::Queued });
+    }
+
+    fn submit_callback(&mut self, user: usize) {
+        let id = submit(&mut self.replica, &self.users[user], callback(Status::Success));
+        self.callbacks.insert(id, Tracked { user, batch: self.batches[user].0, rank: id, status: Status::Blocked });
+    }
+
+    fn submit_for(&mut self, other: JobId, origin: Origin) {
+        let (tracked, groups) = (self.jobs[&other], self.replica.spec(other).expect("the job exists").groups.clone());
+        let groups = if origin == Origin::Rerun(other) { groups } else { member().groups };
+        let id =
+            submit(&mut self.replica, &self.users[tracked.user], Spec { origin: Some(origin), groups, ..member() });
+        self.jobs.insert(id, Tracked { status: Status::Queued, ..tracked });
+    }
+
+    fn succeed(&mut self, id: JobId) {
+        let outsider = Spec { groups: [].into(), ..member() };
+        let child = pick(&mut self.random, &[None, None, None, Some(member()), Some(outsider)]);
+        let has_child = child.is_some();
+        self.replica.call(id, success_with(child.into_iter().collect()));
+        if has_child {
+            self.jobs.insert(self.replica.last_job(), Tracked { status: Status::Queued, ..self.jobs[&id] });
+        }
+    }
+
+    /// Ends all work of a user, and starts a new batch with a callback.
+    fn finish_batch(&mut self, user: usize) {
+        while let Some(id) = self.choose(|job| job.user == user && !job.status.is_final()) {
+            match self.jobs[&id].status {
+                Status::Buried => self.replica.accept(Command::Kick { ids: vec![id] }),
+                Status::Running => self.succeed(id),
+                _ => self.replica.start(id),
+            }
+            self.check();
+        }
+        self.users[user].run(&mut self.replica, Command::EndBatch { group: GROUP.into() });
+        self.batches[user].1 = true;
+        self.submit_member(user);
+        self.submit_callback(user);
+        self.check();
+    }
+
+    fn check(&mut self) {
+        for (id, job) in &mut self.jobs {
+            job.status = match self.replica.spec(*id) {
+                Some(_) => self.replica.status(*id),
+                None if job.status.is_final() => job.status,
+                None => Status::Canceled,
+            };
+        }
+        for (id, callback) in self.callbacks.extract_if(.., |id, _| self.replica.status(*id) != Status::Blocked) {
+            self.batches[callback.user].1 = true;
+            let mut earlier = self.jobs.iter().filter(|(_, job)| job.user == callback.user && job.rank < id);
+            if self.replica.status(id) == Status::Canceled {
+                let is_failure = |job: &Tracked| matches!(job.status, Status::Error | Status::Canceled);
+                assert!(earlier.any(|(_, job)| is_failure(job)), "callback {id} was canceled without a failure");
+                continue;
+            }
+            self.succeeded_callbacks += 1;
+            for (other, job) in earlier.filter(|(_, job)| job.batch == callback.batch) {
+                assert_eq!(job.status, Status::Success, "callback {id} runs despite job {other}");
+            }
+        }
+    }
+}

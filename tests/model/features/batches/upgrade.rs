@@ -1,0 +1,50 @@
+//! Groups of feature level 11 become batches.
+
+use raftq_types::{command::Command, feature_level::FeatureLevel, job::Status};
+
+use super::{member, success_with};
+use crate::{
+    generate::StateView,
+    replica::{GROUP_TOTALS_LEVEL, Replica},
+};
+
+#[test]
+fn upgrade_with_waiting_callbacks_keeps_failures_and_follows_children() {
+    for is_repaired in [true, false] {
+        let mut replica = Replica::at(GROUP_TOTALS_LEVEL);
+        let [failed, parent] = [(); 2].map(|()| replica.submit(member()));
+        let callbacks = replica.submit_callbacks();
+        replica.run_to_failure(failed);
+        replica.state.set_level(FeatureLevel::NEWEST);
+        replica.start(parent);
+        replica.reload();
+        replica.call(parent, success_with(vec![member()]));
+        if is_repaired {
+            replica.accept(Command::Kick { ids: vec![failed] });
+            replica.run_to_success(failed);
+        } else {
+            replica.accept(Command::Delete { ids: vec![failed] });
+        }
+        assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Blocked; 2]);
+        replica.run_to_success(replica.last_job());
+        assert_eq!(callbacks.map(|id| replica.status(id) == Status::Queued), [is_repaired, !is_repaired]);
+        assert_eq!(replica.counts().total(), 3);
+    }
+}
+
+#[test]
+fn upgrade_with_finished_group_keeps_its_outcome() {
+    let mut replica = Replica::at(GROUP_TOTALS_LEVEL);
+    let failed = replica.submit(member());
+    replica.run_to_failure(failed);
+    replica.state.set_level(FeatureLevel::NEWEST);
+    assert_eq!(replica.counts().errors, 1);
+    assert!(replica.state.group_members(&replica.store, &super::GROUP.into(), None).contains(
+        &replica.store,
+        failed,
+        false
+    ));
+    assert_eq!(replica.outcome_for_new_callback(), Status::Canceled);
+    replica.submit(member());
+    assert_eq!(replica.counts().errors, 0);
+}

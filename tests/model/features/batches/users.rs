@@ -1,0 +1,80 @@
+//! Users who share the name of a group.
+
+use raftq_types::{
+    access::Role,
+    applied::CommandResponse,
+    command::{CancelHow, Command},
+    ids::JobId,
+    job::{Origin, Spec, Status},
+};
+
+use super::{GROUP, callback, member};
+use crate::{
+    features::permissions::{Client, with_tokens},
+    generate::StateView,
+    log::cancel,
+    replica::Replica,
+};
+
+#[test]
+fn fail_job_of_another_user_affects_batch_only_if_that_user_may_change_it() {
+    for (role, queue, may_change) in
+        [(Role::Submit, "*", false), (Role::Operate, "b", false), (Role::Operate, "*", true)]
+    {
+        let (mut replica, ann, bob) = two_users(role, queue);
+        let mut limited = member();
+        limited.policy.max_fails = Some(1);
+        let [running, waiting] = [(); 2].map(|()| submit(&mut replica, &ann, limited.clone()));
+        replica.start(running);
+        let other = Spec { queue: "b".into(), origin: Some(Origin::RunningJob(running)), ..member() };
+        let other = submit(&mut replica, &bob, other);
+        replica.run_to_failure(other);
+        let on_success = submit(&mut replica, &ann, callback(Status::Success));
+        assert_eq!(replica.job(waiting).is_on_hold(), may_change, "{role:?} on {queue}");
+        replica.accept(Command::Kick { ids: vec![waiting] });
+        replica.call(running, crate::log::success(None));
+        replica.run_to_success(waiting);
+        assert_eq!(replica.status(on_success) == Status::Canceled, may_change, "{role:?} on {queue}");
+        let view = replica.state.group_for(&replica.store, GROUP, Some("ann"), |_| true).expect("she has members");
+        assert_eq!(view.counts.errors, u64::from(may_change));
+    }
+}
+
+#[test]
+fn submit_callback_without_members_waits_for_hidden_members_and_ends_nothing() {
+    let (mut replica, ann, bob) = two_users(Role::Submit, "b");
+    let hidden = submit(&mut replica, &ann, member());
+    let on_success = submit(&mut replica, &bob, Spec { queue: "b".into(), ..callback(Status::Success) });
+    assert_eq!(replica.status(on_success), Status::Blocked);
+    replica.accept(cancel(hidden.0, CancelHow::Waiting));
+    assert_eq!(replica.status(on_success), Status::Canceled);
+    let reset = bob.run(&mut replica, Command::EndBatch { group: GROUP.into() });
+    assert!(matches!(reset, CommandResponse::Refused(refusal) if refusal.code() == "not_found"));
+    submit(&mut replica, &ann, member());
+    assert_eq!(replica.counts().canceled, 1);
+}
+
+#[test]
+fn submit_key_of_another_user_waits_for_that_job_without_changing_its_groups() {
+    let (mut replica, ann, bob) = two_users(Role::Submit, "*");
+    let keyed = Spec { unique: Some("key".into()), ..member() };
+    let job = submit(&mut replica, &ann, Spec { groups: [].into(), ..keyed.clone() });
+    bob.submit(&mut replica, keyed);
+    let on_success = submit(&mut replica, &bob, callback(Status::Success));
+    assert!(replica.spec(job).expect("the job exists").groups.is_empty());
+    assert_eq!(replica.status(on_success), Status::Blocked);
+    replica.run_to_success(job);
+    assert_eq!(replica.status(on_success), Status::Queued);
+}
+
+pub fn two_users(bobs_role: Role, bobs_queue: &str) -> (Replica, Client, Client) {
+    let mut replica = with_tokens();
+    let ann = Client::new(&mut replica, "ann", Role::Submit, "default");
+    let bob = Client::new(&mut replica, "bob", bobs_role, bobs_queue);
+    (replica, ann, bob)
+}
+
+pub fn submit(replica: &mut Replica, user: &Client, spec: Spec) -> JobId {
+    user.submit(replica, spec);
+    replica.last_job()
+}
