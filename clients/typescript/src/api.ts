@@ -3,12 +3,14 @@ import { pause, withLinkedController } from "./signals.js";
 import { monotonicNow } from "./timers.js";
 import type { Call, Transport } from "./transport/call.js";
 import { RequestQueue } from "./transport/request-queue.js";
+import { JobWaiter } from "./waiter.js";
 
 /** Keeps a client with a very short timeout from spinning during an outage. */
 const RESUME_DELAY_MS = 100;
 
 /** Applies the client's deadline to each call, and tracks the calls that `close` must wait for or abort. */
 export class Api {
+  readonly waiter: JobWaiter = new JobWaiter(this);
   readonly #pending = new Set<Promise<unknown>>();
   readonly #closing = new AbortController();
   readonly #queue: RequestQueue;

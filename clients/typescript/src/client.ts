@@ -119,7 +119,8 @@ export class Raftq {
 
   /** Creates a worker. Add handlers with `handle`, and then call `run`. */
   worker(options: WorkerOptions = {}): Worker {
-    return new Worker({ api: this.#api, backend: this.#backend, runningWorkers: this.#runningWorkers }, options);
+    const client = { api: this.#api, submitter: this.#submitter };
+    return new Worker({ client, backend: this.#backend, runningWorkers: this.#runningWorkers }, options);
   }
 
   /** Stops this client's workers, waits for pending writes, and rejects pending reads. An idle client needs no `close`. */

@@ -35,8 +35,8 @@ export type FinalStatus = "success" | "error" | "canceled";
 /** What a submission does if another job has its unique key. */
 export type ConflictPolicy = "keep" | "retry_failed" | "skip_succeeded" | "add_if_failed" | "replace";
 
-/** The public members of a `Job`, which a job from another copy of this package also has. */
-type SubmittedJob = Pick<Job, keyof Job>;
+/** The public members of a `Job`, which a job from another copy or version of this package also has. */
+type SubmittedJob = Omit<Job, "sendSignal">;
 
 /** A submitted job, its ID, or an earlier request in the same batch. */
 export type JobReference = SubmittedJob | JobRequest | number;
@@ -130,7 +130,7 @@ export class JobDefinition<Payload = unknown, Result = unknown, Input = Payload>
     readonly schema?: PayloadSchema<Input, Payload>,
   ) {}
 
-  /** Describes a job for `submitAll`, `submitEach` or a schedule. */
+  /** Describes a job for `submitAll`, `submitEach`, `job.all` or a schedule. */
   with(payload: Input, options: JobOptions = {}): JobRequest<Result> {
     return { definition: this, payload, options };
   }

@@ -2,10 +2,12 @@
 
 import type { Api } from "./api.js";
 import type { FinalStatus } from "./definition.js";
+import { withQuery } from "./request.js";
+import { type JobOutcome, readOutcomes } from "./results.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
 import { checkOptionNames } from "./validate.js";
-import type { WireGroup } from "./wire.js";
+import type { WireGroup, WireResultPage } from "./wire.js";
 
 /** Bounds how long a frozen node can delay the result. */
 const POLL_MS = 10_000;
@@ -49,6 +51,22 @@ export class Group {
       const group = await this.#api.sendPatiently<WireGroup>(call, options.signal);
       if (group.settled) return toGroupInfo(group);
     }
+  }
+
+  /**
+   * Yields the outcome of each member except callbacks, and reads further pages as the loop needs them. If members were
+   * deleted, the loop ends with a `result_deleted` error. An unknown group causes a `not_found` error.
+   */
+  async *results<Result = unknown>(options: CallOptions = {}): AsyncGenerator<JobOutcome<Result>, void> {
+    checkOptionNames(options, ["signal"]);
+    const readPage = (after: string | undefined): Promise<WireResultPage> =>
+      this.#api.send(new Call("GET", withQuery(`${this.#path}/results`, { after })), options.signal);
+    let isEmpty = true;
+    for await (const outcome of readOutcomes<Result>(readPage)) {
+      isEmpty = false;
+      yield outcome;
+    }
+    if (isEmpty) await this.info(options);
   }
 
   get #path(): string {

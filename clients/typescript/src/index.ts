@@ -12,14 +12,15 @@ export {
 } from "./definition.js";
 export { type ErrorCode, JobFailedError, OutcomeUnknownError, RaftqError } from "./errors.js";
 export type { Group, GroupInfo } from "./group.js";
-export type { CancelOptions, Job, JobInfo, LogLine, ResultOptions } from "./job.js";
+export type { CancelOptions, Job, JobInfo, LogLine, ResultOptions, SignalOptions } from "./job.js";
 export type { JobSelection, ListOptions } from "./listing.js";
 export type { RequestOptions } from "./request.js";
+export type { JobOutcome } from "./results.js";
 export type { ScheduleInfo, ScheduleOptions, Schedules, ScheduleTiming } from "./schedules.js";
 export type { JobDraft, Submission, SubmitMiddleware } from "./submit/draft.js";
 export type { CallOptions, ClientOptions } from "./transport/options.js";
 export type { JobStatus, SubmitOutcome } from "./wire.js";
-export type { ActiveJob, Handler, WorkerMiddleware } from "./worker/handler.js";
+export type { ActiveJob, Handler, WaitForOptions, WorkerMiddleware } from "./worker/handler.js";
 export {
   type AbortCause,
   JobAbortedError,
@@ -29,3 +30,4 @@ export {
   type SnoozeOptions,
 } from "./worker/outcomes.js";
 export type { Worker, WorkerOptions } from "./worker/worker.js";
+export { RunEndedError, StepFailedError } from "./workflow/errors.js";

@@ -1,5 +1,6 @@
 /** A handle to a submitted job. */
 
+import { randomUUID } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import type { Api } from "./api.js";
 import { brand } from "./brand.js";
@@ -14,8 +15,6 @@ import type { JobStatus, SubmitOutcome, Submitted, WireJob, WireLogLine } from "
 
 /** @internal */
 export const JOB_FIELDS = "id,queue,kind,name,status,version,attempts,fail_reason,meta,progress,ops";
-/** Bounds how long a frozen node can delay a result. */
-const POLL_MS = 10_000;
 const PROGRESS_POLL_MS = 500;
 const LOG_PAGE_LINES = 1_000;
 
@@ -52,6 +51,11 @@ export interface CancelOptions extends CallOptions {
   reason?: string | undefined;
 }
 
+export interface SignalOptions extends CallOptions {
+  /** The job accepts only the first signal with this key. Defaults to a random key. */
+  key?: string | undefined;
+}
+
 export class Job<Result = unknown> {
   static {
     brand(this, "Job");
@@ -84,11 +88,9 @@ export class Job<Result = unknown> {
       };
       const timer = timeoutMs <= MAX_TIMER_MS ? setTimeout(expire, timeoutMs) : undefined;
       try {
-        let job = await this.#read(controller.signal);
-        while (!isSettled(job.status)) job = (await this.#poll(job.version, POLL_MS, controller.signal)) ?? job;
-        const { result, failReason, error } = toJobInfo<Result>(job);
-        if (job.status === "success") return result as Result;
-        throw new JobFailedError({ jobId: this.id, status: job.status, reason: failReason, error });
+        const job = await this.#api.waiter.wait(this.id, controller.signal);
+        if (job.status === "success") return resultOf(job) as Result;
+        throw new JobFailedError({ jobId: this.id, status: job.status, reason: job.fail_reason, error: errorOf(job) });
       } finally {
         clearTimeout(timer);
       }
@@ -100,7 +102,7 @@ export class Job<Result = unknown> {
     let previous: WireJob | undefined;
     while (!previous || !isSettled(previous.status)) {
       // Progress does not change the job's version and ends no long poll, so the job is also read after each short poll.
-      const changed = previous && (await this.#poll(previous.version, PROGRESS_POLL_MS, signal));
+      const changed = previous && (await this.#poll(previous.version, signal));
       const job = changed ?? (await this.#read(signal));
       const isNew = job.version !== previous?.version || !isDeepStrictEqual(job.progress, previous.progress);
       previous = job;
@@ -136,6 +138,14 @@ export class Job<Result = unknown> {
     await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/kick`, { body: "{}" }), signal);
   }
 
+  /** Sends a JSON value to the job's `waitFor`. The job stores a signal that arrives before its wait. */
+  async sendSignal(name: string, value?: unknown, options: SignalOptions = {}): Promise<void> {
+    checkOptionNames(options, ["key", "signal"]);
+    const { key = randomUUID(), signal } = options;
+    const body = `${encodeJson({ name, key }, "name").slice(0, -1)},"value":${encodeJson(value, "value")}}`;
+    await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/signals`, { body }), signal);
+  }
+
   async delete({ signal }: CallOptions = {}): Promise<void> {
     await this.#api.send(new Call("DELETE", `/v1/jobs/${this.id}`), signal);
   }
@@ -148,8 +158,9 @@ export class Job<Result = unknown> {
     return new Call("GET", `/v1/jobs/${this.id}?fields=${JOB_FIELDS}`);
   }
 
-  /** Waits for a version after `version`, and returns `undefined` if the job does not change within `waitMs`. */
-  async #poll(version: number, waitMs: number, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
+  /** Waits briefly for a version after `version`, and returns `undefined` if the job does not change. */
+  async #poll(version: number, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
+    const waitMs = PROGRESS_POLL_MS;
     const path = `/v1/jobs/${this.id}/wait?since=${version}&timeout_ms=${waitMs}&fields=${JOB_FIELDS}`;
     return (await this.#api.sendPatiently<{ job?: WireJob }>(new Call("GET", path, { waitMs }), signal)).job;
   }
@@ -157,7 +168,6 @@ export class Job<Result = unknown> {
 
 /** @internal */
 export function toJobInfo<Result>(job: WireJob): JobInfo<Result> {
-  const errors = job.ops.map((op) => op.history.at(-1)?.error ?? null);
   return {
     id: job.id,
     kind: job.kind,
@@ -168,12 +178,20 @@ export function toJobInfo<Result>(job: WireJob): JobInfo<Result> {
     meta: job.meta ?? {},
     attempts: job.attempts,
     progress: job.progress ?? null,
-    result: job.status === "success" ? ((job.ops.at(-1)?.result ?? null) as Result) : undefined,
+    result: job.status === "success" ? (resultOf(job) as Result) : undefined,
     failReason: job.fail_reason,
-    error: errors.findLast((error) => error !== null) ?? null,
+    error: errorOf(job),
   };
 }
 
-function isSettled(status: JobStatus): status is "success" | "error" | "canceled" | "buried" {
+function resultOf({ ops }: Pick<WireJob, "ops">): unknown {
+  return ops.at(-1)?.result ?? null;
+}
+
+function errorOf({ ops }: Pick<WireJob, "ops">): string | null {
+  return ops.map((op) => op.history.at(-1)?.error ?? null).findLast((error) => error !== null) ?? null;
+}
+
+function isSettled(status: JobStatus): boolean {
   return status === "success" || status === "error" || status === "canceled" || status === "buried";
 }

@@ -5,6 +5,7 @@ import { isError, messageOf } from "./errors.js";
 import type { SubmitMiddleware } from "./submit/draft.js";
 import type { WorkerMiddleware } from "./worker/handler.js";
 import { Snooze } from "./worker/outcomes.js";
+import { RunEndedError } from "./workflow/errors.js";
 
 const TRACER_NAME = "raftq";
 
@@ -53,9 +54,11 @@ async function endAfter<T>(span: Span, action: () => Promise<T>): Promise<T> {
   try {
     return await action();
   } catch (error) {
-    if (!(error instanceof Snooze)) {
-      span.recordException(isError(error) ? error : messageOf(error));
-      span.setStatus({ code: SpanStatusCode.ERROR, message: messageOf(error) });
+    const isSuspension = error instanceof RunEndedError && error.cause === undefined;
+    const cause = error instanceof RunEndedError ? error.cause : error;
+    if (!isSuspension && !(cause instanceof Snooze)) {
+      span.recordException(isError(cause) ? cause : messageOf(cause));
+      span.setStatus({ code: SpanStatusCode.ERROR, message: messageOf(cause) });
     }
     throw error;
   } finally {

@@ -20,11 +20,11 @@ export type LeaseResult = ItemResult<Pick<Schema.LeaseResult, "cancel" | "stop" 
 export interface Grant extends Present<Schema.Grant, "lease" | "lease_ms">, Pick<Schema.Grant, "started"> {
   job: Present<Schema.GrantedJob, "id" | "queue" | "name" | "checkpoint"> &
     Pick<Schema.GrantedJob, "tenant" | "failures" | "retries" | "scheduled_at" | "grace_ms"> &
-    Present<Schema.Job, "meta">;
+    Present<Schema.Job, "meta"> & { steps?: WireStepPage };
   op: Pick<Schema.GrantedOp, "kind" | "args" | "attempts" | "timeout_ms">;
 }
 
-export type Capabilities = Partial<Pick<Schema.Capabilities, "offers" | "stop_requests" | "release_causes">>;
+export type Capabilities = Partial<Pick<Schema.Capabilities, "offers" | "stop_requests" | "release_causes" | "steps">>;
 
 /** The response to a claim, alone or within a request with lease calls. */
 export interface ClaimResponse {
@@ -43,6 +43,29 @@ type JobField =
 
 export interface WireJob extends Present<Schema.Job, JobField> {
   ops: (Pick<Schema.JobOp, "kind" | "args" | "result"> & { history: Pick<Schema.Attempt, "error">[] })[];
+}
+
+/** A job that has finished or is buried, with the fields that describe its outcome. */
+export interface SettledJob extends Pick<WireJob, "id" | "fail_reason" | "ops"> {
+  status: Extract<JobStatus, "success" | "error" | "canceled" | "buried">;
+}
+
+/** The client treats a null field like an absent field. */
+type Nullable<Fields> = { [Key in keyof Fields]?: Fields[Key] | null };
+
+export type StepType = Schema.Step["type"];
+export type WireStep = Present<Schema.Step, "name" | "type" | "status"> &
+  Nullable<Pick<Schema.Step, "order" | "result" | "error" | "children">>;
+export type WireResult = Present<Schema.JobResult, "id" | "status"> & Nullable<Omit<Schema.JobResult, "id" | "status">>;
+export type WireChild = WireResult & Present<Schema.StepChild, "step" | "index">;
+
+export interface WireStepPage extends Present<Schema.StepPage, "next"> {
+  steps: WireStep[];
+  children: WireChild[];
+}
+
+export interface WireResultPage extends Present<Schema.ResultPage, "deleted" | "next"> {
+  results: WireResult[];
 }
 
 export type WireLogLine = Pick<Schema.LogLine, "serial" | "at" | "text">;

@@ -93,3 +93,30 @@ test("retry_failed_limit_delay_sends_a_plain_snooze", () => {
   lease.retryLater("timeout");
   assert.deepEqual([lease.alone, takeCall(lease)], [false, { job: 7, lease: 9, do: "release", delay_ms: 5 }]);
 });
+
+test("record_steps_takes_turns_with_a_due_renewal", () => {
+  const lease = runningLease();
+  const verbs = [0, 1_000, 2_000, 2_000].map((now) => {
+    lease.stepsJson = "[]";
+    const call = JSON.parse(lease.takeCall(now, CAPABILITIES));
+    lease.applyResult({ ok: true }, now);
+    return `${call.do} ${lease.expiresAt}`;
+  });
+  assert.deepEqual(verbs, ["record 3000", "touch 4000", "record 4000", "touch 5000"]);
+});
+
+test("record_steps_after_the_local_deadline_is_still_sent", () => {
+  const lease = Object.assign(runningLease(), { stepsJson: "[]", end: "expired" });
+  assert.deepEqual([lease.dueAt, lease.callDeadline(0), takeCall(lease).do], [0, Infinity, "record"]);
+});
+
+test("reject_suspension_ends_the_attempt_according_to_the_code", () => {
+  const calls = ["queue_full", "forbidden", "canceling"].map((code) => {
+    const lease = Object.assign(startedLease(), { outcome: { type: "suspension", stepsJson: "[]" } });
+    takeCall(lease);
+    lease.applyResult(rejection(code), 0);
+    const call = takeCall(lease);
+    return `${call.do} ${call.cause ?? call.retryable}`;
+  });
+  assert.deepEqual(calls, ["finish true", "finish false", "release interrupted"]);
+});

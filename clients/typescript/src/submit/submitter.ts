@@ -81,6 +81,20 @@ export class Submitter {
     return this.#prepareOne({ operation: "schedule" }, request, (draft) => send(encodeDraft(draft)));
   }
 
+  /** Returns the specs of a step's children, which a lease call submits. */
+  async prepareChildren(requests: readonly JobRequest[]): Promise<string[]> {
+    const jobs = requests.map(createDraft);
+    for (const { definition, payload } of requests)
+      if (definition.schema) await parsePayload(definition.schema, payload);
+    const positions = new Map(requests.map((request, position) => [request, position]));
+    const encode = (draft: JobDraft, index: number): string =>
+      encodeDraft(draft, (request) => {
+        const offset = (positions.get(request) ?? index) - index;
+        return offset < 0 ? offset : undefined;
+      });
+    return this.#intercept({ operation: "batch", jobs }, () => Promise.resolve(jobs.map(encode)));
+  }
+
   #prepareOne<T>(
     submission: Omit<Submission, "jobs">,
     request: JobRequest,

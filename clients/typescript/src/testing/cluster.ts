@@ -4,33 +4,21 @@ import { RaftqError } from "../errors.js";
 import { copyJson, decodeJson } from "../json.js";
 import { onAbort } from "../signals.js";
 import type { Call, Transport } from "../transport/call.js";
-import type {
-  Capabilities,
-  ClaimResponse,
-  ItemResult,
-  StopList,
-  SubmitResult,
-  WireGroup,
-  WireSchedule,
-} from "../wire.js";
+import type { Capabilities, ClaimResponse, StopList, WireGroup, WireSchedule } from "../wire.js";
 import { toWireGroup } from "./groups.js";
 import { warnAboutFields, warnAboutSpec } from "./ignored-options.js";
 import { isActive, type Spec, type StoredJob, toWireJob } from "./job.js";
-import { listStoredJobs } from "./listing.js";
-import { type Claim, JobStore, type LeaseItem } from "./store.js";
+import { listJobsById, listStoredJobs } from "./listing.js";
+import { listGroupResults, listInputs } from "./results.js";
+import { type Batch, type Claim, JobStore, type LeaseItem, type Signal, toItemResult } from "./store.js";
 
-const CAPABILITIES: Capabilities = { offers: true, stop_requests: true, release_causes: true };
-
-interface Batch {
-  jobs: Spec[];
-  atomic?: boolean;
-  once?: boolean;
-}
+const CAPABILITIES: Capabilities = { offers: true, stop_requests: true, release_causes: true, steps: true };
 
 type StoredSchedule = WireSchedule & { spec: Spec };
 
 export class MemoryCluster implements Transport {
   readonly hasConnected = true;
+  readonly isInMemory = true;
   readonly store = new JobStore();
   readonly #schedules = new Map<string, StoredSchedule>();
   readonly #responsesByKey = new Map<string, { request: string; response: unknown }>();
@@ -81,6 +69,7 @@ export class MemoryCluster implements Transport {
     if (resource === "leases") return this.#applyLeases(body as { items: LeaseItem[]; claim?: Claim });
     if (resource === "workers") return this.#routeWorker(decodeURIComponent(name ?? ""), verb, { query, signal });
     if (resource === "groups") {
+      if (verb === "results") return listGroupResults(this.store, decodeURIComponent(name ?? ""));
       const read = (): WireGroup => this.#readGroup(decodeURIComponent(name ?? ""));
       return call.settings.waitMs ? this.#until(() => (read().settled ? read() : undefined), signal) : read();
     }
@@ -89,8 +78,11 @@ export class MemoryCluster implements Transport {
         ? { schedules: [...this.#schedules.values()] }
         : this.#routeSchedule(decodeURIComponent(name), verb, body);
     }
+    if (query.has("ids")) return this.#until(() => listJobsById(this.store.jobs, query), signal);
     if (name === undefined) {
-      return call.isWrite ? { results: this.#submit(body as Batch) } : listStoredJobs(this.store.jobs.values(), query);
+      return call.isWrite
+        ? { results: this.store.submitBatch(body as Batch) }
+        : listStoredJobs(this.store.jobs.values(), query);
     }
     return this.#routeJob(this.store.get(Number(name)), verb, { body, query, signal });
   }
@@ -106,12 +98,14 @@ export class MemoryCluster implements Transport {
       const since = Number(query.get("since"));
       return this.#until(() => (this.store.get(job.id).version > since ? { job: toWireJob(job) } : undefined), signal);
     }
+    if (verb === "inputs") return listInputs(this.store, job);
+    if (verb === "signals") this.store.signal(job, body as Signal);
     if (verb === "cancel") this.store.cancel(job, body as { kill: boolean });
     if (verb === "kick") this.store.retry(job);
     if (verb === "DELETE") {
       if (isActive(job))
         throw new RaftqError("conflict", `cannot delete job ${job.id}: it is running; cancel it first`);
-      this.store.jobs.delete(job.id);
+      this.store.delete(job);
     }
     return toWireJob(job);
   }
@@ -162,25 +156,6 @@ export class MemoryCluster implements Transport {
     return submitted;
   }
 
-  #submit({ jobs, atomic, once = false }: Batch): SubmitResult[] {
-    // A conflict policy can change an existing job, which a rejected batch has to undo.
-    const originals = atomic ? [...this.store.jobs.values()].map((job) => ({ ...job })) : [];
-    const earlier: (StoredJob | undefined)[] = [];
-    const results = jobs.map((spec) => {
-      const result = toItemResult(() => this.store.submit(spec, earlier, once ? "skip_succeeded" : "keep"));
-      earlier.push(result.ok ? this.store.get(result.id) : undefined);
-      return result;
-    });
-    if (!atomic || results.every((result) => result.ok)) return results;
-    for (const result of results) if (result.ok && !result.existed) this.store.jobs.delete(result.id);
-    for (const original of originals) Object.assign(this.store.get(original.id), original);
-    const aborted = {
-      ok: false,
-      error: { code: "aborted", message: "another job of the batch was rejected" },
-    } as const;
-    return results.map((result) => (result.ok ? aborted : result));
-  }
-
   #applyLeases({ items, claim }: { items: LeaseItem[]; claim?: Claim }): unknown {
     const results = items.map((item) => toItemResult(() => this.store.applyLeaseItem(item)));
     return { results, jobs: claim ? this.store.claim(claim) : [], capabilities: CAPABILITIES };
@@ -222,14 +197,5 @@ export class MemoryCluster implements Transport {
       unsubscribe = onAbort(signal, check);
       if (this.#waiters.has(check)) check();
     }).finally(() => unsubscribe());
-  }
-}
-
-function toItemResult<Fields extends object>(action: () => Fields): ItemResult<Fields> {
-  try {
-    return { ok: true, ...action() };
-  } catch (error) {
-    if (!(error instanceof RaftqError)) throw error;
-    return { ok: false, error: { code: error.code, message: error.message, details: error.details } };
   }
 }

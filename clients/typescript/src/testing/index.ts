@@ -14,7 +14,7 @@ import { unsupportedError } from "./listing.js";
 
 export { type NodeOptions, startNode, type TestNode } from "./node.js";
 
-/** A `Raftq` that keeps its jobs in memory. Delays and backoff use a simulated clock that only `advance` moves. */
+/** A `Raftq` that keeps its jobs in memory. Delays, backoff and steps use a simulated clock that only `advance` moves. */
 export class TestRaftq extends Raftq {
   readonly #cluster: MemoryCluster;
 
@@ -63,7 +63,7 @@ export class TestRaftq extends Raftq {
     }
   }
 
-  /** Moves the simulated clock forward, which queues the delayed jobs that become due and counts toward time limits. */
+  /** Moves the simulated clock forward, which ends delays, sleeps and waits for signals, and counts toward time limits. */
   advance(ms: number): void {
     this.#cluster.store.advance(checkRange("ms", ms, 0, Number.MAX_SAFE_INTEGER));
     this.#cluster.notify();

@@ -2,6 +2,7 @@
 
 import type { ConflictPolicy } from "../definition.js";
 import type { JobStatus, WireJob, WireLogLine } from "../wire.js";
+import type { StoredWorkflow } from "./workflow.js";
 
 const FINAL_STATUSES: JobStatus[] = ["success", "error", "canceled"];
 const ACTIVE_STATUSES: JobStatus[] = ["reserved", "running", "canceling"];
@@ -42,7 +43,7 @@ export interface StoredJob {
   readyAt: number;
   dependencies: { job: StoredJob; statuses: JobStatus[] }[];
   /** The members of each awaited group at the time of the submission. An empty `outcomes` accepts any outcome. */
-  awaitedGroups: { members: StoredJob[]; outcomes: JobStatus[] }[];
+  awaitedGroups: { name: string; members: StoredJob[]; outcomes: JobStatus[] }[];
   scheduledAt: number;
   /** Distinguishes the two reasons for the status `buried`. */
   onHold: boolean;
@@ -59,6 +60,11 @@ export interface StoredJob {
   progress?: unknown;
   checkpoint?: unknown;
   log: WireLogLine[];
+  workflow?: StoredWorkflow;
+  /** Set for a running job whose parent has ended. The job can finish, but cannot run again. */
+  isOrphan?: boolean;
+  /** Whether the job was canceled with `kill`, which also applies to its children. */
+  killsChildren?: boolean;
 }
 
 export function isActive(job: StoredJob): boolean {

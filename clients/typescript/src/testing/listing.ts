@@ -12,6 +12,16 @@ export function listStoredJobs(all: Iterable<StoredJob>, query: URLSearchParams)
   return { jobs: query.has("similar") ? [{ similar: jobs.length }] : jobs.map(toWireJob), next: null };
 }
 
+/** Returns the requested jobs that match or no longer exist, or `undefined` if there are none. */
+export function listJobsById(all: ReadonlyMap<number, StoredJob>, query: URLSearchParams): unknown {
+  const jobs = (query.get("ids") ?? "").split(",").flatMap((id): object[] => {
+    const job = all.get(Number(id));
+    if (!job) return [{ id: Number(id), missing: true }];
+    return matches(job, query) ? [toWireJob(job)] : [];
+  });
+  return jobs.length > 0 ? { jobs, next: null } : undefined;
+}
+
 export function unsupportedError(action: string): RaftqError {
   return new RaftqError("unsupported", `cannot ${action} in TestRaftq: use startNode() from raftq/testing`);
 }

@@ -3,17 +3,32 @@
 import type { ConflictPolicy } from "../definition.js";
 import { RaftqError } from "../errors.js";
 import { invalid } from "../validate.js";
-import type { Grant, JobStatus, StopList, SubmitOutcome, Submitted } from "../wire.js";
+import type { Grant, ItemResult, JobStatus, StopList, SubmitOutcome, SubmitResult, Submitted } from "../wire.js";
 import type { ReleaseCause, StopCause } from "../worker/protocol.js";
+import { checkName } from "../workflow/encode.js";
+import { submitChildren } from "./children.js";
 import { countMembers, isGroupDependencyMet } from "./groups.js";
 import { warnAboutSpec } from "./ignored-options.js";
 import { awaitsRetry, isActive, isFinal, isWaiting, type Spec, type StoredJob } from "./job.js";
 import { LimitGroups } from "./limits.js";
+import { type StepSpec, StoredWorkflow } from "./workflow.js";
 
 const NAMED_PRIORITIES: Record<string, number> = { "very-high": -20, high: -10, normal: 0, low: 10, "very-low": 20 };
 const QUEUE_NAME = /^(?!-)[\w+/;.$()-]{1,200}$/;
 /** The longest lease, so that a paused debugger does not cost a lease. */
 const LEASE_MS = 86_400_000;
+
+export interface Batch {
+  jobs: Spec[];
+  atomic?: boolean;
+  once?: boolean;
+}
+
+export interface Signal {
+  name: string;
+  value: unknown;
+  key: string;
+}
 
 export interface Claim {
   worker: { id: string };
@@ -23,12 +38,13 @@ export interface Claim {
   start?: boolean;
   start_rerunnable?: boolean;
   wait_ms?: number;
+  steps?: boolean;
 }
 
 export interface LeaseItem {
   job: number;
   lease: number;
-  do: "start" | "touch" | "finish" | "release";
+  do: "start" | "touch" | "record" | "suspend" | "finish" | "release";
   cause?: ReleaseCause;
   outcome?: "success" | "failure";
   result?: unknown;
@@ -41,10 +57,14 @@ export interface LeaseItem {
   progress?: unknown;
   checkpoint?: unknown;
   log?: { text: string }[];
+  steps?: StepSpec[];
+  failed_steps?: string[];
 }
 
 export class JobStore {
   readonly jobs = new Map<number, StoredJob>();
+  /** The number of deleted members of each group. */
+  readonly deletedMembers = new Map<string, number>();
   readonly #limits = new LimitGroups();
   /** Milliseconds of simulated time. */
   #clock = 0;
@@ -86,25 +106,52 @@ export class JobStore {
       log: [],
     };
     for (const [target, statuses] of spec.depends ?? []) {
+      const name = String(target).replace(/^group:/, "");
       if (typeof target === "number") job.dependencies.push(this.#resolve(target, statuses, earlier));
-      else job.awaitedGroups.push({ members: this.members(target.replace(/^group:/, "")), outcomes: statuses });
+      else job.awaitedGroups.push({ name, members: this.members(name), outcomes: statuses });
     }
     this.jobs.set(this.#nextId++, job);
     this.#setSpec(job, spec);
     return { id: job.id, existed: false, outcome: "created" };
   }
 
+  /** `check` can reject a job by throwing. */
+  submitBatch({ jobs, atomic, once = false }: Batch, check?: (job: StoredJob) => void): SubmitResult[] {
+    // A conflict policy can change an existing job, which a rejected batch has to undo.
+    const originals = atomic ? [...this.jobs.values()].map((job) => ({ ...job })) : [];
+    const firstId = this.#nextId;
+    const earlier: (StoredJob | undefined)[] = [];
+    const results = jobs.map((spec) => {
+      const result = toItemResult(() => {
+        const submitted = this.submit(spec, earlier, once ? "skip_succeeded" : "keep");
+        check?.(this.get(submitted.id));
+        return submitted;
+      });
+      earlier.push(result.ok ? this.get(result.id) : undefined);
+      return result;
+    });
+    if (!atomic || results.every((result) => result.ok)) return results;
+    for (let id = firstId; id < this.#nextId; id += 1) this.jobs.delete(id);
+    for (const original of originals) Object.assign(this.get(original.id), original);
+    const aborted = {
+      ok: false,
+      error: { code: "aborted", message: "another job of the batch was rejected" },
+    } as const;
+    return results.map((result) => (result.ok ? aborted : result));
+  }
+
   members(group: string): StoredJob[] {
     return this.#where((job) => job.spec.groups?.includes(group) ?? false);
   }
 
-  claim({ worker, queues, kinds, max, start, start_rerunnable }: Claim): Grant[] {
+  claim({ worker, queues, kinds, max, start, start_rerunnable, steps }: Claim): Grant[] {
     const ready = this.#where(
       (job) => job.status === "queued" && queues.includes(job.queue) && kinds.includes(job.spec.kind),
     );
     const grants: Grant[] = [];
     for (const job of ready.sort((a, b) => priorityOf(a) - priorityOf(b))) {
       if (grants.length === max) break;
+      if (job.workflow?.hasSteps && !steps) continue;
       if (needsResources(job.spec) || !this.#limits.allows(job, this.#where(isActive), this.#clock)) continue;
       this.#limits.recordClaim(job, this.#clock);
       job.lease = this.#nextLease++;
@@ -123,6 +170,7 @@ export class JobStore {
           failures,
           retries,
           scheduled_at: scheduledAt,
+          ...(job.workflow && { steps: job.workflow.beginRun() }),
           ...(tenant && { tenant }),
           ...(grace_s !== undefined && { grace_ms: grace_s * 1_000 }),
         },
@@ -140,6 +188,8 @@ export class JobStore {
     if (job.lease !== item.lease || !isActive(job))
       throw new RaftqError("stale_lease", `cannot update job ${job.id}: its lease has ended`);
     if (item.do === "touch") this.#touch(job, item);
+    else if (item.do === "record") this.#record(job, item.steps ?? []);
+    else if (item.do === "suspend") this.#suspend(job, item.steps ?? []);
     else if (item.do !== "start") this.#endLease(job, item);
     else if (job.status === "reserved") this.#start(job);
     const stop = this.#stopCauseOf(job);
@@ -158,7 +208,28 @@ export class JobStore {
     if (isFinal(job)) throw new RaftqError("finished", `cannot cancel job ${job.id}: it has finished`);
     if (isActive(job) && !kill)
       throw new RaftqError("not_cancelable", `cannot cancel job ${job.id}: it is running; set kill`);
+    job.killsChildren = kill;
     this.#setStatus(job, isActive(job) ? "canceling" : "canceled");
+    this.advance(0);
+  }
+
+  delete(job: StoredJob): void {
+    this.jobs.delete(job.id);
+    for (const group of job.spec.groups ?? [])
+      this.deletedMembers.set(group, (this.deletedMembers.get(group) ?? 0) + 1);
+    if (!isFinal(job)) {
+      job.failReason = "deleted";
+      this.#setStatus(job, "canceled");
+    }
+    this.advance(0);
+  }
+
+  signal(job: StoredJob, { name, value, key }: Signal): void {
+    checkName("name", name);
+    checkName("key", key);
+    if (job.workflow?.hasReceived(key)) return;
+    if (isFinal(job)) throw new RaftqError("finished", `cannot signal job ${job.id}: it has finished`);
+    (job.workflow ??= new StoredWorkflow()).receiveSignal(name, value, key);
     this.advance(0);
   }
 
@@ -166,15 +237,19 @@ export class JobStore {
     if (job.status === "success") throw new RaftqError("finished", `cannot retry job ${job.id}: it has succeeded`);
     if (isActive(job)) return;
     job.failures = 0;
-    job.onHold = false;
+    job.onHold = job.isOrphan = job.killsChildren = false;
+    job.workflow?.reopenFailedSteps();
     this.#requeue(job, 0);
   }
 
-  /** Moves the clock, and updates every waiting job. Dependencies point to lower IDs, so one pass is enough. */
+  /** Moves the clock, and updates every waiting job. Dependencies point to lower IDs, and children to any ID. */
   advance(ms: number): void {
     this.#clock += ms;
-    for (const job of this.jobs.values())
-      if (job.status === "blocked" || job.status === "delayed") this.#updateWaiting(job);
+    for (const job of this.jobs.values()) this.#updateIfWaiting(job);
+    for (const job of this.#where(({ workflow }) => workflow !== undefined)) {
+      job.workflow?.updateWaits(this.#clock);
+      this.#updateIfWaiting(job);
+    }
   }
 
   #wallClock(): number {
@@ -198,7 +273,8 @@ export class JobStore {
   #resolveConflict(holder: StoredJob, spec: Spec, policy: ConflictPolicy): SubmitOutcome {
     if (policy !== "replace" && !wouldRetry(holder, policy)) return "existing";
     holder.failures = 0;
-    this.#setSpec(holder, spec);
+    if (holder.workflow?.hasSteps) this.retry(holder);
+    else this.#setSpec(holder, spec);
     return policy === "replace" ? "replaced" : "retried";
   }
 
@@ -240,10 +316,47 @@ export class JobStore {
     if (progress !== undefined) job.version += 1;
   }
 
+  #record(job: StoredJob, specs: StepSpec[]): void {
+    const workflow = (job.workflow ??= new StoredWorkflow());
+    const steps = workflow.selectNew(specs);
+    if (steps.some(({ spec }) => spec.type === "children")) {
+      if (isEnding(job)) throw new RaftqError("canceling", `job ${job.id} is being canceled`);
+      submitChildren(this, job, steps);
+    }
+    for (const step of steps) workflow.add(step, this.#clock);
+    if (steps.length > 0) job.failures = 0;
+    if (steps.some(({ spec }) => spec.type !== "run")) this.advance(0);
+  }
+
+  #suspend(job: StoredJob, specs: StepSpec[]): void {
+    if (isEnding(job)) {
+      this.#setStatus(job, "canceled");
+    } else {
+      this.#record(job, specs);
+      job.workflow?.suspend();
+      this.#requeue(job, 0);
+    }
+    this.advance(0);
+  }
+
+  /** Cancels the waits of a job that has ended, and the children that those waits created. */
+  #cancelWaits({ workflow, killsChildren = false }: StoredJob): void {
+    const children = workflow?.awaitedChildren() ?? [];
+    workflow?.cancelWaits();
+    for (const { job, isOwned } of children) {
+      if (!isOwned || isFinal(job)) continue;
+      job.killsChildren = killsChildren;
+      if (!isActive(job)) this.#setStatus(job, "canceled");
+      else if (killsChildren) this.#setStatus(job, "canceling");
+      else job.isOrphan = true;
+    }
+  }
+
   #endLease(job: StoredJob, item: LeaseItem): void {
+    if (job.workflow) job.workflow.failedSteps = item.failed_steps ?? [];
     const stop = this.#stopCauseOf(job);
     if (item.cause === "unstarted" && job.status === "running") job.attempts -= 1;
-    if (stop === "canceled") {
+    if (stop === "canceled" || (job.isOrphan && item.do === "release")) {
       this.#setStatus(job, "canceled");
     } else if (stop === "timeout" && (item.outcome === "failure" || item.cause === "interrupted")) {
       job.failReason = "time";
@@ -258,7 +371,7 @@ export class JobStore {
       job.error = item.error;
       if (item.outcome === "success") this.#setStatus(job, "success");
       else this.#fail(job, item);
-      if (item.remove) this.jobs.delete(job.id);
+      if (item.remove) this.delete(job);
     }
     this.advance(0);
   }
@@ -266,7 +379,7 @@ export class JobStore {
   #fail(job: StoredJob, item: LeaseItem): void {
     const { retries = 0, backoff: { base_ms = 30_000, cap_ms = 1_800_000 } = {} } = job.spec;
     job.failures += 1;
-    if (item.retryable === false || job.failures > retries) this.#giveUp(job);
+    if (item.retryable === false || job.failures > retries || job.isOrphan) this.#giveUp(job);
     else this.#requeue(job, item.delay_ms ?? Math.min(base_ms * 2 ** (job.failures - 1), cap_ms));
   }
 
@@ -288,6 +401,10 @@ export class JobStore {
     this.#updateWaiting(job);
   }
 
+  #updateIfWaiting(job: StoredJob): void {
+    if (job.status === "blocked" || job.status === "delayed") this.#updateWaiting(job);
+  }
+
   #updateWaiting(job: StoredJob): void {
     const unmet = job.dependencies.filter((dependency) => !isMet(dependency));
     const failed = unmet.find((dependency) => isFinal(dependency.job));
@@ -296,14 +413,29 @@ export class JobStore {
       job.failReason = "dependency";
       this.#setStatus(job, failed.job.status === "canceled" ? "canceled" : "error");
     } else if (unmetGroups.some(({ members }) => members.every(isFinal))) this.#setStatus(job, "canceled");
-    else if (unmet.length + unmetGroups.length > 0) this.#setStatus(job, "blocked");
+    else if (unmet.length + unmetGroups.length > 0 || job.workflow?.isSuspended) this.#setStatus(job, "blocked");
     else this.#setStatus(job, job.readyAt > this.#clock ? "delayed" : "queued");
   }
 
   #setStatus(job: StoredJob, status: JobStatus): void {
     if (job.status !== status) job.version += 1;
     job.status = status;
+    if (isFinal(job)) this.#cancelWaits(job);
   }
+}
+
+export function toItemResult<Fields extends object>(action: () => Fields): ItemResult<Fields> {
+  try {
+    return { ok: true, ...action() };
+  } catch (error) {
+    if (!(error instanceof RaftqError)) throw error;
+    return { ok: false, error: { code: error.code, message: error.message, details: error.details } };
+  }
+}
+
+/** Whether the job is canceled as soon as its lease ends. */
+function isEnding({ status, isOrphan = false }: StoredJob): boolean {
+  return status === "canceling" || isOrphan;
 }
 
 /** A job that accepts only failures also runs after its dependency is buried. */

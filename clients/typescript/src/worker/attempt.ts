@@ -1,18 +1,27 @@
 /** Runs one attempt of a job on the application's thread, and converts the handler's behavior into an outcome. */
 
 import { format } from "node:util";
+import type { Api } from "../api.js";
 import { type JobDefinition, parsePayload } from "../definition.js";
 import { hasCode, RaftqError } from "../errors.js";
 import { encodeJson } from "../json.js";
 import { runMiddleware } from "../middleware.js";
-import type { Grant } from "../wire.js";
+import { withQuery } from "../request.js";
+import { type JobOutcome, readOutcomes } from "../results.js";
+import type { Submitter } from "../submit/submitter.js";
+import { Call } from "../transport/call.js";
+import type { WireError, WireStepPage } from "../wire.js";
+import { StepFailedError } from "../workflow/errors.js";
+import { readHistory, type RecordedStep } from "../workflow/history.js";
+import { type WorkflowHost, WorkflowRun } from "../workflow/run.js";
 import type { ActiveJob, Handler, WorkerMiddleware } from "./handler.js";
 import { type AbortCause, JobAbortedError, PermanentError, RetryError, Snooze } from "./outcomes.js";
-import type { Outcome, SessionMessage } from "./protocol.js";
-import { describeError, truncate } from "./text.js";
+import type { Outcome, RunMessage, SessionMessage } from "./protocol.js";
+import { describeFailure, truncate } from "./text.js";
 
 const MAX_BYTES = { progress: 4 * 1024, checkpoint: 256 * 1024 };
 const LATE_SNOOZE_ERROR = "cannot snooze the job: it exceeded its time limit";
+const UNSTARTED: Outcome = { type: "release", cause: "unstarted" };
 
 export interface Registration {
   definition: JobDefinition;
@@ -25,6 +34,12 @@ export interface KeeperLink {
   receivePending(): void;
 }
 
+/** The parts of the client that a handler uses through its job. */
+export interface ClientServices {
+  api: Api;
+  submitter: Submitter;
+}
+
 export class Attempt implements ActiveJob {
   readonly id: number;
   readonly kind: string;
@@ -32,7 +47,8 @@ export class Attempt implements ActiveJob {
   readonly name: string | null;
   payload: unknown;
   readonly meta: Record<string, unknown>;
-  readonly failures: number | null;
+  readonly attempt: number;
+  failures: number | null;
   readonly retries: number | null;
   readonly scheduledAt: Date | null;
   readonly tenant: string | null;
@@ -42,23 +58,27 @@ export class Attempt implements ActiveJob {
   failureCause: unknown;
   readonly #slot: number;
   readonly #link: KeeperLink;
+  readonly #client: ClientServices;
+  readonly #supportsSteps: boolean;
+  readonly #firstStepPage: WireStepPage | undefined;
+  #history: Map<string, RecordedStep> | undefined;
+  /** Created by the first step. */
+  #run: WorkflowRun | undefined;
+  #abandonHandler: ((outcome: Outcome) => void) | undefined;
   /** Created on first use, because a signal costs more than the rest of a short job. */
   #controller: AbortController | undefined;
   #abortReason: JobAbortedError | undefined;
   #finished = false;
 
-  constructor(
-    slot: number,
-    { job, op, lease }: Grant,
-    readonly attempt: number,
-    link: KeeperLink,
-  ) {
+  constructor({ slot, grant, attempt, supportsSteps }: RunMessage, link: KeeperLink, client: ClientServices) {
+    const { job, op, lease } = grant;
     this.id = job.id;
     this.kind = op.kind;
     this.queue = job.queue;
     this.name = job.name;
     this.payload = op.args ?? null;
     this.meta = job.meta ?? {};
+    this.attempt = attempt;
     this.failures = job.failures ?? null;
     this.retries = job.retries ?? null;
     this.scheduledAt = job.scheduled_at === undefined ? null : new Date(job.scheduled_at);
@@ -67,6 +87,9 @@ export class Attempt implements ActiveJob {
     this.checkpoint = job.checkpoint ?? null;
     this.#slot = slot;
     this.#link = link;
+    this.#client = client;
+    this.#supportsSteps = supportsSteps;
+    this.#firstStepPage = job.steps;
   }
 
   get signal(): AbortSignal {
@@ -85,25 +108,90 @@ export class Attempt implements ActiveJob {
   readonly log = (...values: unknown[]): void => {
     if (!this.#finished) this.#link.send({ type: "log", slot: this.#slot, text: truncate(format(...values)) });
   };
+  readonly step: ActiveJob["step"] = (name, action) => this.#workflow.step(name, action) as never;
+  readonly all: ActiveJob["all"] = (name, requests) => this.#workflow.all(name, requests) as never;
+  readonly child: ActiveJob["child"] = (name, request) => this.#workflow.child(name, request) as never;
+  readonly sleep: ActiveJob["sleep"] = (name, ms) => this.#workflow.sleep(name, ms) as never;
+  readonly waitFor: ActiveJob["waitFor"] = (name, options = {}) => this.#workflow.waitFor(name, options) as never;
+  readonly inputs = async <Result>(): Promise<JobOutcome<Result>[]> => {
+    const outcomes: JobOutcome<Result>[] = [];
+    for await (const outcome of readOutcomes<Result>((after) => this.#readPage("inputs", after)))
+      outcomes.push(outcome);
+    return outcomes;
+  };
 
   abort(cause: AbortCause): void {
     this.#abortReason ??= new JobAbortedError(cause);
     this.#controller?.abort(this.#abortReason);
   }
 
-  /** Never rejects. A job that was aborted while waiting for the event loop is released without running. */
+  onRecorded(error: WireError | undefined): void {
+    if (!error) this.failures = 0;
+    this.#run?.onRecorded(error);
+  }
+
+  /** Never rejects. A job that was aborted before its handler could start is released without running. */
   async execute(registration: Registration | undefined, middleware: readonly WorkerMiddleware[]): Promise<Outcome> {
-    if (this.#abortReason || !registration) return { type: "release", cause: "unstarted" };
     try {
-      return this.#toSuccess(await runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration)));
+      if (this.#firstStepPage) {
+        this.#history = await readHistory(this.#firstStepPage, (after) => this.#readPage("replay", after));
+      }
+      if (this.#abortReason || !registration) return UNSTARTED;
+      const outcome = await new Promise<Outcome>((resolve) => {
+        this.#abandonHandler = resolve;
+        void this.#runHandler(registration, middleware).then(resolve);
+      });
+      return this.#run ? await this.#concludeRun(this.#run, outcome) : outcome;
     } catch (error) {
-      this.failureCause = error;
-      // The handler might have blocked the event loop past its time limit.
-      this.#link.receivePending();
-      return this.#toFailure(error);
+      return this.#abortReason || hasCode(error, "stale_lease", "not_found") ? UNSTARTED : this.#toFailure(error);
     } finally {
       this.#finished = true;
     }
+  }
+
+  get #workflow(): WorkflowRun {
+    if (this.#run) return this.#run;
+    const host: WorkflowHost = {
+      supportsSteps: this.#supportsSteps,
+      hasRetriesLeft: () => (this.failures ?? 0) < (this.retries ?? 0),
+      abortReason: () => {
+        this.#link.receivePending();
+        return this.#abortReason;
+      },
+      encodeJobs: (requests) => this.#client.submitter.prepareChildren(requests),
+      record: (stepsJson) => this.#link.send({ type: "record", slot: this.#slot, stepsJson }),
+      abandonHandler: () => this.#abandonHandler?.({ type: "release", cause: "interrupted" }),
+    };
+    this.#run = new WorkflowRun(host, this.#history ?? new Map<string, RecordedStep>());
+    if (this.#finished) this.#run.end();
+    return this.#run;
+  }
+
+  async #runHandler(registration: Registration, middleware: readonly WorkerMiddleware[]): Promise<Outcome> {
+    try {
+      return this.#toSuccess(await runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration)));
+    } catch (error) {
+      // The handler might have blocked the event loop past its time limit.
+      this.#link.receivePending();
+      return this.#toFailure(error);
+    }
+  }
+
+  /** Returns the attempt's outcome, which is the handler's only if no step has ended the run. */
+  async #concludeRun(run: WorkflowRun, handlerOutcome: Outcome): Promise<Outcome> {
+    const { interruption } = run;
+    run.end();
+    if (!interruption && handlerOutcome.type === "success") return handlerOutcome;
+    if (interruption) this.failureCause = interruption.cause;
+    const outcome = interruption ? (interruption.outcome ?? this.#toFailure(interruption.cause)) : handlerOutcome;
+    if (outcome.type === "suspension") return outcome;
+    await run.drain();
+    return outcome.type === "failure" ? { ...outcome, failedSteps: [...run.failedSteps] } : outcome;
+  }
+
+  #readPage<Page>(route: "inputs" | "replay", after: string | undefined): Promise<Page> {
+    const path = withQuery(`/v1/jobs/${this.id}/${route}`, { lease: this.lease, after });
+    return this.#client.api.sendPatiently(new Call("GET", path), this.signal);
   }
 
   async #callHandler({ definition: { schema }, handler }: Registration): Promise<unknown> {
@@ -126,19 +214,20 @@ export class Attempt implements ActiveJob {
       return { type: "success", resultJson: encodeJson(result, "result") };
     } catch (error) {
       this.failureCause = error;
-      return { type: "failure", reason: "invalid_result", error: describeError(error), retryable: false };
+      return { type: "failure", reason: "invalid_result", error: describeFailure(error), retryable: false };
     }
   }
 
   #toFailure(error: unknown): Outcome {
+    this.failureCause = error;
     const timedOut = this.#abortReason?.cause === "timeout";
     if (error instanceof Snooze) {
       if (timedOut) return { type: "failure", reason: "time", error: LATE_SNOOZE_ERROR, retryable: true };
       return { type: "release", cause: "snoozed", delayMs: error.delayMs, limit: error.limit };
     }
     const reason = timedOut ? "time" : "error";
-    const failure = { type: "failure", reason, error: describeError(error), retryable: true } as const;
-    if (error instanceof PermanentError) return { ...failure, retryable: false };
+    const failure = { type: "failure", reason, error: describeFailure(error), retryable: true } as const;
+    if (error instanceof PermanentError || error instanceof StepFailedError) return { ...failure, retryable: false };
     if (error instanceof RetryError) return { ...failure, delayMs: error.delayMs };
     // Libraries wrap an abort in errors of their own, so any other error after an abort is attributed to the abort.
     return this.#abortReason && !timedOut ? { type: "release", cause: "interrupted" } : failure;

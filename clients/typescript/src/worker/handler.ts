@@ -1,5 +1,17 @@
 /** The types that handlers and worker middleware see. */
 
+import type { JobRequest } from "../definition.js";
+import type { JobOutcome } from "../results.js";
+
+type ResultOf<Request> = Request extends JobRequest<infer Result> ? Result : never;
+
+export interface WaitForOptions {
+  /** How long to wait before the step fails with `timedOut`. There is no limit by default. */
+  timeoutMs?: number | undefined;
+  /** The signal to wait for. Defaults to the step's name. */
+  signalName?: string | undefined;
+}
+
 /** One attempt of a job. */
 export interface ActiveJob<Payload = unknown> {
   readonly id: number;
@@ -9,9 +21,9 @@ export interface ActiveJob<Payload = unknown> {
   /** Middleware sees the payload before the schema has checked it, and can replace the payload. */
   payload: Payload;
   readonly meta: Record<string, unknown>;
-  /** Starts at 1, and also increases after a snooze or a shutdown. */
+  /** Starts at 1, and also increases after a snooze, a suspension or a shutdown. */
   readonly attempt: number;
-  /** The retries that the job has used. If this equals `retries`, a failure is permanent. Null with older nodes. */
+  /** The retries used since the last recorded step. If this equals `retries`, a failure is final. Null with older nodes. */
   readonly failures: number | null;
   /** The retry limit. Null with older nodes. */
   readonly retries: number | null;
@@ -33,6 +45,22 @@ export interface ActiveJob<Payload = unknown> {
   readonly log: (...values: unknown[]) => void;
   /** Saves a JSON value of up to 256 KiB for the next attempt, in the background. */
   readonly saveCheckpoint: (value: unknown) => void;
+
+  /** Runs `action`, unless an earlier run has stored this step's outcome. Returns the result as decoded from JSON. */
+  readonly step: <Result>(name: string, action: () => Result | PromiseLike<Result>) => Promise<Result>;
+  /** Submits child jobs once, and suspends this job until all have ended. Returns their results in input order. */
+  readonly all: <const Requests extends readonly JobRequest[]>(
+    name: string,
+    requests: Requests,
+  ) => Promise<{ -readonly [Index in keyof Requests]: ResultOf<Requests[Index]> }>;
+  /** Like `all`, for one child job. */
+  readonly child: <Result>(name: string, request: JobRequest<Result>) => Promise<Result>;
+  /** Suspends this job until `ms` after the step was first reached. */
+  readonly sleep: (name: string, ms: number) => Promise<void>;
+  /** Suspends this job until it receives a signal, and returns the signal's value. */
+  readonly waitFor: <Value = unknown>(name: string, options?: WaitForOptions) => Promise<Value>;
+  /** Reads the outcomes of the jobs and groups in `dependsOn`. Throws `result_deleted` if a group is incomplete. */
+  readonly inputs: <Result = unknown>() => Promise<JobOutcome<Result>[]>;
 }
 
 export type Handler<Payload, Result> = (payload: Payload, job: ActiveJob<Payload>) => Result | Promise<Result>;

@@ -31,6 +31,7 @@ const MIN_FIRST_TRY_MS = 500;
 const MIN_RETRY_ROUND_MS = 10_000;
 const CLAIM_RETRY_MS = 1_000;
 const UNSTARTED: Outcome = { type: "release", cause: "unstarted" };
+const REVOKED: WireError = { code: "stale_lease", message: "the lease was lost" };
 
 export class LeaseKeeper {
   readonly #api: WorkerApi;
@@ -90,6 +91,7 @@ export class LeaseKeeper {
     const lease = this.#leases.get(message.slot);
     if (!lease) return;
     if (message.type === "outcome") this.#complete(lease, message.outcome);
+    else if (message.type === "record") lease.stepsJson = message.stepsJson;
     else if (message.type === "log") lease.appendLog(message.text);
     else if (message.type === "progress") lease.setProgress(message.json);
     else lease.setCheckpoint(message.json);
@@ -129,6 +131,7 @@ export class LeaseKeeper {
     for (const lease of this.#leases.values()) {
       if (now >= lease.timesOutAt) this.#requestStop(lease, "timeout");
       if (now >= lease.lostAt) this.#lose(lease, "expired");
+      if (lease.end === "revoked" && lease.stepsJson !== undefined) this.#finishRecord(lease, REVOKED);
     }
     while (this.#sendDueCalls(now));
     if (!this.#offer && this.#claimableSlots() > 0) void this.#claim();
@@ -272,10 +275,16 @@ export class LeaseKeeper {
     const event = lease.applyResult(result, sentAt);
     if (event.type === "done") this.#leases.delete(lease.slot);
     else if (event.type === "lost") this.#lose(lease, "revoked");
+    else if (event.type === "recorded") this.#finishRecord(lease, event.error);
     else if (event.type === "rejected")
       this.#report("warning", `update job ${lease.grant.job.id}`, errorFromWire(event.error));
     else if (!lease.running) this.#dispatch(lease);
     else if (lease.stopCause && !previousStop) this.#abort(lease, lease.stopCause);
+  }
+
+  #finishRecord(lease: Lease, error: WireError | undefined): void {
+    lease.stepsJson = undefined;
+    this.#outbox.push({ type: "recorded", slot: lease.slot, error });
   }
 
   async #claim(): Promise<void> {
@@ -318,7 +327,8 @@ export class LeaseKeeper {
       this.#complete(lease, UNSTARTED);
     } else if (lease.tryRun(monotonicNow())) {
       lease.ticket = this.#handoff.issue();
-      this.#outbox.push({ type: "run", slot, ticket: lease.ticket, grant, attempt, isReturnable });
+      const supportsSteps = this.#api.capabilities.steps === true;
+      this.#outbox.push({ type: "run", slot, ticket: lease.ticket, grant, attempt, isReturnable, supportsSteps });
     }
   }
 

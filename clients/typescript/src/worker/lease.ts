@@ -2,6 +2,7 @@
 
 import { monotonicNow } from "../timers.js";
 import type { Capabilities, Grant, LeaseResult, WireError } from "../wire.js";
+import { outcomeOfRejectedSteps } from "../workflow/rejection.js";
 import type { KeeperSettings, Outcome, StopCause } from "./protocol.js";
 import { truncate } from "./text.js";
 
@@ -16,10 +17,13 @@ const MAX_LINES_PER_TOUCH = 200;
 /** Bounds memory during an outage. The server also drops the oldest lines of a long log. */
 const MAX_BUFFERED_LINES = 20_000;
 
-type Verb = "start" | "touch" | "outcome";
+type Verb = "start" | "touch" | "record" | "outcome";
 
 /** What the keeper has to do after a lease call. */
-export type LeaseEvent = { type: "renewed" | "grace_ended" | "done" | "lost" } | { type: "rejected"; error: WireError };
+export type LeaseEvent =
+  | { type: "renewed" | "grace_ended" | "done" | "lost" }
+  | { type: "recorded"; error: WireError | undefined }
+  | { type: "rejected"; error: WireError };
 
 export class Lease {
   readonly attempt: number;
@@ -40,6 +44,8 @@ export class Lease {
    */
   end: "expired" | "grace_ended" | "revoked" | undefined;
   outcome: Outcome | undefined;
+  /** The steps that the handler is waiting to have recorded. */
+  stepsJson: string | undefined;
   /** The call that awaits its result. A lease has at most one call in flight, which keeps its calls in order. */
   inFlight: Verb | undefined;
   /** Set after a merged request was rejected as a whole, to find the call at fault. */
@@ -51,6 +57,7 @@ export class Lease {
   /** Whether a result has told the job to stop, which starts the grace period. */
   #stopConfirmed = false;
   #touchNeeded = false;
+  #previousVerb: Verb | undefined;
   #notBefore = 0;
   #progress: string | undefined;
   #checkpoint: string | undefined;
@@ -94,12 +101,14 @@ export class Lease {
   /** When to give up on the next call. An outcome has no deadline, but a limit delay leaves time for a plain snooze. */
   callDeadline(now: number): number {
     if (this.#delaysLimit()) return now + Math.min((this.expiresAt - now) / 2, this.settings.timeoutMs);
-    return this.running ? this.expiresAt : Infinity;
+    return this.running && !this.end ? this.expiresAt : Infinity;
   }
 
   /** When the next call should be sent. */
   get dueAt(): number {
-    if (this.inFlight || (this.running && this.end)) return Infinity;
+    if (this.inFlight) return Infinity;
+    if (this.#hasSteps()) return this.#notBefore;
+    if (this.running && this.end) return Infinity;
     if (!this.running || this.#touchNeeded || this.#unconfirmedUpdate !== undefined) return this.#notBefore;
     const updateDueAt = this.#lines.length > MAX_LINES_PER_TOUCH ? 0 : this.#updatedAt + UPDATE_INTERVAL_MS;
     return Math.max(this.#notBefore, Math.min(this.renewalDueAt, this.#hasUpdate() ? updateDueAt : Infinity));
@@ -140,6 +149,10 @@ export class Lease {
   /** Returns the next call as JSON, and marks that call as in flight. Updates always precede the outcome. */
   takeCall(now: number, capabilities: Capabilities): string {
     const target = `"job":${this.grant.job.id},"lease":${this.grant.lease}`;
+    if (this.#recordsNext(now)) {
+      this.inFlight = this.#previousVerb = "record";
+      return `{${target},"do":"record","steps":${this.stepsJson}}`;
+    }
     // After a rejected update, a plain touch goes first, so that further rejections cannot cost the lease.
     if (!this.#touchNeeded || this.outcome) this.#unconfirmedUpdate ??= this.#takeUpdate(now);
     if (this.outcome && (this.#unconfirmedUpdate === undefined || this.end === "grace_ended")) {
@@ -148,7 +161,7 @@ export class Lease {
     }
     // On a cluster without offers, `start` does not renew the lease of a job that has started.
     const needsStart = !this.running && !this.outcome && (!this.started || capabilities.offers);
-    this.inFlight = needsStart ? "start" : "touch";
+    this.inFlight = this.#previousVerb = needsStart ? "start" : "touch";
     this.#touchNeeded = false;
     return `{${target},"do":"${this.inFlight}"${this.#unconfirmedUpdate ?? ""}}`;
   }
@@ -180,6 +193,7 @@ export class Lease {
 
   #applySuccess(result: LeaseResult & { ok: true }, sentAt: number): LeaseEvent {
     if (this.inFlight === "outcome") return { type: "done" };
+    if (this.inFlight === "record") return { type: "recorded", error: undefined };
     this.started = true;
     this.#unconfirmedUpdate = undefined;
     this.#leaseMs = result.lease_ms ?? this.#leaseMs;
@@ -199,6 +213,12 @@ export class Lease {
       return { type: "grace_ended" };
     }
     if (LOST_CODES.includes(error.code)) return { type: "lost" };
+    const failure = outcomeOfRejectedSteps(error);
+    if (failure && verb === "record") return { type: "recorded", error };
+    if (failure && verb === "outcome" && this.outcome?.type === "suspension") {
+      this.outcome = failure;
+      return { type: "rejected", error };
+    }
     const isRejected = REJECTED_CODES.includes(error.code);
     if (isRejected && verb === "touch" && this.#unconfirmedUpdate !== undefined) {
       // The rejected touch renewed nothing.
@@ -211,6 +231,19 @@ export class Lease {
       return { type: "lost" };
     }
     return { type: "rejected", error };
+  }
+
+  /** Like an outcome, a finished step is worth sending after the local deadline. */
+  #hasSteps(): boolean {
+    return this.stepsJson !== undefined && this.running && this.end !== "revoked";
+  }
+
+  /** A `record` does not renew the lease, so records and touches take turns while both are due. */
+  #recordsNext(now: number): boolean {
+    if (!this.#hasSteps()) return false;
+    if (this.end) return true;
+    if (this.isSuspect) return this.#previousVerb === "record";
+    return this.#previousVerb !== "record" || !(this.#touchNeeded || now >= this.renewalDueAt);
   }
 
   #delaysLimit(): boolean {
@@ -241,6 +274,7 @@ function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings, ca
   if (outcome.type === "success") {
     return `"do":"finish","outcome":"success","result":${outcome.resultJson}${removeOnSuccess ? ',"remove":true' : ""}`;
   }
+  if (outcome.type === "suspension") return `"do":"suspend","steps":${outcome.stepsJson}`;
   const fields =
     outcome.type === "release"
       ? {
@@ -254,6 +288,7 @@ function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings, ca
           fail_reason: outcome.reason,
           error: outcome.error,
           retryable: outcome.retryable,
+          failed_steps: outcome.failedSteps?.length ? outcome.failedSteps : undefined,
         };
   return JSON.stringify({ ...fields, delay_ms: outcome.delayMs }).slice(1, -1);
 }

@@ -80,6 +80,6 @@ export class JobAbortedError extends Error {
 }
 
 /** A negative delay counts as zero, because delays are often computed from a time that can be in the past. */
-function checkDelay(delayMs: number): number {
-  return Math.ceil(checkRange("delayMs", Math.max(0, delayMs), 0, MAX_DELAY_MS));
+export function checkDelay(delayMs: number, field = "delayMs"): number {
+  return Math.ceil(checkRange(field, Math.max(0, delayMs), 0, MAX_DELAY_MS));
 }

@@ -36,12 +36,15 @@ export type ReleaseCause = "unstarted" | "snoozed" | "interrupted";
 
 export type Outcome =
   | { type: "success"; resultJson: string }
-  | { type: "failure"; reason: string; error: string; retryable: boolean; delayMs?: number }
+  | { type: "failure"; reason: string; error: string; retryable: boolean; delayMs?: number; failedSteps?: string[] }
+  | { type: "suspension"; stepsJson: string }
   | { type: "release"; cause: ReleaseCause; delayMs?: number; limit?: string | boolean };
 
 export type SessionMessage =
   | { type: "progress" | "checkpoint"; slot: number; json: string }
   | { type: "log"; slot: number; text: string }
+  /** The session sends no further steps of this job until it has received `recorded`. */
+  | { type: "record"; slot: number; stepsJson: string }
   | { type: "outcome"; slot: number; outcome: Outcome }
   /** The event loop has turned since the latest `ping`. */
   | { type: "pong" }
@@ -59,11 +62,13 @@ export interface RunMessage {
   attempt: number;
   /** False if the cluster would treat the release of this job as an interruption, even before its handler starts. */
   isReturnable: boolean;
+  supportsSteps: boolean;
 }
 
 export type KeeperMessage =
   | RunMessage
   | { type: "abort"; slot: number; cause: StopCause | "lost" }
+  | { type: "recorded"; slot: number; error: WireError | undefined }
   | { type: "ping" }
   /** The response to `stop`: no further job has to run. */
   | { type: "stopped" }

@@ -7,13 +7,14 @@ import { copyJson } from "../json.js";
 import { pause } from "../signals.js";
 import { afterCurrentTurn, setImmediate } from "../timers.js";
 import { errorFromWire } from "../wire.js";
-import { Attempt, type KeeperLink, type Registration } from "./attempt.js";
+import { Attempt, type ClientServices, type KeeperLink, type Registration } from "./attempt.js";
 import type { FailureListener, WorkerMiddleware } from "./handler.js";
 import { Handoff } from "./handoff.js";
 import type { KeeperMessage, KeeperSettings, RunMessage, SessionMessage } from "./protocol.js";
 
 export interface SessionSettings {
   keeper: KeeperSettings;
+  client: ClientServices;
   registrations: ReadonlyMap<string, Registration>;
   middleware: readonly WorkerMiddleware[];
   graceMs: number;
@@ -110,11 +111,13 @@ export class Session implements KeeperLink {
       if (message.type === "run") {
         // Under Jest, messages consist of objects from outside the test's sandbox.
         const grant = Object.getPrototypeOf(message) === Object.prototype ? message.grant : copyJson(message.grant);
-        const attempt = new Attempt(message.slot, grant, message.attempt, this);
+        const attempt = new Attempt({ ...message, grant }, this, this.settings.client);
         this.#waiting.set(message.slot, attempt);
         starts.push(() => this.#start(message, attempt));
       } else if (message.type === "abort") {
         (this.#running.get(message.slot)?.attempt ?? this.#waiting.get(message.slot))?.abort(message.cause);
+      } else if (message.type === "recorded") {
+        this.#running.get(message.slot)?.attempt.onRecorded(message.error);
       } else if (message.type === "ping") {
         setImmediate(() => this.send({ type: "pong" }));
       } else if (message.type === "stopped") {

@@ -4,13 +4,14 @@ import { inspect } from "node:util";
 import { isError } from "../errors.js";
 
 const MAX_TEXT_BYTES = 4_096;
+const MAX_SUMMARY_BYTES = 500;
 const ELLIPSIS = "...";
 
-/** Returns at most 4,096 bytes of valid UTF-8. Encoding replaces unpaired surrogates, which the server rejects. */
-export function truncate(text: string): string {
-  const bytes = Buffer.from(text.slice(0, MAX_TEXT_BYTES + 1));
-  if (bytes.length <= MAX_TEXT_BYTES) return bytes.toString();
-  let end = MAX_TEXT_BYTES - ELLIPSIS.length;
+/** Returns at most `maxBytes` of valid UTF-8. Encoding replaces unpaired surrogates, which the server rejects. */
+export function truncate(text: string, maxBytes = MAX_TEXT_BYTES): string {
+  const bytes = Buffer.from(text.slice(0, maxBytes + 1));
+  if (bytes.length <= maxBytes) return bytes.toString();
+  let end = maxBytes - ELLIPSIS.length;
   while (isContinuationByte(bytes.readUInt8(end))) end -= 1;
   return bytes.toString("utf8", 0, end) + ELLIPSIS;
 }
@@ -27,6 +28,15 @@ export function describeError(thrown: unknown): string {
   } catch {
     return "the handler threw a value that cannot be printed";
   }
+}
+
+/** Like `describeError`, but repeats the message at the end, because the cluster shows the last line as `error_line`. */
+export function describeFailure(thrown: unknown): string {
+  const text = describeError(thrown);
+  if (!text.includes("\n")) return text;
+  const [heading = ""] = text.split(/\n(?: +at |Caused by: )/, 1);
+  const summary = truncate(heading.replace(/\s+/g, " ").trim(), MAX_SUMMARY_BYTES);
+  return `${truncate(text, MAX_TEXT_BYTES - Buffer.byteLength(summary) - 1)}\n${summary}`;
 }
 
 function describeOne(thrown: unknown): string {

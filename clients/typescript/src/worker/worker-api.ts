@@ -145,7 +145,8 @@ export class WorkerApi {
 
   #claimFields(max: number): object {
     const { workerId, queues, kinds, leaseMs } = this.settings;
-    return { worker: { id: workerId, host: this.#host, pid: process.pid }, queues, kinds, max, lease_ms: leaseMs };
+    const worker = { id: workerId, host: this.#host, pid: process.pid };
+    return { worker, queues, kinds, max, lease_ms: leaseMs, steps: this.capabilities.steps || undefined };
   }
 
   #sendOptional(call: Call, signal?: AbortSignal): Promise<unknown> {

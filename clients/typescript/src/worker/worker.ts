@@ -2,13 +2,12 @@
 
 import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
-import type { Api } from "../api.js";
 import type { Backend } from "../backend.js";
 import { JobDefinition } from "../definition.js";
 import type { RaftqError } from "../errors.js";
 import { onAbort } from "../signals.js";
 import { checkOptionNames, checkRange, invalid, MAX_TIMER_MS } from "../validate.js";
-import type { Registration } from "./attempt.js";
+import type { ClientServices, Registration } from "./attempt.js";
 import type { ActiveJob, FailureListener, Handler, WorkerMiddleware } from "./handler.js";
 import { Handoff } from "./handoff.js";
 import { Session, type SessionSettings } from "./session.js";
@@ -57,7 +56,7 @@ export interface WorkerOptions {
 }
 
 interface WorkerOwner {
-  api: Api;
+  client: ClientServices;
   backend: Backend;
   runningWorkers: Set<Worker>;
 }
@@ -114,8 +113,8 @@ export class Worker {
    * outages. The promise rejects only for an error that retries cannot fix, such as a revoked token.
    */
   async run({ signal }: { signal?: AbortSignal | undefined } = {}): Promise<void> {
-    const { api, backend, runningWorkers } = this.#owner;
-    api.checkOpen();
+    const { client, backend, runningWorkers } = this.#owner;
+    client.api.checkOpen();
     this.#checkNotRunning();
     if (this.#registrations.size === 0) throw invalid("worker", "it has no handlers; call handle() before run()");
     if (signal?.aborted) return;
@@ -156,9 +155,10 @@ export class Worker {
         leaseMs: options.leaseMs,
         heartbeatMs: options.heartbeatMs ?? Infinity,
         removeOnSuccess: options.removeOnSuccess ?? false,
-        timeoutMs: this.#owner.api.timeoutMs,
+        timeoutMs: this.#owner.client.api.timeoutMs,
         handoff: Handoff.allocate(),
       },
+      client: this.#owner.client,
       registrations: this.#registrations,
       middleware: this.#middleware,
       graceMs: Math.min(options.graceMs ?? DEFAULT_GRACE_MS, MAX_TIMER_MS),

@@ -18,6 +18,17 @@ raftq
   .handle(square, ({ n }) => n * n)
   .handle(remind, async (date) => date.toISOString());
 
+raftq.worker().handle(defineJob("flow"), async (_, job) => {
+  const numbers = await job.step("list", () => Promise.resolve([1, 2]));
+  const requests = numbers.map((n) => square.with({ n }));
+  const [squared, reminded] = await job.all("mixed", [square.with({ n: 2 }), remind.with("2030-01-01")]);
+  // @ts-expect-error The child returns a number.
+  (await job.child("single", square.with({ n: 2 }))) satisfies string;
+  const squares = await job.all("squares", requests);
+  const approved = await job.waitFor<boolean>("approval");
+  return [squares, squared, reminded, approved] satisfies [number[], number, string, boolean];
+});
+
 export const greeting: string = await welcome((await startNode()).raftq);
 raftq.worker().handle(greet, ({ name }) => name);
 export const { paused } = await raftq.request<{ paused: boolean }>("GET", "/v1/queues");

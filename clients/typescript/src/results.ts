@@ -1,0 +1,59 @@
+/** The outcomes of other jobs: of a step's children, a job's dependencies or a group's members. */
+
+import { JobFailedError, RaftqError } from "./errors.js";
+import type { JobStatus, WireResult, WireResultPage } from "./wire.js";
+
+export class JobOutcome<Result = unknown> {
+  readonly id: number;
+  readonly name: string | null;
+  /** The group through which the running job depends on this job. */
+  readonly group: string | null;
+  /** `deleted` also stands for a job that the submitter cannot access. */
+  readonly status: JobStatus | "deleted";
+  readonly failReason: string | null;
+  readonly error: string | null;
+  private readonly value: unknown;
+
+  /** @internal */
+  constructor(record: WireResult) {
+    this.id = record.id;
+    this.name = record.name ?? null;
+    this.group = record.group ?? null;
+    this.status = record.status ?? "deleted";
+    this.failReason = record.fail_reason ?? null;
+    this.error = record.error ?? null;
+    this.value = record.result ?? null;
+  }
+
+  /** Returns the result if the job has succeeded. Otherwise throws `job_failed`, `result_deleted` or `not_final`. */
+  result(): Result {
+    const { id, status, failReason, error } = this;
+    if (status === "success") return this.value as Result;
+    if (status === "error" || status === "canceled" || status === "buried") {
+      throw new JobFailedError({ jobId: id, status, reason: failReason, error });
+    }
+    const details = { id, status };
+    if (status === "deleted") throw deletedError(`the result of job ${id}`, details);
+    throw new RaftqError("not_final", `cannot read the result of job ${id}: it is ${status}; wait for it`, { details });
+  }
+}
+
+/** Yields the outcomes on all pages, and then throws if members of a group are missing from those pages. */
+export async function* readOutcomes<Result>(
+  readPage: (after: string | undefined) => Promise<WireResultPage>,
+): AsyncGenerator<JobOutcome<Result>, void> {
+  let deleted = 0;
+  let after: string | undefined;
+  do {
+    const page = await readPage(after);
+    for (const record of page.results) yield new JobOutcome<Result>(record);
+    deleted += page.deleted;
+    after = page.next ?? undefined;
+  } while (after !== undefined);
+  if (deleted > 0) throw deletedError(`the results of ${deleted} of the group's jobs`, { deleted });
+}
+
+function deletedError(subject: string, details: Record<string, unknown>): RaftqError {
+  const message = `cannot read ${subject}: already deleted; keep finished jobs longer, or collect results with job.all()`;
+  return new RaftqError("result_deleted", message, { details });
+}

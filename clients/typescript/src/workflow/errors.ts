@@ -1,0 +1,61 @@
+/** The errors with which a step rejects. */
+
+import { brand } from "../brand.js";
+import { RaftqError } from "../errors.js";
+import type { JobOutcome } from "../results.js";
+
+interface StepFailure {
+  timedOut?: boolean;
+  error?: string | null | undefined;
+  children?: readonly JobOutcome[];
+}
+
+/** A step has failed for good. Every replay throws the same error. If it isn't caught, the job fails without a retry. */
+export class StepFailedError extends RaftqError {
+  static {
+    brand(this, "StepFailedError");
+  }
+
+  override name = "StepFailedError";
+  /** Whether a wait for a signal timed out. */
+  readonly timedOut: boolean;
+  /** The error text of a step that ran code, usually a stack trace. */
+  readonly error: string | null;
+  /** The outcome of every child job, in input order. */
+  readonly children: readonly JobOutcome[];
+
+  constructor(
+    readonly step: string,
+    failure: StepFailure = {},
+  ) {
+    super("step_failed", `step "${step}" ${summarize(failure)}`, { details: { step } });
+    this.timedOut = failure.timedOut ?? false;
+    this.error = failure.error ?? null;
+    this.children = failure.children ?? [];
+  }
+}
+
+/** Unwinds a handler whose run is over. Catching this error changes nothing. A suspension has no `cause`. */
+export class RunEndedError extends Error {
+  static {
+    brand(this, "RunEndedError");
+  }
+
+  override name = "RunEndedError";
+
+  constructor(cause?: unknown) {
+    super("this run of the job has ended, so it cannot continue with its steps", cause === undefined ? {} : { cause });
+  }
+}
+
+function summarize({ timedOut, error, children = [] }: StepFailure): string {
+  if (timedOut) return "timed out";
+  const failed = children.filter(({ status }) => status !== "success");
+  if (!failed[0]) return `failed: ${firstLine(error ?? "unknown error")}`;
+  const reason = firstLine(failed[0].error ?? failed[0].failReason ?? failed[0].status);
+  return `failed: ${failed.length} of ${children.length} children did not succeed; job ${failed[0].id}: ${reason}`;
+}
+
+function firstLine(text: string): string {
+  return text.split("\n", 1)[0] ?? "";
+}
