@@ -54,6 +54,7 @@ BESIDE: dict[tuple[str, str], Fields] = {
     ("LeaseItem", "reason"): {"do": "bury"},
     ("LeaseItem", "priority"): {"do": "release"},
     ("LeaseItem", "cause"): {"do": "release"},
+    ("LeaseItem", "steps"): {"do": "record"},
     ("SetQueue", "for_ms"): {"paused": True},
 }
 # These fields have constraints other than ranges, or require a real job and lease.
@@ -128,6 +129,7 @@ def parts(contract: Contract) -> list[Part]:
         Part("WorkerEntry", "enterWorker", dict, {}, ("w",)),
         Part("Cancel", "cancelJob", dict, {}, (aside,)),
         Part("SetPriority", "setPriority", dict, {"priority": 0}, (submitted(contract, job),)),
+        Part("Signal", "sendSignal", dict, {"name": "s"}, (submitted(contract, job),)),
         Part("Bury", "buryJob", dict, {}, (submitted(contract, job),)),
         Part("Verb", "changeJobs", lambda verb: {"do": {"verb": verb_with(verb), **verb}, **chosen}, {}),
         Part("Bulk", "changeJobs", lambda bulk: {"do": verb_with(bulk), **chosen, **bulk}, {}),
@@ -185,7 +187,7 @@ def different(item: Fields, count: int) -> list[Any]:
     examples: dict[str, Callable[[int], Any]] = {
         "integer": lambda number: number + 1,
         "array": lambda _: [1, []],
-        "object": lambda _: {"body": ""},
+        "object": lambda number: {"name": f"s{number}", "type": "run"} if "wall_ms" in item["properties"] else {"body": ""},
         "string": lambda number: f"l{number}",
     }
     return [examples[item["type"]](number) for number in range(count)]

@@ -28,6 +28,7 @@ def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
         submit(contract)
         work(contract)
         change(contract)
+        suspend(contract)
         run(contract)
         operate(contract)
         schedule(contract)
@@ -225,6 +226,42 @@ def change(contract: Contract) -> None:
     ask("autoarchive", body={"age_s": "all"})
     ask("autoarchive", body={"all": True, "after": "1.1"})
     ask("autoarchive", body={}, expect=400)
+
+
+def suspend(contract: Contract) -> None:
+    """Runs a workflow with a step of each type, and reads the results of other jobs."""
+    ask = contract.ask
+    ask("submitJobs", body={"queue": "flow", "kind": "order"})
+    job, lease = claim(contract, "flow", start=True, steps=True)
+    done = [{"name": "list", "type": "run", "result": [1], "wall_ms": 1}, {"name": "pay", "type": "run", "error": "declined"}]
+    waits = [
+        {"name": "parts", "type": "children", "jobs": [{"queue": "parts", "kind": "part", "groups": ["parts"]}] * 2},
+        {"name": "nap", "type": "sleep", "ms": 10**7},
+        {"name": "approval", "type": "signal", "signal": "yes", "timeout_ms": 10**7},
+    ]
+    for verb, steps in (("record", done), ("suspend", waits)):
+        assert ask("updateLeases", body={"items": [{"job": job, "lease": lease, "do": verb, "steps": steps}]})["results"][0]["ok"]
+    ask("whyJob", job)
+    for outcome in ({"outcome": "success", "result": 1}, {"outcome": "failure", "fail_reason": "odd", "error": "e"}):
+        child, child_lease = claim(contract, "parts", start=True)
+        ask("updateLeases", body={"items": [{"job": child, "lease": child_lease, "do": "finish", **outcome}]})
+    ask("sendSignal", job, body={"name": "yes", "value": True, "key": "k"})
+    ask("listSteps", job, after=ask("listSteps", job, limit=1)["next"])
+    job, lease = claim(contract, "flow", start=True, steps=True)
+    assert len(ask("replaySteps", job, lease=lease)["children"]) == 2
+    ask("replaySteps", job, lease=lease + 1, expect=409)
+    failure = {"do": "finish", "outcome": "failure", "fail_reason": "step_failed", "failed_steps": ["parts"]}
+    ask("updateLeases", body={"items": [{"job": job, "lease": lease, **failure}]})
+    ask("sendSignal", 10**9, body={"name": "yes"}, expect=404)
+    ask("listGroupResults", "parts", limit=1)
+    ask("listGroupResults", "parts", limit=0, expect=400)
+    ask("submitJobs", body={"queue": "flow", "kind": "report", "depends": [[child], ["group:parts"]]})
+    job, lease = claim(contract, "flow", start=True)
+    assert ask("listDependencies", job) == ask("listInputs", job, lease=lease)
+    ask("listInputs", job, lease=lease + 1, expect=409)
+    ask("updateLeases", body={"items": [{"job": job, "lease": lease, "do": "finish", "outcome": "success"}]})
+    for name in ("listSteps", "listDependencies"):
+        ask(name, 10**9, expect=404)
 
 
 def operate(contract: Contract) -> None:

@@ -93,6 +93,9 @@ class Told:
 
     def news(self, task: raftq.Task) -> None: ...
 
+    def record(self, task: raftq.Task, item: bytes) -> dict[str, Any]:
+        raise NotImplementedError
+
     def look(self, task: raftq.Task) -> None: ...
 
 

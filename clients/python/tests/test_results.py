@@ -7,7 +7,7 @@ import itertools
 from typing import Any
 
 import pytest
-from fake_node import Mock
+from fake_node import Mock, Request, refusal
 from local_cluster import Cluster
 from test_runtime import MODES, App
 from test_runtime import app as app  # noqa: PLC0414  Makes the fixture available.
@@ -76,15 +76,38 @@ def test_results_are_read_from_any_handle(client: raftq.Client, queue: str, monk
     assert (client.group(queue).results(), client.group(queue).jobs) == ([1, 4, 9], submitted.jobs)
 
 
-def test_results_of_reused_group_omit_earlier_batches(mock: Mock) -> None:
+def test_results_from_older_node_omit_earlier_batches(mock: Mock) -> None:
     done = {"status": "success"}
     rows = [{**done, "id": number, "ops": [{**done, "result": number}]} for number in (9, 8, 1)]
     group = {"total": 2}
-    mock.otherwise = lambda request: (200, group if "/groups/" in request.path else {"jobs": rows, "next": None})
+
+    def respond(request: Request) -> tuple[int, Any]:
+        if request.path.endswith("/results"):
+            return refusal("not_found", 404)
+        return 200, group if "/groups/" in request.path else {"jobs": rows, "next": None}
+
+    mock.otherwise = respond
     assert raftq.Client(mock.address).group("nightly").results(0) == [8, 9]
     group["total"] = 4
     with pytest.raises(raftq.NotFound, match="1 of its 4 jobs were deleted"):
         raftq.Client(mock.address).group("nightly").results(0)
+
+
+def test_results_of_group_are_read_in_pages(mock: Mock) -> None:
+    def page(numbers: list[int], after: str | None, deleted: int = 0) -> tuple[int, Any]:
+        results = [{"id": number, "status": "success", "result": -number} for number in numbers]
+        return 200, {"results": results, "deleted": deleted, "next": after}
+
+    group = raftq.Group[int](raftq.Client(mock.address), "nightly")
+    mock.answers = [page([1], "a"), page([], "b"), page([2], None)]
+    assert group.results() == [-1, -2]
+    assert [request.path.partition("?")[2] for request in mock.requests] == ["", "after=a", "after=b"]
+    mock.answers = [page([1], "a", deleted=1), page([2], None)]
+    with pytest.raises(raftq.NotFound, match="1 of its 3 jobs were deleted"):
+        group.results()
+    mock.answers = [page([], None), refusal("not_found", 404)]
+    with pytest.raises(raftq.NotFound):
+        group.results()
 
 
 def test_results_of_resubmitted_list_omit_replaced_jobs(client: raftq.Client, queue: str) -> None:

@@ -18,6 +18,7 @@ from . import _compat
 
 _compat.install()
 
+from ._results import JobResult
 from .client import Client, Job
 from .errors import (
     Aborted,
@@ -50,6 +51,7 @@ from .errors import (
     QueueFull,
     ResultDiscarded,
     StaleLease,
+    StepFailed,
     Timeout,
     TlsRequired,
     TooLarge,
@@ -59,7 +61,7 @@ from .errors import (
     UnsupportedMediaType,
 )
 from .events import Event
-from .functions import Function, Pending, current_task
+from .functions import ChildCall, Function, Pending, current_task
 from .group import Group
 from .worker import Worker
 from .worker.task import Fail, Snooze, Task
@@ -83,6 +85,7 @@ __all__ = [
     "BadAnswer",
     "Busy",
     "Canceling",
+    "ChildCall",
     "Claimed",
     "Client",
     "Conflict",
@@ -100,6 +103,7 @@ __all__ = [
     "Invalid",
     "Job",
     "JobFailed",
+    "JobResult",
     "KeyExpired",
     "MethodNotAllowed",
     "NoLeader",
@@ -116,6 +120,7 @@ __all__ = [
     "ResultDiscarded",
     "Snooze",
     "StaleLease",
+    "StepFailed",
     "Task",
     "Timeout",
     "TlsRequired",

@@ -161,7 +161,6 @@ RENAMED = {
     "_Call": ["_Request"],
     "_Line": ["_Session"],
     "_adopt": ["_become_subreaper"],
-    "_end": ["_tail"],
     "_ends_program": ["_is_shutdown"],
     "_error_of": ["_parse_error"],
     "_has_ended": ["_wait_for_exit"],
@@ -177,8 +176,9 @@ RENAMED = {
     "_new": ["_priority_field"],
     "_of_certificate": ["_explain_certificate"],
     "_piece": ["_parse_chunk"],
+    "_printable": ["printable"],
     "_refusals": ["_errors"],
-    "_start": ["_head"],
+    "_start": ["head"],
     "_submitted_or_not": ["_submitted_or_error"],
 }
 
@@ -231,6 +231,10 @@ RELOCATED = {
     "raftq.worker.prefork.pool.LENT_MAX": "raftq.worker.slots.LENT_MAX",
     "raftq.worker.stop_watcher.Forbidden": "raftq.errors.Forbidden",
     "raftq.worker.stop_watcher.Unauthorized": "raftq.errors.Unauthorized",
+    "raftq.worker.task.ELLIPSIS": "raftq.worker.error_text.ELLIPSIS",
+    "raftq.worker.task.PACKAGE": "raftq.worker.error_text.PACKAGE",
+    "raftq.worker.task.REASON_BYTES_MAX": "raftq.worker.error_text.REASON_BYTES_MAX",
+    "raftq.worker.task._end": "raftq.worker.error_text.tail",
 }
 
 #: The former and current names of methods and attributes, by class.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import logging
+import uuid
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
@@ -116,6 +117,13 @@ def wait(job_id: int, since: int, seconds: float) -> Request[Fields | None]:
     return get(f"/v1/jobs/{job_id}/wait", lambda response: response.get("job"), query, wait_ms / 1000)
 
 
+def settled(job_ids: Iterable[int], fields: Iterable[str], seconds: float) -> Request[list[Fields]]:
+    """Waits until any of the jobs has finished, is buried or is missing, and lists those jobs."""
+    # Unescaped commas keep the request line short.
+    query = f"ids={','.join(map(str, job_ids))}&status=success,error,canceled,buried&archived=true&fields={','.join(fields)}"
+    return get(f"/v1/jobs?{query}&wait_ms={int(seconds * 1000)}", lambda response: response["jobs"], wait=seconds)
+
+
 def page(query: Mapping[str, Any]) -> Request[tuple[list[Fields], str | None]]:
     """Lists one page of jobs, along with the cursor for the next page."""
     wait_s = query.get("wait_ms", 0) / 1000
@@ -134,6 +142,20 @@ def count_page(query: Mapping[str, Any], after: str | None) -> Request[tuple[int
 def job_action(job_id: int, name: str, fields: Mapping[str, Any]) -> Request[Fields]:
     """Applies `cancel`, `kick`, `bury`, `priority` or `archive` to a job."""
     return write("POST", f"/v1/jobs/{job_id}/{name}", fields, _changed)
+
+
+def send_signal(job_id: int, name: str, value: Any, key: str | None) -> Request[Fields]:
+    """Unlike an idempotency key, the signal's key never expires."""
+    body = {"name": name, "value": value, "key": uuid.uuid4().hex if key is None else key}
+    return write("POST", f"/v1/jobs/{job_id}/signals", body, _changed)
+
+
+def replay(job_id: int, lease: int, after: str | None) -> Request[Fields]:
+    return get(f"/v1/jobs/{job_id}/replay", identity, {"lease": lease, "after": after})
+
+
+def inputs(job_id: int, lease: int, after: str | None) -> Request[Fields]:
+    return get(f"/v1/jobs/{job_id}/inputs", identity, {"lease": lease, "after": after})
 
 
 def kick_if_buried(job_id: int) -> Request[list[ApiError]]:
@@ -224,6 +246,10 @@ def group(name: str, seconds: float = 0) -> Request[Fields]:
     """Fetches a group, after waiting up to `seconds` for the group to settle."""
     wait_ms = int(max(min(seconds * 1000, WAIT_MS_MAX), 0))
     return get(f"/v1/groups/{segment(name)}", identity, {"wait_ms": wait_ms or None}, wait_ms / 1000)
+
+
+def group_results(name: str, after: str | None) -> Request[Fields]:
+    return get(f"/v1/groups/{segment(name)}/results", identity, {"after": after})
 
 
 def groups(query: Mapping[str, Any]) -> Request[tuple[list[Fields], str | None]]:

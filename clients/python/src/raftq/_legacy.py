@@ -1,4 +1,4 @@
-"""The fallbacks for nodes and clusters below feature level 11.
+"""The fallbacks for nodes and clusters below feature level 12.
 
 A node of an earlier release rejects a field that it doesn't know as `invalid`. A current node rejects a new feature as `busy`
 while the cluster still has an older member. This is the only module that interprets the text of a server message.
@@ -9,13 +9,13 @@ from __future__ import annotations
 import hashlib
 import json
 import math
-from collections.abc import Mapping
+from collections.abc import Generator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, cast
 
 from . import _endpoints as endpoints
 from ._transport.clock import now
-from ._transport.request import segment, to_json
+from ._transport.request import Request, segment, to_json
 from .errors import ApiError, Busy, Forbidden, Invalid, NotFound
 
 if TYPE_CHECKING:
@@ -106,6 +106,28 @@ def changed_schedule(client: Client, name: str, wanted: Mapping[str, Any]) -> di
             return None
     spec = wanted["spec"]
     return {**wanted, "spec": {**spec, "args": {**spec["args"], "definition": digest}}}
+
+
+def list_members(name: str) -> Generator[Request[Any], Any, tuple[list[dict[str, Any]], int]]:
+    """Yields the requests that list a group's jobs, and returns those jobs in submission order with the group's total.
+
+    A reused name also has the jobs of earlier batches, so the members are the newest jobs, up to the group's total. A replaced
+    job is represented by its successor.
+    """
+    query = {"group": name, "archived": True, "order": "newest", "fields": "id,status,version,replaced_by,ops"}
+    group = yield endpoints.group(name)
+    # A job that is submitted between the count and the first page would displace the oldest member.
+    while True:
+        total = group["total"]
+        rows, after = yield endpoints.page({**query, "limit": min(total, endpoints.PAGE)})
+        group = yield endpoints.group(name)
+        if group["total"] == total:
+            break
+    members = [row for row in rows if row.get("replaced_by") is None]
+    while after is not None and len(members) < total:
+        rows, after = yield endpoints.page({**query, "after": after})
+        members += (row for row in rows if row.get("replaced_by") is None)
+    return members[:total][::-1], total
 
 
 def _rejects_field(error: ApiError, name: str) -> bool:

@@ -1,12 +1,51 @@
-"""The marked results that a Python worker stores instead of a plain JSON value."""
+"""The results of other jobs, and the marked results that a Python worker stores instead of a plain JSON value."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from .errors import ResultDiscarded
+from .errors import JobFailed, NotFinal, NotFound, ResultDiscarded
 
 MARK = "$raftq"
+
+
+class JobResult:
+    """The outcome of a dependency, or of a step's child job."""
+
+    def __init__(self, record: Mapping[str, Any], rebuild: Callable[[Any, bool], Any] = lambda data, _: data) -> None:
+        self._record = record
+        self._rebuild = rebuild
+        self.id: int = record["id"]
+        #: `None` if the job was deleted.
+        self.status: str | None = record.get("status")
+        #: For a dependency: the job's name, and the group through which it is a dependency.
+        self.name: str | None = record.get("name")
+        self.group: str | None = record.get("group")
+        #: The reason and error of the last attempt, if the job has failed.
+        self.reason: str | None = record.get("fail_reason")
+        self.error: str = record.get("error") or ""
+
+    @property
+    def result(self) -> Any:
+        """The job's result. Raises `JobFailed`, `NotFound` or `NotFinal` unless the job has succeeded."""
+        if self.status == "success":
+            return self._rebuild(*unwrap(self.id, self._record.get("result")))
+        if self.status is None:
+            raise NotFound(f"cannot read the result of job {self.id}: it was deleted")
+        if self.status in ("error", "canceled", "buried"):
+            raise self._failure()
+        raise NotFinal(f"cannot read the result of job {self.id}: it is {self.status}")
+
+    def describe(self) -> str:
+        return str(self._failure())
+
+    def _failure(self) -> JobFailed:
+        attempt = {"fail_reason": self.reason, "error": self.error, "ended_at": None}
+        return JobFailed(self.id, {"status": self.status, "fail_reason": self.reason, "ops": [{"history": [attempt]}]})
+
+    def __repr__(self) -> str:
+        return f"<result of job {self.id} {self.status or 'deleted'}>"
 
 
 def typed(data: Any) -> dict[str, Any]:
@@ -19,9 +58,13 @@ def discarded(cause: str) -> dict[str, Any]:
     return {MARK: "discarded", "value": cause}
 
 
+def is_marked(stored: Any) -> bool:
+    return isinstance(stored, dict) and len(stored) == 2 and "value" in stored and MARK in stored
+
+
 def unwrap(job_id: int, stored: Any) -> tuple[Any, bool]:
     """Returns a result's JSON form, and whether the result is typed. Raises `ResultDiscarded` if there is no such form."""
-    if isinstance(stored, dict) and len(stored) == 2 and "value" in stored:
+    if is_marked(stored):
         if stored.get(MARK) == "discarded":
             raise ResultDiscarded(f"cannot read the result of job {job_id}: the worker could not encode it: {stored['value']}")
         if stored.get(MARK) == "typed":

@@ -9,8 +9,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from concurrent.futures import Future
 from contextlib import suppress
+from functools import partial
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from . import _endpoints as endpoints
@@ -28,7 +31,9 @@ from ._transport.http11 import Response, ResponseParser
 from ._transport.nodes import NodeSelector
 from ._transport.request import Request
 from ._transport.retry import ConnectFailure, ForeignResponse, IdempotencyKeys, RetryState, TransportFailure
+from ._transport.session import Session
 from ._transport.tls import Path
+from ._waiting import SharedWaiter
 from .errors import ApiError, BadAnswer, NotFound
 from .events import PAUSE_S, SILENCE_MAX_S, Event, EventParser, StreamFailover
 from .group import AsyncGroup as Group
@@ -41,6 +46,8 @@ if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
 T = TypeVar("T")
+
+FINAL_CHECKS_MAX = 64
 
 
 class _Session:
@@ -121,6 +128,21 @@ class _LoopState(NamedTuple):
 
     idle: deque[_Session]
     batcher: TaskBatcher
+    #: Limits the connections of waits that time out together.
+    final_checks: asyncio.Semaphore
+
+
+async def _completion(future: Future[Any], seconds: float | None) -> None:
+    """Waits up to `seconds` for another thread to complete `future`."""
+    loop = asyncio.get_running_loop()
+    done: asyncio.Future[None] = loop.create_future()
+
+    def wake(_: object) -> None:
+        with suppress(RuntimeError):  # The loop is closed.
+            loop.call_soon_threadsafe(done.set_result, None)
+
+    future.add_done_callback(wake)
+    await asyncio.wait([done], timeout=seconds)
 
 
 class Client(PicklableClient):
@@ -142,6 +164,7 @@ class Client(PicklableClient):
         self._user = user
         self._hooks = SubmitHooks()
         self._loops: dict[asyncio.AbstractEventLoop, _LoopState] = {}
+        self._waiter = SharedWaiter(partial(Session, self._nodes, user))
 
     async def call(self, call: Request[T], timeout: float | None = None) -> T:
         """Sends a prebuilt request."""
@@ -157,7 +180,7 @@ class Client(PicklableClient):
         if loop not in self._loops:
             for closed in [other for other in list(self._loops) if other.is_closed()]:
                 self._loops.pop(closed, None)
-            self._loops[loop] = _LoopState(deque(), TaskBatcher(self.call))
+            self._loops[loop] = _LoopState(deque(), TaskBatcher(self.call), asyncio.Semaphore(FINAL_CHECKS_MAX))
         return self._loops[loop]
 
     async def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
@@ -209,6 +232,22 @@ class Client(PicklableClient):
     async def job(self, job_id: int) -> Job:
         """Fetches a job with all its fields. Raises `NotFound` if the job doesn't exist."""
         return await Job(self, job_id).refresh()
+
+    async def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None) -> None:
+        """Waits for all jobs to succeed, and raises the error of the first job that doesn't."""
+        started, is_polled = now(), timeout is None or timeout > 0
+        with self._waiter.watch(job.id for job in jobs if is_polled) as watched:
+            for job, settled in zip_longest(jobs, watched):
+                waiter = JobWaiter(job, timeout, started)
+                if settled and not settled.done():
+                    with current_loan.get()(job.id):
+                        await _completion(settled, waiter.remaining)
+                if settled and settled.done():
+                    waiter.ended(settled.result())
+                    continue
+                async with self._loop_state().final_checks:
+                    if not waiter.ended(await self.call(waiter.call(), waiter.left)):
+                        raise TimeoutError(waiter.timeout_message(await job.why() if job.status == "blocked" else []))
 
     async def jobs(self, **query: object) -> AsyncIterator[Job]:
         """Lists the jobs that match the query. Each job contains only the summary fields."""
@@ -377,6 +416,7 @@ class Client(PicklableClient):
 
     async def close(self) -> None:
         """Closes idle connections. The client remains usable."""
+        self._waiter.close()
         idle = self._loop_state().idle
         while idle:
             idle.pop().close()
@@ -404,14 +444,12 @@ class Job(JobFields):
 
         Raises `JobFailed` if the job fails, is buried or is canceled, and `TimeoutError` after `timeout` seconds.
         """
-        waiter = JobWaiter(self, timeout)
-        if not waiter.ended(await self._client.call(waiter.call(), waiter.left)):
-            with current_loan.get()(self.id):
-                while not waiter.ended(await self._client.call(waiter.call(), waiter.left)):
-                    pass
-        if waiter.is_late:
-            raise TimeoutError(waiter.timeout_message(await self.why() if self.status == "blocked" else []))
+        await self._client._wait_for_jobs([self], timeout)  # noqa: SLF001
         return self
+
+    async def send_signal(self, name: str, value: Any = None, *, key: str | None = None) -> Self:
+        """Sends a JSON value to the job's `wait_for` step. The job accepts only the first signal with each `key`."""
+        return self._changed(await self._client.call(endpoints.send_signal(self.id, name, value, key)))
 
     async def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None) -> Self:
         """Cancels the job. A running job requires `kill`, or `after_op` to let the current op finish."""

@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 import time
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from concurrent import futures
 from contextlib import contextmanager, nullcontext, suppress
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from . import _endpoints as endpoints
@@ -16,11 +18,13 @@ from ._endpoints import BulkResult
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
 from ._submission import H, SubmitHooks
+from ._transport.clock import now
 from ._transport.credentials import Credentials
 from ._transport.nodes import NodeSelector
 from ._transport.request import Request
 from ._transport.session import Session
 from ._transport.tls import Path
+from ._waiting import SharedWaiter
 from .errors import ApiError, NotFound
 from .events import EventStream
 from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pending
@@ -74,6 +78,7 @@ class Client(PicklableClient):
         self._hooks = SubmitHooks()
         self._idle: deque[Session] = deque()
         self._batcher = ThreadBatcher(self.call)
+        self._waiter = SharedWaiter(self.session)
         self._process = os.getpid()
         self.functions = FunctionRegistry(self, encode)
         #: Replaces the cluster inside a `testing` block.
@@ -171,6 +176,18 @@ class Client(PicklableClient):
     def job(self, job_id: int) -> Job:
         """Fetches a job with all its fields. Raises `NotFound` if the job doesn't exist."""
         return Job(self, job_id).refresh()
+
+    def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None) -> None:
+        """Waits for all jobs to succeed, and raises the error of the first job that doesn't."""
+        started, is_polled = now(), self.fake_cluster is None and (timeout is None or timeout > 0)
+        with self._waiter.watch(job.id for job in jobs if is_polled) as watched:
+            for job, settled in zip_longest(jobs, watched):
+                waiter = JobWaiter(job, timeout, started)
+                if settled and not settled.done():
+                    with blocking_wait(job.id):
+                        futures.wait([settled], waiter.remaining)
+                if not waiter.ended(settled.result() if settled and settled.done() else self.call(waiter.call(), waiter.left)):
+                    raise TimeoutError(waiter.timeout_message(job.why() if job.status == "blocked" else []))
 
     def jobs(self, **query: object) -> Iterator[Job]:
         """Lists the matching jobs with their summary fields, for example `client.jobs(queue="mail", status="buried")`."""
@@ -414,15 +431,18 @@ class Client(PicklableClient):
         self._nodes, self._idle, self.fake_cluster = NodeSelector(servers, None, Credentials("")), deque(), None
         self.settings = {**self.settings, "servers": servers, "ca": None, "token": "", "token_file": None}
         self.functions.workers.invalidate()
+        waiter, self._waiter = self._waiter, SharedWaiter(self.session)
         try:
             yield
         finally:
             self.close()
             self._nodes, self._idle, self.settings, self.fake_cluster = before
+            self._waiter = waiter
             self.functions.workers.invalidate()
 
     def close(self) -> None:
         """Closes idle connections. The client remains usable."""
+        self._waiter.close()
         while self._idle:
             self._idle.pop().close()
 
@@ -456,14 +476,12 @@ class Job(JobFields):
 
         Raises `JobFailed` if the job fails, is buried or is canceled, and `TimeoutError` after `timeout` seconds.
         """
-        waiter = JobWaiter(self, timeout)
-        if not waiter.ended(self.client.call(waiter.call(), waiter.left)):
-            with blocking_wait(self.id):
-                while not waiter.ended(self.client.call(waiter.call(), waiter.left)):
-                    pass
-        if waiter.is_late:
-            raise TimeoutError(waiter.timeout_message(self.why() if self.status == "blocked" else []))
+        self.client._wait_for_jobs([self], timeout)  # noqa: SLF001
         return self
+
+    def send_signal(self, name: str, value: Any = None, *, key: str | None = None) -> Self:
+        """Sends a JSON value to the job's `wait_for` step. The job accepts only the first signal with each `key`."""
+        return self._changed(self.client.call(endpoints.send_signal(self.id, name, self.client.functions.plain(value), key)))
 
     def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None) -> Self:
         """Cancels the job. A running job requires `kill`, or `after_op` to let the current op finish."""

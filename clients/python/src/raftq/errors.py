@@ -6,8 +6,11 @@ exception in this module.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, ClassVar
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, ClassVar
+
+if TYPE_CHECKING:
+    from ._results import JobResult
 
 
 class Error(Exception):
@@ -227,6 +230,10 @@ class Internal(ApiError):
     code = "internal"
 
 
+#: The errors of a read that can succeed once the cluster is available again.
+OUTAGE_ERRORS = (Unreachable, NoLeader, NotLeader, Busy, Timeout)
+
+
 class JobFailed(Error):
     """The awaited job failed, was buried or was canceled."""
 
@@ -255,6 +262,22 @@ class JobFailed(Error):
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.job_id, self.fields)
+
+
+class StepFailed(Error):
+    """A step of a workflow has failed for good. If the handler doesn't catch this error, the job fails without a retry."""
+
+    def __init__(self, step: str, error: str, timed_out: bool = False, children: Sequence[JobResult] = ()) -> None:
+        super().__init__(f"step {step!r} failed: {error}")
+        self.step = step
+        self.error = error
+        #: Whether the timeout of a wait for a signal has expired.
+        self.timed_out = timed_out
+        #: The outcome of each child job, in input order.
+        self.children = list(children)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.step, self.error, self.timed_out)
 
 
 class ResultDiscarded(Error):

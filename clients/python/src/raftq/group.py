@@ -6,11 +6,13 @@ import functools
 import math
 import time
 import uuid
-from collections.abc import Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Generic, Literal, cast
 
 from . import _endpoints as endpoints
+from . import _legacy
+from ._results import JobResult
 from ._transport.clock import now
 from ._transport.request import Request
 from .errors import GroupFailed, NotFetched, NotFound
@@ -36,9 +38,6 @@ JOBS_PER_REQUEST = 10_000
 BLOCKED_POLL_S = 0.5
 
 Counts = dict[Literal["waiting", "running", "succeeded", "failed", "on_hold", "canceled"], int]
-
-#: The fields that the results of a group's members require.
-MEMBER_FIELDS = "id,status,version,replaced_by,ops"
 
 
 class GroupFields:
@@ -107,7 +106,7 @@ class Group(GroupFields, Generic[R]):
     @functools.cached_property
     def jobs(self) -> list[Job]:
         """The jobs of the submission that returned this handle, or else the current members, in submission order."""
-        return self._members()
+        return self._members()[0]
 
     def refresh(self) -> Self:
         """Reloads all fields. Raises `NotFound` if the group has no jobs."""
@@ -131,17 +130,20 @@ class Group(GroupFields, Generic[R]):
 
     def results(self, timeout: float | None = None) -> list[R]:
         """Waits for each of `jobs`, and returns the results in order. Raises `JobFailed` for the first job that fails."""
-        end = math.inf if timeout is None else now() + timeout
-        jobs = self.jobs if "jobs" in vars(self) else self._members()
-        return [(job if _has_result(job) else job.wait(max(end - now(), 0))).result for job in jobs]
+        jobs, known = (self.jobs, {}) if "jobs" in vars(self) else self._members()
+        self._client._wait_for_jobs([job for job in jobs if job.id not in known and not _has_result(job)], timeout)  # noqa: SLF001
+        return [known.get(job.id, job).result for job in jobs]
 
-    def _members(self) -> list[Job]:
+    def _members(self) -> tuple[list[Job], dict[int, JobResult]]:
         from .client import Job  # noqa: PLC0415  The client imports this module.
 
-        listing = MemberListing(self.name)
+        listing = MemberListing(self.name, self._client.functions.may_rebuild)
         while listing.call is not None:
-            listing.feed(self._client.call(listing.call))
-        return [Job(self._client, row["id"], fields=row) for row in listing.rows]
+            try:
+                listing.feed(self._client.call(listing.call))
+            except NotFound as error:
+                listing.recover(error)
+        return [Job(self._client, row["id"], fields=row) for row in listing.rows], listing.results
 
     def _has_fields(self) -> bool:
         return bool(self.fields or self.refresh().fields)
@@ -184,17 +186,20 @@ class AsyncGroup(GroupFields):
 
     async def results(self, timeout: float | None = None) -> list[Any]:
         """Waits for each job, and returns the results in order; see `raftq.Group.results`."""
-        end = math.inf if timeout is None else now() + timeout
-        jobs = self.jobs if "jobs" in vars(self) else await self._members()
-        return [(job if _has_result(job) else await job.wait(max(end - now(), 0))).result for job in jobs]
+        jobs, known = (self.jobs, {}) if "jobs" in vars(self) else await self._members()
+        await self._client._wait_for_jobs([job for job in jobs if job.id not in known and not _has_result(job)], timeout)  # noqa: SLF001
+        return [known.get(job.id, job).result for job in jobs]
 
-    async def _members(self) -> list[aio.Job]:
+    async def _members(self) -> tuple[list[aio.Job], dict[int, JobResult]]:
         from .aio import Job  # noqa: PLC0415  The client imports this module.
 
         listing = MemberListing(self.name)
         while listing.call is not None:
-            listing.feed(await self._client.call(listing.call))
-        return [Job(self._client, row["id"], fields=row) for row in listing.rows]
+            try:
+                listing.feed(await self._client.call(listing.call))
+            except NotFound as error:
+                listing.recover(error)
+        return [Job(self._client, row["id"], fields=row) for row in listing.rows], listing.results
 
 
 def _has_result(job: JobFields) -> bool:
@@ -203,43 +208,53 @@ def _has_result(job: JobFields) -> bool:
 
 
 class MemberListing:
-    """Lists the jobs that a group currently counts. The client sends `call` and passes the result to `feed`, until it is `None`.
+    """Lists the jobs of a group's current batch. The client sends `call` and passes the result to `feed`, until it is `None`."""
 
-    A reused name also has the jobs of earlier batches, so the members are the newest jobs, up to the group's total. A replaced
-    job is represented by its successor.
-    """
-
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, needs_op: Callable[[Any], bool] = lambda _: False) -> None:
+        """`needs_op` returns whether rebuilding a stored result can require the job's op, which identifies the function."""
         self._name = name
-        #: The members, in submission order.
+        self._needs_op = needs_op
+        #: The fields of the members, in submission order.
         self.rows: list[dict[str, Any]] = []
+        #: The results that are complete without their jobs' ops, by job ID.
+        self.results: dict[int, JobResult] = {}
         self._steps = self._list()
         self.call: Request[Any] | None = next(self._steps)
 
     def feed(self, result: Any) -> None:
-        """Raises `NotFound` if members were deleted, because their results are gone."""
+        """Raises `NotFound` if the group is unknown, or if members were deleted, because their results are gone."""
         try:
             self.call = self._steps.send(result)
         except StopIteration:
             self.call = None
 
+    def recover(self, error: NotFound) -> None:
+        """Handles an error of `call`. An older node doesn't know the route for results, and says so without details."""
+        if error.details or self.call is None or self.call.path != endpoints.group_results(self._name, None).path:
+            raise error
+        self._steps = self._list_without_route()
+        self.call = next(self._steps)
+
     def _list(self) -> Generator[Request[Any], Any, None]:
-        query = {"group": self._name, "archived": True, "order": "newest", "fields": MEMBER_FIELDS}
-        group = yield endpoints.group(self._name)
-        # A job that is submitted between the count and the first page would displace the oldest member.
-        while True:
-            total = group["total"]
-            rows, after = yield endpoints.page({**query, "limit": min(total, endpoints.PAGE)})
-            group = yield endpoints.group(self._name)
-            if group["total"] == total:
-                break
-        members = [row for row in rows if row.get("replaced_by") is None]
-        while after is not None and len(members) < total:
-            rows, after = yield endpoints.page({**query, "after": after})
-            members += (row for row in rows if row.get("replaced_by") is None)
-        self.rows = members[:total][::-1]
-        if len(self.rows) < total:
-            raise NotFound(f"cannot read group {self._name}: {total - len(self.rows)} of its {total} jobs were deleted")
+        pages = [(yield endpoints.group_results(self._name, None))]
+        while pages[-1]["next"] is not None:
+            pages.append((yield endpoints.group_results(self._name, pages[-1]["next"])))
+        records = [record for page in pages for record in page["results"]]
+        self._check_deleted(sum(page["deleted"] for page in pages), len(records))
+        if not records:
+            yield endpoints.group(self._name)  # An unknown group must not read as an empty list.
+        self.rows = [{"id": record["id"], "status": record["status"]} for record in records]
+        succeeded = [record for record in records if record["status"] == "success"]
+        self.results = {record["id"]: JobResult(record) for record in succeeded if not self._needs_op(record.get("result"))}
+
+    def _list_without_route(self) -> Generator[Request[Any], Any, None]:
+        self.rows, total = yield from _legacy.list_members(self._name)
+        self._check_deleted(total - len(self.rows), len(self.rows))
+
+    def _check_deleted(self, deleted: int, listed: int) -> None:
+        if deleted:
+            message = f"cannot read group {self._name}: {deleted} of its {deleted + listed} jobs were deleted"
+            raise NotFound(message, {"group": self._name})
 
 
 class GroupWaiter:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import threading
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -128,42 +129,41 @@ class JobFields:
 
 
 class JobWaiter:
-    """The state of a wait for a job. The client sends `call()` and passes the result to `ended`, until that returns true."""
+    """The deadline and outcome of a wait for a job. If the shared waiter has no result in time, the client sends `call()`."""
 
     # The duration of one long poll, which also bounds the time to detect a frozen node.
     POLL_S = 20.0
     # The minimum request timeout, so that the final check can complete after the deadline.
     MIN_TIMEOUT_S = 1.0
 
-    def __init__(self, job: JobFields, timeout: float | None) -> None:
+    def __init__(self, job: JobFields, timeout: float | None, started: float | None = None) -> None:
         self._job = job
         self._timeout = timeout
-        self._end = math.inf if timeout is None else now() + timeout
-        self._since = 0
-        #: Whether the timeout expired before the job finished.
-        self.is_late = False
+        self._end = math.inf if timeout is None else (started or now()) + timeout
+
+    @property
+    def remaining(self) -> float | None:
+        """The seconds until the deadline, or `None` without one."""
+        seconds = max(self._end - now(), 0)
+        return seconds if seconds < threading.TIMEOUT_MAX else None
 
     @property
     def left(self) -> float:
-        """The timeout for the next request, in seconds."""
+        """The timeout for the final check, in seconds."""
         return max(self._end - now(), self.MIN_TIMEOUT_S)
 
     def call(self) -> Request[dict[str, Any] | None]:
-        """Returns the next request. The first request doesn't wait."""
-        seconds = min(self._end - now(), self.POLL_S) if self._since else 0
-        return endpoints.wait(self._job.id, self._since, seconds)
+        """Returns the final check, which doesn't wait."""
+        return endpoints.wait(self._job.id, 0, 0)
 
     def ended(self, fields: dict[str, Any] | None) -> bool:
-        """Returns whether the wait is over. Raises `JobFailed` if the job failed."""
-        if fields is not None:
-            self._job.with_all_fields(fields)
-            self._since = fields["version"]
-            if fields["status"] == "success":
-                return True
-            if fields["status"] in SETTLED:
-                raise JobFailed(self._job.id, fields)
-        self.is_late = now() >= self._end
-        return self.is_late
+        """Returns whether the job has succeeded. Raises `JobFailed` if the job failed."""
+        if fields is None:
+            return False
+        self._job.with_all_fields(fields)
+        if fields["status"] != "success" and fields["status"] in SETTLED:
+            raise JobFailed(self._job.id, fields)
+        return bool(fields["status"] == "success")
 
     def timeout_message(self, why: list[str]) -> str:
         """Builds the timeout message. `why` is included because the job may depend on a job that needs manual action."""

@@ -66,6 +66,11 @@ class Session:
     def is_closed(self) -> bool:
         return self._closed.is_set()
 
+    @property
+    def has_reached_node(self) -> bool:
+        """Whether a node has ever responded to this session's client."""
+        return self._nodes.reached
+
     def pause(self, seconds: float) -> None:
         """Sleeps for `seconds`, or until the session is closed."""
         self._closed.wait(seconds)

@@ -18,7 +18,8 @@ from django.utils.json import normalize_json
 
 from ..client import Client
 from ..errors import Error
-from ..worker.task import Fail, Snooze, Task, format_traceback
+from ..worker.error_text import format_traceback
+from ..worker.task import Fail, Snooze, Task
 from ._discovery import defined_tasks
 from ._results import to_datetime, update, update_from_job
 
@@ -63,7 +64,7 @@ def _report(client: Client, backend: Any, job: Task) -> Iterator[None]:
         raise
     except Exception as error:
         path = f"{type(error).__module__}.{type(error).__qualname__}"
-        failure = error if isinstance(error, Fail) else Fail(path, format_traceback(error))
+        failure = error if isinstance(error, Fail) else Fail(path, format_traceback(error), retryable=job.is_retryable(error))
         if not failure.retryable or job.failures == job.retries:
             result.errors.append(TaskError(exception_class_path=path, traceback=failure.error))
             _finish(backend, result, TaskResultStatus.FAILED)

@@ -22,6 +22,7 @@ from contextvars import ContextVar, copy_context
 from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overload
 
+from .. import _results
 from .._legacy import UniqueCallSubmitter
 from .._transport.request import encoder
 from ..errors import NotFound, ResultDiscarded
@@ -141,15 +142,21 @@ class Function(Generic[P, T]):
 
     def spec(self, *args: P.args, **kwargs: P.kwargs) -> Spec:
         """Returns the job spec for a call, for example `client.submit_all(send_mail.spec(name, "hello") for name in names)`."""
+        if self.options.get("idempotency_key") is not None:
+            return self._call_spec(kind_of, args, kwargs)  # The running workers can change between tries, but the bytes must not.
+        queue = self.options.get("queue", "default")
+        return self._call_spec(lambda name: self.client.functions.workers.kind_for(name, queue), args, kwargs)
+
+    def with_args(self, *args: P.args, **kwargs: P.kwargs) -> ChildCall[T]:
+        """Describes a child job for a workflow, for example `task.all("resize", map(resize.with_args, paths))`."""
+        return ChildCall(self, self._call_spec(kind_of, args, kwargs))
+
+    def _call_spec(self, kind_for: Callable[[str], str], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Spec:
         if "kind" in self.options:
             return cast("Spec", self._plain_spec(args, kwargs))
         self._check_name()
         self._check(args, kwargs)
-        if self.options.get("idempotency_key") is None:
-            kind = self.client.functions.workers.kind_for(self.name, self.options.get("queue", "default"))
-        else:
-            kind = kind_of(self.name)  # The running workers can change between tries, but the bytes must not.
-        spec = self._spec(kind, args, kwargs)
+        spec = self._spec(kind_for(self.name), args, kwargs)
         function_options.write_expiry(self.options, spec["args"], self.options)
         if self.options.get("unique_call") or self.options.get("on_conflict"):
             spec.setdefault("unique", function_options.key_of(self._signature, spec["args"]))
@@ -251,6 +258,19 @@ class AsyncFunction(Function[P, T]):
         return result
 
 
+class ChildCall(Generic[T]):
+    """A call that a workflow can submit as a child job, with a result of type `T`."""
+
+    def __init__(self, function: Function[..., T], spec: Spec) -> None:
+        self._function = function
+        self.spec = spec
+
+    def rebuild(self, data: Any, is_typed: bool) -> T:
+        """Converts the JSON form of the call's result."""
+        is_converted = is_typed or "kind" in self._function.options
+        return cast("T", self._function._values.decode_result(data) if is_converted else data)  # noqa: SLF001
+
+
 class Decorator(Protocol):
     """The type of the decorator that `Client.task` returns."""
 
@@ -305,7 +325,7 @@ class FunctionRegistry:
     """The functions of one client, indexed by name."""
 
     def __init__(self, client: Client, encode: Callable[[Any], Any] | None) -> None:
-        self._client = client
+        self.client = client
         self.unique_calls = UniqueCallSubmitter(client)
         self._encode = encoder(encode)
         self._aio: aio.Client | None = None
@@ -327,7 +347,7 @@ class FunctionRegistry:
             if is_generator_function(body):
                 raise TypeError(f"{name or qualified_name(body)} {NEVER_RUNS}")
             kind = AsyncFunction if inspect.iscoroutinefunction(body) else Function
-            function: Function[..., Any] = kind(self._client, name or qualified_name(body), body, options)
+            function: Function[..., Any] = kind(self.client, name or qualified_name(body), body, options)
             served_by = self._plain_kinds.get(options.get("kind", ""), function.name)
             if served_by != function.name:
                 raise ValueError(f"cannot register {function.name}: {served_by} already serves the kind {options['kind']}")
@@ -336,7 +356,7 @@ class FunctionRegistry:
             self._plain_kinds = {kind: owner for kind, owner in self._plain_kinds.items() if owner != function.name}
             if "kind" in options:
                 self._plain_kinds[options["kind"]] = function.name
-            _clients.add(self._client)
+            _clients.add(self.client)
             return function
 
         return cast("Decorator", decorate)
@@ -367,7 +387,7 @@ class FunctionRegistry:
 
     async def wait(self, job: Job, timeout: float | None) -> Any:
         """Waits for the result of `job` without blocking the event loop."""
-        if self._client.fake_cluster is not None:
+        if self.client.fake_cluster is not None:
             return job.wait(timeout).result
         from .. import aio  # noqa: PLC0415
 
@@ -376,9 +396,10 @@ class FunctionRegistry:
     def _aio_client(self) -> aio.Client:
         from .. import aio  # noqa: PLC0415
 
-        if self._aio is None or self._aio.settings != self._client.settings:
-            self._aio = aio.Client(**self._client.settings)
-        self._aio.timeout = self._client.timeout
+        if self._aio is None or self._aio.settings != self.client.settings:
+            self._aio = aio.Client(**self.client.settings)
+        self._aio._waiter = self.client._waiter  # noqa: SLF001  Both kinds of wait share their connections.
+        self._aio.timeout = self.client.timeout
         return self._aio
 
     def __len__(self) -> int:
@@ -400,6 +421,10 @@ class FunctionRegistry:
         if function is None or not (is_typed or op["kind"] in self._plain_kinds):
             return data
         return function._values.decode_result(data)  # noqa: SLF001
+
+    def may_rebuild(self, stored: Any) -> bool:
+        """Returns whether `rebuild_result` could change a stored result, depending on its op."""
+        return bool(self._plain_kinds) or (bool(self._known) and _results.is_marked(stored))
 
     @property
     def queues(self) -> list[str]:
@@ -450,7 +475,8 @@ class FunctionRegistry:
         function = self._known.get(name)
         if function is None:
             return self._defer_unknown(task, name)
-        function_options.reject_expired(call, task.job.get("scheduled_at"))
+        if task.job.get("steps") is None:  # A workflow that has started can resume at any time.
+            function_options.reject_expired(call, task.job.get("scheduled_at"))
         task.retry_on = function.options.get("retry_on", BaseException)
         task.stop.limit(function_options.time_limit(task, call, function.options.get("timeout_s")))
         watch = new_watch(task) if new_watch else None

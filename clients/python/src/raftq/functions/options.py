@@ -14,7 +14,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from ..spec import FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
-from ..worker.task import PACKAGE, Fail, Task
+from ..worker.error_text import PACKAGE
+from ..worker.task import Fail, Task
 
 #: These options are not sent as job fields.
 CLIENT_OPTIONS = ("timeout_s", "retry_on", "expire_ms", "unique_call", "remove")

@@ -4,7 +4,8 @@ The fake supports submitting, awaiting and fetching jobs. Arguments and results 
 The fake also applies conflict policies, `max_fails` and dependencies on the outcomes of groups. Delays, limits, resources,
 schedules and other dependencies are recorded but have no effect, and cause an `IgnoredOptionWarning`. To test those, use `Node`.
 
-A snoozed or released job stays queued until the test waits for it or kicks it. Time limits use the real clock.
+A snoozed or released job stays queued until the test waits for it or kicks it. Likewise, waiting for a workflow skips its sleeps
+and signal timeouts. Time limits use the real clock.
 """
 
 from __future__ import annotations
@@ -13,21 +14,24 @@ import json
 import math
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 from urllib.parse import parse_qs, unquote
 
 from .._transport.request import Request
-from ..errors import Conflict, Invalid, NotFound
+from ..errors import ApiError, Conflict, Invalid, NotFound
 from ..job import ENDED, SETTLED
 from ..spec import Spec, unknown_field
 from ..worker.middleware import Pipeline
-from ..worker.task import Task, invoke_handler
+from ..worker.task import Fail, Task, invoke_handler
+from ..worker.workflow.rejection import outcome_of_rejection
 from . import conflicts, groups, ignored
 from .ignored import IgnoredOptionWarning as IgnoredOptionWarning
 from .node import Node as Node
 from .settings import FakeSettings
+from .workflows import FakeWorkflows, result_record
 
 if TYPE_CHECKING:
     from ..client import Job
@@ -48,7 +52,9 @@ DEFAULTS: Fields = {
 }
 # How often one wait reruns a snoozed job. The limit keeps a job that always snoozes from hanging the test.
 RESUMES_MAX = 100
-CAPABILITIES = ("attempt_facts", "release_causes")
+# The same limit for the sleeps and timeouts of workflows.
+DEADLINES_MAX = 1000
+CAPABILITIES = ("attempt_facts", "release_causes", "steps")
 
 
 class FakeCluster:
@@ -63,6 +69,8 @@ class FakeCluster:
         handlers: Mapping[str, Handler] | None = None,
     ) -> None:
         self._functions = functions
+        self.client = functions.client
+        self.workflows = FakeWorkflows(self._submit_child, self._kick)
         self._handlers = handlers or {}
         self._settings = FakeSettings()
         #: The spec of each job, for reruns.
@@ -95,6 +103,8 @@ class FakeCluster:
             found = self._action_response(rest, body)
         elif call.method == "GET" and route == "jobs":
             found = self._job_response(int(rest[0]), rest[1:], query) if rest else self._list_jobs(parse_qs(query))
+        elif call.method == "GET" and route == "groups" and rest[1:] == ["results"]:
+            found = {"results": self._group_results(rest[0]), "deleted": self._deleted_members(rest[0]), "next": None}
         elif call.method == "GET" and route == "groups":
             found = self._awaited_group(rest[0], query) if rest else self._list_groups(parse_qs(query))
         else:
@@ -138,6 +148,9 @@ class FakeCluster:
             if holder is None:
                 holder = {**fields, "id": len(self.jobs) + 1}
                 self.jobs.append(self._make(holder))
+            elif outcome != "existing" and self.workflows.has_steps(holder):
+                spec = self._specs[holder["id"]]
+                self._requeue(holder)
             elif outcome != "existing":
                 _replace_spec(holder, self._specs[holder["id"]], fields)
             if outcome != "existing":
@@ -147,6 +160,10 @@ class FakeCluster:
             self._start(holder)
         return {"ok": True, "id": holder["id"], "existed": outcome != "created", "outcome": outcome}
 
+    def _submit_child(self, spec: Fields) -> tuple[Fields, bool]:
+        submitted = self.submit(spec)
+        return self.jobs[submitted["id"] - 1].fields, submitted["existed"]
+
     def _action_response(self, rest: list[str], body: Fields) -> Fields | None:
         if rest == ["bulk"] and body.get("do") in ("kick", "retry", "unhold"):
             return self._bulk_response(body["do"], body["select"])
@@ -154,12 +171,16 @@ class FakeCluster:
             originals = [self._job_response(number, [], "")["id"] for number in body["ids"]]
             copies = {number: self._rerun(number) for number in sorted(originals)}
             return {"results": [{**copies[number], "of": number} for number in originals]}
-        if rest[1:] not in (["rerun"], ["kick"]):
+        if rest[1:] not in (["rerun"], ["kick"], ["signals"]):
             return None
         fields = self._job_response(int(rest[0]), [], "")
         if rest[1] == "rerun":
             return self._rerun(fields["id"])
-        self._kick([fields])
+        if rest[1] == "signals":
+            self.workflows.send_signal(fields, body)
+            self._run_unblocked()
+        else:
+            self._kick([fields])
         return {"job": fields}
 
     def _rerun(self, number: int) -> Fields:
@@ -177,11 +198,15 @@ class FakeCluster:
     def _kick(self, jobs: list[Fields]) -> int:
         kicked = [job for job in jobs if job["status"] in ("buried", "error", "canceled") or job["id"] in self.released]
         for fields in kicked:
-            fields.update(status="queued", fail_reason=None, suspended=None, held_by=[])
+            self._requeue(fields)
         for fields in kicked:
             if fields["status"] == "queued":
                 self._start(fields)
         return len(kicked)
+
+    def _requeue(self, fields: Fields) -> None:
+        fields.update(status="queued", fail_reason=None, suspended=None, held_by=[])
+        self.workflows.reopen(fields)
 
     def _start(self, fields: Fields) -> None:
         """Runs a waiting job if its dependencies allow that, and then the jobs that were waiting for its groups."""
@@ -190,17 +215,30 @@ class FakeCluster:
                 self._blocked[fields["id"]] = fields
         else:
             self._execute(fields)
+        self._run_unblocked()
+
+    def _run_unblocked(self) -> None:
         while (ready := self._take_unblocked()) is not None:
             if ready["status"] == "queued":
                 self._execute(ready)
 
     def _resume(self, jobs: list[Fields]) -> None:
-        """Reruns the snoozed jobs among `jobs`, as if their delays had passed."""
-        for fields in jobs:
-            for _ in range(RESUMES_MAX):
-                if fields["id"] not in self.released:
-                    break
-                self._start(fields)
+        """Continues `jobs` and the children that they wait for, as if their delays, sleeps and timeouts had passed."""
+        resumes: Counter[int] = Counter()
+        for _ in range(DEADLINES_MAX):
+            while snoozed := [job for job in self._awaited(jobs) if self._is_snoozed(job) and resumes[job["id"]] < RESUMES_MAX]:
+                for fields in filter(self._is_snoozed, snoozed):
+                    resumes[fields["id"]] += 1
+                    self._start(fields)
+            if not self.workflows.skip_to_deadline(self._awaited(jobs)):
+                return
+            self._run_unblocked()
+
+    def _is_snoozed(self, fields: Fields) -> bool:
+        return fields["id"] in self.released and fields["status"] == "queued"
+
+    def _awaited(self, jobs: list[Fields]) -> list[Fields]:
+        return [awaited for fields in jobs for awaited in self.workflows.awaited_jobs(fields)]
 
     def _take_unblocked(self) -> Fields | None:
         with self._lock:
@@ -208,7 +246,7 @@ class FakeCluster:
                 fields["status"] = groups.status_by_outcomes(fields, self._stored)
                 if fields["status"] != "blocked":
                     return self._blocked.pop(fields["id"])
-        return None
+            return self.workflows.take_resumable()
 
     def _execute(self, fields: Fields) -> None:
         handlers = [self._handler(op) for op in fields["ops"]]
@@ -260,12 +298,32 @@ class FakeCluster:
     def _awaited_group(self, name: str, query: str) -> Fields:
         if "wait_ms" not in parse_qs(query):
             return self._group_response(name)
-        snoozed = [job for job in groups.members(self._stored, name) if job["id"] in self.released]
-        self._resume(snoozed)
+        before = self._group_response(name)["counts"]
+        self._resume(groups.members(self._stored, name))
         group = self._group_response(name)
-        if not snoozed or any(job["id"] in self.released for job in snoozed):
+        if group["counts"] == before:
             raise RuntimeError(f"group {name} has waiting jobs, and nothing runs them in this test")
         return group
+
+    def _group_results(self, name: str) -> list[Fields]:
+        return [result_record(job) for job in groups.members(self._stored, name) if not groups.is_callback(job, name)]
+
+    def _deleted_members(self, name: str) -> int:
+        return len(groups.members((self.jobs[number - 1].fields for number in self.removed), name))
+
+    def _inputs(self, fields: Fields) -> Fields:
+        results, deleted = [], 0
+        for target in dict.fromkeys(entry[0] for entry in fields.get("depends") or ()):
+            if isinstance(target, str) and target.startswith("group:"):
+                name = target.removeprefix("group:")
+                results += [{**record, "group": name} for record in self._group_results(name) if record["status"] in SETTLED]
+                deleted += self._deleted_members(name)
+            elif isinstance(target, int) and target > 0:
+                is_stored = target <= len(self.jobs) and target not in self.removed
+                results.append(result_record(self.jobs[target - 1].fields) if is_stored else {"id": target, "status": None})
+            else:
+                raise NotImplementedError(f"cannot read the input {target} in test mode: depend on a job ID or a group")
+        return {"results": results, "deleted": deleted, "next": None}
 
     def _list_groups(self, query: dict[str, list[str]]) -> Fields:
         jobs = [job for job in self._stored if "active" not in query or job["status"] not in ENDED]
@@ -281,6 +339,8 @@ class FakeCluster:
             if fields["status"] not in SETTLED:
                 raise RuntimeError(f"job {number} is {fields['status']}, and nothing runs it in this test")
             return {"job": fields}
+        if what == ["inputs"]:
+            return self._inputs(fields)
         if what == ["log"]:
             return {"log": fields["log"] if query.startswith("after=0&") else []}
         return None if what else fields
@@ -331,10 +391,12 @@ class FakeExecution:
             self._op["attempts"] += 1
             ops = self._fields["ops"]
             self._fields["results"] = [op["result"] for op in ops[: ops.index(self._op)]]
-            task = Task(self._grant(), math.inf, self)
+            task = Task(self._grant(), math.inf, self, self._cluster.client)
             with task:
                 task.result = invoke_handler(handle, task)
             self._end(self._outcome)
+            if self._fields["status"] in ENDED:
+                self._cluster.workflows.end_op(self._fields)
             if self._outcome["do"] == "release":
                 return False
         if self._fields["status"] != "success":
@@ -349,7 +411,9 @@ class FakeExecution:
     def _grant(self) -> Fields:
         limit_s = self._op.get("timeout_s")
         op = {**self._op, "timeout_ms": None if limit_s is None else limit_s * 1000}
-        return {"job": self._fields, "op": op, "lease": op["attempts"], "lease_ms": 0, "capabilities": CAPABILITIES}
+        steps = self._cluster.workflows.grant(self._fields)
+        job = self._fields if steps is None else {**self._fields, "steps": steps}
+        return {"job": job, "op": op, "lease": op["attempts"], "lease_ms": 0, "capabilities": CAPABILITIES}
 
     def _end(self, reported: Fields) -> None:
         """Applies an attempt's outcome to the job, as the cluster would."""
@@ -358,12 +422,15 @@ class FakeExecution:
             self._fields["fail_reason"] = None
             for spec in reported.get("jobs", ()):
                 self._cluster.submit(spec)
+        elif reported["do"] == "suspend":
+            self._suspend(reported["steps"])
         elif reported["do"] == "release":
             if reported["cause"] == "interrupted" and not self._fields["rerun_on_loss"]:
                 self._end({"do": "finish", "fail_reason": "lost_contact", "retryable": False})
             else:
                 self._cluster.released.add(self._fields["id"])
         else:
+            self._cluster.workflows.mark_failed(self._fields, reported.get("failed_steps", []))
             reason = self._fields["fail_reason"] = reported.get("fail_reason") or "buried"
             self._op["history"].append({"fail_reason": reason, "error": reported.get("error"), "ended_at": self._op["attempts"]})
             is_last = reported["do"] == "bury" or not reported.get("retryable", True)
@@ -375,6 +442,28 @@ class FakeExecution:
                 if self._fields["status"] == "buried":
                     self._fields["suspended"] = "failed"
                 self._fields["held_by"] = [f"buried; {reason}"]
+
+    def _suspend(self, steps: list[Fields]) -> None:
+        try:
+            self._record(steps)
+        except ApiError as error:
+            failure = cast("Fail", outcome_of_rejection(error))
+            self._end({"do": "finish", "fail_reason": failure.reason, "error": failure.error, "retryable": failure.retryable})
+        else:
+            self._cluster.workflows.suspend(self._fields)
+
+    def _record(self, steps: list[Fields]) -> None:
+        invalid = next(filter(None, (_validate(spec) for step in steps for spec in step.get("jobs", ()))), None)
+        if invalid is not None:
+            raise ApiError.of(invalid)
+        self._cluster.workflows.record(self._fields, steps)
+
+    def record(self, task: Task, item: bytes) -> Fields:
+        try:
+            self._record(json.loads(item)["steps"])
+        except ApiError as error:
+            return {"ok": False, "error": {"code": error.code, "message": error.message}}
+        return {"ok": True}
 
     def end(self, task: Task, item: bytes) -> None:
         self.news(task)

@@ -40,6 +40,10 @@ def is_outcome_dependency(entry: Any) -> bool:
     return len(entry) > 1 and isinstance(entry[0], str) and entry[0].startswith("group:") and bool(entry[1])
 
 
+def is_callback(job: Fields, name: str) -> bool:
+    return any(entry[0] == f"group:{name}" for entry in job.get("depends") or ())
+
+
 def status_by_outcomes(job: Fields, jobs: list[Fields]) -> str:
     """Returns `queued`, `blocked` or `canceled`, according to the job's dependencies on the outcomes of groups."""
     status = "queued"

@@ -224,7 +224,7 @@ class Worker:
 
     def claim_by_id(self, session: Session, job_id: int) -> Task | None:
         """Claims a job for a lent slot and delivers its task. Returns `None` if the job can't be claimed."""
-        request = {name: value for name, value in self._claim.items() if name != "queues"}
+        request = {name: value for name, value in self._claim_fields().items() if name != "queues"}
         with self._exclusive_claim():
             if self.stopping:
                 return None
@@ -244,6 +244,10 @@ class Worker:
         An older cluster would count that release as an interruption, so the worker runs the tasks that it still receives.
         """
         return self.stopping and self._supports("release_causes")
+
+    def begin_record(self, task: Task, item: bytes, on_recorded: Callable[[dict[str, Any]], None]) -> None:
+        """Sends a `record` call for a task that runs in another process."""
+        self._lease_keeper.begin_record(task, item, on_recorded)
 
     def open_slot(self) -> None:
         """Increases the number of concurrent tasks by one."""
@@ -351,6 +355,9 @@ class Worker:
     def _supports(self, capability: str) -> bool:
         return capability in (self._lease_keeper.capabilities or ())
 
+    def _claim_fields(self) -> dict[str, Any]:
+        return {**self._claim, "steps": True} if self._supports("steps") else self._claim
+
     def _claim_all(self) -> None:
         try:
             with suppress(SessionClosed):
@@ -362,7 +369,7 @@ class Worker:
             self._drain()
 
     def _claim_for(self, slots: int) -> list[Task]:
-        request = {**self._claim, "max": slots}
+        request = {**self._claim_fields(), "max": slots}
         if self._lease_keeper.capabilities is None:
             request["start"] = True
         else:
@@ -414,7 +421,7 @@ class Worker:
         """Returns the non-blocking claim to attach to a batch of lease calls, which can't wait for an exclusive claim."""
         if self.stopping or self._resources.is_limited:
             return None
-        return to_json({**self._claim, "start": True, "max": slots, **self._resources.capacity.fields})
+        return to_json({**self._claim_fields(), "start": True, "max": slots, **self._resources.capacity.fields})
 
     def _on_slots_freed(self, grants: endpoints.Grants, sent: float, slots: int) -> None:
         self._fill(self._accept(grants, sent, has_started=True) if grants else [], slots)
@@ -430,7 +437,7 @@ class Worker:
         jobs = [claimed for claimed in grants if claimed.get("ok", True)]
         for claimed in jobs:
             claimed.update(capabilities=grants.capabilities, started=has_started or claimed.get("started", False))
-        tasks = [Task(claimed, sent + grants.waited_s, self._lease_keeper) for claimed in jobs]
+        tasks = [Task(claimed, sent + grants.waited_s, self._lease_keeper, self._client) for claimed in jobs]
         self._resources.track(tasks)
         return tasks
 

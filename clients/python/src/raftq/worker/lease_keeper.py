@@ -27,7 +27,8 @@ from .._transport.clock import now
 from .._transport.request import to_json
 from .._transport.session import Session, SessionClosed
 from ..errors import ApiError, Error
-from .task import Task
+from .task import Fail, Task
+from .workflow.rejection import outcome_of_rejection
 
 log = logging.getLogger("raftq")
 
@@ -44,6 +45,7 @@ BYTES_MAX = 8 << 20
 
 # The log wording for each outcome.
 OUTCOMES = {
+    b'"do":"suspend"': "was suspended",
     b'"outcome":"success"': "succeeded",
     b'"outcome":"failure"': "failed",
     b'"do":"release"': "was released",
@@ -55,6 +57,8 @@ LEASE_LOST_CODES = frozenset({"stale_lease", "not_claimed", "not_found", "finish
 # After these errors, the request may succeed later. The session retries the other transient errors. An unknown outcome means
 # that a lost response was followed by another error, and resending is safe because lease calls are idempotent.
 TRANSIENT_CODES = frozenset({"no_space", "unavailable", "outcome_unknown"})
+#: The result of a `record` call that came too late.
+LEASE_ENDED: dict[str, Any] = {"ok": False, "error": {"code": "stale_lease", "message": "the task has ended"}}
 
 
 class LeaseCall(NamedTuple):
@@ -68,6 +72,8 @@ class LeaseCall(NamedTuple):
     slots: int
     #: For a `start`, receives the task once it can run.
     on_started: Callable[[list[Task]], None] | None = None
+    #: For a `record`, receives the call's result.
+    on_recorded: Callable[[dict[str, Any]], None] | None = None
 
 
 class _Renewal(NamedTuple):
@@ -104,6 +110,8 @@ class LeaseKeeper:
         #: The latest cohort's claim time, arrival time and number of unfinished tasks.
         self._claimed_at = self._cohort_at = 0.0
         self._cohort = 0
+        #: The number of `record` calls in the outbox. Their tasks are waiting, and therefore can't join a cohort's request.
+        self._records = 0
         #: One entry for each slot that must not be refilled when its task finishes.
         self.surplus: deque[None] = deque()
         self._closing = False
@@ -148,6 +156,19 @@ class LeaseKeeper:
                 self.surplus.pop()
                 slots = 0
         self._inbox.put(LeaseCall(task, item, True, slots))
+
+    def record(self, task: Task, item: bytes) -> dict[str, Any]:
+        """Sends a `record` call with the next request, and waits for the call's result."""
+        results: SimpleQueue[dict[str, Any]] = SimpleQueue()
+        self.begin_record(task, item, results.put)
+        while not (task.left or task.ended):
+            with contextlib.suppress(Empty):
+                return results.get(timeout=PAUSE_S)
+        return LEASE_ENDED
+
+    def begin_record(self, task: Task, item: bytes, on_recorded: Callable[[dict[str, Any]], None]) -> None:
+        """Like `record`, but passes the result to a callback in this keeper's thread."""
+        self._inbox.put(LeaseCall(task, item, False, 0, on_recorded=on_recorded))
 
     def news(self, task: Task) -> None:
         """Schedules an early renewal to send the pending updates of `task`."""
@@ -205,7 +226,7 @@ class LeaseKeeper:
                 left = self._next_touch - now()
                 self._take(self._inbox.get(timeout=None if left == math.inf else max(left, 0)))
             while True:
-                waits = self._outbox and self._cohort and now() < self._cohort_at + COHORT_WINDOW_S
+                waits = self._outbox and self._cohort > self._records and now() < self._cohort_at + COHORT_WINDOW_S
                 self._take(self._inbox.get(timeout=COHORT_GAP_S) if waits else self._inbox.get_nowait())
         except Empty:
             pass
@@ -237,7 +258,10 @@ class LeaseKeeper:
         task = call.task
         if call.ends and task.began == self._claimed_at:
             self._cohort -= 1
-        if task.is_revoked:
+        if call.on_recorded is not None:
+            self._records += 1
+            self._outbox.append(call)
+        elif task.is_revoked:
             self._held.pop(task.lease, None)
             self._granted(endpoints.Grants(), 0, call.slots)
         else:
@@ -257,7 +281,7 @@ class LeaseKeeper:
                 self._next_touch = min(self._next_touch, task.touch_at)
 
     def _send(self) -> None:
-        batch = self._next_batch()
+        batch, self._records = self._next_batch(), 0
         if not batch:
             return
         free = sum(call.slots for call in batch)
@@ -294,8 +318,13 @@ class LeaseKeeper:
     def _on_response(self, batch: list[LeaseCall], results: list[Any], jobs: endpoints.Grants, sent: float) -> None:
         self._isolated = max(self._isolated - 1, 0)
         for call, result in zip(batch, results):
-            if not result["ok"] and call.on_started is not None:
+            if call.on_recorded is not None:
+                self._on_recorded(call.task, result)
+                call.on_recorded(result)
+            elif not result["ok"] and call.on_started is not None:
                 self._on_start_rejected(call.task, result["error"])
+            elif not result["ok"] and call.task.is_suspension(call.item):
+                self._on_suspension_rejected(call.task, result["error"])
             elif not result["ok"]:
                 self._on_rejected(call, result["error"])
             elif call.ends:
@@ -304,6 +333,24 @@ class LeaseKeeper:
                 self._on_renewed(call, result, sent)
         if any(call.ends for call in batch):
             self._granted(jobs, sent, sum(call.slots for call in batch))
+
+    def _on_recorded(self, task: Task, result: dict[str, Any]) -> None:
+        if result["ok"]:
+            if task.stop.apply(result):
+                self.renew(task)  # The renewal starts the grace period in the cluster.
+        elif result["error"]["code"] in LEASE_LOST_CODES and not task.ended:
+            self._lose(task, result["error"]["message"])
+
+    def _on_suspension_rejected(self, task: Task, error: dict[str, Any]) -> None:
+        if error["code"] in LEASE_LOST_CODES:
+            return self._lose(task, error["message"])
+        outcome = outcome_of_rejection(ApiError.of(error))
+        item = task.release_item("interrupted")
+        if isinstance(outcome, Fail):
+            log.warning("job %s failed: %s", task.id, outcome.error)
+            failure = {"do": "finish", "outcome": "failure", "fail_reason": outcome.reason, "error": outcome.error}
+            item = task.item(to_json({**failure, "retryable": outcome.retryable})[1:-1].decode())
+        return self._outbox.append(LeaseCall(task, item, True, 0))
 
     def _on_renewed(self, call: LeaseCall, result: dict[str, Any], sent: float) -> None:
         task = call.task

@@ -62,11 +62,26 @@ class Pipeline:
             stack.callback(awaiter.close)
             for hook in self._hooks:
                 stack.enter_context(SyncContext(hook(task), awaiter))
-            result = handle(task)
-            if inspect.iscoroutine(result):
-                result = awaiter.run(result, None if watch is None else watch.should_cancel)
-            task.result = result
+            try:
+                result = handle(task)
+                if inspect.iscoroutine(result):
+                    result = awaiter.run(_cancelable_by_steps(result, task), None if watch is None else watch.should_cancel)
+                task.result = result
+            except BaseException as error:
+                if task.ending is None or isinstance(error, (SystemExit, KeyboardInterrupt)):
+                    raise
+            task.raise_ending()
         return task.result
+
+
+async def _cancelable_by_steps(handler: Awaitable[T], task: Task) -> T:
+    import asyncio  # noqa: PLC0415  A top-level import would slow the startup of every worker process.
+
+    task.asyncio_task = asyncio.current_task()
+    try:
+        return await handler
+    finally:
+        task.close_steps()
 
 
 def as_context_manager(hook: Callable[..., Any]) -> Callable[..., Any]:

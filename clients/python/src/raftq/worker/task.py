@@ -6,10 +6,8 @@ import contextlib
 import inspect
 import logging
 import math
-import os
 import sys
 import threading
-import traceback
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime, timedelta, timezone
@@ -20,22 +18,18 @@ from .. import _results
 from .._transport.clock import now
 from .._transport.request import to_json
 from ..spec import INDEX_KEY, Priority, Spec, decode_body, serialize_spec
+from .error_text import ERROR_BYTES_MAX, MESSAGE_BYTES_MAX, format_traceback, head, printable, shorten
 from .signals import Stopped
 from .stop_state import StopCause, StopState
+from .workflow.methods import Suspended, WorkflowMethods, has_step_failure
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
+    from ..client import Client
+
 log = logging.getLogger("raftq")
 
-PACKAGE = os.path.dirname(os.path.dirname(__file__))
-
-# The server's limits are in bytes, and a character can occupy four bytes.
-ERROR_BYTES_MAX = 4 << 10
-REASON_BYTES_MAX = 200
-# The limit for each message in a traceback that is too long, so that a message can't displace the frames.
-MESSAGE_BYTES_MAX = 1500
-ELLIPSIS = "\n[... truncated ...]\n"
 # A job stores at most 2 MiB in total.
 LOG_BYTES_MAX = 1 << 20
 # The server's limits for the encoded JSON. A checkpoint can hold 256 KiB of base64-encoded data.
@@ -44,6 +38,7 @@ LEVELS_MAX = 100
 
 #: The leading members of every lease call that reports a success.
 SUCCESS = '"do":"finish","outcome":"success"'
+SUSPEND = '"do":"suspend"'
 
 NEVER_RUNS = "has a `yield`, so its code would never run; return a list instead"
 DELAY_REQUIRED = "cannot delay a limit group without a duration: also pass `delay`"
@@ -103,6 +98,9 @@ class LeaseHolder(Protocol):
     def end(self, task: Task, item: bytes) -> None:
         """Reports the outcome of `task`."""
 
+    def record(self, task: Task, item: bytes) -> dict[str, Any]:
+        """Sends a `record` call, and returns the call's result."""
+
     def news(self, task: Task) -> None:
         """Signals that `task` has pending updates."""
 
@@ -110,7 +108,7 @@ class LeaseHolder(Protocol):
         """Signals that user code is checking whether it must stop."""
 
 
-class Task:
+class Task(WorkflowMethods):
     """A claimed job.
 
         with task:
@@ -143,7 +141,8 @@ class Task:
         "touch_at",
     )
 
-    def __init__(self, claimed: dict[str, Any], sent: float, holder: LeaseHolder) -> None:
+    def __init__(self, claimed: dict[str, Any], sent: float, holder: LeaseHolder, client: Client | None = None) -> None:
+        super().__init__(client)
         #: The job's entry in the claim response, to which the worker adds `gpus` and the cluster's `capabilities`.
         self.claimed = claimed
         self._holder = holder
@@ -307,7 +306,7 @@ class Task:
 
     def log(self, text: object) -> None:
         """Appends a line to the job's log."""
-        self.tell("log", to_json({"text": _head(str(text), ERROR_BYTES_MAX)}).decode())
+        self.tell("log", to_json({"text": head(str(text), ERROR_BYTES_MAX)}).decode())
 
     def succeed(self, result: Any = None, jobs: Iterable[Spec] = (), *, remove: bool = False) -> None:
         """Completes the task successfully, and submits `jobs` in the same step. `remove` deletes the job."""
@@ -336,11 +335,13 @@ class Task:
         """Fails the task; see `Fail`. `signal` is the number of the signal that terminated the job's process."""
         if self.stop.cause == "timeout" or self.stop.noticed in ("shutdown", "lost"):
             return self.interrupt(str(error))
-        fields = {"do": "finish", "outcome": "failure", "fail_reason": _printable(reason) or "failed"}
-        fields["error"] = _shorten(str(error), ERROR_BYTES_MAX)
+        fields = {"do": "finish", "outcome": "failure", "fail_reason": printable(reason) or "failed"}
+        fields["error"] = shorten(str(error), ERROR_BYTES_MAX)
         more: dict[str, Any] = {} if retryable else {"retryable": False}
         if delay is not None:
             more["delay_ms"] = _ms(delay)
+        if self._workflow is not None and self._workflow.failed_steps:
+            more["failed_steps"] = self._workflow.failed_steps
         if signal is not None and self._supports("attempt_facts"):
             more["signal"] = signal
         self._end({**fields, **more, **_delay_limit_field(delay_limit, delay)})
@@ -365,7 +366,7 @@ class Task:
             return self.requeue("interrupted")
         limit = f" of {self.stop.limit_s:g} s" if math.isfinite(self.stop.limit_s) else ""
         # The last line becomes the job's `error_line`.
-        error = _shorten(f"{details.rstrip()}\nthe job took longer than its timeout_s{limit}".lstrip(), ERROR_BYTES_MAX)
+        error = shorten(f"{details.rstrip()}\nthe job took longer than its timeout_s{limit}".lstrip(), ERROR_BYTES_MAX)
         self._end({"do": "finish", "outcome": "failure", "fail_reason": "time", "error": error})
 
     def release_item(self, cause: ReleaseCause, delay: float = 0, fields: Mapping[str, Any] | None = None) -> bytes:
@@ -378,25 +379,41 @@ class Task:
 
     def bury(self, reason: object = "", priority: Priority | None = None) -> None:
         """Puts the job on hold until a user kicks it, optionally with a new priority."""
-        self._end({"do": "bury", "reason": _head(str(reason), ERROR_BYTES_MAX) or None, **_priority_field(priority)})
+        self._end({"do": "bury", "reason": head(str(reason), ERROR_BYTES_MAX) or None, **_priority_field(priority)})
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> bool:
-        ends = error is not None and _is_shutdown(error)
+        # A step that ends the run unwinds the handler, for example by canceling it.
+        is_unwinding = self._workflow is not None and self._workflow.ending is not None
+        is_exit = isinstance(error, (SystemExit, KeyboardInterrupt))
+        ends = error is not None and _is_shutdown(error) and (is_exit or not is_unwinding)
         if self.ended:
-            if error is not None and not ends:
+            if error is not None and not (ends or is_unwinding or isinstance(error, Suspended)):
                 log.warning("job %s had already finished before this error: %r", self.id, error, exc_info=error)
+        elif self.ending is not None:
+            self._report_ending(self.ending)
         elif error is None and self.stop.noticed in (None, "canceled"):
             self._succeed()
-        elif error is None or ends or isinstance(error, Interrupted):
+        else:
+            self._report(Interrupted() if error is None or ends else error)
+        return not ends
+
+    def _report_ending(self, ending: BaseException) -> None:
+        self._run.decides_outcome = False
+        if isinstance(ending, Suspended):
+            self._send(self._run.suspension())
+        else:
+            self._report(ending)
+
+    def _report(self, error: BaseException) -> None:
+        if isinstance(error, Interrupted):
             self.interrupt()
         elif isinstance(error, Snooze):
             self.release(error.delay, delay_limit=error.delay_limit)
         else:
             self._fail(error)
-        return not ends
 
     def _succeed(self) -> None:
         try:
@@ -411,11 +428,15 @@ class Task:
                 return self.fail(
                     error.reason, error.error, retryable=error.retryable, delay=error.delay, delay_limit=error.delay_limit
                 )
-            retryable = getattr(error, "retryable", True)
-        else:
-            retryable = isinstance(error, self.retry_on)
         log.warning("job %s failed: %r", self.id, error, exc_info=error)
-        return self.fail(type(error).__name__, format_traceback(error), retryable=retryable)
+        reason = "step_failed" if has_step_failure(error) else type(error).__name__
+        return self.fail(reason, format_traceback(error), retryable=self.is_retryable(error))
+
+    def is_retryable(self, error: BaseException) -> bool:
+        """Returns whether an exception permits a retry. A retry would only replay the error of a failed step."""
+        if isinstance(error, Fail):
+            return getattr(error, "retryable", True)
+        return isinstance(error, self.retry_on) and not has_step_failure(error)
 
     def renewed(self, sent: float, lease_ms: int) -> None:
         """Extends the lease from `sent`, the send time of the renewal. The cluster starts later, so this deadline is safe."""
@@ -431,6 +452,14 @@ class Task:
     def is_success(self, item: str) -> bool:
         """Returns whether an encoded lease call of this task reports a success."""
         return item.startswith(self.item(SUCCESS).decode().removesuffix("}"))
+
+    def is_suspension(self, item: bytes) -> bool:
+        """Returns whether an encoded lease call of this task suspends the job."""
+        return item.startswith(self.item(SUSPEND).removesuffix(b"}"))
+
+    def record(self, fields: str) -> dict[str, Any]:
+        """Sends a `record` call with these JSON-encoded members, and returns the call's result."""
+        return self._holder.record(self, self.item(fields))
 
     @property
     def has_news(self) -> bool:
@@ -471,10 +500,14 @@ class Task:
         """Completes the task with a JSON-encoded lease call."""
         if self.ended:
             raise RuntimeError(f"cannot complete job {self.id}: it already has an outcome")
+        if self.ending is not None:
+            return self._report_ending(self.ending)
         if self.is_revoked:
             log.warning("cannot report the outcome of job %s: its lease was lost", self.id)
         self.ended = True
-        self._holder.end(self, item)
+        if self._workflow is not None:
+            self._workflow.notify()
+        return self._holder.end(self, item)
 
     def _end(self, fields: dict[str, Any]) -> None:
         self._send(to_json(fields)[1:-1].decode())
@@ -503,7 +536,7 @@ def discard_result(task: Task, cause: Exception) -> object:
     """Returns the marker to store for a result that can't be encoded. Failing the job would repeat work that is done."""
     log.warning("job %s succeeded, but its result is not valid JSON and was discarded: %s", task.id, cause)
     task.log(f"the result is not valid JSON and was discarded: {cause}")
-    return _results.discarded(_head(str(cause), MESSAGE_BYTES_MAX))
+    return _results.discarded(head(str(cause), MESSAGE_BYTES_MAX))
 
 
 def is_generator_function(function: object) -> bool:
@@ -520,20 +553,6 @@ def _is_shutdown(error: BaseException) -> bool:
         # Inside a running loop, the cancellation targets the surrounding coroutine.
         return asyncio._get_running_loop() is not None  # noqa: SLF001  The public function raises if there is no loop.
     return isinstance(error, (SystemExit, GeneratorExit))
-
-
-def format_traceback(error: BaseException) -> str:
-    """Formats a traceback without this package's frames, or a short description if the exception can't be printed."""
-    try:
-        whole = traceback.TracebackException.from_exception(error)
-        theirs = [frame for frame in whole.stack if not frame.filename.startswith(PACKAGE)]
-        whole.stack = traceback.StackSummary.from_list(theirs)
-        parts = list(whole.format())
-        if sum(len(part.encode("utf-8", "replace")) for part in parts) > ERROR_BYTES_MAX:
-            parts = [_shorten(part, MESSAGE_BYTES_MAX) for part in parts]
-        return "".join(parts)
-    except Exception as cause:  # noqa: BLE001  The exception's `__str__` is user code.
-        return f"{type(error).__name__}, which can't be printed: {type(cause).__name__}"
 
 
 def _is_too_deep(value: Any) -> bool:
@@ -575,25 +594,3 @@ def _seconds(time: Any) -> float:
 
 def _ms(time: Any) -> int:
     return max(int(_seconds(time) * 1000), 0)
-
-
-def _printable(reason: str) -> str:
-    """Converts a failure reason to the short, single-line form that the server accepts."""
-    return _head("".join(character if character.isprintable() else " " for character in str(reason)), REASON_BYTES_MAX)
-
-
-def _shorten(text: str, size: int) -> str:
-    """Limits `text` to `size` bytes of valid UTF-8, by removing the middle."""
-    if len(text.encode("utf-8", "replace")) <= size:
-        return _head(text, size)
-    available = size - len(ELLIPSIS)
-    # The tail gets more space, because the innermost frames and the message come last.
-    return _head(text, available // 3) + ELLIPSIS + _tail(text, available - available // 3)
-
-
-def _head(text: str, size: int) -> str:
-    return text.encode("utf-8", "replace")[:size].decode("utf-8", "ignore")
-
-
-def _tail(text: str, size: int) -> str:
-    return text.encode("utf-8", "replace")[-size:].decode("utf-8", "ignore")

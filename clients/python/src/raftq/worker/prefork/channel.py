@@ -11,6 +11,9 @@ from typing import Any
 from ..._transport.request import to_json
 
 CHUNK_SIZE = 1 << 16
+#: Names the descriptor of a second channel, on which a child receives the results of its `record` calls. Any thread can wait for
+#: such a result, whereas only the main thread and its signal handler read the first channel.
+RESULTS_VARIABLE = "RAFTQ_PYTHON_RESULTS_FD"
 
 
 class UnreadMessage(EOFError):

@@ -23,10 +23,12 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from ...functions.loader import LoadError, load
 from .. import log_setup
+from ..error_text import format_traceback
+from ..lease_keeper import LEASE_ENDED
 from ..signals import Stopped, on_fork
 from ..slots import TOO_DEEP, default_loan
-from ..task import Fail, Task, format_traceback, invoke_handler
-from .channel import Channel
+from ..task import Fail, Task, invoke_handler
+from .channel import RESULTS_VARIABLE, Channel
 from .orphans import Orphans, become_subreaper
 
 if TYPE_CHECKING:
@@ -49,8 +51,10 @@ AWAITED_MAX = 100
 class ChildRunner:
     """Runs the functions that the worker sends, and acts as the lease holder for their tasks."""
 
-    def __init__(self, channel: Channel, functions: FunctionRegistry) -> None:
+    def __init__(self, channel: Channel, functions: FunctionRegistry, results: Channel | None = None) -> None:
         self._channel = channel
+        self._results = results
+        self._record_lock = threading.Lock()
         self._functions = functions
         self._process = os.getpid()
         self._task: Task | None = None
@@ -92,8 +96,10 @@ class ChildRunner:
         return self._channel.receive()
 
     def _run(self, claimed: dict[str, Any]) -> None:
+        if self._results is None:  # The worker started before an upgrade, and can't record steps.
+            claimed["capabilities"] = [name for name in claimed.get("capabilities", ()) if name != "steps"]
         # The worker enforces the lease deadline.
-        task = Task(claimed, math.inf, self)
+        task = Task(claimed, math.inf, self, self._functions.client)
         self._watched = frozenset()
         self._item = where = ""
         try:
@@ -113,7 +119,8 @@ class ChildRunner:
         with suppress(OSError):  # A deployment may have deleted the directory.
             os.chdir(self._directory)
         _flush()
-        clean_up = self._orphans.clean_up_after_success if task.is_success(self._item) else self._orphans.clean_up_after_failure
+        is_clean = task.is_success(self._item) or task.is_suspension(self._item.encode())
+        clean_up = self._orphans.clean_up_after_success if is_clean else self._orphans.clean_up_after_failure
         self._deferring_signals(self._channel.send, "done", self._item, where, clean_up())
 
     def _call(self, task: Task) -> Any:
@@ -125,6 +132,18 @@ class ChildRunner:
 
     def end(self, task: Task, item: bytes) -> None:
         self._item = item.decode()
+
+    def record(self, task: Task, item: bytes) -> dict[str, Any]:
+        if self._results is None or os.getpid() != self._process:
+            return {"ok": False, "error": {"code": "invalid", "message": "a forked process cannot call steps"}}
+        with self._record_lock, suppress(EOFError, OSError):
+            self._notify("record", task.lease, item.decode())
+            while message := self._results.receive():
+                if message[0] == task.lease:  # An earlier function may have been interrupted before it read its result.
+                    result: dict[str, Any] = message[1]
+                    task.stop.apply(result)
+                    return result
+        return LEASE_ENDED
 
     def news(self, task: Task) -> None:
         for name, text in task.take_news():
@@ -206,6 +225,8 @@ class ChildRunner:
         """In a process that a function forked, restores SIGTERM and closes the channel so that the worker doesn't wait for it."""
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         self._channel.close()
+        if self._results is not None:
+            self._results.close()
 
 
 def _flush() -> None:
@@ -219,7 +240,7 @@ def _event_loop() -> ModuleType | None:
     return sys.modules.get("raftq.worker.event_loop")
 
 
-def _serve(channel: Channel, functions: FunctionRegistry, found: dict[str, Any]) -> None:
+def _serve(channel: Channel, results: Channel | None, functions: FunctionRegistry, found: dict[str, Any]) -> None:
     """Runs functions inside the lifespan hooks."""
     process = os.getpid()
     functions.pipeline.owns_process = True
@@ -231,7 +252,7 @@ def _serve(channel: Channel, functions: FunctionRegistry, found: dict[str, Any])
             channel.send("wrong", f"cannot start a lifespan hook: {error!r}")
             return
         # The runner treats the processes that exist now as shared, including those that a hook has started.
-        runner = ChildRunner(channel, functions)
+        runner = ChildRunner(channel, functions, results)
         channel.send("ready", found)
         runner.run()
         if os.getpid() != process:  # A function forked and returned in both processes. The resources belong to the parent.
@@ -247,12 +268,17 @@ def _serve(channel: Channel, functions: FunctionRegistry, found: dict[str, Any])
         channel.receive()
 
 
+def _inherited_channel(descriptor: str) -> Channel:
+    end = socket.socket(fileno=int(descriptor))
+    end.set_inheritable(False)
+    return Channel(end)
+
+
 def main() -> None:
     """The entry point: `python -m raftq.worker.prefork.child FD MODULE...`."""
     number, *names = sys.argv[1:]
-    end = socket.socket(fileno=int(number))
-    end.set_inheritable(False)
-    channel = Channel(end)
+    channel = _inherited_channel(number)
+    results = _inherited_channel(os.environ.pop(RESULTS_VARIABLE)) if RESULTS_VARIABLE in os.environ else None
     become_subreaper()
     log_setup.install_fallback_handler()
     try:
@@ -264,7 +290,7 @@ def main() -> None:
     functions = client.functions
     found = {"client": client.settings, "queues": functions.queues, "kinds": functions.kinds, "limits": functions.limits}
     found.update(schedules=functions.schedules, kind_limits=functions.kind_limits)
-    _serve(channel, functions, found)
+    _serve(channel, results, functions, found)
 
 
 if __name__ == "__main__":

@@ -6,9 +6,11 @@ import logging
 import math
 import signal
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ..._transport.clock import now
+from ..lease_keeper import LEASE_ENDED
 from ..lifespan import SHUTDOWN_S
 from ..slots import SlotLoan
 from ..stop_state import DEFAULT_GRACE_S, StopCause
@@ -98,7 +100,10 @@ class Execution:
                     self.is_reusable = not (self._reason or self.has_orphans)
                     self.is_over = self._has_returned = True
                     return
-                self._handle_message(verb, *payload)
+                if verb == "record":
+                    self._record(*payload)
+                else:
+                    self._handle_message(verb, *payload)
         except UnreadMessage:
             self.is_over = self.has_exited = True
             # In these two cases, the unread message may be a later message instead of the task.
@@ -148,6 +153,14 @@ class Execution:
             task.fail("signal", f"the process that ran the function was ended by {name}{hint}", signal=-code)
         else:
             task.fail("exited", f"the function's process terminated with exit code {code}")
+
+    def _record(self, lease: int, item: str) -> None:
+        """Every call gets a result, because even a leftover thread of an earlier function blocks the child's next call."""
+        if lease == self.task.lease:
+            self._has_sent = True
+            self._worker.begin_record(self.task, item.encode(), partial(self.child.send_result, lease))
+        else:
+            self.child.send_result(lease, LEASE_ENDED)
 
     def _handle_message(self, verb: str, lease: int, *payload: Any) -> None:
         if lease != self.task.lease:

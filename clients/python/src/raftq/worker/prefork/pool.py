@@ -32,7 +32,7 @@ from ..lifespan import SHUTDOWN_S
 from ..resources import device_environment
 from ..task import Task
 from . import watchdog
-from .channel import Channel
+from .channel import RESULTS_VARIABLE, Channel
 from .execution import POLL_INTERVAL_S, Execution
 from .orphans import TERM_WAIT_S
 
@@ -52,13 +52,17 @@ class ChildProcess:
     def __init__(self, modules: list[str], gpus: list[str] | None = None) -> None:
         """Starts the process, which begins by importing the modules. With `gpus`, the process sees only those devices."""
         self.gpus = gpus
-        environment = None if gpus is None else {**os.environ, **device_environment(gpus)}
+        environment = {**os.environ, **({} if gpus is None else device_environment(gpus))}
         ours, theirs = socket.socketpair()
-        with theirs:
+        our_results, their_results = socket.socketpair()
+        self._results = Channel(our_results)
+        with theirs, their_results:
+            environment[RESULTS_VARIABLE] = str(their_results.fileno())
+            descriptors = [theirs.fileno(), their_results.fileno()]
             command = [sys.executable, "-m", "raftq.worker.prefork.child", str(theirs.fileno()), *modules]
             # A separate session prevents Ctrl-C from reaching the child.
             self._process = subprocess.Popen(
-                command, pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL, env=environment, start_new_session=True
+                command, pass_fds=descriptors, stdin=subprocess.DEVNULL, env=environment, start_new_session=True
             )
         self.id = self._process.pid
         #: The number of functions that the child has run.
@@ -97,6 +101,11 @@ class ChildProcess:
             self.send(verb, task.lease, *payload)
             os.kill(self.id, signal.SIGTERM)
 
+    def send_result(self, lease: int, result: dict[str, Any]) -> None:
+        """Sends the result of a `record` call."""
+        with suppress(OSError):
+            self._results.send(lease, result)
+
     def retire(self) -> None:
         """Tells an idle child to exit gracefully."""
         with suppress(OSError):
@@ -121,6 +130,7 @@ class ChildProcess:
         """Kills the child and its descendants. Returns the exit code, or the negated signal number."""
         watchdog.kill_tree(self.id)
         self._channel.close()
+        self._results.close()
         return self._process.wait()
 
     @property

@@ -1,0 +1,219 @@
+"""Waits for all of a client's awaited jobs over a few connections.
+
+    callers ──► queue ──► up to four pollers, each with one request for many jobs
+                  ▲                          │
+                  └── the unfinished jobs ◄──┘
+
+A request in flight can't be extended, so the last poller keeps its requests short and picks up the new waits. The pollers are
+threads, which lets the blocking and asyncio clients share this code.
+"""
+
+from __future__ import annotations
+
+import copy
+import os
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future, InvalidStateError
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from . import _endpoints as endpoints
+from ._transport.clock import now
+from ._transport.session import Session, SessionClosed
+from .errors import OUTAGE_ERRORS, Invalid, NotFound, Unreachable
+from .job import SETTLED, JobWaiter
+
+Fields = dict[str, Any]
+
+POLLERS_MAX = 4
+# Proxies commonly limit a request line to 8 KiB, which must also hold the field names.
+IDS_BYTES_MAX = 6500
+# How long the last poller waits, which delays new waits. Rotating through full requests costs more, and is therefore slower.
+SHORT_POLL_S = 0.1
+ROTATION_S = 0.5
+# The time limit of one request, and the delay before the next request during an outage.
+REQUEST_S = 60.0
+PAUSE_S = 0.25
+#: A job includes these fields only if they are not zero.
+COUNTERS = ("releases", "buries", "kicks")
+
+
+class _Wait:
+    """One caller's interest in one job."""
+
+    def __init__(self, job_id: int) -> None:
+        self.job_id = job_id
+        #: The last version of the job that this wait has seen.
+        self.version = 0
+        self.settled: Future[Fields] = Future()
+        self.poller: _Poller | None = None
+
+    def resolve(self, outcome: Fields | Exception) -> None:
+        with suppress(InvalidStateError):  # The caller has stopped waiting.
+            if isinstance(outcome, Exception):
+                self.settled.set_exception(outcome)
+            else:
+                self.settled.set_result(outcome)
+
+
+class _Poller:
+    """A connection, and the waits of its current request."""
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self.waits: dict[_Wait, None] = {}
+        #: How long the current request waits. 0 until the first request.
+        self.seconds = 0.0
+        self.sent_at = now()
+        #: Whether the request has completed, so that the connection is reusable.
+        self.has_response = False
+
+
+class SharedWaiter:
+    """The waits of one client."""
+
+    def __init__(self, new_session: Callable[[], Session]) -> None:
+        self._new_session = new_session
+        #: The names of a job's fields, which a list must request by name. They depend on the node's version.
+        self._field_names: list[str] | None = None
+        self._counters: tuple[str, ...] = COUNTERS
+        self._reset()
+
+    def _reset(self) -> None:
+        self._process = os.getpid()
+        self._lock = threading.Lock()
+        #: The waits that no request covers, in order.
+        self._queue: dict[_Wait, None] = {}
+        self._pollers: list[_Poller] = []
+        self._idle: list[Session] = []
+
+    @contextmanager
+    def watch(self, job_ids: Iterable[int]) -> Iterator[list[Future[Fields]]]:
+        """Yields a future for each job, which receives all of the job's fields once the job has finished or is buried."""
+        if self._process != os.getpid():
+            self._reset()
+        waits = [_Wait(job_id) for job_id in job_ids]
+        try:
+            with self._lock:
+                self._queue.update(dict.fromkeys(waits))
+            self._add_poller()
+            yield [wait.settled for wait in waits]
+        finally:
+            self._withdraw(waits)
+
+    def close(self) -> None:
+        """Closes the idle connections."""
+        while self._idle and self._process == os.getpid():
+            with suppress(IndexError):
+                self._idle.pop().close()
+
+    def _withdraw(self, waits: list[_Wait]) -> None:
+        with self._lock:
+            for wait in waits:
+                self._queue.pop(wait, None)
+                poller, wait.poller = wait.poller, None
+                if poller is not None:
+                    del poller.waits[wait]
+                    if not poller.waits and not poller.has_response:
+                        poller.session.close()
+
+    def _add_poller(self) -> None:
+        with self._lock:
+            # A poller that is still starting is about to take the queued waits.
+            if not self._queue or len(self._pollers) >= POLLERS_MAX or any(not poller.seconds for poller in self._pollers):
+                return
+            poller = _Poller(self._idle.pop() if self._idle else self._new_session())
+            self._pollers.append(poller)
+        try:
+            threading.Thread(target=self._run, args=(poller,), name="raftq waits", daemon=True).start()
+        except RuntimeError:  # The interpreter is shutting down, or has too many threads.
+            self._run(poller)
+
+    def _run(self, poller: _Poller) -> None:
+        while waits := self._take(poller):
+            self._add_poller()
+            try:
+                self._poll(poller, waits)
+            except SessionClosed:
+                pass
+            except Exception as error:  # noqa: BLE001  The callers receive the error.
+                # An address that has never responded is more likely a mistake than an outage.
+                if isinstance(error, OUTAGE_ERRORS) and (poller.session.has_reached_node or not isinstance(error, Unreachable)):
+                    poller.session.pause(PAUSE_S)
+                else:
+                    for wait in waits:
+                        wait.resolve(error if len(waits) == 1 else copy.copy(error))
+
+    def _take(self, poller: _Poller) -> list[_Wait]:
+        """Requeues the poller's unfinished waits, and assigns it the next waits. Retires the poller if there are none."""
+        with self._lock:
+            for wait in poller.waits:
+                wait.poller = None
+            self._queue.update(dict.fromkeys(wait for wait in poller.waits if not wait.settled.done()))
+            if poller.session.is_closed:
+                poller.session = self._new_session()
+            others = [other for other in self._pollers if other is not poller]
+            # Waits that have lasted for a whole request join a short request, which frees this poller for new waits.
+            can_merge = now() >= poller.sent_at + JobWaiter.POLL_S and any(
+                other.seconds == SHORT_POLL_S and len(other.waits) + len(self._queue) <= endpoints.PAGE // 2 for other in others
+            )
+            waits = [] if can_merge else self._next_waits()
+            poller.waits, poller.has_response = dict.fromkeys(waits), False
+            poller.sent_at = now()
+            for wait in waits:
+                del self._queue[wait]
+                wait.poller = poller
+            if not waits:
+                self._pollers.remove(poller)
+                self._idle.append(poller.session)
+            elif self._queue:
+                poller.seconds = ROTATION_S
+            elif sum(other.seconds == JobWaiter.POLL_S for other in others) < POLLERS_MAX - 1:
+                poller.seconds = JobWaiter.POLL_S
+            else:
+                poller.seconds = SHORT_POLL_S if len(waits) <= endpoints.PAGE // 2 else ROTATION_S
+            return waits
+
+    def _next_waits(self) -> list[_Wait]:
+        waits: list[_Wait] = []
+        size = 0
+        for wait in self._queue:
+            size += len(str(wait.job_id)) + 1
+            if len(waits) == endpoints.PAGE or size > IDS_BYTES_MAX:
+                break
+            waits.append(wait)
+        return waits
+
+    def _poll(self, poller: _Poller, waits: list[_Wait]) -> None:
+        names = self._field_names
+        if len(waits) == 1 or names is None:
+            return self._poll_one(poller, waits[0], poller.seconds if len(waits) == 1 else 0)
+        ids = list(dict.fromkeys(wait.job_id for wait in waits))
+        try:
+            rows = poller.session.call(endpoints.settled(ids, [*names, *self._counters], poller.seconds), REQUEST_S)
+        except Invalid as error:
+            if error.details.get("field") != "fields":
+                raise
+            self._field_names, self._counters = None, ()  # The node is older than the node that listed the names.
+            return None
+        poller.has_response = True
+        jobs = {row["id"]: {name: value for name, value in row.items() if value or name not in COUNTERS} for row in rows}
+        for wait in (wait for wait in waits if wait.job_id in jobs):
+            is_missing = jobs[wait.job_id].get("missing")
+            wait.resolve(NotFound(f"there is no job {wait.job_id}", {"id": wait.job_id}) if is_missing else {**jobs[wait.job_id]})
+        return None
+
+    def _poll_one(self, poller: _Poller, wait: _Wait, seconds: float) -> None:
+        """Uses the job's own route, which reports a change immediately, whereas a list is reread at intervals."""
+        try:
+            fields = poller.session.call(endpoints.wait(wait.job_id, wait.version if seconds else 0, seconds), REQUEST_S)
+        except NotFound as error:
+            return wait.resolve(error)
+        if fields is not None:
+            poller.has_response = True
+            self._field_names = [name for name in fields if name not in COUNTERS]
+            wait.version = fields["version"]
+            if fields["status"] in SETTLED:
+                wait.resolve(fields)
+        return None

@@ -1,0 +1,58 @@
+"""Formats exceptions and reasons within the server's size limits."""
+
+from __future__ import annotations
+
+import os
+import traceback
+from collections.abc import Iterable
+
+PACKAGE = os.path.dirname(os.path.dirname(__file__))
+
+# The server's limits are in bytes, and a character can occupy four bytes.
+ERROR_BYTES_MAX = 4 << 10
+REASON_BYTES_MAX = 200
+# The limit for each message in a traceback that is too long, so that a message can't displace the frames.
+MESSAGE_BYTES_MAX = 1500
+ELLIPSIS = "\n[... truncated ...]\n"
+
+
+def format_traceback(error: BaseException) -> str:
+    """Formats a traceback without this package's frames, or a short description if the exception can't be printed."""
+    try:
+        whole = traceback.TracebackException.from_exception(error)
+        theirs = [frame for frame in whole.stack if not frame.filename.startswith(PACKAGE)]
+        whole.stack = traceback.StackSummary.from_list(theirs)
+        parts = list(whole.format())
+        if sum(len(part.encode("utf-8", "replace")) for part in parts) > ERROR_BYTES_MAX:
+            parts = [shorten(part, MESSAGE_BYTES_MAX) for part in parts]
+        return "".join(parts)
+    except Exception as cause:  # noqa: BLE001  The exception's `__str__` is user code.
+        return f"{type(error).__name__}, which can't be printed: {type(cause).__name__}"
+
+
+def summarize(error: BaseException, parts: Iterable[str] = ()) -> str:
+    """Joins the nonempty `parts`, or else describes the exception with its type and message."""
+    text = ": ".join(filter(None, parts)) or "".join(traceback.format_exception_only(type(error), error)).strip()
+    return shorten(text, ERROR_BYTES_MAX)
+
+
+def printable(reason: str) -> str:
+    """Converts a failure reason to the short, single-line form that the server accepts."""
+    return head("".join(character if character.isprintable() else " " for character in str(reason)), REASON_BYTES_MAX)
+
+
+def shorten(text: str, size: int) -> str:
+    """Limits `text` to `size` bytes of valid UTF-8, by removing the middle."""
+    if len(text.encode("utf-8", "replace")) <= size:
+        return head(text, size)
+    available = size - len(ELLIPSIS)
+    # The tail gets more space, because the innermost frames and the message come last.
+    return head(text, available // 3) + ELLIPSIS + tail(text, available - available // 3)
+
+
+def head(text: str, size: int) -> str:
+    return text.encode("utf-8", "replace")[:size].decode("utf-8", "ignore")
+
+
+def tail(text: str, size: int) -> str:
+    return text.encode("utf-8", "replace")[-size:].decode("utf-8", "ignore")

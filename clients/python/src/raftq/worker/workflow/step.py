@@ -1,0 +1,81 @@
+"""One call of a step: what the worker sends for it, and what the handler receives."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Literal
+
+from ..._results import JobResult
+from ..._transport.request import to_json
+from ...errors import StepFailed
+
+Fields = dict[str, Any]
+StepType = Literal["run", "children", "sleep", "signal"]
+#: Rebuilds a result from its JSON form, given whether the result is marked as typed.
+Rebuild = Callable[[Any, bool], Any]
+
+#: The first `order` of the steps that this run records, which follow all stored steps.
+NEW_ORDER = 1 << 64
+# The server's limit for the children of one lease call, and a size at which a call leaves room for other jobs' calls.
+CHILDREN_PER_CALL = 10_000
+BYTES_PER_CALL = 4 << 20
+
+
+class Step:
+    """A step that the handler has called."""
+
+    def __init__(self, name: str, step_type: StepType, record: Fields | None) -> None:
+        self.name = name
+        self.type = step_type
+        #: The step as a replay lists it, with its children in `jobs`. `None` while the cluster doesn't have the step.
+        self.record = record
+        #: The step as a lease call sends it.
+        self.encoded = b""
+        self.children = 0
+        #: Converts the stored result. A `children` step has one function per child.
+        self.rebuild: Sequence[Rebuild] = ()
+        #: The record that a `run` step has once it has committed, and the exception that failed the step in this run.
+        self.outcome: Fields = {}
+        self.cause: BaseException | None = None
+        #: Whether the step's code is running, and whether that code has called another step.
+        self.is_running = self.has_nested_step = False
+
+    @property
+    def order(self) -> float:
+        """The position of the step's outcome among all outcomes, or infinity if the step has none."""
+        order: float = (self.record or {}).get("order", math.inf)
+        return order
+
+    def encode(self, fields: Mapping[str, Any]) -> None:
+        self.encoded = to_json({"name": self.name, "type": self.type, **fields})
+
+    def child_results(self) -> list[JobResult]:
+        records = (self.record or {}).get("jobs", ())
+        return [JobResult(record, rebuild) for record, rebuild in zip(records, self.rebuild)]
+
+    def failure(self) -> StepFailed:
+        record = self.record or {}
+        if record["status"] == "timeout":
+            return StepFailed(self.name, f"the signal {record.get('signal', self.name)!r} did not arrive in time", timed_out=True)
+        if self.type != "children":
+            return StepFailed(self.name, record.get("error", ""))
+        children = self.child_results()
+        failed = [child for child in children if child.status != "success"]
+        error = f"{len(failed)} of its {len(children)} children did not succeed; {failed[0].describe()}"
+        return StepFailed(self.name, error, children=children)
+
+
+def count_for_call(steps: Sequence[Step]) -> int:
+    """Returns how many of the first steps fit into one lease call."""
+    size = children = 0
+    for count, step in enumerate(steps):
+        size, children = size + len(step.encoded), children + step.children
+        if count and (size > BYTES_PER_CALL or children > CHILDREN_PER_CALL):
+            return count
+    return len(steps)
+
+
+def encode_call(verb: str, steps: Sequence[Step]) -> str:
+    """Returns the members of a `record` or `suspend` call."""
+    return f'"do":"{verb}","steps":[{b",".join(step.encoded for step in steps).decode()}]'

@@ -1,0 +1,80 @@
+"""All waits of a client share a few connections."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from urllib.parse import parse_qs, urlsplit
+
+import pytest
+from conftest import eventually
+from fake_node import Mock, Request, refusal
+
+import raftq
+import raftq.aio
+from raftq import _waiting
+
+
+def test_many_waits_share_four_connections_and_rotate(mock: Mock) -> None:
+    count, seen, all_seen = 6000, set[int](), threading.Event()
+
+    def respond(request: Request) -> tuple[int, Any]:
+        url = urlsplit(request.path)
+        is_list = url.path == "/v1/jobs"
+        ids = list(map(int, parse_qs(url.query)["ids"][0].split(",") if is_list else url.path.split("/")[3:4]))
+        assert len(ids) <= 1000
+        seen.update(ids)
+        if len(seen) == count:
+            all_seen.set()
+        status = "success" if all_seen.wait(0.01) else "queued"
+        jobs = [{"id": number, "version": 1, "status": status, "ops": [{"result": -number}]} for number in ids]
+        return 200, {"jobs": [job for job in jobs if status == "success"], "next": None} if is_list else {"job": jobs[0]}
+
+    async def wait_for_all() -> list[Any]:
+        async with raftq.aio.Client(mock.address, timeout=60) as client:
+            jobs = await asyncio.gather(*(raftq.aio.Job(client, number + 1).wait(120) for number in range(count)))
+            return [job.result for job in jobs]
+
+    mock.otherwise = respond
+    assert asyncio.run(wait_for_all()) == [-number - 1 for number in range(count)]
+    assert mock.connections <= _waiting.POLLERS_MAX
+
+
+def test_listed_outcomes_match_those_of_single_jobs(client: raftq.Client, queue: str) -> None:
+    specs: list[Any] = [{"shell": "true"}, {"shell": "exit 3"}, *[{"queue": queue, "body": "x"}] * 4]
+    good, bad, held, canceled, deleted, waiting = jobs = client.submit_all(specs)
+    good.wait(60).archive()
+    with client._waiter.watch(job.id for job in jobs) as futures:
+        held.bury()
+        canceled.cancel()
+        deleted.delete()
+        for job, future in zip((good, bad, held, canceled), futures):
+            assert future.result(60) == job.refresh().fields
+        assert isinstance(futures[4].exception(60), raftq.NotFound)
+        assert not futures[5].done()
+    eventually(lambda: not client._waiter._pollers, 10)
+    with pytest.raises(TimeoutError, match="is queued"):
+        waiting.wait(0.01)
+
+
+def test_new_wait_is_served_while_all_connections_are_waiting(client: raftq.Client, queue: str) -> None:
+    stuck = client.submit_all([{"queue": queue, "body": "x"}] * 8)
+    with ThreadPoolExecutor(len(stuck)) as pool:
+        waits = [pool.submit(job.wait, 120) for job in stuck]
+        with client._waiter.watch([client.submit(sleep=0).id]) as (future,):
+            assert future.result(60)["status"] == "success"
+        for job in stuck:
+            client.job(job.id).cancel()
+        assert all(isinstance(wait.exception(), raftq.JobFailed) for wait in waits)
+
+
+def test_wait_outlasts_the_time_limit_of_its_requests(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_waiting, "REQUEST_S", 0.001)
+    monkeypatch.setattr(_waiting, "PAUSE_S", 0)
+    client = raftq.Client(mock.address)
+    client.request("GET", "/v1/stats")
+    mock.answers = [refusal("no_leader"), None, refusal("no_leader")]
+    mock.otherwise = lambda _: (200, {"job": {"id": 7, "version": 1, "status": "success", "ops": [{"result": 42}]}})
+    assert raftq.Job(client, 7).wait(60).result == 42

@@ -1,0 +1,412 @@
+"""Durable steps. Most tests run in test mode and on a cluster, because both must follow the same rules."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import datetime
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+from conftest import eventually, until
+from local_cluster import ROOT, Cluster
+from test_runtime import MODES, App
+from test_runtime import app as app  # noqa: PLC0414  Makes the fixture available.
+
+import raftq
+from raftq import current_task
+
+pytestmark = pytest.mark.filterwarnings("ignore::raftq.testing.IgnoredOptionWarning")
+
+ORDERS = """
+def effect(name):
+    with open("effects", "a") as file:
+        print(name, file=file)
+    return name
+
+@client.task(queue=QUEUE, expire_ms=3_600_000)
+def purchase(count):
+    job = raftq.current_task()
+    job.step("charge", effect, "charge")
+    parts = job.all("parts", map(part.with_args, range(count)))
+    return [sum(parts), job.wait_for("approval"), job.step("ship", effect, "ship")]
+
+@task
+async def purchase_async(count):
+    job = raftq.current_task().aio
+    async def branch(number):
+        return await job.step(f"step-{number}", effect, "step"), await job.call(f"part-{number}", part.with_args(number))
+    return await asyncio.gather(*map(branch, range(count)))
+
+@task
+def stall():
+    job = raftq.current_task()
+    job.step("first", effect, "first")
+    try:
+        job.step("second", lambda: job.attempt > 1 or (job.progress("stalled"), time.sleep(600)))
+    except BaseException:
+        job.step("fallback", effect, "fallback")
+"""
+
+
+@dataclasses.dataclass
+class Receipt:
+    day: datetime.date
+
+
+class Flows:
+    """Registers functions, and runs them in test mode or in one thread of a worker."""
+
+    def __init__(self, client: raftq.Client, queue: str, stack: contextlib.ExitStack) -> None:
+        self.client = client
+        self.queue = queue
+        self._stack = stack
+        self._has_worker = client.fake_cluster is not None
+        self.effects: list[Any] = []
+
+    def define(self, body: Callable[..., Any], **options: Any) -> Any:
+        return self.client.task(f"{self.queue}.{body.__name__}", queue=self.queue, backoff={"base_ms": 1}, **options)(body)
+
+    def start(self, body: Callable[..., Any], **options: Any) -> raftq.Pending[Any]:
+        function = self.define(body, **options)
+        if not self._has_worker:
+            self._has_worker = True
+            worker = self.client.worker(self.queue, self.client.functions.kinds, grace=0)
+            thread = threading.Thread(target=worker.run, args=(self.client.functions.run_in_thread,))
+            self._stack.callback(thread.join)
+            self._stack.enter_context(worker)
+            thread.start()
+        pending: raftq.Pending[Any] = function.delay()
+        return pending
+
+    def effect(self, value: Any) -> Any:
+        self.effects.append(value)
+        return value
+
+    def failing(self, name: str, times: int = 1000) -> str:
+        if self.effects.count(self.effect(name)) <= times:
+            raise ValueError(f"{name} is broken")
+        return name
+
+
+@pytest.fixture(params=["fake", "cluster"])
+def flows(request: pytest.FixtureRequest, queue: str) -> Iterator[Flows]:
+    with contextlib.ExitStack() as stack:
+        if request.param == "fake":
+            client = raftq.Client("127.0.0.1:1")
+            stack.enter_context(client.testing())
+        else:
+            client = request.getfixturevalue("client")
+        yield Flows(client, queue, stack)
+
+
+def failure(pending: raftq.Pending[Any]) -> raftq.JobFailed:
+    with pytest.raises(raftq.JobFailed) as raised:
+        pending.get(60)
+    return raised.value
+
+
+def test_steps_of_every_type_run_once_and_keep_their_types(flows: Flows) -> None:
+    def issue(day: int) -> Receipt:
+        return Receipt(datetime.date(2026, 1, flows.effect(day)))
+
+    child = flows.define(issue)
+
+    def parent() -> Any:
+        task = current_task()
+        assert task.step("pair", lambda: (1, 2)) == [1, 2]  # type: ignore[comparison-overlap]
+        receipts = [task.step("own", issue, 1), *task.all("all", map(child.with_args, (2, 3))), task.call("one", child.spec(4))]
+        assert task.all("none", []) == []
+        task.sleep("nap", datetime.timedelta(milliseconds=1))
+        return [receipt.day.day for receipt in receipts], [task.wait_for(f"vote-{n}", signal="vote") for n in range(2)]
+
+    pending = flows.start(parent)
+    pending.job.send_signal("vote", "a", key="k").send_signal("vote", "b", key="k").send_signal("vote")
+    assert pending.get(60) == [[1, 2, 3, 4], ["a", None]]
+    assert flows.effects == [1, 2, 3, 4]
+    with pytest.raises(raftq.Finished):
+        pending.job.send_signal("vote")
+
+
+def test_broad_catch_cannot_undo_suspension_or_retry(flows: Flows) -> None:
+    def parent() -> str:
+        task = current_task()
+        try:
+            with contextlib.suppress(Exception):
+                task.sleep("nap", 0)
+            return task.step("flaky", flows.failing, "flaky", 1)
+        except BaseException:  # noqa: BLE001
+            with contextlib.suppress(BaseException):
+                task.step("fallback", flows.effect, "fallback")
+            task.succeed("corrupt")
+            return "corrupt"
+
+    assert flows.start(parent, retries=1).get(60) == "flaky"
+    assert flows.effects == ["flaky", "flaky"]
+
+
+def test_each_step_gets_all_retries_and_final_error_replays(flows: Flows) -> None:
+    def parent() -> Any:
+        task, errors = current_task(), []
+        task.step("a", flows.failing, "a", 1)
+        try:
+            task.step("b", flows.failing, "b")
+        except raftq.StepFailed as error:
+            errors.append([error.step, error.error, error.timed_out])
+        try:
+            task.wait_for("never", timeout=0.001)
+        except raftq.StepFailed as error:
+            errors.append([error.step, error.timed_out])
+        return errors
+
+    assert flows.start(parent, retries=1).get(60) == [["b", "ValueError: b is broken", False], ["never", True]]
+    assert flows.effects == ["a", "a", "b", "b"]
+
+
+def test_retry_continues_from_failed_step_and_failed_children(flows: Flows) -> None:
+    def part(name: str, times: int) -> str:
+        return flows.failing(name, times)
+
+    child = flows.define(part)
+
+    def parent() -> Any:
+        task = current_task()
+        task.step("pay", flows.failing, "pay", 1)
+        return task.all("parts", [child.with_args("good", 0), child.with_args("bad", 1)])
+
+    pending = flows.start(parent, retries=5, retry_on=KeyError)
+    assert failure(pending).reason == "step_failed"
+    pending.job.retry()
+    assert "1 of its 2 children did not succeed" in failure(pending).error
+    pending.job.retry()
+    assert pending.get(60) == ["good", "bad"]
+    assert flows.effects == ["pay", "pay", "good", "bad", "bad"]
+
+
+def test_retry_after_compensation_keeps_failure(flows: Flows) -> None:
+    def part(times: int) -> str:
+        return flows.failing(f"part-{times}", times)
+
+    child = flows.define(part)
+
+    def parent() -> None:
+        try:
+            current_task().all("parts", map(child.with_args, (0, 1)))
+        except raftq.StepFailed as error:
+            good, bad = error.children
+            with pytest.raises(raftq.JobFailed, match="ValueError"):
+                _ = bad.result
+            current_task().step("refund", flows.effect, [good.result, bad.status])
+            raise
+
+    pending = flows.start(parent)
+    assert failure(pending).reason == "step_failed"
+    pending.job.retry()
+    assert failure(pending).reason == "step_failed"
+    assert flows.effects == ["part-0", "part-1", ["part-0", "error"]]
+
+
+def test_snooze_in_step_is_not_recorded(flows: Flows) -> None:
+    def throttled() -> int:
+        if current_task().attempt == 1:
+            raise raftq.Snooze(0)
+        return 7
+
+    def parent() -> int:
+        return current_task().step("call", throttled)
+
+    assert flows.start(parent).get(60) == 7
+
+
+MISUSES: dict[str, Callable[[Any], object]] = {
+    "already used": lambda task: [task.step("a", int) for _ in range(2)],
+    "inside step": lambda task: task.step("a", task.sleep, "b", 1),
+    "not valid JSON": lambda task: task.step("a", object),
+    "asynchronous": lambda task: task.step("a", asyncio.sleep, 0),
+    "expected a name": lambda task: task.step("", int),
+    "expected calls": lambda task: task.all("a", [1]),
+    "now a run step": lambda task: task.sleep("a", 0) if task.attempt == 1 else task.step("a", int),
+    "colour": lambda task: task.call("a", {"colour": 1}),
+    "cannot record": lambda task: task.step("a", lambda: "x" * (3 << 20)),
+}
+
+
+@pytest.mark.parametrize("message", MISUSES, ids=lambda message: message.replace(" ", "-"))
+def test_misuse_fails_job_without_retry(flows: Flows, message: str) -> None:
+    def parent() -> None:
+        with contextlib.suppress(BaseException):
+            MISUSES[message](current_task())
+
+    error = failure(flows.start(parent, retries=3))
+    assert (error.reason, len(error.fields["ops"][0]["history"])) == ("invalid_step", 1)
+    assert message in error.error
+
+
+def test_race_keeps_its_winner_in_replays(flows: Flows) -> None:
+    async def parent() -> Any:
+        steps, has_winner = current_task().aio, asyncio.Event()
+        slow = asyncio.ensure_future(steps.step("slow", has_winner.wait))
+        fast = asyncio.ensure_future(asyncio.wait_for(steps.step("fast", int), 600))
+        never = asyncio.ensure_future(steps.wait_for("never"))
+        done, _ = await asyncio.wait([slow, fast, never], return_when=asyncio.FIRST_COMPLETED)
+        flows.effect(done == {fast})
+        has_winner.set()
+        never.cancel()
+        await slow
+        await steps.sleep("nap", 0)
+
+    flows.start(parent).get(60)
+    assert flows.effects == [True, True]
+
+
+def test_concurrent_steps_commit_before_suspension_or_retry(flows: Flows) -> None:
+    async def slow(name: str) -> None:
+        for _ in range(1000):
+            await asyncio.sleep(0)
+        flows.effect(name)
+
+    async def parent() -> Any:
+        steps = current_task().aio
+        await asyncio.gather(steps.sleep("nap", 0), steps.step("a", slow, "a"))
+        results = await asyncio.gather(
+            steps.step("b", slow, "b"), steps.step("flaky", flows.failing, "flaky", 1), return_exceptions=True
+        )
+        return flows.effect(results[1])
+
+    assert flows.start(parent, retries=1).get(60) == "flaky"
+    assert flows.effects == ["a", "flaky", "b", "flaky", "flaky"]
+
+
+if sys.version_info >= (3, 11):
+
+    def test_task_group_does_not_continue_after_suspension(flows: Flows) -> None:
+        async def parent() -> None:
+            steps = current_task().aio
+            async with asyncio.TaskGroup() as group:
+                group.create_task(steps.sleep("nap", 0))
+            flows.effect("after")
+            async with asyncio.TaskGroup() as group:
+                group.create_task(steps.wait_for("never", timeout=0))
+
+        error = failure(flows.start(parent, retries=3))
+        assert (error.reason, flows.effects) == ("step_failed", ["after", "after"])
+
+
+def test_steps_in_threads_are_all_recorded(flows: Flows) -> None:
+    def parent() -> Any:
+        task = current_task()
+        with ThreadPoolExecutor(8) as pool:
+            results = list(pool.map(lambda number: task.step(f"step-{number}", flows.effect, number), range(40)))
+        task.sleep("nap", 0)
+        return results
+
+    assert flows.start(parent).get(60) == sorted(flows.effects) == list(range(40))
+
+
+def test_inputs_report_results_and_failures(flows: Flows) -> None:
+    def part(times: int = 0) -> str:
+        return flows.failing(f"part-{times}", times)
+
+    async def report() -> Any:
+        good, bad = await current_task().aio.inputs()
+        with pytest.raises(raftq.JobFailed):
+            _ = bad.result
+        return good.result, bad.status
+
+    parts = flows.define(part, on_failure="error").map([0, 1])
+    assert flows.start(report, depends=[parts.dependency("error")]).get(60) == ["part-0", "error"]
+
+
+def test_test_mode_skips_deadlines_only_during_wait() -> None:
+    def handle(task: raftq.Task) -> Any:
+        task.sleep("day", 86400)
+        return task.wait_for("approval")
+
+    client = raftq.Client("127.0.0.1:1")
+    with client.testing(handlers={"order": handle, "outer": lambda task: task.call("inner", {"kind": "order"})}) as jobs:
+        job = client.submit(kind="outer")
+        assert job.refresh().status == "blocked"
+        with pytest.raises(RuntimeError, match="nothing runs it"):
+            job.wait()
+        jobs[1].send_signal("approval", 7)
+        assert job.refresh().result == 7
+
+
+def test_expiry_does_not_apply_after_first_step(monkeypatch: pytest.MonkeyPatch) -> None:
+    client = raftq.Client("127.0.0.1:1")
+    function = client.task("expiring", expire_ms=3_600_000)(lambda: current_task().wait_for("go"))
+    with client.testing():
+        pending = function.delay()
+        monkeypatch.setattr("time.time", lambda: 1e12)
+        assert pending.job.send_signal("go", 1).wait().result == 1
+
+
+def test_step_without_capability_fails_clearly(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftq.testing.CAPABILITIES", ())
+    client = raftq.Client("127.0.0.1:1")
+    with client.testing(handlers={"order": lambda task: task.step("a", int)}), pytest.raises(raftq.JobFailed, match="level 12"):
+        client.submit(kind="order").wait()
+
+
+def test_loop_over_worker_replays_several_pages(client: raftq.Client, queue: str) -> None:
+    job = client.submit(queue=queue, kind="order")
+    with client.worker(queue, "order") as worker:
+        for task in worker:
+            with task:
+                sizes = [len(task.step(f"big-{number}", lambda: "x" * 1_500_000)) for number in range(4)]
+                task.sleep("nap", 0)
+                task.result = [sum(sizes), task.job["steps"]["next"] is not None]
+                break
+    assert job.wait(60).result == [6_000_000, True]
+
+
+@MODES
+def test_worker_with_one_slot_resumes_after_kill(app: App, tmp_path: Any, mode: tuple[str, ...]) -> None:
+    tasks = app.load(ORDERS)
+    app.start(*mode)
+    pending = tasks.purchase.delay(20)
+    assert tasks.purchase_async.delay(3).get(60) == [["step", number] for number in range(3)]
+    eventually(lambda: [reason["code"] for reason in pending.job.refresh().wait_reasons] == ["signal"])
+    app.worker.kill()
+    app.worker.wait()
+    app.start(*mode)
+    assert pending.job.send_signal("approval", True).wait(60).result == [190, True, "ship"]
+    assert sorted((tmp_path / "effects").read_text().split()) == ["charge", "ship", "step", "step", "step"]
+
+
+def test_shutdown_inside_step_is_not_recorded(app: App, tmp_path: Any) -> None:
+    tasks = app.load(ORDERS)
+    app.start("--grace", "0")
+    pending = tasks.stall.delay()
+    until(pending.job, progress="stalled")
+    app.stop()
+    app.start()
+    pending.get(60)
+    assert (tmp_path / "effects").read_text() == "first\n"
+
+
+def test_async_client_sends_signal(cluster: Cluster, client: raftq.Client, queue: str) -> None:
+    async def submit() -> int:
+        async with raftq.aio.Client(cluster.servers) as other:
+            return (await (await other.submit(queue=queue, kind="order")).send_signal("go", [1])).id
+
+    async def serve() -> None:
+        with client.worker(queue, "order") as worker:
+            for task in worker:
+                with task:
+                    task.result = await task.aio.wait_for("go")
+                    return
+
+    job_id = asyncio.run(submit())
+    asyncio.run(serve())
+    assert client.job(job_id).result == [1]
+
+
+def test_guide_shows_the_example() -> None:
+    shown = (ROOT / "docs/guides/workflows.md").read_text().split("```python\n")[1].split("```")[0]
+    assert shown in (ROOT / "examples/orders/orders.py").read_text()
