@@ -55,11 +55,12 @@ def start_process(
     command: Sequence[str | pathlib.Path],
     variables: Mapping[str, str] | None = None,
     stop_signal: signal.Signals = signal.SIGKILL,
+    user: str | None = None,
 ) -> Iterator[Process]:
     """Runs a command with additional environment variables until the context exits."""
     environment = {**clean_environment(), **(variables or {})}
     with tempfile.NamedTemporaryFile(prefix="raftq-bench-", suffix=".log") as log:
-        child = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        child = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log, user=user)
         try:
             yield Process(child, pathlib.Path(log.name))
         finally:
