@@ -145,6 +145,17 @@ export type ChangedPolicy = {
   pool_timeout_ms?: number;
 };
 
+export type ChildSummary = {
+  id: number;
+  name: string | null;
+  error: string | null;
+  fail_reason: string | null;
+  result_preview: string | null;
+  run_ms: number | null;
+  status: Status | null;
+  suspended: Suspension | null;
+};
+
 export type Claim = {
   any_state?: boolean;
   free?: Free;
@@ -590,6 +601,7 @@ export type Job = {
   similar?: number;
   started_at?: number | null;
   status?: Status;
+  step_count?: number;
   submitted_by?: string | null;
   suspended?: Suspension | null;
   tenant?: string | null;
@@ -1308,6 +1320,21 @@ export type StepSpec = {
 
 export type StepStatus = "waiting" | "success" | "error" | "timeout" | "canceled" | "reopened";
 
+export type StepSummary = {
+  name: string;
+  type: StepType;
+  children: ChildSummary[];
+  counts: GroupCounts | null;
+  ended_at: number | null;
+  error: string | null;
+  op: number;
+  result_preview: string | null;
+  signal: string | null;
+  started_at: number;
+  status: StepStatus;
+  until: number | null;
+};
+
 export type StepType = "run" | "children" | "sleep" | "signal";
 
 export type Stop = {
@@ -1516,4 +1543,9 @@ export type WorkerList = {
 export type WorkerPause = {
   id: string;
   paused: boolean;
+};
+
+export type WorkflowSummary = {
+  omitted: number;
+  steps: StepSummary[];
 };

@@ -117,6 +117,8 @@ pub use messages::workers::{
     EvictRequest, EvictResponse, UnhealthyView, UploadResponse, WorkerListResponse, WorkerPauseResponse,
     WorkerRegisteredResponse, WorkerRemovedResponse, WorkerResourcesView, WorkerType, WorkerView,
 };
+#[doc(hidden)]
+pub use messages::workflow_summary::{ChildSummary, StepSummary, WorkflowSummary};
 pub use plain_text::summary_line;
 pub use raftq_types::job::DEFERRED_CODE as KEPT;
 #[doc(hidden)]

@@ -57,6 +57,11 @@ endpoints! {
         /// A page has at most about 4 MiB, but at least one entry.
         ListSteps(JobId) = Get "/jobs/{id}/steps", ReadJobs, query: queries::PageQuery => api::StepPage;
 
+        /// Summarizes the steps of a job for people.
+        ///
+        /// The response lists the most relevant steps and children, and truncates their results.
+        SummarizeSteps(JobId) = Get "/jobs/{id}/steps/summary", ReadJobs => api::WorkflowSummary;
+
         /// Lists the results of the jobs and groups that a job depends on.
         ///
         /// The results follow the order of the dependencies. A group contributes its finished and failed jobs.

@@ -129,7 +129,8 @@ fn field_type(field: Field) -> FieldType {
         | Field::LogDropped
         | Field::Releases
         | Field::Buries
-        | Field::Kicks => required(ValueKind::Number),
+        | Field::Kicks
+        | Field::StepCount => required(ValueKind::Number),
         Field::NoRetryAfterMs
         | Field::Parent
         | Field::ExitCode

@@ -186,7 +186,9 @@ impl JobParts {
             Field::Signal => map.serialize_value(&self.last_attempt().and_then(attempt_signal)),
             Field::ProcessStarted => map.serialize_value(&self.last_attempt().and_then(attempt_process_started)),
             Field::ReadyAt => map.serialize_value(&self.ready_at),
-            Field::Releases | Field::Buries | Field::Kicks => map.serialize_value(&self.count(field)),
+            Field::Releases | Field::Buries | Field::Kicks | Field::StepCount => {
+                map.serialize_value(&self.count(field))
+            }
             Field::Name
             | Field::Groups
             | Field::Needs
@@ -203,6 +205,7 @@ impl JobParts {
             Field::Releases => Some(self.counts.releases),
             Field::Buries => Some(self.counts.buries),
             Field::Kicks => Some(self.counts.kicks),
+            Field::StepCount => Some(self.job.workflow().map_or(0, |workflow| workflow.steps)),
             _ => None,
         }
     }

@@ -97,7 +97,7 @@ pub struct JobAnswer {
 pub struct CancelResponse {
     #[serde(flatten)]
     pub answer: JobAnswer,
-    /// The other jobs that the cancel also ends, because they depend on this job.
+    /// The other jobs that the cancel also ends, because they depend on this job or its steps created them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependents: Vec<JobId>,
 }

@@ -148,7 +148,7 @@ fields! {
     parent: Option<JobId> = Parent from Spec;
     /// Whether the start of the output is retained after a success.
     keep_output: bool = KeepOutput from Spec;
-    /// The job's steps, in order.
+    /// The job's ops, in order.
     ops: Vec<OpRecord> = Ops from Ops;
     /// The number of attempts of the current op.
     attempts: u32 = Attempts from Job, summary;
@@ -228,6 +228,8 @@ fields! {
     signal: Option<i32> = Signal from Ops;
     /// Whether the last attempt started a process. Null if unknown.
     process_started: Option<bool> = ProcessStarted from Ops;
+    /// The number of workflow steps that the job has recorded. A full job omits this count if it is 0.
+    step_count: u32 = StepCount from Job;
 }
 
 impl Field {

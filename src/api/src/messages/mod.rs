@@ -35,3 +35,4 @@ pub mod stops;
 pub mod submit;
 pub mod wait_reason;
 pub mod workers;
+pub mod workflow_summary;

@@ -15,3 +15,4 @@ pub mod resubmitted_list;
 mod stops;
 pub mod wait_reasons;
 pub(crate) mod waiters;
+mod workflows;

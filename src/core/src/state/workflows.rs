@@ -118,6 +118,12 @@ impl WaitIndex {
         self.parents.range(first..).take_while(move |(id, _)| *id == child).map(|(_, slot)| *slot)
     }
 
+    /// Returns the unfinished children of a job's steps.
+    pub fn children_of(&self, job: JobId) -> impl Iterator<Item = Child> {
+        let children = self.children.range((StepId { job, position: 0 }, 0)..);
+        children.take_while(move |((step, _), _)| step.job == job).map(|(_, child)| *child)
+    }
+
     pub fn add_orphan(&mut self, changes: &mut RowChanges, id: JobId, how: CancelHow) {
         changes.put(RowKey::Orphan(id), Row::Orphan(how));
         self.orphans.insert(id, how);

@@ -53,6 +53,7 @@ fn job_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::WhyJob, _>(why::why)
         .route::<api::ShowLog, _>(read::log)
         .route::<api::ListSteps, _>(steps::list)
+        .route::<api::SummarizeSteps, _>(steps::summary)
         .route::<api::ListDependencies, _>(results::dependencies)
         .route::<api::SendSignal, _>(steps::signal)
         .route::<api::ShowOutput, _>(read::output)

@@ -1,4 +1,4 @@
-//! Follows dependencies downstream: which jobs a cancellation cascades to, and how many jobs a failure blocks.
+//! Follows dependencies and children downstream: which jobs a cancellation cascades to, and how many jobs a failure blocks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,14 +40,21 @@ pub fn canceled_with(
     let canceled = targets.clone().map(|job| job.id).collect();
     // A token that must not see a job's variables cannot cancel the job either.
     let can_cancel = |id: &JobId| !redaction.applies_to(read_submitter(rows, *id).as_deref());
-    let awaited = targets.filter(|job| waiters_of(state, job.id).next().is_some()).filter(is_visible);
-    let mut pending: Vec<JobId> = awaited.map(|job| job.id).filter(can_cancel).collect();
+    let affects_others =
+        |id: JobId| waiters_of(state, id).next().is_some() || state.awaited_children(id).next().is_some();
+    let affecting = targets.filter(|job| affects_others(job.id)).filter(is_visible).map(|job| job.id);
+    // Only `kill` is passed on to children.
+    let for_children = if how == CancelHow::Kill { how } else { CancelHow::AfterOp };
+    let mut pending: Vec<(JobId, CancelHow)> = affecting.filter(can_cancel).map(|id| (id, for_children)).collect();
     let mut cascade = CancelCascade { state, rows, canceled, canceled_members: BTreeMap::new() };
     let mut dependents = BTreeSet::new();
-    while let Some(id) = pending.pop() {
-        let ended = cascade.cancel_dependents_of(id);
-        dependents.extend(ended.iter().copied());
-        pending.extend(ended);
+    while let Some((id, how)) = pending.pop() {
+        let children = cascade.cancel_children_of(id, how).into_iter().map(|child| (child, how));
+        let others = cascade.cancel_dependents_of(id).into_iter().map(|other| (other, CancelHow::AfterOp));
+        for ended in children.chain(others) {
+            dependents.insert(ended.0);
+            pending.push(ended);
+        }
     }
     dependents.into_iter().filter_map(|id| state.job(id)).filter(is_visible).map(|job| job.id).collect()
 }
@@ -86,6 +93,13 @@ fn is_canceled_by(job: &Job, how: CancelHow) -> bool {
 }
 
 impl CancelCascade<'_> {
+    /// Marks and returns the jobs that this job's steps created, and that are canceled with it.
+    fn cancel_children_of(&mut self, id: JobId, how: CancelHow) -> Vec<JobId> {
+        let state = self.state;
+        let owned = state.awaited_children(id).filter(|child| child.is_owned).filter_map(|child| state.job(child.id));
+        owned.filter(|job| is_canceled_by(job, how)).map(|job| job.id).filter(|id| self.canceled.insert(*id)).collect()
+    }
+
     /// Marks and returns the jobs that finish because this job is canceled.
     fn cancel_dependents_of(&mut self, id: JobId) -> Vec<JobId> {
         let state = self.state;

@@ -12,3 +12,4 @@ pub mod select;
 pub mod steps;
 mod wait_reasons;
 pub mod why;
+pub mod workflow_summary;

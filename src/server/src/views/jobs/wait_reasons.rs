@@ -9,8 +9,11 @@ use super::released_text;
 /// Returns each reason why a live job is not running, as an entry of `wait_reasons` and as an entry of `held_by`.
 pub fn describe(state: &State, job: &Job) -> Vec<(WaitReasonView, String)> {
     let describe = |reason: WaitReason| {
-        let sentence = released_text::held_by(&reason);
-        (to_cause(state, job, reason).into(), sentence)
+        // No release has a sentence for the wait of a step.
+        let released = (!matches!(reason, WaitReason::Step(_))).then(|| released_text::held_by(&reason));
+        let view = WaitReasonView::from(to_cause(state, job, reason));
+        let sentence = released.unwrap_or_else(|| view.message.clone());
+        (view, sentence)
     };
     let is_postponed = state.faults().is_job_suspended(job.id);
     let postponed = is_postponed.then(|| (WaitCause::InternalError.into(), released_text::POSTPONED.to_owned()));

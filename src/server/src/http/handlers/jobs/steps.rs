@@ -1,7 +1,7 @@
-//! The routes of workflows: GET /v1/jobs/{id}/steps, GET /v1/jobs/{id}/replay and POST /v1/jobs/{id}/signals.
+//! The routes of workflows: reading, summarizing and replaying a job's steps, and sending signals.
 
 use raftq_api::{
-    JobAnswer, SignalRequest, StepPage,
+    JobAnswer, SignalRequest, StepPage, WorkflowSummary,
     endpoints::{LeasedPageQuery, PageQuery},
 };
 use raftq_types::{command::Command, ids::LeaseId};
@@ -24,6 +24,7 @@ use crate::{
         page::PAGE_ENTRIES_MAX,
         read::{WithRows, query_state},
         steps::{StepReader, read_page},
+        workflow_summary::WorkflowSummarizer,
     },
 };
 
@@ -38,6 +39,16 @@ pub async fn list(
     let reader = StepReader::Viewer(query_state(&view, |state| state.position().clocks).value);
     run_blocking(move || Ok(JsonResponse::json(&read_page(&*rows, &value.job, reader, from, limit)).at_index(index)))
         .await
+}
+
+pub async fn summary(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<WorkflowSummary> {
+    let (view, scope) = (call.view().await?, call.read_scope());
+    let WithRows { index, rows, .. } = find(&call, &view, id, &[])?;
+    run_blocking(move || {
+        let summary = WorkflowSummarizer { view: &view, rows: &*rows, scope }.summarize(id);
+        Ok(JsonResponse::json(&summary).at_index(index))
+    })
+    .await
 }
 
 pub async fn replay(

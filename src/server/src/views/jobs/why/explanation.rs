@@ -1,6 +1,6 @@
 //! Words the explanation of a job for people: what it waits for, how its last attempt ended, and what to do next.
 
-use raftq_api::{JobDetails, WaitCause, attempt_signal, summary_line};
+use raftq_api::{JobDetails, WaitCause, attempt_signal, spec::exec_args::format_command_line, summary_line};
 use raftq_core::rows::RowReader;
 use raftq_types::{
     fail_reason,
@@ -14,7 +14,9 @@ pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
     let job = &parts.job;
     let mut lines = describe_wait(parts);
     lines.extend(describe_stop_request(job));
-    if job.lease().is_none() {
+    lines.extend(describe_workflow(parts));
+    // A suspension records no attempt, so the last attempt of a suspended job is an error that it has recovered from.
+    if job.lease().is_none() && !job.awaits_steps() {
         lines.extend(describe_last_attempt(parts));
     }
     if job.status().is_final() || job.wait.suspension.is_some() {
@@ -44,6 +46,20 @@ fn describe_wait(parts: &JobDetails) -> Vec<String> {
     // The last attempt describes a failure more precisely.
     let reasons = parts.wait_reasons.iter().filter(|reason| reason.cause != WaitCause::Failed);
     reasons.map(|reason| reason.message.clone()).collect()
+}
+
+/// Says what a workflow needs in order to continue.
+fn describe_workflow(parts: &JobDetails) -> Vec<String> {
+    let job = &parts.job;
+    if job.status() == Status::Queued && job.shape.has_steps {
+        // Workers declare their support in each claim, so the cluster does not know whether such a worker exists.
+        return vec!["the job has steps, so only a worker whose client supports workflows can claim it".to_owned()];
+    }
+    let signals = parts.wait_reasons.iter().filter_map(|reason| match &reason.cause {
+        WaitCause::Signal { signal, .. } => Some(format_command_line([signal.as_str()])),
+        _ => None,
+    });
+    signals.map(|signal| format!("send the signal with `raftq signal {} {signal} [VALUE]`", job.id)).collect()
 }
 
 fn describe_stop_request(job: &Job) -> Vec<String> {

@@ -1,10 +1,13 @@
-//! Follows a job's dependencies upstream to the jobs that hold up the whole chain.
+//! Follows a job's dependencies, and the children of its steps, to the jobs that hold up the whole chain.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use raftq_api::{Field, RootCauseView};
 use raftq_core::{State, rows::RowReader};
-use raftq_types::{ids::JobId, job::Job};
+use raftq_types::{
+    ids::JobId,
+    job::{Job, Status},
+};
 
 use super::obstacles::{self, Obstacle};
 use crate::views::{jobs::read, redaction::Redaction};
@@ -28,6 +31,7 @@ pub fn find(state: &State, rows: &dyn RowReader, id: JobId, redaction: &Redactio
             group_searches += 1;
             blockers.extend(state.buried_in_awaited_groups(current));
         }
+        blockers.extend(stalled_children(state, current));
         blockers.retain(|blocker| state.job(*blocker).is_some_and(|job| redaction.is_job_visible(rows, job)));
         if blockers.is_empty() && current != id {
             roots.extend(state.job(current));
@@ -36,6 +40,24 @@ pub fn find(state: &State, rows: &dyn RowReader, id: JobId, redaction: &Redactio
     }
     roots.sort_unstable_by_key(|job| (!job.awaits_retry(), job.wait.suspension.is_none(), job.id));
     roots.into_iter().take(REPORTED_MAX).filter_map(|job| describe(state, rows, job, redaction)).collect()
+}
+
+/// Returns the children that a suspended job waits for, except for those that are running or only wait for their turn.
+/// Queued children of the same kind and shape wait for the same reasons, so the first represents the others.
+fn stalled_children(state: &State, id: JobId) -> Vec<JobId> {
+    if !state.job(id).is_some_and(|job| job.awaits_steps() && job.status() == Status::Blocked) {
+        return Vec::new();
+    }
+    let mut examined = BTreeSet::new();
+    let children = state.awaited_children(id).take(VISITED_MAX).filter_map(|child| state.job(child.id));
+    let stalled = children.filter(|child| match child.status() {
+        Status::Queued => {
+            examined.insert((child.current_op().kind.clone(), child.shape.clone()))
+                && !state.wait_reasons(child.id).is_empty()
+        }
+        _ => child.lease().is_none(),
+    });
+    stalled.map(|child| child.id).collect()
 }
 
 fn awaits_group(state: &State, id: JobId) -> bool {

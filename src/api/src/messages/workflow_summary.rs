@@ -1,0 +1,66 @@
+//! An overview of a job's steps for people. Its size is bounded, however large the workflow is.
+
+use raftq_types::{
+    ids::{JobId, WallMs},
+    job::Suspension,
+    workflow::{StepStatus, StepType},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{groups::GroupCountsView, job_status::JobStatus};
+
+/// The most relevant steps of a job.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct WorkflowSummary {
+    /// Up to 100 steps, in order. The steps that succeeded are omitted first, starting with the oldest.
+    pub steps: Vec<StepSummary>,
+    /// The number of steps that are not listed.
+    pub omitted: u32,
+}
+
+/// A step with its most relevant children.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct StepSummary {
+    /// The index of the op that recorded the step.
+    pub op: u32,
+    pub name: String,
+    #[serde(rename = "type")]
+    pub step_type: StepType,
+    pub status: StepStatus,
+    pub started_at: WallMs,
+    pub ended_at: Option<WallMs>,
+    /// When an open sleep ends, or an open wait for a signal times out.
+    pub until: Option<WallMs>,
+    /// The signal that the step waits for.
+    pub signal: Option<String>,
+    /// The start of the result's JSON text, or of the signal's value.
+    pub result_preview: Option<String>,
+    /// The start of a `run` step's final error.
+    pub error: Option<String>,
+    /// The number of children in each state. Null unless the type is `children`.
+    pub counts: Option<GroupCountsView>,
+    /// Up to 20 children. Those that failed come first, and those that succeeded come last.
+    pub children: Vec<ChildSummary>,
+}
+
+/// A job that a step waits for.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ChildSummary {
+    pub id: JobId,
+    /// The job's name, or else its kind. Null if the job was deleted, or the token cannot see it.
+    pub name: Option<String>,
+    /// The outcome that the step has received, or else the job's current status. Null if neither is available.
+    pub status: Option<JobStatus>,
+    /// Why the status is `buried`.
+    pub suspended: Option<Suspension>,
+    /// The time from the job's first start until its outcome.
+    pub run_ms: Option<u64>,
+    /// The start of the result's JSON text.
+    pub result_preview: Option<String>,
+    pub fail_reason: Option<String>,
+    /// The start of the last attempt's error.
+    pub error: Option<String>,
+}
