@@ -13,10 +13,22 @@ pub const WIDTH_MAX: usize = 110;
 /// The headings and their commands, in display order. Every visible command belongs to exactly one group.
 pub const GROUPS: [(&str, &[&str]); 6] = [
     ("Run jobs", &["submit", "wait", "watch", "schedule"]),
-    ("Inspect jobs", &["status", "list", "show", "logs", "why", "failures", "groups", "events", "stats"]),
+    ("Inspect jobs", &["status", "list", "show", "logs", "results", "why", "failures", "groups", "events", "stats"]),
     (
         "Change jobs",
-        &["retry", "rerun", "hold", "unhold", "cancel", "edit", "priority", "archive", "autoarchive", "delete"],
+        &[
+            "retry",
+            "rerun",
+            "hold",
+            "unhold",
+            "cancel",
+            "signal",
+            "edit",
+            "priority",
+            "archive",
+            "autoarchive",
+            "delete",
+        ],
     ),
     ("Queues and workers", &["queues", "pause", "resume", "limit", "worker", "workers", "pool", "runners"]),
     ("Cluster and security", &["node", "cluster", "policy", "drain", "login", "token", "auth", "certs"]),

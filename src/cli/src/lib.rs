@@ -38,7 +38,8 @@ use raftq_api::ErrorBody;
 use self::{
     commands::{
         beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, list, logs, modify, node, pool,
-        priority, queues, rerun, runners, schedule, show, stats, status, submit, token, wait, watch, worker,
+        priority, queues, rerun, results, runners, schedule, show, signal, stats, status, submit, token, wait, watch,
+        worker,
     },
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -156,6 +157,13 @@ enum Command {
         after_help = "Examples:\n  raftq show 17\n  raftq show 17 --output\n  raftq show 17-19 --json"
     )]
     Show(show::ShowArgs),
+    /// Print the results of a group, or of a job's dependencies
+    #[command(
+        after_help = "A pipe gets one JSON object per job, with its id, status, and result or error. Exits with \
+                            1 if any job has not succeeded or was deleted.\n\n\
+                            Examples:\n  raftq results --group nightly\n  raftq results 17"
+    )]
+    Results(results::ResultsArgs),
     /// Wait for jobs to finish
     #[command(after_help = "Waits for all selected jobs. Exits with 0 if every job succeeded, and with 1 if any job \
                             failed, was canceled or is on hold. With --group, the exit code and the totals include \
@@ -184,6 +192,16 @@ enum Command {
                       raftq cancel --status waiting --queue etl --reason 'wrong day'"
     )]
     Cancel(modify::CancelArgs),
+    /// Send a signal to a workflow
+    #[command(
+        after_help = "The job stores the signal until one of its steps waits for it. This is not a Unix signal: \
+                            to stop a job, use `raftq cancel --kill`.\n\n\
+                            Examples:\n  \
+                            raftq signal 17 approval true\n  \
+                            raftq signal 17 review --text 'looks good'\n  \
+                            raftq signal 17 paid @payment.json --key payment-4711"
+    )]
+    Signal(signal::SignalArgs),
     /// Run failed or canceled jobs again
     #[command(
         after_help = "A job keeps its ID and gets all of its automatic retries back. Passing the ID of a delayed job \
@@ -320,7 +338,7 @@ enum Command {
     #[command(after_help = "Reads the token from standard input.\n\n\
                             Examples:\n  raftq login")]
     Login,
-    /// Explain why a job is not running, including the root cause among its dependencies
+    /// Explain why a job is not running, including the root cause among its dependencies and children
     #[command(after_help = "Examples:\n  raftq why 17")]
     Why(inspect::WhyArgs),
     /// Show failed jobs, grouped by cause
@@ -507,6 +525,8 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
             Some(ids) => logs::run(&context, logs::LogsArgs::for_jobs(ids)).await,
             None => show::run(&context, args).await,
         },
+        Command::Results(args) => results::run(&context, args).await,
+        Command::Signal(args) => signal::run(&context, args).await,
         Command::Wait(args) => wait::run(&context, args).await,
         Command::Watch(args) => watch::run(&context, args).await,
         Command::Cancel(args) => modify::cancel(&context, args).await,

@@ -24,10 +24,12 @@ pub mod pool;
 pub mod priority;
 pub mod queues;
 pub mod rerun;
+pub mod results;
 #[cfg(feature = "server")]
 pub mod runners;
 pub mod schedule;
 pub mod show;
+pub mod signal;
 pub mod stats;
 pub mod status;
 pub mod submit;

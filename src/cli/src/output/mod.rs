@@ -15,6 +15,7 @@ pub mod humanize;
 pub mod summary;
 mod terminal_state;
 pub mod vocabulary;
+pub mod waits;
 
 use std::{
     fmt,

@@ -37,10 +37,16 @@ pub fn describe_failure(fail_reason: Option<&str>, exit_code: Option<i64>, signa
         (Some("dependency"), ..) => "dependency not met",
         (Some("preceding_op"), ..) => "earlier op failed",
         (Some("resources_impossible"), ..) => "too large",
+        (Some("result_too_large"), ..) => "result too large",
         // Workers can report custom reasons.
         (Some(other), ..) => other,
     };
     text.to_owned()
+}
+
+/// Describes a failure of which only the reason and the error are known. Prefers the error, which is more specific.
+pub fn describe_error(fail_reason: Option<&str>, error: Option<&str>) -> Option<String> {
+    error.map(str::to_owned).or_else(|| Some(describe_failure(Some(fail_reason?), None, None)))
 }
 
 /// Returns how many jobs in `queue` have one of the API `statuses`.

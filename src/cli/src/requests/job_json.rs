@@ -6,6 +6,7 @@ use raftq_api::{
 };
 
 use super::{decoded::Decoded, legacy::sentences};
+use crate::output::waits;
 
 const SIGKILL: i32 = 9;
 
@@ -71,6 +72,14 @@ impl JobJson {
         match self.wait_reasons.is_empty() {
             true => self.wait_reason(),
             false => self.wait_reasons.iter().map(|reason| reason.message.as_str()).collect(),
+        }
+    }
+
+    /// Like [`Self::wait_messages`], with the deadlines of steps.
+    pub fn timed_wait_messages(&self, format_time: impl Fn(u64) -> String) -> Vec<String> {
+        match self.wait_reasons.is_empty() {
+            true => self.held_by.clone(),
+            false => self.wait_reasons.iter().map(|reason| waits::describe(reason, &format_time)).collect(),
         }
     }
 

@@ -10,6 +10,7 @@ use crate::{
         format::{RenderContext, Style, pluralize, sanitize_line},
         humanize,
         vocabulary::state_name,
+        waits,
     },
     parse::units::{self, IdRange},
     requests::{decoded::Decoded, job_json},
@@ -68,8 +69,12 @@ async fn explain(context: &CliContext, id: u64, prefix: &str) -> Result<(), CliE
 fn print_piped(context: &CliContext, response: &WhyResponse, prefix: &str) -> Result<(), CliError> {
     // The due time belongs to the first reason, which is what the job waits for.
     let mut due = response.ready_at.map(|at| format!("; due {}", units::format_time(at)));
+    // A suspended job has one line for each wait reason.
+    let mut deadlines = response.wait_reasons.iter().map(|reason| waits::deadline(&reason.cause));
     for reason in &response.why {
-        context.output.line(&format!("{prefix}{}: {reason}{}", response.status, due.take().unwrap_or_default()))?;
+        let deadline = deadlines.next().flatten().map(|(event, at)| format!("; {event} {}", units::format_time(at)));
+        let time = due.take().or(deadline).unwrap_or_default();
+        context.output.line(&format!("{prefix}{}: {reason}{time}", response.status))?;
     }
     Ok(())
 }
@@ -115,8 +120,9 @@ fn render(subject: &str, response: &WhyResponse, state: &str, render_context: Re
     let state = Style::for_status(state).paint(&sanitize_line(state), render_context.color);
     // Older nodes send only `why`.
     let reasons = if response.explanation.is_empty() { &response.why } else { &response.explanation };
-    let start = describe_start(response, render_context);
-    let lines: String = reasons.iter().chain(&start).map(|line| format!("  {}\n", sanitize_line(line))).collect();
+    let mut times: Vec<String> = describe_start(response, render_context).into_iter().collect();
+    times.extend(response.wait_reasons.iter().filter_map(|reason| describe_deadline(&reason.cause, render_context)));
+    let lines: String = reasons.iter().chain(&times).map(|line| format!("  {}\n", sanitize_line(line))).collect();
     format!("{subject} {} {verb}{state}\n{lines}", response.id)
 }
 
@@ -132,6 +138,11 @@ fn describe_start(response: &WhyResponse, render_context: RenderContext) -> Opti
         _ => ("the limit allows the next start", limited_until?),
     };
     Some(format!("{event} at {}", humanize::timestamp(at, render_context.now)))
+}
+
+fn describe_deadline(cause: &WaitCause, render_context: RenderContext) -> Option<String> {
+    let (step, (event, at)) = waits::step_of(cause).zip(waits::deadline(cause))?;
+    Some(format!("step {step} {event} at {}", humanize::timestamp(at, render_context.now)))
 }
 
 #[cfg(test)]

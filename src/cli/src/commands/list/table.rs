@@ -175,7 +175,8 @@ pub fn render_table(jobs: &[JobJson], layout: &Layout, render_context: RenderCon
 /// Returns the standard columns. The name, memory and details appear only if a job has them.
 fn standard_columns(jobs: &[JobJson], render_context: RenderContext) -> Vec<Column> {
     let text = |text: Option<String>| Cell::from(text.unwrap_or_default());
-    let details = Column::new("DETAILS", ColumnWidth::Fill, jobs, |job| text(details(job))).if_nonempty();
+    let details =
+        Column::new("DETAILS", ColumnWidth::Fill, jobs, |job| text(details(job, render_context.now))).if_nonempty();
     // The details matter more than the measurements, which are omitted first on a narrow terminal.
     let width = render_context.width.saturating_sub(if details.is_some() { DETAILS_WIDTH } else { 0 });
     let (is_wide, has_time) = (width >= WIDE_LAYOUT_WIDTH, width >= TIME_LAYOUT_WIDTH);
@@ -221,7 +222,7 @@ fn status_cell(job: &JobJson) -> Cell {
 }
 
 /// Returns why a job failed or waits, or where it runs.
-fn details(job: &JobJson) -> Option<String> {
+fn details(job: &JobJson, now: u64) -> Option<String> {
     match state_of(job) {
         "failed" => {
             let attempt = job.last_attempt()?;
@@ -236,7 +237,7 @@ fn details(job: &JobJson) -> Option<String> {
             let canceling = (job.status == JobStatus::Canceling).then(|| "being canceled".to_owned());
             Some([canceling, percent, worker].into_iter().flatten().collect::<Vec<_>>().join(" "))
         }
-        state => job.wait_messages().into_iter().find(|message| *message != state).map(str::to_owned),
+        state => job.timed_wait_messages(|at| relative_time(at, now)).into_iter().find(|message| message != state),
     }
 }
 

@@ -1,11 +1,12 @@
 //! `raftq show`: shows all fields of one or more jobs.
 
 mod piped;
+mod steps;
 mod view;
 
 use raftq_api::{
     Field, JobId, OpRecord,
-    endpoints::{ShowJob, ShowOutput},
+    endpoints::{ShowJob, ShowOutput, SummarizeSteps},
     spec::exec_args::format_command_line,
 };
 use serde_json::{Value, json};
@@ -76,16 +77,30 @@ pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
 
 async fn print_job(context: &CliContext, id: u64, is_later_job: bool, args: &ShowArgs) -> Result<(), CliError> {
     let job: &JobJson = &context.request(ShowJob(JobId(id))).send_decoded().await?;
+    let workflow = match job.step_count {
+        0 => None,
+        _ => Some(context.request(SummarizeSteps(JobId(id))).send_decoded().await?),
+    };
     if context.output.is_json() {
-        return Ok(context.output.json(&job.raw)?);
+        let mut document = job.raw.clone();
+        if let Some(workflow) = workflow {
+            document["workflow"] = workflow.raw;
+        }
+        return Ok(context.output.json(&document)?);
     }
     if is_later_job {
         context.output.line("")?;
     }
     let mode = if args.all { DetailMode::All } else { DetailMode::Brief };
-    match context.output.is_terminal() {
-        true => context.output.details(&view::describe(job, mode, context.output.render_context().now))?,
-        false => context.output.record(&piped::record(job, mode))?,
+    if !context.output.is_terminal() {
+        let mut record = piped::record(job, mode);
+        record.extend(workflow.iter().flat_map(|workflow| steps::record(workflow)));
+        return Ok(context.output.record(&record)?);
+    }
+    let render_context = context.output.render_context();
+    context.output.details(&view::describe(job, mode, render_context.now))?;
+    if let Some(workflow) = workflow {
+        context.output.raw(steps::render(id, &workflow, render_context).as_bytes())?;
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use crate::{
         format::{Style, progress_bar},
         humanize,
         vocabulary::{describe_failure, state_name},
+        waits,
     },
     parse::units,
     requests::job_json::{self, JobJson},
@@ -51,6 +52,7 @@ const DEDICATED_FIELDS: &[&str] = &[
     "buries",
     "kicks",
     "releases",
+    "step_count",
 ];
 const PROGRESS_BAR_WIDTH: usize = 20;
 
@@ -58,7 +60,7 @@ pub fn describe(job: &JobJson, mode: DetailMode, now: u64) -> Details {
     let mut details = Details::default();
     details.add("Job", job.id().to_string());
     details.add_optional("Name", job.name.as_ref());
-    add_state(&mut details, job);
+    add_state(&mut details, job, now);
     add_times(&mut details, job, now);
     match mode {
         DetailMode::All => add_fields(&mut details, &job.raw, |name, _| !DEDICATED_FIELDS.contains(&name)),
@@ -118,7 +120,7 @@ fn format_seconds(seconds: f64) -> String {
     humanize::duration((seconds * 1000.0).round() as u64)
 }
 
-fn add_state(details: &mut Details, job: &JobJson) {
+fn add_state(details: &mut Details, job: &JobJson, now: u64) {
     let (id, state) = (job.id(), state_of(job));
     let status = match (state, job.last_attempt()) {
         ("failed", Some(attempt)) => format!("failed: {}", attempt_outcome(attempt)),
@@ -127,7 +129,7 @@ fn add_state(details: &mut Details, job: &JobJson) {
     };
     details.add_styled("Status", status, Style::for_status(state));
     if matches!(state, "waiting" | "on hold") {
-        let messages = job.wait_messages().into_iter();
+        let messages = job.timed_wait_messages(|at| format!("at {}", humanize::timestamp(at, now))).into_iter();
         details.add("Reason", messages.filter(|message| *message != state).collect::<Vec<_>>().join("\n"));
     }
     for ReasonRecord { source, text, .. } in &job.reasons {
@@ -137,7 +139,10 @@ fn add_state(details: &mut Details, job: &JobJson) {
     let next_step = match state {
         "failed" => Some(format!("raftq logs {id}, then raftq retry {id}")),
         "on hold" if job_json::suspension(job) == Some(Suspension::OnHold) => Some(format!("raftq unhold {id}")),
-        "on hold" | "waiting" => Some(format!("raftq why {id}")),
+        "on hold" | "waiting" => {
+            let signal = job.wait_reasons.iter().find_map(|reason| waits::signal_command(id, &reason.cause));
+            Some(signal.unwrap_or_else(|| format!("raftq why {id}")))
+        }
         _ => None,
     };
     details.add_optional("Next step", next_step);

@@ -11,9 +11,11 @@ use raftq_api::{
     endpoints::{JobListQuery, WhyJob},
 };
 
+use super::suspended;
 use crate::{
     context::CliContext,
     error::CliError,
+    output::waits,
     requests::{
         job_json::{JobJson, buried_blockers},
         pagination::PAGE_MAX,
@@ -22,15 +24,20 @@ use crate::{
 
 /// The time between two checks. Users must have time to read the messages.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// The number of suspended jobs to explain in one check. Each takes a request.
+const SUSPENDED_CHECKED_MAX: usize = 5;
 
 /// The reasons that were printed.
 #[derive(Default)]
 pub struct BlockerReporter {
     reported: BTreeSet<String>,
+    /// The steps whose waits were printed. Many jobs can wait in the same step, and one example is enough.
+    reported_steps: BTreeSet<String>,
 }
 
 impl BlockerReporter {
-    /// Prints each reason why queued jobs are waiting, once per reason. Examines one page of jobs across all queues.
+    /// Prints each reason why queued or suspended jobs are waiting, once per reason. Examines one page of each status
+    /// across all queues.
     pub async fn report(&mut self, context: &CliContext) -> Result<(), CliError> {
         let query = JobListQuery {
             status: Some(JobStatus::Queued.to_string()),
@@ -40,6 +47,9 @@ impl BlockerReporter {
         };
         let page = context.read_job_page(&query).await?;
         self.report_for_jobs(context, &page.jobs).await;
+        let page =
+            context.read_job_page(&JobListQuery { status: Some(JobStatus::Blocked.to_string()), ..query }).await?;
+        self.report_suspended(context, &page.jobs).await;
         Ok(())
     }
 
@@ -50,6 +60,25 @@ impl BlockerReporter {
         for (reason, sentence) in wait_reason_messages(jobs).into_iter().chain(failed) {
             if self.reported.insert(reason) {
                 context.output.note(&sentence);
+            }
+        }
+        self.report_suspended(context, jobs).await;
+    }
+
+    async fn report_suspended(&mut self, context: &CliContext, jobs: &[JobJson]) {
+        let mut examples = BTreeMap::new();
+        for job in jobs {
+            let step = job.wait_reasons.first().and_then(|reason| waits::step_of(&reason.cause));
+            if let Some(step) = step.filter(|step| !self.reported_steps.contains(*step)) {
+                examples.entry(step).or_insert(job.id());
+            }
+        }
+        for (step, id) in examples.into_iter().take(SUSPENDED_CHECKED_MAX) {
+            // Ignore errors, because the job may have been deleted.
+            let why = context.between_polls().request(WhyJob(JobId(id))).send().await.unwrap_or_default();
+            for note in suspended::describe(&why) {
+                context.output.note(&note);
+                self.reported_steps.insert(step.to_owned());
             }
         }
     }

@@ -9,6 +9,7 @@ mod child_jobs;
 pub mod ctrl_c;
 mod group;
 mod outcome;
+mod suspended;
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -309,7 +310,7 @@ impl BlockerLookup {
             self.status = job.status.clone();
         }
         match (&self.status, changed) {
-            (JobStatus::Blocked, _) => self.warn_of_buried(context, id).await,
+            (JobStatus::Blocked, _) => self.warn_of_blockers(context, id, changed).await,
             // Most queued jobs run soon. So the reason is printed only if the job has not changed during a whole poll.
             (JobStatus::Queued, None) => self.warn_of_reasons(context, id).await,
             (JobStatus::Delayed, None) => self.report_retry_time(context, id).await,
@@ -318,11 +319,20 @@ impl BlockerLookup {
     }
 
     /// Checks the blockers each time, because the job itself does not change when one of them is buried.
-    async fn warn_of_buried(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
+    async fn warn_of_blockers(
+        &mut self,
+        context: &CliContext,
+        id: u64,
+        changed: Option<&JobJson>,
+    ) -> Result<(), CliError> {
         // This response also lists blockers within a group.
         let why = context.between_polls().request(WhyJob(JobId(id))).send().await?;
         buried_blockers(&why.blocked_by)
             .for_each(|blocker| self.print_once(context, buried_blocker_message(id, blocker)));
+        // Most suspensions are brief, so report only those that last for a whole poll.
+        if changed.is_none() {
+            suspended::describe(&why).into_iter().for_each(|note| self.print_once(context, note));
+        }
         Ok(())
     }
 

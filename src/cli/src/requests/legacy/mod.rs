@@ -10,7 +10,7 @@ pub mod rerun;
 pub mod sentences;
 pub mod unique_key;
 
-use raftq_api::endpoints::ShowCluster;
+use raftq_api::{ErrorBody, endpoints::ShowCluster};
 use raftq_types::feature_level::{FeatureLevel, Rules};
 
 use crate::{context::CliContext, error::CliError};
@@ -31,6 +31,17 @@ pub async fn cluster_rules(context: &CliContext) -> Result<&'static Rules, CliEr
 pub fn rejects_field(failure: &CliError, name: &str) -> bool {
     let field = failure.rejection().and_then(|error| error.details.get("field"));
     field.is_some_and(|field| field == name)
+}
+
+/// Explains the response of a node that lacks a workflow route. The error for a missing job has an `id`.
+pub fn explain_missing_route(failure: CliError, action: &str) -> CliError {
+    match failure.rejection() {
+        Some(error) if error.code == "not_found" && !error.details.contains_key("id") => {
+            let message = format!("cannot {action}: the node runs an earlier version of raftq; upgrade the cluster");
+            CliError::Rejected(ErrorBody { message, ..error.clone() })
+        }
+        _ => failure,
+    }
 }
 
 /// Rewrites the `fields` parameter for a released node. Returns `None` if nothing would change.

@@ -1,0 +1,125 @@
+//! The steps and children of a workflow in `raftq show`.
+
+use raftq_api::{ChildSummary, GroupCountsView, JobStatus, StepStatus, StepSummary, StepType, WorkflowSummary};
+use serde_json::json;
+
+use crate::output::{
+    self,
+    format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns},
+    humanize,
+    vocabulary::{describe_error, state_name},
+};
+
+const COLUMNS: [(&str, ColumnWidth); 5] = [
+    ("STEP", ColumnWidth::Fill),
+    ("TYPE", ColumnWidth::Content),
+    ("STATUS", ColumnWidth::Content),
+    ("TIME", ColumnWidth::Content),
+    ("RESULT", ColumnWidth::Fill),
+];
+
+/// Renders one row for each step, followed by the step's children.
+pub fn render(id: u64, workflow: &WorkflowSummary, context: RenderContext) -> String {
+    let has_several_ops = workflow.steps.iter().any(|step| step.op > 0);
+    let mut rows = Vec::new();
+    for step in &workflow.steps {
+        let name = if has_several_ops { format!("op {}: {}", step.op, step.name) } else { step.name.clone() };
+        rows.push(step_row(name, step, context.now));
+        rows.extend(step.children.iter().map(child_row));
+        if let unlisted @ 1.. = count_unlisted(step) {
+            rows.push(vec![Cell::new(format!("  {unlisted} more"), Style::Dim)]);
+        }
+    }
+    let mut text = format!("\n{}", render_columns(&COLUMNS, &rows, context));
+    if workflow.omitted > 0 {
+        text += &format!("{} not shown.\n", pluralize(workflow.omitted.into(), "earlier step"));
+    }
+    if workflow.steps.iter().any(|step| count_unlisted(step) > 0) {
+        text += &format!("To list all children, run `raftq list --filter 'parent = {id}'`.\n");
+    }
+    text
+}
+
+/// Returns the fields for a pipe, which use the API's names: `step resize: children, error, 12 ms, 1 failed`.
+pub fn record(workflow: &WorkflowSummary) -> Vec<(&'static str, String)> {
+    let name = |value| output::format_cell("", &value);
+    let line = |subject: String, parts: Vec<Option<String>>| {
+        format!("{subject}: {}", parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
+    };
+    let mut record = Vec::new();
+    record.extend((workflow.omitted > 0).then(|| ("steps_omitted", workflow.omitted.to_string())));
+    for step in &workflow.steps {
+        let time = step.ended_at.map(|end| humanize::duration(end.0.saturating_sub(step.started_at.0)));
+        let parts = vec![Some(name(json!(step.step_type))), Some(name(json!(step.status))), time, step_outcome(step)];
+        record.push(("step", line(step.name.clone(), parts)));
+        for child in &step.children {
+            let parts =
+                vec![Some(name(json!(child.status))), child.run_ms.map(humanize::duration), child_outcome(child)];
+            record.push(("child", line(child.id.to_string(), parts)));
+        }
+        record
+            .extend(Some(count_unlisted(step)).filter(|count| *count > 0).map(|n| ("children_omitted", n.to_string())));
+    }
+    record
+}
+
+fn step_row(name: String, step: &StepSummary, now: u64) -> Vec<Cell> {
+    let (state, style) = match step.status {
+        StepStatus::Success => ("succeeded", Style::Good),
+        StepStatus::Error => ("failed", Style::Bad),
+        StepStatus::Timeout => ("timed out", Style::Bad),
+        StepStatus::Canceled => ("canceled", Style::Dim),
+        StepStatus::Reopened => ("retrying", Style::Plain),
+        _ => ("waiting", Style::Plain),
+    };
+    let ms = step.ended_at.map_or(now, |end| end.0).saturating_sub(step.started_at.0);
+    let event = if step.step_type == StepType::Sleep { "ends" } else { "times out" };
+    let deadline = step.until.map(|at| format!("{event} {}", relative_time(at.0, now)));
+    vec![
+        name.into(),
+        output::format_cell("", &json!(step.step_type)).into(),
+        Cell::new(state, style),
+        humanize::duration(ms).into(),
+        deadline.or_else(|| step_outcome(step)).unwrap_or_default().into(),
+    ]
+}
+
+fn child_row(child: &ChildSummary) -> Vec<Cell> {
+    let state = child.status.as_ref().map_or("unknown", |status| state_name(status, child.suspended));
+    vec![
+        format!("  {} {}", child.id, child.name.as_deref().unwrap_or_default()).into(),
+        Cell::new("job", Style::Dim),
+        Cell::new(state, Style::for_status(state)),
+        child.run_ms.map(humanize::duration).unwrap_or_default().into(),
+        child_outcome(child).unwrap_or_default().into(),
+    ]
+}
+
+fn step_outcome(step: &StepSummary) -> Option<String> {
+    let Some(counts) = &step.counts else { return step.error.clone().or_else(|| step.result_preview.clone()) };
+    let counts = by_state(counts).into_iter().filter(|(count, _)| *count > 0);
+    Some(counts.map(|(count, state)| format!("{count} {state}")).collect::<Vec<_>>().join(", "))
+}
+
+fn child_outcome(child: &ChildSummary) -> Option<String> {
+    match child.status {
+        Some(JobStatus::Success) => child.result_preview.clone(),
+        _ => describe_error(child.fail_reason.as_deref(), child.error.as_deref()),
+    }
+}
+
+fn count_unlisted(step: &StepSummary) -> u64 {
+    let total: u64 = step.counts.iter().flat_map(by_state).map(|(count, _)| count).sum();
+    total.saturating_sub(step.children.len() as u64)
+}
+
+fn by_state(counts: &GroupCountsView) -> [(u64, &'static str); 6] {
+    [
+        (counts.failed, "failed"),
+        (counts.on_hold, "on hold"),
+        (counts.canceled, "canceled"),
+        (counts.running, "running"),
+        (counts.waiting, "waiting"),
+        (counts.succeeded, "succeeded"),
+    ]
+}

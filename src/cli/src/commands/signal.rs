@@ -1,0 +1,105 @@
+//! `raftq signal`: sends a signal to a workflow.
+
+use raftq_api::{Field, JobId, SignalRequest, WaitCause, endpoints::SendSignal, spec::exec_args::format_command_line};
+use raftq_types::job::{Status, is_command};
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::{
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    parse::{input, units},
+    requests::legacy,
+};
+
+#[derive(Debug, clap::Args)]
+pub struct SignalArgs {
+    /// Job ID
+    #[arg(value_name = "ID", value_parser = units::parse_job_id)]
+    id: u64,
+    /// Name of the signal that the job waits for
+    #[arg(value_name = "NAME", value_parser = units::parse_name)]
+    name: String,
+    /// The signal's value as JSON, or @FILE to read the JSON from a file [default: null]
+    #[arg(value_name = "VALUE", allow_negative_numbers = true)]
+    value: Option<String>,
+    /// Send this text as the value, instead of JSON
+    #[arg(long, value_name = "TEXT", conflicts_with = "value", allow_hyphen_values = true)]
+    text: Option<String>,
+    /// The job accepts only the first signal with this key, so the command is safe to repeat [default: a random key]
+    #[arg(long, value_name = "KEY", value_parser = units::parse_name)]
+    key: Option<String>,
+}
+
+pub async fn run(context: &CliContext, args: SignalArgs) -> CliResult {
+    let SignalArgs { id, name, value, text, key } = args;
+    let value = match text {
+        Some(text) => Some(to_raw_value(&text).expect("text is valid JSON")),
+        None => value.as_deref().map(parse_value).transpose().map_err(CliError::usage)?,
+    };
+    let key = key.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
+    let request = SignalRequest { name: name.as_str().into(), value, key: Some(key.as_str().into()) };
+    let response = context.request(SendSignal(JobId(id))).body(&request).send_decoded().await;
+    let response = response.map_err(|failure| legacy::explain_missing_route(failure, "send the signal"))?;
+    let status = response.job.status.0;
+    if context.output.is_json() {
+        context.output.json(&response.raw)?;
+    } else if context.output.is_terminal() {
+        context.output.line(&match response.changed {
+            true => format!("Sent signal {name} to job {id}."),
+            false => format!("Job {id} has already received a signal with the key {key}."),
+        })?;
+    } else {
+        let unchanged = if response.changed { "" } else { " (unchanged)" };
+        context.output.rows(&[], &[vec![id.to_string(), format!("{}{unchanged}", status.name())]])?;
+    }
+    if response.changed {
+        warn_if_unexpected(context, id, status).await;
+    }
+    Ok(ExitKind::Ok)
+}
+
+/// Text is not accepted in place of JSON, because `no` or a misspelled `false` would arrive as a truthy string.
+fn parse_value(value: &str) -> Result<Box<RawValue>, String> {
+    if let Some(path) = value.strip_prefix('@') {
+        let json = input::read_text(path)?;
+        return serde_json::from_str(&json).map_err(|error| format!("invalid JSON in {path}: {error}"));
+    }
+    serde_json::from_str(value).map_err(|error| match value.trim_start().starts_with(['{', '[', '"']) {
+        true => format!("invalid JSON value '{value}': {error}"),
+        false => format!(
+            "invalid value '{value}': expected JSON, such as true or 3; to send text, use --text {}",
+            format_command_line([value])
+        ),
+    })
+}
+
+/// Warns if the signal is probably a mistake, because the job stores any signal. `status` is the job's status after the
+/// signal. Ignores read errors, because the signal has been sent.
+async fn warn_if_unexpected(context: &CliContext, id: u64, status: Status) {
+    let Ok(job) = context.read_job(id, &[Field::Kind, Field::WaitReasons]).await else { return };
+    let awaited = job.wait_reasons.iter().filter_map(|reason| match &reason.cause {
+        WaitCause::Signal { signal, .. } => Some(signal.as_str()),
+        _ => None,
+    });
+    let awaited = awaited.collect::<Vec<_>>().join(" or ");
+    if is_command(&job.kind) {
+        context.output.note(&format!(
+            "job {id} runs a command, which cannot receive this signal; to stop it, use `raftq cancel --kill {id}`"
+        ));
+    } else if status == Status::Blocked && !awaited.is_empty() {
+        // A signal that ends a wait also resumes the job.
+        context.output.note(&format!("job {id} is waiting for signal {awaited}, and stores this signal for later"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parse_value_accepts_only_json_and_suggests_text() {
+        assert_eq!(parse_value(" 12345678901234567890123 ").unwrap().get(), "12345678901234567890123");
+        assert!(parse_value("not yet").unwrap_err().ends_with("use --text 'not yet'"));
+        assert!(parse_value("{a: 1}").unwrap_err().starts_with("invalid JSON value '{a: 1}': key must be a string"));
+    }
+}
