@@ -1,4 +1,4 @@
-// The panel that shows one job: its status, actions, dependencies, output and attempts.
+// The panel that shows one job: its status, actions, steps, dependencies, output and attempts.
 
 import { ask, number, plain, Refusal } from "./api.js";
 import { QueryCache } from "./cache.js";
@@ -18,11 +18,12 @@ import {
   explanation,
 } from "./job-sections.js";
 import { isFinished, isRunning, isWaiting, statusBadge } from "./job-status.js";
+import { fetchWorkflow, stepsSection } from "./job-steps.js";
 import { GPU, requestedAmount } from "./named-resources.js";
 import { bar, runsSince } from "./progress.js";
 import { render } from "./render.js";
 import { findRootCause, rootCauseCallout } from "./root-cause.js";
-import { currentRoute, href } from "./routes.js";
+import { currentRoute, href, jobHref } from "./routes.js";
 import { limitsOf, memoryTaken, runTime } from "./usage.js";
 import { fetchWorkerWarnings } from "./worker-status.js";
 
@@ -35,6 +36,8 @@ export class JobPanel {
   #output;
   /** @type {QueryCache<[import("./dependency-graph.js").Pipeline, import("./root-cause.js").RootCause | null]>} */
   #dependencies = new QueryCache();
+  /** @type {QueryCache<Workflow | null>} */
+  #workflow = new QueryCache();
   /** @type {number | null} The version of the job whose output is shown. */
   #outputVersion = null;
 
@@ -66,8 +69,9 @@ export class JobPanel {
       return;
     }
     const why = await fetchWhy(job);
-    const [[pipeline, rootCause], children, workerWarnings] = await Promise.all([
+    const [[pipeline, rootCause], workflow, children, workerWarnings] = await Promise.all([
       this.#dependencies.get(String(job.version), () => Promise.all([loadPipeline(job), findRootCause(job, why)])),
+      this.#workflow.get(String(job.version), () => fetchWorkflow(job)),
       fetchJobs(childIds(job).slice(0, MAX_CHILDREN), BRIEF_FIELDS),
       fetchWorkerWarnings([job]),
       (isRunning(job) || job.version !== this.#outputVersion) && this.#output.refresh(job),
@@ -83,6 +87,7 @@ export class JobPanel {
       workerWarning && h("div.callout.failed", {}, h("p", {}, workerWarning)),
       explanation(job, why),
       rootCause && rootCauseCallout(job, rootCause),
+      workflow && stepsSection(job, workflow),
       dependencyGraph(job.id, pipeline),
       commandSection(job),
     );
@@ -135,7 +140,8 @@ async function fetchWhy(job) {
  * @returns {Content[]}
  */
 function timeline(job, liveMemoryMb) {
-  const submitted = ["Submitted ", when(job.received_at)];
+  const parent = job.parent !== null && [" by ", h("a", { href: jobHref(job.parent) }, `job ${job.parent}`)];
+  const submitted = ["Submitted ", when(job.received_at), parent];
   if (isRunning(job)) {
     const limits = limitsOf([job.ops.find((op) => op.status === "running") ?? job.ops[0]]);
     const memory = memoryTaken(job, limits, liveMemoryMb);

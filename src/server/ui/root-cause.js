@@ -1,4 +1,4 @@
-// Follows a job's dependencies to the job that is ultimately responsible for its status.
+// Follows a job's dependencies and children to the job that is ultimately responsible for its status.
 
 import { button } from "./controls.js";
 import { dependenciesOf, DEPENDENCY_FIELDS, endedByDependency } from "./dependencies.js";
@@ -9,7 +9,7 @@ import { isFinished, statusOf } from "./job-status.js";
 import { failureSummary, jobLink, jobName } from "./job-text.js";
 import { describeWaitReason } from "./wait-reasons.js";
 
-const FIELDS = `${DEPENDENCY_FIELDS},kind,exit_code,error_line,signal,max_fails,wait_reasons`;
+const FIELDS = `${DEPENDENCY_FIELDS},kind,exit_code,error_line,signal,max_fails,wait_reasons,parent`;
 const MAX_JOBS = 2000;
 const MAX_NAMED_STEPS = 4;
 
@@ -49,7 +49,8 @@ export async function findRootCause(job, why) {
     known.filter(({ id }) => id === cause.id).map((root) => ({ ...root, wait_reasons: cause.wait_reasons })),
   );
   if (roots.length === 0) return null;
-  return { path: [roots[0]], isIndirect: !why.blocked_by.some(({ id }) => id === roots[0].id), roots };
+  const isDirect = roots[0].parent === job.id || why.blocked_by.some(({ id }) => id === roots[0].id);
+  return { path: [roots[0]], isIndirect: !isDirect, roots };
 }
 
 /**

@@ -14,7 +14,7 @@ export const FILTER_FIELDS =
   comment reasons submitted_by parent keep_output ops attempts retries_left lost exit_code fail_reason error_line run_ms
   peak_ram_mb worker received_at started_at run_started_at ended_at changed_at archived version log_serial log_dropped
   progress checkpoint blocked_by held_by ready_at tenant resources max_fails wait_reasons suspended failed_at replaced_by
-  lease_phase signal process_started`.split(/\s+/);
+  lease_phase signal process_started grace_s`.split(/\s+/);
 
 const QUALIFIER = new RegExp(`(?:^|\\s)(${QUALIFIERS.join("|")}):(?:"((?:[^"\\\\]|\\\\.)+)"|(\\S+))`, "g");
 const COMPARISON = /^\s*(?:not\b\s*|\(\s*)*([a-z]\w*)[\w.]*\s*(?:[=<>~]|!=|!~|in\s*\()/i;

@@ -42,6 +42,9 @@ declare global {
   type WorkerList = Schema.WorkerList;
   type Resources = Schema.Free;
   type StatsHistory = Schema.History;
+  type Workflow = Schema.WorkflowSummary;
+  type Step = Schema.StepSummary;
+  type StepChild = Schema.ChildSummary;
   type Suspension = Schema.Suspension;
   type WaitReason = Schema.WaitReason;
   type Why = Required<Schema.Why>;

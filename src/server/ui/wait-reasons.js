@@ -33,6 +33,10 @@ export function describeWaitReason(reason, job) {
         : "on hold until you unhold it";
     case "rate_limited":
       return reason.until ? [`${reason.message}; the next job can start `, coming(reason.until)] : reason.message;
+    case "sleep":
+      return reason.until ? [`${reason.message}; ends `, coming(reason.until)] : reason.message;
+    case "signal":
+      return reason.until ? [`${reason.message}; times out `, coming(reason.until)] : reason.message;
     default:
       return reason.message;
   }

@@ -63,6 +63,7 @@ static FILES: &[StaticAsset] = files! {
     "job-row.js" JAVASCRIPT;
     "job-sections.js" JAVASCRIPT;
     "job-status.js" JAVASCRIPT;
+    "job-steps.js" JAVASCRIPT;
     "job-table.js" JAVASCRIPT;
     "job-text.js" JAVASCRIPT;
     "jobs-view.js" JAVASCRIPT;
