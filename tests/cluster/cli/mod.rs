@@ -15,3 +15,4 @@ mod logs;
 mod retry_and_cancel;
 mod submit_options;
 mod terminal_views;
+mod workflows;

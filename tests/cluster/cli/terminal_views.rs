@@ -19,7 +19,7 @@ fn on_terminal(cluster: &Cluster, arguments: &str) -> String {
 }
 
 #[track_caller]
-fn assert_view(cluster: &Cluster, arguments: &str, fragments: &[&str]) {
+pub fn assert_view(cluster: &Cluster, arguments: &str, fragments: &[&str]) {
     let view = on_terminal(cluster, arguments);
     for fragment in fragments {
         assert!(view.contains(fragment), "`raftq {arguments}` lacks `{fragment}`:\n{view}");
@@ -28,7 +28,7 @@ fn assert_view(cluster: &Cluster, arguments: &str, fragments: &[&str]) {
 }
 
 #[track_caller]
-fn piped(cluster: &Cluster, arguments: &str) -> String {
+pub fn piped(cluster: &Cluster, arguments: &str) -> String {
     let output = typed(cluster, &format!("raftq {arguments}"));
     assert_eq!(output.code, 0, "{arguments}: {}", output.stderr);
     output.stdout

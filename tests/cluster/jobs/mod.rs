@@ -19,3 +19,4 @@ mod rust_workflows;
 pub mod schedules;
 mod stops;
 mod submission;
+pub mod workflows;

@@ -1,0 +1,219 @@
+//! Tests of the workflow routes: paging, failover, permissions and feature levels.
+
+use serde_json::{Value, json};
+
+use crate::{
+    cli::exit_codes::typed,
+    harness::{Answer, Call, Cluster, Held, SETTLE, World, eventually, scenario},
+    security::tokens::administrator_by,
+};
+
+/// Claims and starts a job as a worker that supports steps.
+#[track_caller]
+pub fn take(world: &World) -> Held {
+    world.claim_with(json!({"start": true, "steps": true})).pop().expect("a job is ready")
+}
+
+#[track_caller]
+pub fn suspend(world: &World, held: &Held, steps: &Value) {
+    world.lease_ok(held.item("suspend", json!({"steps": steps})));
+}
+
+fn items(page: &Value, list: &str) -> Vec<Value> {
+    page[list].as_array().unwrap_or_else(|| panic!("no {list} in {page}")).clone()
+}
+
+#[test]
+fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
+    let cluster = Cluster::of_one();
+    let (parents, children) = (World::new(&cluster, "parents"), World::new(&cluster, "children"));
+    let parent = parents.submit(&parents.task(1));
+    let jobs = vec![children.task(1); 10_000];
+    suspend(&parents, &take(&parents), &json!([{"name": "all", "type": "children", "jobs": jobs}]));
+    let last = parent + 10_000;
+    for _ in 0..10 {
+        let finish = |held: &Held| match held.job == last {
+            true => held.item("finish", json!({"outcome": "failure", "fail_reason": "exception"})),
+            false => held.item("finish", json!({"outcome": "success", "result": held.job})),
+        };
+        let calls: Vec<Value> = children.claim_with(json!({"start": true, "max": 1000})).iter().map(finish).collect();
+        children.post("/v1/leases", &json!({"items": calls})).ok();
+    }
+
+    let held = take(&parents);
+    let mut pages = vec![held.raw["job"]["steps"].clone()];
+    while let Some(after) = pages.last().and_then(|page| page["next"].as_str()) {
+        let path = format!("/v1/jobs/{parent}/replay?lease={}&after={after}", held.lease);
+        pages.push(parents.get(&path).ok());
+    }
+    assert!((2..=20).contains(&pages.len()), "{} pages", pages.len());
+    let results = pages.iter().flat_map(|page| items(page, "children")).map(|child| child["result"].as_u64());
+    assert!(results.eq((parent + 1..last).map(Some).chain([None])), "the results are incomplete or out of order");
+
+    let step = &parents.get(&format!("/v1/jobs/{parent}/steps/summary")).ok()["steps"][0];
+    assert_eq!((&step["counts"]["failed"], &step["counts"]["succeeded"]), (&json!(1), &json!(9999)));
+    assert_eq!((items(step, "children").len(), &step["children"][0]["id"]), (20, &json!(last)));
+}
+
+#[test]
+fn promise_13_steps_and_waits_survive_a_leader_kill() {
+    scenario(|world| {
+        let parent = world.submit(&world.task(1));
+        let held = take(world);
+        world.lease_ok(held.item("record", json!({"steps": [{"name": "pay", "type": "run", "result": 1}]})));
+        let waits = json!([
+            {"name": "pay", "type": "run", "result": 2},
+            {"name": "ship", "type": "children", "jobs": [world.task(1)]},
+            {"name": "approval", "type": "signal"},
+        ]);
+        suspend(world, &held, &waits);
+        // The leader is killed about here.
+        suspend(world, &held, &waits);
+        assert_eq!(world.status(parent), "blocked");
+        world.succeed(&world.take(), json!("shipped"));
+        assert!(world.claim().is_none(), "the child was submitted once, and this worker cannot replay steps");
+        world.post(&format!("/v1/jobs/{parent}/signals"), &json!({"name": "approval", "value": true})).ok();
+        let replay = &take(world).raw["job"]["steps"];
+        let results = [&replay["steps"][0], &replay["children"][0], &replay["steps"][2]].map(|entry| &entry["result"]);
+        assert_eq!(results, [&json!(1), &json!("shipped"), &json!(true)], "{replay}");
+    });
+}
+
+#[test]
+fn promise_05_drain_accepts_only_the_children_of_steps() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    let parent = world.submit(&world.task(1));
+    assert_eq!(typed(&cluster, "raftq drain on").code, 0);
+    suspend(&world, &take(&world), &json!([{"name": "ship", "type": "children", "jobs": [world.task(1)]}]));
+    world.post("/v1/jobs", &world.task(1)).refused(503, "drained");
+    world.succeed(&world.take(), json!(1));
+    assert_eq!(take(&world).job, parent);
+}
+
+/// A user of a cluster that requires tokens.
+struct User<'a> {
+    cluster: &'a Cluster,
+    secret: String,
+}
+
+impl<'a> User<'a> {
+    /// Creates a token, and saves it in the file `name`.
+    fn create(cluster: &'a Cluster, name: &str, flags: &str) -> Self {
+        let created = typed(cluster, &format!("raftq --token-file ops token create {name} {flags} | tee {name}"));
+        assert_eq!(created.code, 0, "{}", created.stderr);
+        Self { cluster, secret: created.stdout.trim().to_owned() }
+    }
+
+    fn call(&self, call: Call) -> Answer {
+        self.cluster.client().call(call.header("authorization", format!("Bearer {}", self.secret)))
+    }
+
+    #[track_caller]
+    fn submit(&self, spec: &Value) -> u64 {
+        let response = self.call(Call::post("/v1/jobs", spec)).ok();
+        response["results"][0]["id"].as_u64().unwrap_or_else(|| panic!("rejected: {response}"))
+    }
+
+    #[track_caller]
+    fn take(&self, id: u64) -> Held {
+        let claim = json!({"worker": {"id": "tester"}, "ids": [id], "start": true, "steps": true});
+        Held::read(&self.call(Call::post("/v1/claim", &claim)).ok()["jobs"][0])
+    }
+
+    #[track_caller]
+    fn lease(&self, item: &Value) -> Value {
+        self.call(Call::post("/v1/leases", &json!({"items": [item]}))).ok()["results"][0].clone()
+    }
+}
+
+fn start_with_tokens() -> Cluster {
+    let cluster = Cluster::of_one();
+    administrator_by(&cluster, cluster.node(1));
+    let required = typed(&cluster, "raftq --token-file ops auth require --same-user");
+    assert_eq!(required.code, 0, "{}", required.stderr);
+    cluster
+}
+
+#[test]
+fn read_by_lease_requires_own_lease_and_shows_only_jobs_of_submitter() {
+    let cluster = start_with_tokens();
+    let [ann, bob] = ["ann", "bob"].map(|name| User::create(&cluster, name, "--role submit"));
+    let [worker, other] = ["worker", "other"].map(|name| User::create(&cluster, name, "--role work"));
+    let members = [(&ann, "mine"), (&bob, "secret")].map(|(user, result)| {
+        let id = user.submit(&json!({"kind": "task", "groups": ["shared"]}));
+        let finish = worker.take(id).item("finish", json!({"outcome": "success", "result": result}));
+        assert_eq!(worker.lease(&finish)["ok"], true);
+        id
+    });
+    let id = ann.submit(&json!({"kind": "task", "depends": [["group:shared", []]]}));
+    let lease = worker.take(id).lease;
+
+    for route in ["replay", "inputs"] {
+        let read = |user: &User, lease: u64| user.call(Call::get(&format!("/v1/jobs/{id}/{route}?lease={lease}")));
+        read(&worker, lease).ok();
+        read(&worker, lease + 1).refused(409, "stale_lease");
+        read(&other, lease).refused(409, "stale_lease");
+        read(&ann, lease).refused(403, "forbidden");
+    }
+    for route in ["steps", "steps/summary", "dependencies"] {
+        let read = |user: &User| user.call(Call::get(&format!("/v1/jobs/{id}/{route}")));
+        read(&ann).ok();
+        read(&bob).refused(404, "not_found");
+        read(&worker).refused(403, "forbidden");
+    }
+    // A command can use the token of its submitter or of its worker.
+    for (token, arguments) in [("worker", ""), ("ann", ""), ("ann", "-g shared")] {
+        let line = format!("RAFTQ_JOB_ID={id} RAFTQ_LEASE={lease} raftq --token-file {token} results {arguments}");
+        let output = typed(&cluster, &line);
+        let result: Value =
+            serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{line}: {}", output.stdout));
+        assert_eq!((output.code, &result["id"], &result["result"]), (0, &json!(members[0]), &json!("mine")), "{line}");
+    }
+}
+
+#[test]
+fn workflow_of_another_user_rejects_signals_and_hides_jobs() {
+    let cluster = start_with_tokens();
+    let [ann, bob] = ["ann", "bob"].map(|name| User::create(&cluster, name, "--role submit"));
+    let reader = User::create(&cluster, "reader", "--role read --queue default");
+    let worker = User::create(&cluster, "worker", "--role work");
+    bob.submit(&json!({"kind": "task", "unique": "taken"}));
+    let id = ann.submit(&json!({"kind": "task"}));
+    let held = worker.take(id);
+    let wait_for = |job: Value| {
+        worker.lease(&held.item("suspend", json!({"steps": [{"name": "all", "type": "children", "jobs": [job]}]})))
+    };
+    assert_eq!(wait_for(json!({"kind": "task", "unique": "taken"}))["error"]["code"], "conflict");
+    assert_eq!(wait_for(json!({"kind": "task", "queue": "private", "name": "secret"}))["ok"], true);
+
+    let read = |user: &User, route: &str| user.call(Call::get(&format!("/v1/jobs/{id}/{route}"))).ok();
+    let child = |user: &User| read(user, "steps/summary")["steps"][0]["children"][0].clone();
+    assert_eq!((&child(&ann)["name"], &child(&ann)["status"]), (&json!("secret"), &json!("queued")));
+    assert_eq!((&child(&reader)["name"], &child(&reader)["status"]), (&Value::Null, &Value::Null));
+    assert_eq!([&ann, &reader].map(|user| items(&read(user, "why"), "root_causes").len()), [1, 0]);
+
+    let signal = |user: &User| user.call(Call::post(&format!("/v1/jobs/{id}/signals"), &json!({"name": "go"})));
+    signal(&bob).refused(404, "not_found");
+    signal(&reader).refused(403, "forbidden");
+    signal(&worker).refused(403, "forbidden");
+    assert_eq!(signal(&ann).ok()["changed"], true);
+}
+
+#[test]
+fn workflow_requests_below_level_12_are_rejected() {
+    let cluster = Cluster::builder().nodes(1).lay_out();
+    cluster.node(1).start_with(&["--init-if-new", "--feature-level-max", "11"]);
+    cluster.settle();
+    eventually("level 11 is active", SETTLE, || (cluster.status(cluster.node(1))["feature_level"] == 11).then_some(()));
+    let world = World::new(&cluster, "q");
+    assert_eq!(world.post("/v1/claim", &world.claim_body(json!({}))).ok()["capabilities"]["steps"], false);
+    let id = world.submit(&world.task(1));
+    let record = world.take().item("record", json!({"steps": [{"name": "pay", "type": "run"}]}));
+    for (path, body) in [
+        ("/v1/leases".to_owned(), json!({"items": [record]})),
+        (format!("/v1/jobs/{id}/signals"), json!({"name": "go"})),
+    ] {
+        world.post(&path, &body).refused(429, "busy");
+    }
+}
