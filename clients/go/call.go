@@ -30,6 +30,8 @@ type request struct {
 	body   []byte
 	// key is the caller's idempotency key. If key is empty, a write gets a generated key.
 	key string
+	// parentJob is the ID of the running job that sends a submission, if any.
+	parentJob string
 	// longPoll is how long the server can hold the request.
 	longPoll time.Duration
 	// persistent marks background work, which also outlasts errors that an operator has to fix.

@@ -126,7 +126,7 @@ func runHandler(ctx context.Context, handler HandlerFunc, task *RawTask, outcome
 		}
 		outcomes <- outcome
 	}()
-	result, err := handler(ctx, task)
+	result, err := handler(context.WithValue(ctx, runningJobKey{}, task), task)
 	outcome = handlerOutcome(ctx, result, err)
 }
 

@@ -108,3 +108,20 @@ func TestWait_EveryConnectionIsBusy_StillServesANewJob(t *testing.T) {
 		assertIs(t, receive(t, wait), context.Canceled)
 	}
 }
+
+func TestSubmit_MemberFromHandler_NamesTheRunningJob(t *testing.T) {
+	parents := make(chan string, 2)
+	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+		if r.Method == http.MethodPost && r.URL.Path == "/v1/jobs" {
+			parents <- r.Header.Get("Raftq-Parent-Job")
+		}
+		return nil
+	})
+	parent := e.submit("parent", raftq.Group("g"))
+	assertEqual(t, receive(t, parents), "")
+	e.work(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		_, err := e.client.Submit(ctx, raftq.Spec{Kind: "other", Queue: "other", Groups: []string{"g"}})
+		return "", err
+	})
+	assertEqual(t, receive(t, parents), fmt.Sprint(parent.ID))
+}

@@ -5,7 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"os"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -90,6 +92,9 @@ func (c *Client) sendMerged(ctx context.Context, batch *Batch) ([]SubmitResult, 
 	if len(batch.Jobs) != 1 || batch.Atomic || batch.Once || batch.IdempotencyKey != "" || !batch.Jobs[0].isMergeable() {
 		return c.sendBatch(ctx, batch)
 	}
+	if len(batch.Jobs[0].Groups) > 0 && runningJob(ctx) != "" {
+		return c.sendBatch(ctx, batch)
+	}
 	body, err := encodeSpec(batch.Jobs[0])
 	if err != nil {
 		return nil, err
@@ -101,6 +106,20 @@ func (c *Client) sendMerged(ctx context.Context, batch *Batch) ([]SubmitResult, 
 		return nil, err
 	}
 	return []SubmitResult{c.toSubmitResult(result)}, nil
+}
+
+type runningJobKey struct{}
+
+// runningJob returns the ID of the job whose handler or command is submitting, or "". The callbacks of that job's batch
+// also wait for the new members.
+func runningJob(ctx context.Context) string {
+	if task, found := ctx.Value(runningJobKey{}).(*RawTask); found {
+		return strconv.FormatInt(task.JobID, 10)
+	}
+	if id, err := strconv.ParseUint(os.Getenv("RAFTQ_JOB_ID"), 10, 64); err == nil {
+		return strconv.FormatUint(id, 10)
+	}
+	return ""
 }
 
 func prepareMergedSubmission(items []*batchItem) (request, func(*batchResponse)) {
@@ -118,7 +137,9 @@ func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, e
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout)
 	defer cancel()
-	call := c.transport.newCall(request{method: http.MethodPost, path: "/v1/jobs", body: body, key: batch.IdempotencyKey})
+	call := c.transport.newCall(request{
+		method: http.MethodPost, path: "/v1/jobs", body: body, key: batch.IdempotencyKey, parentJob: runningJob(ctx),
+	})
 	defer call.close()
 	response, err := call.runBatch(ctx, len(batch.Jobs))
 	if err != nil {

@@ -151,6 +151,9 @@ func (c *call) setHeaders(header http.Header, to route, limit time.Duration) {
 	if c.body != nil {
 		header.Set("Content-Type", "application/json")
 	}
+	if c.parentJob != "" {
+		header.Set("Raftq-Parent-Job", c.parentJob)
+	}
 	if c.key != "" {
 		header.Set("Idempotency-Key", c.key)
 	}

@@ -120,3 +120,17 @@ def test_async_client_submits_and_awaits_groups(cluster: Cluster, queue: str) ->
             assert (await copy.wait(60)).status == "success"
 
     asyncio.run(main())
+
+
+def test_member_submitted_by_handler_is_awaited_by_callback(client: raftq.Client) -> None:
+    client.submit(queue="crawl", body="", groups=["crawl"])
+    callback = client.submit(queue="crawl-report", body="", depends=[["group:crawl", ["success"]]])
+    with client.worker("crawl", "body") as worker:
+
+        def handle(task: raftq.Task) -> None:
+            client.submit(queue="crawl-pages", body="", groups=["crawl"])
+            worker.stop()
+
+        worker.run(handle)
+    assert next(iter(client.groups("crawl"))).counts["succeeded"] == 1
+    assert client.request("GET", f"/v1/jobs/{callback.id}")["status"] == "blocked"

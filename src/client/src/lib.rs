@@ -51,6 +51,7 @@ pub mod raw;
 mod request;
 mod retry;
 mod retry_state;
+mod running_job;
 mod security;
 mod streaming;
 pub mod testing;

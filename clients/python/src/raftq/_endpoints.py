@@ -8,6 +8,7 @@ import uuid
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
+from ._running_job import parent_header
 from ._transport.request import Request, get, identity, segment, to_json, write
 from .errors import Aborted, ApiError
 from .spec import serialize_spec, times_to_ms
@@ -50,7 +51,8 @@ class BulkResult(NamedTuple):
 
 
 def submit(spec: Mapping[str, Any]) -> Request[Submitted]:
-    return write("POST", "/v1/jobs", serialize_spec(spec), lambda response: _submitted(response["results"][0]))
+    body = to_json(serialize_spec(spec))
+    return Request("POST", "/v1/jobs", body, lambda response: _submitted(response["results"][0]), 0, False, parent_header())
 
 
 def submit_encoded(jobs: list[bytes], key: str) -> Request[list[Submitted | ApiError]]:
@@ -73,7 +75,7 @@ def _batch(specs: Iterable[Mapping[str, Any]], atomic: bool, once: bool) -> Requ
     jobs = b",".join([to_json(serialize_spec(spec)) for spec in specs])
     # Omit `once` unless it is set, because older nodes reject the field.
     body = b'{"jobs":[%b],"atomic":%b%b}' % (jobs, to_json(atomic), b',"once":true' if once else b"")
-    return Request("POST", "/v1/jobs", body, _results, 0, False)
+    return Request("POST", "/v1/jobs", body, _results, 0, False, parent_header())
 
 
 def _results(response: Fields) -> list[Submitted | ApiError]:

@@ -4,6 +4,7 @@ import type { Api } from "../api.js";
 import { type JobRequest, parsePayload } from "../definition.js";
 import { Job } from "../job.js";
 import { runMiddleware } from "../middleware.js";
+import { runningJobId } from "../running-job.js";
 import { Call, resultsOf } from "../transport/call.js";
 import { errorFromWire, type SubmitResult, type Submitted } from "../wire.js";
 import { SubmitBatcher } from "./batcher.js";
@@ -47,8 +48,9 @@ export class Submitter {
     const { idempotencyKey } = settings;
     return this.#prepareOne({ operation: "submit", idempotencyKey }, request, async (draft) => {
       const spec = encodeDraft(draft);
+      const joinsBatch = Boolean(draft.groups?.length) && runningJobId() !== undefined;
       const [result] =
-        idempotencyKey === undefined && isMergeable(draft)
+        idempotencyKey === undefined && !joinsBatch && isMergeable(draft)
           ? [await this.#batcher.submit(spec, settings.signal)]
           : ((await this.#post(`{"jobs":[${spec}]}`, 1, settings)) as [SubmitResult]);
       if (!result.ok) throw errorFromWire(result.error);
@@ -141,7 +143,7 @@ export class Submitter {
   }
 
   async #post(body: string, count: number, { idempotencyKey, signal }: WriteSettings): Promise<SubmitResult[]> {
-    const call = new Call("POST", "/v1/jobs", { body, key: idempotencyKey });
+    const call = new Call("POST", "/v1/jobs", { body, key: idempotencyKey, parentJob: runningJobId() });
     return resultsOf(await this.api.dispatch(call, signal), count);
   }
 

@@ -13,6 +13,8 @@ export interface CallSettings {
   body?: string | undefined;
   /** The caller's own idempotency key. */
   key?: string | undefined;
+  /** The ID of the running job that sends a submission. */
+  parentJob?: number | undefined;
   /** How long the server can hold the request as a long poll. */
   waitMs?: number;
   /** Codes to retry in addition to the codes that every call retries. */

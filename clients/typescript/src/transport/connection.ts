@@ -109,11 +109,12 @@ export class Connection implements Transport {
     limitMs: number,
     signal: AbortSignal | undefined,
   ): Promise<HttpResponse | HttpFailure> {
-    const { body, waitMs = 0 } = call.settings;
+    const { body, parentJob, waitMs = 0 } = call.settings;
     const headers: OutgoingHttpHeaders = { "raftq-forward": route.forward ? "1" : "0", "raftq-timeout-ms": limitMs };
     const token = this.#token.current();
     if (token !== undefined) headers.authorization = `Bearer ${token}`;
     if (call.key !== undefined) headers["idempotency-key"] = call.key;
+    if (parentJob !== undefined) headers["raftq-parent-job"] = parentJob;
     if (body !== undefined) headers["content-type"] = "application/json";
 
     const { method, path } = call;

@@ -6,6 +6,7 @@ import { type JobDefinition, parsePayload } from "../definition.js";
 import { hasCode, RaftqError } from "../errors.js";
 import { encodeJson } from "../json.js";
 import { runMiddleware } from "../middleware.js";
+import { runningJob } from "../running-job.js";
 import { withQuery } from "../request.js";
 import { type JobOutcome, readOutcomes } from "../results.js";
 import type { Submitter } from "../submit/submitter.js";
@@ -169,7 +170,9 @@ export class Attempt implements ActiveJob {
 
   async #runHandler(registration: Registration, middleware: readonly WorkerMiddleware[]): Promise<Outcome> {
     try {
-      return this.#toSuccess(await runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration)));
+      const run = (): Promise<unknown> =>
+        runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration));
+      return this.#toSuccess(await runningJob.run(this.id, run));
     } catch (error) {
       // The handler might have blocked the event loop past its time limit.
       this.#link.receivePending();

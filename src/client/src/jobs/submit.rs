@@ -16,6 +16,7 @@ use crate::{
     Client, ClientError, EndpointCall,
     batcher::{self, BatchRequest, BatchRoute, Batcher},
     error::{ResponseError, unexpected_response},
+    running_job,
 };
 
 pub(crate) type SubmitMiddleware = Arc<dyn Fn(NewJob) -> NewJob + Send + Sync>;
@@ -136,7 +137,8 @@ impl Client {
         request: &SubmitRequest,
         key: Option<Arc<str>>,
     ) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
-        let mut call = self.endpoint(SubmitJobs).body(request);
+        let mut call =
+            self.endpoint(SubmitJobs).body(request).map_call(|call| call.sent_by_job(running_job::current()));
         if let Some(key) = key {
             call = call.with_key(key);
         }

@@ -11,7 +11,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use tracing::{Instrument, Span};
 
 use super::{Failure, Task, lease, workflow};
-use crate::{Kind, TraceContext};
+use crate::{Kind, TraceContext, running_job::RUNNING_JOB};
 
 pub(super) type HandlerResult = Result<Box<RawValue>, Failure>;
 pub(super) type Handler = Arc<dyn Fn(Task) -> BoxFuture<'static, HandlerResult> + Send + Sync>;
@@ -39,7 +39,8 @@ impl Next {
     /// Runs the whole chain in the job's span and trace context, and returns the lease call for the outcome.
     pub(super) async fn run_job(self, task: Task) -> LeaseItem {
         let span = tracing::info_span!("job", id = task.id().0, kind = task.kind(), attempt = task.attempt());
-        match task.trace_context().scope(self.run(task.clone())).instrument(span.clone()).await {
+        let run = RUNNING_JOB.scope(task.id().0, self.run(task.clone()));
+        match task.trace_context().scope(run).instrument(span.clone()).await {
             Ok(result) => {
                 LeaseItem { outcome: Some(LeaseItem::SUCCESS.into()), result: Some(result), ..lease::call("finish") }
             }
@@ -91,7 +92,8 @@ where
     with_json(move |args: K, task: Task| {
         let (function, span, trace) = (Arc::clone(&function), Span::current(), TraceContext::current());
         let threads = task.threads().clone();
-        let thread = threads.spawn_blocking(move || span.in_scope(|| trace.sync_scope(|| function(args, task))));
+        let run = move || RUNNING_JOB.sync_scope(task.id().0, || function(args, task));
+        let thread = threads.spawn_blocking(move || span.in_scope(|| trace.sync_scope(run)));
         async move {
             match thread.await {
                 Ok(result) => result,

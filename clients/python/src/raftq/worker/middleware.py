@@ -9,6 +9,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager, Exit
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, Union
 
+from .._running_job import running_job
 from .coroutine_watch import CoroutineWatch
 from .task import Task
 
@@ -57,6 +58,7 @@ class Pipeline:
     def _run(self, handle: Callable[[Task], object], task: Task, watch: CoroutineWatch | None) -> Any:
         for variable, value in self.variables.items():
             variable.set(value)
+        running_job.set(task.id)
         awaiter = Awaiter(owns_process=self.owns_process)
         with ExitStack() as stack:
             stack.callback(awaiter.close)
