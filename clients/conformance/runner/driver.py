@@ -60,6 +60,11 @@ class Driver:
     def has_exited(self) -> bool:
         return self._process.poll() is not None
 
+    def terminate(self) -> None:
+        """Sends SIGTERM, as a deploy does, and waits until the driver has exited."""
+        self._process.terminate()
+        self._process.wait(PATIENCE_S)
+
     def close(self) -> None:
         # The group includes the commands that the CLI's driver has started.
         with suppress(ProcessLookupError):

@@ -1,0 +1,216 @@
+"""Durable workflows, and reading many results."""
+
+import uuid
+from collections import Counter
+
+import pytest
+
+from runner.clients import Client
+from runner.messages import Json
+from runner.polling import PATIENCE_S, until
+from runner.scenario import Scenario, timing_sensitive
+
+DAY_MS = 86_400_000
+WAIT_MS = int(PATIENCE_S * 1000)
+
+
+def enqueue(scenario: Scenario, *steps: Json, **fields: object) -> int:
+    return scenario.enqueue("workflow", list(steps), **fields)
+
+
+def result_of(scenario: Scenario, job_id: int) -> object:
+    job = scenario.finished_job(job_id)
+    assert job["status"] == "success", job
+    return job["ops"][0]["result"]
+
+
+def wait_until_suspended(scenario: Scenario, job_id: int, code: str) -> Json:
+    return scenario.wait_for_job(job_id, f"to wait for {code}", lambda job: code in (it["code"] for it in job["wait_reasons"]))
+
+
+def test_every_type_of_step_on_one_slot_runs_once(scenario: Scenario) -> None:
+    job_id = enqueue(
+        scenario,
+        {"run": "list", "result": {"photos": 2}},
+        {"all": "resize", "jobs": [scenario.spec(args=1), scenario.spec(args=None)]},
+        {"all": "nothing", "jobs": []},
+        {"sleep": "cool-off", "ms": 1},
+        {"wait": "approval"},
+        {"wait": "objection", "timeout_ms": 1, "catch": True},
+        rerun_on_loss=False,
+    )
+    worker = scenario.worker()
+    job = wait_until_suspended(scenario, job_id, "signal")
+    assert (job["status"], job["suspended"]) == ("blocked", None)
+    worker.ok("signal", job=job_id, name="approval", value=None)
+    timeout = {"failed": "objection", "timed_out": True, "children": []}
+    assert result_of(scenario, job_id) == [{"photos": 2}, [1, None], [], None, None, timeout]
+    assert len(worker.events("step")) == 1
+    assert len(scenario.jobs()) == 3
+
+
+def test_signals_sent_early_and_twice_arrive_once_in_order(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, *({"wait": f"vote-{number}", "signal": "vote"} for number in range(2)))
+    driver = scenario.driver()
+    for value, key in [("yes", "ann"), ("yes", "ann"), ("no", "bob")]:
+        driver.ok("signal", job=job_id, name="vote", value=value, key=key)
+    scenario.worker(driver=driver)
+    assert result_of(scenario, job_id) == ["yes", "no"]
+
+
+def test_failing_step_uses_retries_and_then_replays_its_error(scenario: Scenario) -> None:
+    failing = [{"run": name, "fail": "retryable", "catch": True} for name in ("pay", "pay-otherwise")]
+    job_id = enqueue(scenario, *failing, {"sleep": "replay", "ms": 1}, retries=1)
+    worker = scenario.worker()
+    errors = [{"failed": step["run"], "timed_out": False, "children": []} for step in failing]
+    assert result_of(scenario, job_id) == [*errors, None]
+    assert Counter(event["name"] for event in worker.events("step")) == {"pay": 2, "pay-otherwise": 2}
+
+
+def test_retry_continues_from_failed_step_and_failed_child(scenario: Scenario) -> None:
+    flaky = {"run": "ship", "result": "shipped", "fail": "permanent", "unless": str(scenario.release_file)}
+    children = [scenario.spec(args="packed"), scenario.spec("workflow", [{"run": "label", "result": 1}, flaky])]
+    job_id = enqueue(scenario, {"run": "charge", "result": 5}, {"all": "deliver", "jobs": children}, retries=3)
+    worker = scenario.worker()
+    assert scenario.finished_job(job_id)["status"] == "buried"
+    scenario.release()
+    scenario.cluster.request("POST", f"/v1/jobs/{job_id}/retry")
+    assert result_of(scenario, job_id) == [5, ["packed", [1, "shipped"]]]
+    assert Counter(event["name"] for event in worker.events("step")) == {"charge": 1, "label": 1, "ship": 2}
+    assert len(scenario.jobs()) == 3
+
+
+def test_retry_after_compensation_keeps_failure(scenario: Scenario) -> None:
+    ship = {"run": "ship", "fail": "permanent", "unless": str(scenario.release_file), "compensate": "refund"}
+    job_id = enqueue(scenario, ship)
+    worker = scenario.worker()
+    assert scenario.finished_job(job_id)["status"] == "buried"
+    scenario.release()
+    scenario.cluster.request("POST", f"/v1/jobs/{job_id}/retry")
+    assert scenario.finished_job(job_id)["status"] == "buried"
+    assert [event["name"] for event in worker.events("step")] == ["ship", "refund"]
+
+
+def test_failed_child_reports_every_outcome(scenario: Scenario) -> None:
+    children = [scenario.spec("fail", {"message": "no", "permanent": True}), scenario.spec()]
+    job_id = enqueue(scenario, {"all": "parts", "jobs": children, "catch": True})
+    scenario.worker()
+    assert result_of(scenario, job_id) == [{"failed": "parts", "timed_out": False, "children": ["error", "success"]}]
+
+
+def test_swallowed_suspension_runs_no_later_step(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, {"sleep": "nap", "ms": DAY_MS, "swallow": True}, {"run": "cleanup", "swallow": True})
+    worker = scenario.worker()
+    wait_until_suspended(scenario, job_id, "sleep")
+    # The only slot is free once the handler has returned.
+    result_of(scenario, scenario.enqueue())
+    assert (scenario.job(job_id)["status"], worker.events("step")) == ("blocked", [])
+
+
+def test_repeated_step_name_fails_without_retry(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, {"run": "charge"}, {"run": "charge", "swallow": True}, retries=3)
+    worker = scenario.worker()
+    job = scenario.finished_job(job_id)
+    assert (job["status"], job["attempts"], len(worker.events("step"))) == ("buried", 1, 1)
+    assert "charge" in job["ops"][0]["history"][-1]["error"]
+
+
+def test_record_with_lost_response_does_not_repeat_step(scenario: Scenario) -> None:
+    for verb in ("record", "suspend"):
+        scenario.proxy.drop_responses(lambda request, verb=verb: request.lease_calls(verb), times=1)
+    job_id = enqueue(scenario, {"run": "charge", "result": 1}, {"all": "parts", "jobs": [scenario.spec(args=2)]})
+    worker = scenario.worker()
+    assert result_of(scenario, job_id) == [1, [2]]
+    assert (len(worker.events("step")), len(scenario.jobs())) == (1, 2)
+
+
+def test_parent_in_one_language_runs_children_in_another(scenario: Scenario, peer: Client) -> None:
+    for parent, child in dict.fromkeys([(scenario.client, peer), (peer, scenario.client)]):
+        scenario.reset(time_scale=1)
+        queue = f"{scenario.queue}-children"
+        scenario.driver(client=child).ok("work", queue=queue, slots=2, grace_ms=0)
+        jobs = [scenario.spec(args={"é": [1.5]}), scenario.spec("workflow", [{"run": "inner", "result": True}])]
+        job_id = enqueue(scenario, {"all": "parts", "jobs": [job | {"queue": queue} for job in jobs]})
+        scenario.worker(driver=scenario.driver(client=parent))
+        assert result_of(scenario, job_id) == [[{"é": [1.5]}, [True]]]
+
+
+def test_test_mode_agrees_with_cluster_on_steps(scenario: Scenario) -> None:
+    failing_child = scenario.spec("fail", {"message": "no", "permanent": True})
+    programs = [
+        [{"run": "a"}, {"sleep": "b", "ms": 1}, {"all": "c", "jobs": [scenario.spec()]}],
+        [{"run": "a", "fail": "retryable"}],
+        [{"run": "a"}, {"run": "a"}],
+        [{"all": "a", "jobs": [failing_child]}],
+        [{"wait": "a", "timeout_ms": 1, "catch": True}],
+    ]
+    specs = [scenario.spec("workflow", program, retries=1) for program in programs]
+    simulator = scenario.driver([scenario.closed_address()])
+    job_ids = scenario.enqueue_all(specs)
+    scenario.worker()
+    for spec, job in zip(specs, map(scenario.finished_job, job_ids), strict=True):
+        prediction = simulator.ok("simulate", job=spec)
+        assert (prediction["status"], prediction["reason"]) == (job["status"], job["fail_reason"]), spec
+
+
+def test_dependent_reads_results_of_jobs_and_group(scenario: Scenario) -> None:
+    group = uuid.uuid4().hex
+    first = scenario.enqueue(args="first")
+    scenario.enqueue_all([scenario.spec(args=number, groups=[group]) for number in range(3)])
+    job_id = enqueue(scenario, {"inputs": True}, depends=[[first, ["success"]], [f"group:{group}", ["success"]]])
+    driver = scenario.worker()
+    assert result_of(scenario, job_id) == [["first", 0, 1, 2]]
+    assert driver.ok("group_results", group=group) == {"results": [0, 1, 2]}
+    scenario.cluster.request("DELETE", f"/v1/jobs/{first + 1}")
+    driver.error("group_results", group=group)
+
+
+def test_waits_for_many_jobs_share_requests(scenario: Scenario) -> None:
+    job_ids = scenario.enqueue_all([scenario.spec(args=number) for number in range(300)])
+    driver = scenario.driver()
+    calls = [driver.send("wait", job=job_id, timeout_ms=WAIT_MS) for job_id in job_ids]
+    scenario.worker(slots=300, driver=scenario.driver(scenario.cluster.addresses.values()))
+    assert [call.ok()["result"] for call in calls] == list(range(300))
+    assert not scenario.proxy.requests(lambda request: "/wait" in request.path)
+
+
+@pytest.mark.only("go")
+def test_parent_of_ten_thousand_children_reads_results_in_pages(scenario: Scenario) -> None:
+    queue = f"{scenario.queue}-children"
+    scenario.driver(scenario.cluster.addresses.values()).ok("work", queue=queue, slots=500, grace_ms=0)
+    job_id = enqueue(scenario, {"all": "parts", "jobs": [scenario.spec(args=n, queue=queue) for n in range(10_000)]})
+    scenario.worker()
+    assert result_of(scenario, job_id) == [list(range(10_000))]
+    assert len(scenario.proxy.requests(lambda request: "/replay" in request.path)) <= 20
+
+
+@pytest.mark.usefixtures("_restore_nodes")
+@timing_sensitive
+def test_orders_on_one_slot_survive_deploy_crash_and_failover(scenario: Scenario) -> None:
+    # One client runs the full number, because the orders are processed one commit at a time.
+    count = 1_000 if scenario.client.name == "go" else 40
+    queue = f"{scenario.queue}-children"
+    order = [{"run": "charge"}, {"all": "pack", "jobs": [scenario.spec(args="packed", queue=queue)]}, {"run": "notify"}]
+    orders = scenario.enqueue_all([scenario.spec("workflow", order, lease_ms=2 * scenario.short_ms)] * count)
+    servers = list(scenario.cluster.addresses.values())
+    scenario.driver(servers).ok("work", queue=queue, slots=1, grace_ms=0)
+
+    workers = [scenario.worker(driver=scenario.driver(servers))]
+    workers[0].wait_for_events("step", count // 4)
+    workers[0].terminate()
+    workers.append(scenario.worker(driver=scenario.driver(servers)))
+    until("a second quarter of the steps", lambda: sum(len(worker.events("step")) for worker in workers) >= count // 2)
+    workers[1].close()
+    workers.append(scenario.worker(driver=scenario.driver(servers)))
+    until("half of the steps", lambda: sum(len(worker.events("step")) for worker in workers) >= count)
+    scenario.cluster.kill(scenario.cluster.leader())
+
+    results = {job_id: result_of(scenario, job_id) for job_id in orders}
+    runs: dict[tuple[int, str], list[int]] = {}
+    for event in (event for worker in workers for event in worker.events("step")):
+        runs.setdefault((event["job"], event["name"]), []).append(event["lease"])
+    # Each step returns its lease, and leases increase. A repeat of a recorded step would have a higher lease.
+    assert results == {job: [max(runs[job, "charge"]), ["packed"], max(runs[job, "notify"])] for job in orders}
+    assert all(len(set(leases)) == len(leases) for leases in runs.values())
+    assert scenario.cluster.request("GET", f"/v1/jobs?queue={queue}&limit=1000&fields=id")["next"] is None
+    assert len(scenario.cluster.request("GET", f"/v1/jobs?queue={queue}&limit=1000&fields=id")["jobs"]) == count
