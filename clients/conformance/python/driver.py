@@ -13,10 +13,11 @@ from queue import SimpleQueue
 from typing import Any
 
 import raftq
+from workflow import Workflow
 
 Json = dict[str, Any]
 
-KINDS = ("echo", "fail", "crash", "snooze", "hold", "report", "block", "exit")
+KINDS = ("echo", "fail", "crash", "snooze", "hold", "report", "block", "exit", "workflow")
 EXIT_STATUS = 70
 
 output_lock = threading.Lock()
@@ -69,6 +70,10 @@ def call(client: raftq.Client, request: Json) -> Json:
             return {"result": client.job(request["job"]).wait(request["timeout_ms"] / 1000).result}
         case "cancel":
             client.job(request["job"]).cancel(kill=True)
+        case "signal":
+            client.job(request["job"]).send_signal(request["name"], request["value"], key=request.get("key"))
+        case "group_results":
+            return {"results": client.group(request["group"]).results()}
         case "schedule":
             client.request("PUT", f"/v1/schedules/{request['name']}", {"cron": request["cron"], "spec": request["job"]})
         case "simulate":
@@ -149,6 +154,8 @@ def run_handler(task: raftq.Task) -> object:
             hold(task)
         case "block":
             block(task)
+        case "workflow":
+            return Workflow(task, emit).follow()
     return None
 
 

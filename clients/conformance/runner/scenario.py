@@ -125,12 +125,12 @@ class Scenario:
     def job(self, job_id: int) -> Json:
         return dict(self.cluster.request("GET", f"/v1/jobs/{job_id}"))
 
-    def jobs(self) -> list[Json]:
-        """All jobs in the scenario's queue."""
+    def jobs(self, queue: str | None = None) -> list[Json]:
+        """All jobs in a queue, by default the scenario's queue."""
         jobs: list[Json] = []
         cursor = ""
         while True:
-            page = self.cluster.request("GET", f"/v1/jobs?queue={self.queue}&fields=id,status,ops&limit=1000{cursor}")
+            page = self.cluster.request("GET", f"/v1/jobs?queue={queue or self.queue}&fields=id,status,ops&limit=1000{cursor}")
             jobs += page["jobs"]
             if page["next"] is None:
                 return jobs

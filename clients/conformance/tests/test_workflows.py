@@ -8,7 +8,7 @@ import pytest
 from runner.clients import Client
 from runner.messages import Json
 from runner.polling import PATIENCE_S, until
-from runner.scenario import Scenario, timing_sensitive
+from runner.scenario import Scenario
 
 DAY_MS = 86_400_000
 WAIT_MS = int(PATIENCE_S * 1000)
@@ -116,12 +116,13 @@ def test_repeated_step_name_fails_without_retry(scenario: Scenario) -> None:
 
 
 def test_record_with_lost_response_does_not_repeat_step(scenario: Scenario) -> None:
-    for verb in ("record", "suspend"):
-        scenario.proxy.drop_responses(lambda request, verb=verb: request.lease_calls(verb), times=1)
+    lost_record = scenario.proxy.drop_response(lambda request: request.lease_calls("record"))
+    lost_suspension = scenario.proxy.drop_response(lambda request: request.lease_calls("suspend"))
     job_id = enqueue(scenario, {"run": "charge", "result": 1}, {"all": "parts", "jobs": [scenario.spec(args=2)]})
     worker = scenario.worker()
     assert result_of(scenario, job_id) == [1, [2]]
     assert (len(worker.events("step")), len(scenario.jobs())) == (1, 2)
+    assert (lost_record.is_set(), lost_suspension.is_set()) == (True, True)
 
 
 def test_parent_in_one_language_runs_children_in_another(scenario: Scenario, peer: Client) -> None:
@@ -169,6 +170,12 @@ def test_waits_for_many_jobs_share_requests(scenario: Scenario) -> None:
     job_ids = scenario.enqueue_all([scenario.spec(args=number) for number in range(300)])
     driver = scenario.driver()
     calls = [driver.send("wait", job=job_id, timeout_ms=WAIT_MS) for job_id in job_ids]
+
+    def are_all_awaited() -> bool:
+        polls = scenario.proxy.requests(lambda request: request.is_open and "wait_ms" in request.query)
+        return len(polls) <= 4 and {int(job_id) for poll in polls for job_id in poll.query["ids"].split(",")} == set(job_ids)
+
+    until("at most four long polls to cover all jobs", are_all_awaited)
     scenario.worker(slots=300, driver=scenario.driver(scenario.cluster.addresses.values()))
     assert [call.ok()["result"] for call in calls] == list(range(300))
     assert not scenario.proxy.requests(lambda request: "/wait" in request.path)
@@ -185,7 +192,6 @@ def test_parent_of_ten_thousand_children_reads_results_in_pages(scenario: Scenar
 
 
 @pytest.mark.usefixtures("_restore_nodes")
-@timing_sensitive
 def test_orders_on_one_slot_survive_deploy_crash_and_failover(scenario: Scenario) -> None:
     # One client runs the full number, because the orders are processed one commit at a time.
     count = 1_000 if scenario.client.name == "go" else 40
@@ -212,5 +218,4 @@ def test_orders_on_one_slot_survive_deploy_crash_and_failover(scenario: Scenario
     # Each step returns its lease, and leases increase. A repeat of a recorded step would have a higher lease.
     assert results == {job: [max(runs[job, "charge"]), ["packed"], max(runs[job, "notify"])] for job in orders}
     assert all(len(set(leases)) == len(leases) for leases in runs.values())
-    assert scenario.cluster.request("GET", f"/v1/jobs?queue={queue}&limit=1000&fields=id")["next"] is None
-    assert len(scenario.cluster.request("GET", f"/v1/jobs?queue={queue}&limit=1000&fields=id")["jobs"]) == count
+    assert len(scenario.jobs(queue)) == count

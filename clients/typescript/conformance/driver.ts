@@ -15,6 +15,7 @@ import {
   Raftq,
   RaftqError,
   Snooze,
+  StepFailedError,
   type Worker,
 } from "../src/index.js";
 import { decodeJson, encodeJson } from "../src/json.js";
@@ -39,12 +40,22 @@ interface JobFields {
   depends?: [number | string, FinalStatus[]][];
 }
 
+type Instruction = { catch?: boolean; compensate?: string; swallow?: boolean } & (
+  | { run: string; result?: unknown; fail?: "retryable" | "permanent"; unless?: string }
+  | { all: string; jobs: JobFields[] }
+  | { sleep: string; ms: number }
+  | { wait: string; signal?: string; timeout_ms?: number }
+  | { inputs: true }
+);
+
 type Request = { id: number } & (
   | { op: "ping" | "stop" }
   | { op: "submit"; job: JobFields; key?: string; token?: string }
   | { op: "submit_batch"; jobs: JobFields[]; atomic?: boolean; once?: boolean }
   | { op: "get" | "cancel"; job: number }
   | { op: "wait"; job: number; timeout_ms: number }
+  | { op: "signal"; job: number; name: string; value: unknown; key?: string }
+  | { op: "group_results"; group: string }
   | { op: "schedule"; name: string; cron: string; job: JobFields }
   | { op: "simulate"; job: JobFields }
   | { op: "work"; queue: string; slots: number; grace_ms: number }
@@ -54,6 +65,8 @@ const timeoutMs = Number(process.env.CONFORMANCE_TIMEOUT_MS ?? 10_000);
 const raftq = new Raftq({ timeoutMs });
 const clientsByToken = new Map<string, Raftq>();
 let worker: Worker | undefined;
+
+process.on("SIGTERM", () => void worker?.stop());
 
 for await (const line of createInterface({ input: process.stdin })) {
   const request = decodeJson(line) as Request;
@@ -93,6 +106,14 @@ async function execute(request: Request): Promise<object> {
     case "cancel":
       await raftq.job(request.job).cancel();
       return {};
+    case "signal":
+      await raftq.job(request.job).sendSignal(request.name, request.value, { key: request.key });
+      return {};
+    case "group_results": {
+      const results = [];
+      for await (const member of raftq.group(request.group).results()) results.push(member.result());
+      return { results };
+    }
     case "schedule":
       await raftq.schedules.set(request.name, toRequest(request.job, []), { cron: request.cron });
       return {};
@@ -121,7 +142,7 @@ async function simulate(fields: JobFields): Promise<object> {
   for (;;) {
     await simulator.drain(simulated);
     const { status, failReason } = await job.info();
-    if (status !== "delayed") return { status, reason: failReason, runs };
+    if (status !== "delayed" && status !== "blocked") return { status, reason: failReason, runs };
     simulator.advance(SKIP_MS);
   }
 }
@@ -189,7 +210,43 @@ function addHandlers(target: Worker): Worker {
         if (args.async) await sleep(FILE_POLL_MS);
         else blockFor(FILE_POLL_MS);
       }
+    })
+    .handle(defineJob<Instruction[]>("workflow"), async (instructions, job) => {
+      const results = [];
+      for (const instruction of instructions) results.push(await followAndHandleErrors(instruction, job));
+      return results;
     });
+}
+
+async function followAndHandleErrors(instruction: Instruction, job: ActiveJob): Promise<unknown> {
+  try {
+    return (await follow(instruction, job)) ?? null;
+  } catch (error) {
+    if (error instanceof StepFailedError && instruction.catch) {
+      return { failed: error.step, timed_out: error.timedOut, children: error.children.map(({ status }) => status) };
+    }
+    if (error instanceof StepFailedError && instruction.compensate) await follow({ run: instruction.compensate }, job);
+    if (instruction.swallow) return null;
+    throw error;
+  }
+}
+
+async function follow(instruction: Instruction, job: ActiveJob): Promise<unknown> {
+  if ("inputs" in instruction) return (await job.inputs()).map((input) => input.result());
+  if ("sleep" in instruction) return job.sleep(instruction.sleep, instruction.ms);
+  if ("wait" in instruction) {
+    return job.waitFor(instruction.wait, { signalName: instruction.signal, timeoutMs: instruction.timeout_ms });
+  }
+  if ("all" in instruction) {
+    const requests = instruction.jobs.map((child) => toRequest(child, []));
+    return job.all(instruction.all, requests);
+  }
+  const { run: name, result = job.lease, fail, unless = "" } = instruction;
+  return job.step(name, () => {
+    emit({ event: "step", job: job.id, name, lease: job.lease });
+    if (!fail || existsSync(unless)) return result;
+    throw fail === "permanent" ? new PermanentError("the step failed") : new Error("the step failed");
+  });
 }
 
 async function hold(path: string, { id, signal }: ActiveJob): Promise<void> {

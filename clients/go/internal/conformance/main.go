@@ -9,8 +9,10 @@ import (
 	"io"
 	"log"
 	"os"
+	"os/signal"
 	"strconv"
 	"sync"
+	"syscall"
 	"time"
 
 	"raftq.invalid/raftq"
@@ -21,7 +23,8 @@ type object = map[string]any
 type request struct {
 	ID                          int64
 	Op, Key, Token, Queue, Name string
-	Cron                        string
+	Cron, Group                 string
+	Value                       json.RawMessage
 	// Job is a spec or a job ID, depending on Op.
 	Job          json.RawMessage
 	Jobs         []jobSpec
@@ -47,7 +50,7 @@ func main() {
 	if d.client, err = raftq.NewClient(d.config); err != nil {
 		log.Fatal(err)
 	}
-	d.workerCtx, d.stopWorker = context.WithCancel(context.Background())
+	d.workerCtx, d.stopWorker = signal.NotifyContext(context.Background(), syscall.SIGTERM)
 
 	input := json.NewDecoder(os.Stdin)
 	input.UseNumber()
@@ -106,6 +109,10 @@ func (d *driver) execute(ctx context.Context, r request) (object, error) {
 		return object{"result": result}, err
 	case "cancel":
 		return object{}, d.client.Cancel(ctx, id)
+	case "signal":
+		return object{}, d.client.SendSignal(ctx, id, raftq.Signal{Name: r.Name, Value: r.Value, Key: r.Key})
+	case "group_results":
+		return d.groupResults(ctx, r.Group)
 	case "simulate":
 		return simulate(ctx, job)
 	case "schedule":
@@ -140,6 +147,19 @@ func (d *driver) submitBatch(ctx context.Context, r request) (object, error) {
 		described = append(described, describeResult(result))
 	}
 	return object{"results": described}, err
+}
+
+func (d *driver) groupResults(ctx context.Context, group string) (object, error) {
+	var members []raftq.Result
+	err := d.client.GroupResults(ctx, group, func(member raftq.Result) error {
+		members = append(members, member)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	results, err := raftq.DecodeResults[any](members)
+	return object{"results": results}, err
 }
 
 func describeResult(result raftq.SubmitResult) object {

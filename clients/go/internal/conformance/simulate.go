@@ -4,10 +4,14 @@ import (
 	"context"
 	"log"
 	"sync/atomic"
+	"time"
 
 	"raftq.invalid/raftq"
 	"raftq.invalid/raftq/raftqtest"
 )
+
+// simulationStep is longer than any backoff.
+const simulationStep = 24 * time.Hour
 
 // fatalReporter stands in for a test.
 type fatalReporter struct{}
@@ -36,10 +40,10 @@ func simulate(ctx context.Context, job jobSpec) (object, error) {
 	for {
 		cluster.Drain(worker)
 		state := raftqtest.Jobs(cluster, raftq.NewKind[any, any](job.Kind))[0]
-		if state.Status != raftq.StatusDelayed {
+		if state.Status != raftq.StatusDelayed && state.Status != raftq.StatusBlocked {
 			break
 		}
-		cluster.Advance(state.Delay)
+		cluster.Advance(max(state.Delay, simulationStep))
 	}
 	info, err := client.JobInfo(ctx, submitted.ID)
 	if err != nil {

@@ -45,6 +45,7 @@ func (d *driver) work(r request) {
 
 func addHandlers(worker *raftq.Worker) {
 	echo.Handle(worker, func(_ context.Context, t *raftq.Task[any]) (any, error) { return t.Args, nil })
+	raftq.NewKind[[]instruction, []any]("workflow").Handle(worker, workflow)
 	handlers := map[string]func(context.Context, *task) (raftq.NoResult, error){
 		"fail": fail, "crash": crash, "exit": exit, "snooze": snooze, "hold": hold, "report": report, "block": block,
 	}
@@ -62,11 +63,14 @@ func emitEvents(next raftq.HandlerFunc) raftq.HandlerFunc {
 }
 
 func fail(_ context.Context, t *task) (raftq.NoResult, error) {
-	err := errors.New(t.Args.Message)
-	if t.Args.Permanent {
-		return nil, raftq.Permanent(err)
+	return nil, newFailure(t.Args.Message, t.Args.Permanent)
+}
+
+func newFailure(message string, isPermanent bool) error {
+	if isPermanent {
+		return raftq.Permanent(errors.New(message))
 	}
-	return nil, err
+	return errors.New(message)
 }
 
 func crash(context.Context, *task) (raftq.NoResult, error) { panic("the crash handler panicked") }

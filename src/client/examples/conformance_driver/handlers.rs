@@ -9,7 +9,10 @@ use raftq_client::{Client, Failure, Interrupt, Kind, Next, Task, Worker};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json, value::RawValue};
 
-use crate::output::emit;
+use crate::{
+    output::emit,
+    workflow::{self, Workflow},
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const EXIT_STATUS: i32 = 70;
@@ -63,7 +66,7 @@ macro_rules! kinds {
 }
 
 kinds!(Echo => "echo", Fail => "fail", Crash => "crash", Snooze => "snooze");
-kinds!(Hold => "hold", Report => "report", Block => "block", Exit => "exit");
+kinds!(Hold => "hold", Report => "report", Block => "block", Exit => "exit", Workflow => "workflow");
 
 #[expect(clippy::exit, reason = "the `exit` handler simulates a crash of the process")]
 pub fn worker(client: Client) -> Worker {
@@ -85,6 +88,7 @@ pub fn worker(client: Client) -> Worker {
             task.log(job.log);
             hold(&job.path, &task).await
         })
+        .handle(workflow::follow)
         // This deliberately blocks a thread of the runtime, which is harder on the worker than `handle_blocking`.
         .handle(async |job: Block, _task| {
             while !job.path.exists() {

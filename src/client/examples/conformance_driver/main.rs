@@ -3,13 +3,17 @@
 mod handlers;
 mod output;
 mod requests;
+mod workflow;
 
 use std::{env, error::Error, time::Duration};
 
 use raftq_client::Client;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    signal::unix::{SignalKind, signal},
+};
 use tokio_util::sync::CancellationToken;
 
 use self::requests::{Driver, Request};
@@ -34,6 +38,11 @@ async fn run() -> Result<(), Box<dyn Error>> {
         builder = builder.timeout(Duration::from_millis(timeout_ms.parse()?));
     }
     let (stop, stopped) = (CancellationToken::new(), CancellationToken::new());
+    let (mut termination, terminated) = (signal(SignalKind::terminate())?, stop.clone());
+    tokio::spawn(async move {
+        termination.recv().await;
+        terminated.cancel();
+    });
     let driver = Driver { client: builder.clone().build(), builder, stop, stopped: stopped.clone() };
     stopped.run_until_cancelled(serve(driver)).await.unwrap_or(Ok(()))
 }

@@ -1,6 +1,6 @@
 //! Writes the driver's messages, and maps the client's errors to the suite's codes.
 
-use raftq_client::{ClientError, WaitError, api::ErrorBody};
+use raftq_client::{ClientError, ResultError, WaitError, api::ErrorBody};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -23,6 +23,15 @@ impl From<ClientError> for DriverError {
             ClientError::Protocol { .. } => ErrorBody::new("unexpected_response", message),
             ClientError::Usage(_) => ErrorBody::new("usage", message),
         })
+    }
+}
+
+impl From<ResultError> for DriverError {
+    fn from(error: ResultError) -> Self {
+        match error {
+            ResultError::Client(error) => error.into(),
+            error => Self(ErrorBody::new("result_unavailable", error.to_string())),
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use raftq_client::{
     api::{Depends, JobId},
     testing::TestCluster,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -43,13 +43,15 @@ pub enum Request {
     Get { job: JobId },
     Wait { job: JobId, timeout_ms: u64 },
     Cancel { job: JobId },
+    Signal { job: JobId, name: String, value: Value, key: Option<String> },
+    GroupResults { group: String },
     Schedule { name: String, cron: String, job: Job },
     Work { queue: String, slots: u32, grace_ms: u64 },
     Simulate { job: Job },
     Stop,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Job {
     kind: String,
@@ -95,6 +97,15 @@ impl Driver {
                 return Ok(json!({ "result": result }));
             }
             Request::Cancel { job } => self.client?.job::<Value>(job).cancel().await?,
+            Request::Signal { job, name, value, key: Some(key) } => {
+                self.client?.job::<Value>(job).send_signal_with_key(&name, value, &key).await?;
+            }
+            Request::Signal { job, name, value, key: None } => {
+                self.client?.job::<Value>(job).send_signal(&name, value).await?;
+            }
+            Request::GroupResults { group } => {
+                return Ok(json!({ "results": self.client?.group_results(&group).values::<Value>().await? }));
+            }
             Request::Schedule { name, cron, job } => {
                 self.client?.set_schedule(&name, Schedule::cron(&cron, job.into())).await?;
             }
@@ -148,7 +159,7 @@ async fn simulate(job: Job) -> Result<Value, ClientError> {
     loop {
         cluster.drain(&worker).await?;
         let info = job.info().await?;
-        if info.status != JobStatus::Delayed {
+        if !matches!(info.status, JobStatus::Delayed | JobStatus::Blocked) {
             let runs = runs.load(Ordering::Relaxed);
             return Ok(json!({ "status": info.status, "reason": info.fail_reason, "runs": runs }));
         }
