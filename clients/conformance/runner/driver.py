@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import threading
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -25,7 +26,7 @@ class Driver:
         )
         self._ids = itertools.count(1)
         self._responses: dict[int, Json] = {}
-        self._events: list[Json] = []
+        self._events: defaultdict[str, list[Json]] = defaultdict(list)
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
 
@@ -45,7 +46,7 @@ class Driver:
 
     def events(self, name: str, **fields: object) -> list[Json]:
         """The events so far that have this name and these field values."""
-        return [event for event in list(self._events) if {"event": name, **fields}.items() <= event.items()]
+        return [event for event in list(self._events[name]) if fields.items() <= event.items()]
 
     def wait_for_event(self, name: str, **fields: object) -> Json:
         return self._wait(f"the event {name} {fields}", lambda: self.events(name, **fields))[0]
@@ -92,7 +93,7 @@ class Driver:
                     return  # The driver was killed in the middle of a message.
                 message = json.loads(line)
                 if "event" in message:
-                    self._events.append(message)
+                    self._events[message["event"]].append(message)
                 else:
                     self._responses[message["id"]] = message
 

@@ -6,9 +6,10 @@ from collections import Counter
 import pytest
 
 from runner.clients import Client
+from runner.driver import Driver
 from runner.messages import Json
 from runner.polling import PATIENCE_S, until
-from runner.scenario import Scenario
+from runner.scenario import FINAL_STATUSES, Scenario
 
 DAY_MS = 86_400_000
 WAIT_MS = int(PATIENCE_S * 1000)
@@ -201,17 +202,30 @@ def test_orders_on_one_slot_survive_deploy_crash_and_failover(scenario: Scenario
     servers = list(scenario.cluster.addresses.values())
     scenario.driver(servers).ok("work", queue=queue, slots=1, grace_ms=0)
 
-    workers = [scenario.worker(driver=scenario.driver(servers))]
-    workers[0].wait_for_events("step", count // 4)
-    workers[0].terminate()
-    workers.append(scenario.worker(driver=scenario.driver(servers)))
-    until("a second quarter of the steps", lambda: sum(len(worker.events("step")) for worker in workers) >= count // 2)
-    workers[1].close()
-    workers.append(scenario.worker(driver=scenario.driver(servers)))
-    until("half of the steps", lambda: sum(len(worker.events("step")) for worker in workers) >= count)
-    scenario.cluster.kill(scenario.cluster.leader())
+    workers: list[Driver] = []
 
-    results = {job_id: result_of(scenario, job_id) for job_id in orders}
+    def start_worker() -> Driver:
+        workers.append(scenario.worker(driver=scenario.driver(servers)))
+        return workers[-1]
+
+    def wait_for_steps(share: float) -> None:
+        until(f"{share:.0%} of the steps", lambda: sum(len(worker.events("step")) for worker in workers) >= share * 2 * count)
+
+    replaced = start_worker()
+    wait_for_steps(0.2)
+    replaced.terminate()
+    replaced.assert_stops_cleanly()
+    crashing = start_worker()
+    wait_for_steps(0.4)
+    crashing.close()
+    start_worker()
+    wait_for_steps(0.6)
+    scenario.cluster.kill(scenario.cluster.leader())
+    wait_for_steps(0.8)
+    wait_for_steps(1)
+
+    until("all orders to finish", lambda: all(job["status"] in FINAL_STATUSES for job in scenario.jobs()))
+    results = {job["id"]: job["ops"][0].get("result") for job in scenario.jobs()}
     runs: dict[tuple[int, str], list[int]] = {}
     for event in (event for worker in workers for event in worker.events("step")):
         runs.setdefault((event["job"], event["name"]), []).append(event["lease"])
