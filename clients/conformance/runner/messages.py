@@ -1,6 +1,7 @@
 """The HTTP requests and responses that pass through the proxy."""
 
 import json
+import re
 import time
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -89,6 +90,14 @@ class Request:
     @property
     def is_long_poll(self) -> bool:
         return self.path == "/v1/claim" and bool(self.json.get("wait_ms"))
+
+    @property
+    def awaited_jobs(self) -> list[int]:
+        """The IDs of the jobs that the request waits for."""
+        if self.path == "/v1/jobs" and "wait_ms" in self.query:
+            return [int(job_id) for job_id in self.query["ids"].split(",")]
+        match = re.fullmatch(r"/v1/jobs/(\d+)/wait", self.path)
+        return [int(match[1])] if match else []
 
     def lease_calls(self, *verbs: str) -> list[Json]:
         """The lease calls with one of these verbs, or all lease calls."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from runner.messages import Response, is_read, is_submission
+from runner.messages import Response, is_submission
 from runner.polling import PATIENCE_S, until
 from runner.scenario import Scenario
 
@@ -48,7 +48,7 @@ def test_calls_and_worker_with_killed_leader_continue(scenario: Scenario) -> Non
     driver = scenario.driver()
     driver.ok("submit", job=scenario.spec())
     waiting = driver.send("wait", job=running, timeout_ms=int(PATIENCE_S * 1000))
-    until("the wait to begin", lambda: any("/wait" in it.path or "ids" in it.query for it in scenario.proxy.requests(is_read)))
+    until("the wait to begin", lambda: scenario.proxy.requests(lambda request: request.awaited_jobs))
     gate = scenario.proxy.hold(is_submission)
     calls = [driver.send("submit", job=scenario.spec(args=number)) for number in range(10)]
     gate.wait_for_request()

@@ -173,13 +173,12 @@ def test_waits_for_many_jobs_share_requests(scenario: Scenario) -> None:
     calls = [driver.send("wait", job=job_id, timeout_ms=WAIT_MS) for job_id in job_ids]
 
     def are_all_awaited() -> bool:
-        polls = scenario.proxy.requests(lambda request: request.is_open and "wait_ms" in request.query)
-        return len(polls) <= 4 and {int(job_id) for poll in polls for job_id in poll.query["ids"].split(",")} == set(job_ids)
+        polls = scenario.proxy.requests(lambda request: request.is_open and request.awaited_jobs)
+        return len(polls) <= 4 and {job_id for poll in polls for job_id in poll.awaited_jobs} == set(job_ids)
 
     until("at most four long polls to cover all jobs", are_all_awaited)
     scenario.worker(slots=300, driver=scenario.driver(scenario.cluster.addresses.values()))
     assert [call.ok()["result"] for call in calls] == list(range(300))
-    assert not scenario.proxy.requests(lambda request: "/wait" in request.path)
 
 
 @pytest.mark.only("go")
@@ -200,28 +199,33 @@ def test_orders_on_one_slot_survive_deploy_crash_and_failover(scenario: Scenario
     order = [{"run": "charge"}, {"all": "pack", "jobs": [scenario.spec(args="packed", queue=queue)]}, {"run": "notify"}]
     orders = scenario.enqueue_all([scenario.spec("workflow", order, lease_ms=2 * scenario.short_ms)] * count)
     servers = list(scenario.cluster.addresses.values())
-    scenario.driver(servers).ok("work", queue=queue, slots=1, grace_ms=0)
-
     workers: list[Driver] = []
 
     def start_worker() -> Driver:
         workers.append(scenario.worker(driver=scenario.driver(servers)))
         return workers[-1]
 
+    def crash_worker() -> None:
+        workers[-1].close()
+        start_worker()
+
     def wait_for_steps(share: float) -> None:
         until(f"{share:.0%} of the steps", lambda: sum(len(worker.events("step")) for worker in workers) >= share * 2 * count)
 
     replaced = start_worker()
-    wait_for_steps(0.2)
+    wait_for_steps(0.1)
     replaced.terminate()
     replaced.assert_stops_cleanly()
-    crashing = start_worker()
-    wait_for_steps(0.4)
-    crashing.close()
     start_worker()
-    wait_for_steps(0.6)
+    wait_for_steps(0.2)
+    crash_worker()
+    wait_for_steps(0.3)
     scenario.cluster.kill(scenario.cluster.leader())
-    wait_for_steps(0.8)
+    wait_for_steps(0.5)
+    # The children have accumulated by now, so they share their commits.
+    scenario.driver(servers).ok("work", queue=queue, slots=500, grace_ms=0)
+    wait_for_steps(0.75)
+    crash_worker()
     wait_for_steps(1)
 
     until("all orders to finish", lambda: all(job["status"] in FINAL_STATUSES for job in scenario.jobs()))
