@@ -258,6 +258,7 @@ def test_concurrent_submits_on_real_cluster_create_matching_jobs(cluster: Cluste
 
 def test_renewals_during_long_poll_are_sent_together(mock: Mock) -> None:
     queue = Queue(mock, jobs=3, lease_ms=15_000)
+    queue.is_first_claim_empty = True
     gate = threading.Event()
 
     def respond(request: Request) -> tuple[int, Any]:
