@@ -7,6 +7,7 @@ import pytest
 
 from runner.clients import Client
 from runner.driver import Driver
+from runner.markers import function_workers
 from runner.messages import Json
 from runner.polling import PATIENCE_S, until
 from runner.scenario import FINAL_STATUSES, Scenario
@@ -29,6 +30,7 @@ def wait_until_suspended(scenario: Scenario, job_id: int, code: str) -> Json:
     return scenario.wait_for_job(job_id, f"to wait for {code}", lambda job: code in (it["code"] for it in job["wait_reasons"]))
 
 
+@function_workers
 def test_every_type_of_step_on_one_slot_runs_once(scenario: Scenario) -> None:
     job_id = enqueue(
         scenario,
@@ -68,6 +70,7 @@ def test_failing_step_uses_retries_and_then_replays_its_error(scenario: Scenario
     assert Counter(event["name"] for event in worker.events("step")) == {"pay": 2, "pay-otherwise": 2}
 
 
+@function_workers
 def test_retry_continues_from_failed_step_and_failed_child(scenario: Scenario) -> None:
     flaky = {"run": "ship", "result": "shipped", "fail": "permanent", "unless": str(scenario.release_file)}
     children = [scenario.spec(args="packed"), scenario.spec("workflow", [{"run": "label", "result": 1}, flaky])]
@@ -99,6 +102,7 @@ def test_failed_child_reports_every_outcome(scenario: Scenario) -> None:
     assert result_of(scenario, job_id) == [{"failed": "parts", "timed_out": False, "children": ["error", "success"]}]
 
 
+@function_workers
 def test_swallowed_suspension_runs_no_later_step(scenario: Scenario) -> None:
     job_id = enqueue(scenario, {"sleep": "nap", "ms": DAY_MS, "swallow": True}, {"run": "cleanup", "swallow": True})
     worker = scenario.worker()
@@ -108,6 +112,7 @@ def test_swallowed_suspension_runs_no_later_step(scenario: Scenario) -> None:
     assert (scenario.job(job_id)["status"], worker.events("step")) == ("blocked", [])
 
 
+@function_workers
 def test_repeated_step_name_fails_without_retry(scenario: Scenario) -> None:
     job_id = enqueue(scenario, {"run": "charge"}, {"run": "charge", "swallow": True}, retries=3)
     worker = scenario.worker()
@@ -116,6 +121,7 @@ def test_repeated_step_name_fails_without_retry(scenario: Scenario) -> None:
     assert "charge" in job["ops"][0]["history"][-1]["error"]
 
 
+@function_workers
 def test_record_with_lost_response_does_not_repeat_step(scenario: Scenario) -> None:
     lost_record = scenario.proxy.drop_response(lambda request: request.lease_calls("record"))
     lost_suspension = scenario.proxy.drop_response(lambda request: request.lease_calls("suspend"))
@@ -155,6 +161,7 @@ def test_test_mode_agrees_with_cluster_on_steps(scenario: Scenario) -> None:
         assert (prediction["status"], prediction["reason"]) == (job["status"], job["fail_reason"]), spec
 
 
+@function_workers
 def test_dependent_reads_results_of_jobs_and_group(scenario: Scenario) -> None:
     group = uuid.uuid4().hex
     first = scenario.enqueue(args="first")
