@@ -3,7 +3,7 @@
 import pytest
 
 from runner.markers import every_worker
-from runner.messages import Request, Response, has_grant, is_offer, is_stops_poll
+from runner.messages import Request, Response, is_offer, is_stops_poll
 from runner.polling import until
 from runner.scenario import LONG_GRACE_S, Scenario, timing_sensitive
 
@@ -33,9 +33,10 @@ def test_cancel_with_long_lease_and_busy_slots_stops_only_that_job(scenario: Sce
 @every_worker
 def test_cancel_that_overtakes_grant_stops_job(scenario: Scenario) -> None:
     # The worker watches for stop requests only while it holds a job.
-    scenario.enqueue_held()
-    gate = scenario.proxy.hold_responses(is_offer, when=has_grant)
-    scenario.idle_worker(slots=2).wait_for_event("started")
+    first = scenario.enqueue_held()
+    gate = scenario.proxy.hold_responses(is_offer, when=lambda it: any(job["job"]["id"] != first for job in it.json()["jobs"]))
+    scenario.worker(slots=2).wait_for_event("started")
+    until("an open offer", lambda: scenario.proxy.requests(lambda request: is_offer(request) and request.is_open))
     job_id = scenario.enqueue_held()
     gate.wait_for_request()
     scenario.cancel(job_id)
