@@ -17,7 +17,8 @@ import raftq.aio
 from raftq import _waiting
 
 
-def test_many_waits_share_four_connections_and_rotate(mock: Mock) -> None:
+def test_many_waits_share_four_connections_and_rotate(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftq._transport.retry.ATTEMPT_S", 60)  # A slow response would cause a new connection.
     count, seen, all_seen = 6000, set[int](), threading.Event()
 
     def respond(request: Request) -> tuple[int, Any]:
