@@ -307,7 +307,11 @@ impl ApiRequest {
     /// Runs a check of the active feature level.
     pub fn require_level(&self, check: impl FnOnce(FeatureLevel) -> Result<(), Refusal>) -> Result<(), ApiError> {
         let node = &self.http.node;
-        check(node.feature_level()).map_err(|refusal| node.explain_level_refusal(refusal).into())
+        check(node.feature_level()).map_err(|refusal| {
+            // The explanation is plain text, so the typed cause comes from the original rejection.
+            let message = node.explain_level_refusal(refusal.clone()).to_string();
+            ApiError::Http(ErrorBody { message, ..refusal.into() })
+        })
     }
 
     /// Waits until a new cluster has its initial settings. Call this before changing one of them, because an earlier
