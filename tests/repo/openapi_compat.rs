@@ -123,7 +123,7 @@ impl Comparison {
         let (was, is) = (as_set(released), as_set(today));
         let holds = match place.rsplit('/').next().unwrap_or_default() {
             "parameters" => return self.parameters(place, released, today),
-            "enum" => was.is_subset(&is),
+            "enum" | "x-extensible-enum" => was.is_subset(&is),
             "required" if place.contains("/responses/") => was.is_subset(&is),
             "required" => is.is_subset(&was),
             "type" if place.contains("/responses/") => was == is,
