@@ -516,6 +516,10 @@ export type GroupList = {
   next: string | null;
 };
 
+export type GroupReset = {
+  name: string;
+};
+
 export type Health = {
   level: "ok" | "warning" | "critical";
   members: Member[];
