@@ -139,7 +139,9 @@ impl Totals {
         if total == 0 {
             return Some(match source {
                 Source::Group(name) => format!("group {name} has no jobs"),
-                Source::Dependencies(id) | Source::OwnJob { id, .. } => format!("job {id} has no dependency results"),
+                Source::Dependencies(id) | Source::OwnJob { id, .. } => {
+                    format!("job {id} has no dependency results; for its own result and steps, run `raftq show {id}`")
+                }
             });
         }
         let gaps = [(self.unsuccessful, "unfinished, failed or canceled"), (self.deleted, "deleted or inaccessible")];

@@ -50,8 +50,9 @@ const UNSET_FIELDS: [&str; 15] = [
     ".WorkerAndMore[].failure_streak.rests_until",
 ];
 
-/// These kinds of rows exist only while more than 10,000 jobs are being woken or put on hold, or at an older level.
-const UNWRITTEN_KINDS: [&str; 5] = ["Waking", "Halting", "DueBatches", "HaltingBatches", "GroupTotals"];
+/// These kinds of rows exist only while more than 10,000 jobs are being woken, put on hold or canceled, or at an older
+/// level.
+const UNWRITTEN_KINDS: [&str; 6] = ["Waking", "Orphan", "Halting", "DueBatches", "HaltingBatches", "GroupTotals"];
 
 fn kind(key: &RowKey) -> String {
     format!("{key:?}").split('(').next().unwrap_or_default().to_owned()

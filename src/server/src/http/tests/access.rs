@@ -39,6 +39,7 @@ const NEEDS: &[(&str, &str, &str)] = &[
     ("GET", "/v1/jobs/{id}/replay", "work"),
     ("GET", "/v1/jobs/{id}/inputs", "work"),
     ("GET", "/v1/groups/{name}/results", "submit"),
+    ("POST", "/v1/groups/{name}/reset", "submit"),
     ("POST", "/v1/jobs/{id}/signals", "submit"),
     ("POST", "/v1/jobs/{id}/cancel", "submit"),
     ("POST", "/v1/jobs/{id}/kick", "submit"),
@@ -181,7 +182,7 @@ async fn each_route_requires_its_role() {
     };
     for (method, route, needs) in NEEDS {
         // Readers see all jobs, and submitters see their own jobs.
-        let sees_jobs = *method == "GET" && route.starts_with("/v1/jobs");
+        let sees_jobs = *method == "GET" && *needs == "submit";
         let path = route.replace("{id}", "4711").replace("{name}", "x").replace("{queue}", "x");
         let method: Method = method.parse().expect("a method");
         let refused = guarded.stage.send(0, method.clone(), &path, &[], "").await;

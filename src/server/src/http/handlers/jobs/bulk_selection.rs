@@ -3,6 +3,10 @@
 use std::iter::successors;
 
 use raftq_api::{BulkRequest, Times};
+use raftq_core::rows::{
+    RowReader,
+    batches::{Standing, read_memberships},
+};
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
     applied::JobBrief,
@@ -76,8 +80,9 @@ pub struct BulkChunk {
 }
 
 impl Targets {
-    fn treatment(self, job: &Job) -> Treatment {
+    fn treatment(self, rows: &dyn RowReader, job: &Job) -> Treatment {
         match self {
+            Self::NotOnHold | Self::NotOnHoldOrPlanned if is_superseded(rows, job) => Treatment::Ignore,
             Self::NotFailed if job.awaits_retry() => Treatment::ReportUnchanged,
             Self::NotOnHold | Self::NotOnHoldOrPlanned if job.is_on_hold() => Treatment::ReportOnHold,
             Self::NotOnHoldOrPlanned if job.status() == Status::Delayed && !job.had_leases() => Treatment::Ignore,
@@ -88,11 +93,17 @@ impl Targets {
 
     /// Returns whether the action applies to any job of `page` or of a later page.
     fn exist_from(self, page: &JobPage<JobId>, selection: &JobSelector, view: &StateView) -> bool {
-        let has_any =
-            |page: &JobPage<JobId>| page.jobs.iter().any(|parts| self.treatment(&parts.job) == Treatment::Apply);
+        let has_any = |page: &JobPage<JobId>| {
+            page.jobs.iter().any(|parts| self.treatment(&*page.rows, &parts.job) == Treatment::Apply)
+        };
         let after = |page: &JobPage<JobId>| Some(selection.page(view, IdCursor::After(page.next?), CHUNK_MAX, &[]));
         has_any(page) || successors(after(page), after).any(|page| has_any(&page))
     }
+}
+
+/// Returns whether another job has taken over a failed job's place in a batch. A retry would count the work twice.
+fn is_superseded(rows: &dyn RowReader, job: &Job) -> bool {
+    job.has_failed() && read_memberships(rows, job.id).iter().any(|it| it.standing == Standing::Dropped)
 }
 
 impl BulkChunk {
@@ -215,7 +226,7 @@ impl BulkSelection {
                 let next = page.next.filter(|next| cursor.contains(*next));
                 let next = next.filter(|_| !checks_next_page || targets.exist_from(&page, &selection, &view));
                 let mut chunk = BulkChunk { index: page.index, next, ..BulkChunk::default() };
-                page.jobs.iter().for_each(|parts| chunk.add(&parts.job, targets.treatment(&parts.job)));
+                page.jobs.iter().for_each(|parts| chunk.add(&parts.job, targets.treatment(&*page.rows, &parts.job)));
                 Ok(chunk)
             })
             .await;
@@ -246,7 +257,7 @@ impl BulkSelection {
                     continue;
                 };
                 if selection.matches(&*result.rows, &mut parts) {
-                    match targets.treatment(&parts.job) {
+                    match targets.treatment(&*result.rows, &parts.job) {
                         Treatment::Ignore if is_named => chunk.add(&parts.job, Treatment::ReportUnchanged),
                         treatment => chunk.add(&parts.job, treatment),
                     }
