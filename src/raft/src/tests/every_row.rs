@@ -32,18 +32,26 @@ use super::*;
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-const UNSET_FIELDS: [&str; 15] = [
+const UNSET_FIELDS: [&str; 23] = [
+    ".Batch.finished.fair.error",
     ".Batch.legacy",
     ".Batch.owner",
+    ".BatchSpan[][].inherited_rank",
     ".CapableWorker[].queues",
     ".CapableWorker[].resources",
     ".CapableWorker[].failure_streak",
+    ".Job.extras.unique.Extended[].failed_steps",
+    ".Job.extras.unique.Extended[].first_step",
+    ".Job.extras.unique.Extended[].has_news",
+    ".Job.extras.unique.Extended[].kills_children",
+    ".Job.extras.unique.Extended[][]",
     ".Job.wait.Facts[].awaits_peer",
     ".Job.wait.Facts[].backoff_until",
     ".Job.wait.Facts[].excluded.w.Instance",
     ".Job.wait.Facts[].reservation",
     ".LearnedProportionally[].cores_milli",
     ".LearnedProportionally[].disk_mb",
+    ".Step.op",
     ".Upgrade.last_job",
     ".Upgrade.next",
     ".Upgrade.next_to_index",
@@ -272,12 +280,15 @@ async fn workflow(leader: &Node) {
     let actions = [
         StepAction::Run { outcome: Ok(Some(json())), wall_ms: 1 },
         StepAction::Run { outcome: Err("error".into()), wall_ms: 1 },
-        StepAction::Children { count: 2 },
+        StepAction::Children { count: 3 },
         StepAction::Signal { name: "go".into(), timeout_ms: Some(9_000_000) },
     ];
     let steps = (0..).zip(actions).map(|(at, action)| NewStep { name: format!("step {at}").into(), action }).collect();
-    call(leader, id, lease, LeaseAction::Suspend(NewSteps { steps, jobs: vec![Ok(spec(|_| {})); 2] })).await;
+    call(leader, id, lease, LeaseAction::Suspend(NewSteps { steps, jobs: vec![Ok(spec(|_| {})); 3] })).await;
     succeed(leader, JobId(id.0 + 1), "1", Vec::new()).await;
+    let failure =
+        LeaseAction::Failure { fail_reason: "exception".into(), retryable: None, delay_ms: None, report: report() };
+    call(leader, JobId(id.0 + 2), claim(leader, JobId(id.0 + 2), false).await, failure).await;
 }
 
 /// Leaves a batch to which no job refers, and a second batch in which a callback and a descendant were canceled.
