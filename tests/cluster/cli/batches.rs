@@ -99,7 +99,8 @@ fn submit_member_from_running_member_is_awaited_until_its_rerun_succeeds() {
 #[test]
 fn retry_group_skips_failure_that_rerun_superseded() {
     let cluster = newest_cluster();
-    succeed(&cluster, "raftq submit -g db --array 1-2 -- test -e fixed && ! raftq wait -g db");
+    succeed(&cluster, "raftq submit -g db --array 1-2 -- test -e fixed");
+    assert_eq!(typed(&cluster, "raftq wait -g db").code, 1);
     succeed(&cluster, "touch fixed && raftq rerun 1 && raftq retry -g db && raftq wait 2 3");
     assert_eq!(statuses(&cluster).split_whitespace().collect::<Vec<_>>(), ["buried", "success", "success"]);
 }

@@ -116,7 +116,7 @@ impl Simulation {
                 match self.successes.get(&(*id, position)) {
                     Some(first) => assert_eq!(step, first, "a success of job {id} has changed"),
                     None if step.status == StepStatus::Success => {
-                        drop(self.successes.insert((*id, position), step.clone()))
+                        self.successes.insert((*id, position), step.clone());
                     }
                     None => {}
                 }

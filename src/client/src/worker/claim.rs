@@ -118,7 +118,7 @@ pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError
             }
             // The address can lead to an older cluster than before.
             Err(error) if error.code() == Some("invalid") && (claim.start_rerunnable || claim.steps) => {
-                knows_capabilities = false
+                knows_capabilities = false;
             }
             Err(error) if matches!(error.code(), Some("invalid" | "unauthorized" | "forbidden")) => return Err(error),
             Err(error) => pause_after(session, &error).await,

@@ -194,7 +194,7 @@ fn http_examples_run_as_written() {
             let expected = printed.join("\n");
             match expected.split_once("...") {
                 Some((start, end)) => {
-                    assert!(answer.starts_with(start) && answer.trim_end().ends_with(end), "{answer}")
+                    assert!(answer.starts_with(start) && answer.trim_end().ends_with(end), "{answer}");
                 }
                 None => assert_eq!(answer.trim_end(), expected, "{command}"),
             }

@@ -14,7 +14,8 @@ use crate::{generate::StateView, log::cancel, replica::Replica};
 
 #[test]
 fn submit_to_empty_group_starts_new_batch_only_after_its_end() {
-    let endings: [(fn(&mut Replica), Status); 4] = [
+    type Ending = fn(&mut Replica);
+    let endings: [(Ending, Status); 4] = [
         (|replica| replica.advance(GROUP_IDLE_MS - 1), Status::Canceled),
         (|replica| replica.advance(GROUP_IDLE_MS), Status::Queued),
         (|replica| _ = replica.submit_callbacks(), Status::Queued),

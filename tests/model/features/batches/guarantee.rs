@@ -163,7 +163,10 @@ impl Run {
                 None => Status::Canceled,
             };
         }
-        for (id, callback) in self.callbacks.extract_if(.., |id, _| self.replica.status(*id) != Status::Blocked) {
+        let is_blocked = |(id, _): &(JobId, _)| self.replica.status(*id) == Status::Blocked;
+        let resolved: BTreeMap<_, _>;
+        (self.callbacks, resolved) = std::mem::take(&mut self.callbacks).into_iter().partition(is_blocked);
+        for (id, callback) in resolved {
             self.batches[callback.user].1 = true;
             let mut earlier = self.jobs.iter().filter(|(_, job)| job.user == callback.user && job.rank < id);
             if self.replica.status(id) == Status::Canceled {

@@ -111,14 +111,14 @@ pub async fn apply(context: &CliContext, target: &RequiredSelector, action: &Job
     if !target.dry_run {
         target.check(action)?;
     }
-    if !confirm_action(context, target, action).await? {
+    if !Box::pin(confirm_action(context, target, action)).await? {
         return Ok(ExitKind::Failed);
     }
     if target.selection.is_by_property() || target.dry_run {
-        return apply_in_bulk(context, target, action).await;
+        return Box::pin(apply_in_bulk(context, target, action)).await;
     }
     match &*target.selection.ids() {
-        [id] if !action.operation.is_bulk_only() => apply_individually(context, &[*id], action).await,
+        [id] if !action.operation.is_bulk_only() => Box::pin(apply_individually(context, &[*id], action)).await,
         ids => apply_in_batch(context, ids, action).await,
     }
 }
