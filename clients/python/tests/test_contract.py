@@ -247,6 +247,7 @@ def suspend(contract: Contract) -> None:
         ask("updateLeases", body={"items": [{"job": child, "lease": child_lease, "do": "finish", **outcome}]})
     ask("sendSignal", job, body={"name": "yes", "value": True, "key": "k"})
     ask("listSteps", job, after=ask("listSteps", job, limit=1)["next"])
+    ask("summarizeSteps", job)
     job, lease = claim(contract, "flow", start=True, steps=True)
     assert len(ask("replaySteps", job, lease=lease)["children"]) == 2
     ask("replaySteps", job, lease=lease + 1, expect=409)
@@ -260,7 +261,7 @@ def suspend(contract: Contract) -> None:
     assert ask("listDependencies", job) == ask("listInputs", job, lease=lease)
     ask("listInputs", job, lease=lease + 1, expect=409)
     ask("updateLeases", body={"items": [{"job": job, "lease": lease, "do": "finish", "outcome": "success"}]})
-    for name in ("listSteps", "listDependencies"):
+    for name in ("listSteps", "summarizeSteps", "listDependencies"):
         ask(name, 10**9, expect=404)
 
 
