@@ -35,6 +35,9 @@ export const plain = value => typeof value === "string" && !isMarked(value) ? va
 /** A value from `ask` as a number. */
 export const number = value => Number(isMarked(value) ? value.slice(MARK.length) : value);
 
+/** Returns the URL of an API path. It is relative to the page, which a proxy can serve under a prefix. */
+export const urlOf = path => `.${path}`;
+
 export async function ask(path, method = "GET", body) {
   const isRead = method === "GET", time = isRead ? READ_MS : WRITE_MS;
   const headers = { "raftq-forward": "1", "raftq-timeout-ms": String(time), "raftq-time-zone": OWN_ZONE };
@@ -42,7 +45,7 @@ export async function ask(path, method = "GET", body) {
   if (!isRead) headers["idempotency-key"] = crypto.getRandomValues(new Uint32Array(4)).join("-");
   let answer, text;
   try {
-    answer = await fetch(path, { method, headers, body: body && jsonText(body, 0), signal: AbortSignal.timeout(time + SPARE_MS) });
+    answer = await fetch(urlOf(path), { method, headers, body: body && jsonText(body, 0), signal: AbortSignal.timeout(time + SPARE_MS) });
     text = await answer.text();
   } catch (error) {
     if (isRead && error.name === "TimeoutError") throw new NoAnswer(`this node has not answered within ${(time + SPARE_MS) / 1000} s`);

@@ -3,6 +3,7 @@
 import { ask } from "./api.js";
 import { action, form, h, put, refreshSoon } from "./dom.js";
 import { health } from "./health.js";
+import { setToken } from "./permissions.js";
 
 const place = document.getElementById("login"), corner = document.getElementById("user");
 let asking = false, locked = false;
@@ -35,7 +36,8 @@ const logOut = async () => { await ask("/v1/session", "DELETE"); location.reload
 
 /** Says whose token the browser shows, if it shows one. */
 export async function greet() {
-  const { you } = await ask("/v1/auth");
+  const { mode, you } = await ask("/v1/auth");
+  setToken(mode === "require" ? you : null);
   put(corner, you ? h("span", {}, `${you.user} `, action("Log out", logOut)) : "");
 }
 

@@ -1,7 +1,7 @@
 // Selects the view for the URL and refreshes that view periodically.
 //
 // A view lives as long as the first segment of the URL stays the same, so the job list keeps its scroll position while
-// the user opens and closes jobs.
+// the user opens and closes jobs. A detail page, such as a queue's page, is a view of its own.
 
 import { NoAnswer, Refusal } from "./api.js";
 import { cluster } from "./cluster.js";
@@ -14,6 +14,7 @@ import { icon } from "./icons.js";
 import { JobsView } from "./jobs-view.js";
 import { greet, isLocked } from "./login.js";
 import { OverviewView } from "./overview-view.js";
+import { queuePage } from "./queue-page.js";
 import { queuesView } from "./queues-view.js";
 import { timeOf } from "./range.js";
 import { render } from "./render.js";
@@ -26,11 +27,20 @@ import { workersView } from "./workers-view.js";
 const VIEW_INTERVAL_MS = 2000;
 const HEALTH_INTERVAL_MS = 4000;
 
-/** @type {{ path: string, title: string, icon: import("./icons.js").IconName, create: () => View }[]} */
+/**
+ * @typedef {object} Page
+ * @property {string} path
+ * @property {string} title
+ * @property {import("./icons.js").IconName} icon
+ * @property {() => View} create
+ * @property {(name: string) => View} [createDetail] Creates the view for `#/PATH/NAME`.
+ */
+
+/** @type {Page[]} */
 const PAGES = [
   { path: "", title: "Overview", icon: "overview", create: () => new OverviewView() },
   { path: "jobs", title: "Jobs", icon: "jobs", create: () => new JobsView() },
-  { path: "queues", title: "Queues", icon: "queues", create: queuesView },
+  { path: "queues", title: "Queues", icon: "queues", create: queuesView, createDetail: queuePage },
   { path: "groups", title: "Groups", icon: "groups", create: groupsView },
   { path: "schedules", title: "Schedules", icon: "schedules", create: schedules },
   { path: "workers", title: "Workers", icon: "workers", create: workersView },
@@ -44,7 +54,7 @@ const search = new SearchBox(elementById("search"));
 
 /**
  * @typedef {object} OpenView
- * @property {string} path
+ * @property {string} key Identifies the view. A URL with another key replaces it.
  * @property {View} view
  * @property {"idle" | "running" | "repeat"} refreshState `repeat` requests another refresh after the running one.
  * @property {boolean} isForbidden Stops the periodic refresh, which would only repeat the denied requests.
@@ -59,8 +69,11 @@ function navigate() {
     if (!dialog.querySelector("[type=password]")) dialog.close();
   const route = currentRoute();
   const page = PAGES.find(({ path }) => path === route.path[0]) ?? PAGES[0];
-  if (page.path !== current?.path) {
-    current = { path: page.path, view: page.create(), refreshState: "idle", isForbidden: false };
+  const name = (page.createDetail && route.path[1]) ?? "";
+  const key = `${page.path}/${name}`;
+  if (key !== current?.key) {
+    const view = name && page.createDetail ? page.createDetail(name) : page.create();
+    current = { key, view, refreshState: "idle", isForbidden: false };
     // A partially loaded view would move under the pointer. The job list has its own loading state.
     current.view.node.hidden = page.path !== "jobs";
     loading.hidden = !current.view.node.hidden;
@@ -168,6 +181,11 @@ addEventListener("keydown", handleKey);
 addEventListener("hashchange", navigate);
 addEventListener("refresh", refresh);
 addEventListener("health", renderHealth);
+// Views apply the permissions when they create their controls.
+addEventListener("permissions", () => {
+  current = null;
+  navigate();
+});
 addEventListener("visibilitychange", () => document.hidden || refresh());
 
 installThemeSwitch(elementById("theme"));

@@ -45,6 +45,15 @@ export function jobHref(id) {
   return href(`jobs/${id}`, path[0] === "jobs" ? Object.fromEntries(query) : {});
 }
 
+/**
+ * Returns the URL of a queue's page.
+ * @param {string} name
+ * @param {Params} [params]
+ */
+export function queueHref(name, params = {}) {
+  return href(`queues/${encodeURIComponent(name)}`, params);
+}
+
 /** @param {string} segment */
 function decodeSegment(segment) {
   try {

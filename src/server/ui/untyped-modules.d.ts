@@ -6,6 +6,7 @@ declare module "*/api.js" {
     code?: string;
   }
   export function ask<T = unknown>(path: string, method?: string, body?: object): Promise<T>;
+  export function urlOf(path: string): string;
   export function now(): number;
   export function number(value: unknown): number;
   export function plain(value: unknown): string;

@@ -13,8 +13,6 @@ use crate::http::error::ApiError;
 /// The page may load files from this node and send requests to it, and nothing else. It has no inline code.
 const CSP_VALUE: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
-const CSS: &str = "text/css; charset=utf-8";
-const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
 struct StaticAsset {
     name: &'static str,
@@ -22,92 +20,10 @@ struct StaticAsset {
     text: &'static str,
 }
 
-macro_rules! files {
-    ($($name:literal $media:expr;)*) => {
-        &[$(StaticAsset { name: $name, media: $media, text: include_str!(concat!("../../../ui/", $name)) },)*]
-    };
-}
-
 const INDEX: StaticAsset =
     StaticAsset { name: "index.html", media: "text/html; charset=utf-8", text: include_str!("../../../ui/index.html") };
-static FILES: &[StaticAsset] = files! {
-    "api.js" JAVASCRIPT;
-    "attention.js" JAVASCRIPT;
-    "bar-chart.js" JAVASCRIPT;
-    "bulk.js" JAVASCRIPT;
-    "cache.js" JAVASCRIPT;
-    "cancel.js" JAVASCRIPT;
-    "cluster.js" JAVASCRIPT;
-    "control-lines.js" JAVASCRIPT;
-    "controls.css" CSS;
-    "controls.js" JAVASCRIPT;
-    "dependencies.js" JAVASCRIPT;
-    "dependency-graph.js" JAVASCRIPT;
-    "dom.js" JAVASCRIPT;
-    "failure-groups.js" JAVASCRIPT;
-    "graph-layout.js" JAVASCRIPT;
-    "group-progress.js" JAVASCRIPT;
-    "groups-view.js" JAVASCRIPT;
-    "health-banner.js" JAVASCRIPT;
-    "health.js" JAVASCRIPT;
-    "icon.svg" "image/svg+xml";
-    "icons.js" JAVASCRIPT;
-    "job-actions.js" JAVASCRIPT;
-    "job-counts.js" JAVASCRIPT;
-    "job-filters.js" JAVASCRIPT;
-    "job-list.js" JAVASCRIPT;
-    "job-output.js" JAVASCRIPT;
-    "job-panel.css" CSS;
-    "job-panel.js" JAVASCRIPT;
-    "job-queries.js" JAVASCRIPT;
-    "job-row.js" JAVASCRIPT;
-    "job-sections.js" JAVASCRIPT;
-    "job-status.js" JAVASCRIPT;
-    "job-steps.js" JAVASCRIPT;
-    "job-table.js" JAVASCRIPT;
-    "job-text.js" JAVASCRIPT;
-    "jobs-view.js" JAVASCRIPT;
-    "jobs.css" CSS;
-    "limits-card.js" JAVASCRIPT;
-    "login.js" JAVASCRIPT;
-    "main.js" JAVASCRIPT;
-    "named-resources.js" JAVASCRIPT;
-    "notice.js" JAVASCRIPT;
-    "output-view.js" JAVASCRIPT;
-    "output.js" JAVASCRIPT;
-    "overview-view.js" JAVASCRIPT;
-    "overview.css" CSS;
-    "preferences.js" JAVASCRIPT;
-    "progress.js" JAVASCRIPT;
-    "queues-view.js" JAVASCRIPT;
-    "range.js" JAVASCRIPT;
-    "render.js" JAVASCRIPT;
-    "resources.css" CSS;
-    "root-cause.js" JAVASCRIPT;
-    "routes.js" JAVASCRIPT;
-    "running-jobs.js" JAVASCRIPT;
-    "schedules.js" JAVASCRIPT;
-    "search-box.js" JAVASCRIPT;
-    "search-query.js" JAVASCRIPT;
-    "search-suggestions.js" JAVASCRIPT;
-    "settings.js" JAVASCRIPT;
-    "shell.css" CSS;
-    "status-bar.js" JAVASCRIPT;
-    "style.css" CSS;
-    "submit.js" JAVASCRIPT;
-    "terminal.js" JAVASCRIPT;
-    "text-style.js" JAVASCRIPT;
-    "theme.js" JAVASCRIPT;
-    "throughput-data.js" JAVASCRIPT;
-    "throughput.js" JAVASCRIPT;
-    "time-select.js" JAVASCRIPT;
-    "usage.js" JAVASCRIPT;
-    "wait-estimate.js" JAVASCRIPT;
-    "wait-reasons.js" JAVASCRIPT;
-    "worker-card.js" JAVASCRIPT;
-    "worker-status.js" JAVASCRIPT;
-    "workers-view.js" JAVASCRIPT;
-};
+/// The build script lists the files.
+static FILES: &[StaticAsset] = include!(concat!(env!("OUT_DIR"), "/ui_files.rs"));
 
 pub async fn index(headers: HeaderMap) -> Response {
     INDEX.respond(&headers)
