@@ -3,9 +3,8 @@
 import type * as Schema from "../../../clients/typescript/src/schemas.js";
 
 declare global {
-  /** The status that users see. */
-  type Status = "waiting" | "running" | "succeeded" | "failed" | "on-hold" | "canceled";
-  type StatusCounts = Record<Status, number>;
+  type JobState = Schema.JobState;
+  type StateCounts = Record<JobState, number>;
 
   /** Query parameters, either of the page's URL or of an API request. */
   type Params = Record<string, string | number | boolean | null | undefined>;
