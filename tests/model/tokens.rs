@@ -129,7 +129,7 @@ fn change(level: FeatureLevel, now: WallMs, random: &mut StdRng) -> TokenChange 
         2 if level.rules().token_edits => {
             let (roles, queues) = (Some(roles(random)), Some(queues(random)));
             let run_as = random.random_bool(0.3).then(|| run_as(random));
-            TokenChange::Edit { id, edit: Box::new(TokenEdit { name: None, roles, queues, run_as }) }
+            TokenChange::Edit { id, edit: Box::new(TokenEdit { name: None, roles, queues, run_as, tenant: None }) }
         }
         _ => TokenChange::Forget { id },
     }

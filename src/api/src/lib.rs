@@ -56,6 +56,8 @@ pub use messages::access_responses::{
     AuthModeResponse, AuthResponse, DeleteTokenResponse, DenialCountView, DenialView, DeniedRequestView, LoginResponse,
     LogoutResponse, TokenIdResponse, TokenListResponse,
 };
+#[doc(hidden)]
+pub use messages::activity::*;
 pub use messages::bulk::{BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, decode_bulk};
 pub use messages::claim::{
     Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,
@@ -114,7 +116,7 @@ pub use messages::submit::{
 };
 pub use messages::wait_reason::{WaitCause, WaitReasonView};
 pub use messages::workers::{
-    EvictRequest, EvictResponse, UnhealthyView, UploadResponse, WorkerListResponse, WorkerPauseResponse,
+    EvictRequest, EvictResponse, GpuView, UnhealthyView, UploadResponse, WorkerListResponse, WorkerPauseResponse,
     WorkerRegisteredResponse, WorkerRemovedResponse, WorkerResourcesView, WorkerType, WorkerView,
 };
 #[doc(hidden)]
@@ -129,7 +131,7 @@ pub use raftq_types::{
     applied::SubmitOutcome,
     command::ReleaseCause,
     ids::{JobId, LeaseId, WallMs},
-    job::{FinalStatuses, JobRef, LeasePhase, OnConflict, OnFailure, PRECEDING_OP, Suspension},
+    job::{FinalStatuses, JobRef, JobState, LeasePhase, OnConflict, OnFailure, PRECEDING_OP, Suspension},
     rate::Rate,
     resources::{Supplies, Supply},
     schedule::{Missed, Overlap},

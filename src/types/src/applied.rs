@@ -14,7 +14,7 @@ use crate::{
     command::EntryClocks,
     feature_level::Rules,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-    job::{CancelSignal, ChildResult, LeaderTerm, Status},
+    job::{CancelSignal, ChildResult, JobState, LeaderTerm, Status},
     refusal::Refusal,
     schedule::Taken,
     settings::{Drain, Pool},
@@ -26,6 +26,26 @@ pub struct ApplyResult {
     /// One response per request, in request order.
     pub answers: Vec<CommandResponse>,
     pub effects: Vec<Effect>,
+    pub activity: Vec<Activity>,
+}
+
+/// A fact for the statistics that each node keeps. Nothing replicated depends on it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Activity {
+    /// A job was submitted with this name, or was renamed.
+    Named { job: JobId, name: Arc<str> },
+    /// A worker received a job that had been ready for this long.
+    Started { job: JobId, queue: Arc<str>, waited_ms: u64 },
+    /// A lease ended. `run_ms` is 0 if the op never started.
+    Ended { job: JobId, queue: Arc<str>, outcome: AttemptOutcome, run_ms: u64 },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AttemptOutcome {
+    Succeeded,
+    Failed,
+    /// The job was released, suspended, interrupted or canceled.
+    Other,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +178,7 @@ pub enum Effect {
         queue: Arc<str>,
         was: Status,
         status: Status,
+        state: JobState,
     },
     /// A lease holder must stop its job. The pool reacts immediately.
     Stop {

@@ -260,6 +260,24 @@ rules! {
         workflows,
         /// A group's outcome belongs to a stored batch of one user, which deleting its jobs does not change.
         batches,
+        /// A grant names its GPUs, a retry avoids the GPUs that just failed, and a single GPU can be paused.
+        devices,
+        /// A job stores its index and its parameters.
+        sweeps,
+        /// An edit can change a job's start time.
+        start_time_edits,
+        /// A job is not run again once a `replace` submission has taken its key.
+        superseded_jobs_stop,
+        /// A `replace` conflict within one submission is detected before any job is created.
+        replacements_are_planned,
+        /// A token can fix the tenant of its jobs.
+        token_tenants,
+        /// The policy caps how long a lease holder can delay a limit group.
+        limit_delays_are_capped,
+        /// Limit groups that jobs only refer to do not use up the operators' quota.
+        operators_have_own_limit_quota,
+        /// Evicting a worker also ends its pause.
+        eviction_ends_pause,
     }
 }
 

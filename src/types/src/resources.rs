@@ -3,17 +3,20 @@
 //! A job requests amounts by name, and a worker reports a [`Supply`] for each name that it has. A worker that does not
 //! report a name has none of that resource, so workers that predate named resources never receive these jobs.
 //!
-//! The state machine and the worker both allocate with [`Supplies::take`], in the order in which jobs are granted. A
-//! claim therefore grants only jobs that the worker can place on its devices. Which device runs which job is not
-//! replicated.
+//! If a claim identifies its GPUs, the state machine chooses them, and the lease names them. For all other devices, the
+//! state machine and the worker both allocate with [`Supplies::take`], in the order in which jobs are granted. A claim
+//! therefore grants only jobs that the worker can place.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
     limits::{self, check_count, check_range},
-    refusal::{Bound, FieldCause, Refusal, Syntax},
+    refusal::{Bound, Constraint, FieldCause, Refusal, Syntax},
 };
 
 /// The name of the resource that `--gpus` requests.
@@ -46,6 +49,16 @@ pub struct DeviceShare {
 
 /// The device shares of one job, by resource name.
 pub type DeviceAssignment = BTreeMap<Arc<str>, Vec<DeviceShare>>;
+
+/// The IDs of GPUs, as their worker knows them. A worker lists one ID per position of its `gpu` supply.
+pub type DeviceIds = Vec<Arc<str>>;
+
+/// Some GPUs of one worker.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WorkerDevices {
+    pub worker: Box<str>,
+    pub ids: DeviceIds,
+}
 
 /// A worker's named resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -125,6 +138,43 @@ impl Supplies {
         let shares =
             requests.iter().filter_map(|(name, amount)| Some((name.clone(), self.0.get_mut(name)?.take(*amount))));
         Some(shares.filter(|(_, shares)| !shares.is_empty()).collect())
+    }
+
+    /// Returns the supplies as if the GPUs at all other positions were in use.
+    pub fn with_gpus_at(&self, is_usable: impl Fn(usize) -> bool) -> Self {
+        let mut usable = self.clone();
+        usable.gpus_mut().iter_mut().enumerate().filter(|(at, _)| !is_usable(*at)).for_each(|(_, free)| *free = 0);
+        usable
+    }
+
+    /// Like [`Self::take`], but uses only the GPUs at some positions.
+    pub fn take_gpus_at(
+        &mut self,
+        requests: &ResourceRequests,
+        is_usable: impl Fn(usize) -> bool,
+    ) -> Option<DeviceAssignment> {
+        let mut rest = self.with_gpus_at(&is_usable);
+        let assignment = rest.take(requests)?;
+        let pairs = rest.gpus_mut().iter_mut().zip(self.gpus_mut()).enumerate();
+        pairs.filter(|(at, _)| !is_usable(*at)).for_each(|(_, (hidden, free))| *hidden = *free);
+        *self = rest;
+        Some(assignment)
+    }
+
+    fn gpus_mut(&mut self) -> &mut [u64] {
+        match self.0.get_mut(GPU) {
+            Some(Supply::Devices(devices)) => devices,
+            _ => &mut [],
+        }
+    }
+
+    /// Checks that the IDs are absent, or identify each GPU.
+    pub fn check_gpu_ids(&self, ids: &[Arc<str>]) -> Result<(), Refusal> {
+        let count = if let Some(Supply::Devices(devices)) = self.0.get(GPU) { devices.len() } else { 0 };
+        if !ids.is_empty() && (ids.len() != count || ids.iter().collect::<BTreeSet<_>>().len() != count) {
+            return Err(Constraint::GpuIds.at("gpu_ids"));
+        }
+        ids.iter().try_for_each(|id| limits::check_name("gpu_ids", id))
     }
 
     /// Estimates the supplies after a job with these requests has finished.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ids::WallMs, job::QUEUE_DEFAULT, refusal::Refusal};
+use crate::{codec::extension::extended_layout, ids::WallMs, job::QUEUE_DEFAULT, refusal::Refusal};
 
 /// Whether submissions are closed, who closed them and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,12 +26,25 @@ pub struct Pool {
 }
 
 /// Cluster-wide limits and retention settings.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterPolicy {
     pub live_jobs_max: u64,
     pub archive_after_ms: Option<u64>,
     pub delete_after_ms: Option<u64>,
     pub bury_impossible: bool,
+    /// `None` until an operator sets a value. Use [`Self::longest_limit_delay_ms`].
+    pub limit_delay_max_ms: Option<u64>,
+}
+
+extended_layout!(ClusterPolicy {
+    live_jobs_max, [archive_after_ms], delete_after_ms, bury_impossible
+} adds { limit_delay_max_ms });
+
+impl ClusterPolicy {
+    /// Returns how long a lease holder can delay a limit group. The default covers a service's daily quota.
+    pub fn longest_limit_delay_ms(&self) -> u64 {
+        self.limit_delay_max_ms.unwrap_or(86_400_000)
+    }
 }
 
 pub const LIVE_JOBS_MAX_DEFAULT: u64 = 1_000_000;
@@ -45,6 +58,7 @@ impl Default for ClusterPolicy {
             archive_after_ms: Some(ARCHIVE_AFTER_MS_DEFAULT),
             delete_after_ms: None,
             bury_impossible: false,
+            limit_delay_max_ms: None,
         }
     }
 }

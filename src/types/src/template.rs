@@ -105,5 +105,6 @@ fn shape(spec: &Spec) -> JobShape {
         tenant: spec.tenant.clone(),
         loss_history: LossHistory::Clean,
         has_steps: false,
+        failed_on: None,
     }
 }

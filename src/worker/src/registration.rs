@@ -8,22 +8,26 @@ use tokio::time::Instant;
 
 use crate::older_nodes::rejects_field;
 
-/// The fields that releases before feature level 11 reject. No job in such a cluster depends on them.
-const NEWER_FIELDS: [&str; 2] = ["instance", "named_resources"];
-
-/// Writes the entry. If the leader rejects one of the newer fields, writes the entry without those fields.
+/// Writes the entry. If the leader rejects one of the newer fields, writes the entry without that field. No job in such
+/// a cluster depends on it.
 pub async fn put_entry(
     client: &Client,
     name: &str,
-    entry: WorkerRequest,
+    mut entry: WorkerRequest,
     timeout: Duration,
 ) -> Result<(), ClientError> {
     let deadline = Instant::now() + timeout;
-    let put = |entry: &WorkerRequest| client.endpoint(EnterWorker(name.to_owned())).body(entry).deadline(deadline);
-    match put(&entry).send_raw().await {
-        Err(ClientError::Refused(error)) if NEWER_FIELDS.iter().any(|field| rejects_field(&error, field)) => {}
-        response => return response.map(drop),
+    loop {
+        let response = client.endpoint(EnterWorker(name.to_owned())).body(&entry).deadline(deadline).send_raw().await;
+        let rejects = |field| matches!(&response, Err(ClientError::Refused(error)) if rejects_field(error, field));
+        if !entry.gpu_ids.is_empty() && rejects("gpu_ids") {
+            entry.gpu_ids.clear();
+        } else if entry.instance.is_some() && rejects("instance") {
+            entry.instance = None;
+        } else if !entry.named_resources.is_empty() && rejects("named_resources") {
+            entry.named_resources = NamedResources::default();
+        } else {
+            return response.map(drop);
+        }
     }
-    let older_entry = WorkerRequest { instance: None, named_resources: NamedResources::default(), ..entry };
-    put(&older_entry).send_raw().await.map(drop)
 }

@@ -13,6 +13,8 @@ mod input_forms;
 mod local_node;
 mod logs;
 mod retry_and_cancel;
+mod states;
 mod submit_options;
+mod sweeps;
 mod terminal_views;
 mod workflows;

@@ -1,6 +1,7 @@
 //! The job lifecycle.
 
 mod actions;
+mod activity;
 mod dependencies;
 mod failure;
 mod failure_hooks;
@@ -17,6 +18,7 @@ mod resubmit;
 mod rust_client;
 mod rust_workflows;
 pub mod schedules;
+mod states;
 mod stops;
 mod submission;
 pub mod workflows;

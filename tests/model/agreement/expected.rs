@@ -229,7 +229,12 @@ fn expect_workers(rows: &mut Expected<'_>, model: &Model) {
             more: WorkerDetails::default(),
             capabilities: WorkerCapabilities::default(),
         });
-        let details = WorkerDetails { queues, failure_streak: failure_streak.map(Box::new) };
+        let details = WorkerDetails {
+            queues,
+            failure_streak: failure_streak.map(Box::new),
+            gpu_ids: Vec::new(),
+            suspected_devices: [].into(),
+        };
         let row = if capabilities != WorkerCapabilities::default() {
             Row::CapableWorker(record, None, details, Box::new(capabilities))
         } else if details != WorkerDetails::default() {

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::{CommandResponse, SubmitOutcome, Submitted},
-    command::{CancelHow, Command},
+    command::{CancelHow, Command, LeaseAction},
     ids::JobId,
     job::{JobRef, OnConflict, Payload, Spec, StartTime, Status},
 };
 
+use super::failure;
 use crate::{
     generate::StateView,
     log::{after, cancel, spec, success},
@@ -53,6 +54,43 @@ fn submit_taken_key_follows_each_policy() {
             }
         }
     }
+}
+
+#[test]
+fn replace_started_job_never_runs_the_old_payload_last() {
+    let snooze = LeaseAction::Release { delay_ms: 0, reason: None };
+    for (action, replaces_first) in [(failure(), false), (failure(), true), (snooze, true)] {
+        let (mut replica, mut first) = (Replica::new(), Spec { groups: ["index".into()].into(), ..keyed() });
+        first.policy.retries = 3;
+        let old = replica.submit(first);
+        replica.start(old);
+        if !replaces_first {
+            replica.call(old, action.clone());
+        }
+        let new = replica.submit(Spec { groups: ["index".into()].into(), ..resubmission(OnConflict::Replace) });
+        if replaces_first {
+            assert_eq!(replica.status(old), Status::Running);
+            replica.reload();
+            replica.call(old, action);
+        }
+        assert_eq!((replica.status(old), replica.job(old).extras().replaced_by), (Status::Canceled, Some(new)));
+        replica.advance(DELAY_MS + 1);
+        replica.run_to_success(new);
+        let group = replica.state.group(&replica.store, "index", |_| true).expect("the group has a job");
+        assert_eq!(group.counts.outcome(), Some(Status::Success));
+    }
+}
+
+#[test]
+fn atomic_submission_with_impossible_replacement_creates_nothing() {
+    let (mut replica, mut longer) = (Replica::new(), resubmission(OnConflict::Replace));
+    longer.ops.push(longer.ops[0].clone());
+    let jobs = [resubmission(OnConflict::Replace), longer, spec()].map(|spec| Ok(Arc::new(spec))).into();
+    let CommandResponse::Submitted(results) = replica.run(Command::Submit { jobs, atomic: true }) else {
+        panic!("expected one result per job")
+    };
+    assert!(results.iter().all(Result::is_err), "{results:?}");
+    assert_eq!(replica.all_jobs().count(), 0);
 }
 
 #[test]

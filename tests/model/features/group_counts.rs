@@ -6,7 +6,7 @@ use raftq_core::query::groups::GroupCounts;
 use raftq_types::{
     command::{CancelHow, Command, JobEdit, LeaseAction, LeaseActionModifier},
     ids::JobId,
-    job::{FailureRule, JobRef, OnConflict, Spec, StartTime, Status},
+    job::{FailureRule, JobRef, JobState, OnConflict, Spec, StartTime, Status},
     limits::GROUP_IDLE_MS,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -96,6 +96,8 @@ fn scan(replica: &Replica, group: &str, queues: &[&str]) -> GroupCounts {
         if job.extras().replaced_by.is_some() || !replica.spec(job.id).expect("the job exists").groups.contains(group) {
             continue;
         }
+        counts.scheduled += u64::from(job.state() == JobState::Scheduled);
+        counts.retrying += u64::from(job.state() == JobState::Retrying);
         *match job.status() {
             Status::Queued => &mut counts.ready,
             Status::Delayed => &mut counts.delayed,

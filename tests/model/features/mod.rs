@@ -4,6 +4,7 @@ mod batches;
 mod cardinality;
 mod claims;
 mod conflicts;
+mod devices;
 mod eviction;
 mod fairness;
 mod group_counts;
@@ -11,6 +12,7 @@ mod group_outcomes;
 mod permissions;
 mod rates;
 mod search_index;
+mod states;
 
 use raftq_types::{
     command::{Claim, ClaimTarget, Command, LeaseAction, LimitChange},

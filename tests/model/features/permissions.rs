@@ -6,10 +6,12 @@ use raftq_types::{
     access::{AuthMode, Role, Roles},
     applied::CommandResponse,
     command::{
-        Command, CommandRequest, LeaseAction, LeaseActionModifier, LeaseItem, LimitChange, NewToken, TokenChange,
+        Command, CommandRequest, JobEdit, LeaseAction, LeaseActionModifier, LeaseItem, LimitChange, NewToken,
+        PolicyChange, TokenChange, TokenEdit,
     },
     ids::JobId,
     job::{OnConflict, Payload, Spec, Status},
+    limits::DELAY_MS_MAX,
     refusal::Refusal,
 };
 
@@ -55,6 +57,50 @@ fn change_scheduler_settings_requires_role_and_scope() {
         let changed =
             [state.is_fair("default"), state.limit("smtp").blocked_until.is_some(), state.is_worker_paused("w")];
         assert_eq!(changed, expected, "{role:?} on {queue}");
+    }
+}
+
+#[test]
+fn token_with_tenant_overrides_the_tenant_of_submissions_edits_and_children() {
+    let mut replica = with_tokens();
+    let bob = Client::new(&mut replica, "bob", Role::Submit, "*");
+    let edit = Box::new(TokenEdit { tenant: Some(Some("bobs".into())), ..TokenEdit::default() });
+    replica.accept(Command::Token(TokenChange::Edit { id: bob.id.clone(), edit }));
+    replica.reload();
+    let as_ann = Spec { tenant: Some("anns".into()), ..spec() };
+    bob.submit(&mut replica, as_ann.clone());
+    let edit = Box::new(JobEdit { spec: Ok(Some(Arc::new(as_ann.clone()))), read_at: None });
+    bob.run(&mut replica, Command::Edit { id: JobId(1), edit });
+    replica.start(JobId(1));
+    let jobs = vec![Ok(Arc::new(as_ann))];
+    replica.call(JobId(1), LeaseAction::Success { result: None, jobs, atomic_children: true, report: Box::default() });
+    assert_eq!([1, 2].map(|id| replica.job(JobId(id)).shape.tenant.as_deref()), [Some("bobs"); 2]);
+}
+
+#[test]
+fn delay_limit_by_worker_is_capped_by_the_policy() {
+    for (policy, expected_ms) in [(None, 86_400_000), (Some(60_000), 60_000)] {
+        let mut replica = Replica::new();
+        replica.accept(Command::Policy(PolicyChange { limit_delay_max_ms: policy, ..PolicyChange::default() }));
+        replica.reload();
+        let job = replica.submit(in_limit_group("smtp"));
+        replica.start(job);
+        let delay = LeaseActionModifier::DelayLimit { name: None, delay_ms: DELAY_MS_MAX };
+        replica.call(job, LeaseAction::With(Box::new(super::failure()), delay));
+        let until = replica.state.limit("smtp").blocked_until.expect("the group is delayed");
+        assert_eq!(until.0 - replica.state.position().clocks.wall.0, expected_ms);
+    }
+}
+
+#[test]
+fn evict_paused_worker_ends_the_pause_only_for_an_administrator() {
+    for (role, stays_paused) in [(Role::Work, true), (Role::Admin, false)] {
+        let mut replica = with_tokens();
+        let client = Client::new(&mut replica, "bob", role, "*");
+        client.run(&mut replica, register());
+        replica.accept(Command::PauseWorker { id: "w".into(), paused: true });
+        client.run(&mut replica, evict(true));
+        assert_eq!((replica.state.workers().len(), replica.state.is_worker_paused("w")), (0, stays_paused));
     }
 }
 

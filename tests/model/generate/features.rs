@@ -168,8 +168,15 @@ fn extend_registration(change: &mut WorkerChange, random: &mut StdRng) {
     };
     let instance = random.random_range(0..2);
     let capabilities = WorkerCapabilities { named_resources: supplies(random), instance, exposes_the_node: false };
-    *change =
-        WorkerChange::Register(Box::new(WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities }));
+    *change = WorkerChange::Register(Box::new(WorkerRegistration {
+        id,
+        info,
+        ttl_ms,
+        resources,
+        queues,
+        capabilities,
+        gpu_ids: Vec::new(),
+    }));
 }
 
 fn supplies(random: &mut StdRng) -> Supplies {

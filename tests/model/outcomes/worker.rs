@@ -67,6 +67,7 @@ impl Worker {
                 instance: self.instance,
                 exposes_the_node: false,
             },
+            gpu_ids: Vec::new(),
         })))
     }
 

@@ -122,6 +122,7 @@ impl Model {
             shell: report.shell.clone(),
             signal: report.facts.signal,
             process_started: reason.and(report.facts.process_started),
+            gpus: Vec::new(),
         };
         job.push_attempt(op, attempt);
     }

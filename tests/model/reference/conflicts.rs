@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::SubmitOutcome,
+    applied::{JobBrief, SubmitOutcome},
     command::JobEdit,
     ids::JobId,
-    job::{OnConflict, Spec},
+    job::{JobRef, OnConflict, Spec},
     refusal::{Refusal, StateCause},
 };
 
@@ -21,6 +21,16 @@ impl Job {
         let has_started = self.held().is_some() || self.started_at.is_some() || self.has_failed();
         let is_released = has_started && (new.unique_until_start || policy == OnConflict::Replace);
         !(is_released || (policy == OnConflict::AddIfFailed && self.is_retryable()))
+    }
+
+    /// An old payload must not run after the new one.
+    pub(super) fn end_if_superseded(&mut self) {
+        let op = &self.ops[self.current()];
+        let would_repeat = op.status == OpStatus::Queued && op.last.is_some() && self.wait.suspension.is_none();
+        if would_repeat && self.superseded_by.is_some() {
+            self.replaced_by = self.superseded_by;
+            self.end_unfinished(&OpStatus::Canceled);
+        }
     }
 
     /// A lost job that must not run twice is left for an operator.
@@ -63,6 +73,28 @@ pub fn without_conflict_options(spec: &Spec) -> Spec {
 }
 
 impl Model {
+    /// Marks the started job whose key the job `successor` is about to take.
+    pub(super) fn take_key(&mut self, new: &Spec, successor: JobId) {
+        let holder = self.holder_of(new.unique.as_ref()).filter(|_| new.on_conflict == Some(OnConflict::Replace));
+        if let Some(id) = holder.filter(|id| !new.awaited().any(|on| *on == JobRef::Id(*id))) {
+            self.job_mut(id).superseded_by = Some(successor);
+            self.changed(id);
+            self.check_changed_jobs();
+        }
+    }
+
+    /// Applies an edit that a client sent. A different start time is measured from now.
+    pub(super) fn edit_and_reschedule(&mut self, id: JobId, edit: &JobEdit, needs: bool) -> Result<JobBrief, Refusal> {
+        let before = self.job(id)?.spec.when;
+        let brief = self.edit(id, edit, needs)?;
+        self.check_changed_jobs();
+        let job = &self.jobs[&id];
+        if job.spec.when != before && !job.status().is_final() {
+            self.respecify(id, Spec::clone(&job.spec))?;
+        }
+        Ok(brief)
+    }
+
     /// Applies the policy to the job that holds the key.
     pub(super) fn resolve_conflict(
         &mut self,

@@ -21,6 +21,7 @@ pub struct Job {
     pub wait: Wait,
     /// The job that took over this job's unique key. A replaced job cannot be kicked.
     pub replaced_by: Option<JobId>,
+    pub superseded_by: Option<JobId>,
     /// The time from which the job's delay is measured.
     pub submitted_at: ClusterMs,
     pub version: Index,
@@ -228,6 +229,7 @@ impl Model {
     pub(super) fn changed(&mut self, id: JobId) {
         let (index, wall) = (self.index, self.now.wall);
         let job = self.jobs.get_mut(&id).expect("only jobs that exist change");
+        job.end_if_superseded();
         job.version = index;
         job.changed_at = wall;
         let (status, spec) = (job.status(), job.spec.clone());

@@ -106,6 +106,7 @@ impl Model {
 
     /// The longest delay applies.
     pub(super) fn delay_limits(&mut self, names: Vec<Arc<str>>, delay_ms: u64) {
+        let delay_ms = delay_ms.min(self.settings.longest_limit_delay_ms());
         for name in names.into_iter().filter(|_| delay_ms > 0) {
             let group = self.limits.entry(name).or_default();
             group.is_implicit |= !group.is_defined();

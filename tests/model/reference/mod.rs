@@ -192,9 +192,9 @@ impl Model {
             Command::Archive { ids } => self.each(ids, Model::archive),
             Command::Autoarchive(which) => self.autoarchive(which),
             Command::Delete { ids } => self.delete(ids),
-            Command::Edit { id, edit } | Command::EditNeeds { id, edit } => match self
-                .each(&[*id], |model, id| model.edit(id, edit, matches!(command, Command::EditNeeds { .. })))
-            {
+            Command::Edit { id, edit } | Command::EditNeeds { id, edit } => match self.each(&[*id], |model, id| {
+                model.edit_and_reschedule(id, edit, matches!(command, Command::EditNeeds { .. }))
+            }) {
                 // The entire call is rejected, because the API recomputes the edit.
                 CommandResponse::Jobs(all) if matches!(all[..], [Err(Refusal::Changed { .. })]) => {
                     CommandResponse::Refused(Refusal::Changed { id: *id })
@@ -225,6 +225,7 @@ impl Model {
             Command::Worker(change) => respond(self.change_worker(change)),
             Command::PauseWorker { id, paused } => respond(self.pause_worker(id, *paused)),
             Command::EndBatch { group } => self.end_batch(group),
+            Command::PauseDevices { .. } => unreachable!("features/devices.rs has the tests of GPUs"),
             Command::Signal { .. } => unreachable!("workflows/ has the tests of steps"),
             Command::As(..) | Command::Anonymous(_) | Command::Token(_) | Command::AuthMode(_) => {
                 unreachable!("src/core/src/testing/tokens/mod.rs has the tests of tokens")

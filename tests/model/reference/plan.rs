@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     ids::JobId,
-    job::{OnConflict, Spec},
+    job::{JobRef, OnConflict, Spec},
     refusal::Refusal,
 };
 
@@ -81,6 +81,9 @@ impl Model {
             Ok(Plan::Existing(..) | Plan::Duplicate(..) | Plan::Done(..)) | Err(_) => false,
         };
         if let Some(first) = earlier.iter().position(has_key) {
+            if let (Some(OnConflict::Replace), Ok(Plan::New(other, _))) = (spec.on_conflict, &earlier[first]) {
+                check_duplicate(other, &spec)?;
+            }
             return Ok(Plan::Duplicate(spec, first));
         }
         if policy == OnConflict::SkipSucceeded
@@ -95,6 +98,18 @@ impl Model {
             return Err(Refusal::QueueFull { limit });
         }
         Ok(Plan::New(spec, targets))
+    }
+}
+
+/// A replacement keeps the number of ops, and can repeat only the dependencies that lie outside the batch.
+fn check_duplicate(first: &Spec, new: &Spec) -> Result<(), Refusal> {
+    let is_outside = new.awaited().all(|on| matches!(on, JobRef::Id(_) | JobRef::Group(_)));
+    if first.ops.len() != new.ops.len() {
+        Err(invalid("ops"))
+    } else if new.awaited().next().is_none() || (is_outside && new.awaited().eq(first.awaited())) {
+        Ok(())
+    } else {
+        Err(invalid("depends"))
     }
 }
 

@@ -70,15 +70,35 @@ impl Model {
         let capabilities = WorkerCapabilities::default();
         let registration = match change.clone() {
             WorkerChange::Register(registration) => *registration,
-            WorkerChange::Put { id, ttl_ms, resources, info } => {
-                WorkerRegistration { id, info, ttl_ms: Some(ttl_ms), resources, queues: Vec::new(), capabilities }
-            }
-            WorkerChange::Serving { id, ttl_ms, resources, info, queues } => {
-                WorkerRegistration { id, info, ttl_ms: Some(ttl_ms), resources, queues, capabilities }
-            }
+            WorkerChange::Put { id, ttl_ms, resources, info } => WorkerRegistration {
+                id,
+                info,
+                ttl_ms: Some(ttl_ms),
+                resources,
+                queues: Vec::new(),
+                capabilities,
+                gpu_ids: Vec::new(),
+            },
+            WorkerChange::Serving { id, ttl_ms, resources, info, queues } => WorkerRegistration {
+                id,
+                info,
+                ttl_ms: Some(ttl_ms),
+                resources,
+                queues,
+                capabilities,
+                gpu_ids: Vec::new(),
+            },
             WorkerChange::Pool { id, resources, info } => {
                 let resources = Some(resources);
-                WorkerRegistration { id, info, ttl_ms: None, resources, queues: Vec::new(), capabilities }
+                WorkerRegistration {
+                    id,
+                    info,
+                    ttl_ms: None,
+                    resources,
+                    queues: Vec::new(),
+                    capabilities,
+                    gpu_ids: Vec::new(),
+                }
             }
             WorkerChange::Remove { id } => {
                 return self.remove_worker(&id).then_some(CommandResponse::Done).ok_or_else(|| unknown(&id));
@@ -94,7 +114,7 @@ impl Model {
 
     /// A worker stays unhealthy until it restarts.
     fn register(&mut self, registration: WorkerRegistration) -> Result<CommandResponse, Refusal> {
-        let WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities } = registration;
+        let WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, .. } = registration;
         let before = self.workers.get(&id).cloned();
         if ttl_ms.is_some_and(|ms| !TTL_MS.contains(&ms)) {
             return Err(invalid("ttl_ms"));
@@ -152,10 +172,12 @@ impl Model {
         let renewals = leases.iter().filter_map(|lease| Some(ClusterMs(lease.deadline?.0 - lease.length_ms)));
         let registered = self.workers.get(name).map(|worker| worker.expires.unwrap_or(ClusterMs::NEVER));
         let alive_until = renewals.map(|at| at.after(SILENCE_MS)).chain(registered).max();
+        let alive_until = alive_until.or(self.paused_workers.contains(name).then_some(ClusterMs(0)));
         let wait_ms = alive_until.ok_or_else(|| unknown(name))?.0.saturating_sub(self.now.cluster.0);
         if wait_ms > 0 && !force && !jobs.is_empty() {
             return Err(Refusal::WorkerAlive { worker: name.into(), held: jobs.len() as u64, wait_ms });
         }
+        self.effects.settings |= self.paused_workers.remove(name);
         let removed = self.remove_worker(name);
         jobs.iter().for_each(|id| self.lose(*id));
         self.check_changed_jobs();

@@ -102,6 +102,7 @@ impl Model {
     ) -> Result<SubmitOutcome, Refusal> {
         let (policy, spec) = match plan {
             Plan::New(spec, targets) => {
+                self.take_key(&spec, id);
                 self.last_job = id;
                 self.create_limits(&spec);
                 self.create_resource_group(&spec);
@@ -250,6 +251,7 @@ impl Model {
             ops: spec.ops.iter().map(|each| op(each.priority.unwrap_or(priority))).collect(),
             wait: Wait::until(self.start_time(spec.when)),
             replaced_by: None,
+            superseded_by: None,
             version: self.index,
             received_at: self.now.wall,
             changed_at: self.now.wall,

@@ -1,11 +1,13 @@
 //! Request and response bodies that only raftq's own crates use.
 
+use std::sync::Arc;
+
 use raftq_types::ids::{JobId, LeaseId, WallMs};
 use serde::{Deserialize, Deserializer, Serialize};
 
 #[cfg(test)]
 use crate::openapi::schema;
-use crate::{JobRecord, LogDoc, StatusName, TakenView};
+use crate::{JobRecord, JobState, JobStatus, LogDoc, MaybeKnown, PolicyResponse, StatusName, TakenView, TokenView};
 
 /// A body of bytes, of the type `application/octet-stream`.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +22,83 @@ pub struct TextBody;
 
 #[cfg(test)]
 schema::same_as!(TextBody, String);
+
+/// All tokens.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TokenList", deny_unknown_fields))]
+pub struct TokenList {
+    pub tokens: Vec<TokenRecord>,
+}
+
+/// A token without its secret.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Token", deny_unknown_fields))]
+pub struct TokenRecord {
+    #[serde(flatten)]
+    pub token: TokenView,
+    /// The tenant of all jobs that the token submits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Arc<str>>,
+}
+
+/// The policy, including the settings that older nodes lack.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FullPolicy<P = PolicyResponse> {
+    #[serde(flatten)]
+    pub common: P,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit_delay_max_ms: Option<u64>,
+}
+
+#[cfg(test)]
+schema::same_as!(FullPolicy<PolicyResponse>, PolicyResponse);
+
+#[cfg(test)]
+schema::same_as!(FullPolicy<crate::PolicyView>, crate::PolicyView);
+
+/// The part of a worker to pause or resume.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "PauseWorker"))]
+pub struct WorkerPauseRequest {
+    /// Applies only to the GPUs with these IDs. Older nodes reject this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpus: Option<Vec<Arc<str>>>,
+}
+
+/// The jobs that dependencies connect to one job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "JobGraph"))]
+pub struct JobGraph {
+    pub jobs: Vec<GraphJob>,
+    pub edges: Vec<GraphEdge>,
+    /// Whether the graph has more jobs than the response lists.
+    pub truncated: bool,
+}
+
+/// A job in a dependency graph.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct GraphJob {
+    pub id: JobId,
+    pub state: MaybeKnown<JobState>,
+    pub status: JobStatus,
+    pub title: String,
+    pub name: Option<String>,
+    pub queue: String,
+}
+
+/// A dependency of the job `to` on the job `from`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct GraphEdge {
+    pub from: JobId,
+    pub to: JobId,
+    /// The final statuses that the dependency accepts.
+    pub accept: Vec<JobStatus>,
+}
 
 /// A page of jobs.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -13,6 +13,12 @@ pub struct JobListQuery {
     pub ids: Option<String>,
     /// Comma-separated statuses.
     pub status: Option<String>,
+    /// Comma-separated states.
+    pub state: Option<String>,
+    /// Selects the jobs of this tenant.
+    pub tenant: Option<String>,
+    /// Selects jobs by their index in an array or a table, such as `1-5,7`.
+    pub index: Option<String>,
     /// Selects the jobs in this queue.
     pub queue: Option<String>,
     /// Selects the jobs in this group.
@@ -186,6 +192,24 @@ pub struct FailuresQuery {
     pub since: Option<String>,
     /// Only failures up to the end of this time.
     pub until: Option<String>,
+    /// Includes the jobs that wait for another attempt.
+    #[cfg_attr(test, schemars(extend("default" = false)))]
+    pub retrying: Option<bool>,
+    /// Selects the jobs in this queue.
+    pub queue: Option<String>,
+    /// Selects the jobs in this group.
+    pub group: Option<String>,
+    /// Jobs with this name.
+    pub name: Option<String>,
+    /// Selects the jobs of this tenant.
+    pub tenant: Option<String>,
+    /// Selects jobs whose name, queue, groups or command contain all of these words.
+    pub words: Option<String>,
+    /// Jobs for which this expression is true.
+    #[cfg_attr(test, schemars(length(max = 4_096)))]
+    pub filter: Option<String>,
+    /// Selects jobs by their index in an array or a table, such as `1-5,7`.
+    pub index: Option<String>,
 }
 
 /// The parameters of [`ListGroups`](super::ListGroups).
@@ -233,6 +257,40 @@ pub struct DemandQuery {
     /// How long to wait for a runnable job.
     #[cfg_attr(test, schemars(range(max = crate::WAIT_MS_MAX), extend("default" = 0)))]
     pub wait_ms: Option<u64>,
+    /// The maximum number of entries per page. By default, the response has all entries.
+    #[cfg_attr(test, schemars(range(min = 1)))]
+    pub limit: Option<usize>,
+    /// The `next` cursor of the previous page. Entries can move between pages while jobs start.
+    pub after: Option<String>,
+}
+
+/// The parameters of [`ListLimits`](super::ListLimits).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LimitListQuery {
+    /// Comma-separated names. Lists only those of them that exist or are in use, on one page.
+    pub names: Option<String>,
+    /// The maximum number of groups per page. By default, the response has all groups.
+    #[cfg_attr(test, schemars(range(min = 1)))]
+    pub limit: Option<usize>,
+    /// The `next` cursor of the previous page.
+    pub after: Option<String>,
+}
+
+/// The parameters of [`ShowActivity`](super::ShowActivity).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ActivityQuery {
+    /// The queue. The default is all queues that the token can read.
+    pub queue: Option<String>,
+    /// The time range.
+    #[cfg_attr(test, schemars(extend("enum" = ["hour", "day", "week"], "default" = "hour")))]
+    pub range: Option<String>,
+    /// Whether `names` lists job names or queues.
+    #[cfg_attr(test, schemars(extend("enum" = ["name", "queue"], "default" = "name")))]
+    pub by: Option<String>,
 }
 
 /// The parameters of [`ShowSchedule`](super::ShowSchedule).

@@ -49,6 +49,9 @@ endpoints! {
         /// Explains why a job is not running, or how the job finished.
         WhyJob(JobId) = Get "/jobs/{id}/why", ReadJobs => api::WhyResponse;
 
+        /// Returns the dependency graph around a job.
+        ShowGraph(JobId) = Get "/jobs/{id}/graph", ReadJobs => bodies::JobGraph;
+
         /// Shows the log of a job.
         ShowLog(JobId) = Get "/jobs/{id}/log", ReadJobs, query: queries::LogQuery => bodies::LogResponse;
 
@@ -202,15 +205,15 @@ endpoints! {
         /// A live worker registers again.
         RemoveWorker(String) = Delete "/workers/{id}", Work => api::WorkerRemovedResponse;
 
-        /// Stops granting jobs to a worker.
+        /// Stops granting jobs to a worker, or to some of its GPUs.
         ///
         /// The worker's running jobs continue. The pause outlasts the worker's registration.
         PauseWorker(String) = Post "/workers/{id}/pause", AdministerAll,
-            optional_body: api::Nothing => api::WorkerPauseResponse;
+            optional_body: bodies::WorkerPauseRequest => api::WorkerPauseResponse;
 
-        /// Resumes a paused worker.
+        /// Resumes a paused worker, or some of its GPUs.
         ResumeWorker(String) = Post "/workers/{id}/resume", AdministerAll,
-            optional_body: api::Nothing => api::WorkerPauseResponse;
+            optional_body: bodies::WorkerPauseRequest => api::WorkerPauseResponse;
 
         /// Removes a dead worker and expires its leases in one step.
         ///
@@ -254,7 +257,7 @@ endpoints! {
         SetPool = Put "/pool", AdministerAll, body: api::PoolRequest => api::PoolView;
 
         /// Lists limit groups.
-        ListLimits = Get "/limits", ReadCluster => api::LimitListResponse;
+        ListLimits = Get "/limits", ReadCluster, query: queries::LimitListQuery => api::LimitListResponse;
 
         /// Shows a limit group.
         ///
@@ -265,16 +268,19 @@ endpoints! {
         SetLimit(String) = Put "/limits/{name}", OperateAll, body: api::EditLimitRequest => api::LimitGroupView;
 
         /// Returns the cluster policy.
-        ShowPolicy = Get "/policy", ReadCluster => api::PolicyView;
+        ShowPolicy = Get "/policy", ReadCluster => bodies::FullPolicy<api::PolicyView>;
 
         /// Changes the cluster policy.
-        SetPolicy = Put "/policy", AdministerAll, body: api::PolicyRequest => api::PolicyResponse;
+        SetPolicy = Put "/policy", AdministerAll, body: api::PolicyRequest => bodies::FullPolicy;
 
         /// Returns totals, rates and learned resource usage.
         ShowStats = Get "/stats", ReadCluster => api::StatsResponse;
 
         /// Returns statistics for the last hour, day, week or year.
         ShowHistory = Get "/stats/history", ReadCluster, query: queries::HistoryQuery => api::HistoryResponse;
+
+        /// Returns successes, failed attempts, wait times and run times, in total and by job name.
+        ShowActivity = Get "/stats/activity", ReadCluster, query: queries::ActivityQuery => api::ActivityResponse;
 
         /// Removes a resource group and its learned usage.
         ForgetResourceGroup(String) = Delete "/stats/groups/{name}", OperateAll => api::ResetResponse;
@@ -333,7 +339,7 @@ endpoints! {
         SetAuth = Put "/auth", AdministerAll, body: api::AuthRequest => api::AuthModeResponse;
 
         /// Lists tokens.
-        ListTokens = Get "/tokens", AdministerAll => api::TokenListResponse;
+        ListTokens = Get "/tokens", AdministerAll => bodies::TokenList;
 
         /// Creates a token.
         ///

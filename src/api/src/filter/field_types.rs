@@ -139,6 +139,7 @@ fn field_type(field: Field) -> FieldType {
         | Field::MaxFails
         | Field::GraceS
         | Field::ReplacedBy
+        | Field::Index
         | Field::Signal => nullable(ValueKind::Number),
         Field::ReceivedAt | Field::ChangedAt => required(ValueKind::Time),
         Field::StartedAt | Field::RunStartedAt | Field::EndedAt | Field::FailedAt | Field::ReadyAt => {
@@ -146,7 +147,9 @@ fn field_type(field: Field) -> FieldType {
         }
         Field::Priority => required(ValueKind::Priority),
         Field::RerunOnLoss | Field::KeepOutput | Field::Archived => required(ValueKind::Bool),
-        Field::Queue | Field::Kind | Field::Groups | Field::Limits | Field::HeldBy => required(ValueKind::Text),
+        Field::Queue | Field::Kind | Field::Groups | Field::Limits | Field::HeldBy | Field::Gpus | Field::State => {
+            required(ValueKind::Text)
+        }
         Field::Name
         | Field::ResourceGroup
         | Field::Unique
@@ -156,6 +159,7 @@ fn field_type(field: Field) -> FieldType {
         | Field::ErrorLine
         | Field::OnFailureRun
         | Field::Tenant
+        | Field::Title
         | Field::Worker => nullable(ValueKind::Text),
         Field::Status => required(ValueKind::Status),
         Field::OnFailure => required(ValueKind::Keyword(&["bury", "error"])),
@@ -170,7 +174,7 @@ fn field_type(field: Field) -> FieldType {
         Field::LeasePhase => nullable(ValueKind::Keyword(&["prefetched", "reserved", "running", "canceling"])),
         Field::ProcessStarted => nullable(ValueKind::Bool),
         Field::Resources => required(ValueKind::UserObject),
-        Field::Meta => nullable(ValueKind::UserObject),
+        Field::Meta | Field::Params => nullable(ValueKind::UserObject),
         Field::Progress | Field::Checkpoint => nullable(ValueKind::Any),
     }
 }

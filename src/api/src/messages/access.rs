@@ -72,6 +72,10 @@ pub struct EditTokenRequest {
     #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(length(min = 1), transform = schema::nullable))]
     pub run_as: Option<Option<Box<str>>>,
+    /// The tenant of all jobs that the token submits. Null lets each job choose.
+    #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(min = 1, max = limits::NAME_BYTES_MAX), transform = schema::nullable))]
+    pub tenant: Option<Option<Arc<str>>>,
 }
 
 /// The options of a revocation.
@@ -110,7 +114,7 @@ pub struct LoginRequest {
 
 /// A token without its secret.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Token", deny_unknown_fields))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct TokenView {
     #[cfg_attr(test, schemars(with = "schema::TokenId"))]
     pub id: Arc<str>,
@@ -175,8 +179,8 @@ impl TryFrom<EditTokenRequest> for TokenEdit {
     type Error = Refusal;
 
     fn try_from(request: EditTokenRequest) -> Result<Self, Refusal> {
-        let EditTokenRequest { name, roles, queues, run_as } = request;
-        Ok(Self { name, roles: roles.as_deref().map(parse_roles).transpose()?, queues, run_as })
+        let EditTokenRequest { name, roles, queues, run_as, tenant } = request;
+        Ok(Self { name, roles: roles.as_deref().map(parse_roles).transpose()?, queues, run_as, tenant })
     }
 }
 

@@ -76,7 +76,6 @@ pub struct AuthModeResponse {
 /// All tokens.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TokenList", deny_unknown_fields))]
 pub struct TokenListResponse {
     pub tokens: Vec<TokenView>,
 }

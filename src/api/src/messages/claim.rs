@@ -96,6 +96,14 @@ pub struct ClaimRequest {
     #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub steps: bool,
+    /// One stable ID for each GPU in `named_resources`, in the same order. Each grant then names its GPUs. Requires the
+    /// capability `devices`, as does `gpu_jobs_only`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::or_absent")]
+    pub gpu_ids: Vec<Arc<str>>,
+    /// Claims only jobs that request a GPU.
+    #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
+    pub gpu_jobs_only: bool,
 }
 
 /// The worker that claims.
@@ -188,6 +196,8 @@ impl ClaimRequest {
             start_rerunnable: self.start_rerunnable,
             instance: self.worker.instance.unwrap_or(0),
             steps: self.steps,
+            gpu_ids: self.gpu_ids,
+            gpu_jobs_only: self.gpu_jobs_only,
         })
     }
 }
@@ -260,6 +270,8 @@ pub struct Capabilities {
     pub instances: bool,
     /// A claim accepts `steps`, and a job can record steps and suspend itself.
     pub steps: bool,
+    /// A claim and a registration accept `gpu_ids`, and a claim accepts `gpu_jobs_only`.
+    pub devices: bool,
 }
 
 impl Capabilities {
@@ -275,6 +287,7 @@ impl Capabilities {
             release_causes: rules.release_causes,
             instances: rules.instances,
             steps: rules.workflows,
+            devices: rules.devices,
         }
     }
 }
@@ -367,6 +380,9 @@ pub struct ClaimedSummary {
     /// The first page of the steps to replay. Absent if the op has no steps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<StepPage>,
+    /// The GPUs that the job must use, from the claim's `gpu_ids`. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gpus: Vec<Arc<str>>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]

@@ -18,6 +18,9 @@ pub struct DemandAnswer {
     /// The workers that hold jobs, if requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_workers: Option<Vec<Box<str>>>,
+    /// The `after` parameter for the next page. Omitted on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
 }
 
 /// Jobs in one queue with the same limit groups and similar resource requests.

@@ -131,6 +131,8 @@ impl JobParts {
             Field::Id => map.serialize_value(&job.id),
             Field::Queue => map.serialize_value(&job.shape.queue),
             Field::Status => map.serialize_value(&StatusName(job.status())),
+            Field::State => map.serialize_value(&job.state()),
+            Field::Gpus => map.serialize_value(self.gpus()),
             Field::Kind => map.serialize_value(&job.current_op().kind),
             Field::Priority => map.serialize_value(&job.priority()),
             Field::ResourceGroup => map.serialize_value(&policy.resource_group),
@@ -190,6 +192,9 @@ impl JobParts {
                 map.serialize_value(&self.count(field))
             }
             Field::Name
+            | Field::Title
+            | Field::Index
+            | Field::Params
             | Field::Groups
             | Field::Needs
             | Field::Meta
@@ -208,6 +213,11 @@ impl JobParts {
             Field::StepCount => Some(self.job.workflow().map_or(0, |workflow| workflow.steps)),
             _ => None,
         }
+    }
+
+    fn gpus(&self) -> &[Arc<str>] {
+        let leased = self.job.lease().map(|lease| &lease.gpus);
+        leased.or_else(|| self.last_attempt().map(|attempt| &attempt.gpus)).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the last real attempt. Ops after a failed op only record that failure, so they are skipped.
@@ -244,6 +254,9 @@ impl JobParts {
         let Some(spec) = self.spec.as_deref() else { return map.serialize_value(&()) };
         match field {
             Field::Name => map.serialize_value(&spec.name),
+            Field::Title => map.serialize_value(&spec.name),
+            Field::Index => map.serialize_value(&spec.index),
+            Field::Params => map.serialize_value(&spec.params.as_ref().map(RawJson)),
             Field::Groups => map.serialize_value(&spec.groups),
             Field::Needs => map.serialize_value(&spec.needs.map(NeedsSpec::from)),
             Field::Meta => map.serialize_value(&spec.meta.as_ref().map(RawJson)),

@@ -444,6 +444,10 @@ pub struct QueueView {
     /// Live jobs by status.
     #[cfg_attr(test, schemars(with = "schema::Counts"))]
     pub counts: BTreeMap<Box<str>, u64>,
+    /// Jobs that are not archived, by state. Older nodes omit this field.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(with = "schema::Counts", transform = schema::optional))]
+    pub states: BTreeMap<String, u64>,
     /// The number of buried jobs that did not fail: a user put them on hold, or no worker has the resources they
     /// request.
     #[serde(default)]

@@ -5,7 +5,7 @@
 
 use raftq_types::{
     ids::JobId,
-    job::{LeasePhase, OnFailure, Suspension},
+    job::{JobState, LeasePhase, OnFailure, Suspension},
 };
 use serde::{Deserialize, Serialize};
 
@@ -95,6 +95,9 @@ fields! {
     name: Option<String> = Name from Spec, summary;
     /// The job's status.
     status: JobStatus = Status from Job, summary;
+    /// What is happening to the job. Older nodes omit this field.
+    #[schemars(with = "MaybeKnown<JobState>")]
+    state: Option<MaybeKnown<JobState>> = State from Job, summary;
     /// The kind of the current op.
     kind: String = Kind from Job, summary;
     /// The priority of the current op.
@@ -220,7 +223,7 @@ fields! {
     /// When the job failed, whether it finished or waits for a retry. Filters on `ended_at` use this time for failed
     /// jobs.
     failed_at: Option<u64> = FailedAt from Job;
-    /// The job that took over this job's work when its list was resubmitted.
+    /// The job that took over this job's work, after a resubmitted list or a `replace` submission.
     replaced_by: Option<JobId> = ReplacedBy from Job;
     /// How far the worker that holds the job has progressed.
     lease_phase: Option<MaybeKnown<LeasePhase>> = LeasePhase from Job;
@@ -230,6 +233,14 @@ fields! {
     process_started: Option<bool> = ProcessStarted from Ops;
     /// The number of workflow steps that the job has recorded. A full job omits this count if it is 0.
     step_count: u32 = StepCount from Job;
+    /// A short description of the job's work, such as its command or its function and arguments.
+    title: Option<String> = Title from Spec;
+    /// The job's position in an array or a table.
+    index: Option<i64> = Index from Spec;
+    /// The job's row of a table.
+    params: UserJson = Params from Spec;
+    /// The GPUs of the current or latest attempt.
+    gpus: Vec<String> = Gpus from Ops;
 }
 
 impl Field {

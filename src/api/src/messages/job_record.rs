@@ -119,6 +119,10 @@ pub struct AttemptRecord {
     /// Whether the attempt started a process. Null if unknown.
     #[cfg_attr(test, schemars(transform = schema::optional))]
     pub process_started: Option<bool>,
+    /// The GPUs that the attempt used. Omitted if empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub gpus: Vec<String>,
 }
 
 /// A job that another job waits for.

@@ -65,6 +65,9 @@ pub struct LimitGroupView {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LimitList"))]
 pub struct LimitListResponse {
     pub limits: Vec<LimitGroupView>,
+    /// The `after` parameter for the next page. Omitted on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
 }
 
 impl EditLimitRequest {

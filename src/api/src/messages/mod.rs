@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod access_responses;
+pub mod activity;
 pub mod bulk;
 pub mod claim;
 pub mod cluster;

@@ -157,6 +157,8 @@ struct AttemptDoc<'a> {
     shell: Option<&'a str>,
     signal: Option<i32>,
     process_started: Option<bool>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    gpus: &'a [std::sync::Arc<str>],
 }
 
 impl Serialize for HistoryDoc<'_> {
@@ -182,6 +184,7 @@ impl Serialize for HistoryDoc<'_> {
                 shell: attempt.shell.as_deref(),
                 signal: attempt_signal(attempt),
                 process_started: attempt_process_started(attempt),
+                gpus: &attempt.gpus,
             })?;
         }
         list.end()

@@ -67,6 +67,10 @@ pub struct PolicyRequest {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given")]
     #[cfg_attr(test, schemars(length(max = limits::TEXT_BYTES_MAX), transform = schema::nullable))]
     pub on_failure_run: Option<Option<Arc<str>>>,
+    /// The longest time for which a worker can delay a limit group. Longer delays are shortened.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
+    pub limit_delay_max_ms: Option<u64>,
 }
 
 /// Distinguishes `null` from an absent field.
@@ -85,6 +89,7 @@ impl From<PolicyRequest> for Command {
             delete_after_ms: request.delete_after_ms,
             pool_timeout_ms: request.pool_timeout_ms,
             bury_impossible: request.bury_impossible,
+            limit_delay_max_ms: request.limit_delay_max_ms,
         };
         match request.on_failure_run {
             None => Self::Policy(change),
@@ -159,6 +164,9 @@ pub struct WorkerRequest {
     /// The worker's entire capacity, including the part that is in use.
     #[serde(skip_serializing_if = "NamedResources::is_empty")]
     pub named_resources: NamedResources,
+    /// One stable ID for each GPU in `named_resources`, in the same order. Older nodes reject this field.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gpu_ids: Vec<Arc<str>>,
 }
 
 fn string_or_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
@@ -183,11 +191,12 @@ impl WorkerRequest {
         let resources = self.resources.map(Into::into);
         let capabilities = self.take_capabilities();
         capabilities.named_resources.check()?;
+        let gpu_ids = std::mem::take(&mut self.gpu_ids);
         let info = json::big_numbers::restore_numbers(serde_json::to_string(&self).expect("plain JSON"));
         json::check(&info).map_err(|message| Refusal::invalid("metadata", message))?;
         let queues = self.command_queues().or_else(|| self.excludes_commands().then(|| vec![NO_QUEUE.into()]));
         let (info, ttl_ms, queues) = (Json(info.into()), Some(ttl_ms), queues.unwrap_or_default());
-        Ok(WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities }.into_change(level.rules()))
+        Ok(WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids }.into_change(level.rules()))
     }
 
     /// Removes the fields that the registry stores as typed facts. Without an `instance`, the host and the process ID

@@ -14,6 +14,9 @@ use crate::{Cores, JobId, NamedResources, json::object};
 pub struct WorkerListResponse<W = WorkerView> {
     #[cfg_attr(test, schemars(with = "Vec<untyped::Worker>"))]
     pub workers: Vec<W>,
+    /// The names of all paused workers, including those that are not registered now. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paused_workers: Vec<String>,
 }
 
 /// The identity and liveness of a registered worker.
@@ -49,6 +52,22 @@ pub struct WorkerView {
     pub named_resources: NamedResources,
     #[cfg_attr(test, schemars(transform = schema::optional))]
     pub unhealthy: Option<UnhealthyView>,
+    /// Empty unless the worker identifies its GPUs.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub gpus: Vec<GpuView>,
+}
+
+/// One GPU of a worker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Gpu"))]
+pub struct GpuView {
+    pub id: String,
+    /// The jobs that use the GPU now, as far as the token can see them.
+    pub jobs: Vec<JobId>,
+    pub paused: bool,
+    /// How many jobs failed on this GPU and then succeeded elsewhere, since a job last succeeded on it.
+    pub suspected_failures: u32,
 }
 
 /// Where a worker runs. Unlike the worker's `kind`, the node determines this fact.

@@ -77,12 +77,9 @@ impl Patch {
         new.reasons = old.reasons.iter().cloned().chain(reasons).collect();
         (new.environment, new.batch_name) = (old.environment, old.batch_name.clone());
         (new.submitted_by, new.parent, new.slot) = (old.submitted_by.clone(), old.parent, old.slot);
-        let edited = WHEN.into_iter().find(|field| self.changes.contains_key(*field));
-        match edited {
-            Some(field) if new.when != old.when => Err(immutable_field_error(field)),
-            // The old time is kept, because a newer version may read the stored form differently.
-            _ => Ok(job::Spec { when: old.when, ..new }),
-        }
+        // An unchanged time is copied, because a newer version may read the stored form differently.
+        let sets_start_time = WHEN.into_iter().any(|field| self.changes.contains_key(field));
+        Ok(job::Spec { when: if sets_start_time { new.when } else { old.when }, ..new })
     }
 }
 
@@ -96,7 +93,7 @@ pub fn differences(new: &job::Spec, old: &job::Spec) -> Vec<Box<str>> {
         spec.ops.iter_mut().for_each(|op| op.depends.clear());
         spec.tenant.take_if(|_| !sets_tenant);
         let mut fields = stored_fields(&spec);
-        ["groups", "comment", "unique", "unique_until", "on_conflict"]
+        ["groups", "comment", "index", "params", "unique", "unique_until", "on_conflict"]
             .iter()
             .for_each(|field| drop(fields.remove(*field)));
         fields.into_iter().map(|(name, value)| (name, value.get().to_owned())).collect::<BTreeMap<_, _>>()
@@ -131,7 +128,7 @@ fn update_command_key(
 const IMMUTABLE_FIELDS: [&str; 4] = ["as", "environment", "on_conflict", "unique_until"];
 
 fn immutable_field_error(field: &str) -> Refusal {
-    Refusal::invalid(field, "cannot be edited; submit a new job, or retry this job to run it now")
+    Refusal::invalid(field, "cannot be edited; submit a new job")
 }
 
 /// Fields that describe a job's only op.
@@ -233,6 +230,8 @@ impl From<&job::Spec> for Spec {
             delay_ms,
             run_at_ms,
             meta: spec.meta.as_ref().and_then(raw_value),
+            index: spec.index,
+            params: spec.params.as_ref().and_then(raw_value),
             comment: spec.comment.clone(),
             keep_output: Some(spec.keep_output),
             grace_s: policy.grace_ms.and_then(to_seconds),
@@ -375,19 +374,25 @@ mod tests {
     #[test]
     fn patch_of_immutable_field_is_rejected_by_name() {
         let old = stored(r#"{"argv": ["a"], "delay_ms": 5}"#);
-        for (patch, name) in [
-            (r#"{"delay_ms": 6}"#, "delay_ms"),
-            (r#"{"delay_ms": null}"#, "delay_ms"),
-            (r#"{"run_at_ms": 7}"#, "run_at_ms"),
-            (r#"{"as": "x"}"#, "as"),
-            (r#"{"environment": {}}"#, "environment"),
-        ] {
+        for (patch, name) in [(r#"{"as": "x"}"#, "as"), (r#"{"environment": {}}"#, "environment")] {
             let refusal = patched(&old, patch);
             assert!(
                 matches!(&refusal, Err(Refusal::Invalid { field, .. }) if &**field == name),
                 "{patch}: {refusal:?}"
             );
         }
-        assert!(patched(&old, r#"{"delay_ms": 5, "retries": 1}"#).is_ok());
+    }
+
+    #[test]
+    fn patch_changes_start_time_only_if_it_names_one() {
+        let old = stored(r#"{"argv": ["a"], "delay_ms": 5}"#);
+        for (patch, when) in [
+            (r#"{"retries": 1}"#, StartTime::Delay(5)),
+            (r#"{"delay_ms": 6}"#, StartTime::Delay(6)),
+            (r#"{"delay_ms": null}"#, StartTime::Now),
+            (r#"{"run_at_ms": 7}"#, StartTime::RunAt(crate::WallMs(7))),
+        ] {
+            assert_eq!(patched(&old, patch).unwrap().when, when, "{patch}");
+        }
     }
 }

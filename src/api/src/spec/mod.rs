@@ -139,6 +139,13 @@ pub struct Spec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<schema::Object>"))]
     pub meta: Option<Box<RawValue>>,
+    /// The job's position in an array or a table. Older nodes reject this field and `params`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub index: Option<i64>,
+    /// The job's row of a table: a JSON object of at most 16 KiB. It describes the job, and is not passed to it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<schema::Object>"))]
+    pub params: Option<Box<RawValue>>,
     /// A comment for people.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<schema::Text>"))]

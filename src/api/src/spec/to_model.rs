@@ -84,7 +84,7 @@ impl Spec {
             needs: self.needs.map(check_cores).transpose()?.map(Needs::from),
             policy,
             when,
-            meta: self.meta.map(meta).transpose()?,
+            meta: self.meta.map(|meta| user_object("meta", meta)).transpose()?,
             comment: self.comment,
             reasons: self.reason.into_iter().map(reason).collect(),
             keep_output: self.keep_output.unwrap_or(false),
@@ -100,6 +100,8 @@ impl Spec {
             unique_until_start,
             slot: None,
             origin: None,
+            index: self.index,
+            params: self.params.map(|params| user_object("params", params)).transpose()?,
         })
     }
 
@@ -222,10 +224,10 @@ fn check_cores(needs: NeedsSpec) -> Result<NeedsSpec, Refusal> {
     Ok(needs)
 }
 
-fn meta(raw: Box<RawValue>) -> Result<Json, Refusal> {
+fn user_object(field: &str, raw: Box<RawValue>) -> Result<Json, Refusal> {
     match raw.get().starts_with('{') {
-        true => validate_json(raw).map_err(|message| Refusal::invalid("meta", message)),
-        false => Err(Refusal::invalid("meta", "expected a JSON object")),
+        true => validate_json(raw).map_err(|message| Refusal::invalid(field, message)),
+        false => Err(Refusal::invalid(field, "expected a JSON object")),
     }
 }
 

@@ -42,6 +42,7 @@ const CAPABILITIES: Capabilities = Capabilities {
     stop_requests: true,
     release_causes: true,
     instances: false,
+    devices: false,
     steps: true,
 };
 

@@ -40,10 +40,11 @@ impl State {
         let rules = self.rules();
         let mut step = ApplyContext::begin(self, rows, index, entry);
         let answers = entry.requests.iter().map(|request| apply_request(&mut step, request).for_level(rules)).collect();
+        let activity = std::mem::take(&mut step.activity);
         let effects = step.into_effects();
         // The unit tracking is only needed after a panic.
         self.units = ApplyUnits::default();
-        ApplyResult { answers, effects }
+        ApplyResult { answers, effects, activity }
     }
 }
 
@@ -112,6 +113,9 @@ fn dispatch(step: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::EditLimit { name, change } => commands::admin::limit::change_limit(step, name, change),
         Command::Fair { queue, fair } => commands::admin::fair::set_fair(step, queue, *fair),
         Command::PauseWorker { id, paused } => commands::evict::pause_worker(step, id, *paused),
+        Command::PauseDevices { worker, gpus, paused } => {
+            commands::placement::devices::pause(step, worker, gpus, *paused)
+        }
         Command::Policy(change) => commands::admin::settings::update_settings(step, change),
         Command::Worker(change) => commands::worker::change_worker(step, change),
         Command::Environment { digest, value } => {

@@ -24,10 +24,28 @@ pub fn edit(step: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: bool
     if let Ok(Some(spec)) = &edit.spec {
         cardinality::evict_unused_groups(step, &[Ok(Arc::clone(spec))]);
     }
+    let start_time = |step: &ApplyContext| step.spec(id).map(|(spec, _)| spec.when);
+    let before = start_time(step);
     match edit_one(step, id, edit, says_needs) {
+        Ok(_) if step.state.rules().start_time_edits && start_time(step) != before => {
+            restart_delay(step, id);
+            CommandResponse::Jobs(vec![Ok(step.brief(id, true))])
+        }
         Err(changed @ Refusal::Changed { .. }) => CommandResponse::Refused(changed),
         result => CommandResponse::Jobs(vec![result]),
     }
+}
+
+/// Applies the start time of a job's spec, measured from now.
+pub fn restart_delay(step: &mut ApplyContext, id: JobId) {
+    // An edit finishes a job whose dependency failed while a delay still protected the job, before feature level 7.
+    if step.live_job(id).is_none() {
+        return;
+    }
+    let (spec, _) = step.spec(id).expect("a live job has a spec");
+    let (not_before, submitted_at) = (step.not_before(spec.when), step.submitted_at());
+    step.change(AuthorizedJob::system(id), |job, _| job.wait.set_not_before(not_before));
+    step.state.changes.put(RowKey::Spec(id), Row::Born(spec, submitted_at));
 }
 
 /// Checks that the job is still at the version that the client read.
@@ -120,12 +138,16 @@ fn replace(
     if old.name != new.name {
         step.unindex_name(id, old.name.as_deref());
         step.index_name(id, new.name.as_deref());
+        step.report_name(id, new.name.as_deref());
     }
     step.restart_idle_groups(new.groups.difference(&old.groups));
     step.change_batches(id, old, new);
     step.leave_groups(id);
     step.join_groups(id, &new.groups);
     let mut spec = new.clone();
+    if new.tenant.is_some() && new.tenant != old.tenant {
+        step.apply_token_tenant(&mut spec);
+    }
     let stored = Arc::make_mut(&mut spec);
     (stored.submitted_by, stored.parent) = (old.submitted_by.clone(), old.parent);
     (stored.on_conflict, stored.unique_until_start, stored.origin) = (None, false, None);
@@ -153,7 +175,8 @@ fn replace(
         }
         let floors = (job.shape.ram_floor_mb, job.shape.time_floor_s);
         let (ram_floor_mb, time_floor_s) = if forgets_failures { (0, 0) } else { floors };
-        job.shape = Arc::new(JobShape { ram_floor_mb, time_floor_s, ..Arc::unwrap_or_clone(draft.shape) });
+        let failed_on = job.shape.failed_on.clone();
+        job.shape = Arc::new(JobShape { ram_floor_mb, time_floor_s, failed_on, ..Arc::unwrap_or_clone(draft.shape) });
         job.policy = draft.policy;
         attempt::set_spec_bytes(job, writer, draft.spec_bytes as usize);
         let unique = draft.extras.and_then(|more| more.unique);

@@ -31,6 +31,9 @@ pub fn pause_worker(step: &mut ApplyContext, id: &Arc<str>, paused: bool) -> Com
         }
         state.paused_workers.insert(id.clone());
         state.changes.put(RowKey::PausedWorker(id.clone()), Row::Mark);
+        if state.rules().devices && state.workers.all().get(id).is_some_and(|worker| !worker.more.gpu_ids.is_empty()) {
+            step.wake_for_workers();
+        }
     } else {
         state.paused_workers.remove(id);
         state.changes.delete(RowKey::PausedWorker(id.clone()));
@@ -56,8 +59,14 @@ pub fn evict(step: &mut ApplyContext, id: &Arc<str>, force: bool) -> Result<Comm
         return Err(Refusal::WorkerAlive { worker: (&**id).into(), held, wait_ms });
     }
     let jobs: Vec<JobId> = held.iter().map(|job| job.id).collect();
-    if jobs.is_empty() && registered_until.is_none() {
+    // A worker's own token can evict it, but must not undo an administrator's pause.
+    let ends_pause =
+        step.state.rules().eviction_ends_pause && step.state.is_worker_paused(id) && step.is_administrator();
+    if jobs.is_empty() && registered_until.is_none() && !ends_pause {
         return Err(Refusal::NoWorker { name: (&**id).into() });
+    }
+    if ends_pause {
+        pause_worker(step, id, false);
     }
     let removed = worker::remove(step, id);
     jobs.iter().for_each(|job| expire::expire_lease(step, *job));

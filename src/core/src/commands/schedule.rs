@@ -152,7 +152,9 @@ fn store_spec(step: &mut ApplyContext, name: &Arc<str>, spec: &Arc<Spec>) {
         step.state.environments.add_use(&mut step.state.changes, digest);
     }
     delete_spec(step, name);
-    step.state.changes.put(RowKey::ScheduleSpec(name.clone()), Row::Spec(spec.clone()));
+    let mut spec = spec.clone();
+    step.apply_token_tenant(&mut spec);
+    step.state.changes.put(RowKey::ScheduleSpec(name.clone()), Row::Spec(spec));
 }
 
 fn delete_spec(step: &mut ApplyContext, name: &Arc<str>) {

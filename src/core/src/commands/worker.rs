@@ -29,6 +29,7 @@ pub fn change_worker(step: &mut ApplyContext, change: &WorkerChange) -> CommandR
         resources,
         queues: queues.to_vec(),
         capabilities: WorkerCapabilities::default(),
+        gpu_ids: Vec::new(),
     };
     let changed = match change {
         WorkerChange::Register(registration) => register(step, registration),
@@ -49,7 +50,7 @@ pub fn change_worker(step: &mut ApplyContext, change: &WorkerChange) -> CommandR
 }
 
 fn register(step: &mut ApplyContext, registration: &WorkerRegistration) -> Result<(), Refusal> {
-    let WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities } = registration;
+    let WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids } = registration;
     if let Some(ttl_ms) = ttl_ms {
         limits::check_range("ttl_ms", *ttl_ms, 1, limits::WORKER_TTL_MS_MAX)?;
         limits::check_count("metadata.queues", queues.len(), limits::CLAIM_MAX as usize)?;
@@ -58,15 +59,19 @@ fn register(step: &mut ApplyContext, registration: &WorkerRegistration) -> Resul
     }
     check(step, id, &info.0)?;
     capabilities.named_resources.check()?;
+    capabilities.named_resources.check_gpu_ids(gpu_ids)?;
     let known = step.state.workers.all().get(id);
     let has_restarted = known.map_or(0, |known| known.capabilities.instance) != capabilities.instance;
     let failure_streak = known.filter(|_| !has_restarted).and_then(|known| known.more.failure_streak.clone());
+    let mut suspected_devices = known.map(|known| known.more.suspected_devices.clone()).unwrap_or_default();
+    suspected_devices.retain(|gpu, _| gpu_ids.contains(gpu));
+    let queues = queues_in_scope(step, queues);
     let worker = WorkerRecord {
         info: info.clone(),
         expires: ttl_ms.map_or(ClusterMs::NEVER, |ttl_ms| step.now().after(ttl_ms)),
         seen_at: step.wall(),
         resources: *resources,
-        more: WorkerDetails { queues: queues_in_scope(step, queues), failure_streak },
+        more: WorkerDetails { queues, failure_streak, gpu_ids: gpu_ids.clone(), suspected_devices },
         capabilities: capabilities.clone(),
     };
     let before = known.map(WorkerRecord::offer);

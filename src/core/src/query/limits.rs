@@ -1,6 +1,10 @@
 //! Describes limit groups.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
 
 use raftq_types::{ids::WallMs, rate::Rate};
 
@@ -21,6 +25,13 @@ impl State {
         let Some(group) = self.limits.get(name) else { return LimitStatus { running, ..LimitStatus::default() } };
         let blocked_until = group.blocked_until().map(|until| self.to_wall_time(until));
         LimitStatus { max: group.max, rate: group.rate, running, blocked_until }
+    }
+
+    /// Returns the first `max` groups of [`Self::limits`] whose names sort after `after`.
+    pub fn limits_after(&self, after: &str, max: usize) -> impl Iterator<Item = &Arc<str>> + use<'_> {
+        let defined = self.limits.all().range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
+        let in_use = self.indexes.limits_in_use_after(after).take(max);
+        defined.map(|(name, _)| name).take(max).chain(in_use).collect::<BTreeSet<_>>().into_iter().take(max)
     }
 
     /// Returns the limit groups that exist or are in use.

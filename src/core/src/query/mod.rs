@@ -12,6 +12,7 @@ pub mod once;
 mod pool_view;
 pub mod queue_position;
 pub mod resubmitted_list;
+mod state_counts;
 mod stops;
 pub mod wait_reasons;
 pub(crate) mod waiters;

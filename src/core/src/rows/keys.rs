@@ -143,6 +143,7 @@ macro_rules! row_keys {
             DueBatches = SETTINGS 28 Independent;
             /// The batches whose members the next tick must put on hold.
             HaltingBatches = SETTINGS 29 Independent;
+            PausedDevice(worker: Arc<str>, gpu: Arc<str>) = SETTINGS 30 Independent;
         }
     };
 }

@@ -44,8 +44,9 @@ use serde::{Deserialize, Serialize};
 
 pub use job_span::JobSpan;
 pub use keys::RowKey;
+pub use raftq_types::command::{StartFailureStreak, WorkerDetails};
 pub use scheduling::{GroupTotals, LimitGroup, Turn, UpgradeProgress};
-pub use workers::{DepartedWorker, EXPOSES_THE_NODE, StartFailureStreak, WorkerDetails, WorkerOffer, WorkerRecord};
+pub use workers::{DepartedWorker, EXPOSES_THE_NODE, WorkerOffer, WorkerRecord};
 
 /// Reads all rows of a kind: `load!(rows, first_key, key_pattern, row_pattern => action, ...)`. Panics if a row matches
 /// no pattern, which is a broken invariant.

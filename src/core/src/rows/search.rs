@@ -31,18 +31,20 @@ impl SearchTerm {
     }
 }
 
-/// Adds jobs to a term. Adding a job again changes nothing.
-pub(crate) fn insert(changes: &mut RowChanges, rows: &dyn RowReader, term: SearchTerm, jobs: JobSpan) {
-    update(changes, rows, RowKey::Search(term, jobs.span), |bits| bits | jobs.bits);
+/// Adds jobs to a term. Returns how many of them were not included yet.
+pub(crate) fn insert(changes: &mut RowChanges, rows: &dyn RowReader, term: SearchTerm, jobs: JobSpan) -> u64 {
+    update(changes, rows, RowKey::Search(term, jobs.span), |bits| bits | jobs.bits)
 }
 
-/// Removes those of the jobs that the term includes.
-pub(crate) fn remove(changes: &mut RowChanges, rows: &dyn RowReader, term: SearchTerm, jobs: JobSpan) {
-    update(changes, rows, RowKey::Search(term, jobs.span), |bits| bits & !jobs.bits);
+/// Removes those of the jobs that the term includes, and returns their number.
+pub(crate) fn remove(changes: &mut RowChanges, rows: &dyn RowReader, term: SearchTerm, jobs: JobSpan) -> u64 {
+    update(changes, rows, RowKey::Search(term, jobs.span), |bits| bits & !jobs.bits)
 }
 
-fn update(changes: &mut RowChanges, rows: &dyn RowReader, key: RowKey, change: impl FnOnce(u64) -> u64) {
+fn update(changes: &mut RowChanges, rows: &dyn RowReader, key: RowKey, change: impl FnOnce(u64) -> u64) -> u64 {
     let row = changes.rows.entry(key).or_insert_with_key(|key| rows.get(key));
-    let bits = change(if let Some(Row::Count(bits)) = *row { bits } else { 0 });
+    let before = if let Some(Row::Count(bits)) = *row { bits } else { 0 };
+    let bits = change(before);
     *row = (bits != 0).then_some(Row::Count(bits));
+    (bits ^ before).count_ones().into()
 }

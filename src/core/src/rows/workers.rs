@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    command::{Free, NO_QUEUE, WorkerCapabilities},
+    command::{Free, NO_QUEUE, WorkerCapabilities, WorkerDetails},
     feature_level::Rules,
-    ids::{ClusterMs, JobId, WallMs},
+    ids::{ClusterMs, WallMs},
     job::{JobShape, Json, KIND_SLEEP, is_command},
     resources::Supplies,
 };
@@ -28,28 +28,6 @@ pub struct WorkerRecord {
     /// Stored in a separate row variant ([`super::Row::CapableWorker`]).
     #[serde(skip)]
     pub capabilities: WorkerCapabilities,
-}
-
-/// Worker details that require feature level 7.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WorkerDetails {
-    /// The queues from which the worker runs commands, if reported.
-    pub queues: Vec<Arc<str>>,
-    pub failure_streak: Option<Box<StartFailureStreak>>,
-}
-
-/// A streak of jobs that a worker failed to start and passed to other workers
-/// ([`crate::commands::placement::start_failure`]).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StartFailureStreak {
-    pub jobs: u32,
-    /// The last job in the streak. `reason` and `error` describe its failure.
-    pub job: JobId,
-    pub reason: Box<str>,
-    pub error: Option<Box<str>>,
-    pub since: WallMs,
-    /// The worker cannot claim jobs until this time. 0 means no cooldown, as always since feature level 11.
-    pub rests_until: ClusterMs,
 }
 
 impl WorkerRecord {

@@ -49,6 +49,7 @@
 //! [`ReadyIndex`]: crate::state::ready::ReadyIndex
 //! [`State::free_limit_slots`]: crate::State::free_limit_slots
 
+mod devices;
 mod forecast;
 pub(crate) mod legacy;
 mod needs;

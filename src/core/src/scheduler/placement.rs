@@ -1,6 +1,6 @@
 //! Decides whether a worker can run a job.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     command::{Claim, Free, pool_name},
@@ -8,7 +8,7 @@ use raftq_types::{
         ExcludedWorkers, Exclusion, Job, JobShape, KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP,
         LossHistory, Needs, is_command,
     },
-    resources::Supplies,
+    resources::{DeviceIds, GPU, Supplies, WorkerDevices},
 };
 
 use crate::{rows::WorkerOffer, scheduler::legacy, state::State};
@@ -48,6 +48,8 @@ pub struct Placement<'a> {
 pub struct Capacity {
     pub free: Free,
     pub named: Supplies,
+    /// `None` if the claim does not identify its GPUs.
+    pub gpus: Option<Arc<WorkerDevices>>,
 }
 
 /// The leader's pool before it has registered. Like any worker that does not report resources, it is assumed to fit.
@@ -74,13 +76,33 @@ impl Placement<'_> {
 
 impl Capacity {
     pub fn of_claim(claim: &Claim) -> Self {
-        Self { free: claim.free.unwrap_or_default(), named: claim.named_resources.clone() }
+        let devices = || Arc::new(WorkerDevices { worker: claim.worker.clone(), ids: claim.gpu_ids.clone() });
+        let gpus = (!claim.gpu_ids.is_empty()).then(devices);
+        Self { free: claim.free.unwrap_or_default(), named: claim.named_resources.clone(), gpus }
     }
 
-    /// Subtracts the effective needs of a job, including learned and raised values.
-    pub fn take(&mut self, state: &State, job: &Job) {
+    /// Subtracts the effective needs of a job, including learned and raised values. Returns the job's GPUs.
+    pub fn take(&mut self, state: &State, job: &Job) -> DeviceIds {
         self.free.take(&state.needs(job));
-        self.named.take(&job.shape.resources);
+        let (Some(gpus), Some(is_usable)) = (&self.gpus, self.usable_gpus(state, job)) else {
+            self.named.take(&job.shape.resources);
+            return DeviceIds::new();
+        };
+        let assignment = self.named.take_gpus_at(&job.shape.resources, |at| is_usable[at]).unwrap_or_default();
+        assignment.get(GPU).into_iter().flatten().map(|share| gpus.ids[share.device].clone()).collect()
+    }
+
+    /// Returns the named resources that this job can use.
+    pub fn named_for(&self, state: &State, job: &Job) -> Cow<'_, Supplies> {
+        match self.usable_gpus(state, job) {
+            Some(is_usable) => Cow::Owned(self.named.with_gpus_at(|at| is_usable[at])),
+            None => Cow::Borrowed(&self.named),
+        }
+    }
+
+    fn usable_gpus(&self, state: &State, job: &Job) -> Option<Vec<bool>> {
+        let gpus = self.gpus.as_ref().filter(|_| job.shape.resources.contains_key(GPU))?;
+        Some(state.usable_gpus(job, &gpus.worker, &gpus.ids))
     }
 
     pub fn give(&mut self, state: &State, job: &Job) {
@@ -89,7 +111,7 @@ impl Capacity {
     }
 
     pub fn fits(&self, state: &State, job: &Job) -> bool {
-        place(job, &state.needs(job), &self.free, &self.named, false) == Fit::Fits
+        place(job, &state.needs(job), &self.free, &self.named_for(state, job), false) == Fit::Fits
     }
 }
 
@@ -110,6 +132,7 @@ pub fn claim_accepts(claim: &Claim, kind: &Arc<str>, shape: &JobShape) -> bool {
     claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(kind))
         && claim.resource_groups.as_ref().is_none_or(is_in)
         && (claim.steps || !shape.has_steps)
+        && (!claim.gpu_jobs_only || shape.resources.contains_key(GPU))
 }
 
 impl State {
@@ -118,7 +141,7 @@ impl State {
         let is_excluded = self.is_excluded(job.excluded_workers(), &claim.worker, claim.pool)
             || self.must_avoid_neighbors(job, &claim.worker);
         claim_accepts(claim, &job.current_op().kind, &job.shape)
-            .then(|| place(job, &self.needs(job), &capacity.free, &capacity.named, is_excluded))
+            .then(|| place(job, &self.needs(job), &capacity.free, &capacity.named_for(self, job), is_excluded))
     }
 
     /// Returns whether the job must not join the jobs that this worker holds, because one of them may crash it.

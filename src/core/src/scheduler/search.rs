@@ -86,6 +86,7 @@ impl<'a> Search<'a> {
     fn accepts_lane(&self, key: &LaneKey) -> bool {
         self.claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(&key.kind))
             && (self.claim.steps || !key.has_steps)
+            && !(self.claim.gpu_jobs_only && key.resources.is_empty())
             && key.resources.iter().all(|name| self.capacity.named.largest_request(name) > 0)
             && !self.state.is_excluded(&key.excluded, &self.claim.worker, self.claim.pool)
     }

@@ -74,6 +74,9 @@ impl AccessState {
             queues.push("".into());
         }
         let roles = Roles(submitting.iter().fold(0, |roles, token| roles | token.roles.0));
-        Some((id, Token { user: user.into(), roles, queues, speaks_for_others: false, ..first }))
+        // The user's tenant is fixed only if none of the user's tokens can choose it.
+        let is_fixed = submitting.iter().all(|token| token.tenant.is_some());
+        let tenant = submitting.first().and_then(|token| token.tenant.clone()).filter(|_| is_fixed);
+        Some((id, Token { user: user.into(), roles, queues, speaks_for_others: false, tenant, ..first }))
     }
 }

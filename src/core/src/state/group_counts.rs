@@ -1,7 +1,7 @@
 //! The number of jobs in a group, by status.
 
 use raftq_types::{
-    job::{Job, Status, Suspension},
+    job::{Job, JobState, StateCounts, Status, Suspension},
     totals::Ends,
 };
 
@@ -9,6 +9,9 @@ use raftq_types::{
 pub struct GroupCounts {
     pub ready: u64,
     pub delayed: u64,
+    /// `scheduled` and `retrying` are part of `delayed`, which also includes suspended workflows.
+    pub scheduled: u64,
+    pub retrying: u64,
     pub blocked: u64,
     /// Jobs with a lease.
     pub running: u64,
@@ -35,6 +38,23 @@ impl GroupCounts {
         self.failed + self.errors
     }
 
+    pub fn states(&self) -> StateCounts {
+        let mut states = StateCounts::default();
+        for (state, count) in [
+            (JobState::Waiting, self.ready + self.blocked + self.delayed - self.scheduled - self.retrying),
+            (JobState::Scheduled, self.scheduled),
+            (JobState::Retrying, self.retrying),
+            (JobState::Running, self.running),
+            (JobState::Succeeded, self.succeeded),
+            (JobState::Failed, self.failures()),
+            (JobState::OnHold, self.on_hold + self.unschedulable),
+            (JobState::Canceled, self.canceled),
+        ] {
+            states[state] = count;
+        }
+        states
+    }
+
     /// Returns whether no member is ready, delayed or running.
     pub fn is_settled(&self) -> bool {
         self.ready + self.delayed + self.running == 0
@@ -58,6 +78,8 @@ impl GroupCounts {
     pub(crate) fn add_live(&mut self, other: &Self) {
         self.ready += other.ready;
         self.delayed += other.delayed;
+        self.scheduled += other.scheduled;
+        self.retrying += other.retrying;
         self.blocked += other.blocked;
         self.running += other.running;
         self.failed += other.failed;
@@ -71,8 +93,17 @@ impl GroupCounts {
         self.canceled += ends.canceled;
     }
 
-    /// Returns the counter for this job.
-    pub(super) fn of(&mut self, job: &Job) -> &mut u64 {
+    /// Updates the counters that include this job.
+    pub(super) fn update(&mut self, job: &Job, update: impl Fn(&mut u64)) {
+        update(self.of(job));
+        match job.state() {
+            JobState::Scheduled => update(&mut self.scheduled),
+            JobState::Retrying => update(&mut self.retrying),
+            _ => {}
+        }
+    }
+
+    fn of(&mut self, job: &Job) -> &mut u64 {
         match (job.status(), job.wait.suspension) {
             (Status::Queued, _) => &mut self.ready,
             (Status::Delayed, _) => &mut self.delayed,

@@ -124,7 +124,7 @@ impl GroupIndex {
         for group in self.groups_of(job.id).cloned().collect::<Vec<_>>() {
             let queues = self.counts.entry(group.clone()).or_default();
             let counts = queues.entry(job.shape.queue.clone()).or_default();
-            update(counts.of(job));
+            counts.update(job, &update);
             if counts.total() == 0 {
                 queues.remove(&job.shape.queue);
             }

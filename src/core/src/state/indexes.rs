@@ -7,13 +7,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Bound,
     sync::Arc,
 };
 
 use raftq_types::{
     id_bitmap::{JobIdSet, PriorityJobSet},
     ids::{ClusterMs, JobId, Priority, WallMs},
-    job::{CapacityReservation, ExcludedWorkers, Job, JobShape, LeaseOwner, NotBefore, Status},
+    job::{CapacityReservation, ExcludedWorkers, Job, JobShape, JobState, LeaseOwner, NotBefore, StateCounts, Status},
 };
 
 /// Jobs that no claim can distinguish. A worker that can claim one ready job of a class can claim all of them.
@@ -60,8 +61,7 @@ pub struct JobIndexes {
 pub struct QueueIndex {
     by_status: BTreeMap<Status, JobIdSet>,
     ready: BTreeMap<JobClass, PriorityJobSet>,
-    /// The number of buried jobs that have not failed.
-    aside: usize,
+    pub states: StateCounts,
 }
 
 /// The usage of a limit group. Each active lease occupies one slot.
@@ -91,7 +91,7 @@ impl JobIndexes {
         let queue_index = entry(&mut self.queues, &job.shape.queue);
         queue_index.by_status.entry(status).or_default().insert(job.id);
         self.with_exclusions += usize::from(!job.excluded_workers().is_empty());
-        queue_index.aside += usize::from(is_on_hold(job));
+        queue_index.states[job.state_with(status)] += 1;
         match status {
             Status::Queued => self.changed_classes.extend(queue_index.insert_ready(job, &mut self.limits)),
             Status::Reserved | Status::Running | Status::Canceling => self.insert_held(job),
@@ -269,6 +269,10 @@ impl JobIndexes {
         self.limits.keys()
     }
 
+    pub fn limits_in_use_after(&self, after: &str) -> impl Iterator<Item = &Arc<str>> + use<'_> {
+        self.limits.range::<str, _>((Bound::Excluded(after), Bound::Unbounded)).map(|(name, _)| name)
+    }
+
     /// Returns the queues whose ready jobs wait for a slot in `limit`.
     pub fn waiting_for(&self, limit: &str) -> impl Iterator<Item = &Arc<str>> {
         self.limits.get(limit).into_iter().flat_map(|used| used.waiting.keys())
@@ -327,10 +331,6 @@ impl JobIndexes {
 
 type LimitUsageMap = BTreeMap<Arc<str>, LimitUsage>;
 
-fn is_on_hold(job: &Job) -> bool {
-    job.is_on_hold() || job.is_unschedulable()
-}
-
 impl QueueIndex {
     fn remove(&mut self, job: &Job, status: Status) {
         let ids = self.by_status.get_mut(&status).expect("a live job is indexed by its status");
@@ -338,12 +338,12 @@ impl QueueIndex {
         if ids.is_empty() {
             self.by_status.remove(&status);
         }
-        self.aside -= usize::from(is_on_hold(job));
+        self.states[job.state_with(status)] -= 1;
     }
 
     /// Returns the number of buried jobs that have not failed, because they are on hold or unschedulable.
     pub fn on_hold_count(&self) -> usize {
-        self.aside
+        self.states[JobState::OnHold] as usize
     }
 
     /// Returns the job's class if the job is now its first job.

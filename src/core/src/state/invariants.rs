@@ -92,6 +92,7 @@ impl State {
             keys,
             single_keys,
             ended_index,
+            finished_counts,
             drain,
             pool,
             settings,
@@ -99,6 +100,7 @@ impl State {
             limits,
             turns,
             paused_workers,
+            paused_devices,
             halting,
             upgrade,
             workers,
@@ -124,6 +126,7 @@ impl State {
             && (drain, pool, settings) == (&other.drain, &other.pool, &other.settings)
             && (paused, learned) == (&other.paused, &other.learned)
             && (limits, turns, paused_workers) == (&other.limits, &other.turns, &other.paused_workers)
+            && (finished_counts, paused_devices) == (&other.finished_counts, &other.paused_devices)
             && (halting, upgrade) == (&other.halting, &other.upgrade)
             && (deferred_children, failure_command, notices)
                 == (&other.deferred_children, &other.failure_command, &other.notices)

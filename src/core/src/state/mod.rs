@@ -11,6 +11,7 @@ pub mod dependencies;
 pub mod ended_index;
 pub(crate) mod environments;
 pub mod feasibility_scan;
+pub(crate) mod finished_counts;
 pub(crate) mod group_counts;
 pub(crate) mod groups;
 pub mod idempotency_keys;
@@ -52,10 +53,10 @@ use crate::{
     state::{
         access::AccessState, deferred_children::DeferredChildren, dependencies::DependencyIndex,
         ended_index::FinishedIndex, environments::EnvironmentTable, feasibility_scan::FeasibilityScan,
-        idempotency_keys::IdempotencyKeys, indexes::JobIndexes, intern::Interner, limit_groups::LimitTable,
-        live_rows::LiveRows, pauses::Pauses, ready::ReadyIndex, schedules::Schedules, shapes::ShapeTable,
-        single_use_keys::SingleUseKeys, totals::TotalsByQueue, turns::TurnTable, workers::WorkerRegistry,
-        workflows::WaitIndex,
+        finished_counts::FinishedCounts, idempotency_keys::IdempotencyKeys, indexes::JobIndexes, intern::Interner,
+        limit_groups::LimitTable, live_rows::LiveRows, pauses::Pauses, ready::ReadyIndex, schedules::Schedules,
+        shapes::ShapeTable, single_use_keys::SingleUseKeys, totals::TotalsByQueue, turns::TurnTable,
+        workers::WorkerRegistry, workflows::WaitIndex,
     },
 };
 
@@ -72,6 +73,7 @@ pub struct State {
     pub(crate) keys: IdempotencyKeys,
     pub(crate) single_keys: SingleUseKeys,
     pub(crate) ended_index: FinishedIndex,
+    pub(crate) finished_counts: FinishedCounts,
     pub(crate) drain: Drain,
     pub(crate) pool: Pool,
     pub(crate) settings: ClusterPolicy,
@@ -79,6 +81,8 @@ pub struct State {
     pub(crate) limits: LimitTable,
     pub(crate) turns: TurnTable,
     pub(crate) paused_workers: BTreeSet<Arc<str>>,
+    /// The paused GPUs of each worker.
+    pub(crate) paused_devices: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     /// The groups that are being put on hold, each with the last member that was examined.
     pub(crate) halting: BTreeMap<Arc<str>, JobId>,
     /// `None` until the first entry at feature level 11.
@@ -146,6 +150,10 @@ impl State {
         self.paused_workers.contains(worker)
     }
 
+    pub fn is_device_paused(&self, worker: &str, gpu: &str) -> bool {
+        self.paused_devices.get(worker).is_some_and(|paused| paused.contains(gpu))
+    }
+
     /// Index, clocks and leader term of the last entry.
     pub fn position(&self) -> EntryPosition {
         self.counters.position
@@ -162,6 +170,7 @@ impl State {
         state.keys = IdempotencyKeys::load(rows);
         state.single_keys = SingleUseKeys::load(rows);
         state.ended_index = FinishedIndex::load(rows);
+        state.finished_counts = FinishedCounts::load(rows);
         state.workers = WorkerRegistry::load(rows);
         state.feasibility_scan = FeasibilityScan::load(rows);
         state.environments = EnvironmentTable::load(rows);
@@ -175,7 +184,7 @@ impl State {
         state
     }
 
-    /// Returns whether [`Self::load`] reads rows of this kind. All other rows are read on demand.
+    /// Returns whether [`Self::load`] needs rows of this kind. All other rows are read on demand, or only counted.
     pub fn loads(key: &RowKey) -> bool {
         !matches!(
             key,
@@ -229,6 +238,11 @@ impl State {
             rows,
             RowKey::PausedWorker("".into()),
             RowKey::PausedWorker(worker), Row::Mark => self.paused_workers.insert(worker),
+        );
+        load!(
+            rows,
+            RowKey::PausedDevice("".into(), "".into()),
+            RowKey::PausedDevice(worker, gpu), Row::Mark => self.paused_devices.entry(worker).or_default().insert(gpu),
         );
         load!(
             rows,

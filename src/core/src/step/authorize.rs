@@ -17,7 +17,7 @@ use raftq_types::{
     applied::CommandResponse,
     command::Command,
     ids::{JobId, LeaseId, WallMs},
-    job::Job,
+    job::{Job, Spec},
     refusal::{Refusal, StateCause},
 };
 
@@ -167,6 +167,18 @@ impl ApplyContext<'_> {
     /// Checks that the token has access to a new job's queue, and to any live job with the same unique key.
     pub fn authorize_new_job(&self, queue: &str, unique: Option<&str>) -> Result<(), Refusal> {
         self.rights.as_ref().map_or(Ok(()), |rights| rights.check_new(self, queue, unique))
+    }
+
+    /// Gives the spec the tenant that the request's token fixes, if any.
+    pub fn apply_token_tenant(&self, spec: &mut Arc<Spec>) {
+        let fixed = self.rights.as_ref().and_then(|rights| rights.token.tenant.as_ref());
+        if let Some(tenant) = fixed.filter(|tenant| spec.tenant.as_ref() != Some(*tenant)) {
+            Arc::make_mut(spec).tenant = Some(tenant.clone());
+        }
+    }
+
+    pub fn is_administrator(&self) -> bool {
+        self.rights.as_ref().is_none_or(|rights| rights.token.roles.allows(Role::Admin))
     }
 
     /// Checks access to the job that holds a new job's unique key. Returning the ID of an out-of-scope job would reveal

@@ -16,16 +16,16 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    applied::Effect,
+    applied::{Activity, Effect},
     ids::JobId,
-    job::{Dependency, Job, LossHistory, NotBefore, Status},
+    job::{Dependency, Job, JobState, LossHistory, NotBefore, Status},
 };
 
 use crate::{
     rows::{FinishedJob, Row, RowKey, submitted_only},
     state::State,
     step::{
-        ApplyContext,
+        ApplyContext, activity,
         authorized_job::AuthorizedJob,
         counts, notices,
         resolve_dependencies::apply_dependency_outcomes,
@@ -43,13 +43,26 @@ impl ApplyContext<'_> {
         self.state.dependencies.uncount(job);
         let (was, held, shape) = (job.status(), job.lease().is_some(), job.shape.clone());
         let had_reservation = job.reservation().is_some();
+        let (lease, unchanged_since) = (job.lease().map(|lease| lease.id), job.changed_at);
         let answer = edit(job, &mut writer);
+        job.end_if_superseded(self.clocks.wall);
         if writer.rules.lost_jobs_are_isolated {
             job.update_shape();
         }
         self.state.units.record_job_change(job);
         apply_dependency_outcomes(job, self.state.dependencies.for_job(id), &mut writer);
         let (attempt, ran, given_up) = (writer.attempt, writer.ran, writer.given_up);
+        match (lease, job.lease()) {
+            (None, Some(_)) => {
+                let waited_ms = self.clocks.wall.0.saturating_sub(unchanged_since.0);
+                self.activity.push(Activity::Started { job: id, queue: shape.queue.clone(), waited_ms });
+            }
+            (Some(lease), None) => {
+                let attempt = attempt.as_ref().map(|(_, attempt)| &**attempt);
+                self.activity.push(activity::lease_ended(job, lease, attempt));
+            }
+            _ => {}
+        }
         (job.version, job.changed_at) = (self.index, self.clocks.wall);
         if !Arc::ptr_eq(&job.shape, &shape) {
             self.state.shared.shapes.release(&shape);
@@ -74,8 +87,8 @@ impl ApplyContext<'_> {
             mark_ready(&mut self.ready, job, status);
             self.state.changes.put_attempt(attempt);
             self.state.live_rows.mark_changed(id);
-            let queue = job.shape.queue.clone();
-            self.announce(id, queue, was, status);
+            let (queue, state) = (job.shape.queue.clone(), job.state_with(status));
+            self.announce(id, queue, was, (status, state));
             if has_lost_lease {
                 self.note_arrival(id);
             }
@@ -91,11 +104,12 @@ impl ApplyContext<'_> {
     }
 
     /// Like [`Self::change`], but for a claim. A job that was unchanged since its submission does not need a separate
-    /// row, unless the lease has a time limit.
+    /// row, unless the lease has a time limit or GPUs.
     pub fn grant<T>(&mut self, named: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T) -> T {
         let was_fresh = self.state.live_rows.submitted.contains(named.id());
         let answer = self.change(named, edit);
-        if was_fresh && self.state.live[&named.id()].lease().is_some_and(|lease| lease.time_limit.is_none()) {
+        let lease = self.state.live[&named.id()].lease();
+        if was_fresh && lease.is_some_and(|lease| lease.time_limit.is_none() && lease.gpus.is_empty()) {
             self.state.live_rows.mark_granted(named.id());
         }
         answer
@@ -234,15 +248,15 @@ impl ApplyContext<'_> {
         state.indexes.insert(&job);
         state.dependencies.count(&job);
         mark_ready(&mut self.ready, &job, status);
-        let queue = job.shape.queue.clone();
+        let (queue, job_state) = (job.shape.queue.clone(), job.state_with(status));
         state.live.insert(id, job);
         self.note_arrival(id);
-        self.announce(id, queue, was, status);
+        self.announce(id, queue, was, (status, job_state));
     }
 
     /// Reports a change to a live job. The `bury_impossible` policy can bury the job here if no worker can run it.
-    fn announce(&mut self, id: JobId, queue: Arc<str>, was: Status, status: Status) {
-        self.effects.push(Effect::Changed { job: id, queue, was, status });
+    fn announce(&mut self, id: JobId, queue: Arc<str>, was: Status, (status, state): (Status, JobState)) {
+        self.effects.push(Effect::Changed { job: id, queue, was, status, state });
         if was == Status::Buried && was != status {
             self.state.dependencies.on_requeued(&mut self.state.changes, id);
         }
@@ -292,7 +306,8 @@ impl ApplyContext<'_> {
                 state.changes.put(RowKey::Succeeded(unique.clone(), job.id), Row::Mark);
             }
         }
-        self.effects.push(Effect::Changed { job: job.id, queue: job.shape.queue.clone(), was, status });
+        let queue = job.shape.queue.clone();
+        self.effects.push(Effect::Changed { job: job.id, queue, was, status, state: job.state_with(status) });
         let (only, others) = if job.has_one_attempt() { (attempt, None) } else { (None, attempt) };
         state.changes.put_attempt(others);
         let (id, policy) = (job.id, job.policy.clone());

@@ -4,6 +4,7 @@
 //! Commands use [`ApplyContext::change`], [`ApplyContext::admit`], [`ApplyContext::revive`] and a few other methods.
 //! These methods maintain the indexes, rows, counters and effects, so that a command contains only its rule.
 
+mod activity;
 pub mod attempt;
 pub mod authorize;
 pub mod authorized_job;
@@ -29,7 +30,7 @@ pub mod writer;
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    applied::{Effect, EntryPosition, JobBrief},
+    applied::{Activity, Effect, EntryPosition, JobBrief},
     command::{EntryClocks, QueueEntry},
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
     job::{Job, JobShape, LeaderTerm, NotBefore, Spec, StartTime},
@@ -63,6 +64,7 @@ pub struct ApplyContext<'a> {
     pub last: Option<Arc<JobTemplate>>,
     batches: BatchContext,
     effects: Vec<Effect>,
+    pub activity: Vec<Activity>,
     /// Queues that may have newly claimable jobs.
     ready: BTreeSet<Arc<str>>,
 }
@@ -88,6 +90,7 @@ impl<'a> ApplyContext<'a> {
             last: None,
             batches: BatchContext::default(),
             effects: Vec::new(),
+            activity: Vec::new(),
             ready: BTreeSet::new(),
         };
         if (before.leader_term.node, before.leader_term.incarnation)
@@ -223,10 +226,13 @@ impl<'a> ApplyContext<'a> {
         self.wake_shapes(|shape| shape.resource_group.as_ref() == Some(group));
     }
 
-    /// Wakes claims on the queues with learned or raised needs after the workers change, because those needs depend on
-    /// the largest worker.
+    /// Wakes claims after the workers change. Learned and raised needs depend on the largest worker, and a job avoids a
+    /// GPU only while there is another.
     pub fn wake_for_workers(&mut self) {
-        self.wake_shapes(|shape| shape.resource_group.is_some() || shape.ram_floor_mb > 0 || shape.time_floor_s > 0);
+        self.wake_shapes(|shape| {
+            let has_raised_needs = shape.ram_floor_mb > 0 || shape.time_floor_s > 0;
+            shape.resource_group.is_some() || has_raised_needs || shape.failed_on.is_some()
+        });
     }
 
     fn wake_shapes(&mut self, is_meant: impl Fn(&JobShape) -> bool) {

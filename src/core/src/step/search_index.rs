@@ -12,42 +12,45 @@ use crate::{
 
 impl ApplyContext<'_> {
     pub fn index_name(&mut self, id: JobId, name: Option<&str>) {
-        self.insert_terms(id.into(), name.map(|name| SearchTerm::Name(name.into())));
+        if let Some(name) = name {
+            self.insert_term(id.into(), SearchTerm::Name(name.into()));
+        }
     }
 
     pub fn unindex_name(&mut self, id: JobId, name: Option<&str>) {
-        self.remove_terms(id.into(), name.map(|name| SearchTerm::Name(name.into())));
+        if let Some(name) = name {
+            self.remove_term(id.into(), SearchTerm::Name(name.into()));
+        }
     }
 
     /// Indexes a finished or archived job by queue and status.
     pub fn index_finished(&mut self, job: &Job) {
-        self.insert_terms(job.id.into(), SearchTerm::for_finished_job(job));
+        let [_, added] = SearchTerm::for_finished_job(job).map(|term| self.insert_term(job.id.into(), term));
+        if !job.archived {
+            self.state.finished_counts.add(&job.shape.queue, job.state(), added);
+        }
     }
 
     /// Removes finished jobs that have the same terms as `job`.
     pub fn unindex_finished(&mut self, job: &Job, jobs: JobSpan) {
-        self.remove_terms(jobs, SearchTerm::for_finished_job(job));
+        let [_, removed] = SearchTerm::for_finished_job(job).map(|term| self.remove_term(jobs, term));
+        if !job.archived {
+            self.state.finished_counts.remove(&job.shape.queue, job.state(), removed);
+        }
     }
 
-    /// Records that finished jobs with the same status as `job` move to the archive. Their other terms are unaffected.
+    /// Records that finished jobs with the same queue and status as `job` move to the archive.
     pub fn index_as_archived(&mut self, job: &Job, jobs: JobSpan) {
-        self.remove_terms(jobs, [SearchTerm::Finished(job.status())]);
-        self.insert_terms(jobs, [SearchTerm::Archived(job.status())]);
+        let removed = self.remove_term(jobs, SearchTerm::Finished(job.status()));
+        self.state.finished_counts.remove(&job.shape.queue, job.state(), removed);
+        self.insert_term(jobs, SearchTerm::Archived(job.status()));
     }
 
-    fn insert_terms(&mut self, jobs: JobSpan, terms: impl IntoIterator<Item = SearchTerm>) {
-        if self.state.rules().search_index {
-            for term in terms {
-                search::insert(&mut self.state.changes, self.rows, term, jobs);
-            }
-        }
+    fn insert_term(&mut self, jobs: JobSpan, term: SearchTerm) -> u64 {
+        if self.state.rules().search_index { search::insert(&mut self.state.changes, self.rows, term, jobs) } else { 0 }
     }
 
-    fn remove_terms(&mut self, jobs: JobSpan, terms: impl IntoIterator<Item = SearchTerm>) {
-        if self.state.rules().search_index {
-            for term in terms {
-                search::remove(&mut self.state.changes, self.rows, term, jobs);
-            }
-        }
+    fn remove_term(&mut self, jobs: JobSpan, term: SearchTerm) -> u64 {
+        if self.state.rules().search_index { search::remove(&mut self.state.changes, self.rows, term, jobs) } else { 0 }
     }
 }

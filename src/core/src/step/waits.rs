@@ -140,9 +140,9 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Returns the worker's error, or else the last line of standard error.
+/// Returns the worker's error, which a parent can catch, or else the last line of the output that explains the failure.
 fn error_text(attempt: &Attempt) -> Option<Box<str>> {
-    let last_line = || attempt.stderr.as_deref()?.lines().rfind(|line| !line.trim().is_empty());
+    let last_line = || attempt.error_texts().find_map(|text| text.lines().rfind(|line| !line.trim().is_empty()));
     let text = attempt.error.as_deref().or_else(last_line)?;
     Some(limits::truncate_text(text, CHILD_ERROR_BYTES_MAX).into())
 }

@@ -481,6 +481,7 @@ fn settings(args: &mut ScriptArgs) -> ParseResult<PolicyChange> {
         delete_after_ms: never(args.lookup("delete_after"))?,
         pool_timeout_ms: args.lookup_parse("pool_timeout")?,
         bury_impossible: args.lookup_parse("bury_impossible")?,
+        limit_delay_max_ms: None,
     })
 }
 
@@ -499,7 +500,15 @@ fn worker(args: &mut ScriptArgs) -> ParseResult<WorkerChange> {
         Some(_) if instance.is_some() => {
             let capabilities = WorkerCapabilities { instance: instance.unwrap_or_default(), ..Default::default() };
             let queues = queues.unwrap_or_default();
-            WorkerChange::Register(Box::new(WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities }))
+            WorkerChange::Register(Box::new(WorkerRegistration {
+                id,
+                info,
+                ttl_ms,
+                resources,
+                queues,
+                capabilities,
+                gpu_ids: Vec::new(),
+            }))
         }
         _ if is_pool => WorkerChange::Pool { id, info, resources: free },
         Some(ttl_ms) => match queues {

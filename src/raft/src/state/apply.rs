@@ -412,7 +412,12 @@ fn apply_queue_entry(
     let applied = applied.unwrap_or_else(|error| exit_process(&FatalError::from_storage_error(&error)));
     assert_eq!(applied.answers.len(), work.requests.len(), "apply answers every request once");
     current.applied.clocks = work.clocks;
-    done.entries.push(AppliedEntry { index, clocks: work.clocks, effects: applied.effects });
+    done.entries.push(AppliedEntry {
+        index,
+        clocks: work.clocks,
+        effects: applied.effects,
+        activity: applied.activity,
+    });
     EntryResponses(applied.answers)
 }
 

@@ -25,7 +25,7 @@ use raftq_core::{
     rows::{Row, RowKey, RowReader},
 };
 use raftq_types::{
-    applied::Effect,
+    applied::{Activity, Effect},
     codec::{self, CodecError, Format},
     command::EntryClocks,
     feature_level::FeatureLevel,
@@ -141,6 +141,7 @@ pub struct AppliedEntry {
     pub index: u64,
     pub clocks: EntryClocks,
     pub effects: Vec<Effect>,
+    pub activity: Vec<Activity>,
 }
 
 /// The state at the applied index, and the store with its rows. An installed snapshot replaces both.

@@ -13,12 +13,12 @@ use raftq_types::{
     command::{
         AttemptFacts, CancelHow, Claim, ClaimTarget, Definition, DueSlot, FinishReport, Free, IdempotencyKey,
         LeaseAction, LeaseActionModifier, LeaseItem, LimitChange, NewToken, PolicyChange, PoolChange, ScheduleAdvance,
-        ScheduleChange, TokenChange, WorkerCapabilities, WorkerChange, WorkerRegistration,
+        ScheduleChange, TokenChange, TokenEdit, WorkerCapabilities, WorkerChange, WorkerRegistration,
         panic_record::PANIC_TEST_QUEUE,
     },
     feature_level::FeatureLevel,
     ids::{Index, LeaseId, Priority, WallMs},
-    job::{Depends, FailureRule, FinalStatuses, JobRef, KIND_EXEC, Needs, Origin, Reason, StartTime},
+    job::{Depends, FailureRule, FinalStatuses, JobRef, KIND_EXEC, Needs, OnConflict, Origin, Reason, StartTime},
     rate::Rate,
     refusal::Refusal,
     resources::{GPU, Supplies, Supply},
@@ -88,7 +88,7 @@ fn full_spec() -> Arc<Spec> {
             (true, StartTime::RunAt(WallMs(9_000_000_000_000)), Some(JobId(1)));
         (spec.policy.retries, spec.policy.needs_override) = (9, 1);
         (spec.policy.no_retry_after_ms, spec.policy.resource_group) = (Some(9), Some("rg".into()));
-        spec.ops[0].priority = Some(Priority(2));
+        (spec.ops[0].priority, spec.index, spec.params) = (Some(Priority(2)), Some(1), Some(json()));
         let payloads = [Payload::Text("text".into()), Payload::Binary(vec![1].into())];
         spec.ops.extend(payloads.map(|payload| OpSpec::new("x", payload)));
     })
@@ -252,8 +252,15 @@ async fn take_turns(leader: &Node) {
     let capabilities =
         WorkerCapabilities { named_resources: named_resources.clone(), instance: 7, exposes_the_node: true };
     let (id, ttl_ms) = (Arc::<str>::from("gpu"), Some(9_000_000));
-    let worker =
-        WorkerRegistration { id: id.clone(), info: json(), ttl_ms, resources: None, queues: Vec::new(), capabilities };
+    let worker = WorkerRegistration {
+        id: id.clone(),
+        info: json(),
+        ttl_ms,
+        resources: None,
+        queues: Vec::new(),
+        capabilities,
+        gpu_ids: Vec::new(),
+    };
     propose_ok(leader, Command::Worker(WorkerChange::Register(Box::new(worker)))).await;
     propose_ok(leader, Command::Fair { queue: "fair".into(), fair: true }).await;
     propose_ok(leader, Command::Submit { jobs: vec![Ok(job); 2], atomic: true }).await;
@@ -319,6 +326,49 @@ async fn batches(leader: &Node) {
     call(leader, parent, lease, LeaseAction::Release { delay_ms: 0, reason: None }).await;
 }
 
+/// Leaves a suspected GPU, a paused GPU, and a job that is retried on another GPU after a newer job took its key.
+async fn devices(leader: &Node) {
+    let named_resources = Supplies([(GPU.into(), Supply::Devices(vec![1_000; 2]))].into());
+    let gpu_ids: Vec<Arc<str>> = vec!["a".into(), "b".into()];
+    let capabilities = WorkerCapabilities { named_resources: named_resources.clone(), ..WorkerCapabilities::default() };
+    let (id, ttl_ms, queues) = ("gpus".into(), Some(600_000), Vec::new());
+    let registration = WorkerRegistration {
+        id,
+        info: json(),
+        ttl_ms,
+        resources: None,
+        queues,
+        capabilities,
+        gpu_ids: gpu_ids.clone(),
+    };
+    propose_ok(leader, Command::Worker(WorkerChange::Register(Box::new(registration)))).await;
+    let job = spec(|spec| {
+        (spec.queue, spec.resources) = ("gpus".into(), [(GPU.into(), 1_000)].into());
+        (spec.unique, spec.on_conflict, spec.policy.retries) = (Some("gpu".into()), Some(OnConflict::Replace), 1);
+    });
+    let submit = || Command::Submit { jobs: vec![Ok(job.clone())], atomic: true };
+    let offer =
+        Claim { named_resources, gpu_ids, start: true, ..Claim::of("gpus", ClaimTarget::Queues(vec!["gpus".into()])) };
+    let claim = async || match propose_ok(leader, Command::Claim(offer.clone())).await {
+        CommandResponse::Claimed(mut claimed) => claimed.remove(0).expect("granted"),
+        answer => panic!("{answer:?}"),
+    };
+    for succeeds in [true, false] {
+        propose_ok(leader, submit()).await;
+        let (grant, fail_reason) = (claim().await, "exception".into());
+        let failure = LeaseAction::Failure { fail_reason, retryable: None, delay_ms: Some(0), report: report() };
+        call(leader, grant.job, grant.lease, failure).await;
+        let retry = claim().await;
+        if succeeds {
+            let success =
+                LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: report() };
+            call(leader, retry.job, retry.lease, success).await;
+        }
+    }
+    propose_ok(leader, submit()).await;
+    propose_ok(leader, Command::PauseDevices { worker: "gpus".into(), gpus: vec!["a".into()], paused: true }).await;
+}
+
 async fn fill(leader: &Node) {
     propose_ok(leader, Command::Environment { digest: 7, value: json() }).await;
     propose_ok(leader, Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into()))).await;
@@ -346,6 +396,7 @@ async fn fill(leader: &Node) {
         Command::Pool(PoolChange { size: Some(2), active: Some(true), queues: Some(vec!["far".into()]) }),
         Command::Policy(PolicyChange {
             bury_impossible: Some(true),
+            limit_delay_max_ms: Some(9),
             delete_after_ms: Some(Some(9_000_000_000)),
             ..PolicyChange::default()
         }),
@@ -363,6 +414,7 @@ async fn fill(leader: &Node) {
     take_turns(leader).await;
     workflow(leader).await;
     batches(leader).await;
+    devices(leader).await;
     tokens(leader).await;
     let parent = spec(|spec| spec.unique = Some("done".into()));
     let parent = propose_ok(leader, Command::Submit { jobs: vec![Ok(parent)], atomic: false }).await;
@@ -420,6 +472,10 @@ async fn tokens(leader: &Node) {
     for command in [
         make("aaaaaaaa"),
         make("bbbbbbbb"),
+        Command::Token(TokenChange::Edit {
+            id: "aaaaaaaa".into(),
+            edit: Box::new(TokenEdit { tenant: Some(Some("t".into())), ..TokenEdit::default() }),
+        }),
         Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() }),
         Command::AuthMode(AuthMode::Require),
     ] {

@@ -18,8 +18,8 @@ use super::{
     fast_routes::FastRoute,
     handlers::{
         admin::{backup, cluster, limits, policy, recover, schedules, settings, tokens},
-        jobs::{actions, archive, bulk, edit, list, output_upload, read, rerun, results, steps, wait, why},
-        monitoring::{events, failures, groups, health, probes, stats},
+        jobs::{actions, archive, bulk, edit, graph, list, output_upload, read, rerun, results, steps, wait, why},
+        monitoring::{activity, events, failures, groups, health, probes, stats},
         openapi, stream, ui,
         workers::{self, demand},
     },
@@ -51,6 +51,7 @@ fn job_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::DeleteJob, _>(actions::delete)
         .route::<api::EditJob, _>(edit::edit)
         .route::<api::WhyJob, _>(why::why)
+        .route::<api::ShowGraph, _>(graph::graph)
         .route::<api::ShowLog, _>(read::log)
         .route::<api::ListSteps, _>(steps::list)
         .route::<api::SummarizeSteps, _>(steps::summary)
@@ -108,6 +109,7 @@ fn operator_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::SetPolicy, _>(policy::set_policy)
         .route::<api::ShowStats, _>(stats::stats)
         .route::<api::ShowHistory, _>(stats::history)
+        .route::<api::ShowActivity, _>(activity::activity)
         .route::<api::ForgetResourceGroup, _>(stats::reset_resource_group)
         .route::<api::FollowEvents, _>(events::events)
         .route::<api::ShowHealth, _>(health::health_report)

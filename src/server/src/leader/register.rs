@@ -74,6 +74,7 @@ fn registration(pool: &PoolOptions) -> WorkerRegistration {
             exposes_the_node: pool.exposes_the_node,
             ..WorkerCapabilities::default()
         },
+        gpu_ids: pool.inventory().gpu_ids(),
     }
 }
 
@@ -84,6 +85,7 @@ fn is_registered(state: &State, pool: &WorkerRegistration) -> bool {
         && known.info == pool.info
         && known.resources.zip(pool.resources).is_some_and(|(known, now)| is_roughly_equal(known, now))
         && (!state.level().rules().worker_controls || known.capabilities == pool.capabilities)
+        && (!state.rules().devices || known.more.gpu_ids == pool.gpu_ids)
 }
 
 /// The total resources for jobs, including the resources that running jobs use.

@@ -102,6 +102,7 @@ pub fn reader_scope(queues: &str) -> ReadScope {
         revoked_at: None,
         created_at: WallMs(0),
         created_by: "root".into(),
+        tenant: None,
     };
     ReadScope::for_token(&Arc::new(token), &"ann".into(), true).expect("it is limited")
 }

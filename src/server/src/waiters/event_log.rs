@@ -270,7 +270,7 @@ fn event_for_effect(at: EventPosition, time: WallMs, effect: &Effect) -> Option<
         Effect::Removed { job, queue } => {
             event("removed", queue, EventSubject::Job { id: *job, was: None, status: None })
         }
-        Effect::Changed { job, queue, was, status } if was != status => event(
+        Effect::Changed { job, queue, was, status, .. } if was != status => event(
             status_event_kind(*status),
             queue,
             EventSubject::Job { id: *job, was: Some(*was), status: Some(*status) },
@@ -320,7 +320,7 @@ mod tests {
 
     fn batch(index: u64, jobs: std::ops::Range<u64>) -> AppliedBatch {
         let effects = jobs.map(|job| Effect::Posted { job: JobId(job), queue: "q".into() }).collect();
-        let entries = vec![AppliedEntry { index, clocks: EntryClocks::default(), effects }];
+        let entries = vec![AppliedEntry { index, clocks: EntryClocks::default(), effects, activity: Vec::new() }];
         AppliedBatch { index, entries, skipped: false }
     }
 
@@ -371,7 +371,7 @@ mod tests {
         ];
         let add = |index, wall| {
             let clocks = EntryClocks { wall, ..EntryClocks::default() };
-            let entries = vec![AppliedEntry { index, clocks, effects: effects.clone() }];
+            let entries = vec![AppliedEntry { index, clocks, effects: effects.clone(), activity: Vec::new() }];
             events.add(&AppliedBatch { index, entries, skipped: false });
         };
         let now = Clock::system().wall_ms();

@@ -95,7 +95,8 @@ mod tests {
             for index in 6..=9 {
                 let posted = (index == 7).then(|| Effect::Posted { job: JobId(1), queue: "q".into() });
                 let effects = posted.into_iter().collect();
-                let entries = vec![AppliedEntry { index, clocks: EntryClocks::default(), effects }];
+                let entries =
+                    vec![AppliedEntry { index, clocks: EntryClocks::default(), effects, activity: Vec::new() }];
                 sender.send(Arc::new(AppliedBatch { index, entries, skipped: false })).expect("it has a receiver");
             }
             ShutdownRecorder { path: directory.path().join(FILE), index: 5, batches }.finish().await;

@@ -16,14 +16,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{feature_level::FeatureLevel, ids::WallMs};
+use crate::{codec::extension::extended_layout, feature_level::FeatureLevel, ids::WallMs};
 
 pub const ID_BYTES: usize = 8;
 
 /// The public part of a token, which appears in lists, logs and errors.
 pub type TokenId = Arc<str>;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
     /// The display name.
     pub name: Box<str>,
@@ -44,7 +44,13 @@ pub struct Token {
     pub revoked_at: Option<WallMs>,
     pub created_at: WallMs,
     pub created_by: Arc<str>,
+    /// The tenant of all jobs that the token submits or edits. `None` lets each job choose.
+    pub tenant: Option<Arc<str>>,
 }
+
+extended_layout!(Token {
+    name, user, roles, queues, speaks_for_others, [run_as], digest, expires_at, revoked_at, created_at, created_by
+} adds { tenant });
 
 /// A set of roles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

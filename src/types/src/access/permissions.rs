@@ -125,6 +125,7 @@ impl AccessAction {
             Command::Tick { .. }
             | Command::Tell(_)
             | Command::PauseWorker { .. }
+            | Command::PauseDevices { .. }
             | Command::Drain { .. }
             | Command::Pause { queue: None, .. }
             | Command::PauseFor { queue: None, .. }

@@ -99,10 +99,14 @@ impl Command {
             Self::Worker(WorkerChange::EvictInstance { .. }) => require(rules.instances, "instance"),
             Self::Signal { .. } => require(rules.workflows, "a signal"),
             Self::EndBatch { .. } => require(rules.batches, "resetting a group"),
+            Self::PauseDevices { .. } => require(rules.devices, "gpus"),
             Self::Claim(claim) => claim.check_level(rules),
             Self::Leases { items, claim } => {
                 items.iter().try_for_each(|item| item.action.check_level(rules))?;
                 claim.as_ref().map_or(Ok(()), |claim| claim.check_level(rules))
+            }
+            Self::Policy(change) | Self::PolicyAndFailureCommand(change, _) if change.limit_delay_max_ms.is_some() => {
+                require(rules.limit_delays_are_capped, "limit_delay_max_ms")
             }
             Self::PolicyAndFailureCommand(..) | Self::Tell(_) => require(rules.failure_hooks, "on_failure_run"),
             Self::Schedule(ScheduleChange::Put { definition, .. }) => definition.spec.check_level(level),
@@ -112,6 +116,9 @@ impl Command {
             }
             Self::AuthMode(AuthMode::RequireApart | AuthMode::RequireSameUser) => {
                 require(rules.command_isolation, "this mode")
+            }
+            Self::Token(TokenChange::Edit { edit, .. }) if edit.tenant.is_some() => {
+                require(rules.token_tenants, "tenant")
             }
             Self::Token(change) if change.grants(Role::Backup) => require(rules.backup_role, "the role backup"),
             Self::Token(_) | Self::AuthMode(_) => require(rules.tokens, "tokens"),
@@ -155,6 +162,9 @@ impl Claim {
     fn downgrade(&mut self, rules: &Rules) {
         self.start_rerunnable &= rules.offers;
         self.steps &= rules.workflows;
+        if !rules.devices {
+            (self.gpu_ids, self.gpu_jobs_only) = (Vec::new(), false);
+        }
         if !rules.instances {
             self.instance = 0;
         }

@@ -15,11 +15,13 @@ use serde::{Deserialize, Serialize};
 pub use crate::command::{registry::*, worker::*};
 use crate::{
     access::{AuthMode, Roles, TokenId},
+    codec::extension::extended_layout,
     ids::{ClusterMs, Index, JobId, Priority, WallMs},
     job::{Json, LeaderTerm, Spec},
     notice::NoticeId,
     rate::Rate,
     refusal::Refusal,
+    resources::DeviceIds,
     schedule::{Missed, NextSlot, Overlap, Timing},
     text,
     workflow::Signal,
@@ -222,6 +224,12 @@ pub enum Command {
     EndBatch {
         group: Arc<str>,
     },
+    /// Stops or resumes assigning some of a worker's GPUs. Requires feature level 12.
+    PauseDevices {
+        worker: Arc<str>,
+        gpus: DeviceIds,
+        paused: bool,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -254,14 +262,18 @@ pub enum TokenChange {
 }
 
 /// Changes to a token. `None` leaves a field unchanged.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TokenEdit {
     pub name: Option<Box<str>>,
     pub roles: Option<Roles>,
     pub queues: Option<Vec<Arc<str>>>,
     /// `Some(None)` runs the token's commands as the user from the node's configuration.
     pub run_as: Option<Option<Box<str>>>,
+    /// `Some(None)` lets each job choose its tenant. Requires feature level 12.
+    pub tenant: Option<Option<Arc<str>>>,
 }
+
+extended_layout!(TokenEdit { name, roles, queues, [run_as] } adds { tenant });
 
 /// See [`crate::access::Token`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -346,7 +358,7 @@ pub struct LimitChange {
 }
 
 /// Changes to the cluster policy (`PUT /v1/policy`). `None` leaves a setting unchanged.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyChange {
     pub live_jobs_max: Option<u64>,
     /// How long after finishing a job is archived. `Some(None)` disables archiving.
@@ -355,7 +367,13 @@ pub struct PolicyChange {
     pub delete_after_ms: Option<Option<u64>>,
     pub pool_timeout_ms: Option<u64>,
     pub bury_impossible: Option<bool>,
+    /// Requires feature level 12.
+    pub limit_delay_max_ms: Option<u64>,
 }
+
+extended_layout!(PolicyChange {
+    [live_jobs_max], archive_after_ms, delete_after_ms, pool_timeout_ms, bury_impossible
+} adds { limit_delay_max_ms });
 
 /// A change to a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,17 @@
 //! Changes to the worker registry.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{command::Free, feature_level::Rules, job::Json, resources::Supplies};
+use crate::{
+    codec::extension::extended_layout,
+    command::Free,
+    feature_level::Rules,
+    ids::{ClusterMs, JobId, WallMs},
+    job::Json,
+    resources::{DeviceIds, Supplies},
+};
 
 /// The placeholder queue of a worker that does not run commands from any queue. No real queue has this name.
 pub const NO_QUEUE: &str = "";
@@ -50,7 +57,7 @@ pub enum WorkerChange {
     },
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerRegistration {
     pub id: Arc<str>,
     pub info: Json,
@@ -60,6 +67,37 @@ pub struct WorkerRegistration {
     /// The queues from which a remote worker runs commands. Empty if unknown, and [`NO_QUEUE`] if there is none.
     pub queues: Vec<Arc<str>>,
     pub capabilities: WorkerCapabilities,
+    /// Requires feature level 12.
+    pub gpu_ids: DeviceIds,
+}
+
+extended_layout!(WorkerRegistration { id, info, [ttl_ms], resources, queues, capabilities } adds { gpu_ids });
+
+/// The stored details of a worker, which require feature level 7.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WorkerDetails {
+    /// The queues from which the worker runs commands, if reported.
+    pub queues: Vec<Arc<str>>,
+    pub failure_streak: Option<Box<StartFailureStreak>>,
+    /// Requires feature level 12, as does the next field.
+    pub gpu_ids: DeviceIds,
+    /// For each GPU, how many jobs have failed there and then succeeded elsewhere since a job last succeeded on it.
+    pub suspected_devices: BTreeMap<Arc<str>, u32>,
+}
+
+extended_layout!(WorkerDetails { queues, [failure_streak] } adds { (gpu_ids, suspected_devices) });
+
+/// A streak of jobs that a worker failed to start and passed to other workers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartFailureStreak {
+    pub jobs: u32,
+    /// The last job in the streak. `reason` and `error` describe its failure.
+    pub job: JobId,
+    pub reason: Box<str>,
+    pub error: Option<Box<str>>,
+    pub since: WallMs,
+    /// The worker cannot claim jobs until this time. 0 means no cooldown, as always since feature level 11.
+    pub rests_until: ClusterMs,
 }
 
 /// The facts about a worker that require feature level 11.
@@ -80,11 +118,14 @@ pub fn pool_name(node: u64) -> Arc<str> {
 impl WorkerRegistration {
     /// Converts the registration to a variant that all members can decode under these rules.
     pub fn into_change(mut self, rules: &Rules) -> WorkerChange {
+        if !rules.devices {
+            self.gpu_ids.clear();
+        }
         if rules.worker_controls {
             return WorkerChange::Register(Box::new(self));
         }
         self.queues.retain(|queue| rules.workers_can_serve_no_queue || **queue != *NO_QUEUE);
-        let Self { id, info, ttl_ms, resources, queues, capabilities: _ } = self;
+        let Self { id, info, ttl_ms, resources, queues, capabilities: _, gpu_ids: _ } = self;
         match ttl_ms {
             None => WorkerChange::Pool { id, info, resources: resources.unwrap_or_default() },
             Some(ttl_ms) if queues.is_empty() || !rules.workers_declare_queues => {

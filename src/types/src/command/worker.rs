@@ -9,7 +9,7 @@ use crate::{
     ids::{JobId, LeaseId, Priority},
     job::{Json, LeaseEnd, Spec},
     refusal::Refusal,
-    resources::Supplies,
+    resources::{DeviceIds, Supplies},
     workflow::NewSteps,
 };
 
@@ -45,11 +45,15 @@ pub struct Claim {
     pub instance: u64,
     /// Whether the worker can replay a job that has steps.
     pub steps: bool,
+    /// Identifies the GPUs in `named_resources`, so that the state machine can choose among them.
+    pub gpu_ids: DeviceIds,
+    /// Whether to leave all jobs that request no GPU to other workers.
+    pub gpu_jobs_only: bool,
 }
 
 extended_layout!(Claim {
     worker, host, pid, pool, wanted, kinds, resource_groups, max, lease_ms, start, [free]
-} adds { (named_resources, largest_first), start_rerunnable, instance, steps });
+} adds { (named_resources, largest_first), start_rerunnable, instance, steps, gpu_ids, gpu_jobs_only });
 
 impl Claim {
     /// Creates a claim that reserves one job, with defaults for all other fields.
@@ -71,6 +75,8 @@ impl Claim {
             start_rerunnable: false,
             instance: 0,
             steps: false,
+            gpu_ids: DeviceIds::new(),
+            gpu_jobs_only: false,
         }
     }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     codec::extension::extended_layout,
     ids::{ClusterMs, LeaseId},
+    resources::DeviceIds,
 };
 
 /// How forcefully the holder must stop a running op.
@@ -35,11 +36,13 @@ pub struct Lease {
     pub time_limit: Option<TimeLimit>,
     /// The end of the grace period, which starts when the holder is first told to stop.
     pub renewable_until: Option<ClusterMs>,
+    /// The GPUs that the op can use. Empty if the claim did not identify its GPUs.
+    pub gpus: DeviceIds,
 }
 
 extended_layout!(Lease {
     id, holder, length_ms, [deadline], log_next, cancel_after
-} adds { (hold_after, time_limit, renewable_until) });
+} adds { (hold_after, time_limit, renewable_until), gpus });
 
 /// The time limit of a running op.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +111,7 @@ impl Lease {
             hold_after: false,
             time_limit: None,
             renewable_until: None,
+            gpus: DeviceIds::new(),
         }
     }
 

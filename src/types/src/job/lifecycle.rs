@@ -37,6 +37,7 @@ static NO_EXTRAS: JobExtras = JobExtras {
     waits: false,
     replaced_by: None,
     workflow: None,
+    superseded_by: None,
 };
 
 impl OpStatus {
@@ -364,6 +365,18 @@ impl Job {
             op.status = OpStatus::Canceled;
         }
         self.seal(wall);
+    }
+
+    /// Cancels a superseded job that is about to repeat an op, because the old payload would run after the new one. A
+    /// job with steps continues, because it resumes instead of starting over.
+    pub fn end_if_superseded(&mut self, wall: WallMs) {
+        let Some(successor) = self.extras().superseded_by else { return };
+        let op = self.current_op();
+        let would_repeat = op.status == OpStatus::Queued && op.runs().last.is_some() && self.wait.suspension.is_none();
+        if would_repeat && !self.has_steps() {
+            self.extras_mut().replaced_by = Some(successor);
+            self.cancel_rest(wall);
+        }
     }
 
     /// Fails the current op and all later ops.

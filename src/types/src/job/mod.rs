@@ -12,6 +12,7 @@ mod child_result;
 pub mod dependency;
 mod lease;
 mod lifecycle;
+mod state;
 mod stored_wait;
 mod wait;
 
@@ -19,14 +20,14 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::{lease::*, wait::*};
+pub use self::{lease::*, state::*, wait::*};
 pub use super::spec::*;
 pub use crate::fail_reason::{DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE};
 use crate::{
     codec::extension::extended_layout,
     ids::{Index, JobId, LeaseId, OptionalWallMs, Priority, WallMs},
     order::order_by,
-    resources::ResourceRequests,
+    resources::{DeviceIds, ResourceRequests, WorkerDevices},
     workflow::Workflow,
 };
 pub use child_result::{ChildResult, DEFERRED_CODE};
@@ -130,14 +131,16 @@ pub struct JobExtras {
     pub reasons: u32,
     /// Whether the job has dependencies, which are stored in a separate row.
     pub waits: bool,
-    /// The job that took over this job's work when its list was resubmitted.
+    /// The job that took over this job's work.
     pub replaced_by: Option<JobId>,
     pub workflow: Option<Box<Workflow>>,
+    /// The newer job that took this job's key after this job had started. See [`Job::end_if_superseded`].
+    pub superseded_by: Option<JobId>,
 }
 
 extended_layout!(JobExtras {
     [unique], log_serial, log_dropped, log_bytes, output_bytes, reasons, waits
-} adds { replaced_by, workflow });
+} adds { replaced_by, workflow, superseded_by });
 
 /// How often a job was released by its holder, buried for any reason, and kicked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -176,15 +179,17 @@ pub struct JobShape {
     pub loss_history: LossHistory,
     /// Whether the current op has steps, so that only a worker that can replay them may claim the job.
     pub has_steps: bool,
+    /// The GPUs on which the current op last failed.
+    pub failed_on: Option<Arc<WorkerDevices>>,
 }
 
 extended_layout!(JobShape {
     queue, limits, needs, needs_override, [resource_group], ram_floor_mb, time_floor_s
-} adds { (resources, tenant), loss_history, has_steps });
+} adds { (resources, tenant), loss_history, has_steps, failed_on });
 
 order_by!(
     JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s, resources, tenant,
-    loss_history, has_steps
+    loss_history, has_steps, failed_on
 );
 
 /// Whether workers were lost while they ran the current op. The op may be what crashed them.
@@ -278,12 +283,21 @@ pub struct Attempt {
     pub signal: Option<i32>,
     /// Whether a process was started, if the attempt failed and the worker reported this fact.
     pub process_started: Option<bool>,
+    pub gpus: DeviceIds,
 }
 
 extended_layout!(Attempt {
     number, lease, worker, host, pid, started_at, ended_at, exit_code, fail_reason, error, wall_ms, cpu_ms,
     peak_ram_mb, stdout, stderr, [shell]
-} adds { (signal, process_started) });
+} adds { (signal, process_started), gpus });
+
+impl Attempt {
+    /// Returns the texts that can explain a failure, best first. Many test runners report only on standard output.
+    pub fn error_texts(&self) -> impl Iterator<Item = &str> {
+        let outputs = [&self.stderr, &self.error, &self.stdout].into_iter().flatten();
+        outputs.map(|text| &**text).filter(|text| *text != crate::limits::OUTPUT_OMITTED)
+    }
+}
 
 /// One line of a job's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -260,6 +260,9 @@ pub enum Constraint {
     RepeatedStep,
     /// A step would wait for a job that waits for the step's own job.
     WaitCycle,
+    /// The IDs do not match the GPUs of a claim or a registration.
+    GpuIds,
+    UnknownGpu,
 }
 
 /// The things whose number is limited per cluster.

@@ -275,6 +275,8 @@ texts!(Constraint {
     WorkerWithRunAs => "this is for tokens that submit, without the roles work and admin",
     RepeatedStep => "the step is repeated",
     WaitCycle => "the job would wait for itself",
+    GpuIds => "expected one distinct ID for each GPU",
+    UnknownGpu => "expected GPUs of this worker",
 });
 
 texts!(ClusterLimit {

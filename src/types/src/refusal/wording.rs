@@ -166,6 +166,8 @@ fn describe_constraint(constraint: Constraint) -> String {
         Constraint::ScheduleWithDependencies => "scheduled jobs cannot have dependencies; omit this field",
         Constraint::ScheduleWithBatchName => "scheduled jobs cannot have a batch name; omit this field",
         Constraint::SlotNotDue => "the occurrence is not due, or was already processed",
+        Constraint::GpuIds => "expected one distinct ID for each GPU in `named_resources`",
+        Constraint::UnknownGpu => "expected GPUs of this worker; list them with `raftq workers`",
         Constraint::ForeignLimitGroup => "expected a limit group of this job",
         Constraint::NoRoles => {
             return format!("expected at least one of the roles {}", Role::ALL.map(Role::name).join(", "));

@@ -322,12 +322,16 @@ pub struct Spec {
     pub slot: Option<WallMs>,
     /// Describes the submission and is not stored with the job. Requires feature level 12.
     pub origin: Option<Origin>,
+    /// The job's position in an array or a table. Requires feature level 12, as does `params`.
+    pub index: Option<i64>,
+    /// The job's row of a table, as a JSON object.
+    pub params: Option<Json>,
 }
 
 extended_layout!(Spec {
     queue, name, groups, priority, unique, limits, needs, policy, when, meta, comment, reasons, keep_output,
     batch_name, environment, ops, submitted_by, [parent]
-} adds { (tenant, resources, rates, on_conflict, unique_until_start, slot), origin });
+} adds { (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params });
 
 impl Spec {
     /// Returns the dependency targets of all ops.
@@ -363,6 +367,8 @@ impl Spec {
             unique_until_start: false,
             slot: None,
             origin: None,
+            index: None,
+            params: None,
         }
     }
 }

@@ -60,9 +60,13 @@ impl Spec {
         require(rules.conflict_policies || (self.on_conflict.is_none() && !self.unique_until_start), "on_conflict")
     }
 
-    /// Drops the origin and the time limits of commands if an older member could not decode them. The runner still
-    /// enforces the limits.
+    /// Drops the origin, the index, the parameters and the time limits of commands if an older member could not decode
+    /// them. The job runs the same without them, and the runner still enforces the limits.
     pub fn downgrade(spec: &mut Arc<Self>, rules: &Rules) {
+        if !rules.sweeps && (spec.index.is_some() || spec.params.is_some()) {
+            let spec = Arc::make_mut(spec);
+            (spec.index, spec.params) = (None, None);
+        }
         if !rules.batches && spec.origin.is_some() {
             Arc::make_mut(spec).origin = None;
         }
@@ -138,6 +142,7 @@ impl Spec {
 
     fn check_texts(&self) -> Result<(), Refusal> {
         check_text("meta", self.meta.as_ref().map(|meta| &*meta.0), limits::META_BYTES_MAX)?;
+        check_text("params", self.params.as_ref().map(|params| &*params.0), limits::META_BYTES_MAX)?;
         check_text("comment", self.comment.as_deref(), limits::TEXT_BYTES_MAX)?;
         check_count("reasons", self.reasons.len(), limits::REASONS_KEPT as usize)?;
         for reason in &self.reasons {
@@ -165,7 +170,7 @@ impl Spec {
         let reasons: usize = self.reasons.iter().map(|reason| reason.text.len() + reason.source.len() + 16).sum();
         let labels: usize =
             self.groups.iter().chain(self.limits.iter().map(|(name, _)| name)).map(|name| name.len()).sum();
-        let meta = self.meta.as_ref().map_or(0, |meta| meta.0.len());
+        let meta: usize = self.meta.iter().chain(&self.params).map(|json| json.0.len()).sum();
         let command = self.policy.on_failure.command().map_or(0, |command| command.len());
         64 + command + self.queue.len() + text(&self.name) + text(&self.comment) + meta + labels + reasons + ops
     }
@@ -233,6 +238,7 @@ impl Claim {
         check_range("max", self.max, 1, limits::CLAIM_MAX)?;
         check_range("lease_ms", self.lease_ms.unwrap_or(LEASE_MS_MIN), LEASE_MS_MIN, LEASE_MS_MAX)?;
         self.named_resources.check()?;
+        self.named_resources.check_gpu_ids(&self.gpu_ids)?;
         check_strings("kinds", self.kinds.as_deref())?;
         check_strings("resource_groups", self.resource_groups.as_deref())?;
         match &self.wanted {

@@ -319,6 +319,8 @@ impl<'a> Autoscaler<'a> {
             kinds: Some(KINDS.join(",")),
             workers: Some(prefix.clone()),
             wait_ms: Some(wait.as_millis() as u64),
+            after: None,
+            limit: None,
         };
         self.client
             .endpoint(ShowDemand)

@@ -90,6 +90,7 @@ impl StatusHeartbeat {
             metadata: Some(metadata),
             ttl_ms: Some(ENTRY_TTL.as_millis() as u64),
             instance: None,
+            gpu_ids: Vec::new(),
         }
     }
 }

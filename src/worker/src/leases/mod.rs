@@ -152,10 +152,19 @@ impl LeaseHolder {
         self.resources.offer()
     }
 
+    pub fn gpu_ids(&self) -> Vec<std::sync::Arc<str>> {
+        self.resources.gpu_ids()
+    }
+
     /// Allocates a granted job's named resources from the last offer. Call this in the order of the grants. If the job
     /// does not fit, the holder releases the job and returns false.
-    pub fn allocate_resources(&mut self, grant: LeaseGrant, requests: &ResourceRequests) -> bool {
-        let fits = self.resources.allocate(grant.lease, requests);
+    pub fn allocate_resources(
+        &mut self,
+        grant: LeaseGrant,
+        requests: &ResourceRequests,
+        gpus: &[std::sync::Arc<str>],
+    ) -> bool {
+        let fits = self.resources.allocate(grant.lease, requests, gpus);
         if !fits {
             self.release_unstarted(grant, "the requested resources are not available on this worker");
         }

@@ -94,6 +94,12 @@ impl RemoteWorker<'_> {
         }
         // A job must also fit if it is granted at the end of the wait.
         let time_s = self.lifetime.time_for_jobs(Instant::now() + wait).map(|time| time.as_secs());
+        // The first claim only learns the capabilities. A job that it received would not record its GPUs.
+        let (mut named_resources, gpu_ids) = (self.holder.offer_resources(), self.holder.gpu_ids());
+        let is_probe = self.capabilities.is_none() && !gpu_ids.is_empty();
+        if is_probe {
+            named_resources = named_resources.with_gpus_at(|_| false);
+        }
         Some(ClaimRequest {
             worker: WorkerRef {
                 instance: self.worker_ref.instance.filter(|_| self.supports().instances),
@@ -108,7 +114,8 @@ impl RemoteWorker<'_> {
             start: wait.is_zero(),
             start_rerunnable: !wait.is_zero() && self.supports().offers,
             free: Some(left.to_claim_resources(time_s).into()),
-            named_resources: self.holder.offer_resources().into(),
+            named_resources: named_resources.into(),
+            gpu_ids: if self.supports().devices { gpu_ids } else { Vec::new() },
             largest_first: self.largest_first,
             ..ClaimRequest::default()
         })

@@ -84,6 +84,7 @@ pub struct Registration<'a> {
     pub instance: String,
     pub capacity: Capacity,
     pub named_resources: Supplies,
+    pub gpu_ids: Vec<std::sync::Arc<str>>,
     pub disk: &'a ReportedDiskSpace,
     pub loss: OutputLoss,
     pub queues: Vec<String>,
@@ -138,6 +139,7 @@ impl Registration<'_> {
             slots: Some(self.capacity.slots),
             resources: Some(FreeSpec::from(capacity.to_claim_resources(self.time_s))),
             named_resources: NamedResources::from(self.named_resources.clone()),
+            gpu_ids: self.gpu_ids.clone(),
             metadata: Some(metadata),
             ttl_ms: Some(TTL_MS),
         };

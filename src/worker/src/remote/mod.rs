@@ -151,6 +151,7 @@ pub async fn run(
         instance: instance.to_string(),
         capacity,
         named_resources: resources.supplies.clone(),
+        gpu_ids: resources.gpu_ids(),
         disk,
         loss,
         queues,

@@ -49,6 +49,7 @@ impl RemoteWorker<'_> {
             // The cluster prefetches only jobs that can be rerun.
             grant.reruns |= is_prefetched;
             let (is_started, requests) = (claimed.started, to_requests(&claimed.job.resources));
+            let gpus = claimed.job.gpus.clone();
             let job = GrantedJob { claimed, leased_at };
             let needs_confirmation = !is_prefetched && self.needs_confirmation(&job);
             self.granted.insert(grant.lease, job);
@@ -57,7 +58,7 @@ impl RemoteWorker<'_> {
                 self.holder.release(grant, release);
                 continue;
             }
-            if !self.holder.allocate_resources(grant, &requests) {
+            if !self.holder.allocate_resources(grant, &requests, &gpus) {
                 continue;
             }
             if needs_confirmation {

@@ -6,7 +6,7 @@
 //!
 //! This requires that at most one claim is in flight, which is true for both the pool and the remote worker.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     ids::LeaseId,
@@ -42,6 +42,10 @@ impl ResourceLedger {
         Self { inventory, ..Self::default() }
     }
 
+    pub fn gpu_ids(&self) -> Vec<Arc<str>> {
+        self.inventory.gpu_ids()
+    }
+
     /// Returns the free supplies for the next claim, and remembers them for [`Self::allocate`].
     pub fn offer(&mut self) -> Supplies {
         self.offered = self.inventory.supplies.clone();
@@ -51,12 +55,15 @@ impl ResourceLedger {
         self.offered.clone()
     }
 
-    /// Allocates a granted job's requests from the last offer. Returns false if they do not fit.
-    pub fn allocate(&mut self, lease: LeaseId, requests: &ResourceRequests) -> bool {
+    /// Allocates a granted job's requests from the last offer. `gpus` lists the GPUs that the cluster chose, if it did.
+    /// Returns false if the requests do not fit.
+    pub fn allocate(&mut self, lease: LeaseId, requests: &ResourceRequests, gpus: &[Arc<str>]) -> bool {
         if requests.is_empty() {
             return true;
         }
-        let Some(devices) = self.offered.take(requests) else { return false };
+        let ids = self.gpu_ids();
+        let is_chosen = |at: usize| gpus.is_empty() || ids.get(at).is_some_and(|id| gpus.contains(id));
+        let Some(devices) = self.offered.take_gpus_at(requests, is_chosen) else { return false };
         self.allocations.insert(lease, Allocation { requests: requests.clone(), devices });
         true
     }
@@ -122,10 +129,13 @@ mod tests {
     fn offer_while_leases_run_omits_their_resources() {
         let mut ledger = ledger(2);
         let total = ledger.offer();
-        assert!(ledger.allocate(LeaseId(1), &request(GPU, 250)) && ledger.allocate(LeaseId(2), &request("io", 1500)));
+        assert!(
+            ledger.allocate(LeaseId(1), &request(GPU, 250), &[])
+                && ledger.allocate(LeaseId(2), &request("io", 1500), &[])
+        );
         let free = ledger.offer();
         assert_eq!((&free.0[GPU], &free.0["io"]), (&Supply::Devices(vec![750, 1000]), &Supply::Amount(500)));
-        assert!(!ledger.allocate(LeaseId(3), &request(GPU, 2000)));
+        assert!(!ledger.allocate(LeaseId(3), &request(GPU, 2000), &[]));
         ledger.retain(|_| false);
         assert_eq!(ledger.offer(), total);
     }
@@ -134,10 +144,10 @@ mod tests {
     fn allocate_after_a_release_repeats_the_packing_of_the_offer() {
         let mut ledger = ledger(2);
         ledger.offer();
-        assert!(ledger.allocate(LeaseId(1), &request(GPU, 1000)));
+        assert!(ledger.allocate(LeaseId(1), &request(GPU, 1000), &[]));
         ledger.offer();
         assert!(ledger.release(LeaseId(1)));
-        assert!(ledger.allocate(LeaseId(2), &request(GPU, 500)));
+        assert!(ledger.allocate(LeaseId(2), &request(GPU, 500), &[]));
         assert_eq!(ledger.offer().0[GPU], Supply::Devices(vec![1000, 500]));
     }
 

@@ -100,6 +100,11 @@ impl ResourceConfig {
 }
 
 impl ResourceInventory {
+    /// Returns one ID for each position of the `gpu` supply.
+    pub fn gpu_ids(&self) -> Vec<Arc<str>> {
+        self.gpus.iter().flat_map(|gpus| &gpus.ids).take(DEVICES_MAX).map(|id| id.as_str().into()).collect()
+    }
+
     /// Whether `auto` was selected and found no device.
     pub fn found_no_gpu(&self) -> bool {
         self.gpus.as_ref().is_some_and(|gpus| gpus.ids.is_empty())

@@ -336,6 +336,7 @@ fn settings(seed: &SettingsSeed) -> PolicyChange {
         delete_after_ms: seed.delete_after.map(|AgeRule(age_ms)| age_ms),
         pool_timeout_ms: seed.pool_timeout,
         bury_impossible: seed.bury_impossible,
+        limit_delay_max_ms: None,
     }
 }
 

@@ -42,8 +42,11 @@ pub struct FailuresArgs {
 }
 
 pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
-    let query =
-        FailuresQuery { since: args.since.map(|at| at.to_string()), until: args.until.map(|at| at.to_string()) };
+    let query = FailuresQuery {
+        since: args.since.map(|at| at.to_string()),
+        until: args.until.map(|at| at.to_string()),
+        ..FailuresQuery::default()
+    };
     let response = context.request(ListFailures).query(&query).send_decoded().await?;
     if context.output.is_json() {
         context.output.json(&response.raw)?;

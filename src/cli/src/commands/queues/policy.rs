@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftq_api::{
     PolicyRequest, PolicyResponse, PolicyView,
-    endpoints::{SetPolicy, ShowPolicy},
+    endpoints::{FullPolicy, SetPolicy, ShowPolicy},
 };
 
 use crate::{
@@ -33,6 +33,9 @@ pub struct PolicyArgs {
     /// standard input. An empty string removes the command [default: none]
     #[arg(long, value_name = "COMMAND", allow_hyphen_values = true)]
     on_failure: Option<String>,
+    /// Longest time for which a worker can delay a limit group [default: 1d]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
+    limit_delay_max: Option<Duration>,
 }
 
 /// A duration, or `never`.
@@ -56,12 +59,14 @@ pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
         pool_timeout_ms: None,
         bury_impossible: args.bury_impossible,
         on_failure_run: args.on_failure.map(|command| (!command.trim().is_empty()).then(|| command.into())),
+        limit_delay_max_ms: args.limit_delay_max.map(|time| time.as_millis() as u64),
     };
-    let Decoded { mut raw, typed: PolicyResponse { policy, notice } } = if change == PolicyRequest::default() {
-        context.request(ShowPolicy).send_as().await?
-    } else {
-        context.request(SetPolicy).body(&change).send_decoded().await.map_err(CliError::with_flag_names)?
-    };
+    let Decoded { mut raw, typed: FullPolicy { common: PolicyResponse { policy, notice }, limit_delay_max_ms } } =
+        if change == PolicyRequest::default() {
+            context.request(ShowPolicy).send_as().await?
+        } else {
+            context.request(SetPolicy).body(&change).send_decoded().await.map_err(CliError::with_flag_names)?
+        };
     // The notice goes to standard error, so that standard output contains only the policy.
     if let Some(notice) = notice {
         let age = policy.archive_after_ms.map(Duration::from_millis);
@@ -72,13 +77,13 @@ pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
         fields.remove("notice");
     }
     match context.output.is_terminal() {
-        true => context.output.details(&describe(&policy))?,
+        true => context.output.details(&describe(&policy, limit_delay_max_ms))?,
         false => context.output.document(&raw)?,
     }
     Ok(ExitKind::Ok)
 }
 
-fn describe(policy: &PolicyView) -> Details {
+fn describe(policy: &PolicyView, limit_delay_max_ms: Option<u64>) -> Details {
     let age = |ms: Option<u64>| ms.map_or_else(|| "never".to_owned(), humanize::duration);
     let mut details = Details::default();
     details.add("Unfinished jobs", format!("at most {}", policy.live_jobs_max));
@@ -87,5 +92,8 @@ fn describe(policy: &PolicyView) -> Details {
     details.add("Oversized jobs", if policy.bury_impossible { "put on hold" } else { "keep waiting" });
     details.add("Pool timeout", humanize::duration(policy.pool_timeout_ms));
     details.add("On failure", policy.on_failure_run.as_deref().unwrap_or("no command"));
+    if let Some(ms) = limit_delay_max_ms {
+        details.add("Limit delays", format!("at most {}", humanize::duration(ms)));
+    }
     details
 }

@@ -2,7 +2,7 @@
 
 mod revoke;
 
-use std::{io::Read, time::Duration};
+use std::{io::Read, sync::Arc, time::Duration};
 
 use clap::Subcommand;
 use serde_json::json;
@@ -10,8 +10,8 @@ use serde_json::json;
 pub use crate::commands::auth::AuthArgs;
 
 use raftq_api::{
-    EditTokenRequest, LoginRequest, RevokeRequest, TokenListResponse, TokenRequest, TokenView, WallMs,
-    endpoints::{CreateToken, DeleteToken, EditToken, ListTokens, LogIn, RevokeToken},
+    EditTokenRequest, LoginRequest, RevokeRequest, TokenRequest, TokenView, WallMs,
+    endpoints::{CreateToken, DeleteToken, EditToken, ListTokens, LogIn, RevokeToken, TokenRecord},
 };
 
 use raftq_common::{clock::Clock, token::Secret};
@@ -98,6 +98,9 @@ struct CreateArgs {
     /// Run the token's jobs as this system user, if the worker allows that user [default: the worker's configured user]
     #[arg(long, value_name = "USER")]
     run_as: Option<String>,
+    /// Give all of the token's jobs this tenant [default: each job chooses]
+    #[arg(long, value_name = "NAME", value_parser = units::parse_name)]
+    tenant: Option<String>,
     /// Lifetime of the token, or `never`
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_lifetime)]
     expires: TokenLifetime,
@@ -123,6 +126,12 @@ struct EditArgs {
     /// Run the token's jobs as the worker's configured user
     #[arg(long, conflicts_with = "run_as")]
     no_run_as: bool,
+    /// Give all of the token's jobs this tenant [default: unchanged]
+    #[arg(long, value_name = "NAME", value_parser = units::parse_name)]
+    tenant: Option<String>,
+    /// Let each job choose its tenant
+    #[arg(long, conflicts_with = "tenant")]
+    no_tenant: bool,
 }
 
 /// The lifetime of a token. `None` means that the token never expires.
@@ -172,7 +181,7 @@ pub async fn token(context: &CliContext, args: TokenArgs) -> CliResult {
 }
 
 async fn create(context: &CliContext, args: CreateArgs) -> CliResult {
-    let CreateArgs { name, role, queue, user, speaks_for_others, run_as, expires } = args;
+    let CreateArgs { name, role, queue, user, speaks_for_others, run_as, tenant, expires } = args;
     let request = TokenRequest {
         id: "".into(),
         name: name.into(),
@@ -184,14 +193,19 @@ async fn create(context: &CliContext, args: CreateArgs) -> CliResult {
         sha256: "".into(),
         expires_at: expires.expires_at(),
     };
-    issue_token(context, request).await
+    issue_token(context, request, tenant.map(Into::into)).await
 }
 
 /// Generates a token, registers its digest with the cluster, and prints the token.
-async fn issue_token(context: &CliContext, request: TokenRequest) -> CliResult {
+async fn issue_token(context: &CliContext, request: TokenRequest, tenant: Option<Arc<str>>) -> CliResult {
     let secret = Secret::draw();
     let request = TokenRequest { id: secret.id().into(), sha256: secret.hexadecimal_digest().into(), ..request };
     context.request(CreateToken).body(&request).send().await?;
+    // Nobody has the secret yet, so the token is never used without its tenant.
+    if tenant.is_some() {
+        let edit = EditTokenRequest { tenant: Some(tenant), ..EditTokenRequest::default() };
+        context.request(EditToken(secret.id().to_string())).body(&edit).send().await?;
+    }
     if context.output.is_json() {
         context.output.json(&json!({ "id": secret.id(), "token": secret.reveal() }))?;
     } else {
@@ -202,18 +216,25 @@ async fn issue_token(context: &CliContext, request: TokenRequest) -> CliResult {
 }
 
 async fn fetch_tokens(context: &CliContext) -> Result<Vec<TokenView>, CliError> {
-    Ok(context.request(ListTokens).send().await?.tokens)
+    Ok(context.request(ListTokens).send().await?.tokens.into_iter().map(|record| record.token).collect())
 }
 
 async fn list(context: &CliContext) -> CliResult {
-    let tokens = fetch_tokens(context).await?;
+    let list = context.request(ListTokens).send().await?;
     if context.output.is_json() {
-        context.output.json(&json!(TokenListResponse { tokens }))?;
+        context.output.json(&json!(list))?;
         return Ok(ExitKind::Ok);
     }
+    let (tokens, tenants): (Vec<_>, Vec<_>) =
+        list.tokens.into_iter().map(|record| (record.token, record.tenant)).unzip();
     let now = WallMs(Clock::system().wall_ms());
-    let rows: Vec<Vec<String>> = tokens.iter().map(|token| row(token, now)).collect();
-    context.output.rows(&["id", "name", "user", "roles", "queues", "runs as", "ends", "last used"], &rows)?;
+    let mut rows: Vec<Vec<String>> = tokens.iter().map(|token| row(token, now)).collect();
+    let mut headers = vec!["id", "name", "user", "roles", "queues", "runs as", "ends", "last used"];
+    if context.output.is_terminal() && tenants.iter().any(Option::is_some) {
+        headers.push("tenant");
+        rows.iter_mut().zip(tenants).for_each(|(row, tenant)| row.push(tenant.as_deref().unwrap_or("-").to_owned()));
+    }
+    context.output.rows(&headers, &rows)?;
     for note in restricted_tokens_note(&tokens) {
         context.output.note(&note);
     }
@@ -263,7 +284,7 @@ fn row(token: &TokenView, now: WallMs) -> Vec<String> {
 }
 
 async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
-    let EditArgs { ids, role, queue, name, run_as, no_run_as } = args;
+    let EditArgs { ids, role, queue, name, run_as, no_run_as, tenant, no_tenant } = args;
     let run_as = run_as.map(|user| Some(user.into()));
     let queues = queue.into_iter().map(Into::into).collect::<Vec<_>>();
     let request = EditTokenRequest {
@@ -271,9 +292,12 @@ async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
         roles: Some(role).filter(|roles| !roles.is_empty()),
         queues: Some(queues).filter(|queues| !queues.is_empty()),
         run_as: if no_run_as { Some(None) } else { run_as },
+        tenant: if no_tenant { Some(None) } else { tenant.map(|tenant| Some(tenant.into())) },
     };
     if request == EditTokenRequest::default() {
-        return Err(CliError::usage("nothing to change; specify --role, --queue, --name or --run-as".to_owned()));
+        return Err(CliError::usage(
+            "nothing to change; specify --role, --queue, --name, --run-as or --tenant".to_owned(),
+        ));
     }
     for id in ids {
         context.request(EditToken(id)).body(&request).send().await?;
@@ -282,8 +306,8 @@ async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
 }
 
 async fn renew(context: &CliContext, id: &str, overlap: Duration, expires: TokenLifetime) -> CliResult {
-    let old = fetch_tokens(context).await?.into_iter().find(|token| &*token.id == id);
-    let Some(old) = old else {
+    let old = context.request(ListTokens).send().await?.tokens.into_iter().find(|record| &*record.token.id == id);
+    let Some(TokenRecord { token: old, tenant }) = old else {
         return Err(CliError::usage(format!("token {id} not found; list the tokens with `raftq token list`")));
     };
     let request = TokenRequest {
@@ -297,7 +321,7 @@ async fn renew(context: &CliContext, id: &str, overlap: Duration, expires: Token
         sha256: "".into(),
         expires_at: expires.expires_at(),
     };
-    issue_token(context, request).await?;
+    issue_token(context, request, tenant).await?;
     let end = RevokeRequest { at: Some(time_from_now(overlap)), release: false };
     context.request(RevokeToken(id.to_owned())).body(&end).send().await?;
     Ok(ExitKind::Ok)

@@ -56,6 +56,7 @@ fn create(step: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<(), R
         revoked_at: None,
         created_at,
         created_by,
+        tenant: None,
     };
     store(step, id, token);
     Ok(())
@@ -101,11 +102,13 @@ fn edit_rights(step: &mut ApplyContext, id: &TokenId, edit: &TokenEdit) -> Resul
     if token.revoked_at.is_some() {
         return Err(StateCause::TokenRevoked { name: (&**id).into() }.into());
     }
-    let TokenEdit { name, roles, queues, run_as } = edit.clone();
+    let TokenEdit { name, roles, queues, run_as, tenant } = edit.clone();
     token.name = name.unwrap_or(token.name);
     token.roles = roles.unwrap_or(token.roles);
     token.queues = queues.unwrap_or(token.queues);
     token.run_as = run_as.unwrap_or(token.run_as);
+    token.tenant = tenant.unwrap_or(token.tenant);
+    token.tenant.as_deref().map_or(Ok(()), |tenant| check_name("tenant", tenant))?;
     check_name("name", &token.name)?;
     check_text("run_as", token.run_as.as_deref(), limits::NAME_BYTES_MAX)?;
     check_fields(token.roles, &token.queues)?;

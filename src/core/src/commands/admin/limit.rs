@@ -57,7 +57,9 @@ fn check(state: &State, name: &str, change: &LimitChange) -> Result<(), Refusal>
         true => (state.limits.explicit_count(), state.limits.get(name).is_some_and(|group| !group.is_implicit)),
         false => (state.limits.all().len(), state.limits.get(name).is_some()),
     };
-    limits::check_count("name", count + usize::from(defines && !is_counted), limits::LIMIT_GROUPS_MAX)
+    // Jobs stop pinning groups at the first half of this quota, so the second half is always left for operators.
+    let max = limits::LIMIT_GROUPS_MAX * if state.rules().operators_have_own_limit_quota { 2 } else { 1 };
+    limits::check_count("name", count + usize::from(defines && !is_counted), max)
 }
 
 /// Creates the groups that a spec declares, and protects the groups that the spec only refers to from eviction. The
@@ -111,8 +113,12 @@ pub fn groups_to_delay(shape: &JobShape, name: Option<&Arc<str>>) -> Result<Vec<
     }
 }
 
-/// Blocks a group for at least `delay_ms`. Several workers report the same overload, so the longest delay applies.
-pub fn delay(step: &mut ApplyContext, name: &Arc<str>, delay_ms: u64) {
+/// Blocks a group for a lease holder, within the policy's cap. Several workers report the same overload, so the longest
+/// delay applies.
+pub fn delay(step: &mut ApplyContext, name: &Arc<str>, mut delay_ms: u64) {
+    if step.state.rules().limit_delays_are_capped {
+        delay_ms = delay_ms.min(step.state.settings.longest_limit_delay_ms());
+    }
     let until = (delay_ms > 0).then(|| step.now().after(delay_ms));
     step.state.edit_limit(name, |group| {
         group.is_implicit |= !group.is_defined();

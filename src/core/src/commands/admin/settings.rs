@@ -21,6 +21,7 @@ pub fn update_settings(step: &mut ApplyContext, change: &PolicyChange) -> Comman
     settings.archive_after_ms = change.archive_after_ms.unwrap_or(settings.archive_after_ms);
     settings.delete_after_ms = change.delete_after_ms.unwrap_or(settings.delete_after_ms);
     settings.bury_impossible = change.bury_impossible.unwrap_or(settings.bury_impossible);
+    settings.limit_delay_max_ms = change.limit_delay_max_ms.or(settings.limit_delay_max_ms);
     step.state.changes.put(RowKey::Policy, Row::Policy(step.state.settings.clone()));
     if let Some(timeout_ms) = change.pool_timeout_ms {
         step.state.pool.timeout_ms = timeout_ms;
@@ -37,6 +38,7 @@ fn check(change: &PolicyChange) -> Result<(), Refusal> {
     check_range("archive_after_ms", archive_after_ms, 0, limits::DELAY_MS_MAX)?;
     let delete_after_ms = change.delete_after_ms.flatten().unwrap_or(0);
     check_range("delete_after_ms", delete_after_ms, 0, limits::DELAY_MS_MAX)?;
+    check_range("limit_delay_max_ms", change.limit_delay_max_ms.unwrap_or(0), 0, limits::DELAY_MS_MAX)?;
     let timeout_ms = change.pool_timeout_ms.unwrap_or(limits::POOL_TIMEOUT_MS_MIN);
     check_range("pool_timeout_ms", timeout_ms, limits::POOL_TIMEOUT_MS_MIN, limits::POOL_TIMEOUT_MS_MAX)
 }

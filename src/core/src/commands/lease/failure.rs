@@ -15,7 +15,7 @@ use crate::{
             release::{self, LeaseRelease, is_canceling},
             stop, touch,
         },
-        placement::{learn, start_failure},
+        placement::{devices, learn, start_failure},
     },
     step::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
 };
@@ -89,6 +89,10 @@ pub fn finish_with_failure(step: &mut ApplyContext, named: AuthorizedJob, failed
             return release::requeue(job, writer, &ending);
         }
         attempt::record(job, writer, Some(failed.reason), failed.report);
+        // Running out of time or memory says nothing about the device.
+        if rule.attempt && !matches!(reason, fail_reason::RAM | fail_reason::TIME | fail_reason::KILLED) {
+            devices::record_failure(job);
+        }
         let ran_ms = attempt::duration_ms(job, failed.report, writer.clocks.wall);
         let canceling = is_canceling(job);
         let lease = job.end_lease(ended_by, writer.clocks.wall);

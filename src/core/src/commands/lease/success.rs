@@ -1,5 +1,7 @@
 //! Handles a finish call that reports success: stores the op's result and submits the child jobs.
 
+use std::sync::Arc;
+
 use raftq_types::{
     command::{BatchItem, FinishReport},
     ids::JobId,
@@ -10,7 +12,7 @@ use raftq_types::{
 use crate::{
     commands::{
         lease::{release::is_canceling, touch},
-        placement::{learn, start_failure},
+        placement::{devices, learn, start_failure},
         submit::children::{self, ChildRejectionPolicy},
     },
     rows::{Row, RowKey},
@@ -31,6 +33,7 @@ pub fn finish_with_success(step: &mut ApplyContext, named: AuthorizedJob, done: 
     let jobs = if canceling { Vec::new() } else { submit_children(step, id, done)? };
     learn::record_usage(step, id, done.report);
     start_failure::record_success(step, id);
+    devices::record_success(step, id);
     step.change(named, |job, writer| {
         if matches!(job.current_op().status, OpStatus::Reserved(_)) {
             job.start(writer.clocks.wall);
@@ -45,6 +48,9 @@ pub fn finish_with_success(step: &mut ApplyContext, named: AuthorizedJob, done: 
         if !canceling {
             // The next op can need other programs and files.
             job.wait.clear_exclusions();
+            if job.shape.failed_on.is_some() {
+                Arc::make_mut(&mut job.shape).failed_on = None;
+            }
             job.succeed(writer.clocks.wall);
         }
         let rest = !job.status().is_final();

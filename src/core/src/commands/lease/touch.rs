@@ -71,8 +71,8 @@ pub fn touch(step: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAction
     }
     if news || progress.is_some() {
         let job = step.live_job(id).expect("a job under a lease is live");
-        let (queue, status) = (job.shape.queue.clone(), job.status());
-        step.emit(Effect::Changed { job: id, queue, was: status, status });
+        let (queue, status, state) = (job.shape.queue.clone(), job.status(), job.state());
+        step.emit(Effect::Changed { job: id, queue, was: status, status, state });
     }
 }
 

@@ -50,7 +50,7 @@ impl<'a> ClaimContext<'a> {
         let (lease_id, now) = (step.next_lease_id(), step.now());
         let (claim, holder) = (self.claim, self.holder.clone());
         let job = step.live_job(id).expect("a granted job is live");
-        self.capacity.take(step.state, job);
+        let gpus = self.capacity.take(step.state, job);
         self.granted_bytes += u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes);
         self.granted_bytes += job.workflow().map_or(0, |workflow| workflow.bytes.min(limits::GRANTED_STEP_BYTES_MAX));
         let shape = job.shape.clone();
@@ -63,7 +63,7 @@ impl<'a> ClaimContext<'a> {
             }
             let length_ms = claim.lease_ms.unwrap_or(job.policy.lease_ms);
             let deadline = (!claim.pool).then(|| now.after(length_ms));
-            job.grant(Lease::new(lease_id, holder, length_ms, deadline), starts, writer.clocks.wall);
+            job.grant(Lease { gpus, ..Lease::new(lease_id, holder, length_ms, deadline) }, starts, writer.clocks.wall);
             if starts {
                 stop::start_time_limit(job, now);
             }

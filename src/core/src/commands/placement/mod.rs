@@ -2,6 +2,7 @@
 
 pub mod claim;
 pub mod claim_context;
+pub mod devices;
 pub mod learn;
 pub mod reservation;
 pub mod start_failure;

@@ -6,14 +6,13 @@ use raftq_types::{
     applied::{SubmitOutcome, Submitted},
     command::JobEdit,
     ids::JobId,
-    job::{Job, OnConflict, Spec},
-    refusal::{Refusal, StateCause},
+    job::{Job, JobRef, OnConflict, Spec},
+    refusal::{Constraint, Refusal, StateCause},
 };
 
 use crate::{
     commands::{edit, kick},
     query::resubmitted_list,
-    rows::{Row, RowKey},
     step::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
@@ -29,6 +28,34 @@ pub fn check(step: &ApplyContext, holder: &Job, spec: &Spec, policy: OnConflict)
     match policy {
         OnConflict::Replace => edit::check_spec(step, holder, &replacement(step, holder, spec)?),
         OnConflict::Keep | OnConflict::RetryFailed | OnConflict::SkipSucceeded | OnConflict::AddIfFailed => Ok(()),
+    }
+}
+
+/// Like [`check`], for a job that an earlier spec of the same submission will create.
+pub fn check_duplicate(first: &Spec, new: &Spec) -> Result<(), Refusal> {
+    // The stored spec of the first job will refer to the other jobs of the submission by ID.
+    let is_stable = |on: &JobRef| matches!(on, JobRef::Id(_) | JobRef::Group(_));
+    if first.ops.len() != new.ops.len() {
+        return Err(Constraint::OpCountChanged.at("ops"));
+    }
+    if new.awaited().next().is_some() && !(new.awaited().all(is_stable) && new.awaited().eq(first.awaited())) {
+        return Err(Constraint::DependenciesChanged.at("depends"));
+    }
+    Ok(())
+}
+
+/// Returns whether a new job with this spec supersedes the started job that had its key.
+pub fn supersedes(step: &ApplyContext, holder: &Job, spec: &Spec) -> bool {
+    step.state.rules().superseded_jobs_stop
+        && spec.on_conflict == Some(OnConflict::Replace)
+        && !spec.awaited().any(|on| *on == JobRef::Id(holder.id))
+        && step.can_change(holder.id)
+}
+
+/// Lets a job finish its attempt, but keeps it from running again after its successor.
+pub fn supersede(step: &mut ApplyContext, id: JobId, successor: JobId) {
+    if step.live_job(id).is_some() {
+        step.change(AuthorizedJob::system(id), |job, _| job.extras_mut().superseded_by = Some(successor));
     }
 }
 
@@ -89,18 +116,10 @@ fn replacement(step: &ApplyContext, holder: &Job, new: &Spec) -> Result<Spec, Re
 
 /// Gives a waiting job a new spec whose start time is measured from now.
 fn update(step: &mut ApplyContext, id: JobId, spec: Spec) -> Result<(), Refusal> {
-    let not_before = step.not_before(spec.when);
     let (old, _) = step.spec(id).expect("a live job has a spec");
     if *old != spec {
         edit::edit_one(step, id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false)?;
     }
-    // The edit finishes a job whose dependency failed while a delay still protected the job, before feature level 7.
-    if step.live_job(id).is_none() {
-        return Ok(());
-    }
-    step.change(AuthorizedJob::system(id), |job, _| job.wait.set_not_before(not_before));
-    let (stored, _) = step.spec(id).expect("a job has a spec");
-    let submitted_at = step.submitted_at();
-    step.state.changes.put(RowKey::Spec(id), Row::Born(stored, submitted_at));
+    edit::restart_delay(step, id);
     Ok(())
 }

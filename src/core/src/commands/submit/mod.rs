@@ -133,7 +133,8 @@ fn check_request(step: &ApplyContext, jobs: &[BatchItem]) -> Result<(), Refusal>
 /// The planned outcome for one job in a batch.
 #[derive(Clone, Debug)]
 enum JobPlan {
-    New(Arc<Spec>, Vec<DependencyTarget>, Arc<JobTemplate>),
+    /// The last field is the job that the new job supersedes.
+    New(Arc<Spec>, Vec<DependencyTarget>, Arc<JobTemplate>, Option<JobId>),
     /// A live job has the same unique key.
     Existing(Arc<Spec>, JobId),
     /// An earlier job in the batch has the same unique key.
@@ -244,7 +245,7 @@ fn reject_unique_key_cycles(jobs: &[BatchItem], plans: &mut JobPlans, level: Fea
 fn link(plan: &Result<JobPlan, Refusal>) -> Result<Vec<DependencyTarget>, Refusal> {
     match plan {
         Err(refusal) => Err(refusal.clone()),
-        Ok(JobPlan::New(_, targets, _)) => Ok(targets.clone()),
+        Ok(JobPlan::New(_, targets, ..)) => Ok(targets.clone()),
         Ok(JobPlan::Existing(..) | JobPlan::Done(..)) => Ok(Vec::new()),
         Ok(JobPlan::Duplicate(_, earlier)) => Ok(vec![DependencyTarget::Member(*earlier)]),
     }
@@ -281,8 +282,8 @@ struct BatchPlanner<'a, 's> {
     replaced: &'a BTreeSet<JobId>,
     /// The number of live jobs that the batch has added so far.
     new: u64,
-    /// The unique keys of the jobs planned so far.
-    unique: BTreeMap<&'a str, usize>,
+    /// The position and spec of each planned job that has a unique key.
+    unique: BTreeMap<&'a str, (usize, &'a Spec)>,
     kinds: NewNames,
     /// The template of the most recently planned job. Initially, this is the template of the last created job.
     last: Option<Arc<JobTemplate>>,
@@ -294,16 +295,20 @@ impl<'a> BatchPlanner<'a, '_> {
         self.step.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
         let holder = spec.unique.as_ref().and_then(|unique| self.step.state.indexes.job_with_unique_key(unique));
         let replaces = holder.is_some_and(|id| self.replaced.contains(&id));
+        let mut superseded = None;
         if let Some(unique) = &spec.unique {
             let policy = spec.on_conflict.unwrap_or(self.default_policy);
             let holder = holder.filter(|_| !replaces).and_then(|id| self.step.live_job(id));
             if let Some(holder) = holder.filter(|holder| conflict::holds_key(self.step, holder, spec, policy)) {
                 conflict::check(self.step, holder, spec, policy)?;
+                self.plan_replacement(spec, None)?;
                 return Ok(JobPlan::Existing(spec.clone(), holder.id));
             }
-            if let Some(earlier) = self.unique.get(&**unique) {
-                return Ok(JobPlan::Duplicate(spec.clone(), *earlier));
+            if let Some(&(earlier, first)) = self.unique.get(&**unique) {
+                self.plan_replacement(spec, Some(first))?;
+                return Ok(JobPlan::Duplicate(spec.clone(), earlier));
             }
+            superseded = holder.filter(|holder| conflict::supersedes(self.step, holder, spec)).map(|holder| holder.id);
             let done = || once::find_completed(&self.step.state.changes, self.step.rows, self.step.state.level, spec);
             if policy == OnConflict::SkipSucceeded
                 && let Some(id) = done()
@@ -320,9 +325,19 @@ impl<'a> BatchPlanner<'a, '_> {
         self.kinds.add(self.step.state, spec, &template.shape)?;
         self.new += u64::from(!replaces);
         if let Some(unique) = &spec.unique {
-            self.unique.insert(unique, at);
+            self.unique.insert(unique, (at, spec));
         }
-        Ok(JobPlan::New(stored, targets, template))
+        Ok(JobPlan::New(stored, targets, template, superseded))
+    }
+
+    /// Checks what the other jobs of the batch add to a replacement, so that executing it cannot fail. `first` is the
+    /// earlier spec that it replaces, if the batch also creates the job.
+    fn plan_replacement(&mut self, spec: &Spec, first: Option<&Spec>) -> Result<(), Refusal> {
+        if spec.on_conflict != Some(OnConflict::Replace) || !self.step.state.rules().replacements_are_planned {
+            return Ok(());
+        }
+        first.map_or(Ok(()), |first| conflict::check_duplicate(first, spec))?;
+        self.kinds.add(self.step.state, spec, &self.step.state.shared.template(spec).shape)
     }
 
     fn template(&mut self, spec: &Spec) -> Arc<JobTemplate> {
@@ -353,7 +368,9 @@ fn execute_plans(
     for plan in plans {
         let result = match plan {
             Err(refusal) => Err(refusal),
-            Ok(JobPlan::New(spec, targets, template)) => {
+            Ok(JobPlan::New(spec, targets, template, superseded)) => {
+                let id = ids[results.len()].expect("a new job has an ID");
+                superseded.into_iter().for_each(|old| conflict::supersede(step, old, id));
                 let on: Vec<JobId> = targets.iter().map(|target| target.id(&ids)).collect();
                 Ok(Submitted { id: create(step, spec, template, &on), outcome: SubmitOutcome::Created })
             }
@@ -459,6 +476,7 @@ fn create(step: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, 
         step.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark);
     }
     step.index_name(id, spec.name.as_deref());
+    step.report_name(id, spec.name.as_deref());
     let submitted_at = step.submitted_at();
     let mut job = submitted_at.build_job_from_template(id, &spec, &template);
     job.wait.not_before = step.not_before(spec.when);
@@ -498,6 +516,7 @@ fn deps(step: &ApplyContext, id: JobId, spec: &Spec) -> Box<[Dependency]> {
 /// Returns the spec as a new job stores it: with its submitter and tenant, and without the options of the submission.
 fn stored_form(step: &ApplyContext, spec: Arc<Spec>) -> Arc<Spec> {
     let mut spec = with_submitter(spec, &step.principal);
+    step.apply_token_tenant(&mut spec);
     let lacks_tenant = step.state.rules().tenants && spec.tenant.is_none() && spec.submitted_by.is_some();
     if lacks_tenant || spec.on_conflict.is_some() || spec.unique_until_start {
         let stored = Arc::make_mut(&mut spec);

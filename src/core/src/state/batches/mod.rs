@@ -200,7 +200,7 @@ impl BatchIndex {
                 self.stoppable.insert((batch, limit), job.id);
             }
             if membership.is_in_group() {
-                *self.counts.entry((batch, job.shape.queue.clone())).or_default().of(job) += 1;
+                self.counts.entry((batch, job.shape.queue.clone())).or_default().update(job, |count| *count += 1);
             }
             self.mark_due(batch);
         }
@@ -216,7 +216,7 @@ impl BatchIndex {
             if membership.is_in_group() {
                 let key = (batch, job.shape.queue.clone());
                 let counts = self.counts.get_mut(&key).expect("the job was counted");
-                *counts.of(job) -= 1;
+                counts.update(job, |count| *count -= 1);
                 if counts.total() == 0 {
                     self.counts.remove(&key);
                 }

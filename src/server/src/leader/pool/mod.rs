@@ -106,6 +106,12 @@ pub struct PoolOptions {
 }
 
 impl PoolOptions {
+    pub(super) fn inventory(&self) -> ResourceInventory {
+        ResourceInventory { supplies: self.named_resources.clone(), gpus: self.gpus.clone() }
+    }
+}
+
+impl PoolOptions {
     /// The kinds that the pool claims. When tokens are required, a command must not let a user gain administrator
     /// access.
     fn claimed_kinds(&self, access: &AccessState) -> Vec<Arc<str>> {
@@ -160,8 +166,7 @@ impl<Q: QueueHandle> Pool<Q> {
     /// Runs the pool in every leader term of this node. Returns when the duties stop.
     pub async fn run(mut self, leader_term: watch::Receiver<Option<LeaderTerm>>) {
         let check_peers = peer_file_checker(self.queue.clone(), self.options.write_result);
-        let inventory =
-            ResourceInventory { supplies: self.options.named_resources.clone(), gpus: self.options.gpus.clone() };
+        let inventory = self.options.inventory();
         let mut holder = LeaseHolder::new(self.runner.clone(), LEADERSHIP_LOSS_GRACE)
             .with_resources(inventory)
             .with_peer_file_probe(self.runner.clone(), check_peers);

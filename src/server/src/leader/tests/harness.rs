@@ -258,7 +258,7 @@ impl LeaderHarness {
         rows.store(state.take_changes());
         let batch = AppliedBatch {
             index,
-            entries: vec![AppliedEntry { index, clocks, effects: applied.effects }],
+            entries: vec![AppliedEntry { index, clocks, effects: applied.effects, activity: Vec::new() }],
             skipped: false,
         };
         // Sending under the lock preserves log order. An error only means that there are no subscribers.

@@ -86,6 +86,12 @@ fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails, s
         scheduled_at: Some(scheduled_at(rows, &parts.job, spec)),
         grace_ms: parts.job.policy.grace_ms,
         steps: steps::granted_steps(rows, &parts.job),
+        gpus: parts
+            .job
+            .lease()
+            .filter(|lease| lease.id == claimed.lease)
+            .map(|lease| lease.gpus.clone())
+            .unwrap_or_default(),
     }
 }
 

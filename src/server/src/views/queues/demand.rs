@@ -14,15 +14,20 @@ pub struct DemandFilter {
     pub kinds: Option<Vec<Arc<str>>>,
     /// The name prefix of the workers that the program started.
     pub workers: Option<String>,
+    /// The number of entries on earlier pages.
+    pub skipped: usize,
+    pub limit: Option<usize>,
 }
 
 /// Returns the demand in the queues that the token can access, and which of the program's workers are busy.
 pub fn demand(state: &State, wanted: &DemandFilter, scope: Option<&ReadScope>) -> DemandAnswer {
-    let DemandFilter { queues, kinds, workers } = wanted;
+    let DemandFilter { queues, kinds, workers, skipped, limit } = wanted;
     let demand = state.demand(queues.as_deref(), kinds.as_deref()).into_iter();
-    let seen = demand.filter(|demand| scope.is_none_or(|scope| scope.includes_queue(&demand.queue)));
+    let mut seen = demand.filter(|demand| scope.is_none_or(|scope| scope.includes_queue(&demand.queue))).skip(*skipped);
+    let page: Vec<_> = seen.by_ref().take(limit.unwrap_or(usize::MAX)).map(Into::into).collect();
+    let next = seen.next().map(|_| (skipped + page.len()).to_string());
     let busy = |prefix: &String| state.busy_workers(prefix).map(Into::into).collect();
-    DemandAnswer { demand: seen.map(Into::into).collect(), busy_workers: workers.as_ref().map(busy) }
+    DemandAnswer { demand: page, busy_workers: workers.as_ref().map(busy), next }
 }
 
 #[cfg(test)]
@@ -49,6 +54,7 @@ mod tests {
             queues: Some(vec!["a".into(), "b".into()]),
             kinds: Some(vec!["x".into()]),
             workers: Some("raftq-1-".to_owned()),
+            ..DemandFilter::default()
         };
         let answer = demand_json(&queue, &own);
         assert_eq!((&answer["demand"][0]["jobs"], &answer["busy_workers"]), (&json!(1), &json!(["raftq-1-c1-7"])));

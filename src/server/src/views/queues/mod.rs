@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_api::{PoolView, QueueList, QueueView};
 use raftq_core::State;
-use raftq_types::job::Status;
+use raftq_types::job::{StateCounts, Status};
 
 use super::read_scope::ReadScope;
 use crate::history::{History, oldest_wait_start_in};
@@ -34,6 +34,10 @@ pub fn queue_list(state: &State, history: &History, now: u64, scope: Option<&Rea
         queue.aside = state.on_hold_count(name) as u64;
         queue.waiting_since = oldest_wait_start_in(state, name, JOBS_SCANNED_MAX);
     }
+    let states = state.state_counts();
+    for name in states.keys() {
+        entry(&mut queues, name);
+    }
     for (name, ends) in state.totals().queues() {
         entry(&mut queues, name).totals = ends;
     }
@@ -46,6 +50,7 @@ pub fn queue_list(state: &State, history: &History, now: u64, scope: Option<&Rea
     }
     queues.retain(|name, _| scope.is_none_or(|scope| scope.includes_queue(name)));
     for queue in queues.values_mut() {
+        queue.states = count_by_state(&states.get(&queue.name).copied().unwrap_or_default());
         let ended = queue.totals.success + queue.totals.error;
         queue.ended_per_hour = history.finished_per_hour(&queue.name, ended, now);
     }
@@ -60,6 +65,10 @@ pub fn queue_list(state: &State, history: &History, now: u64, scope: Option<&Rea
 fn entry<'q, 's>(queues: &'q mut BTreeMap<&'s Arc<str>, QueueView>, name: &'s Arc<str>) -> &'q mut QueueView {
     let counts = || count_by_status([0; Status::ALL.len()]);
     queues.entry(name).or_insert_with(|| QueueView { name: Arc::clone(name), counts: counts(), ..QueueView::default() })
+}
+
+pub fn count_by_state(counts: &StateCounts) -> BTreeMap<String, u64> {
+    counts.iter().map(|(state, count)| (state.name().to_owned(), count)).collect()
 }
 
 /// Live jobs by status.

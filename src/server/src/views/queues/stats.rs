@@ -4,15 +4,21 @@ use std::{collections::BTreeMap, time::Duration};
 
 use raftq_api::{LearnedNeedsView, RatesView, StatsResponse, TotalsView};
 use raftq_core::State;
-use raftq_types::job::Status;
+use raftq_types::job::{StateCounts, Status};
 
-use crate::waiters::EventLog;
+use crate::{views::read_scope::ReadScope, waiters::EventLog};
 
 /// No estimate is reported before this time, because early rates are unreliable.
 const MEASUREMENT_TIME_MIN: Duration = Duration::from_secs(120);
 
 /// Builds the statistics. The rates come from the `events` that this node has counted.
-pub fn stats(state: &State, events: &EventLog) -> StatsResponse {
+pub fn stats(state: &State, events: &EventLog, scope: Option<&ReadScope>) -> StatsResponse {
+    let mut states = StateCounts::default();
+    for (queue, counts) in state.state_counts() {
+        if scope.is_none_or(|scope| scope.includes_queue(&queue)) {
+            states.add(&counts);
+        }
+    }
     let rates = events.rates();
     let is_measured = events.measured_duration() >= MEASUREMENT_TIME_MIN;
     StatsResponse {
@@ -20,6 +26,7 @@ pub fn stats(state: &State, events: &EventLog) -> StatsResponse {
         live_jobs: state.live_count() as u64,
         aside: (state.status_counts()[Status::Buried as usize] - state.failed_count()) as u64,
         ended: state.ended_count(),
+        states: super::count_by_state(&states),
         totals: totals(state),
         rates: RatesView { submitted_per_s: round(rates.posted), ended_per_s: round(rates.ended) },
         etc_ms: is_measured.then(|| time_to_empty_ms(state, rates.ended)).flatten(),

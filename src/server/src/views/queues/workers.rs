@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{Cores, NamedResources, UnhealthyView, WorkerResourcesView, WorkerType, json::big_numbers};
+use raftq_api::{Cores, GpuView, NamedResources, UnhealthyView, WorkerResourcesView, WorkerType, json::big_numbers};
 use raftq_core::{
     State,
     rows::{EXPOSES_THE_NODE, StartFailureStreak, WorkerRecord},
@@ -34,6 +34,7 @@ pub fn list_workers(state: &State, viewer: &ViewerContext<'_>) -> Vec<Value> {
         if let Some(scope) = viewer.scope {
             hide_queues(&mut fields, scope);
         }
+        fields.insert("gpus".to_owned(), json!(describe_gpus(state, id, worker, viewer.scope)));
         let streak = unhealthy_reason(state, id, worker).filter(|_| viewer.scope.is_none());
         fields.insert("unhealthy".to_owned(), json!(streak.map(unhealthy_view)));
         fields.extend(streak.map(|streak| ("trouble".into(), format_unhealthy_reason(streak).into())));
@@ -44,6 +45,23 @@ pub fn list_workers(state: &State, viewer: &ViewerContext<'_>) -> Vec<Value> {
         Value::from(fields)
     };
     state.workers().iter().map(describe).collect()
+}
+
+fn describe_gpus(state: &State, name: &str, worker: &WorkerRecord, scope: Option<&ReadScope>) -> Vec<GpuView> {
+    let describe = |id: &Arc<str>| {
+        let held = state.jobs_leased_by(name).filter_map(|job| state.job(job));
+        let visible = held.filter(|job| scope.is_none_or(|scope| scope.includes_queue(&job.shape.queue)));
+        GpuView {
+            id: id.to_string(),
+            jobs: visible
+                .filter(|job| job.lease().is_some_and(|lease| lease.gpus.contains(id)))
+                .map(|job| job.id)
+                .collect(),
+            paused: state.is_device_paused(name, id),
+            suspected_failures: worker.more.suspected_devices.get(id).copied().unwrap_or(0),
+        }
+    };
+    worker.more.gpu_ids.iter().map(describe).collect()
 }
 
 /// Estimates when the pool of a former leader stopped. A pool sends no heartbeats, but it runs until the next leader's

@@ -1,29 +1,49 @@
 //! Limit groups: /v1/limits
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{EditLimitRequest, LimitGroupView, LimitListResponse};
+use raftq_api::{EditLimitRequest, LimitGroupView, LimitListResponse, endpoints::LimitListQuery};
 use raftq_core::{State, query::limits::LimitStatus};
 use raftq_raft::Consistency;
 use raftq_types::command::{Command, LimitChange};
 
 use crate::{
+    http::error::ApiError,
     http::request::{
         ApiRequest,
         body::WithBody,
-        params::NamePath,
+        params::{NamePath, QueryParams},
         response::{JsonResponse, JsonResult},
     },
     views::jobs::read::query_state,
 };
 
-pub async fn limits(call: ApiRequest) -> JsonResult<LimitListResponse> {
+pub async fn limits(
+    QueryParams(query): QueryParams<LimitListQuery>,
+    call: ApiRequest,
+) -> JsonResult<LimitListResponse> {
+    if query.limit == Some(0) {
+        return Err(ApiError::invalid("limit", "expected at least 1"));
+    }
     let view = call.view().await?;
-    let result = query_state(&view, |state| {
-        let limits = state.limits().into_iter();
-        limits.map(|(name, status)| limit_view(Arc::clone(name), &status)).collect::<Vec<_>>()
+    let result = query_state(&view, |state| match &query.names {
+        Some(names) => named_groups(state, names),
+        None => page(state, query.after.as_deref().unwrap_or_default(), query.limit.unwrap_or(usize::MAX)),
     });
-    Ok(JsonResponse::json(&LimitListResponse { limits: result.value }).at_index(result.index))
+    Ok(JsonResponse::json(&result.value).at_index(result.index))
+}
+
+fn named_groups(state: &State, names: &str) -> LimitListResponse {
+    let groups = names.split(',').collect::<BTreeSet<_>>().into_iter().map(|name| (name, state.limit(name)));
+    let known = groups.filter(|(_, status)| *status != LimitStatus::default());
+    LimitListResponse { limits: known.map(|(name, status)| limit_view(name.into(), &status)).collect(), next: None }
+}
+
+fn page(state: &State, after: &str, limit: usize) -> LimitListResponse {
+    let mut names = state.limits_after(after, limit.saturating_add(1));
+    let limits: Vec<_> = names.by_ref().take(limit).map(|name| limit_view(name.clone(), &state.limit(name))).collect();
+    let next = names.next().and(limits.last()).map(|last| last.name.to_string());
+    LimitListResponse { limits, next }
 }
 
 /// An unknown group is unlimited and has nothing running.

@@ -1,6 +1,7 @@
 //! The cluster's policy: /v1/policy
 
-use raftq_api::{NoticeView, PolicyRequest, PolicyResponse, PolicyView};
+use raftq_api::{NoticeView, PolicyRequest, PolicyResponse, PolicyView, endpoints::FullPolicy};
+use raftq_core::State;
 use raftq_raft::Consistency;
 use raftq_types::{
     command::Command,
@@ -36,13 +37,13 @@ struct Notice {
     message: &'static str,
 }
 
-pub async fn policy(call: ApiRequest) -> JsonResult<PolicyView> {
+pub async fn policy(call: ApiRequest) -> JsonResult<FullPolicy<PolicyView>> {
     let view = call.view().await?;
-    let result = query_state(&view, PolicyView::new);
+    let result = query_state(&view, read_policy);
     Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
-pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) -> JsonResult<PolicyResponse> {
+pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) -> JsonResult<FullPolicy> {
     call.wait_for_initial_settings().await?;
     // A partitioned leader runs its jobs for this long, so a shorter timeout is raised. The response shows the result.
     let minimum_ms = call.http.node.pool_timeout_min_ms();
@@ -55,16 +56,23 @@ pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) ->
     if matches!(command, Command::PolicyAndFailureCommand(..)) {
         call.require_level(check_failure_commands)?;
     }
+    call.check_level(&command)?;
     let committed = call.propose(command).await?;
     let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
-    let result = query_state(&view, PolicyView::new);
-    let policy = result.value;
+    let result = query_state(&view, read_policy);
+    let FullPolicy { common: policy, limit_delay_max_ms } = result.value;
     // Raising only the archive age is allowed. Capping it would delete jobs that the operator wants to keep longer.
     let is_delayed =
         policy.delete_after_ms.is_some_and(|delete_ms| delays_deletion(policy.archive_after_ms, delete_ms));
     let notice = if is_delayed { sets_archive_age.then_some(DELETION_DELAYED) } else { lowered };
     let notice = notice.map(|Notice { code, message }| NoticeView { code: code.into(), message: message.into() });
-    Ok(JsonResponse::json(&PolicyResponse { policy, notice }).at_index(result.index))
+    Ok(JsonResponse::json(&FullPolicy { common: PolicyResponse { policy, notice }, limit_delay_max_ms })
+        .at_index(result.index))
+}
+
+fn read_policy(state: &State) -> FullPolicy<PolicyView> {
+    let limit_delay_max_ms = state.rules().limit_delays_are_capped.then(|| state.settings().longest_limit_delay_ms());
+    FullPolicy { common: PolicyView::new(state), limit_delay_max_ms }
 }
 
 /// Only archived jobs are deleted, so a request that sets the delete age must also cap the archive age.

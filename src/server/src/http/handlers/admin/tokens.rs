@@ -5,12 +5,13 @@ use std::sync::Arc;
 use axum::http::{HeaderName, HeaderValue, header};
 use raftq_api::{
     AuthModeResponse, AuthRequest, AuthResponse, DeleteTokenResponse, EditTokenRequest, LoginRequest, LoginResponse,
-    LogoutResponse, Nothing, RevokeRequest, TokenIdResponse, TokenListResponse, TokenRequest, TokenView, UserView,
+    LogoutResponse, Nothing, RevokeRequest, TokenIdResponse, TokenRequest, TokenView, UserView,
+    endpoints::{TokenList, TokenRecord},
 };
 use raftq_core::State;
 use raftq_raft::CommittedResponse;
 use raftq_types::{
-    access::{AuthMode, TokenId},
+    access::{AuthMode, Token, TokenId},
     command::{Command, TokenChange},
     limits::TOKENS_MAX,
     spec::validate::{check_token_edits, check_tokens},
@@ -87,15 +88,19 @@ async fn check_can_require_tokens(call: &ApiRequest, same_user: bool) -> Result<
     Ok(())
 }
 
-pub async fn list_tokens(call: ApiRequest) -> JsonResult<TokenListResponse> {
+pub async fn list_tokens(call: ApiRequest) -> JsonResult<TokenList> {
     let view = call.view().await?;
     let (authenticator, elsewhere) = (&call.http.authenticator, token_usage::last_used_on_peers(&call).await);
     let last_used = |id: &TokenId| authenticator.last_used(id).max(elsewhere.get(id).copied());
     let result = query_state(&view, |state| {
         let tokens = state.access().tokens.iter();
-        tokens.map(|(id, token)| TokenView::new(id, token, last_used(id))).collect::<Vec<_>>()
+        let record = |id, token: &Token| TokenRecord {
+            token: TokenView::new(id, token, last_used(id)),
+            tenant: token.tenant.clone(),
+        };
+        tokens.map(|(id, token)| record(id, token)).collect::<Vec<_>>()
     });
-    Ok(JsonResponse::json(&TokenListResponse { tokens: result.value }).at_index(result.index))
+    Ok(JsonResponse::json(&TokenList { tokens: result.value }).at_index(result.index))
 }
 
 pub async fn create(WithBody(call, request): WithBody<TokenRequest>) -> JsonResult<TokenIdResponse> {
@@ -163,11 +168,13 @@ async fn propose_change(call: &ApiRequest, change: TokenChange) -> Result<Commit
     if !call.principal.is_administrator() {
         return Err(ApiError::new("forbidden", ADMINISTRATORS_ONLY));
     }
+    let command = Command::Token(change);
     // Without a cluster, let the proposal report the error.
     if call.http.node.cluster().is_some() {
         call.require_level(check_tokens)?;
+        call.check_level(&command)?;
     }
-    let committed = call.propose(Command::Token(change)).await?;
+    let committed = call.propose(command).await?;
     call.http.refresh_authenticator();
     Ok(committed)
 }

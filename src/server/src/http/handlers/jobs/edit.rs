@@ -11,6 +11,7 @@ use raftq_types::{
     ids::{Index, JobId},
     job::Job,
     refusal::Refusal,
+    spec::validate::require,
 };
 
 use super::actions::propose_for_job;
@@ -61,6 +62,9 @@ fn build_edit(view: &StateView, id: JobId, patch: &Patch, level: FeatureLevel) -
         // A patch that changes nothing is not an edit, unless it sets resource requests that failures have raised.
         Some((old, _)) => patch
             .over(&old, read::inherited_digest(&*result.rows, &old))
+            .and_then(|new| {
+                require(level.rules().start_time_edits || new.when == old.when, "a new start time").map(|()| new)
+            })
             .map(|new| Some(new).filter(|new| *new != *old || lowers_needs).map(Arc::new)),
         None => Ok(None),
     };

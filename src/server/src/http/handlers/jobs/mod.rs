@@ -7,6 +7,7 @@ mod bulk_cursor;
 mod bulk_selection;
 mod cascade;
 pub mod edit;
+pub mod graph;
 mod leased;
 mod legacy;
 mod limit_differences;

@@ -1,5 +1,6 @@
 //! Routes for probes, health, statistics, failures and events.
 
+pub mod activity;
 pub mod events;
 pub mod failures;
 pub mod groups;

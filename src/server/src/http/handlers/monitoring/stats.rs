@@ -21,7 +21,8 @@ use crate::{
 
 pub async fn stats(call: ApiRequest) -> JsonResult<StatsResponse> {
     let view = call.view().await?;
-    let result = query_state(&view, |state| stats::stats(state, &call.http.waiters.events));
+    let scope = call.read_scope();
+    let result = query_state(&view, |state| stats::stats(state, &call.http.waiters.events, scope.as_ref()));
     Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 

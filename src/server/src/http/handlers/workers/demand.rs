@@ -31,7 +31,13 @@ pub async fn demand(QueryParams(params): QueryParams<DemandQuery>, call: ApiRequ
     }
     let until = Instant::now() + Duration::from_millis(wait_ms);
     let (queues, kinds) = (parse_names(params.queues.as_deref()), parse_names(params.kinds.as_deref()));
-    let (wanted, scope) = (DemandFilter { queues, kinds, workers: params.workers }, call.read_scope());
+    let skipped = params.after.map_or(Ok(0), |after| after.parse());
+    let skipped = skipped.map_err(|_| ApiError::invalid("after", "expected the `next` value of the previous page"))?;
+    if params.limit == Some(0) {
+        return Err(ApiError::invalid("limit", "expected at least 1"));
+    }
+    let wanted = DemandFilter { queues, kinds, workers: params.workers, skipped, limit: params.limit };
+    let scope = call.read_scope();
     let mut newest = call.http.waiters.events.subscribe();
     let mut view = call.view().await?;
     loop {

@@ -8,7 +8,7 @@ pub mod stops;
 
 use raftq_api::{
     EvictRequest, EvictResponse, Nothing, WorkerListResponse, WorkerPauseResponse, WorkerRegisteredResponse,
-    WorkerRemovedResponse, WorkerRequest, decode, json::big_numbers,
+    WorkerRemovedResponse, WorkerRequest, decode, endpoints::WorkerPauseRequest, json::big_numbers,
 };
 use raftq_types::{
     applied::CommandResponse,
@@ -38,8 +38,11 @@ pub async fn workers(call: ApiRequest) -> JsonResult<WorkerListResponse> {
     let leading = call.http.leadership().borrow().leader.as_ref().map(|leader| format!("pool-{}", leader.id));
     let (now, scope) = (call.http.node.clock().wall_ms(), call.read_scope());
     let viewer = ViewerContext { leading: leading.as_deref(), now, scope: scope.as_ref() };
-    let result = query_state(&view, |state| list_workers(state, &viewer));
-    let answer = serde_json::to_string(&WorkerListResponse { workers: result.value }).expect("JSON values serialize");
+    let result = query_state(&view, |state| WorkerListResponse {
+        workers: list_workers(state, &viewer),
+        paused_workers: state.paused_workers().map(ToString::to_string).collect(),
+    });
+    let answer = serde_json::to_string(&result.value).expect("JSON values serialize");
     let answer = big_numbers::restore_numbers(answer);
     let answer = RawValue::from_string(answer).expect("it was JSON, and is again");
     Ok(JsonResponse::equivalent(&answer).at_index(result.index))
@@ -68,18 +71,31 @@ pub async fn remove(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<Work
     Ok(JsonResponse::json(&WorkerRemovedResponse { id, removed: true }).at_index(committed.index))
 }
 
-/// Stops a worker from claiming jobs. Its running jobs continue.
-pub async fn pause(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<WorkerPauseResponse> {
-    set_paused(&call, WorkerPauseResponse { id, paused: true }).await
+/// Stops granting jobs to a worker or to some of its GPUs. Its running jobs continue.
+pub async fn pause(
+    NamePath(id): NamePath,
+    WithBody(call, request): WithBody<WorkerPauseRequest>,
+) -> JsonResult<WorkerPauseResponse> {
+    set_paused(&call, request, WorkerPauseResponse { id, paused: true }).await
 }
 
-pub async fn resume(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<WorkerPauseResponse> {
-    set_paused(&call, WorkerPauseResponse { id, paused: false }).await
+pub async fn resume(
+    NamePath(id): NamePath,
+    WithBody(call, request): WithBody<WorkerPauseRequest>,
+) -> JsonResult<WorkerPauseResponse> {
+    set_paused(&call, request, WorkerPauseResponse { id, paused: false }).await
 }
 
-async fn set_paused(call: &ApiRequest, target: WorkerPauseResponse) -> JsonResult<WorkerPauseResponse> {
-    let Nothing {} = call.decode_or_empty().await?;
-    let command = Command::PauseWorker { id: target.id.as_str().into(), paused: target.paused };
+async fn set_paused(
+    call: &ApiRequest,
+    request: WorkerPauseRequest,
+    target: WorkerPauseResponse,
+) -> JsonResult<WorkerPauseResponse> {
+    let (worker, paused) = (target.id.as_str().into(), target.paused);
+    let command = match request.gpus {
+        Some(gpus) => Command::PauseDevices { worker, gpus, paused },
+        None => Command::PauseWorker { id: worker, paused },
+    };
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
     Ok(JsonResponse::json(&target).at_index(committed.index))

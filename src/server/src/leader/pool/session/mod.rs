@@ -221,6 +221,8 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             named_resources,
             start_rerunnable: false,
             steps: false,
+            gpu_ids: self.holder.gpu_ids(),
+            gpu_jobs_only: false,
             instance: 0,
             largest_first: false,
         }
@@ -370,7 +372,10 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     fn allocate_resources(&mut self, grants: &mut Vec<LeaseGrant>) {
         self.queue.with_state(|state, _| {
             grants.retain(|grant| {
-                state.job(grant.job).is_none_or(|job| self.holder.allocate_resources(*grant, &job.shape.resources))
+                state.job(grant.job).is_none_or(|job| {
+                    let gpus = job.lease().filter(|lease| lease.id == grant.lease).map_or(&[][..], |lease| &lease.gpus);
+                    self.holder.allocate_resources(*grant, &job.shape.resources, gpus)
+                })
             });
         });
     }

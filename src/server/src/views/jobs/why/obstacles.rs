@@ -113,7 +113,7 @@ fn busy_remote_slots(state: &State, job: &Job) -> Option<u32> {
 fn busy_resources(state: &State, job: &Job) -> Option<Vec<String>> {
     let requests = Some(&job.shape.resources).filter(|requests| !requests.is_empty())?;
     let free: Vec<Supplies> =
-        eligible_workers(state, job).map(|(name, worker)| free_resources(state, name, worker)).collect();
+        eligible_workers(state, job).map(|(name, worker)| free_resources(state, name, worker, job)).collect();
     if free.is_empty() || free.iter().any(|free| free.fits(requests)) {
         return None;
     }
@@ -122,13 +122,16 @@ fn busy_resources(state: &State, job: &Job) -> Option<Vec<String>> {
     Some(lacking.map(|(name, _)| name.to_string()).collect())
 }
 
-/// Estimates a worker's unused named resources. Only the worker knows which device runs which job.
-fn free_resources(state: &State, name: &str, worker: &WorkerRecord) -> Supplies {
-    let mut free = worker.capabilities.named_resources.clone();
+/// Returns the named resources of a worker that are unused and that this job can use. Which device runs which job is
+/// estimated if the worker does not identify its GPUs.
+fn free_resources(state: &State, name: &str, worker: &WorkerRecord, wanted_by: &Job) -> Supplies {
+    let (mut free, ids) = (worker.capabilities.named_resources.clone(), &worker.more.gpu_ids);
     for job in state.jobs_leased_by(name).filter_map(|id| state.job(id)) {
-        free.take(&job.shape.resources);
+        let gpus = job.lease().map_or(&[][..], |lease| &lease.gpus);
+        free.take_gpus_at(&job.shape.resources, |at| ids.get(at).is_none_or(|id| gpus.is_empty() || gpus.contains(id)));
     }
-    free
+    let is_usable = state.usable_gpus(wanted_by, name, ids);
+    free.with_gpus_at(|at| is_usable.get(at).copied().unwrap_or(true))
 }
 
 fn eligible_workers<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = (&'a Arc<str>, &'a WorkerRecord)> {

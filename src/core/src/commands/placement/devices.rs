@@ -1,0 +1,99 @@
+//! Pauses GPUs, and tracks the GPUs on which jobs fail (docs/guides/gpus.md).
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use raftq_types::{
+    applied::{CommandResponse, Effect},
+    ids::JobId,
+    job::{Job, Lease},
+    limits,
+    refusal::{Constraint, Refusal},
+    resources::WorkerDevices,
+};
+
+use crate::{
+    rows::{Row, RowKey},
+    state::State,
+    step::ApplyContext,
+};
+
+/// Pauses or resumes GPUs. Their running jobs continue, and a pause outlasts the worker's registration.
+pub fn pause(step: &mut ApplyContext, worker: &Arc<str>, gpus: &[Arc<str>], paused: bool) -> CommandResponse {
+    let state = &mut *step.state;
+    if let Err(refusal) = check(state, worker, gpus, paused) {
+        return CommandResponse::Refused(refusal);
+    }
+    let devices = state.paused_devices.entry(worker.clone()).or_default();
+    for gpu in gpus {
+        if paused {
+            devices.insert(gpu.clone())
+        } else {
+            devices.remove(gpu)
+        };
+        state.changes.rows.insert(RowKey::PausedDevice(worker.clone(), gpu.clone()), paused.then_some(Row::Mark));
+    }
+    if devices.is_empty() {
+        state.paused_devices.remove(worker);
+    }
+    if !paused {
+        // The operator has presumably repaired the device.
+        clear_suspicion(state, worker, gpus);
+    }
+    // A pause can remove the alternative for which a retry was waiting.
+    step.wake_all();
+    step.emit(Effect::SettingsChanged);
+    CommandResponse::Done
+}
+
+fn check(state: &State, worker: &str, gpus: &[Arc<str>], paused: bool) -> Result<(), Refusal> {
+    limits::check_count("gpus", gpus.len(), limits::DEVICES_MAX)?;
+    let (record, already_paused) = (state.workers.all().get(worker), state.paused_devices.get(worker));
+    if record.is_none() && already_paused.is_none() {
+        return Err(Refusal::NoWorker { name: worker.into() });
+    }
+    let is_registered = |gpu| record.is_some_and(|record| record.more.gpu_ids.contains(gpu));
+    if gpus.is_empty() || !gpus.iter().all(|gpu| is_registered(gpu) || state.is_device_paused(worker, gpu)) {
+        return Err(Constraint::UnknownGpu.at("gpus"));
+    }
+    let is_new = paused && already_paused.is_none();
+    limits::check_count("id", state.paused_devices.len() + usize::from(is_new), limits::WORKERS_MAX)
+}
+
+/// Remembers the GPUs of the current lease, so that a retry avoids them.
+pub fn record_failure(job: &mut Job) {
+    let failed_on = job.lease().filter(|lease| !lease.gpus.is_empty()).map(devices_of);
+    if let Some(failed_on) = failed_on {
+        Arc::make_mut(&mut job.shape).failed_on = Some(Arc::new(failed_on));
+    }
+}
+
+/// Clears the GPUs on which an op succeeds, and suspects the other GPUs on which it had failed. The job must still have
+/// its lease.
+pub fn record_success(step: &mut ApplyContext, id: JobId) {
+    let job = step.live_job(id).expect("a job under a lease is live");
+    let Some(working) = job.lease().filter(|lease| !lease.gpus.is_empty()).map(devices_of) else { return };
+    let (failed_on, state) = (job.shape.failed_on.clone(), &mut *step.state);
+    if let Some(failed) = failed_on {
+        state.workers.update_details(&failed.worker, &mut state.changes, |details| {
+            let registered: BTreeSet<_> = details.gpu_ids.iter().collect();
+            for gpu in failed.ids.iter().filter(|gpu| registered.contains(gpu)) {
+                let count = details.suspected_devices.entry(gpu.clone()).or_default();
+                *count = count.saturating_add(1);
+            }
+        });
+    }
+    clear_suspicion(state, &working.worker, &working.ids);
+}
+
+fn clear_suspicion(state: &mut State, worker: &str, gpus: &[Arc<str>]) {
+    let suspected = state.workers.all().get(worker).map(|record| &record.more.suspected_devices);
+    if suspected.is_some_and(|suspected| gpus.iter().any(|gpu| suspected.contains_key(gpu))) {
+        state.workers.update_details(worker, &mut state.changes, |details| {
+            details.suspected_devices.retain(|gpu, _| !gpus.contains(gpu));
+        });
+    }
+}
+
+fn devices_of(lease: &Lease) -> WorkerDevices {
+    WorkerDevices { worker: lease.holder.worker.clone(), ids: lease.gpus.clone() }
+}

@@ -1,0 +1,1 @@
+//! The states that a terminal shows and selects.

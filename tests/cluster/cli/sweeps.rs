@@ -1,0 +1,1 @@
+//! Arrays and tables of parameters, from the submission to the exported results.

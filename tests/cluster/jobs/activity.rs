@@ -1,0 +1,1 @@
+//! Statistics by queue and job name, and the warnings about failures.

@@ -1,0 +1,1 @@
+//! The states of jobs in lists, counts and bulk requests.
