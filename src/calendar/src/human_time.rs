@@ -9,7 +9,7 @@ use jiff::{
     civil::{Date, DateTime, Time, Weekday},
     tz::TimeZone,
 };
-use raftq_types::{ids::WallMs, refusal::Refusal};
+use raftq_types::{ids::WallMs, refusal::Refusal, units};
 
 use super::{load_time_zone, timestamp};
 
@@ -40,14 +40,8 @@ const WEEKDAYS: [(&str, Weekday); 7] = [
     ("sunday", Weekday::Sunday),
 ];
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
-const UNITS: [(&[&str], f64); 6] = [
-    (&["ms"], 1.0),
-    (&["s", "sec", "secs", "second", "seconds"], 1e3),
-    (&["m", "min", "mins", "minute", "minutes"], 60e3),
-    (&["h", "hr", "hrs", "hour", "hours"], 3_600e3),
-    (&["d", "day", "days"], 86_400e3),
-    (&["w", "week", "weeks"], 604_800e3),
-];
+/// About 30,000 years.
+const DURATION_MS_MAX: u64 = 1_000_000_000_000_000;
 
 impl ReferenceTime {
     /// Creates a reference in the time zone named `place`, which defaults to UTC.
@@ -185,18 +179,8 @@ fn parse_time_of_day(word: &str) -> Option<(Time, u64)> {
 
 /// Parses a duration such as `2h`, `1h30m` or `90 min`. Every number requires a unit.
 fn parse_duration_ms(text: &str) -> Option<u64> {
-    let (mut rest, mut sum) = (text.trim(), 0.0);
-    while !rest.is_empty() {
-        let digits = rest.find(|letter: char| !letter.is_ascii_digit() && letter != '.')?;
-        let (number, behind) = rest.split_at(digits);
-        let behind = behind.trim_start();
-        let letters = behind.find(|letter: char| !letter.is_ascii_alphabetic()).unwrap_or(behind.len());
-        let (name, behind) = behind.split_at(letters);
-        let (_, unit_ms) = UNITS.iter().find(|(names, _)| names.contains(&name))?;
-        sum += number.parse::<f64>().ok()? * unit_ms;
-        rest = behind.trim_start();
-    }
-    (sum > 0.0 && sum < 1e15).then_some(sum as u64)
+    let milliseconds = u64::try_from(units::parse_duration(text).ok()?.as_millis()).ok()?;
+    (1..DURATION_MS_MAX).contains(&milliseconds).then_some(milliseconds)
 }
 
 #[cfg(test)]

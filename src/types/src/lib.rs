@@ -31,4 +31,5 @@ pub mod spec;
 pub mod template;
 mod text;
 pub mod totals;
+pub mod units;
 pub mod workflow;

@@ -12,9 +12,11 @@ use crate::{
     ids::ClusterMs,
     limits,
     refusal::{FieldCause, Refusal},
+    units::time_unit_ms,
 };
 
-const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+/// The units in which a rate is written, longest first. Every release can parse them.
+const DISPLAY_UNITS: [&str; 5] = ["d", "h", "m", "s", "ms"];
 
 /// The number of slices per period. Claims in one slice expire together with the slice's last claim, so the window has
 /// a constant size and a busy group loses at most one slice of each period.
@@ -62,7 +64,7 @@ impl FromStr for Rate {
         let (count, period) = text.split_once('/').ok_or(InvalidRate)?;
         let (units, unit) = period.split_at(period.find(|char: char| !char.is_ascii_digit()).ok_or(InvalidRate)?);
         let units: u64 = if units.is_empty() { 1 } else { units.parse().map_err(|_| InvalidRate)? };
-        let (_, unit_ms) = UNITS.into_iter().find(|(name, _)| *name == unit).ok_or(InvalidRate)?;
+        let unit_ms = time_unit_ms(unit.trim()).ok_or(InvalidRate)?;
         let rate = Self { count: count.parse().map_err(|_| InvalidRate)?, per_ms: units.saturating_mul(unit_ms) };
         rate.is_valid().then_some(rate).ok_or(InvalidRate)
     }
@@ -71,7 +73,8 @@ impl FromStr for Rate {
 impl fmt::Display for Rate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let divides = |(_, unit_ms): &(&str, u64)| self.per_ms.is_multiple_of(*unit_ms);
-        let (unit, unit_ms) = UNITS.into_iter().find(divides).expect("every period is a multiple of 1 ms");
+        let mut known = DISPLAY_UNITS.into_iter().filter_map(|unit| Some((unit, time_unit_ms(unit)?)));
+        let (unit, unit_ms) = known.find(divides).expect("every period is a multiple of 1 ms");
         match self.per_ms / unit_ms {
             1 => write!(f, "{}/{unit}", self.count),
             units => write!(f, "{}/{units}{unit}", self.count),
@@ -118,6 +121,13 @@ mod tests {
     fn parse_valid_rate_round_trips() {
         for text in ["5/s", "100/m", "20/10s", "1/h", "7/2d", "3/250ms"] {
             assert_eq!(text.parse::<Rate>().map(|rate| rate.to_string()).as_deref(), Ok(text));
+        }
+    }
+
+    #[test]
+    fn parse_rate_with_unit_name_displays_the_short_unit() {
+        for (text, short) in [("100/min", "100/m"), ("1000/day", "1000/d"), ("5/2 Hours", "5/2h"), ("1/week", "1/7d")] {
+            assert_eq!(text.parse::<Rate>().map(|rate| rate.to_string()).as_deref(), Ok(short));
         }
     }
 
