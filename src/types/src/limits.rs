@@ -82,7 +82,7 @@ pub const RESOURCE_GROUPS_MAX: usize = 10_000;
 pub const WORKERS_MAX: usize = 10_000;
 pub const SCHEDULES_MAX: usize = 10_000;
 pub const TOKENS_MAX: usize = 10_000;
-/// The number of limit groups that operators define, and of unused implicit groups that are retained. Implicit groups
+/// The number of limit groups that operators can always define, and of unused implicit groups that are retained. Implicit groups
 /// with live jobs are not limited.
 pub const LIMIT_GROUPS_MAX: usize = 10_000;
 /// A group is idle this long before the next submission restarts its counts, so a nightly batch can reuse its name.
