@@ -38,9 +38,9 @@ use crate::{
 };
 
 pub const LIVE: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("live", KIND_BYTES);
-pub const ENDED: ColumnFamilySpec = ColumnFamilySpec::new("ended");
-pub const ARCHIVED: ColumnFamilySpec = ColumnFamilySpec::new("archived");
-pub const JOBS: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("jobs", KIND_BYTES);
+pub const ENDED: ColumnFamilySpec = ColumnFamilySpec::new("ended").with_history();
+pub const ARCHIVED: ColumnFamilySpec = ColumnFamilySpec::new("archived").with_history();
+pub const JOBS: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("jobs", KIND_BYTES).with_history();
 pub const INDEX: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("index", KIND_BYTES);
 /// This family needs no filters: a stored response is read only if it is known to exist, and other keys are scanned.
 pub const KEYS: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("keys", KEY_RUN_BYTES).without_filters();

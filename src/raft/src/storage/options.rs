@@ -14,6 +14,8 @@ const MEMTABLE_BYTES: usize = 32 * MIB;
 /// A file is marked for compaction if a window of this many consecutive entries contains `DELETIONS_MAX` deletions.
 const DELETIONS_WINDOW: usize = 8192;
 const DELETIONS_MAX: usize = 4096;
+/// A file of history is marked for compaction if this share of its entries are deletions.
+const HISTORY_DELETIONS_RATIO: f64 = 0.8;
 /// How long data that only a released snapshot needed can remain, unless its file is rewritten for another reason.
 const STALE_DATA_LIFETIME_S: u64 = 24 * 3600;
 /// Files are synced in chunks of this size while they are written. Direct I/O was rejected because it increased tail
@@ -30,6 +32,12 @@ const FILES_MIN: i32 = 32;
 /// The options of one family.
 pub(super) fn family_options(options: &Options, family: ColumnFamilySpec) -> Options {
     let mut options = options.clone();
+    // Retention deletes from the front. Files with many deletions are compacted soon, so that scans need not read past
+    // them and their space is freed. History waits for the regular compaction while new rows replace the deleted ones.
+    match family.has_history {
+        true => options.add_compact_on_deletion_collector_factory(0, 0, HISTORY_DELETIONS_RATIO),
+        false => options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_MAX, 0.0),
+    }
     if let Some(run_bytes) = family.run_bytes {
         options = with_raw_option(
             &options,
@@ -82,9 +90,6 @@ pub(super) fn options() -> Options {
     // sync.
     options.set_bytes_per_sync(CHUNK_BYTES);
     let mut options = with_raw_option(&options, "strict_bytes_per_sync=true");
-    // Retention deletes from the front of the indexes by time. Files that are mostly deletions are compacted soon, so
-    // that scans need not read past them.
-    options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_MAX, 0.0);
     options.set_atomic_flush(true);
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_max_write_buffer_number(4);

@@ -31,6 +31,8 @@ pub struct ColumnFamilySpec {
     pub(super) run_bytes: Option<usize>,
     /// Whether the files have Bloom filters, which speed up lookups of missing keys.
     pub(super) filtered: bool,
+    /// Whether the family stores the history of jobs. See [`Self::with_history`].
+    pub(super) has_history: bool,
 }
 
 pub struct Store {
@@ -87,19 +89,25 @@ enum ChangeKind {
 
 impl ColumnFamilySpec {
     pub const fn new(name: &'static str) -> Self {
-        Self { name, run_bytes: None, filtered: true }
+        Self { name, run_bytes: None, filtered: true, has_history: false }
     }
 
     /// Creates a family whose keys form several append-only runs, each identified by the first `run_bytes` of the key.
     /// An insert then starts its search at the previous insert of its run instead of at the top of the memtable.
     pub const fn with_key_runs(name: &'static str, run_bytes: usize) -> Self {
-        Self { name, run_bytes: Some(run_bytes), filtered: true }
+        Self { name, run_bytes: Some(run_bytes), filtered: true, has_history: false }
     }
 
     /// Disables filters, for keys that always exist when they are looked up. Every flush would build filters that never
     /// save a read.
     pub const fn without_filters(self) -> Self {
         Self { filtered: false, ..self }
+    }
+
+    /// Marks a large family that grows at the newest job while retention deletes the oldest. Each flushed file then
+    /// spans the entire family, so compacting that file rewrites all of the history.
+    pub const fn with_history(self) -> Self {
+        Self { has_history: true, ..self }
     }
 }
 
