@@ -25,9 +25,11 @@ impl Job {
 
     /// An old payload must not run after the new one.
     pub(super) fn end_if_superseded(&mut self) {
+        if self.superseded_by.is_none() || self.status().is_final() {
+            return;
+        }
         let op = &self.ops[self.current()];
-        let would_repeat = op.status == OpStatus::Queued && op.last.is_some() && self.wait.suspension.is_none();
-        if would_repeat && self.superseded_by.is_some() {
+        if op.status == OpStatus::Queued && op.last.is_some() && self.wait.suspension.is_none() {
             self.replaced_by = self.superseded_by;
             self.end_unfinished(&OpStatus::Canceled);
         }
