@@ -3,8 +3,9 @@
 /** The node answered that it will not do it. `code` is for programs, the message is for people. */
 export class Refusal extends Error {
   constructor(error, status) {
-    super(error?.message ?? `the node answered with status ${status}`);
+    super(error?.message ?? `the server responded with status ${status}`);
     this.code = error?.code;
+    this.status = status;
   }
 }
 
@@ -38,9 +39,16 @@ export const number = value => Number(isMarked(value) ? value.slice(MARK.length)
 /** Returns the URL of an API path. It is relative to the page, which a proxy can serve under a prefix. */
 export const urlOf = path => `.${path}`;
 
-export async function ask(path, method = "GET", body) {
-  const isRead = method === "GET", time = isRead ? READ_MS : WRITE_MS;
+/** Parses JSON like `ask`, preserving the digits of numbers. */
+export const parseJson = text => JSON.parse(text.replace(TOKENS, keepDigits));
+
+/** Returns whether a request reached no node. A proxy responds in the node's place, but without an error code. */
+export const isOutage = error => error instanceof NoAnswer || (error instanceof Refusal && !error.code && error.status >= 500);
+
+export async function ask(path, method = "GET", body, { timeoutMs, isLocal } = {}) {
+  const isRead = method === "GET", time = timeoutMs ?? (isRead ? READ_MS : WRITE_MS);
   const headers = { "raftq-forward": "1", "raftq-timeout-ms": String(time), "raftq-time-zone": OWN_ZONE };
+  if (isLocal) headers["raftq-consistency"] = "local";
   if (body) headers["content-type"] = "application/json";
   if (!isRead) headers["idempotency-key"] = crypto.getRandomValues(new Uint32Array(4)).join("-");
   let answer, text;
@@ -48,14 +56,14 @@ export async function ask(path, method = "GET", body) {
     answer = await fetch(urlOf(path), { method, headers, body: body && jsonText(body, 0), signal: AbortSignal.timeout(time + SPARE_MS) });
     text = await answer.text();
   } catch (error) {
-    if (isRead && error.name === "TimeoutError") throw new NoAnswer(`this node has not answered within ${(time + SPARE_MS) / 1000} s`);
-    throw new NoAnswer(isRead ? "this node does not answer" : "this node did not answer, so it is not known whether it was done");
+    if (isRead && error.name === "TimeoutError") throw new NoAnswer(`the node did not respond within ${(time + SPARE_MS) / 1000} s`);
+    throw new NoAnswer(isRead ? "cannot reach the node" : "the node did not respond, so the change may or may not have been applied");
   }
   const ahead = Date.parse(answer.headers.get("date")) - Date.now();
   clockAhead = Math.abs(ahead) > 3000 ? ahead : 0;
   let json;
   try {
-    json = JSON.parse(text.replace(TOKENS, keepDigits));
+    json = parseJson(text);
   } catch {
     throw new Refusal(null, answer.status);
   }

@@ -1,56 +1,76 @@
-// Whether all is well, as the nodes say it. The page only adds where each problem is solved.
+// Polls the cluster's health. The nodes detect the problems, and this module adds where to solve each one.
 
-import { ask } from "./api.js";
-import { h, put } from "./dom.js";
+import { ask, isOutage, Refusal } from "./api.js";
+import { pollCluster, reportMembers, servingNode, snapshots } from "./cluster-state.js";
+import { href, queueHref } from "./routes.js";
 
-const LEVELS = { ok: "good", warning: "mild", critical: "bad" };
-const OF_QUEUES = ["queue_paused", "all_paused"], OF_WORKERS = ["no_worker", "pool_off"];
+/** @typedef {import("../../../clients/typescript/src/schemas.js").Health} Health */
 
-// The members as last seen, to name them when this node is gone.
-let members = [], own = null, asked = 0;
-const MEMBERS_EVERY_MS = 60_000;
-export let latest = { level: "unknown", problems: [], text: "" };
+/**
+ * @typedef {object} HealthReport
+ * @property {string} text The most severe problem, or why the health is unknown. Empty before the first check.
+ * @property {HealthProblem[]} problems
+ * @property {Health["members"]} [members] Present if a node reported the health.
+ * @property {boolean} [isBarred] Whether the token cannot read the cluster's state.
+ * @property {boolean} [isOffline] Whether the page cannot reach a node.
+ */
 
-/** Links to the pages of the other members. */
-export function elsewhere() {
-  const others = members.filter(member => member.id !== own);
-  if (!others.length) return null;
-  return h("span.elsewhere", {}, "The other members: ", others.map((member, at) =>
-    [at ? ", " : "", h("a", { href: `${location.protocol}//${member.api}/${location.hash}` }, `node ${member.id} at ${member.api}`)]));
-}
+/** @type {HealthReport} */
+export let latest = { text: "", problems: [] };
+let lastRequestAt = 0;
 
-/** Where a problem is solved. */
-function placeOf({ code, queue, job }) {
-  if (job) return `#/jobs/${job}`;
-  if (code === "buried") return "#/jobs?status=buried,error";
-  if (OF_WORKERS.includes(code)) return "#/workers";
-  if (OF_QUEUES.includes(code)) return `#/queues${queue ? `?${new URLSearchParams({ name: queue })}` : ""}`;
-  return "#/cluster";
-}
-
-/** What others can do who reach the cluster. */
-function danger({ insecure, open, auth }) {
-  if (insecure && auth === "require") return `Tokens can be read on the network: ${insecure} is reached without TLS.`;
-  if (insecure) return `Everyone who reaches ${insecure} can run commands: nothing protects this cluster.`;
-  return open && `Everyone who reaches ${open} can run commands: no token is required.`;
-}
-
+/** Updates `latest`, and announces the result with the event `health`. Never fails. */
 export async function health() {
+  const requestAt = performance.now();
+  /** @type {HealthReport} */
+  let report;
   try {
-    if (Date.now() - asked > MEMBERS_EVERY_MS) {
-      const cluster = await ask("/v1/cluster");
-      ({ members, id: own } = cluster);
-      put(document.getElementById("insecure"), danger(cluster));
-      asked = Date.now();
-    }
-    const { level, text, problems, members: known } = await ask("/v1/health");
-    latest = { level: LEVELS[level], text, members: known, problems: problems.map(one => ({ ...one, href: placeOf(one), others: one.code === "no_leader" })) };
+    const { term } = await pollCluster();
+    /** @type {Health} */
+    const { text, problems, members } = await ask("/v1/health");
+    if (requestAt >= lastRequestAt) reportMembers(term, members);
+    report = { text, members, problems: problems.map(withLinks) };
   } catch (error) {
-    const isAway = !["unauthorized", "forbidden"].includes(error.code);
-    const name = `${own ? `Node ${own}` : "This node"} at ${location.host}`;
-    const text = !isAway ? (error.code === "forbidden" ? "Your token does not show the state of the cluster." : "Log in to see the state of the cluster.") : error.code ? `${name} does not tell the state of the cluster: ${error.message}.` : `${name} does not answer. The cluster continues while most of its members are up.`;
-    latest = isAway ? { level: "bad", problems: [{ code: "silent", text, others: true }], text } : { level: "", problems: [], text, isBarred: error.code === "forbidden" };
+    report = failedCheck(error);
   }
+  // A slow response must not replace a newer one.
+  if (requestAt < lastRequestAt) return;
+  lastRequestAt = requestAt;
+  latest = report;
   dispatchEvent(new Event("health"));
-  return latest;
+}
+
+/**
+ * @param {Health["problems"][number]} problem
+ * @returns {HealthProblem}
+ */
+function withLinks(problem) {
+  return { ...problem, href: remedyHref(problem), others: problem.code === "no_leader" };
+}
+
+/** @param {Health["problems"][number]} problem */
+function remedyHref({ code, queue, job }) {
+  if (job) return href(`jobs/${job}`);
+  if (code === "buried") return href("jobs", { state: "failed" });
+  if (["no_worker", "pool_off", "worker_trouble"].includes(code) || code.includes("gpu")) return href("workers");
+  if (queue) return queueHref(queue);
+  return href(["queue_paused", "all_paused"].includes(code) ? "queues" : "cluster");
+}
+
+/**
+ * @param {unknown} error
+ * @returns {HealthReport}
+ */
+function failedCheck(error) {
+  const code = error instanceof Refusal ? error.code : undefined;
+  if (code === "unauthorized") return { text: "Log in to see the cluster's health.", problems: [] };
+  if (code === "forbidden")
+    return { text: "Viewing the cluster's health requires the read role.", problems: [], isBarred: true };
+  const status = snapshots.at(-1)?.status;
+  const id = status ? servingNode(status) : null;
+  const isOffline = isOutage(error);
+  const text = isOffline
+    ? `Cannot reach ${id === null ? "the cluster" : `node ${id}`} at ${location.host}.`
+    : `Cannot check the cluster's health: ${error instanceof Error ? error.message : error}.`;
+  return { text, isOffline, problems: [{ code: "silent", text, others: true }] };
 }

@@ -3,6 +3,7 @@
 import { now } from "./api.js";
 import { button, card, joined, meter, searchField } from "./controls.js";
 import { coming, digits, form, h, typed } from "./dom.js";
+import { guarded } from "./permissions.js";
 import { change, milliseconds } from "./settings.js";
 
 /** There can be a group for each customer. Blocked groups and the groups with the most running jobs come first. */
@@ -27,7 +28,7 @@ export function limitsCard(limits, search, onSearch) {
     "Limits",
     [
       (search || limits.length >= MIN_SEARCHABLE_LIMITS) && searchField("Find a limit", onSearch),
-      button("New limit", createLimit, { icon: "plus" }),
+      guarded(button("New limit", createLimit, { icon: "plus" }), "operateAll"),
     ],
     shown.length > 0
       ? h("ul.rows.limits", {}, shown.map(limitRow))
@@ -63,7 +64,10 @@ function limitRow(limit) {
     h("b.truncate", {}, name),
     meter(running, max ?? 0),
     h("span.dim", {}, joined(facts)),
-    button("Edit", () => editLimit(limit), { icon: "edit" }),
+    guarded(
+      button("Edit", () => editLimit(limit), { icon: "edit" }),
+      "operateAll",
+    ),
   );
 }
 

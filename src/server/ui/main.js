@@ -3,8 +3,8 @@
 // A view lives as long as the first segment of the URL stays the same, so the job list keeps its scroll position while
 // the user opens and closes jobs. A detail page, such as a queue's page, is a view of its own.
 
-import { NoAnswer, Refusal } from "./api.js";
-import { cluster } from "./cluster.js";
+import { isOutage, Refusal } from "./api.js";
+import { CLUSTER_INTERVAL_MS, clusterView } from "./cluster-view.js";
 import { elementById, showError } from "./controls.js";
 import { h } from "./dom.js";
 import { groupsView } from "./groups-view.js";
@@ -12,20 +12,22 @@ import { renderHealth } from "./health-banner.js";
 import { health, latest } from "./health.js";
 import { icon } from "./icons.js";
 import { JobsView } from "./jobs-view.js";
-import { greet, isLocked } from "./login.js";
 import { OverviewView } from "./overview-view.js";
 import { queuePage } from "./queue-page.js";
 import { queuesView } from "./queues-view.js";
 import { timeOf } from "./range.js";
 import { render } from "./render.js";
 import { currentRoute, href } from "./routes.js";
-import { schedules } from "./schedules.js";
+import { schedulePage } from "./schedule-page.js";
+import { schedulesView } from "./schedules-view.js";
 import { SearchBox } from "./search-box.js";
+import { isLocked, refreshSession, showLogin } from "./session.js";
 import { installThemeSwitch } from "./theme.js";
 import { workersView } from "./workers-view.js";
 
 const VIEW_INTERVAL_MS = 2000;
 const HEALTH_INTERVAL_MS = 4000;
+const SESSION_INTERVAL_MS = 20_000;
 
 /**
  * @typedef {object} Page
@@ -34,6 +36,7 @@ const HEALTH_INTERVAL_MS = 4000;
  * @property {import("./icons.js").IconName} icon
  * @property {() => View} create
  * @property {(name: string) => View} [createDetail] Creates the view for `#/PATH/NAME`.
+ * @property {number} [intervalMs] How often to refresh the view, if not at the usual interval.
  */
 
 /** @type {Page[]} */
@@ -42,9 +45,9 @@ const PAGES = [
   { path: "jobs", title: "Jobs", icon: "jobs", create: () => new JobsView() },
   { path: "queues", title: "Queues", icon: "queues", create: queuesView, createDetail: queuePage },
   { path: "groups", title: "Groups", icon: "groups", create: groupsView },
-  { path: "schedules", title: "Schedules", icon: "schedules", create: schedules },
+  { path: "schedules", title: "Schedules", icon: "schedules", create: schedulesView, createDetail: schedulePage },
   { path: "workers", title: "Workers", icon: "workers", create: workersView },
-  { path: "cluster", title: "Cluster", icon: "cluster", create: cluster },
+  { path: "cluster", title: "Cluster", icon: "cluster", create: clusterView, intervalMs: CLUSTER_INTERVAL_MS },
 ];
 
 const main = elementById("main");
@@ -56,6 +59,7 @@ const search = new SearchBox(elementById("search"));
  * @typedef {object} OpenView
  * @property {string} key Identifies the view. A URL with another key replaces it.
  * @property {View} view
+ * @property {number} intervalMs
  * @property {"idle" | "running" | "repeat"} refreshState `repeat` requests another refresh after the running one.
  * @property {boolean} isForbidden Stops the periodic refresh, which would only repeat the denied requests.
  */
@@ -64,16 +68,16 @@ const search = new SearchBox(elementById("search"));
 let current = null;
 
 function navigate() {
-  // A dialog belongs to the view that opened it, except for the login dialog.
-  for (const dialog of document.querySelectorAll("dialog"))
-    if (!dialog.querySelector("[type=password]")) dialog.close();
+  // A dialog belongs to the view that opened it, except for the login screen.
+  for (const dialog of document.querySelectorAll("dialog")) if (!dialog.matches(".login")) dialog.close();
   const route = currentRoute();
   const page = PAGES.find(({ path }) => path === route.path[0]) ?? PAGES[0];
   const name = (page.createDetail && route.path[1]) ?? "";
   const key = `${page.path}/${name}`;
   if (key !== current?.key) {
     const view = name && page.createDetail ? page.createDetail(name) : page.create();
-    current = { key, view, refreshState: "idle", isForbidden: false };
+    const intervalMs = page.intervalMs ?? VIEW_INTERVAL_MS;
+    current = { key, view, intervalMs, refreshState: "idle", isForbidden: false };
     // A partially loaded view would move under the pointer. The job list has its own loading state.
     current.view.node.hidden = page.path !== "jobs";
     loading.hidden = !current.view.node.hidden;
@@ -132,12 +136,13 @@ async function refresh() {
 
 /** @param {unknown} error */
 function showRefreshError(error) {
-  if (!(error instanceof NoAnswer || error instanceof Refusal)) console.error(error);
+  if (!(isOutage(error) || error instanceof Refusal)) console.error(error);
   const code = error instanceof Refusal ? error.code : undefined;
   const message = error instanceof Error ? error.message : String(error);
   loading.hidden = true;
-  // The login dialog already explains a missing token.
-  staleWarning.hidden = code === "unauthorized";
+  // The login screen already explains a missing token, and the health banner an outage.
+  staleWarning.hidden = code === "unauthorized" || (isOutage(error) && Boolean(latest.isOffline));
+  if (isOutage(error) && !latest.isOffline) health();
   if (code === "forbidden")
     render(
       staleWarning,
@@ -148,14 +153,14 @@ function showRefreshError(error) {
 }
 
 /**
- * @param {number} intervalMs
+ * @param {() => number} intervalMs
  * @param {() => unknown} task
  */
 function repeat(intervalMs, task) {
   setTimeout(async () => {
     if (!document.hidden && !isLocked()) await task();
     repeat(intervalMs, task);
-  }, intervalMs);
+  }, intervalMs());
 }
 
 /** @param {KeyboardEvent} event */
@@ -180,18 +185,29 @@ elementById("skip").onclick = (event) => {
 addEventListener("keydown", handleKey);
 addEventListener("hashchange", navigate);
 addEventListener("refresh", refresh);
-addEventListener("health", renderHealth);
+addEventListener("health", () => {
+  renderHealth();
+  if (latest.isOffline) staleWarning.hidden = true;
+});
+addEventListener("unauthorized", (event) => showLogin(/** @type {CustomEvent} */ (event).detail));
 // Views apply the permissions when they create their controls.
 addEventListener("permissions", () => {
   current = null;
   navigate();
+  health();
 });
 addEventListener("visibilitychange", () => document.hidden || refresh());
 
 installThemeSwitch(elementById("theme"));
 navigate();
 health();
-// If the node requires a token, the login dialog handles the error.
-greet().catch(() => {});
-repeat(HEALTH_INTERVAL_MS, () => latest.isBarred || health());
-repeat(VIEW_INTERVAL_MS, () => current?.isForbidden || refresh());
+refreshSession();
+repeat(() => SESSION_INTERVAL_MS, refreshSession);
+repeat(
+  () => HEALTH_INTERVAL_MS,
+  () => latest.isBarred || health(),
+);
+repeat(
+  () => current?.intervalMs ?? VIEW_INTERVAL_MS,
+  () => current?.isForbidden || refresh(),
+);

@@ -44,9 +44,9 @@ let token = null;
  */
 export function setToken(user) {
   const restricted = user && !user.roles.includes("admin") ? user : null;
-  if (JSON.stringify(restricted) === JSON.stringify(token)) return;
+  const [before, after] = [token, restricted].map((one) => JSON.stringify([one?.user, one?.roles, one?.queues]));
   token = restricted;
-  dispatchEvent(new Event("permissions"));
+  if (before !== after) dispatchEvent(new Event("permissions"));
 }
 
 /**

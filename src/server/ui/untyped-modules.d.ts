@@ -5,7 +5,15 @@ declare module "*/api.js" {
   export class Refusal extends Error {
     code?: string;
   }
-  export function ask<T = unknown>(path: string, method?: string, body?: object): Promise<T>;
+  export const OWN_ZONE: string;
+  export function ask<T = unknown>(
+    path: string,
+    method?: string,
+    body?: object,
+    options?: { timeoutMs?: number; isLocal?: boolean },
+  ): Promise<T>;
+  export function isOutage(error: unknown): boolean;
+  export function parseJson(text: string): unknown;
   export function urlOf(path: string): string;
   export function now(): number;
   export function number(value: unknown): number;
@@ -19,6 +27,8 @@ declare module "*/dom.js" {
     label: string;
     value?: string | number;
     hint?: string;
+    type?: string;
+    choices?: Record<string, string>;
   }
   interface DialogOptions {
     destroys?: boolean;
@@ -35,7 +45,7 @@ declare module "*/dom.js" {
   ): Promise<Record<string, string> | false>;
   export function clock(at: number): string;
   export function coming(at: number): Content;
-  export function command(op: Op): string;
+  export function command(op: Op | { kind: string; args: object }): string;
   export function count(amount: number, singular: string, plural?: string): string;
   export function date(at: number): string;
   export function digits(amount: number): string;
@@ -47,23 +57,6 @@ declare module "*/dom.js" {
   export function shorten(text: string, maxLength?: number): string;
   export function typed(text: string): string | number;
   export function when(at: number | null): Content;
-}
-
-declare module "*/health.js" {
-  export const latest: {
-    level: string;
-    text: string;
-    problems: HealthProblem[];
-    members?: { id: number; reachable?: boolean }[];
-    isBarred?: boolean;
-  };
-  export function health(): Promise<unknown>;
-  export function elsewhere(): Content;
-}
-
-declare module "*/login.js" {
-  export function greet(): Promise<void>;
-  export function isLocked(): boolean;
 }
 
 declare module "*/notice.js" {
@@ -97,11 +90,6 @@ declare module "*/range.js" {
   export function told(query: URLSearchParams): string;
 }
 
-declare module "*/settings.js" {
-  export function change(path: string, method: string, body?: object): () => Promise<unknown>;
-  export function milliseconds(text: string): number | string | null;
-}
-
 declare module "*/submit.js" {
   export function newJob(): HTMLElement;
 }
@@ -115,12 +103,4 @@ declare module "*/usage.js" {
   export function runTime(job: Job, limits?: Limits): Content;
   export function memoryTaken(job: Job, limits?: Limits, liveMb?: number): Content;
   export function liveMemory(): { of(job: Job): number | undefined; refresh(jobs: Job[]): Promise<boolean> };
-}
-
-declare module "*/cluster.js" {
-  export function cluster(): View;
-}
-
-declare module "*/schedules.js" {
-  export function schedules(): View;
 }

@@ -4,12 +4,14 @@ import { number } from "./api.js";
 import { button, meter } from "./controls.js";
 import { count, digits, h, memory, when } from "./dom.js";
 import { icon } from "./icons.js";
-import { sum } from "./job-status.js";
+import { sum } from "./job-state.js";
 import { failureCause } from "./job-text.js";
 import { formatAmount, GPU, requestedAmount } from "./named-resources.js";
-import { href, jobHref } from "./routes.js";
+import { guarded } from "./permissions.js";
+import { href, jobHref, queueHref } from "./routes.js";
 import { runningJobs } from "./running-jobs.js";
 import { change } from "./settings.js";
+import { deviceList } from "./worker-devices.js";
 import { unresponsiveText } from "./worker-status.js";
 
 /** A worker with more slots gets a continuous bar instead of one mark per slot. */
@@ -51,7 +53,7 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
         "p.tags",
         {},
         worker.host && h("span.dim", {}, worker.host),
-        queues.map((queue) => h("a.tag", { href: href("jobs", { queue }), title: `Queue ${queue}` }, queue)),
+        queues.map((queue) => h("a.tag", { href: queueHref(queue), title: `Queue ${queue}` }, queue)),
         labelsOf(worker).map((label) => h("span.tag.resource", { title: `Label ${label}` }, label)),
       ),
       worker.unhealthy && unhealthyText(worker.unhealthy),
@@ -66,6 +68,7 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
         resourceUsage(worker.resources, jobs),
         namedResourceUsage(worker, jobs),
       ),
+      deviceList(worker),
     ),
     shownJobs.length > 0 && runningJobs(shownJobs),
     worker.held + shownJobs.length === 0 && h("p.dim.card-text", {}, "No jobs are running."),
@@ -73,11 +76,7 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
       h(
         "p.card-text",
         {},
-        h(
-          "a",
-          { href: href("jobs", { worker: worker.id, status: "running" }) },
-          `Show all ${digits(worker.held)} jobs`,
-        ),
+        h("a", { href: href("jobs", { worker: worker.id, state: "running" }) }, `Show all ${digits(worker.held)} jobs`),
       ),
     footer && h("footer", {}, footer),
   );
@@ -97,10 +96,13 @@ function workerBadge(worker, isDisabled) {
 
 /** @param {RegisteredWorker} worker */
 function pauseButton({ id, type, paused }) {
-  const path = `/v1/workers/${encodeURIComponent(id)}`;
-  if (paused) return button("Resume", change(`${path}/resume`, "POST", {}), { icon: "play", kind: "primary" });
   // Disabling the built-in workers survives a leader change, but pausing would affect only the current leader's.
-  return type !== "pool" && button("Pause", change(`${path}/pause`, "POST", {}), { icon: "pause" });
+  if (type === "pool" && !paused) return null;
+  const path = `/v1/workers/${encodeURIComponent(id)}`;
+  const control = paused
+    ? button("Resume", change(`${path}/resume`, "POST", {}), { icon: "play", kind: "primary" })
+    : button("Pause", change(`${path}/pause`, "POST", {}), { icon: "pause" });
+  return guarded(control, "administerAll");
 }
 
 /** @param {NonNullable<RegisteredWorker["unhealthy"]>} unhealthy */
@@ -122,7 +124,7 @@ function labelsOf({ named_resources: supplies = {} }) {
 }
 
 /**
- * Compares the requested amounts with the worker's supply. Only the worker knows which device runs which job.
+ * Compares the requested amounts with the worker's supply.
  * @param {RegisteredWorker} worker
  * @param {Job[]} jobs
  */

@@ -3,7 +3,7 @@
 import { ask, now, number } from "./api.js";
 import { duration } from "./dom.js";
 import { latest } from "./health.js";
-import { isRunning } from "./job-status.js";
+import { isRunning } from "./job-state.js";
 
 /** How late a heartbeat may be. */
 const GRACE_MS = 5000;

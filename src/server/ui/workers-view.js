@@ -6,8 +6,9 @@ import { button, card, pageHeader } from "./controls.js";
 import { confirm, count, digits, form, h, typed } from "./dom.js";
 import { latest } from "./health.js";
 import { fetchJobs, idsOf, scanJobs } from "./job-queries.js";
-import { sum } from "./job-status.js";
+import { sum } from "./job-state.js";
 import { limitsCard } from "./limits-card.js";
+import { guarded } from "./permissions.js";
 import { render } from "./render.js";
 import { RUNNING_FIELDS } from "./running-jobs.js";
 import { change } from "./settings.js";
@@ -101,7 +102,7 @@ export function workersView() {
 
 /** @param {RegisteredWorker} worker */
 function hasProblem(worker) {
-  return Boolean(worker.unhealthy || unresponsiveText(worker));
+  return Boolean(worker.unhealthy || unresponsiveText(worker) || worker.gpus?.some((gpu) => gpu.suspected_failures));
 }
 
 /** Returns a function that looks up a worker's jobs. Commands are read only for the jobs that are listed. */
@@ -155,10 +156,12 @@ function poolControls(pool, { leader, members }) {
     h(
       "div.actions",
       {},
-      button("Configure", configure, { icon: "edit" }),
-      pool.active
-        ? button("Disable", disable, { kind: "danger" })
-        : button("Enable", () => save({ active: true }), { kind: "primary" }),
+      [
+        button("Configure", configure, { icon: "edit" }),
+        pool.active
+          ? button("Disable", disable, { kind: "danger" })
+          : button("Enable", () => save({ active: true }), { kind: "primary" }),
+      ].map((control) => guarded(control, "administerAll")),
     ),
   ];
 }
@@ -170,7 +173,8 @@ function addWorkerCard({ members }) {
   const memberAddresses = members.map((member) => member.api).filter(isRemote);
   const isTls = location.protocol === "https:";
   const pageAddress = location.port ? location.host : `${location.host}:${isTls ? 443 : 80}`;
-  const addresses = isRemote(pageAddress) ? [pageAddress] : memberAddresses;
+  // Workers cannot connect through a proxy that adds a path prefix.
+  const addresses = isRemote(pageAddress) && location.pathname === "/" ? [pageAddress] : memberAddresses;
   const server = addresses.map((address) => (isTls ? `https://${address}` : address)).join(",") || "HOST:PORT";
   return card(
     "Add a worker",

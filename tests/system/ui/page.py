@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import pathlib
 import time
 from collections.abc import Callable
 
@@ -46,6 +48,14 @@ const option = [...(select?.options ?? [])].find(({ text }) => text === argument
 if (!option) return false;
 select.value = option.value;
 return select.dispatchEvent(new Event("change"));
+"""
+
+AXE_VIOLATIONS = """
+const rules = { "target-size": { enabled: true }, "label-content-name-mismatch": { enabled: true } };
+return axe.run({ rules, resultTypes: ["violations"], preload: false }).then(({ violations }) => violations
+  .filter(({ id, impact }) => ["serious", "critical"].includes(impact)
+    || ["page-has-heading-one", "empty-table-header"].includes(id))
+  .flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`)));
 """
 
 REFRESH_INTERVAL_S = 0.7
@@ -103,6 +113,13 @@ class Page:
     def see_jobs(self, *jobs: int) -> None:
         self.see_all("td.id", [str(job) for job in jobs])
 
+    def audit(self) -> None:
+        """Checks the page's accessibility with axe-core."""
+        if not self.browser.run("return 'axe' in window"):
+            self.browser.run(pathlib.Path(os.environ["RAFTQ_AXE"]).read_text())
+        # The audit spans several frames, so a refresh in between can produce a transient violation.
+        self.expect(lambda: self.browser.run(AXE_VIOLATIONS), [])
+
     def click(self, selector: str, text: str | None = None) -> None:
         """Clicks as a user would. The driver rejects the click if another element covers the target."""
 
@@ -114,6 +131,10 @@ class Page:
 
         self.expect(attempt)
         self.browser.settle()
+
+    def log_in(self, token: str) -> None:
+        self.fill(".login input", f"{token}\n")
+        self.see_none(".login")
 
     def confirm(self, label: str) -> None:
         self.click("dialog button", label)

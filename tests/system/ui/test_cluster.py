@@ -7,36 +7,75 @@ from polling import until
 from terminal import screen, terminal
 
 STEP_MS = 10_000
+ANIMATIONS = "return document.getAnimations().length"
 
 
-def test_change_policy_shows_new_value(page: Page, node: Node) -> None:
+def member(node_id: int, state: str) -> str:
+    return f".member.{state}[data-key='{node_id}']"
+
+
+def test_change_settings_shows_new_values(page: Page, node: Node) -> None:
     page.open("cluster")
-    page.see("table[aria-label=Policy]", "Delete archived jobs")
-    position = page.browser.texts("table[aria-label=Policy] td:first-child").index("Delete archived jobs after") + 1
-    rule = f"table[aria-label=Policy] tbody tr:nth-child({position})"
-    page.click(f"{rule} button")
-    page.fill("dialog input", "30 d\n")
-    page.see(rule, "30 d")
+    page.click(".policy [data-key=delete_after_ms] button")
+    page.fill("dialog input", "30 days\n")
+    page.see(".policy li", "Delete archived jobs after", "30 d")
     assert node.get("policy")["delete_after_ms"] == 30 * 86_400_000
+    page.click("button", "Stop accepting jobs")
+    page.fill_dialog("Reason", "<b>new disks</b>\n")
+    page.see("[aria-label=Submissions]", "rejected", "<b>new disks</b>")
+    page.click("[aria-label=Submissions] button", "Accept jobs")
+    page.see("[aria-label=Submissions]", "The cluster accepts new jobs.")
 
 
 @pytest.mark.parametrize("cluster_size", [3])
-def test_kill_nodes_keeps_page_working_and_then_names_other_members(page: Page, cluster: Cluster) -> None:
-    leader = cluster.leader()
-    own, other = (node_id for node_id in cluster.nodes if node_id != leader)
-    page.url = cluster.nodes[own].url
-    page.open("jobs")
-    page.see(".health-pill")
-    cluster.kill(leader)
-    page.see(row(cluster.nodes[own].submit_delayed()))
-    # Jobs still run, so the banner is amber and not red.
-    page.see(".banner.warning", f"Node {leader}")
-    page.open("workers")
-    page.see(".worker", f"Node {leader} is unreachable")
+def test_watch_failover_from_follower_shows_roles_terms_and_lag(page: Page, cluster: Cluster) -> None:
+    old = cluster.leader()
+    own, other = (node_id for node_id in cluster.nodes if node_id != old)
+    node = cluster.nodes[own]
+    page.url = node.url
+    page.requests_refreshes = False
     page.open("cluster")
-    assert "Make leader" not in page.see("tr:has(.badge.failed)", f"Node {leader}")
+    page.see(member(old, "leader"))
+    page.see(member(other, "follower"), "in sync")
+    page.see(".cluster-summary", "3 of 3", "tolerates 1 failure")
+    assert page.browser.run(ANIMATIONS) > 0
+    page.browser.devtools("Emulation.setEmulatedMedia", features=[{"name": "prefers-reduced-motion", "value": "reduce"}])
+
+    cluster.kill(old)
+    job = node.submit_delayed()
+    new, term = cluster.leader(), node.get("cluster")["term"]
+    page.see(member(new, "leader"), f"Term {term}")
+    assert page.browser.run(ANIMATIONS) == 0
+    assert "Make leader" not in page.see(member(old, "unreachable"), "Lag ~", "entr")
+    page.see(".events li", f"Node {new} became the leader", f"Term {term}", f"took over from node {old}")
+    page.see(f".lane[aria-label^='Node {old}: leader'][aria-label$='then unreachable']")
+    # Jobs still run, so the banner is amber and not red.
+    page.see(".banner.warning", f"Node {old}")
+    page.audit()
+    page.open("jobs")
+    page.see(row(job))
+    page.open("workers")
+    page.see(".worker", f"Node {old} is unreachable")
+
+    page.open("cluster")
+    cluster.start()
+    page.see(".events li", f"Node {old} is back")
+    page.see(member(old, "follower"), "in sync")
+    page.click(f"{member(old, 'follower')} button", "Make leader")
+    page.confirm("Make leader")
+    page.see(member(old, "leader"))
+
+    cluster.kill(other)
+    cluster.kill(old)
+    page.see(".vacancy", "No leader", "An election needs 2 of 3 votes.")
+    page.see(".banner.critical", "The cluster has no leader")
     cluster.kill(own)
-    page.see(".banner.critical .elsewhere", cluster.nodes[other].address)
+    page.see(member(own, "unreachable"), "Reconnecting")
+    page.see(".banner.critical", f"Cannot reach node {own}")
+    page.see(f".banner a[href='{cluster.nodes[other].url}/#/cluster']", f"Open node {other}")
+    page.see_none(".stale")
+    page.browser.emulate(360, 800, "dark")
+    page.audit()
 
 
 @pytest.mark.parametrize("cluster_size", [3])

@@ -1,7 +1,5 @@
 """Accessibility, vocabulary and layout of all views, in both themes and on a phone."""
 
-import os
-import pathlib
 import re
 import time
 
@@ -15,22 +13,16 @@ VIEWS = {
     "jobs": ".tabs .count:not(.zero)",
     "jobs/1": ".graph",
     "queues": ".queues",
+    "queues/default": ".names",
     "groups": ".group",
-    "schedules": ".dot",
+    "schedules": ".run",
+    "schedules/report": ".run-list",
     "workers": ".running-jobs",
-    "cluster": "main table",
+    "cluster": ".policy",
 }
 
-AXE_VIOLATIONS = """
-const rules = { "target-size": { enabled: true }, "label-content-name-mismatch": { enabled: true } };
-return axe.run({ rules, resultTypes: ["violations"], preload: false }).then(({ violations }) => violations
-  .filter(({ id, impact }) => ["serious", "critical"].includes(impact)
-    || ["page-has-heading-one", "empty-table-header"].includes(id))
-  .flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`)));
-"""
-
 CUT_OFF = """
-const containers = [...document.querySelectorAll("html, main, .list, .panel, .wide")];
+const containers = [...document.querySelectorAll("html, main, .list, .panel")];
 const buttons = [...document.querySelectorAll("main button, #views a")];
 return [
   ...containers.filter((element) => element.scrollWidth > element.clientWidth),
@@ -53,14 +45,15 @@ def jobs_in_every_status(node: Node) -> None:
     node.request("PUT", "queues/mail", {"paused": True})
     node.submit(sleep=0, queue="mail", tenant="acme", resources={"gpu": 1}, limits=["smtp:5/s"])
     node.request("PUT", "limits/smtp", {"delay_ms": HOUR_MS})
-    node.request("PUT", "workers/lab", {"slots": 1, "ttl_ms": HOUR_MS, "named_resources": {"gpu": [1, 1], "avx512": True}})
+    resources = {"named_resources": {"gpu": [1, 1], "avx512": True}, "gpu_ids": ["0", "1"]}
+    node.request("PUT", "workers/lab", {"slots": 1, "ttl_ms": HOUR_MS, **resources})
+    node.request("POST", "workers/lab/pause", {"gpus": ["1"]})
 
 
 @pytest.mark.parametrize(("width", "theme"), [(1400, "light"), (360, "dark")])
 def test_audit_every_view_finds_no_violation(page: Page, width: int, theme: str) -> None:
     page.browser.emulate(width, 800, theme)
     page.open("cluster")
-    page.browser.run(pathlib.Path(os.environ["RAFTQ_AXE"]).read_text())
     sample = {name: [3] for name in ("submitted", "succeeded", "failed", "waiting", "oldest_ms", "last_job")}
     page.stub("range=hour", {"since": None, "step_ms": 10_000, "at": [time.time() * 1000], **sample})
     page.see(".banner")
@@ -69,13 +62,12 @@ def test_audit_every_view_finds_no_violation(page: Page, width: int, theme: str)
         page.see(loaded)
         assert page.browser.run(CUT_OFF) == [], route
         assert OLD_VOCABULARY.findall(page.see("body").replace("pool-1", "")) == [], route
-        # The audit spans several frames, so a refresh in between can produce a transient violation.
-        page.expect(lambda: page.browser.run(AXE_VIOLATIONS), [])
+        page.audit()
 
     page.open("jobs/1")
     page.click(".panel button", "Cancel")
     page.see("dialog .affected")
-    page.expect(lambda: page.browser.run(AXE_VIOLATIONS), [])
+    page.audit()
 
 
 def test_open_overview_on_phone_shows_failure_on_first_screen(page: Page) -> None:
@@ -89,7 +81,7 @@ def test_open_overview_on_phone_shows_failure_on_first_screen(page: Page) -> Non
 
 def test_switch_views_keeps_navigation_and_left_edge(page: Page) -> None:
     edges = """
-      const content = [...document.querySelectorAll("main :is(.card, .wide)")].find((element) => element.checkVisibility());
+      const content = [...document.querySelectorAll("main .card")].find((element) => element.checkVisibility());
       return [content, ...document.querySelectorAll("#views a")].map((element) => element.getBoundingClientRect().left);
     """
     positions = set()

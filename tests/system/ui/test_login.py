@@ -66,6 +66,7 @@ def test_log_in_with_keyboard_continues_and_log_out_clears_page(page: Page, clus
     page.see(f"{TOKEN_FIELD}:focus")
     page.fill(TOKEN_FIELD, f"{token[:-9]}\n")
     page.see("dialog [role=alert]", "token")
+    page.audit()
     page.fill(TOKEN_FIELD, f"{token}\n")
     page.see(".panel h2", "nightly")
     assert page.browser.run("return document.cookie") == ""
@@ -81,21 +82,30 @@ def test_log_in_as_submitter_leads_to_own_jobs(page: Page, cluster: Cluster) -> 
     page.open("queues")
     page.see(f"{TOKEN_FIELD}:focus")
     page.browser.press(ESCAPE)
-    page.see("#login button", "Log in")
-    page.wait_for_refresh("/v1/queues")
-    assert page.browser.texts("dialog") == [], "the dialog must stay closed after further rejected requests"
-
-    page.click("#login button", "Log in")
+    page.see(".login h1", "Log in to raftq")
     page.fill(TOKEN_FIELD, f"{token}\n")
     page.see("#user", "submit")
     page.click("#views a", "Overview")
     page.click(".stale a", "See your jobs")
-    page.see("#health", "Your token does not show the state of the cluster")
+    page.see_none(".banner, .health-pill")
     page.click(".page-header button", "New job")
     page.fill_dialog("Command", "echo mine\n")
     page.see("pre[aria-label=Output]", "mine")
     page.see(".tabs .succeeded .count", "1")
     page.see_none(".stale")
+
+
+def test_revoke_token_during_edit_keeps_form_through_login(page: Page, cluster: Cluster) -> None:
+    token = require_token(cluster, "operate")
+    page.open("schedules")
+    page.log_in(token)
+    page.click("button", "New schedule")
+    page.fill_dialog("Name", "half-typed")
+    own = page.browser.run("return fetch('v1/auth').then((response) => response.json())")["you"]["token"]
+    cluster.administer("token", "revoke", own)
+    page.see(".login", "revoked")
+    page.log_in(cluster.create_token("operate", "operate"))
+    assert page.browser.run("return document.querySelector('dialog input').value") == "half-typed"
 
 
 def test_visit_other_site_while_logged_in_cannot_use_session(

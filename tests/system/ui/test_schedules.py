@@ -9,16 +9,34 @@ def test_create_schedule_keeps_dialog_on_error_and_runs(page: Page, node: Node) 
     page.click("button", "New schedule")
     for label, text in (("Name", "often"), ("When", "every now and then"), ("Command", "echo often\n")):
         page.fill_dialog(label, text)
-    page.see("dialog [role=alert]", "is not understood")
+    page.see("dialog [role=alert]", "invalid timing 'every now and then'")
     page.fill_dialog("When", "every 900000 min")
     page.fill_dialog("Working directory", "/")
     page.confirm("Create schedule")
     page.expect(lambda: node.get("schedules/often")["every_ms"], 900_000 * 60_000)
 
     page.click("button", "Run now")
-    job = int(page.see("#notice", "started").split()[1])
+    job = int(page.see("#notice", "submitted").split()[1])
     assert node.field("ops", job)[0][0]["args"]["cwd"] == "/"
-    page.see(f".dot.succeeded[aria-label='job {job}: succeeded']")
+    page.see(f".run.succeeded[aria-label='Job {job}: succeeded']")
+
+
+def test_show_failing_schedule_names_error_and_pauses(page: Page, node: Node) -> None:
+    node.request("PUT", "schedules/report", {"cron": "0 0 29 2 *", "spec": {"shell": "echo 'no such table' >&2; exit 3"}})
+    node.wait_for("buried", node.request("POST", "schedules/report/run", {})["id"])
+    page.open("schedules")
+    page.see(".schedules li", "0 0 29 2 * UTC", "1 failed", "exit code 3 · no such table")
+    page.click(".schedules button", "Pause")
+    page.see(".schedules .badge", "paused")
+    page.click(".schedules h2 a", "report")
+    page.see(".run-list li", "failed", "no such table")
+    page.click(".page-header button", "Edit")
+    page.fill_dialog("When", "every Tuesday at 8:30\n")
+    page.see("[aria-label='Next runs']", "Every Tuesday at 08:30 UTC", "paused")
+    assert node.get("schedules/report")["cron"] == "30 8 * * 2"
+    page.click(".page-header button", "Delete")
+    page.confirm("Delete")
+    page.see(".empty", "No schedules yet")
 
 
 def test_edit_schedule_preserves_other_fields(page: Page, node: Node) -> None:
@@ -33,7 +51,7 @@ def test_edit_schedule_preserves_other_fields(page: Page, node: Node) -> None:
     page.open("schedules/kept")
     for label, target, field in (("Queue", expected["spec"], "queue"), ("Command", expected["spec"]["ops"][0], "shell")):
         target[field] = "changed"
-        page.click("section button", "Change")
+        page.click(".page-header button", "Edit")
         page.see("dialog")
         assert page.browser.run("return document.querySelector('dialog input').value") == "every 930 s"
         page.fill_dialog(label, "changed")
@@ -45,7 +63,9 @@ def test_edit_schedule_preserves_other_fields(page: Page, node: Node) -> None:
 def test_show_schedule_removed_by_another_user_says_so(page: Page, node: Node) -> None:
     node.request("PUT", "schedules/brief", {"every_ms": 30_000, "spec": {"sleep": 0}})
     page.open("schedules/brief")
-    assert ", then " not in page.see("section p", "every 30 s"), "the same minute would be listed several times"
+    page.see("[aria-label='Next runs']", "Every 30 s")
+    times = page.browser.texts("[aria-label='Next runs'] .summary")
+    assert len(set(times)) == len(times) > 1
     node.request("DELETE", "schedules/brief")
-    page.see("main", "There is no schedule brief.", "No schedules yet")
+    page.see(".empty", "This schedule does not exist")
     page.see_none(".stale")

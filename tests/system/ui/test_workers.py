@@ -52,6 +52,28 @@ def test_show_worker_with_named_resources_has_reservations(page: Page, cluster: 
     page.see(".worker[aria-label=lab]", "avx512", "GPUs 1.5 of 2 reserved", "io 3 of 4 reserved", "0.5 GPU")
 
 
+def test_pause_gpu_sends_job_to_other_device(page: Page, cluster: Cluster, node: Node) -> None:
+    cluster.start_worker("lab", "--queue", "train", "--slots", "2", "--gpus", "0,1")
+    page.open("workers")
+    page.click("button[aria-label='Pause GPU 0']")
+    page.see(".devices li", "GPU 0", "paused")
+    first, second = node.submit_all([{"sleep": 3600, "queue": "train", "resources": {"gpu": 1}}] * 2)
+    page.see(".devices li", "GPU 1", "busy", f"job {first}")
+    assert node.field("state", second) == ["waiting"]
+    page.click("button[aria-label='Resume GPU 0']")
+    page.see(".devices li", "GPU 0", "busy", f"job {second}")
+
+
+def test_show_gpu_whose_job_succeeds_elsewhere_is_suspected(page: Page, cluster: Cluster, node: Node) -> None:
+    cluster.start_worker("lab", "--queue", "train", "--gpus", "0,1")
+    retry = {"retries": 1, "backoff": {"base_ms": 1, "cap_ms": 1}}
+    job = node.submit(shell='test "$CUDA_VISIBLE_DEVICES" = 1', queue="train", resources={"gpu": 1}, **retry)
+    node.wait_for("success", job)
+    page.open("workers")
+    page.see(".devices li", "GPU 0", "suspected", "1 job failed here, then succeeded elsewhere")
+    page.see(".devices li", "GPU 1", "idle")
+
+
 def test_pause_worker_holds_back_jobs_until_resumed(page: Page, cluster: Cluster, node: Node) -> None:
     cluster.start_worker("studio", "--queue", "films")
     page.open("workers")

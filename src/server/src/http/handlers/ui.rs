@@ -10,9 +10,11 @@ use axum::{
 
 use crate::http::error::ApiError;
 
-/// The page may load files from this node and send requests to it, and nothing else. It has no inline code.
-const CSP_VALUE: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
-                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+/// The page may load files from this node and send requests to it, and nothing else. The hash allows the only inline
+/// script, which adds a missing slash after a proxy's path prefix.
+const CSP_VALUE: &str = "default-src 'none'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                         script-src 'self' 'sha256-oTUxJ631VoPjmbro6EgQ7OK1u0TpORLV+CeCcX/xVz0='; \
+                         base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 struct StaticAsset {
     name: &'static str,
