@@ -322,3 +322,46 @@ tests:
         exp_samples:
           - { labels: '{alertname="RaftqClosed"}', value: 1 }
           - { labels: '{alertname="RaftqVersionsDiffer"}', value: 1 }
+
+  # The leader's error changes after five minutes. Node b is cut off and keeps reporting the old state.
+  - name: a failing queue is reported at once with its error, until it recovers
+    interval: 1m
+    input_series:
+      - { series: 'raftq_has_leader{instance="a"}', values: "1x30" }
+      - { series: 'raftq_has_leader{instance="b"}', values: "0x30" }
+      - { series: 'raftq_queue_failing{instance="a",queue="mail",error="503 Service Unavailable"}', values: "_x2 1x4 stale" }
+      - { series: 'raftq_queue_failing{instance="a",queue="mail",error="timeout"}', values: "_x7 1x4 stale" }
+      - { series: 'raftq_queue_failing{instance="b",queue="etl",error="timeout"}', values: "1x30" }
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: RaftqAttemptsFail
+        exp_alerts:
+          - exp_labels: { severity: ticket, queue: mail }
+            exp_annotations:
+              summary: "Most attempts in queue mail fail: 503 Service Unavailable"
+              help: "operations/monitoring.md#failing-queues"
+    promql_expr_test:
+      - expr: count by (queue) (count_over_time(ALERTS{alertname="RaftqAttemptsFail"}[15m]))
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{queue="mail"}', value: 1 }
+      - expr: count(ALERTS{alertname="RaftqAttemptsFail"})
+        eval_time: 12m
+        exp_samples: []
+
+  - name: a suspected GPU, and an overload only if it lasts
+    interval: 1m
+    input_series:
+      - { series: 'raftq_has_leader{instance="a"}', values: "1x30" }
+      - { series: 'raftq_gpu_suspected{instance="a",worker="gpu-1",gpu="3"}', values: "1x30" }
+      - { series: 'raftq_overload_rejections_total{instance="a"}', values: "0 0 50x13 100+50x15" }
+    promql_expr_test:
+      - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[15m]))
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="RaftqGpuSuspected"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="RaftqGpuSuspected"}', value: 1 }
+          - { labels: '{alertname="RaftqOverloaded"}', value: 1 }

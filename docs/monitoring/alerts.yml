@@ -207,6 +207,34 @@ groups:
           summary: A worker failed to start jobs that ran on other workers. `raftq status` shows the worker and the cause.
           help: "guides/failed-jobs.md#missing-programs-and-directories"
 
+      - alert: RaftqAttemptsFail
+        # The nodes apply the rule of `raftq status`. The error is not a label of the alert, because it can change.
+        expr: max by (queue) (raftq_queue_failing and on (instance) raftq_has_leader == 1) == 1
+        labels: { severity: ticket }
+        annotations:
+          summary: >-
+            Most attempts in queue {{ $labels.queue }} fail:
+            {{ with printf "raftq_queue_failing{queue=%q}" $labels.queue | query }}{{ . | first | label "error" }}{{ end }}
+          help: "operations/monitoring.md#failing-queues"
+
+      - alert: RaftqGpuSuspected
+        expr: max by (worker, gpu) (raftq_gpu_suspected and on (instance) raftq_has_leader == 1) == 1
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: >-
+            Jobs fail on GPU {{ $labels.gpu }} of worker {{ $labels.worker }} and then succeed elsewhere. Take it out of service with
+            `raftq pause --worker {{ $labels.worker }} --gpus {{ $labels.gpu }}`.
+          help: "operations/monitoring.md#what-to-watch"
+
+      - alert: RaftqOverloaded
+        expr: sum(rate(raftq_overload_rejections_total[3m])) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: The leader is overloaded and rejects some submissions.
+          help: "operations/monitoring.md#what-to-watch"
+
       - alert: RaftqJobsFail
         # One for nine that succeed.
         expr: >-

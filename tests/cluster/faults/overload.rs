@@ -69,7 +69,10 @@ fn running_job_outlasts_overload_and_failover() {
             scope.spawn(move || outcomes.submit_until_over(&client));
         }
         outcomes.wait_for_overload();
-        world.touch(&held);
+        eventually("the health check reports the overload", SETTLE, || {
+            world.touch(&held);
+            world.get("/v1/health").text.contains(r#""code":"overloaded""#).then_some(())
+        });
         cluster.kill_leader();
         outcomes.wait_for_overload();
         world.succeed(&held, json!(null));

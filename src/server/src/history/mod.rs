@@ -3,7 +3,10 @@
 //! A task samples the replicated counters every few seconds. The history is not replicated, but a file (`persist`)
 //! preserves it across restarts. The node records nothing while it can't confirm that it is up to date, because the
 //! missed activity would later appear as a spike. These gaps are filled from other nodes when the history is requested.
+//!
+//! [`activity`] is a separate, more detailed record of the attempts in each queue.
 
+pub mod activity;
 mod backfill;
 mod persist;
 

@@ -12,7 +12,7 @@ use std::{
 use raftq_types::ids::JobId;
 use serde::{Deserialize, Serialize};
 
-use super::HistoryPoint;
+use super::{HistoryPoint, activity};
 
 const FILE: &str = "history.json";
 
@@ -60,15 +60,16 @@ impl HistoryFile {
 
 /// Deletes the history of a previous cluster from a node that does not belong to a cluster yet.
 pub fn delete_history(data: &Path) {
-    let path = data.join(FILE);
-    if let Err(error) = fs::remove_file(&path)
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        tracing::warn!(path = %path.display(), %error, "cannot remove the chart history of the previous cluster");
+    for path in [FILE, activity::FILE].map(|name| data.join(name)) {
+        if let Err(error) = fs::remove_file(&path)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(path = %path.display(), %error, "cannot remove the chart history of the previous cluster");
+        }
     }
 }
 
-fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let incoming = path.with_extension("new");
     fs::write(&incoming, bytes)?;
     fs::rename(&incoming, path)

@@ -9,8 +9,12 @@ use crate::waiters::ApplyHook;
 impl HttpState {
     pub fn handle_apply_hook(&self, news: ApplyHook<'_>) {
         match news {
-            ApplyHook::Applied(batch) => self.handle_applied_batch(batch),
+            ApplyHook::Applied(batch) => {
+                self.activity.add_batch(batch);
+                self.handle_applied_batch(batch);
+            }
             ApplyHook::Missed => {
+                self.activity.add_gap();
                 self.refresh_authenticator();
                 self.node.outputs().local_store().request_sweep();
             }

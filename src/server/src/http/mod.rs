@@ -64,12 +64,15 @@ pub async fn run(listener: impl Into<Listener>, mut deps: HttpConfig, shutdown: 
         let http = Arc::clone(&http);
         move |hook: ApplyHook<'_>| http.handle_apply_hook(hook)
     };
-    let batches = http.waiters.start(&node);
+    let batches = http.waiters.start(&node, |batch| http.activity.add_batch(batch));
+    http.activity.end_replay();
     let waiters = waiters::run(node.clone(), Arc::clone(&http.waiters), batches, on_apply, waiters_stop.clone());
     let waiters = tokio::spawn(node.supervise("the task that wakes waiting requests", waiters));
     let history =
         history::run(node.clone(), Arc::clone(&http.waiters), Arc::clone(&http.history), waiters_stop.clone());
     let history = tokio::spawn(node.supervise("the record of the last day", history));
+    let activity = Arc::clone(&http.activity).run(node.clone(), waiters_stop.clone());
+    let activity = tokio::spawn(node.supervise("the task that counts attempts", activity));
     let ending = tokio::spawn(complete_long_polls(Arc::clone(&http), shutdown.clone()));
     let middleware = middleware::Middleware { router: TowerToHyperService::new(router::router(&http)), http };
     let local = administrators.map(|socket| {
@@ -78,7 +81,7 @@ pub async fn run(listener: impl Into<Listener>, mut deps: HttpConfig, shutdown: 
     });
     listener::serve(listener, port, middleware, shutdown).await;
     waiters_stop.cancel();
-    for task in [waiters, history, ending].into_iter().chain(local) {
+    for task in [waiters, history, activity, ending].into_iter().chain(local) {
         if let Err(error) = task.await {
             tracing::error!(%error, "a task of the HTTP server failed");
         }

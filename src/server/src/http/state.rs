@@ -35,7 +35,11 @@ use super::{
     peers::forward::Forwarder,
     request::headers::{IndexToken, RequestOptions},
 };
-use crate::{history::History, waiters::Waiters};
+use crate::{
+    history::{History, activity::ActivityRecorder},
+    metrics::OverloadCounter,
+    waiters::Waiters,
+};
 
 /// The dependencies of the HTTP layer.
 pub struct HttpConfig {
@@ -59,6 +63,8 @@ pub struct HttpState {
     pub output_watchers: OutputWatchers,
     pub metrics: HttpMetrics,
     pub history: Arc<History>,
+    pub activity: Arc<ActivityRecorder>,
+    pub overload: OverloadCounter,
     pub forwarder: Forwarder,
     pub authenticator: Authenticator,
     pub founding: BootstrapGate,
@@ -83,6 +89,8 @@ impl HttpState {
         let history = History::open(deps.node.data_dir(), deps.node.clock().wall_ms());
         Self {
             forwarder: Forwarder::new(deps.node.id(), Arc::clone(&deps.tls.api)),
+            activity: Arc::new(ActivityRecorder::open(deps.node.data_dir())),
+            overload: OverloadCounter::default(),
             tls: deps.tls,
             local_users: None,
             authenticator: Authenticator::new(deps.node.clock().clone()),
@@ -287,6 +295,12 @@ impl HttpState {
     pub fn backlog_error(&self) -> ApiError {
         let has_quorum = self.node.leader_term().is_some() && !self.node.has_lost_quorum();
         if has_quorum { ApiError::busy() } else { self.no_leader_error() }
+    }
+
+    /// Like [`Self::backlog_error`], for a write that was rejected without waiting.
+    pub fn overload_error(&self) -> ApiError {
+        self.overload.record_rejection();
+        self.backlog_error()
     }
 
     /// The failure for a missing leader, with the reason if this node knows it.

@@ -1,8 +1,12 @@
 //! The node and queue metrics served at `/metrics`. Request metrics are counted where the requests are served.
 
+mod attempts;
+mod overload;
 mod prometheus;
 mod queues;
 mod settings;
+
+use std::collections::BTreeMap;
 
 use raftq_common::{
     os::stderr,
@@ -17,9 +21,15 @@ use raftq_types::{
     schedule::{NextSlot, Schedule},
 };
 
-use super::views::{cluster::is_insecure, queues::schedules::is_in_scope, read_scope::ReadScope};
-use crate::waiters::{EventLog, Waiters};
+use super::views::{
+    cluster::is_insecure, health::failing::FailingQueue, queues::schedules::is_in_scope, read_scope::ReadScope,
+};
+use crate::{
+    history::activity::{SeriesCounters, SeriesKey},
+    waiters::{EventLog, Waiters},
+};
 
+pub use overload::OverloadCounter;
 pub use prometheus::PrometheusWriter;
 
 /// The parts of a node that metrics are collected from.
@@ -29,6 +39,8 @@ pub struct MetricSources<'a> {
     pub tls: &'a TlsPorts,
     /// Whether clients need a token.
     pub auth: AuthMode,
+    pub attempts: &'a BTreeMap<SeriesKey, SeriesCounters>,
+    pub failing: &'a [FailingQueue],
 }
 
 /// Writes the metrics. `view` is `None` if the state can't be read right now.
@@ -38,7 +50,7 @@ pub fn write(
     scope: Option<&ReadScope>,
     text: &mut PrometheusWriter,
 ) {
-    let MetricSources { node, waiters, tls, auth } = *watched;
+    let MetricSources { node, waiters, tls, auth, attempts, failing } = *watched;
     write_replication(node, auth, text);
     if let Some(view) = view {
         write_jobs(view, text);
@@ -46,7 +58,11 @@ pub fn write(
         view.query(|reading| settings::SettingsSample::collect(reading.state(), now, scope)).write(text);
         write_queues_and_workers(view, now, scope, text);
         write_schedules(view, scope, text);
+        queues::write_states(view.query(|reading| reading.state().state_counts()), scope, text);
+        view.query(|reading| attempts::write_suspected_gpus(reading.state(), scope, text));
     }
+    attempts::write_attempts(attempts, scope, text);
+    attempts::write_failing_queues(failing, text);
     write_failure_counters(&waiters.events, text);
     if let Some(at) = node.last_backup() {
         let help = "time of the last complete backup confirmed to this node, in seconds since 1970";

@@ -1,17 +1,22 @@
 //! Metrics for individual queues and for workers.
 
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+
 use raftq_api::LOSES_OUTPUT;
 use raftq_core::State;
-use raftq_types::job::Status;
+use raftq_types::job::{JobState, StateCounts, Status};
 
 use super::prometheus::PrometheusWriter;
-use crate::{history::oldest_wait_start_in, views::queues::workers::unhealthy_reason};
+use crate::{
+    history::oldest_wait_start_in,
+    views::{queues::workers::unhealthy_reason, read_scope::ReadScope},
+};
 
 /// Only the largest queues get separate samples, because collectors retain each series for weeks and queue names are
 /// arbitrary.
 const QUEUES_MAX: usize = 100;
 /// The label for the sum of the remaining queues. A queue with this name is included in the sum.
-const OTHER: &str = "other";
+pub const OTHER: &str = "other";
 /// How many jobs per queue are examined to find the longest-waiting job, which is almost always the first.
 const JOBS_SCANNED_MAX: usize = 10;
 /// How many of the remaining queues are examined to find their longest-waiting job.
@@ -32,7 +37,7 @@ pub struct QueueSample {
 pub fn sample_queues(state: &State, now_ms: u64) -> Vec<QueueSample> {
     let (mut named, mut others): (Vec<_>, Vec<_>) = state.queues().partition(|(name, _)| &***name != OTHER);
     if named.len() > QUEUES_MAX {
-        named.select_nth_unstable_by_key(QUEUES_MAX, |(_, counts)| std::cmp::Reverse(counts.iter().sum::<usize>()));
+        named.select_nth_unstable_by_key(QUEUES_MAX, |(_, counts)| Reverse(counts.iter().sum::<usize>()));
         others.extend(named.drain(QUEUES_MAX..));
     }
     let waited =
@@ -64,6 +69,27 @@ pub fn write_queues(samples: &[QueueSample], text: &mut PrometheusWriter) {
     for queue in samples {
         let label = PrometheusWriter::label("queue", &queue.name);
         text.sample("raftq_queue_oldest_waiting_seconds", &label, queue.oldest_ms as f64 / 1e3);
+    }
+}
+
+/// Writes the jobs by state for the queues with the most unfinished jobs, and for the rest.
+pub fn write_states(counts: BTreeMap<Arc<str>, StateCounts>, scope: Option<&ReadScope>, text: &mut PrometheusWriter) {
+    let visible = counts.into_iter().filter(|(queue, _)| scope.is_none_or(|scope| scope.includes_queue(queue)));
+    let mut queues: Vec<_> = visible.collect();
+    queues.sort_by_key(|(_, counts)| {
+        let total: u64 = counts.iter().map(|(_, count)| count).sum();
+        Reverse((total - counts[JobState::Succeeded] - counts[JobState::Canceled], total))
+    });
+    let mut samples: BTreeMap<&str, StateCounts> = BTreeMap::new();
+    for (rank, (queue, counts)) in queues.iter().enumerate() {
+        samples.entry(if rank < QUEUES_MAX { queue } else { OTHER }).or_default().add(counts);
+    }
+    text.family("raftq_queue_jobs_by_state", "gauge", "jobs of a queue that are not archived, by state");
+    for (queue, counts) in samples {
+        let label = PrometheusWriter::label("queue", queue);
+        for (state, count) in counts.iter() {
+            text.sample("raftq_queue_jobs_by_state", &format!("{label},state=\"{}\"", state.name()), count as f64);
+        }
     }
 }
 

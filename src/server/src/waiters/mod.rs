@@ -53,13 +53,16 @@ pub struct Waiters {
 
 impl Waiters {
     /// Collects the events of the entries that the node has applied since it loaded its state. Call this before serving
-    /// requests, and pass the result to [`run`].
-    pub fn start(&self, node: &Node) -> Receiver<Arc<AppliedBatch>> {
+    /// requests, and pass the result to [`run`]. `on_replay` receives the same batches.
+    pub fn start(&self, node: &Node, on_replay: impl Fn(&Arc<AppliedBatch>)) -> Receiver<Arc<AppliedBatch>> {
         let (loaded, mut batches) = node.take_startup_batches();
         self.events.set_floor(restart::take_resume_index(node.data_dir(), loaded));
         loop {
             match batches.try_recv() {
-                Ok(batch) => self.events.add(&batch),
+                Ok(batch) => {
+                    on_replay(&batch);
+                    self.events.add(&batch);
+                }
                 Err(TryRecvError::Lagged(_)) => self.events.record_gap(),
                 Err(TryRecvError::Empty | TryRecvError::Closed) => break,
             }
@@ -85,7 +88,7 @@ impl Waiters {
 /// A notification that [`run`] delivers before it wakes requests for applied entries.
 #[derive(Clone, Copy, Debug)]
 pub enum ApplyHook<'a> {
-    Applied(&'a AppliedBatch),
+    Applied(&'a Arc<AppliedBatch>),
     /// Entries were applied without being reported.
     Missed,
     /// This node is no longer the leader.

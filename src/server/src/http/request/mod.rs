@@ -261,7 +261,7 @@ impl ApiRequest {
                 if !headers.contains_key(header::EXPECT) {
                     let _ = tokio::time::timeout_at(context.deadline, discard(body)).await;
                 }
-                return Err(http.backlog_error());
+                return Err(http.overload_error());
             }
             let body = match permission {
                 Permission::Public => read_small_body(&context, body).await?,
@@ -418,7 +418,8 @@ impl ApiRequest {
             ProposeError::NotLeader { leader: Some(leader) } => Box::pin(self.send_to_leader(leader.into())).await,
             ProposeError::NotLeader { leader: None } => self.http.no_leader_error(),
             ProposeError::OutcomeUnknown => ApiError::outcome_unknown(),
-            ProposeError::Busy | ProposeError::Deadline => self.http.backlog_error(),
+            ProposeError::Busy => self.http.overload_error(),
+            ProposeError::Deadline => self.http.backlog_error(),
             ProposeError::NoSpace => self.no_space_error(),
             ProposeError::TooLarge => ApiError::new("too_large", format!("{error}; split it into smaller requests")),
         }

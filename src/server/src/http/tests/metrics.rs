@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use serde_json::json;
 
-use super::*;
+use super::{access::SecuredCluster, *};
 
 /// The extensions of the files that can refer to metrics.
 const PAGES: [&str; 3] = ["md", "yml", "json"];
@@ -66,6 +66,29 @@ async fn abandoned_jobs_are_counted_by_reason() {
     };
     stage.until("all are counted", async || scrape().await == ["2", "1", "0"]).await;
     stage.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_attempts_are_hidden_from_tokens_for_other_queues() {
+    let guarded = SecuredCluster::start(1).await;
+    let post = async |path: &str, body: Value| {
+        guarded.request(&guarded.admin, Method::POST, path, &body.to_string()).await.ok()
+    };
+    for queue in ["build", "hushed"].repeat(3) {
+        post("/v1/jobs", json!({ "kind": "x", "queue": queue, "name": queue, "retries": 1 })).await;
+        let claimed = post("/v1/claim", json!({ "worker": { "id": "w" }, "queues": [queue], "start": true })).await;
+        let (job, lease) = (&claimed["jobs"][0]["job"]["id"], &claimed["jobs"][0]["lease"]);
+        let finish = json!({ "job": job, "lease": lease, "do": "finish", "outcome": "failure", "fail_reason": "mine" });
+        post("/v1/leases", json!({ "items": [finish] })).await;
+    }
+    let builder = guarded.token("builder", &["read"], &["build"]).await;
+    for path in ["/v1/health", "/metrics", "/v1/stats/activity", "/v1/stats/activity?by=queue"] {
+        let is_reported = async || guarded.request(&guarded.admin, Method::GET, path, "").await.text.contains("hushed");
+        guarded.stage.until("the administrator sees both queues", is_reported).await;
+        let seen = guarded.request(&builder, Method::GET, path, "").await.text;
+        assert!(seen.contains("build") && !seen.contains("hushed"), "{path}: {seen}");
+    }
+    guarded.stage.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

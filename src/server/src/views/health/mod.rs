@@ -3,6 +3,8 @@
 //! The web UI and `raftq status` both display this response, so they can't disagree.
 
 pub mod exec_disabled;
+pub mod failing;
+pub mod gpus;
 mod queues;
 pub mod stalled_queue;
 
@@ -16,6 +18,8 @@ use raftq_types::{command::panic_record::PanicRecord, ids::WallMs, limits::TOKEN
 use super::{
     cluster::{self, clock_skew},
     health::{
+        failing::{FailingQueue, failing_queue_problems},
+        gpus::suspected_gpu_problems,
         queues::{paused_queue_problems, unserved_queue_problems},
         stalled_queue::stalled_queue_problem,
     },
@@ -44,6 +48,9 @@ pub struct HealthInputs<'a> {
     /// Set if another node is the leader and did not report its status.
     pub unasked: Option<HealthProblemView>,
     pub notes: Vec<NoticeView>,
+    pub failing: Vec<FailingQueue>,
+    /// Whether this node has just rejected writes because it is overloaded.
+    pub is_shedding: bool,
 }
 
 pub fn check_health(state: &State, status: &RaftStatus, around: HealthInputs<'_>) -> HealthResponse {
@@ -51,6 +58,8 @@ pub fn check_health(state: &State, status: &RaftStatus, around: HealthInputs<'_>
     let mut problems: Vec<HealthProblemView> = around.unasked.into_iter().collect();
     problems.extend(cluster_problems(status));
     problems.extend(around.no_outputs.map(|why| output_problem(status.id, &why)));
+    problems.extend(around.is_shedding.then(overload_problem));
+    problems.extend(failing_queue_problems(&around.failing));
     problems.extend(queue_problems(state, now, scope));
     problems.sort_by_key(|problem| problem.level);
     let level = problems.first().map_or(HealthLevel::Ok, |worst| worst.level);
@@ -124,6 +133,12 @@ fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
     problems
 }
 
+fn overload_problem() -> HealthProblemView {
+    let text = "The leader is overloaded and rejects some submissions, which clients must retry. Submit fewer jobs per \
+                second.";
+    HealthProblemView::warning("overloaded", text.to_owned())
+}
+
 fn output_problem(node: u64, why: &str) -> HealthProblemView {
     let text = format!("Node {node} cannot store complete command output: {why}.");
     HealthProblemView { node: Some(node), ..HealthProblemView::warning("output", text) }
@@ -187,6 +202,7 @@ fn queue_problems(state: &State, now: WallMs, scope: Option<&ReadScope>) -> Vec<
     problems.extend(panic_problem(state.faults(), scope));
     if scope.is_none() {
         problems.extend(unhealthy_worker_problem(state));
+        problems.extend(suspected_gpu_problems(state));
     }
     problems
         .extend(exec_disabled::pool_warning(state).map(|text| HealthProblemView::warning("commands", text.to_owned())));
@@ -331,6 +347,13 @@ mod tests {
         let inputs = HealthInputs { now: WallMs(u64::MAX), ..HealthInputs::default() };
         let text = check_health(queue.state(), &alone(), inputs).text;
         assert!(text.contains("`raftq-python worker MODULE`"), "{text}");
+    }
+
+    #[test]
+    fn health_while_shedding_warns() {
+        let inputs = HealthInputs { is_shedding: true, ..HealthInputs::default() };
+        let report = check_health(TestQueue::default().state(), &alone(), inputs);
+        assert_eq!((codes(&report), report.level), (vec!["overloaded"], HealthLevel::Warning));
     }
 
     #[test]

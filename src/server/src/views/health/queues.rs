@@ -126,7 +126,7 @@ pub fn paused_queue_problems(state: &State, is_seen: impl Fn(&str) -> bool) -> V
 }
 
 /// Returns one problem per queue, with the most waiting jobs first. Queues beyond the limit are only counted.
-fn problems_per_queue(
+pub fn problems_per_queue(
     level: HealthLevel,
     code: &'static str,
     mut queues: Vec<(&str, usize, String)>,

@@ -1,6 +1,7 @@
 //! Views of the queues and of the pool that serves some of them. The submodules describe workers, demand, schedules
 //! and statistics.
 
+pub mod activity;
 pub mod demand;
 pub mod schedules;
 pub mod stats;

@@ -1,13 +1,47 @@
 //! GET /v1/stats/activity: the attempts of one queue or of all queues over time.
 
 use raftq_api::{ActivityResponse, endpoints::ActivityQuery};
+use raftq_types::limits::check_queue;
 
-use crate::http::request::{
-    ApiRequest,
-    params::QueryParams,
-    response::{JsonResponse, JsonResult},
+use crate::{
+    history::activity::ActivityRange,
+    http::{
+        error::ApiError,
+        peers::fan_out::query_other_members,
+        request::{
+            ApiRequest,
+            params::QueryParams,
+            response::{JsonResponse, JsonResult},
+            run_blocking,
+        },
+    },
+    views::queues::activity::{self as view, ActivitySelector, Breakdown},
 };
 
-pub async fn activity(QueryParams(_): QueryParams<ActivityQuery>, call: ApiRequest) -> JsonResult<ActivityResponse> {
-    Ok(JsonResponse::json(&ActivityResponse::default()).at_index(call.http.applied_index()))
+pub async fn activity(
+    QueryParams(params): QueryParams<ActivityQuery>,
+    call: ApiRequest,
+) -> JsonResult<ActivityResponse> {
+    let range = match params.range.as_deref() {
+        None | Some("hour") => ActivityRange::Hour,
+        Some("day") => ActivityRange::Day,
+        Some("week") => ActivityRange::Week,
+        Some(_) => return Err(ApiError::invalid("range", "expected hour, day or week")),
+    };
+    let breakdown = match params.by.as_deref() {
+        None | Some("name") => Breakdown::Name,
+        Some("queue") => Breakdown::Queue,
+        Some(_) => return Err(ApiError::invalid("by", "expected name or queue")),
+    };
+    params.queue.as_deref().map(|queue| check_queue("queue", queue)).transpose()?;
+    let selector = ActivitySelector { range, queue: params.queue, breakdown, scope: call.read_scope() };
+    let (http, index) = (&call.http, call.view().await?.min_index());
+    let (intervals, complete_since) =
+        http.activity.read(&http.node, |record| (record.stored.intervals.clone(), record.complete_since)).await;
+    let now = http.node.clock().wall_ms();
+    let mut response = run_blocking(move || Ok(view::activity(&intervals, &selector, now))).await?;
+    if response.at.first().is_some_and(|start| *start < complete_since) {
+        response = query_other_members(&call).await.into_iter().fold(response, view::fill_gaps);
+    }
+    Ok(JsonResponse::json(&response).at_index(index.max(http.applied_index())))
 }

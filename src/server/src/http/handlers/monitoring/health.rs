@@ -17,11 +17,16 @@ use crate::{
             ApiRequest,
             headers::FollowerPolicy,
             response::{JsonResponse, JsonResult},
+            run_blocking,
         },
     },
     views::{
         cluster::notes::security_notes,
-        health::{self, HealthInputs, reachability_unknown},
+        health::{
+            self, HealthInputs,
+            failing::{self, FailingQueue},
+            reachability_unknown,
+        },
         jobs::read::query_state,
     },
 };
@@ -41,11 +46,23 @@ pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
     let (node, scope) = (&call.http.node, call.read_scope());
     let no_outputs = node.outputs().local_store().recent_problem();
     let notes = security_notes(call.http.authenticator.access().mode, call.http.local_users.as_ref(), &call.http.tls);
-    let inputs =
-        HealthInputs { now: WallMs(node.clock().wall_ms()), scope: scope.as_ref(), no_outputs, unasked, notes };
+    let (failing, is_shedding) = (failing_queues(&call).await?, call.http.overload.is_shedding());
+    let now = WallMs(node.clock().wall_ms());
+    let inputs = HealthInputs { now, scope: scope.as_ref(), no_outputs, unasked, notes, failing, is_shedding };
     let status = node.status();
     let result = query_state(&view, |state| health::check_health(state, &status, inputs));
     Ok(JsonResponse::json(&result.value).at_index(result.index))
+}
+
+/// Returns the failing queues that the client can access, according to this node.
+pub async fn failing_queues(call: &ApiRequest) -> Result<Vec<FailingQueue>, ApiError> {
+    let (http, scope, now) = (&call.http, call.read_scope(), call.http.node.clock().wall_ms());
+    let ratios = http.activity.read(&http.node, |record| record.stored.recent.high_failure_ratios(now)).await;
+    if ratios.is_empty() {
+        return Ok(Vec::new());
+    }
+    let view = http.view(Consistency::Local, 0, call.context.deadline).await?;
+    run_blocking(move || Ok(failing::failing_queues(&view, ratios, scope.as_ref(), now))).await
 }
 
 /// Relays the leader's response as `ApiError::Forwarded`. Returns a problem if the leader gives no usable response.

@@ -12,6 +12,7 @@ use raftq_raft::{Consistency, ReadError};
 use raftq_types::access::AuthMode;
 use tokio::time::Instant;
 
+use super::health::failing_queues;
 use crate::{
     http::{
         HttpState,
@@ -80,18 +81,21 @@ async fn read_problem(http: &HttpState) -> Option<String> {
 }
 
 pub async fn metrics(call: ApiRequest) -> Response {
-    let (scope, http) = (call.read_scope(), call.http);
+    let (scope, http) = (call.read_scope(), &call.http);
+    let failing = &failing_queues(&call).await.unwrap_or_default();
+    let attempts = &http.activity.read(&http.node, |record| record.counters.series().clone()).await;
     // A local view: metrics don't need the newest state, and must work without a majority.
     let view = http.view(Consistency::Local, 0, Instant::now()).await.ok();
     let (node, waiters, tls) = (&http.node, &http.waiters, &http.tls);
     let mut text = PrometheusWriter::default();
     metrics::write(
-        &MetricSources { node, waiters, tls, auth: http.authenticator.access().mode },
+        &MetricSources { node, waiters, tls, auth: http.authenticator.access().mode, attempts, failing },
         view.as_ref(),
         scope.as_ref(),
         &mut text,
     );
     http.metrics.write(&mut text);
+    http.overload.write(&mut text);
     let mut response = text.into_string().into_response();
     let media = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     response.headers_mut().insert(header::CONTENT_TYPE, media);

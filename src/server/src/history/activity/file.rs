@@ -1,0 +1,79 @@
+//! The file that preserves the activity across restarts.
+//!
+//! Nothing else depends on the file, so it is not synced. A checksum detects a partial write.
+
+use std::{fs, io, path::Path};
+
+use raftq_types::codec::{self, Format};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{intervals::Intervals, recent::RecentAttempts};
+use crate::history::persist::replace_file;
+
+pub const FILE: &str = "activity.bin";
+/// The file's first byte. Increase it when the layout changes, so that the previous file is ignored.
+const VERSION: u8 = 1;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ActivityFile {
+    /// The cluster to which `index` refers.
+    pub cluster: Option<u128>,
+    /// The last log entry that was counted. A restarted node applies earlier entries again.
+    pub index: u64,
+    pub intervals: Intervals,
+    pub recent: RecentAttempts,
+}
+
+impl ActivityFile {
+    pub fn read(data_dir: &Path) -> Self {
+        let path = data_dir.join(FILE);
+        fs::read(&path).and_then(|bytes| Self::decode(&bytes)).unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(path = %path.display(), %error, "cannot read the queue statistics; starting without them");
+            }
+            Self::default()
+        })
+    }
+
+    /// Returns the size of the file.
+    pub fn write(&self, data_dir: &Path) -> io::Result<usize> {
+        let body = codec::encode(Format::META, self);
+        let bytes = [&[VERSION][..], &xxh3_64(&body).to_le_bytes(), &body].concat();
+        replace_file(&data_dir.join(FILE), &bytes).map(|()| bytes.len())
+    }
+
+    fn decode(bytes: &[u8]) -> io::Result<Self> {
+        match bytes.strip_prefix(&[VERSION]).and_then(<[u8]>::split_first_chunk) {
+            Some((checksum, body)) if u64::from_le_bytes(*checksum) == xxh3_64(body) => {
+                codec::decode(Format::META, body).map_err(io::Error::other)
+            }
+            _ => Err(io::Error::other("the file is damaged or was written by another version")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::intervals::{Sample, SeriesKey},
+        *,
+    };
+
+    #[test]
+    fn read_returns_what_was_written_unless_it_is_damaged() {
+        let data = tempfile::tempdir().expect("a directory");
+        let mut file = ActivityFile { cluster: Some(u128::MAX), index: 7, ..ActivityFile::default() };
+        for at in [60_000, 120_000] {
+            file.intervals.advance(at, at);
+            file.intervals.record(&SeriesKey { queue: Some("q".into()), name: None }, Sample::Failed { run_ms: 3 });
+        }
+        file.write(data.path()).expect("written");
+        assert_eq!(ActivityFile::read(data.path()), file);
+
+        let mut bytes = fs::read(data.path().join(FILE)).expect("read");
+        *bytes.last_mut().expect("not empty") ^= 1;
+        fs::write(data.path().join(FILE), bytes).expect("written");
+        assert_eq!(ActivityFile::read(data.path()), ActivityFile::default());
+    }
+}

@@ -1,0 +1,41 @@
+//! Counts the writes that the leader rejects because it cannot commit them fast enough.
+
+use std::{
+    sync::{Mutex, MutexGuard},
+    time::{Duration, Instant},
+};
+
+use super::PrometheusWriter;
+
+/// An overloaded leader alternates between accepting and rejecting, so a rejection stays relevant for this long.
+const SHEDDING_DURATION: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub struct OverloadCounter(Mutex<Rejections>);
+
+#[derive(Default)]
+struct Rejections {
+    count: u64,
+    last_at: Option<Instant>,
+}
+
+impl OverloadCounter {
+    pub fn record_rejection(&self) {
+        let mut rejections = self.lock();
+        rejections.count += 1;
+        rejections.last_at = Some(Instant::now());
+    }
+
+    pub fn is_shedding(&self) -> bool {
+        self.lock().last_at.is_some_and(|at| at.elapsed() < SHEDDING_DURATION)
+    }
+
+    pub fn write(&self, text: &mut PrometheusWriter) {
+        let help = "writes that this node rejected as busy because it was overloaded";
+        text.single("raftq_overload_rejections_total", "counter", help, self.lock().count as f64);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Rejections> {
+        self.0.lock().expect("nothing panics under this lock")
+    }
+}
