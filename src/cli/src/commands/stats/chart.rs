@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use raftq_api::HistoryResponse;
+use raftq_api::{ActivityResponse, HistoryResponse};
 
 use super::HistoryRange;
 use crate::{
-    output::format::{RenderContext, Style, relative_time},
+    output::{
+        format::{RenderContext, Style, relative_time},
+        humanize,
+    },
     parse::units::format_duration,
 };
 
@@ -33,7 +36,7 @@ pub fn draw(history: &HistoryResponse, range: HistoryRange, context: RenderConte
     if history.at.is_empty() {
         return "The node has just started recording. Try again in a few seconds.\n".to_owned();
     }
-    let width = context.width.clamp(50, 160) - NAME_WIDTH - FIGURES_WIDTH;
+    let width = chart_width(context);
     let begin = start_time(history, range, width, context.now);
     let columns = |values: &[u64], joined| columns(history, values, begin, width, context.now, joined);
     let total = |values: &[u64]| format!("{} total", values.iter().sum::<u64>());
@@ -57,6 +60,40 @@ pub fn draw(history: &HistoryResponse, range: HistoryRange, context: RenderConte
         drawn += &chart(name, &columns(values, Aggregation::Max), figures, Style::Held, context);
     }
     drawn + &axis(begin, width, context)
+}
+
+/// Draws the total of a queue's attempts.
+pub fn draw_attempts(activity: &ActivityResponse, context: RenderContext) -> String {
+    let (total, width) = (&activity.total, chart_width(context));
+    let mut drawn = String::new();
+    for (name, counts, style) in
+        [("succeeded", &total.succeeded, Style::Good), ("failed", &total.failed_attempts, Style::Bad)]
+    {
+        let peak = (counts.iter().max().unwrap_or(&0) * 60_000).div_ceil(activity.step_ms.max(1));
+        let figures = [format!("peak {peak}/min"), format!("{} total", counts.iter().sum::<u64>())];
+        let counts: Vec<_> = counts.iter().copied().map(Some).collect();
+        drawn += &chart(name, &resample(&counts, width), figures, style, context);
+    }
+    for (name, times) in [("wait p95", &total.wait_ms.p95), ("run p95", &total.run_ms.p95)] {
+        let (peak, latest) = (times.iter().flatten().max(), times.iter().flatten().next_back());
+        let figures = [("peak", peak), ("last", latest)]
+            .map(|(label, ms)| ms.map(|ms| format!("{label} {}", humanize::duration(*ms))).unwrap_or_default());
+        drawn += &chart(name, &resample(times, width), figures, Style::Busy, context);
+    }
+    drawn + &axis(activity.at.first().copied().unwrap_or(context.now), width, context)
+}
+
+fn chart_width(context: RenderContext) -> usize {
+    context.width.clamp(50, 160) - NAME_WIDTH - FIGURES_WIDTH
+}
+
+/// Stretches or shrinks evenly spaced values to `width` columns. A column shows the maximum of its values.
+fn resample(values: &[Option<u64>], width: usize) -> Vec<Option<u64>> {
+    let column = |column: usize| {
+        let (first, end) = (column * values.len() / width, (column + 1) * values.len() / width);
+        values.get(first..end.max(first + 1))?.iter().flatten().copied().max()
+    };
+    (0..width).map(column).collect()
 }
 
 fn heading(since: u64, range: HistoryRange, context: RenderContext) -> String {

@@ -1,9 +1,11 @@
 //! `raftq stats`: totals, rates and learned resource usage. `--history` covers the last hour, day, week or year.
+//! `--queue` reports the attempts of one queue.
 
 mod chart;
+mod queue;
 
 use raftq_api::{
-    HistoryResponse, JobStatus, RatesView, StatsResponse, TotalsView,
+    HistoryResponse, JobState, JobStatus, RatesView, StatsResponse, TotalsView,
     endpoints::{ForgetResourceGroup, HistoryQuery, ShowHistory, ShowStats},
 };
 use serde_json::json;
@@ -17,7 +19,13 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct StatsArgs {
-    /// Chart the connected node's history over this period. Without a value, charts the last hour
+    /// Show this queue's successes, failed attempts, wait times and run times, in total and by job name
+    #[arg(short, long, value_parser = units::parse_name, conflicts_with = "forget")]
+    queue: Option<String>,
+    /// With --queue, show only the jobs with this name
+    #[arg(short, long, requires = "queue", value_parser = units::parse_name)]
+    name: Option<String>,
+    /// Chart the history of all queues, or of --queue, over this period. Without a value, charts the last hour
     #[arg(long, value_name = "hour|day|week|year", num_args = 0..=1, default_missing_value = "hour", conflicts_with = "forget")]
     history: Option<HistoryRange>,
     /// Delete this resource group and its learned resource usage
@@ -54,6 +62,9 @@ impl HistoryRange {
 }
 
 pub async fn stats(context: &CliContext, args: StatsArgs) -> CliResult {
+    if let Some(queue) = &args.queue {
+        return queue::show(context, queue, args.name.as_deref(), args.history).await;
+    }
     if let Some(range) = args.history {
         return history(context, range).await;
     }
@@ -71,15 +82,14 @@ pub async fn stats(context: &CliContext, args: StatsArgs) -> CliResult {
 }
 
 fn describe(stats: &StatsResponse) -> Details {
-    let live = |statuses: &[JobStatus]| statuses.iter().filter_map(|status| stats.live.get(status.name())).sum::<u64>();
-    let (waiting, running, failed) =
-        (live(&JobStatus::WAITING), live(&JobStatus::LEASED), live(&[JobStatus::Buried]).saturating_sub(stats.aside));
     let TotalsView { submitted, success, error, canceled, archived, .. } = stats.totals;
     let RatesView { submitted_per_s, ended_per_s } = stats.rates;
+    // A failed job that can still be retried has not finished, so the totals omit it.
+    let failed = error + live_failed_count(stats);
     let mut details = Details::default();
-    details.add("Jobs", format!("{waiting} waiting, {running} running, {failed} failed, {} on hold", stats.aside));
-    details.add("Submitted", submitted.to_string());
-    details.add("Finished", format!("{success} succeeded, {error} failed, {canceled} canceled ({archived} archived)"));
+    details.add("Jobs", format_states(stats));
+    let finished = format!("{success} succeeded, {failed} failed, {canceled} canceled");
+    details.add("All time", format!("{submitted} submitted, {finished} ({archived} archived)"));
     details.add("Throughput", format!("{submitted_per_s:.1} jobs/s submitted, {ended_per_s:.1} jobs/s finished"));
     details.add_optional("Time left", stats.etc_ms.map(|ms| format!("about {}", humanize::duration(ms))));
     details.add("Workers", stats.workers.to_string());
@@ -90,6 +100,30 @@ fn describe(stats: &StatsResponse) -> Details {
     });
     details.add("Learned usage", learned.collect::<Vec<_>>().join("\n"));
     details
+}
+
+/// Lists the states that any job is in.
+fn format_states(stats: &StatsResponse) -> String {
+    let count = |state: JobState| match (stats.states.get(state.name()), state) {
+        (Some(count), _) => *count,
+        // Older nodes count only live jobs, by status.
+        (None, JobState::Waiting) => live_count(stats, &JobStatus::WAITING),
+        (None, JobState::Running) => live_count(stats, &JobStatus::LEASED),
+        (None, JobState::Failed) => live_failed_count(stats),
+        (None, JobState::OnHold) => stats.aside,
+        (None, _) => 0,
+    };
+    let states = JobState::ALL.into_iter().filter(|state| count(*state) > 0);
+    let counts: Vec<String> = states.map(|state| format!("{} {}", count(state), state.label())).collect();
+    if counts.is_empty() { "none".to_owned() } else { counts.join(", ") }
+}
+
+fn live_count(stats: &StatsResponse, statuses: &[JobStatus]) -> u64 {
+    statuses.iter().filter_map(|status| stats.live.get(status.name())).sum()
+}
+
+fn live_failed_count(stats: &StatsResponse) -> u64 {
+    live_count(stats, &[JobStatus::Buried]).saturating_sub(stats.aside)
 }
 
 async fn history(context: &CliContext, range: HistoryRange) -> CliResult {
@@ -117,4 +151,18 @@ fn rows(history: &HistoryResponse) -> Vec<Vec<String>> {
         std::iter::once(units::format_time(*at)).chain(values.iter().map(|values| value(values, point))).collect()
     };
     at.iter().enumerate().map(row).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn describe_failed_jobs_reports_one_number() {
+        for states in [json!({}), json!({ "waiting": 0, "running": 0, "failed": 8, "on_hold": 1 })] {
+            let stats = json!({ "live": { "buried": 9 }, "aside": 1, "totals": { "submitted": 9 }, "states": states });
+            let text = describe(&serde_json::from_value(stats).unwrap()).render(false);
+            assert!(text.contains("8 failed, 1 on hold\n") && text.contains("0 succeeded, 8 failed,"), "{text}");
+        }
+    }
 }
