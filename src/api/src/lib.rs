@@ -34,6 +34,7 @@ mod plain_text;
 pub mod spec;
 #[cfg(test)]
 mod tests;
+mod title;
 
 pub use crate::json::explain as explain_json;
 pub use crate::spec::exec_args::{ExecArgs, SleepArgs};
@@ -121,6 +122,8 @@ pub use messages::workers::{
 };
 #[doc(hidden)]
 pub use messages::workflow_summary::{ChildSummary, StepSummary, WorkflowSummary};
+#[doc(hidden)]
+pub use plain_text::attempt_error_line;
 pub use plain_text::summary_line;
 pub use raftq_types::job::DEFERRED_CODE as KEPT;
 #[doc(hidden)]

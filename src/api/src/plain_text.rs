@@ -1,6 +1,7 @@
 //! Reduces a command's output to plain text for summaries and search. The output itself is served unchanged.
 
 use anstream::adapter::strip_str;
+use raftq_types::job::Attempt;
 
 /// The prefix of the lines with which a command reports to its worker.
 const CONTROL_LINE_PREFIX: &str = "::raftq ";
@@ -10,6 +11,11 @@ const CONTROL_LINE_PREFIX: &str = "::raftq ";
 pub fn summary_line(output: &str) -> Option<String> {
     let lines = output.rsplit(['\n', '\r']).filter(|line| !line.starts_with(CONTROL_LINE_PREFIX));
     lines.map(|line| strip_str(line).to_string().trim_end().to_owned()).find(|line| !line.is_empty())
+}
+
+/// Returns the line that explains a failed attempt. This is the field `error_line`.
+pub fn attempt_error_line(attempt: &Attempt) -> Option<String> {
+    attempt.fail_reason.as_ref().and_then(|_| attempt.error_texts().find_map(summary_line))
 }
 
 #[cfg(test)]

@@ -205,6 +205,9 @@ pub struct EventDoc<'a> {
     /// The new status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<StatusName>,
+    /// The new state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<JobState>,
     /// The schedule's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<&'a str>,

@@ -4,7 +4,7 @@
 //! status. An empty result would hide the mistake, so the filter is rejected with a message that lists the valid
 //! options.
 
-use raftq_types::job::Status;
+use raftq_types::job::{JobState, Status};
 use serde_json::{Number, Value};
 
 use super::grammar::{Literal, Operator};
@@ -26,6 +26,7 @@ enum ValueKind {
     Priority,
     Bool,
     Text,
+    State,
     Status,
     /// One of these words.
     Keyword(&'static [&'static str]),
@@ -140,6 +141,8 @@ fn field_type(field: Field) -> FieldType {
         | Field::GraceS
         | Field::ReplacedBy
         | Field::Index
+        | Field::TimeoutS
+        | Field::MaxRamMb
         | Field::Signal => nullable(ValueKind::Number),
         Field::ReceivedAt | Field::ChangedAt => required(ValueKind::Time),
         Field::StartedAt | Field::RunStartedAt | Field::EndedAt | Field::FailedAt | Field::ReadyAt => {
@@ -147,7 +150,7 @@ fn field_type(field: Field) -> FieldType {
         }
         Field::Priority => required(ValueKind::Priority),
         Field::RerunOnLoss | Field::KeepOutput | Field::Archived => required(ValueKind::Bool),
-        Field::Queue | Field::Kind | Field::Groups | Field::Limits | Field::HeldBy | Field::Gpus | Field::State => {
+        Field::Queue | Field::Kind | Field::Groups | Field::Limits | Field::HeldBy | Field::Gpus => {
             required(ValueKind::Text)
         }
         Field::Name
@@ -161,6 +164,7 @@ fn field_type(field: Field) -> FieldType {
         | Field::Tenant
         | Field::Title
         | Field::Worker => nullable(ValueKind::Text),
+        Field::State => required(ValueKind::State),
         Field::Status => required(ValueKind::Status),
         Field::OnFailure => required(ValueKind::Keyword(&["bury", "error"])),
         Field::Needs => nullable(ValueKind::Object(&NEEDS)),
@@ -240,6 +244,7 @@ impl<'n> TypedField<'n> {
             }
             ValueKind::Bool => text.parse::<bool>().ok().filter(|_| is_bare).map(Value::Bool),
             ValueKind::Text => Some(text.into()),
+            ValueKind::State => JobState::parse(text).map(|state| state.name().into()),
             ValueKind::Status => statuses_meant(text).first().map(|_| text.into()),
             ValueKind::Keyword(words) => words.contains(&text).then(|| text.into()),
             ValueKind::Object(_) | ValueKind::UserObject => None,
@@ -253,7 +258,12 @@ impl<'n> TypedField<'n> {
     fn is_text(&self) -> bool {
         matches!(
             self.shape.kind,
-            ValueKind::Text | ValueKind::Status | ValueKind::Keyword(_) | ValueKind::UserObject | ValueKind::Any
+            ValueKind::Text
+                | ValueKind::State
+                | ValueKind::Status
+                | ValueKind::Keyword(_)
+                | ValueKind::UserObject
+                | ValueKind::Any
         )
     }
 
@@ -269,7 +279,11 @@ impl<'n> TypedField<'n> {
             Literal::Quoted(text) => format!("\"{text}\""),
             Literal::Bare(text) => text.clone(),
         };
-        format!("`{}` cannot be `{typed}`; {}", self.name, self.expected_values())
+        let hint = match JobState::parse(literal.text()).filter(|_| self.name == Field::Status.name()) {
+            Some(state) => format!("use state = {}", state.name()),
+            None => self.expected_values(),
+        };
+        format!("`{}` cannot be `{typed}`; {hint}", self.name)
     }
 
     fn unordered_message(&self) -> String {
@@ -294,6 +308,7 @@ impl<'n> TypedField<'n> {
             }
             ValueKind::Bool => "expected true or false, with = or !=".to_owned(),
             ValueKind::Text => "expected a word or \"text\"".to_owned(),
+            ValueKind::State => one_of(&JobState::ALL.map(JobState::name)),
             ValueKind::Status => one_of(&Status::ALL.map(Status::name)),
             ValueKind::Keyword(words) => one_of(words),
             ValueKind::Object(parts) => format!("expected a nested field: {}", inside(name, parts)),
@@ -321,11 +336,9 @@ fn unknown_subfield_message(name: &str, depth: usize, part: &str, around: FieldT
     }
 }
 
-fn parse_number(text: &str) -> Option<Value> {
-    if let Ok(whole) = text.parse::<i64>() {
-        return Some(whole.into());
-    }
-    text.parse::<f64>().ok().and_then(Number::from_f64).map(Value::Number)
+pub fn parse_number(text: &str) -> Option<Value> {
+    let whole = text.parse().ok().and_then(Number::from_i128);
+    whole.or_else(|| Number::from_f64(text.parse().ok()?)).map(Value::Number)
 }
 
 pub fn is_pattern(operator: Operator) -> bool {

@@ -4,7 +4,7 @@
 use winnow::{
     ModalResult, Parser,
     ascii::{Caseless, multispace0},
-    combinator::{alt, cut_err, delimited, fail, not, peek, preceded, repeat, separated, terminated},
+    combinator::{alt, cut_err, delimited, fail, not, opt, peek, preceded, repeat, separated, terminated},
     error::{ContextError, ErrMode, StrContext, StrContextValue},
     token::{any, none_of, one_of, take_while},
 };
@@ -167,8 +167,11 @@ fn bare_literal(input: &mut &str) -> ModalResult<Literal> {
     text.map(|text: &str| Literal::Bare(text.to_owned())).parse_next(input)
 }
 
+/// A field name. Its last part can be quoted, as in `params."learning rate"`.
 fn name(input: &mut &str) -> ModalResult<String> {
-    take_while(1.., |c: char| is_word(c) || c == '.').map(str::to_owned).parse_next(input)
+    let plain: &str = take_while(1.., |c: char| is_word(c) || matches!(c, '.' | '-')).parse_next(input)?;
+    let last = if plain.ends_with('.') { opt(quoted).parse_next(input)? } else { None };
+    Ok(format!("{plain}{}", last.as_ref().map_or("", Literal::text)))
 }
 
 fn is_word(c: char) -> bool {

@@ -12,6 +12,9 @@
 //! case-sensitive, but `and`, `or`, `not` and `in` are not. A comparison that no job can satisfy is rejected
 //! (`field_types`).
 //!
+//! `args`, `body` and `result` are short for `ops.args` and so on. User-supplied text is compared as a number with a
+//! number, because all parameters from a CSV file are text.
+//!
 //! A timestamp can be compared with `yesterday`, `06:10` or `2h`, each of which is a span ([`Times`]). `=` matches
 //! within the span, `>` matches starting at its beginning, and `<=` matches up to its end.
 //!
@@ -27,10 +30,10 @@ use regex::{Regex, RegexBuilder};
 use serde_json::Value;
 
 use self::{
-    field_types::TypedField,
+    field_types::{TypedField, parse_number},
     grammar::{Literal, Operator, ParsedExpression},
 };
-use super::messages::job_fields::Field;
+use crate::{Field, near};
 
 /// A parsed expression.
 #[derive(Clone, Debug)]
@@ -67,6 +70,9 @@ enum Predicate {
     Matches(Regex),
     NotMatches(Regex),
 }
+
+/// The fields of an op that need no `ops.` prefix.
+const OP_SHORTHANDS: [&str; 3] = ["args", "body", "result"];
 
 /// The largest compiled size of one regular expression.
 const REGEX_BYTES_MAX: usize = 256 << 10;
@@ -112,13 +118,11 @@ fn compile(parsed: ParsedExpression, times: Times<'_>, fields: &mut BTreeSet<Fie
         ParsedExpression::And(terms) => each(terms).map(Expression::And),
         ParsedExpression::Not(term) => compile(*term, times, fields).map(|term| Expression::Not(Box::new(term))),
         ParsedExpression::Compare(name, operator, literals) => {
-            let path: Vec<String> = name.split('.').map(str::to_owned).collect();
-            // `raftq list` has a column with this name, so users expect a field.
-            if path[0] == "command" {
-                let hint = "use ops.args.argv or ops.args.shell, as in ops.args.shell =~ \"sort\"";
-                return Err(format!("cannot filter by `command`: {hint}"));
+            let mut path: Vec<String> = name.split('.').map(str::to_owned).collect();
+            if OP_SHORTHANDS.contains(&&*path[0]) {
+                path.insert(0, Field::Ops.name().to_owned());
             }
-            let field = Field::named(&path[0])?;
+            let field = Field::parse(&path[0]).ok_or_else(|| unknown_field_message(&path[0]))?;
             let named = TypedField::find(&name, field, &path[1..])?;
             let test = match time_spans(&named, &literals, times) {
                 Some(spans) => time_predicate(operator, spans).ok_or_else(|| named.no_pattern_message())?,
@@ -129,6 +133,20 @@ fn compile(parsed: ParsedExpression, times: Times<'_>, fields: &mut BTreeSet<Fie
             Ok(Expression::Compare(Comparison { path, test }))
         }
     }
+}
+
+fn unknown_field_message(name: &str) -> String {
+    // `raftq list` has a column with this name, so users expect a field.
+    if name == "command" {
+        return "cannot filter by `command`: use title, or use ops.args.argv or ops.args.shell, as in title =~ \"sort\""
+            .to_owned();
+    }
+    let known: Vec<_> = Field::ALL.iter().map(|field| field.name()).chain(OP_SHORTHANDS).collect();
+    let hint = match near(name, &known) {
+        Some(suggestion) => format!("did you mean {suggestion}?"),
+        None => format!("try args.{name}, params.{name} or meta.{name}, or a field such as state, queue or title"),
+    };
+    format!("`{name}` is no field of a job; {hint}")
 }
 
 /// Interprets the literals as time spans. Returns `None` if the field is not a time or the literals are plain numbers.
@@ -234,6 +252,8 @@ impl Comparison {
 fn any_at_path(value: &Value, path: &[String], test: &dyn Fn(&Value) -> bool) -> bool {
     match (value, path) {
         (Value::Array(members), _) => members.iter().any(|member| any_at_path(member, path, test)),
+        // A parameter's name can contain dots, as in `model.depth`.
+        (value, [name, _, ..]) if value.get(name).is_none() => any_at_path(&value[path.join(".")], &[], test),
         (value, [name, inner @ ..]) => any_at_path(&value[name.as_str()], inner, test),
         (value, []) => test(value),
     }
@@ -245,18 +265,19 @@ fn is_within(found: &Value, spans: &[Range<u64>]) -> bool {
 
 fn values_equal(found: &Value, value: &Value) -> bool {
     match (found, value) {
-        // Users may have stored numbers in `meta` as strings.
-        (Value::String(found), Value::Number(number)) => *found == number.to_string(),
+        // Spreadsheets write `TRUE`.
+        (Value::String(found), Value::Bool(value)) => found.eq_ignore_ascii_case(&value.to_string()),
         (found, value) => found == value || compare_values(found, value) == Some(Ordering::Equal),
     }
 }
 
 fn compare_values(found: &Value, value: &Value) -> Option<Ordering> {
     match (found, value) {
-        (Value::Number(found), Value::Number(value)) => match (found.as_i64(), value.as_i64()) {
+        (Value::Number(found), Value::Number(value)) => match (found.as_i128(), value.as_i128()) {
             (Some(found), Some(value)) => Some(found.cmp(&value)),
             _ => found.as_f64()?.partial_cmp(&value.as_f64()?),
         },
+        (Value::String(found), Value::Number(_)) => compare_values(&parse_number(found.trim())?, value),
         (Value::String(found), Value::String(value)) => Some(found.cmp(value)),
         _ => None,
     }
@@ -396,6 +417,30 @@ mod tests {
     }
 
     #[test]
+    fn filter_on_state_params_and_args_selects_job() {
+        let params = json!({
+            "lr": "1e-3", "batch-size": "128", "model.depth": " 9", "learning rate": 2, "id": "007", "amp": "TRUE",
+            "seed": "18446744073709551615", "name": "inf",
+        });
+        let job = json!({
+            "state": "on_hold", "index": 3, "title": "mail(to=1)", "params": params, "ops": [{ "args": { "order": 7 } }],
+        });
+        let fits = |text: &str| Filter::parse(text).unwrap_or_else(|error| panic!("{text}: {error}")).fits(&job);
+        for text in [
+            "state = on_hold and state = on-hold and state in (failed, 'on hold') and state != failed",
+            "index >= 3 and title =~ \"^mail\" and args.order = 7",
+            "params.lr = 0.001 and params.lr < 0.01 and params.batch-size > 64 and params.model.depth < 10",
+            "params.\"learning rate\" = 2 and params.id = 7 and params.id = '007' and params.amp = true",
+            "params.seed = 18446744073709551615 and params.other = null and params.a.b = null",
+        ] {
+            assert!(fits(text), "{text}");
+        }
+        for text in ["state = failed", "params.id = '7'", "params.name > 1", "params.seed = 18446744073709551614"] {
+            assert!(!fits(text), "{text}");
+        }
+    }
+
+    #[test]
     fn filter_lists_referenced_fields() {
         let filter = Filter::parse("needs.cores > 1 and name = x or name = y").unwrap();
         assert_eq!(filter.fields(), [Field::Name, Field::Needs]);
@@ -414,6 +459,7 @@ mod tests {
             ("queue = a queue = b", "at character 11: extra text"),
             ("queue = a and", "at character 14: expected a comparison"),
             ("colour = red", "`colour` is no field of a job"),
+            ("order = 7", "try args.order, params.order or meta.order"),
             ("command = ls", "use ops.args.argv or ops.args.shell"),
             ("prority = 3", "did you mean `priority`?"),
             ("name =~ \"(\"", "invalid regular expression"),
@@ -462,6 +508,8 @@ mod tests {
             ("archived > false", "cannot order by `archived`; expected true or false"),
             ("status = bogus", "`bogus`; expected one of queued, "),
             ("name = x or status in (running, Running)", "`status` cannot be `Running`; expected one of "),
+            ("status = on-hold", "`status` cannot be `on-hold`; use state = on_hold"),
+            ("state = queued", "`state` cannot be `queued`; expected one of waiting, "),
             ("status != 5", "`status` cannot be `5`; expected one of "),
             ("status < running", "cannot order by `status`; expected one of "),
             ("on_failure = retry", "`on_failure` cannot be `retry`; expected one of bury, error"),

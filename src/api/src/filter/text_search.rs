@@ -1,4 +1,4 @@
-//! Searches for plain words in a job's name, queue, groups, command or error. For most jobs, the search reads only the
+//! Searches for plain words in a job's name, queue, groups, payload, parameters or error. For most jobs, the search reads only the
 //! spec.
 
 use raftq_types::job::{OpSpec, Payload, Spec};
@@ -33,7 +33,7 @@ impl Words {
         let groups = spec.groups.iter().map(|group| &**group);
         let mut texts: Vec<&str> = [&*spec.queue].into_iter().chain(spec.name.as_deref()).chain(groups).collect();
         let inputs: Vec<String> = spec.ops.iter().flat_map(input).collect();
-        texts.extend(spec.ops.iter().map(|op| &*op.kind));
+        texts.extend(spec.ops.iter().map(|op| &*op.kind).chain(spec.params.as_ref().map(|params| &*params.0)));
         texts.extend(inputs.iter().map(String::as_str).chain([error]));
         self.0.iter().all(|word| texts.iter().any(|text| word.is_match(text)))
     }

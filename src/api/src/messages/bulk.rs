@@ -1,13 +1,15 @@
 //! Bulk operations, which apply one action to jobs selected by their properties. Each call handles a bounded chunk.
 
+use std::collections::BTreeMap;
+
 use raftq_types::{applied, command::Command, ids::JobId, refusal::Refusal};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, value::RawValue};
 
 use super::job_actions::{BuryRequest, CancelRequest, JobAnswer, JobBrief, Nothing, PriorityRequest};
 #[cfg(test)]
 use crate::openapi::{schema, untyped};
-use crate::{error::ErrorBody, json::decode::decode};
+use crate::{Patch, error::ErrorBody, json::decode::decode};
 
 /// An action on many jobs. The action's fields can be at the top level or inside `do`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -18,9 +20,9 @@ pub struct BulkRequest {
     #[serde(rename = "do")]
     #[cfg_attr(test, schemars(with = "untyped::BulkAction"))]
     pub act: BulkDo,
-    /// Accepts the same keys as the query string of a list request. Without a status or IDs, it selects the jobs that
-    /// the action applies to: finished jobs for archive, all jobs for delete, and live jobs otherwise. The field is
-    /// required even if it is `{}`, so that a client cannot delete all jobs by forgetting it.
+    /// Accepts the same keys as the query string of a list request. Without a state, a status or IDs, it selects the
+    /// jobs that the action applies to: finished jobs for archive, all jobs for delete, and live jobs otherwise. The field
+    /// is required even if it is `{}`, so that a client cannot delete all jobs by forgetting it.
     #[cfg_attr(test, schemars(with = "untyped::Selection"))]
     pub select: Map<String, Value>,
     /// The maximum number of jobs to change, oldest first. Without it, a delete starts with the newest jobs and changes
@@ -66,6 +68,27 @@ pub enum BulkDo {
     Beside(String, Map<String, Value>),
 }
 
+type RawFields = BTreeMap<String, Box<RawValue>>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct EditAction {
+    set: Box<RawValue>,
+}
+
+impl Patch {
+    /// Reads the `set` field of a bulk edit or a rerun.
+    #[doc(hidden)]
+    pub fn read_set(set: &RawValue) -> Result<Self, Refusal> {
+        let in_set = |field: &str| if field == "body" { "set".to_owned() } else { format!("set.{field}") };
+        let patch = Self::read(set.get().as_bytes()).map_err(|refusal| refusal.rename_field(in_set))?;
+        match patch.version {
+            Some(_) => Err(Refusal::invalid("set.version", "applies only to PATCH /v1/jobs/{id}; omit it")),
+            None => Ok(patch),
+        }
+    }
+}
+
 impl BulkDo {
     fn with(self, more: Vec<(String, Value)>) -> Self {
         match self {
@@ -89,7 +112,23 @@ impl BulkDo {
         }
     }
 
-    /// The command that applies the verb to these jobs.
+    /// Returns the changes if the action is `edit`. They are read from the request's `body` again, because a [`Value`]
+    /// would round the user's numbers.
+    #[doc(hidden)]
+    pub fn patch(&self, body: &[u8]) -> Result<Option<Patch>, Refusal> {
+        if self.verb() != Some("edit") {
+            return Ok(None);
+        }
+        let outer: RawFields = decode(body)?;
+        let inner = outer.get("do").and_then(|action| serde_json::from_str(action.get()).ok());
+        let mut fields: RawFields = inner.unwrap_or_default();
+        fields.remove("verb");
+        fields.extend(outer.into_iter().filter(|(name, _)| !FIELDS.contains(&name.as_str())));
+        let EditAction { set } = decode(&serde_json::to_vec(&fields).expect("JSON text encodes"))?;
+        Patch::read_set(&set).map(Some)
+    }
+
+    /// The command that applies the verb to these jobs. `edit` has no such command.
     pub fn command(&self, ids: Vec<JobId>) -> Result<Command, Refusal> {
         match self {
             BulkDo::Verb(verb) => {
@@ -129,7 +168,8 @@ fn build_command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Re
         "delete" => decode::<Nothing>(fields).map(|_| Command::Delete { ids })?,
         other => {
             let message = format!(
-                "invalid action '{other}': expected one of cancel, retry, hold, unhold, kick, bury, priority, archive, delete"
+                "invalid action '{other}': expected one of cancel, retry, hold, unhold, kick, bury, priority, edit, \
+                 archive, delete"
             );
             return Err(Refusal::invalid("verb", message));
         }

@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 use crate::openapi::schema;
+use crate::{JobState, MaybeKnown};
 use serde::{Deserialize, Serialize};
 
 /// Failed jobs in groups.
@@ -25,7 +26,10 @@ pub struct FailureGroupView {
     /// The number of jobs that wait for these jobs, directly or indirectly.
     #[cfg_attr(test, schemars(transform = schema::optional))]
     pub blocks: u64,
-    #[cfg_attr(test, schemars(extend("enum" = ["buried", "error"])))]
+    /// `failed` or `retrying`. Older nodes omit this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<MaybeKnown<JobState>>,
+    #[cfg_attr(test, schemars(extend("enum" = ["buried", "error", "delayed"])))]
     pub status: String,
     pub fail_reason: String,
     pub exit_code: Option<i32>,
@@ -35,11 +39,11 @@ pub struct FailureGroupView {
     /// Present only if a signal terminated the jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signal_number: Option<i32>,
-    /// The last line of the newest job's standard error.
+    /// The example's error line.
     pub error_line: Option<String>,
     /// At most 5 of their queues.
     pub queues: Vec<String>,
-    /// The ID of the newest job.
+    /// The ID of the newest job that blocks other jobs, or else of the newest job.
     pub example: u64,
     pub first_at: u64,
     pub last_at: u64,
@@ -52,6 +56,22 @@ pub struct FailureGroupView {
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct FailureSelector {
+    /// Older nodes omit this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<String>,
     pub status: String,
     pub filter: String,
+    /// This field and the following fields repeat the parameters of the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub index: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub words: Option<String>,
 }

@@ -1,8 +1,12 @@
 //! The responses of the routes under `/v1/groups`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::StatusName;
+#[cfg(test)]
+use crate::openapi::schema;
 
 /// One page of groups, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -30,6 +34,9 @@ pub struct GroupView {
     pub name: String,
     pub total: u64,
     pub counts: GroupCountsView,
+    /// The members by state. Older nodes omit this field.
+    #[cfg_attr(test, schemars(with = "schema::Counts", transform = schema::optional))]
+    pub states: BTreeMap<String, u64>,
     /// From 0 to 1.
     pub progress: f64,
     /// The estimated time remaining.

@@ -7,17 +7,20 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     ids::{JobId, WallMs},
-    job::{Attempt, Job, JobCounts, Json, Needs, OpResult, PRECEDING_OP, Reason, Spec},
+    job::{Attempt, Job, JobCounts, Json, Needs, OpResult, OpSpec, PRECEDING_OP, Payload, Reason, Spec, is_command},
     needs,
 };
 use serde::{
-    Serialize, Serializer,
+    Deserialize, Serialize, Serializer,
     ser::{SerializeMap, SerializeSeq},
 };
 
 use super::{job_actions::StatusName, job_fields::Field, job_record::BackoffRecord, op::OpDoc};
 use crate::{
-    NeedsSpec, WaitReasonView, attempt_process_started, attempt_signal, json::raw::RawJson, summary_line, to_amounts,
+    NeedsSpec, WaitReasonView, attempt_error_line, attempt_process_started, attempt_signal,
+    json::{number::to_seconds, raw::RawJson},
+    title::title,
+    to_amounts,
 };
 
 /// The data of one job, limited to what the client requested and what has been read so far.
@@ -54,6 +57,12 @@ pub struct Blocker {
     pub status: Option<StatusName>,
     #[serde(skip)]
     pub queue: Option<Arc<str>>,
+}
+
+#[derive(Default, Deserialize)]
+struct OpLimits {
+    timeout_s: Option<serde_json::Number>,
+    max_ram_mb: Option<u64>,
 }
 
 impl JobParts {
@@ -157,7 +166,7 @@ impl JobParts {
             Field::ReceivedAt => map.serialize_value(&job.received_at),
             Field::StartedAt => map.serialize_value(&job.started_at.time()),
             Field::RunStartedAt => map.serialize_value(&job.current_op().run_started_at()),
-            Field::RunMs => map.serialize_value(&self.last_run().and_then(|attempt| attempt.wall_ms)),
+            Field::RunMs => map.serialize_value(&self.run_ms()),
             Field::PeakRamMb => map.serialize_value(&self.last_run().and_then(|attempt| attempt.peak_ram_mb)),
             Field::EndedAt => map.serialize_value(&job.ended_at.time()),
             Field::ChangedAt => map.serialize_value(&job.changed_at),
@@ -179,7 +188,7 @@ impl JobParts {
             Field::Tenant => map.serialize_value(&job.shape.tenant),
             Field::Resources => map.serialize_value(&to_amounts(&job.shape.resources)),
             Field::MaxFails => map.serialize_value(&policy.max_fails),
-            Field::GraceS => map.serialize_value(&policy.grace_ms.and_then(crate::json::number::to_seconds)),
+            Field::GraceS => map.serialize_value(&policy.grace_ms.and_then(to_seconds)),
             Field::WaitReasons => map.serialize_value(wait_reasons),
             Field::Suspended => map.serialize_value(&job.wait.suspension),
             Field::FailedAt => map.serialize_value(&job.failed_at()),
@@ -193,6 +202,8 @@ impl JobParts {
             }
             Field::Name
             | Field::Title
+            | Field::TimeoutS
+            | Field::MaxRamMb
             | Field::Index
             | Field::Params
             | Field::Groups
@@ -237,16 +248,40 @@ impl JobParts {
         self.last_attempt().filter(|_| self.job.lease().is_none())
     }
 
-    /// If the last attempt failed, returns the last line of its standard error, or else of the worker's error.
+    /// Returns the duration of the last attempt. Only the workers that run commands measure it themselves.
+    fn run_ms(&self) -> Option<u64> {
+        let attempt = self.last_run()?;
+        attempt.wall_ms.or_else(|| Some(attempt.ended_at?.0.saturating_sub(attempt.started_at?.0)))
+    }
+
+    /// If the last attempt failed, returns the last line of its standard error, or else of the worker's error, or else
+    /// of its standard output.
     pub fn error_line(&self) -> Option<&str> {
-        let failed = self.last_attempt().filter(|attempt| attempt.fail_reason.is_some())?;
-        failed.stderr.as_deref().and_then(last_line).or_else(|| last_line(failed.error.as_deref()?))
+        self.last_attempt().filter(|attempt| attempt.fail_reason.is_some())?.error_texts().find_map(last_line)
     }
 
     /// Like [`Self::error_line`], but without escape sequences and control lines. This is the field `error_line`.
     pub fn error_summary(&self) -> Option<String> {
-        let failed = self.last_attempt().filter(|attempt| attempt.fail_reason.is_some())?;
-        failed.stderr.as_deref().and_then(summary_line).or_else(|| summary_line(failed.error.as_deref()?))
+        attempt_error_line(self.last_attempt()?)
+    }
+
+    /// Returns the field `title`, if the spec has been read.
+    pub fn title(&self) -> Option<String> {
+        self.spec.as_deref().map(title)
+    }
+
+    /// Returns the limits of the current op. A command has them in its arguments.
+    fn op_limits(&self, spec: &Spec) -> OpLimits {
+        let current = self.job.current();
+        let mut limits: OpLimits = match spec.ops.get(current) {
+            Some(OpSpec { kind, payload: Payload::Args(args), .. }) if is_command(kind) => {
+                serde_json::from_str(&args.0).unwrap_or_default()
+            }
+            _ => OpLimits::default(),
+        };
+        let limit_ms = self.job.policy.time_limits_ms.get(&(current as u32));
+        limits.timeout_s = limits.timeout_s.or_else(|| to_seconds(*limit_ms?));
+        limits
     }
 
     /// Fields that come from the spec alone.
@@ -254,7 +289,9 @@ impl JobParts {
         let Some(spec) = self.spec.as_deref() else { return map.serialize_value(&()) };
         match field {
             Field::Name => map.serialize_value(&spec.name),
-            Field::Title => map.serialize_value(&spec.name),
+            Field::Title => map.serialize_value(&title(spec)),
+            Field::TimeoutS => map.serialize_value(&self.op_limits(spec).timeout_s),
+            Field::MaxRamMb => map.serialize_value(&self.op_limits(spec).max_ram_mb),
             Field::Index => map.serialize_value(&spec.index),
             Field::Params => map.serialize_value(&spec.params.as_ref().map(RawJson)),
             Field::Groups => map.serialize_value(&spec.groups),

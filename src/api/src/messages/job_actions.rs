@@ -65,10 +65,11 @@ pub struct BuryRequest {
     pub reason: Option<Box<str>>,
 }
 
-/// The dependencies of the copy. The body is optional.
+/// How the copy differs from the original. The body is optional.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Rerun"))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<untyped::RerunChanges>))]
 pub struct RerunRequest {
     /// What the new job waits for.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -163,7 +163,7 @@ fields! {
     exit_code: Option<i32> = ExitCode from Ops;
     /// The failure reason of the latest attempt.
     fail_reason: Option<String> = FailReason from Ops;
-    /// The last line of a failed attempt's standard error, or the worker's error message.
+    /// The last line of a failed attempt's standard error, or else of the worker's error or of standard output.
     error_line: Option<String> = ErrorLine from Ops;
     /// The worker that holds the job.
     worker: Option<String> = Worker from Job, summary;
@@ -241,6 +241,10 @@ fields! {
     params: UserJson = Params from Spec;
     /// The GPUs of the current or latest attempt.
     gpus: Vec<String> = Gpus from Ops;
+    /// The time limit of the current op, in seconds.
+    timeout_s: Option<serde_json::Number> = TimeoutS from Spec;
+    /// The memory limit of the current op.
+    max_ram_mb: Option<u64> = MaxRamMb from Spec;
 }
 
 impl Field {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::job_status::JobStatus;
-use crate::JobId;
+use crate::{JobId, JobState, MaybeKnown};
 
 /// A part of a list of results.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -30,6 +30,9 @@ pub struct ResultRecord {
     pub group: Option<String>,
     /// Null if the job was deleted, or the token cannot see it.
     pub status: Option<JobStatus>,
+    /// Absent if `status` is null.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<MaybeKnown<JobState>>,
     /// The result of the last op, if the job has succeeded. Absent if null.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<Box<RawValue>>,

@@ -2,12 +2,15 @@
 
 use raftq_types::{
     ids::{JobId, WallMs},
-    job::Suspension,
+    job::{JobState, Suspension},
     workflow::{StepStatus, StepType},
 };
 use serde::{Deserialize, Serialize};
 
-use super::{groups::GroupCountsView, job_status::JobStatus};
+use super::{
+    groups::GroupCountsView,
+    job_status::{JobStatus, MaybeKnown},
+};
 
 /// The most relevant steps of a job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -54,6 +57,9 @@ pub struct ChildSummary {
     pub name: Option<String>,
     /// The outcome that the step has received, or else the job's current status. Null if neither is available.
     pub status: Option<JobStatus>,
+    /// Absent if `status` is null.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<MaybeKnown<JobState>>,
     /// Why the status is `buried`.
     pub suspended: Option<Suspension>,
     /// The time from the job's first start until its outcome.

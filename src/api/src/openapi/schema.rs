@@ -84,7 +84,7 @@ named_schemas! {
     /// `bury`.
     BulkVerb = {
         "type": "string",
-        "enum": ["cancel", "kick", "bury", "priority", "archive", "delete", "retry", "hold", "unhold"],
+        "enum": ["cancel", "kick", "bury", "priority", "archive", "delete", "retry", "hold", "unhold", "edit"],
     };
     /// The public part of a token.
     TokenId = { "type": "string", "pattern": "^[a-z2-7]{8}$" };

@@ -87,13 +87,18 @@ pub struct Dependents {
     dependents: Vec<JobId>,
 }
 
-/// Selects jobs with the conditions of a list request. Without `status` and `ids`, the selection is the jobs that the
-/// action applies to. The field is required even if it is {}.
+/// Selects jobs with the conditions of a list request. Without `state`, `status` and `ids`, the selection is the jobs
+/// that the action applies to. The field is required even if it is {}.
 #[derive(JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Selection {
     /// Job IDs, as numbers or as a comma-separated string.
     ids: Option<SelectedIds>,
+    /// One state or several.
+    state: Option<SelectedStates>,
+    /// Sweep indexes, as numbers or as a string such as `1-5,7`.
+    index: Option<SelectedIds>,
+    tenant: Option<String>,
     /// One status or several.
     status: Option<SelectedStatuses>,
     queue: Option<String>,
@@ -136,6 +141,13 @@ enum SelectedStatuses {
 
 #[derive(JsonSchema)]
 #[schemars(untagged, inline)]
+enum SelectedStates {
+    Text(String),
+    List(Vec<crate::JobState>),
+}
+
+#[derive(JsonSchema)]
+#[schemars(untagged, inline)]
 pub enum BulkAction {
     Name(BulkVerb),
     WithFields(Verb),
@@ -159,6 +171,15 @@ pub struct ActionFields {
     reason: Option<Text>,
     /// For priority.
     priority: Option<Priority>,
+    /// For edit.
+    set: Option<EditRequest>,
+}
+
+/// What the node accepts in addition to the fields of `RerunRequest`.
+#[derive(JsonSchema)]
+pub struct RerunChanges {
+    /// Changes to the copy's spec, as in an edit.
+    set: Option<EditRequest>,
 }
 
 /// A registered worker.

@@ -6,7 +6,7 @@ use raftq_api::{GroupCountsView, GroupListResponse, GroupView, StatusName};
 use raftq_core::{State, rows::RowReader};
 use raftq_types::ids::WallMs;
 
-use super::read_scope::ReadScope;
+use super::{queues::count_by_state, read_scope::ReadScope};
 
 /// No estimate is reported before the group has run for this long, because early rates are too noisy.
 const MEASUREMENT_MS_MIN: u64 = 2_000;
@@ -57,6 +57,7 @@ impl GroupReader<'_> {
             name: name.to_owned(),
             total: counts.total(),
             counts: view,
+            states: count_by_state(&counts.states()),
             progress: (view.succeeded + view.failed + view.canceled) as f64 / counts.total() as f64,
             eta_ms: summary.started_at.filter(|_| !counts.is_settled()).and_then(|at| eta_ms(&view, at, self.now)),
             started_at: summary.started_at.map(|at| at.0),

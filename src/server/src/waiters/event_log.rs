@@ -15,7 +15,7 @@ use raftq_raft::AppliedBatch;
 use raftq_types::{
     applied::{Effect, ScheduleEvent},
     ids::{JobId, WallMs},
-    job::Status,
+    job::{JobState, Status},
     schedule::Taken,
 };
 use tokio::{sync::watch, time::Instant};
@@ -45,6 +45,7 @@ pub enum EventSubject {
         id: JobId,
         was: Option<Status>,
         status: Option<Status>,
+        state: Option<JobState>,
     },
     /// `taken` is the outcome of the slot, if the event concerns one.
     Schedule {
@@ -266,14 +267,16 @@ pub(super) fn has_events(batch: &AppliedBatch) -> bool {
 fn event_for_effect(at: EventPosition, time: WallMs, effect: &Effect) -> Option<Event> {
     let event = |kind, queue: &Arc<str>, about| Some(Event { at, kind, about, queue: Arc::clone(queue), time });
     match effect {
-        Effect::Posted { job, queue } => event(POSTED, queue, EventSubject::Job { id: *job, was: None, status: None }),
-        Effect::Removed { job, queue } => {
-            event("removed", queue, EventSubject::Job { id: *job, was: None, status: None })
+        Effect::Posted { job, queue } => {
+            event(POSTED, queue, EventSubject::Job { id: *job, was: None, status: None, state: None })
         }
-        Effect::Changed { job, queue, was, status, .. } if was != status => event(
+        Effect::Removed { job, queue } => {
+            event("removed", queue, EventSubject::Job { id: *job, was: None, status: None, state: None })
+        }
+        Effect::Changed { job, queue, was, status, state } if was != status => event(
             status_event_kind(*status),
             queue,
-            EventSubject::Job { id: *job, was: Some(*was), status: Some(*status) },
+            EventSubject::Job { id: *job, was: Some(*was), status: Some(*status), state: Some(*state) },
         ),
         Effect::Schedule { name, queue, news } => {
             let (kind, taken) = schedule_event(news);

@@ -5,7 +5,7 @@
 
 use axum::{extract::Request, response::Response};
 use raftq_api::{
-    BulkRequest, JobId, Nothing, WorkerRequest,
+    BulkRequest, JobId, Nothing, RerunRequest, WorkerRequest,
     endpoints::{EditRequest, Endpoint, OctetStream, TextBody},
 };
 
@@ -98,6 +98,7 @@ impl RequestArgument<OctetStream> for Request {}
 // These bodies have their own decoders, which the handlers call.
 impl RequestArgument<BulkRequest> for ApiRequest {}
 impl RequestArgument<EditRequest> for ApiRequest {}
+impl RequestArgument<RerunRequest> for ApiRequest {}
 impl RequestArgument<WorkerRequest> for ApiRequest {}
 
 impl<T> HandlerResult<T> for Result<JsonResponse<T>, ApiError> {}

@@ -56,6 +56,26 @@ async fn rerun_group_with_callback_ignores_failed_original() {
 }
 
 #[tokio::test]
+async fn rerun_callback_keeps_its_inputs_until_the_group_runs_again() {
+    let cluster = TestCluster::single_at_newest_level().await;
+    let member = json!({ "body": "", "groups": ["sweep"] });
+    let callback = json!({ "body": "", "groups": ["sweep"], "depends": [["group:sweep", ["success"]]] });
+    cluster.submit_json(&json!({ "jobs": [member, callback] })).await;
+    cluster.run_job(&json!(1), SUCCESS).await;
+    cluster.run_job(&json!(2), FAILURE).await;
+
+    for copy in [3, 4] {
+        assert_eq!(rerun(&cluster, &[2]).await[0]["id"], copy);
+        let inputs = cluster.get(0, &format!("/v1/jobs/{copy}/dependencies")).await.ok();
+        assert_eq!(json!([inputs["results"][0]["id"], inputs["results"][1]]), json!([1, null]), "{inputs}");
+        cluster.run_job(&json!(copy), SUCCESS).await;
+    }
+    cluster.submit_json(&member).await;
+    assert_eq!(dependencies(&cluster, &rerun(&cluster, &[2]).await[0]).await, json!([]));
+    cluster.end().await;
+}
+
+#[tokio::test]
 async fn rerun_with_taken_key_rejects_dependents_and_runs_the_rest() {
     let cluster = TestCluster::single_at_newest_level().await;
     let jobs = json!([{ "body": "", "unique": "key" }, { "body": "", "depends": [[-1]] }, { "body": "" }]);

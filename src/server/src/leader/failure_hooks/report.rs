@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_api::spec::exec_args::format_command_line;
+use raftq_api::{attempt_error_line, spec::exec_args::format_command_line};
 use raftq_core::{
     State,
     rows::{Row, RowKey, RowReader},
@@ -43,6 +43,7 @@ pub struct FailureReport {
     name: Option<Box<str>>,
     command: Option<String>,
     reason: String,
+    error_line: Option<String>,
     output: String,
 }
 
@@ -68,10 +69,18 @@ impl FailureReport {
         let (spec, _) = rows.get(&RowKey::Spec(id))?.into_spec()?;
         let attempt = last_attempt(rows, id);
         let reason = attempt.as_deref().map_or_else(|| "no attempt was recorded".to_owned(), reason);
+        let error_line = attempt.as_deref().and_then(attempt_error_line);
+        let error_line = error_line.map(|line| limits::truncate_text(&line, OUTPUT_BYTES_MAX).into_owned());
         let output = attempt.map(|attempt| output_tail(&attempt)).unwrap_or_default();
         // Released notification commands can match these words in `RAFTQ_FAILED_REASON`.
         let status = state.job(id).map_or("ended in error", |_| "buried");
-        Some(Self { job: Some(id), reason: format!("{status}: {reason}"), output, ..Self::from_spec(&spec) })
+        Some(Self {
+            job: Some(id),
+            reason: format!("{status}: {reason}"),
+            error_line,
+            output,
+            ..Self::from_spec(&spec)
+        })
     }
 
     fn from_spec(spec: &Spec) -> Self {
@@ -90,6 +99,7 @@ impl FailureReport {
             name: spec.name.clone(),
             command: command(&args),
             reason: String::new(),
+            error_line: None,
             output: String::new(),
         }
     }
@@ -116,6 +126,9 @@ impl FailureReport {
 
     fn text(&self) -> String {
         let mut text = format!("{}\n", self.headline());
+        if let Some(line) = &self.error_line {
+            text += &format!("\nerror: {line}\n");
+        }
         if let Some(command) = &self.command {
             text += &format!("\ncommand: {command}\n");
         }
@@ -135,6 +148,7 @@ impl FailureReport {
             ("RAFTQ_FAILED_NAME", self.name.as_deref().map(str::to_owned)),
             ("RAFTQ_FAILED_COMMAND", self.command.clone()),
             ("RAFTQ_FAILED_REASON", Some(self.reason.clone())),
+            ("RAFTQ_FAILED_ERROR", self.error_line.clone()),
             ("RAFTQ_FAILED_OUTPUT", Some(self.output.clone())),
             (REPORT_VARIABLE, Some(self.text())),
         ];

@@ -17,7 +17,7 @@ use raftq_raft::StateView;
 use raftq_types::{
     fail_reason::SIGNAL,
     ids::JobId,
-    job::{Job, Status},
+    job::{Job, JobState, Status},
 };
 
 use super::{
@@ -25,16 +25,14 @@ use super::{
     read::{self, AtIndex},
     select::{IdCursor, JobSelector},
 };
-use crate::views::read_scope::ReadScope;
 
 /// The scan returns partial results after this many failed jobs or after `SCAN_TIME_MAX`.
 const JOBS_MAX: usize = 2_000;
 const SCAN_TIME_MAX: Duration = Duration::from_millis(200);
-/// The number of jobs read per chunk. Attempts can be large, and the deadline is checked between chunks.
-const CHUNK: usize = 50;
-/// The deadline applies only after this many chunks, so that a busy machine still gives a useful response.
-const CHUNKS_MIN: usize = 10;
-/// How many suspended jobs are searched for failures that block other jobs, and how many of those are read.
+/// The number of jobs read per chunk. The deadline applies only after the first chunk, so that a busy machine still
+/// gives a useful response.
+const CHUNK: usize = 500;
+/// How many suspended or delayed jobs are searched for failures that block other jobs, and how many of those are read.
 const SUSPENDED_EXAMINED_MAX: usize = 100_000;
 const BLOCKING_JOBS_MAX: usize = 500;
 /// How many dependencies all groups together follow to count the jobs that they block.
@@ -44,74 +42,107 @@ const QUEUES_MAX: usize = 5;
 /// The length of the line prefix that must match, after each number is replaced by `0`.
 const LINE_CHARS_MAX: usize = 160;
 
-/// The grouping key: status, reason, exit code, signal, and the error line with each number replaced by `0`.
-type FailureKey = (Status, Box<str>, Option<i32>, Option<Box<str>>, Option<String>);
+/// The grouping key: the state, the status of failed jobs, the reason, the exit code, the signal, and the error line with
+/// each number replaced by `0`.
+type FailureKey = (JobState, Status, Box<str>, Option<i32>, Option<Box<str>>, Option<String>);
+
+/// Which failures to group.
+pub struct FailureQuery {
+    /// The failed jobs, and on request the retrying jobs.
+    pub selection: JobSelector,
+    /// The same conditions as text, on which each group's selector is based.
+    pub conditions: FailureSelector,
+    /// The range of failure times to include, in milliseconds since 1970.
+    pub within: Range<u64>,
+}
 
 struct FailureGrouper<'a> {
-    /// The range of failure times to include, in milliseconds since 1970.
-    within: &'a Range<u64>,
+    query: &'a FailureQuery,
     /// Whether all members can evaluate a filter on `failed_at`.
     can_filter_failed_at: bool,
+    /// The failures that other jobs wait for.
+    blocking: BTreeSet<JobId>,
     groups: BTreeMap<FailureKey, FailureGroup>,
     added: BTreeSet<JobId>,
 }
 
 struct FailureGroup {
     view: FailureGroupView,
-    /// The members that wait for a retry. Finished jobs block nothing.
+    is_example_blocking: bool,
+    /// The members that have not finished. Finished jobs block nothing.
     live: Vec<JobId>,
 }
 
-/// Groups the jobs that failed `within` a range of milliseconds since 1970. This reads rows, so call it on a blocking
-/// thread.
-pub fn group_failures(view: &StateView, scope: Option<&ReadScope>, within: &Range<u64>) -> AtIndex<FailuresResponse> {
-    let is_visible = |job: &Job| scope.is_none_or(|scope| scope.includes_queue(&job.shape.queue));
-    let can_filter_failed_at = view.with_state(|reading| reading.state().level().rules().independent_wait_facts);
-    let mut grouper = FailureGrouper { within, can_filter_failed_at, groups: BTreeMap::new(), added: BTreeSet::new() };
+/// Groups the selected failures. This reads rows, so call it on a blocking thread.
+pub fn group_failures(view: &StateView, query: &FailureQuery) -> AtIndex<FailuresResponse> {
+    let selection = &query.selection;
+    let is_visible = |job: &Job| selection.scope.as_ref().is_none_or(|scope| scope.includes_queue(&job.shape.queue));
+    let mut grouper = FailureGrouper {
+        query,
+        can_filter_failed_at: view.with_state(|reading| reading.state().level().rules().independent_wait_facts),
+        blocking: BTreeSet::new(),
+        groups: BTreeMap::new(),
+        added: BTreeSet::new(),
+    };
     // A failure that blocks other jobs must be reported even if the scan would not reach it.
-    let blocking =
-        read::query_state(view, |state| blocking_failures(state, |job| is_visible(job) && grouper.covers(job)));
-    let blocking = read::read_jobs(view, &blocking.value, &[]);
-    blocking.value.into_iter().flatten().for_each(|parts| grouper.add(&*blocking.rows, parts));
-    let after = grouper.scan_newest(view, scope);
+    let blocking = read::query_state(view, |state| grouper.blocking_failures(state, is_visible)).value;
+    grouper.blocking.extend(&blocking);
+    let blocking = read::read_jobs(view, &blocking, &selection.with_filter_fields(&[]));
+    for mut parts in blocking.value.into_iter().flatten() {
+        if selection.matches(&*blocking.rows, &mut parts) {
+            grouper.add(&*blocking.rows, parts);
+        }
+    }
+    let after = grouper.scan_newest(view).map(|id| id.to_string());
     read::query_state(view, |state| FailuresResponse { groups: grouper.rank(state, is_visible), after })
 }
 
-fn blocking_failures(state: &State, is_wanted: impl Fn(&Job) -> bool) -> Vec<JobId> {
-    let suspended = LiveJobFilter { queue: None, status: Some(Status::Buried) };
-    let newest = state.ids_before(suspended, JobId(u64::MAX), SUSPENDED_EXAMINED_MAX).into_iter();
-    let wanted = newest.filter(|id| state.job(*id).is_some_and(&is_wanted));
-    wanted.filter(|id| waiters_of(state, *id).next().is_some()).take(BLOCKING_JOBS_MAX).collect()
-}
-
 impl FailureGrouper<'_> {
-    fn covers(&self, job: &Job) -> bool {
-        job.has_failed() && self.within.contains(&self.failure_time(job))
+    fn blocking_failures(&self, state: &State, is_visible: impl Fn(&Job) -> bool) -> Vec<JobId> {
+        let selection = &self.query.selection;
+        let statuses =
+            [Status::Buried, Status::Delayed].into_iter().filter(|status| selection.includes_status(*status));
+        let listings = statuses.map(|status| LiveJobFilter { queue: selection.queue.as_deref(), status: Some(status) });
+        let newest = listings.flat_map(|listing| state.ids_before(listing, JobId(u64::MAX), SUSPENDED_EXAMINED_MAX));
+        let is_wanted = |job: &&Job| is_visible(job) && selection.matches_job(job) && self.is_in_time_range(job);
+        let has_waiters = |id: &JobId| waiters_of(state, *id).any(|waiter| state.job(waiter).is_some_and(&is_visible));
+        let wanted = newest.filter_map(|id| state.job(id)).filter(is_wanted).map(|job| job.id);
+        wanted.filter(has_waiters).take(BLOCKING_JOBS_MAX).collect()
     }
 
+    fn is_in_time_range(&self, job: &Job) -> bool {
+        self.query.within.contains(&self.failure_time(job))
+    }
+
+    /// A retrying job has no `failed_at`, but its last change is normally its failed attempt.
     fn failure_time(&self, job: &Job) -> u64 {
         job.failed_at().filter(|_| self.can_filter_failed_at).unwrap_or(job.changed_at).0
     }
 
     /// Adds the newest failures. Returns the newest ID that was not examined, if the scan stopped early.
-    fn scan_newest(&mut self, view: &StateView, scope: Option<&ReadScope>) -> Option<String> {
-        let statuses = [Status::Error, Status::Buried].into();
-        let selection = JobSelector { statuses, scope: scope.cloned(), ..JobSelector::default() };
-        let (mut start, until, mut chunks) = (IdCursor::Before(JobId(u64::MAX)), Instant::now() + SCAN_TIME_MAX, 0);
+    fn scan_newest(&mut self, view: &StateView) -> Option<JobId> {
+        let (mut start, mut until) = (IdCursor::Before(JobId(u64::MAX)), None);
+        let deadline = Instant::now() + SCAN_TIME_MAX;
+        let is_late = |until: Option<Instant>| until.is_some_and(|until| Instant::now() >= until);
         loop {
-            let page = selection.page(view, start, CHUNK, &[]);
-            page.jobs.into_iter().for_each(|parts| self.add(&*page.rows, parts));
-            let last = page.next?;
-            chunks += 1;
-            if self.added.len() >= JOBS_MAX || chunks >= CHUNKS_MIN && Instant::now() >= until {
-                return Some(last.0.saturating_sub(1).to_string());
+            let page = self.query.selection.page(view, start, CHUNK, &[]);
+            for parts in page.jobs {
+                if self.added.len() >= JOBS_MAX || is_late(until) {
+                    return Some(parts.job.id);
+                }
+                self.add(&*page.rows, parts);
             }
-            start = start.advanced_past(last);
+            let last = page.next?;
+            if is_late(until) {
+                return Some(JobId(last.0.saturating_sub(1)));
+            }
+            (start, until) = (start.advanced_past(last), Some(deadline));
         }
     }
 
     fn add(&mut self, rows: &dyn RowReader, mut parts: JobDetails) {
-        if !self.covers(&parts.job) || !self.added.insert(parts.job.id) {
+        let job = &parts.job;
+        if !self.is_in_time_range(job) || read::is_superseded(rows, job) || !self.added.insert(job.id) {
             return;
         }
         read::load_fields(rows, &mut parts, &[Field::ErrorLine]);
@@ -124,13 +155,14 @@ impl FailureGrouper<'_> {
         let signal = attempt.error.clone().filter(|_| &**reason == SIGNAL);
         // If the command printed no error, the signal alone identifies the failure.
         let pattern = line.as_deref().filter(|line| signal.as_deref() != Some(*line)).map(normalize_line);
-        let key = (job.status(), reason.clone(), attempt.exit_code, signal.clone(), pattern.clone());
+        let (state, status) = (job.state(), job.status());
+        let key = (state, status, reason.clone(), attempt.exit_code, signal.clone(), pattern.clone());
         if !self.groups.contains_key(&key) {
-            let status = job.status().name().to_owned();
             let cause = group_filter(reason, attempt.exit_code, signal.as_deref(), pattern.as_deref());
             let view = FailureGroupView {
-                select: FailureSelector { status: status.clone(), filter: cause + &self.time_conditions() },
-                status,
+                select: self.selector(state, status, &cause),
+                state: Some(state.into()),
+                status: status.name().to_owned(),
                 fail_reason: reason.to_string(),
                 exit_code: attempt.exit_code,
                 signal_number: signal.as_ref().and_then(|_| attempt_signal(attempt)),
@@ -138,19 +170,42 @@ impl FailureGrouper<'_> {
                 first_at: at,
                 ..FailureGroupView::default()
             };
-            self.groups.insert(key.clone(), FailureGroup { view, live: Vec::new() });
+            self.groups.insert(key.clone(), FailureGroup { view, is_example_blocking: false, live: Vec::new() });
         }
-        self.groups.get_mut(&key).expect("the group was just inserted").add(job, line.as_deref(), at);
+        let group = self.groups.get_mut(&key).expect("the group was just inserted");
+        group.add(job, at);
+        let is_blocking = self.blocking.contains(&job.id);
+        if (is_blocking, job.id.0) > (group.is_example_blocking, group.view.example) {
+            (group.is_example_blocking, group.view.example) = (is_blocking, job.id.0);
+            group.view.error_line = line.map(|line| line.chars().take(LINE_CHARS_MAX).collect());
+        }
+    }
+
+    /// Narrows the request's conditions to one group.
+    fn selector(&self, state: JobState, status: Status, cause: &str) -> FailureSelector {
+        let conditions = &self.query.conditions;
+        let filter = match &*conditions.filter {
+            "" => format!("{cause}{}", self.time_conditions(state)),
+            requested => format!("{cause}{} and ({requested})", self.time_conditions(state)),
+        };
+        FailureSelector {
+            state: Some(state.name().to_owned()),
+            status: status.name().to_owned(),
+            filter,
+            ..conditions.clone()
+        }
     }
 
     /// Returns the conditions to append to a group's filter, so that it selects only the jobs that were counted. A job
-    /// on hold can have the same status and error, but has no `failed_at`.
-    fn time_conditions(&self) -> String {
-        let Range { start, end } = *self.within;
-        let field = if self.can_filter_failed_at { "failed_at" } else { "changed_at" };
+    /// on hold can have the same status and error, but has no `failed_at`. That excludes it also for the clients that
+    /// do not know `state`.
+    fn time_conditions(&self, state: JobState) -> String {
+        let Range { start, end } = self.query.within;
+        let has_failed_at = self.can_filter_failed_at && state == JobState::Failed;
+        let field = if has_failed_at { "failed_at" } else { "changed_at" };
         let since = (start > 0).then(|| format!(" and {field} >= {start}"));
         let until = (end < u64::MAX).then(|| format!(" and {field} < {end}"));
-        let has_failed = self.can_filter_failed_at.then(|| " and failed_at != null".to_owned());
+        let has_failed = has_failed_at.then(|| " and failed_at != null".to_owned());
         since.or(has_failed).into_iter().chain(until).collect()
     }
 
@@ -158,7 +213,7 @@ impl FailureGrouper<'_> {
     fn rank(self, state: &State, is_visible: impl Fn(&Job) -> bool) -> Vec<FailureGroupView> {
         let blocks_any = |group: &&FailureGroup| group.live.iter().any(|id| waiters_of(state, *id).next().is_some());
         let edges_max = EDGES_MAX / self.groups.values().filter(blocks_any).count().max(1);
-        let with_blocks = |FailureGroup { view, live }| FailureGroupView {
+        let with_blocks = |FailureGroup { view, live, .. }| FailureGroupView {
             blocks: count_blocked(state, &live, edges_max, &is_visible),
             ..view
         };
@@ -170,20 +225,16 @@ impl FailureGrouper<'_> {
 }
 
 impl FailureGroup {
-    fn add(&mut self, job: &Job, line: Option<&str>, at: u64) {
+    fn add(&mut self, job: &Job, at: u64) {
         let view = &mut self.view;
         view.count += 1;
         (view.first_at, view.last_at) = (view.first_at.min(at), view.last_at.max(at));
-        if job.id.0 > view.example {
-            view.example = job.id.0;
-            view.error_line = line.map(|line| line.chars().take(LINE_CHARS_MAX).collect());
-        }
         if view.queues.len() < QUEUES_MAX
             && let Err(position) = view.queues.binary_search_by(|queue| queue.as_str().cmp(&job.shape.queue))
         {
             view.queues.insert(position, job.shape.queue.to_string());
         }
-        self.live.extend(job.awaits_retry().then_some(job.id));
+        self.live.extend((!job.status().is_final()).then_some(job.id));
     }
 }
 

@@ -83,7 +83,8 @@ impl ListRequest {
     }
 
     fn list_explicit_ids(&self, view: &StateView, ids: &[JobId]) -> AtIndex<JobList> {
-        let WithRows { index, rows, mut value } = read::read_jobs(view, ids, &self.fields);
+        let WithRows { index, rows, mut value } =
+            read::read_jobs(view, ids, &self.selection.with_filter_fields(&self.fields));
         self.selection.retain_visible(&*rows, &mut value);
         let fits: Vec<bool> = value
             .iter_mut()

@@ -3,6 +3,7 @@
 pub mod claimed;
 pub mod dependents;
 pub mod failures;
+pub mod graph;
 pub mod list;
 pub mod page;
 pub mod read;

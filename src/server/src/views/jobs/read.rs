@@ -6,12 +6,15 @@ use std::{collections::BTreeSet, sync::Arc};
 use raftq_api::{Blocker, Field, Inherited, JobDetails, JobParts, Source, StatusName};
 use raftq_core::{
     State,
-    rows::{FinishedJob, Row, RowKey, RowReader},
+    rows::{
+        FinishedJob, Row, RowKey, RowReader,
+        batches::{Standing, read_memberships},
+    },
 };
 use raftq_raft::{PinnedRows, ReadGuard, StateView};
 use raftq_types::{
     ids::JobId,
-    job::{Json, LogLine, Reason, Spec},
+    job::{Job, Json, LogLine, Reason, Spec},
 };
 
 use super::wait_reasons;
@@ -133,6 +136,11 @@ pub fn load_fields(rows: &dyn RowReader, parts: &mut JobParts, fields: &[Field])
             }
         }
     }
+}
+
+/// Returns whether another job has taken over a failed job's place in a batch. A retry would count the work twice.
+pub fn is_superseded(rows: &dyn RowReader, job: &Job) -> bool {
+    job.has_failed() && read_memberships(rows, job.id).iter().any(|it| it.standing == Standing::Dropped)
 }
 
 pub fn stored_spec(rows: &dyn RowReader, id: JobId) -> Option<Arc<Spec>> {

@@ -185,6 +185,7 @@ fn describe(rows: &dyn RowReader, mut parts: JobDetails) -> ResultRecord {
         id: job.id,
         name: parts.spec.as_ref().and_then(|spec| spec.name.clone()),
         group: None,
+        state: Some(job.state().into()),
         status: Some(job.status().into()),
         result: stored.and_then(|stored| raw_value(stored.result.as_ref()?)),
         fail_reason: parts.last_attempt().filter(|_| has_failed).and_then(|attempt| attempt.fail_reason.clone()),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftq_api::{
-    ChildSummary, Field, GroupCountsView, JobDetails, JobStatus, StepStatus, StepSummary, StepType, WorkflowSummary,
+    ChildSummary, Field, GroupCountsView, JobDetails, MaybeKnown, StepStatus, StepSummary, StepType, WorkflowSummary,
 };
 use raftq_core::rows::{
     RowReader,
@@ -12,7 +12,7 @@ use raftq_core::rows::{
 use raftq_raft::StateView;
 use raftq_types::{
     ids::JobId,
-    job::{Json, Suspension},
+    job::{JobState, Json},
     limits::truncate_text,
     workflow::{ChildOutcome, Step},
 };
@@ -33,16 +33,17 @@ pub struct WorkflowSummarizer<'a> {
     pub scope: Option<ReadScope>,
 }
 
-/// The state of a child, in the order in which children are listed.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum ChildState {
-    Failed,
-    OnHold,
-    Canceled,
-    Running,
-    Waiting,
-    Succeeded,
-}
+/// The order in which children are listed.
+const CHILD_ORDER: [JobState; JobState::ALL.len()] = [
+    JobState::Failed,
+    JobState::OnHold,
+    JobState::Retrying,
+    JobState::Canceled,
+    JobState::Running,
+    JobState::Waiting,
+    JobState::Scheduled,
+    JobState::Succeeded,
+];
 
 impl WorkflowSummarizer<'_> {
     pub fn summarize(&self, job: JobId) -> WorkflowSummary {
@@ -91,9 +92,10 @@ impl WorkflowSummarizer<'_> {
         let without_outcome = children.iter_mut().filter(|child| child.status.is_none());
         self.for_each_visible(without_outcome.collect(), |child, _, parts| {
             (child.status, child.suspended) = (Some(parts.job.status().into()), parts.job.wait.suspension);
+            child.state = Some(parts.job.state().into());
         });
         let counts = count(children.iter().map(|child| child_state(child, step.status)));
-        children.sort_by_key(|child| child_state(child, step.status));
+        children.sort_by_key(|child| CHILD_ORDER.iter().position(|state| *state == child_state(child, step.status)));
         children.truncate(CHILDREN_LISTED_MAX);
         self.for_each_visible(children.iter_mut().collect(), |child, rows, parts| {
             read::load_fields(rows, parts, &[Field::Name]);
@@ -127,6 +129,8 @@ fn describe_child(id: JobId, outcome: Option<&ChildOutcome>) -> ChildSummary {
     let Some(outcome) = outcome else { return ChildSummary { id, ..ChildSummary::default() } };
     ChildSummary {
         id,
+        // An outcome is a final status, which belongs to only one state.
+        state: JobState::ALL.into_iter().find(|state| state.statuses().contains(&outcome.status)).map(Into::into),
         status: Some(outcome.status.into()),
         run_ms: outcome.run_ms,
         result_preview: outcome.result.as_ref().map(preview_json),
@@ -137,28 +141,21 @@ fn describe_child(id: JobId, outcome: Option<&ChildOutcome>) -> ChildSummary {
 }
 
 /// A child without a status is counted with its step, so that the counts reveal nothing about hidden jobs.
-fn child_state(child: &ChildSummary, step: StepStatus) -> ChildState {
-    match &child.status {
-        None if step == StepStatus::Waiting => ChildState::Waiting,
-        None | Some(JobStatus::Canceled) => ChildState::Canceled,
-        Some(JobStatus::Success) => ChildState::Succeeded,
-        Some(JobStatus::Buried) if child.suspended != Some(Suspension::Failed) => ChildState::OnHold,
-        Some(JobStatus::Error | JobStatus::Buried) => ChildState::Failed,
-        Some(status) if status.is_leased() => ChildState::Running,
-        Some(_) => ChildState::Waiting,
-    }
+fn child_state(child: &ChildSummary, step: StepStatus) -> JobState {
+    let unknown = if step == StepStatus::Waiting { JobState::Waiting } else { JobState::Canceled };
+    child.state.as_ref().and_then(MaybeKnown::known).unwrap_or(unknown)
 }
 
-fn count(states: impl Iterator<Item = ChildState>) -> GroupCountsView {
+fn count(states: impl Iterator<Item = JobState>) -> GroupCountsView {
     let mut counts = GroupCountsView::default();
     for state in states {
         *match state {
-            ChildState::Failed => &mut counts.failed,
-            ChildState::OnHold => &mut counts.on_hold,
-            ChildState::Canceled => &mut counts.canceled,
-            ChildState::Running => &mut counts.running,
-            ChildState::Waiting => &mut counts.waiting,
-            ChildState::Succeeded => &mut counts.succeeded,
+            JobState::Failed => &mut counts.failed,
+            JobState::OnHold => &mut counts.on_hold,
+            JobState::Canceled => &mut counts.canceled,
+            JobState::Running => &mut counts.running,
+            JobState::Waiting | JobState::Scheduled | JobState::Retrying => &mut counts.waiting,
+            JobState::Succeeded => &mut counts.succeeded,
         } += 1;
     }
     counts

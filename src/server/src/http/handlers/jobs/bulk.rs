@@ -4,7 +4,9 @@
 //! selection skips holds, and `unhold` lifts only holds. `kick` retries, and lifts holds only if the entire selection
 //! has nothing to retry.
 
-use raftq_api::{BulkAnswer, BulkRefusal, BulkRequest, BulkResult, ErrorBody, NamedAnswer, decode_bulk};
+use std::sync::Arc;
+
+use raftq_api::{BulkAnswer, BulkRefusal, BulkRequest, BulkResult, ErrorBody, NamedAnswer, Patch, decode_bulk};
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::Command,
@@ -14,6 +16,7 @@ use raftq_types::{
 
 use super::{
     bulk_cursor::{BulkCursor, StoredCursorFormat},
+    bulk_edit,
     bulk_selection::{BulkChunk, BulkSelection, Targets},
     cascade::Cascade,
 };
@@ -30,7 +33,7 @@ const REJECTIONS_MAX: usize = 100;
 
 /// The state machine skips a job that changed between selection and apply. The call then selects and proposes the job
 /// again in another round. After the last round, the job is reported as rejected.
-const ROUNDS_MAX: u64 = 8;
+pub(super) const ROUNDS_MAX: u64 = 8;
 /// Identifies the proposal that follows the rounds of a cancellation or deletion.
 const END_BATCH_PART: u64 = ROUNDS_MAX;
 
@@ -38,6 +41,8 @@ const END_BATCH_PART: u64 = ROUNDS_MAX;
 struct BulkCall<'a> {
     call: &'a ApiRequest,
     request: &'a BulkRequest,
+    /// The changes, if the action is `edit`.
+    patch: Option<Arc<Patch>>,
     selection: BulkSelection,
     cursor: BulkCursor,
     cursor_format: StoredCursorFormat,
@@ -55,9 +60,9 @@ struct BulkOutcome {
 }
 
 pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
-    let request = call.decode_with(|body| Ok(decode_bulk(body)?)).await?;
+    let (request, patch) = call.decode_with(|body| Ok(decode_request(body)?)).await?;
     // An invalid action is rejected even if no job is selected.
-    let verb = request.act.command(Vec::new())?;
+    let verb = if patch.is_some() { bulk_edit::placeholder() } else { request.act.command(Vec::new())? };
     call.leader_only().await?;
     let cursor = BulkCursor::parse(&request, &verb)?;
     let selection = BulkSelection::parse(&call, &request, &verb, cursor)?;
@@ -66,7 +71,7 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
         true => StoredCursorFormat::Opaque,
         false => StoredCursorFormat::for_selection(call.http.node.feature_level().rules()),
     };
-    let bulk = BulkCall { call: &call, request: &request, selection, cursor, cursor_format, proposals: 0 };
+    let bulk = BulkCall { call: &call, request: &request, patch, selection, cursor, cursor_format, proposals: 0 };
     let BulkOutcome { index, answer, mut results, .. } = bulk.run().await?;
     if let Some(group) = discarded_group(&request, &verb).filter(|_| answer.next.is_none()) {
         end_batch(&call, group).await?;
@@ -76,6 +81,12 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
         return Ok(JsonResponse::json(&NamedAnswer { counts: answer, results }).at_index(index));
     }
     Ok(JsonResponse::equivalent(&answer).at_index(index))
+}
+
+fn decode_request(body: &[u8]) -> Result<(BulkRequest, Option<Arc<Patch>>), Refusal> {
+    let request = decode_bulk(body)?;
+    let patch = request.act.patch(body)?;
+    Ok((request, patch.map(Arc::new)))
 }
 
 /// Returns the group that the request cancels or deletes as a whole.
@@ -126,9 +137,15 @@ impl BulkCall<'_> {
         let mut outcome =
             BulkOutcome { index: chunk.index, answer, results: Vec::new(), was_exhausted: chunk.is_exhausted() };
         if self.request.dry_run {
-            let command = self.request.act.command(chunk.chosen.iter().map(|(id, _)| *id).collect())?;
-            outcome.answer.dependents = Cascade::predict(self.call, &command).await?.dependents;
+            if self.patch.is_none() {
+                let command = self.request.act.command(chunk.chosen.iter().map(|(id, _)| *id).collect())?;
+                outcome.answer.dependents = Cascade::predict(self.call, &command).await?.dependents;
+            }
             outcome.answer.matched = (chunk.chosen.len() + chunk.unchanged.len()) as u64;
+            return Ok(outcome);
+        }
+        if let Some(patch) = &self.patch {
+            self.edit(chunk, patch, &mut outcome).await?;
             return Ok(outcome);
         }
         let unchanged = std::mem::take(&mut chunk.unchanged);
@@ -137,6 +154,25 @@ impl BulkCall<'_> {
         outcome.answer.dependents.sort_unstable();
         outcome.answer.dependents.dedup();
         Ok(outcome)
+    }
+
+    async fn edit(&self, chunk: BulkChunk, patch: &Arc<Patch>, outcome: &mut BulkOutcome) -> Result<(), ApiError> {
+        // This proposal changes nothing, but returns the chunk of the first attempt if the request is a retry.
+        let ids = chunk.chosen.iter().map(|(id, _)| *id).collect();
+        let next = chunk.next.map(|last| self.cursor.advanced_to(last).to_stored(self.cursor_format));
+        let command = Command::Chunk { command: Box::new(bulk_edit::placeholder()), ids, versions: Vec::new(), next };
+        let committed = self.call.propose(command).await?;
+        let CommandResponse::Chunk { ids, next, .. } = committed.answer else {
+            return Err(ApiError::unexpected_result());
+        };
+        let edited = bulk_edit::edit_jobs(self.call, &self.selection.selection, patch, &ids).await;
+        // Some of the edits may have been applied.
+        let edited = edited.map_err(|_| ApiError::outcome_unknown())?;
+        outcome.index = committed.index.max(edited.index);
+        outcome.answer.next = next.map(|next| self.cursor.with_stored(next, self.cursor_format).to_string());
+        tally_results(&mut outcome.answer, &ids, &edited.results, false);
+        outcome.results.extend(ids.iter().zip(&edited.results).map(|(id, result)| BulkResult::new(*id, result)));
+        Ok(())
     }
 
     /// Proposes the chunk, and proposes the jobs that changed concurrently again.

@@ -3,10 +3,7 @@
 use std::iter::successors;
 
 use raftq_api::{BulkRequest, Times};
-use raftq_core::rows::{
-    RowReader,
-    batches::{Standing, read_memberships},
-};
+use raftq_core::rows::RowReader;
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
     applied::JobBrief,
@@ -33,12 +30,12 @@ use crate::{
 /// The number of jobs per chunk. A chunk is one log entry, and a larger entry would delay subsequent entries.
 const CHUNK_MAX: usize = 1_000;
 /// The selection's fields that take several values.
-const LIST_FIELDS: [&str; 2] = ["ids", "status"];
+const LIST_FIELDS: [&str; 4] = ["ids", "state", "status", "index"];
 
 /// The jobs that a bulk call selects.
 pub struct BulkSelection {
     pub named: Option<Vec<JobId>>,
-    selection: JobSelector,
+    pub selection: JobSelector,
     pub targets: Targets,
     /// Whether the call is the first of a `kick` by selection, which lifts holds if it finds nothing else to do.
     pub can_fall_back_to_holds: bool,
@@ -50,9 +47,9 @@ pub enum Targets {
     All,
     /// A hold by selection. Failed jobs stay failed.
     NotFailed,
-    /// A retry with explicit statuses.
+    /// A retry with explicit states or statuses.
     NotOnHold,
-    /// A retry without statuses. Delayed jobs that have never run keep waiting.
+    /// Any other retry. Delayed jobs that have never run keep waiting.
     NotOnHoldOrPlanned,
     /// An unhold.
     OnHold,
@@ -82,7 +79,7 @@ pub struct BulkChunk {
 impl Targets {
     fn treatment(self, rows: &dyn RowReader, job: &Job) -> Treatment {
         match self {
-            Self::NotOnHold | Self::NotOnHoldOrPlanned if is_superseded(rows, job) => Treatment::Ignore,
+            Self::NotOnHold | Self::NotOnHoldOrPlanned if read::is_superseded(rows, job) => Treatment::Ignore,
             Self::NotFailed if job.awaits_retry() => Treatment::ReportUnchanged,
             Self::NotOnHold | Self::NotOnHoldOrPlanned if job.is_on_hold() => Treatment::ReportOnHold,
             Self::NotOnHoldOrPlanned if job.status() == Status::Delayed && !job.had_leases() => Treatment::Ignore,
@@ -99,11 +96,6 @@ impl Targets {
         let after = |page: &JobPage<JobId>| Some(selection.page(view, IdCursor::After(page.next?), CHUNK_MAX, &[]));
         has_any(page) || successors(after(page), after).any(|page| has_any(&page))
     }
-}
-
-/// Returns whether another job has taken over a failed job's place in a batch. A retry would count the work twice.
-fn is_superseded(rows: &dyn RowReader, job: &Job) -> bool {
-    job.has_failed() && read_memberships(rows, job.id).iter().any(|it| it.standing == Standing::Dropped)
 }
 
 impl BulkChunk {
@@ -151,12 +143,12 @@ impl BulkSelection {
             _ if request.act.verb() == Some("unhold") => Targets::OnHold,
             _ if named.is_some() => Targets::All,
             Command::Kick { .. } if is_kick && cursor.lifts_holds => Targets::OnHold,
-            Command::Kick { .. } if selection.statuses.is_empty() => Targets::NotOnHoldOrPlanned,
+            Command::Kick { .. } if !selection.has_states_or_statuses() => Targets::NotOnHoldOrPlanned,
             Command::Kick { .. } => Targets::NotOnHold,
             Command::Bury { .. } => Targets::NotFailed,
             _ => Targets::All,
         };
-        if named.is_none() && selection.statuses.is_empty() {
+        if named.is_none() && !selection.has_states_or_statuses() {
             selection.statuses.extend(default_statuses(verb, targets));
         }
         let can_fall_back_to_holds = is_kick && named.is_none() && request.after.is_none();
@@ -248,7 +240,7 @@ impl BulkSelection {
         let (view, selection) = (call.view().await?, self.selection.clone());
         let (targets, is_named) = (self.targets, self.named.is_some());
         run_blocking(move || {
-            let mut result = read::read_jobs(&view, &ids, &[]);
+            let mut result = read::read_jobs(&view, &ids, &selection.with_filter_fields(&[]));
             selection.retain_visible(&*result.rows, &mut result.value);
             let mut chunk = BulkChunk { index: result.index, ..BulkChunk::default() };
             for (id, parts) in ids.into_iter().zip(result.value) {

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use raftq_api::{JobAnswer, Patch};
+use raftq_api::{JobAnswer, JobDetails, Patch};
 use raftq_core::rows::{Row, RowKey, RowReader};
-use raftq_raft::StateView;
 use raftq_types::{
     command::{Command, JobEdit},
     feature_level::FeatureLevel,
@@ -20,7 +19,7 @@ use crate::{
         error::ApiError,
         request::{ApiRequest, params::JobPath, response::JsonResult},
     },
-    views::jobs::read,
+    views::jobs::read::{self, WithRows},
 };
 
 /// Merges the body into the job's spec. If the job changes before the edit is applied, the handler reads and merges
@@ -33,11 +32,8 @@ pub async fn edit(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswe
     loop {
         let (view, patch_copy) = (call.view().await?, Arc::clone(&patch));
         // A large body is merged on a blocking thread, because each nesting level is parsed again.
-        let edit = call.decode_with(move |_| Ok(build_edit(&view, id, &patch_copy, level))).await?;
-        let edit = match patch.names_needs() && level.rules().explicit_needs_edits {
-            true => Command::EditNeeds { id, edit: Box::new(edit) },
-            false => Command::Edit { id, edit: Box::new(edit) },
-        };
+        let edit = call.decode_with(move |_| Ok(build_edit(&read::read_job(&view, id, &[]), id, &patch_copy, level)));
+        let edit = edit_command(id, edit.await?, &patch, level);
         let command = match patch.version {
             Some(version) => Command::IfVersion { id, version, command: Box::new(edit) },
             None => edit,
@@ -49,10 +45,21 @@ pub async fn edit(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswe
     }
 }
 
+pub(super) fn edit_command(id: JobId, edit: JobEdit, patch: &Patch, level: FeatureLevel) -> Command {
+    match patch.names_needs() && level.rules().explicit_needs_edits {
+        true => Command::EditNeeds { id, edit: Box::new(edit) },
+        false => Command::Edit { id, edit: Box::new(edit) },
+    }
+}
+
 /// Builds the edit to propose. An invalid edit is also proposed, and the state machine rejects it, so that a retry with
 /// the same idempotency key gets the original response regardless of the job's current state.
-fn build_edit(view: &StateView, id: JobId, patch: &Patch, level: FeatureLevel) -> JobEdit {
-    let result = read::read_job(view, id, &[]);
+pub(super) fn build_edit(
+    result: &WithRows<Option<JobDetails>>,
+    id: JobId,
+    patch: &Patch,
+    level: FeatureLevel,
+) -> JobEdit {
     let old = result.rows.get(&RowKey::Spec(id)).and_then(Row::into_spec);
     let is_raised = |job: &Job| (job.shape.ram_floor_mb, job.shape.time_floor_s) != (0, 0);
     let lowers_needs = level.rules().repeated_needs_reset_floors
@@ -69,5 +76,5 @@ fn build_edit(view: &StateView, id: JobId, patch: &Patch, level: FeatureLevel) -
         None => Ok(None),
     };
     // Version 0: the job doesn't exist here yet, so nothing was read.
-    JobEdit { spec, read_at: Some(result.value.map_or(Index(0), |parts| parts.job.version)) }
+    JobEdit { spec, read_at: Some(result.value.as_ref().map_or(Index(0), |parts| parts.job.version)) }
 }

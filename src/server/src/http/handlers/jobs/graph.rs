@@ -3,14 +3,18 @@
 use raftq_api::endpoints::JobGraph;
 
 use super::read::find;
-use crate::http::request::{
-    ApiRequest,
-    params::JobPath,
-    response::{JsonResponse, JsonResult},
+use crate::{
+    http::request::{
+        ApiRequest,
+        params::JobPath,
+        response::{JsonResponse, JsonResult},
+        run_blocking,
+    },
+    views::jobs::graph::connected_graph,
 };
 
 pub async fn graph(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobGraph> {
-    let view = call.view().await?;
-    let result = find(&call, &view, id, &[])?;
-    Ok(JsonResponse::json(&JobGraph { truncated: true, ..JobGraph::default() }).at_index(result.index))
+    let (view, scope) = (call.view().await?, call.read_scope());
+    let index = find(&call, &view, id, &[])?.index;
+    run_blocking(move || Ok(JsonResponse::json(&connected_graph(&view, scope.as_ref(), id)).at_index(index))).await
 }

@@ -128,10 +128,13 @@ fn reject_paging(params: &JobListQuery) -> Result<(), ApiError> {
 fn selector(params: JobListQuery, times: Times<'_>) -> Result<JobSelector, ApiError> {
     let params = SelectorParams {
         ids: None,
+        state: params.state,
         status: params.status,
         queue: params.queue,
         group: params.group,
         name: params.name,
+        tenant: params.tenant,
+        index: params.index,
         worker: params.worker,
         unique: params.unique,
         words: params.words,

@@ -4,6 +4,7 @@ pub mod actions;
 pub mod archive;
 pub mod bulk;
 mod bulk_cursor;
+mod bulk_edit;
 mod bulk_selection;
 mod cascade;
 pub mod edit;

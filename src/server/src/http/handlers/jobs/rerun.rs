@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{ErrorBody, RerunJobsRequest, RerunJobsResponse, RerunRequest, RerunResult, SubmitResult};
+use raftq_api::{ErrorBody, Patch, RerunJobsRequest, RerunJobsResponse, RerunResult, SubmitResult};
 use raftq_core::{
     State,
     rows::{Row, RowKey, RowReader},
@@ -19,10 +19,12 @@ use raftq_types::{
     job::{Depends, OpSpec, Origin, Spec, StartTime},
     refusal::Refusal,
 };
+use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use super::{
     read::find,
-    rerun_dependencies::{RerunSet, batch_name},
+    rerun_dependencies::{RerunSet, batch_name, is_still_satisfied},
 };
 use crate::{
     http::{
@@ -39,12 +41,24 @@ use crate::{
     views::jobs::read,
 };
 
-/// Reruns one job. The copy waits only for the request's `depends`, because the original dependencies no longer apply.
-pub async fn rerun(JobPath(id): JobPath, WithBody(call, request): WithBody<RerunRequest>) -> JsonResult<SubmitResult> {
-    let RerunRequest { mut depends } = request;
+/// [`raftq_api::RerunRequest`] with a patch, which stays text so that the user's numbers keep their precision.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct RerunBody {
+    depends: Vec<raftq_api::Depends>,
+    set: Option<Box<RawValue>>,
+}
+
+/// Reruns one job, optionally with changes. The copy waits only for the request's `depends`.
+pub async fn rerun(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<SubmitResult> {
+    let request: RerunBody = call.decode_or_empty().await?;
     call.leader_only().await?;
-    let original = read_original(&call, &call.view().await?, id).map_err(|refusal| api_error(&call, refusal))?;
-    let copy = copy_spec(id, &original, |_| depends.drain(..).map(Into::into).collect());
+    let view = call.view().await?;
+    let (call, copy) = run_blocking(move || {
+        let copy = build_copy(&call, &view, id, request).map_err(|refusal| api_error(&call, refusal))?;
+        Ok((call, copy))
+    })
+    .await?;
     let committed = call.propose(Command::Submit { jobs: vec![Ok(Arc::new(copy))], atomic: false }).await?;
     let CommandResponse::Submitted(mut submitted) = committed.answer else { return Err(ApiError::unexpected_result()) };
     let copy = submitted.pop().ok_or_else(ApiError::unexpected_result)?.and_then(require_new)?;
@@ -77,6 +91,20 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
     Ok(JsonResponse::json(&RerunJobsResponse { results }).at_index(committed.index))
 }
 
+fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody) -> Result<Spec, Refusal> {
+    let original = read_original(call, view, id)?;
+    let is_kept = |depends: &Depends| is_still_satisfied(view, &call.context.principal, id, &original, depends);
+    let mut copy = copy_spec(id, &original, |op| RerunSet::default().translate(id, op, is_kept));
+    if let Some(set) = &request.set {
+        let inherited = read::inherited_digest(&*read::query_and_pin(view, |_| ()).rows, &copy);
+        copy = Spec { origin: copy.origin, ..Patch::read_set(set)?.over(&copy, inherited)? };
+    }
+    if let Some(first) = copy.ops.first_mut().filter(|_| !request.depends.is_empty()) {
+        first.depends = request.depends.into_iter().map(Into::into).collect();
+    }
+    Ok(copy)
+}
+
 /// Builds one batch item per ID, in dependency order, and returns the position in `ids` of each item.
 fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usize>, Vec<BatchItem>) {
     let mut set = RerunSet::default();
@@ -93,8 +121,10 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
             originals.insert(id, Err(Refusal::Conflict { message: message.into() }));
         }
         let batch_name = named.insert(id).then(|| batch_name(id));
-        let copy =
-            |original: Arc<Spec>| Arc::new(Spec { batch_name, ..copy_spec(id, &original, |op| set.translate(id, op)) });
+        let copy = |original: Arc<Spec>| {
+            let is_kept = |depends: &Depends| is_still_satisfied(view, &call.context.principal, id, &original, depends);
+            Arc::new(Spec { batch_name, ..copy_spec(id, &original, |op| set.translate(id, op, is_kept)) })
+        };
         jobs.push(originals[&id].clone().map(copy));
     }
     (positions, jobs)

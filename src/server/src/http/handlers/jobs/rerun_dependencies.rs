@@ -1,17 +1,21 @@
 //! Translates the dependencies among jobs that are rerun together into dependencies among their copies.
 //!
-//! Dependencies on other jobs are dropped, because a rerun does not repeat those jobs.
+//! Dependencies on other jobs are dropped, because a rerun does not repeat those jobs. The exception is a callback's
+//! dependency on a batch that is still complete, which delays nothing and provides the callback's inputs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
+use raftq_raft::StateView;
 use raftq_types::{
     ids::JobId,
-    job::{Depends, FinalStatuses, JobRef, OpSpec, Spec},
+    job::{Depends, FinalStatuses, JobRef, OpSpec, Spec, Status},
     limits::DEPENDS_MAX,
 };
+
+use crate::views::jobs::read;
 
 const ANY_STATUS: FinalStatuses = FinalStatuses { success: true, error: true, canceled: true };
 const ONLY_SUCCESS: FinalStatuses = FinalStatuses { success: true, error: false, canceled: false };
@@ -26,6 +30,32 @@ pub struct RerunSet {
 /// Returns the name by which other jobs of the submission refer to the copy of a job.
 pub fn batch_name(original: JobId) -> Box<str> {
     format!("copy-of-{original}").into()
+}
+
+/// Returns whether a copy of job `id` that `user` submits with this dependency would be bound to the same batch as the
+/// original, and would be able to start immediately.
+pub fn is_still_satisfied(view: &StateView, user: &str, id: JobId, original: &Spec, depends: &Depends) -> bool {
+    let JobRef::Group(group) = &depends.on else { return false };
+    view.query(|reading| {
+        let (state, rows) = (reading.state(), &**reading.rows());
+        let awaited = state.awaited_members(rows, group, id, original.submitted_by.as_deref());
+        let is_same_batch = awaited.first == state.group_members(rows, group, Some(user)).first;
+        let summary = state.group_for(rows, group, Some(user), |_| true);
+        let Some(mut counts) = summary.filter(|_| is_same_batch && state.level().rules().batches).map(|it| it.counts)
+        else {
+            return false;
+        };
+        // The copy supersedes the callback's own failure.
+        let job = state.job(id).cloned().or_else(|| Some(read::read_finished_job(rows, id)?.parts.job));
+        match job.filter(|job| original.groups.contains(group) && !read::is_superseded(rows, job)) {
+            Some(job) if job.awaits_retry() => counts.failed = counts.failed.saturating_sub(1),
+            Some(job) if job.status() == Status::Error => counts.errors = counts.errors.saturating_sub(1),
+            _ => {}
+        }
+        let accept = depends.accept;
+        let outcome = counts.outcome().filter(|_| counts.live() == 0 || accept.wants_failure());
+        outcome.is_some_and(|outcome| accept.is_empty() || accept.allows(outcome))
+    })
 }
 
 impl RerunSet {
@@ -76,7 +106,8 @@ impl RerunSet {
     }
 
     /// Returns the dependencies for the copy of an op of job `id`.
-    pub fn translate(&self, id: JobId, op: &OpSpec) -> Vec<Depends> {
+    /// `is_kept` decides about the dependencies that refer to no job of the set.
+    pub fn translate(&self, id: JobId, op: &OpSpec, is_kept: impl Fn(&Depends) -> bool) -> Vec<Depends> {
         let mut targets = op.depends.iter().flat_map(|depends| self.targets(id, &depends.on));
         let can_list_all = targets.nth(DEPENDS_MAX).is_none();
         let mut translated = Vec::new();
@@ -88,6 +119,9 @@ impl RerunSet {
                 _ => Some(depends.accept),
             };
             match accept {
+                _ if self.targets(id, &depends.on).next().is_none() => {
+                    translated.extend(is_kept(depends).then(|| depends.clone()));
+                }
                 Some(accept) => translated.extend(copies.map(|on| Depends { on, accept })),
                 None => translated.extend(copies.next().map(|_| depends.clone())),
             }

@@ -145,11 +145,16 @@ impl EventStream {
 }
 
 fn event_doc(event: &Event) -> EventDoc<'_> {
-    let empty = EventDoc { job: None, was: None, status: None, schedule: None, slot: None, at: event.time };
+    let empty =
+        EventDoc { job: None, was: None, status: None, state: None, schedule: None, slot: None, at: event.time };
     match &event.about {
-        EventSubject::Job { id, was, status } => {
-            EventDoc { job: Some(*id), was: was.map(StatusName), status: status.map(StatusName), ..empty }
-        }
+        EventSubject::Job { id, was, status, state } => EventDoc {
+            job: Some(*id),
+            was: was.map(StatusName),
+            status: status.map(StatusName),
+            state: *state,
+            ..empty
+        },
         EventSubject::Schedule { name, taken } => {
             EventDoc { schedule: Some(name), slot: taken.as_deref().map(TakenView::from), ..empty }
         }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use raftq_api::{FailuresResponse, Times, endpoints::FailuresQuery};
+use raftq_api::{FailureSelector, FailuresResponse, JobState, Times, endpoints::FailuresQuery};
 
 use crate::{
     http::{
@@ -14,20 +14,39 @@ use crate::{
             run_blocking,
         },
     },
-    views,
+    views::jobs::{
+        failures::{FailureQuery, group_failures},
+        select::{JobSelector, SelectorParams},
+    },
 };
 
 pub async fn failures(
     QueryParams(params): QueryParams<FailuresQuery>,
     call: ApiRequest,
 ) -> JsonResult<FailuresResponse> {
-    let within = time_range(&params, &call.time_parser())?;
-    let (view, scope) = (call.view().await?, call.read_scope());
+    let (query, view) = (parse_query(&call, params)?, call.view().await?);
     run_blocking(move || {
-        let result = views::jobs::failures::group_failures(&view, scope.as_ref(), &within);
+        let result = group_failures(&view, &query);
         Ok(JsonResponse::json(&result.value).at_index(result.index))
     })
     .await
+}
+
+fn parse_query(call: &ApiRequest, params: FailuresQuery) -> Result<FailureQuery, ApiError> {
+    let times: Times<'_> = &call.time_parser();
+    let within = time_range(&params, times)?;
+    let FailuresQuery { retrying, queue, group, name, tenant, index, words, filter, .. } = params;
+    let selector = SelectorParams { queue, group, name, tenant, index, words, filter, ..SelectorParams::default() };
+    let selection = JobSelector {
+        states: [JobState::Failed].into_iter().chain((retrying == Some(true)).then_some(JobState::Retrying)).collect(),
+        scope: call.read_scope(),
+        redaction: call.redaction(),
+        ..selector.clone().parse(times)?
+    };
+    let SelectorParams { queue, group, name, tenant, index, words, filter, .. } = selector;
+    let filter = filter.unwrap_or_default();
+    let conditions = FailureSelector { queue, group, name, tenant, index, words, filter, ..FailureSelector::default() };
+    Ok(FailureQuery { selection, conditions, within })
 }
 
 /// From the beginning of `since` to the end of `until`.

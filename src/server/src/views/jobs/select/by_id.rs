@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Instant};
 use raftq_api::{Field, JobDetails};
 use raftq_core::{State, query::jobs::LiveJobFilter, rows::RowKey};
 use raftq_raft::{PinnedRows, StateView};
-use raftq_types::ids::JobId;
+use raftq_types::{ids::JobId, job::Status};
 
 use super::{EXAMINE_TIME_MAX, EXAMINED_MAX, IdCursor, JobPage, JobSelector};
 use crate::views::jobs::read;
@@ -45,7 +45,7 @@ impl JobSelector {
     }
 
     fn includes_finished(&self) -> bool {
-        let has_final_status = self.statuses.is_empty() || self.statuses.iter().any(|status| status.is_final());
+        let has_final_status = Status::ALL.into_iter().any(|status| status.is_final() && self.includes_status(status));
         has_final_status && self.worker.is_none() && !self.is_out_of_scope()
     }
 
@@ -57,11 +57,15 @@ impl JobSelector {
         limit: usize,
         fields: &[Field],
     ) -> (Vec<JobDetails>, Option<JobId>) {
-        // If the index covers all conditions, every job in it matches. Otherwise, each job must be examined.
-        let enough = if self.requires_scan() { EXAMINED_MAX } else { limit + 1 };
-        let ids = self.live_ids(state, start, enough);
-        let reached = ids.last().copied().filter(|_| ids.len() >= enough);
-        (ids.into_iter().filter_map(|id| read::read_live_job(state, id, fields)).collect(), reached)
+        let (ids_max, jobs_max) = (self.live_ids_max(limit), if self.requires_scan() { usize::MAX } else { limit + 1 });
+        let ids = self.live_ids(state, start, ids_max);
+        let matching = ids.iter().filter(|id| state.job(**id).is_some_and(|job| self.matches_job(job)));
+        let jobs: Vec<_> = matching.take(jobs_max).filter_map(|id| read::read_live_job(state, *id, fields)).collect();
+        let reached = match jobs.last() {
+            Some(last) if jobs.len() == jobs_max => Some(last.job.id),
+            _ => ids.last().copied().filter(|_| ids.len() >= ids_max),
+        };
+        (jobs, reached)
     }
 
     pub(super) fn live_ids(&self, state: &State, start: IdCursor, enough: usize) -> Vec<JobId> {
@@ -76,11 +80,11 @@ impl JobSelector {
         let mut ids: Vec<JobId> = if let Some(worker) = &self.worker {
             let (from, to) = start.range(None);
             state.jobs_leased_by(worker).filter(|id| (from..to).contains(id)).collect()
-        } else if self.statuses.is_empty() {
+        } else if !self.has_states_or_statuses() {
             return ids_of(LiveJobFilter { queue, status: None });
         } else {
-            let live = self.statuses.iter().filter(|status| !status.is_final());
-            live.flat_map(|status| ids_of(LiveJobFilter { queue, status: Some(*status) })).collect()
+            let live = Status::ALL.into_iter().filter(|status| !status.is_final() && self.includes_status(*status));
+            live.flat_map(|status| ids_of(LiveJobFilter { queue, status: Some(status) })).collect()
         };
         ids.sort_unstable_by_key(|id| start.rank(*id));
         ids.truncate(enough);

@@ -6,7 +6,7 @@ use raftq_core::{State, query::jobs::LiveJobFilter};
 use raftq_raft::StateView;
 use raftq_types::{ids::JobId, job::Status};
 
-use super::{EXAMINED_MAX, JobPage, JobSelector, PriorityCursor};
+use super::{JobPage, JobSelector, PriorityCursor};
 use crate::views::jobs::read::{self, WithRows};
 
 const LEASED_STATUSES: [Status; 3] = [Status::Reserved, Status::Running, Status::Canceling];
@@ -20,7 +20,7 @@ impl JobSelector {
         limit: usize,
         fields: &[Field],
     ) -> JobPage<PriorityCursor> {
-        let enough = if self.requires_scan() { EXAMINED_MAX } else { limit + 1 };
+        let enough = self.live_ids_max(limit);
         let fields = self.with_filter_fields(fields);
         let WithRows { index, rows, value: candidates } =
             read::query_and_pin(view, |state| self.candidates(state, after, enough, &fields));

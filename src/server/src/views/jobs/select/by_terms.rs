@@ -85,6 +85,7 @@ impl JobSelector {
 
     /// Returns how many candidates to read for a page. If the index covers all conditions, every candidate matches.
     fn candidates_max(&self, limit: usize) -> usize {
-        if self.has_conditions_besides_name() || self.scope.is_some() { EXAMINED_MAX } else { limit + 1 }
+        let is_exact = !self.has_conditions_besides_name() && self.tenant.is_none() && self.scope.is_none();
+        if is_exact { limit + 1 } else { EXAMINED_MAX }
     }
 }

@@ -8,18 +8,20 @@ mod by_index;
 mod by_priority;
 mod by_terms;
 mod index_search;
+mod params;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use raftq_api::{Field, Filter, JobDetails, Times, Words, statuses_meant};
+use raftq_api::{Field, Filter, JobDetails, Words};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::PinnedRows;
 use raftq_types::{
     ids::{JobId, Priority},
-    job::{Job, Spec, Status},
-    refusal::Refusal,
+    job::{Job, JobState, Spec, Status},
 };
 
+use self::params::IndexSet;
+pub use self::params::{SelectorParams, parse_ids};
 use super::read;
 use crate::views::{read_scope::ReadScope, redaction::Redaction};
 
@@ -28,31 +30,18 @@ const EXAMINED_MAX: usize = 4_096;
 /// After examining jobs for this long, a call returns the matches found so far.
 const EXAMINE_TIME_MAX: Duration = Duration::from_millis(250);
 
-/// The conditions as text. A listing's query string and `select` of a bulk call have the same names.
-#[derive(Clone, Debug, Default, serde::Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct SelectorParams {
-    pub ids: Option<String>,
-    pub status: Option<String>,
-    pub queue: Option<String>,
-    pub group: Option<String>,
-    pub name: Option<String>,
-    pub worker: Option<String>,
-    pub unique: Option<String>,
-    pub words: Option<String>,
-    pub filter: Option<String>,
-    pub archived: Option<bool>,
-    pub unclaimed: Option<bool>,
-}
-
 /// The parsed conditions.
 #[derive(Clone, Debug, Default)]
 pub struct JobSelector {
+    /// Empty means any state.
+    pub states: Vec<JobState>,
     /// Empty means any status.
     pub statuses: BTreeSet<Status>,
     pub queue: Option<String>,
     pub group: Option<String>,
     pub name: Option<String>,
+    pub tenant: Option<String>,
+    pub indexes: Option<IndexSet>,
     pub worker: Option<String>,
     pub unique: Option<String>,
     pub words: Option<Words>,
@@ -125,81 +114,26 @@ impl IdCursor {
 /// A position in a listing in the order of claims.
 pub type PriorityCursor = (Priority, JobId);
 
-impl SelectorParams {
-    pub fn parse(self, times: Times<'_>) -> Result<JobSelector, Refusal> {
-        let mut statuses = self.status.as_deref().map(parse_statuses).transpose()?.unwrap_or_default();
-        if self.unclaimed == Some(true) {
-            statuses = if statuses.is_empty() || statuses.contains(&Status::Queued) {
-                BTreeSet::from([Status::Queued])
-            } else {
-                return Err(Refusal::invalid(
-                    "unclaimed",
-                    "cannot be combined with a status other than queued; omit `status`",
-                ));
-            };
-        }
-        Ok(JobSelector {
-            statuses,
-            queue: self.queue,
-            group: self.group,
-            name: self.name,
-            worker: self.worker,
-            unique: self.unique,
-            words: self.words.as_deref().map(parse_words).transpose()?,
-            filter: self.filter.as_deref().map(|text| parse_filter(text, times)).transpose()?,
-            archived: self.archived.unwrap_or(false),
-            scope: None,
-            redaction: Redaction::default(),
-        })
-    }
-}
-
-fn parse_filter(text: &str, times: Times<'_>) -> Result<Filter, Refusal> {
-    Filter::parse_at(text, times).map_err(|message| Refusal::invalid("filter", message))
-}
-
 /// Returns whether a failed job matches the words when its error is included, since lists show the error next to the
 /// command. Attempts are read only for failed jobs.
 fn matches_with_error(words: &Words, spec: &Spec, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
     // A job on hold shows the error of its last attempt too.
-    if !parts.job.has_failed() && !parts.job.is_on_hold() {
+    if !matches!(parts.job.state(), JobState::Failed | JobState::Retrying | JobState::OnHold) {
         return false;
     }
     read::load_fields(rows, parts, &[Field::ErrorLine]);
     parts.error_summary().is_some_and(|error| words.fit_with(spec, &error))
 }
 
-fn parse_words(text: &str) -> Result<Words, Refusal> {
-    Words::parse(text).map_err(|message| Refusal::invalid("words", message))
-}
-
-/// Parses a list of statuses. An empty list is rejected, so that a client that sends one by mistake does not list or
-/// cancel all jobs.
-fn parse_statuses(names: &str) -> Result<BTreeSet<Status>, Refusal> {
-    let parse = |name: &str| {
-        let known: Vec<_> = Status::ALL.iter().map(|status| status.name()).collect();
-        let message = format!("unknown status '{name}': expected one of {}, failed", known.join(", "));
-        Some(statuses_meant(name)).filter(|meant| !meant.is_empty()).ok_or_else(|| Refusal::invalid("status", message))
-    };
-    let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
-    let statuses: BTreeSet<_> = names.map(parse).collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
-    if statuses.is_empty() {
-        return Err(Refusal::invalid("status", "expected at least one status; omit it to match every status"));
-    }
-    Ok(statuses)
-}
-
-/// Parses `17,18`.
-pub fn parse_ids(text: &str) -> Result<Vec<JobId>, Refusal> {
-    let parse =
-        |id: &str| id.parse().map(JobId).map_err(|_| Refusal::invalid("ids", "expected job IDs separated by commas"));
-    text.split(',').map(str::trim).filter(|id| !id.is_empty()).map(parse).collect()
-}
-
 impl JobSelector {
     /// Returns whether the selection matches every job that the token can access.
     pub fn matches_all(&self) -> bool {
-        !self.has_conditions() && self.queue.is_none() && self.statuses.is_empty()
+        let by_job = self.queue.is_some() || self.tenant.is_some() || self.has_states_or_statuses();
+        !self.has_conditions() && !by_job
+    }
+
+    pub fn has_states_or_statuses(&self) -> bool {
+        !self.states.is_empty() || !self.statuses.is_empty()
     }
 
     /// Removes the jobs that the token cannot access, so that they appear missing when requested by ID.
@@ -217,7 +151,7 @@ impl JobSelector {
         queue.is_some_and(|queue| self.scope.as_ref().is_some_and(|scope| !scope.includes_queue(queue)))
     }
 
-    /// Returns whether each job must be examined because the queue and status indexes do not cover all conditions.
+    /// Returns whether a job that passes [`Self::matches_job`] can still fail another condition.
     fn requires_scan(&self) -> bool {
         self.has_conditions() || self.scope.is_some()
     }
@@ -228,18 +162,27 @@ impl JobSelector {
 
     fn has_conditions_besides_name(&self) -> bool {
         self.group.is_some()
+            || self.indexes.is_some()
             || self.unique.is_some()
             || self.worker.is_some()
             || self.words.is_some()
             || self.filter.is_some()
     }
 
-    fn includes_status(&self, status: Status) -> bool {
-        self.statuses.is_empty() || self.statuses.contains(&status)
+    /// Returns whether a job with this status can match. The indexes are by status, and a state implies its statuses.
+    pub fn includes_status(&self, status: Status) -> bool {
+        (self.statuses.is_empty() || self.statuses.contains(&status))
+            && (self.states.is_empty() || self.states.iter().any(|state| state.statuses().contains(&status)))
+    }
+
+    /// Returns how many IDs to take from the indexes of live jobs for a page of `limit` jobs.
+    fn live_ids_max(&self, limit: usize) -> usize {
+        let is_exact = !self.requires_scan() && self.states.is_empty() && self.tenant.is_none();
+        if is_exact { limit + 1 } else { EXAMINED_MAX }
     }
 
     /// Returns these fields plus the fields that the filter needs.
-    fn with_filter_fields(&self, fields: &[Field]) -> Vec<Field> {
+    pub fn with_filter_fields(&self, fields: &[Field]) -> Vec<Field> {
         let filter = self.filter.as_ref().map_or(&[][..], Filter::fields);
         fields.iter().chain(filter).copied().collect()
     }
@@ -251,26 +194,31 @@ impl JobSelector {
             && self.matches_filter(rows, parts)
     }
 
-    fn matches_job(&self, job: &Job) -> bool {
+    /// Checks the conditions that need no rows.
+    pub fn matches_job(&self, job: &Job) -> bool {
         let queue = self.queue.as_deref().is_none_or(|queue| &*job.shape.queue == queue);
-        let status = self.includes_status(job.status());
+        let status = self.statuses.is_empty() || self.statuses.contains(&job.status());
+        let state = self.states.is_empty() || self.states.contains(&job.state());
+        let tenant = self.tenant.as_deref().is_none_or(|tenant| job.shape.tenant.as_deref() == Some(tenant));
         let unique = self.unique.as_deref().is_none_or(|unique| job.extras().unique.as_deref() == Some(unique));
         let worker = self
             .worker
             .as_deref()
             .is_none_or(|worker| job.lease().is_some_and(|lease| &*lease.holder.worker == worker));
-        queue && status && unique && worker
+        queue && status && state && tenant && unique && worker
     }
 
     fn matches_spec(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
-        if self.name.is_none() && self.group.is_none() && self.words.is_none() {
+        if self.name.is_none() && self.group.is_none() && self.indexes.is_none() && self.words.is_none() {
             return true;
         }
         read::load_fields(rows, parts, &[Field::Name]);
         let Some(spec) = parts.spec.clone() else { return false };
         let name = self.name.as_deref().is_none_or(|name| spec.name.as_deref() == Some(name));
         let group = self.group.as_deref().is_none_or(|group| spec.groups.contains(group));
+        let index = self.indexes.as_ref().is_none_or(|indexes| spec.index.is_some_and(|it| indexes.contains(it)));
         name && group
+            && index
             && self.words.as_ref().is_none_or(|words| words.fit(&spec) || matches_with_error(words, &spec, rows, parts))
     }
 

@@ -1,6 +1,8 @@
 //! Words the explanation of a job for people: what it waits for, how its last attempt ended, and what to do next.
 
-use raftq_api::{JobDetails, WaitCause, attempt_signal, spec::exec_args::format_command_line, summary_line};
+use raftq_api::{
+    JobDetails, WaitCause, attempt_error_line, attempt_signal, spec::exec_args::format_command_line, summary_line,
+};
 use raftq_core::rows::RowReader;
 use raftq_types::{
     fail_reason,
@@ -92,7 +94,11 @@ fn describe_last_attempt(parts: &JobDetails) -> Vec<String> {
         }
         Some(reason) => format!("the last attempt failed: {}", describe_failure(attempt, reason)),
     }];
-    lines.extend(attempt.stderr.as_deref().and_then(summary_line).map(|line| format!("last line of stderr: {line}")));
+    let stderr_line = attempt.stderr.as_deref().and_then(summary_line);
+    // The first line already has the worker's error.
+    let stdout_line = attempt_error_line(attempt).filter(|_| stderr_line.is_none() && attempt.error.is_none());
+    lines.extend(stderr_line.map(|line| format!("last line of stderr: {line}")));
+    lines.extend(stdout_line.map(|line| format!("last line of stdout: {line}")));
     match history::output_files(parts) {
         Some(files) => lines.push(format!("the output is in {files} on {}", attempt.host)),
         None if attempt.stdout.is_some() || attempt.stderr.is_some() => {
