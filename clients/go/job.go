@@ -3,6 +3,7 @@ package raftq
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -15,7 +16,22 @@ const (
 	logPageSize      = 1000
 )
 
-// A Status is the state of a job.
+// A State is what is happening to a job. The CLI and the web UI show the same states.
+type State string
+
+// The states of a job.
+const (
+	StateWaiting   State = "waiting"   // Waits for a worker or for other jobs, or is suspended.
+	StateScheduled State = "scheduled" // Waits for its start time, or was snoozed.
+	StateRetrying  State = "retrying"  // Has failed an attempt, and waits for the next one.
+	StateRunning   State = "running"   // Is held by a worker.
+	StateSucceeded State = "succeeded" // Has succeeded.
+	StateFailed    State = "failed"    // Has failed with no retries left.
+	StateOnHold    State = "on_hold"   // Was set aside.
+	StateCanceled  State = "canceled"  // Was canceled.
+)
+
+// A Status is the stage of a job in the queue. Prefer [State], which tells a failure from a hold.
 type Status string
 
 // The statuses of a job.
@@ -55,6 +71,12 @@ type JobInfo struct {
 	Args     json.RawMessage
 	Progress json.RawMessage
 	Result   json.RawMessage
+	// State and Title are empty if the node is too old to report them. A title is one line, such as mail(to="ann").
+	State State
+	Title string
+	// Index and Params are nil unless the job belongs to a sweep.
+	Index  *int64
+	Params json.RawMessage
 	// FailReason and Error describe the latest failure.
 	FailReason string
 	Error      string
@@ -152,8 +174,18 @@ func (c *Client) Delete(ctx context.Context, id int64) error {
 	return c.Do(ctx, http.MethodDelete, fmt.Sprintf("/v1/jobs/%d", id), nil, nil)
 }
 
-// jobRecordFields names the fields of a jobRecord, because a list contains only the fields that the request names.
-const jobRecordFields = "id,kind,queue,name,status,attempts,meta,progress,fail_reason,received_at,started_at,ended_at,ops"
+// withJobFields calls send with the fields of a jobRecord, because a list contains only the fields that the request
+// names. If an older node rejects the newer fields, it calls send again without them.
+func withJobFields(send func(fields string) error) error {
+	err := send(basicJobFields + ",state,title,index,params")
+	var rejection *Error
+	if errors.As(err, &rejection) && rejection.Code == ErrInvalid && rejection.Details["field"] == "fields" {
+		return send(basicJobFields)
+	}
+	return err
+}
+
+const basicJobFields = "id,kind,queue,name,status,attempts,meta,progress,fail_reason,received_at,started_at,ended_at,ops"
 
 // A jobRecord is a job in the format of the HTTP API.
 type jobRecord struct {
@@ -161,6 +193,10 @@ type jobRecord struct {
 	Missing           bool
 	Kind, Queue, Name string
 	Status            Status
+	State             State
+	Title             string
+	Index             *int64
+	Params            *json.RawMessage
 	Attempts          int
 	Meta              map[string]any
 	Progress          json.RawMessage
@@ -178,8 +214,11 @@ type jobRecord struct {
 func (r *jobRecord) toInfo() *JobInfo {
 	info := &JobInfo{
 		ID: r.ID, Kind: r.Kind, Queue: r.Queue, Name: r.Name, Status: r.Status, Attempts: r.Attempts, Meta: maps.Clone(r.Meta),
-		Progress: r.Progress, FailReason: r.FailReason,
+		Progress: r.Progress, FailReason: r.FailReason, State: r.State, Title: r.Title, Index: r.Index,
 		SubmittedAt: fromTimestamp(r.ReceivedAt), StartedAt: fromTimestamp(r.StartedAt), FinishedAt: fromTimestamp(r.EndedAt),
+	}
+	if r.Params != nil {
+		info.Params = *r.Params
 	}
 	if len(r.Ops) > 0 {
 		info.Args, info.Result = r.Ops[0].Args, r.Ops[len(r.Ops)-1].Result

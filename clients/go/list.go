@@ -16,6 +16,8 @@ const maxListPageSize = 1000
 type JobFilter struct {
 	Queue string
 	Group string
+	// States selects the jobs that are in one of these states.
+	States []State
 	// Statuses selects the jobs that have one of these statuses.
 	Statuses []Status
 	// Expression is a condition on any fields, such as `kind = "mail" and attempts > 1`.
@@ -38,12 +40,15 @@ func (c *Client) ListJobs(ctx context.Context, filter JobFilter) ([]*JobInfo, er
 	if err != nil {
 		return nil, err
 	}
-	query.Set("fields", jobRecordFields)
 	var jobs []*JobInfo
 	for {
 		query.Set("limit", strconv.Itoa(min(limit-len(jobs), maxListPageSize)))
 		var page jobPage[jobRecord]
-		if err := c.Do(ctx, http.MethodGet, "/v1/jobs?"+query.Encode(), nil, &page); err != nil {
+		err := withJobFields(func(fields string) error {
+			query.Set("fields", fields)
+			return c.Do(ctx, http.MethodGet, "/v1/jobs?"+query.Encode(), nil, &page)
+		})
+		if err != nil {
 			return nil, err
 		}
 		for _, record := range page.Jobs {
@@ -85,12 +90,10 @@ func (f JobFilter) encode() (query url.Values, limit int, err error) {
 	if f.Limit < 0 {
 		return nil, 0, newError(ErrInvalid, "cannot use the filter: Limit is negative; use 0 for no limit")
 	}
-	statuses := make([]string, len(f.Statuses))
-	for index, status := range f.Statuses {
-		statuses[index] = string(status)
-	}
 	query = url.Values{}
-	conditions := map[string]string{"queue": f.Queue, "group": f.Group, "status": strings.Join(statuses, ","), "filter": f.Expression}
+	conditions := map[string]string{
+		"queue": f.Queue, "group": f.Group, "state": joinList(f.States), "status": joinList(f.Statuses), "filter": f.Expression,
+	}
 	for name, value := range conditions {
 		if value != "" {
 			query.Set(name, value)
@@ -100,4 +103,12 @@ func (f JobFilter) encode() (query url.Values, limit int, err error) {
 		query.Set("order", "newest")
 	}
 	return query, cmp.Or(f.Limit, math.MaxInt), nil
+}
+
+func joinList[T ~string](values []T) string {
+	texts := make([]string, len(values))
+	for index, value := range values {
+		texts[index] = string(value)
+	}
+	return strings.Join(texts, ",")
 }

@@ -25,6 +25,8 @@ func TestListAndCountJobs_SeveralPages_ApplyTheFilter(t *testing.T) {
 		{raftq.JobFilter{Queue: "other"}, 0},
 		{raftq.JobFilter{Group: "a&b"}, 1001},
 		{raftq.JobFilter{Statuses: []raftq.Status{raftq.StatusDelayed, raftq.StatusBuried}}, 1},
+		{raftq.JobFilter{States: []raftq.State{raftq.StateScheduled, raftq.StateFailed}}, 1},
+		{raftq.JobFilter{States: []raftq.State{raftq.StateRetrying}}, 0},
 		{raftq.JobFilter{Expression: `kind = "other"`}, 0},
 	} {
 		assertEqual(t, len(must(e.client.ListJobs(e.ctx, test.filter))), test.want)
@@ -44,6 +46,8 @@ func TestListJobs_FinishedJobs_HaveAllFieldsUntilDeleted(t *testing.T) {
 	must(succeeded.Wait(e.ctx))
 	want := []*raftq.JobInfo{must(succeeded.Info(e.ctx)), must(failed.Info(e.ctx))}
 	assertEqual(t, must(e.client.ListJobs(e.ctx, raftq.JobFilter{NewestFirst: true})), want)
+	assertEqual(t, []raftq.State{want[0].State, want[1].State}, []raftq.State{raftq.StateSucceeded, raftq.StateFailed})
+	assertEqual(t, want[0].Title, want[0].Kind+`("a")`)
 
 	assertIs(t, e.client.Delete(e.ctx, failed.ID), nil)
 	assertEqual(t, must(e.client.ListJobs(e.ctx, raftq.JobFilter{})), want[:1])

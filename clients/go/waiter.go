@@ -160,11 +160,14 @@ func (w *jobWaiter) poll(calls []*waitCall) {
 
 func (w *jobWaiter) fetchEnded(ctx context.Context, ids []string, duration time.Duration) (map[int64]*jobRecord, error) {
 	slices.Sort(ids)
-	path := fmt.Sprintf("/v1/jobs?ids=%s&status=success,error,canceled,buried&fields=%s&wait_ms=%d",
-		strings.Join(slices.Compact(ids), ","), jobRecordFields, duration.Milliseconds())
+	path := fmt.Sprintf("/v1/jobs?ids=%s&status=success,error,canceled,buried&wait_ms=%d&fields=",
+		strings.Join(slices.Compact(ids), ","), duration.Milliseconds())
 	var page jobPage[*jobRecord]
 	sentAt := time.Now()
-	if err := w.transport.do(ctx, request{method: http.MethodGet, path: path, longPoll: duration, persistent: true}, &page); err != nil {
+	err := withJobFields(func(fields string) error {
+		return w.transport.do(ctx, request{method: http.MethodGet, path: path + fields, longPoll: duration, persistent: true}, &page)
+	})
+	if err != nil {
 		return nil, err
 	}
 	if len(page.Jobs) == 0 {

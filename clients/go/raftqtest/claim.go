@@ -86,6 +86,7 @@ func (c *Cluster) claim(request claim) []object {
 		c.recordClaim(j)
 		j.beginRun()
 		c.leases++
+		j.hasFailedAttempt = false
 		j.status, j.lease, j.worker = raftq.StatusReserved, c.leases, request.Worker.ID
 		if request.Start || request.StartRerunnable && j.isRerunnable() {
 			c.start(j)

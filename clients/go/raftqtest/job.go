@@ -23,6 +23,8 @@ type job struct {
 	scheduledAt        time.Time
 	// onHold distinguishes the two reasons for StatusBuried.
 	onHold bool
+	// hasFailedAttempt distinguishes the two reasons for StatusDelayed. It describes the last lease.
+	hasFailedAttempt bool
 	// isOrphan marks a running child whose parent has ended. Such a job never runs again.
 	isOrphan bool
 
@@ -79,6 +81,26 @@ func (c *Cluster) statusOf(j *job) raftq.Status {
 	return raftq.StatusQueued
 }
 
+func (c *Cluster) stateOf(j *job) raftq.State {
+	switch status := c.statusOf(j); {
+	case status == raftq.StatusDelayed && j.hasFailedAttempt:
+		return raftq.StateRetrying
+	case status == raftq.StatusDelayed:
+		return raftq.StateScheduled
+	case j.isClaimed():
+		return raftq.StateRunning
+	case status == raftq.StatusSuccess:
+		return raftq.StateSucceeded
+	case status == raftq.StatusError || j.awaitsRetry():
+		return raftq.StateFailed
+	case status == raftq.StatusBuried:
+		return raftq.StateOnHold
+	case status == raftq.StatusCanceled:
+		return raftq.StateCanceled
+	}
+	return raftq.StateWaiting
+}
+
 // settle applies the effects that jobs have on each other, until nothing changes.
 func (c *Cluster) settle() {
 	for changed := true; changed; {
@@ -121,7 +143,7 @@ func (c *Cluster) describe(j *job) object {
 	op := object{"status": j.status, "args": j.Args, "result": j.result, "history": []object{{"error": j.error}}}
 	return object{
 		"id": j.id, "kind": j.Kind, "queue": j.Queue, "name": j.Name, "status": c.statusOf(j), "attempts": j.attempts,
-		"meta": j.Meta, "progress": j.progress, "fail_reason": j.failReason, "ops": []object{op},
+		"meta": j.Meta, "progress": j.progress, "fail_reason": j.failReason, "ops": []object{op}, "state": c.stateOf(j),
 	}
 }
 

@@ -97,6 +97,7 @@ func (c *Cluster) release(j *job, call leaseCall) {
 
 func (c *Cluster) failAttempt(j *job, call leaseCall) {
 	j.failures++
+	j.hasFailedAttempt = true
 	j.failReason, j.error, j.failedSteps = call.FailReason, call.Error, call.FailedSteps
 	if c.stopOf(j) == stopTimeout {
 		j.failReason = "time"

@@ -45,12 +45,18 @@ func (c *Cluster) joinLimitGroups(j *job) {
 	}
 }
 
-// parsePeriod accepts a unit with an optional count, such as "s" or "10s".
+// parsePeriod accepts a unit with an optional count, such as "s" or "10min". A unit is identified by its first letters.
 func parsePeriod(text string) time.Duration {
-	units := map[string]time.Duration{"ms": time.Millisecond, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": 24 * time.Hour}
-	unit := strings.TrimLeft(text, "0123456789")
-	count, _ := strconv.Atoi(strings.TrimSuffix(text, unit)) // The default is 1.
-	return time.Duration(max(count, 1)) * units[unit]
+	const day = 24 * time.Hour
+	units := map[string]time.Duration{"s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day}
+	name := strings.TrimLeft(text, "0123456789")
+	count, _ := strconv.Atoi(strings.TrimSuffix(text, name)) // The default is 1.
+	name = strings.ToLower(name)
+	unit := units[name[:min(len(name), 1)]]
+	if strings.HasPrefix(name, "ms") || strings.HasPrefix(name, "milli") {
+		unit = time.Millisecond
+	}
+	return time.Duration(max(count, 1)) * unit
 }
 
 func (c *Cluster) isFull(name string) bool {

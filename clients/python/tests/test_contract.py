@@ -208,6 +208,12 @@ def change(contract: Contract) -> None:
     ask("kickJob", job)
     ask("retryJob", job)
     ask("rerunJob", job)
+    ask("rerunJob", job, body={"set": {"shell": "false"}})
+    dependent = ask("submitJobs", body={"queue": "graph", "shell": "true", "depends": [[others[-1], []]], "index": 3})
+    assert len(ask("showGraph", dependent["results"][0]["id"])["edges"]) == 1
+    ask("showGraph", 10**9, expect=404)
+    select = {"queue": "graph", "state": ["waiting"], "index": "1-5"}
+    assert ask("changeJobs", body={"do": "edit", "set": {"params": {"lr": 1}}, "select": select})["changed"] == 1
     ask("rerunJobs", body={"ids": [job, 10**9]})
     ask("rerunJobs", body={"ids": []}, expect=400)
     ask("archiveJob", job, expect=409)
@@ -398,7 +404,9 @@ def look(contract: Contract) -> None:
     ask("listJobs", similar=1, archived="true")
     ask("listJobs", status="queued,error", queue=QUEUE, unclaimed="true", order="priority", limit=2)
     ask("listJobs", group="a", name="whole", unique="u", words="true", filter="priority < 5", order="newest", wait_ms=1)
+    ask("listJobs", state="waiting,on_hold", tenant="t", index="1-5,7")
     ask("listJobs", limit=10**6, expect=400)
+    ask("listFailures", retrying="true", queue=QUEUE)
     ask("showJob", 1, fields="id,status")
     ask("showJob", 1, headers={"raftq-consistency": "local"})
     new = ask("submitJobs", body={"queue": QUEUE, "body": "b"})["results"][0]["id"]

@@ -40,6 +40,7 @@ def outcomes(client: raftq.Client, act: raftq.Function[[str], Any]) -> dict[str,
         with contextlib.suppress(raftq.JobFailed):
             pending.get(60)
         found[name] = (
+            pending.job.state,
             pending.job.status,
             pending.job.suspended,
             pending.job.fields["fail_reason"],
@@ -54,6 +55,7 @@ def outcomes(client: raftq.Client, act: raftq.Function[[str], Any]) -> dict[str,
         keyed.delay("flaky")
     found["retry of a success"] = calls["success after retry"].job.retry().status
     found["other kind"] = client.submit(kind="other", args={"function": "act", "args": ["fail"]}).status
+    found["by state"] = [job.id for job in client.jobs(state=["failed", "on_hold"])], client.count(state="succeeded")
     found["listing"] = [job.id for job in client.jobs(status="failed", order="newest")], client.count(queue="default")
     return found
 

@@ -19,7 +19,7 @@ export type { JobOutcome } from "./results.js";
 export type { ScheduleInfo, ScheduleOptions, Schedules, ScheduleTiming } from "./schedules.js";
 export type { JobDraft, Submission, SubmitMiddleware } from "./submit/draft.js";
 export type { CallOptions, ClientOptions } from "./transport/options.js";
-export type { JobStatus, SubmitOutcome } from "./wire.js";
+export type { JobState, JobStatus, SubmitOutcome } from "./wire.js";
 export type { ActiveJob, Handler, WaitForOptions, WorkerMiddleware } from "./worker/handler.js";
 export {
   type AbortCause,

@@ -11,10 +11,9 @@ import { clearTimeout, setTimeout } from "./timers.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
 import { checkOptionNames, checkRange, MAX_TIMER_MS } from "./validate.js";
-import type { JobStatus, SubmitOutcome, Submitted, WireJob, WireLogLine } from "./wire.js";
+import type { JobState, JobStatus, SubmitOutcome, Submitted, WireJob, WireLogLine } from "./wire.js";
 
-/** @internal */
-export const JOB_FIELDS = "id,queue,kind,name,status,version,attempts,fail_reason,meta,progress,ops";
+const BASIC_FIELDS = "id,queue,kind,name,status,version,attempts,fail_reason,meta,progress,ops";
 const PROGRESS_POLL_MS = 500;
 const LOG_PAGE_LINES = 1_000;
 
@@ -23,7 +22,14 @@ export interface JobInfo<Result = unknown> {
   kind: string;
   queue: string;
   name: string | null;
+  /** What is happening to the job. Like `title`, it is null if the node is too old to report it. */
+  state: JobState | null;
   status: JobStatus;
+  /** One short line, such as `mail(to="ann")`. */
+  title: string | null;
+  /** The job's position and parameters in a sweep. */
+  index: number | bigint | null;
+  params: Record<string, unknown> | null;
   payload: unknown;
   meta: Record<string, unknown>;
   attempts: number;
@@ -111,7 +117,7 @@ export class Job<Result = unknown> {
   }
 
   async info({ signal }: CallOptions = {}): Promise<JobInfo<Result>> {
-    return toJobInfo(await this.#api.send(this.#readCall(), signal));
+    return toJobInfo(await withJobFields((fields) => this.#api.send<WireJob>(this.#readCall(fields), signal)));
   }
 
   async logs({ signal }: CallOptions = {}): Promise<LogLine[]> {
@@ -151,18 +157,34 @@ export class Job<Result = unknown> {
   }
 
   #read(signal: AbortSignal | undefined): Promise<WireJob> {
-    return this.#api.sendPatiently(this.#readCall(), signal);
+    return withJobFields((fields) => this.#api.sendPatiently<WireJob>(this.#readCall(fields), signal));
   }
 
-  #readCall(): Call {
-    return new Call("GET", `/v1/jobs/${this.id}?fields=${JOB_FIELDS}`);
+  #readCall(fields: string): Call {
+    return new Call("GET", `/v1/jobs/${this.id}?fields=${fields}`);
   }
 
   /** Waits briefly for a version after `version`, and returns `undefined` if the job does not change. */
   async #poll(version: number, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
     const waitMs = PROGRESS_POLL_MS;
-    const path = `/v1/jobs/${this.id}/wait?since=${version}&timeout_ms=${waitMs}&fields=${JOB_FIELDS}`;
-    return (await this.#api.sendPatiently<{ job?: WireJob }>(new Call("GET", path, { waitMs }), signal)).job;
+    const path = `/v1/jobs/${this.id}/wait?since=${version}&timeout_ms=${waitMs}`;
+    const { job } = await withJobFields((fields) =>
+      this.#api.sendPatiently<{ job?: WireJob }>(new Call("GET", `${path}&fields=${fields}`, { waitMs }), signal),
+    );
+    return job;
+  }
+}
+
+/**
+ * Requests the fields of a `JobInfo`, and repeats the request without the fields that an older node rejects.
+ * @internal
+ */
+export async function withJobFields<Response>(send: (fields: string) => Promise<Response>): Promise<Response> {
+  try {
+    return await send(`${BASIC_FIELDS},state,title,index,params`);
+  } catch (error) {
+    if (!(error instanceof RaftqError && error.code === "invalid" && error.details["field"] === "fields")) throw error;
+    return send(BASIC_FIELDS);
   }
 }
 
@@ -173,7 +195,11 @@ export function toJobInfo<Result>(job: WireJob): JobInfo<Result> {
     kind: job.kind,
     queue: job.queue,
     name: job.name,
+    state: job.state ?? null,
     status: job.status,
+    title: job.title ?? null,
+    index: job.index ?? null,
+    params: job.params ?? null,
     payload: job.ops[0]?.args ?? null,
     meta: job.meta ?? {},
     attempts: job.attempts,

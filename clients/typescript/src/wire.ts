@@ -7,6 +7,7 @@ import type * as Schema from "./schemas.js";
 type Present<Fields, Key extends keyof Fields> = Required<Pick<Fields, Key>>;
 
 export type JobStatus = Schema.Status;
+export type JobState = Schema.JobState;
 export type SubmitOutcome = NonNullable<Schema.SubmitResult["outcome"]>;
 
 export type WireError = Pick<Schema.ErrorBody, "code" | "message"> & Partial<Pick<Schema.ErrorBody, "details">>;
@@ -41,7 +42,7 @@ export interface StopList {
 type JobField =
   "id" | "queue" | "kind" | "name" | "status" | "version" | "attempts" | "fail_reason" | "meta" | "progress";
 
-export interface WireJob extends Present<Schema.Job, JobField> {
+export interface WireJob extends Present<Schema.Job, JobField>, Pick<Schema.Job, "state" | "title" | "index" | "params"> {
   ops: (Pick<Schema.JobOp, "kind" | "args" | "result"> & { history: Pick<Schema.Attempt, "error">[] })[];
 }
 

@@ -173,7 +173,10 @@ for (const [name, createClient] of Object.entries(clients)) {
       }
       const counts = [{}, { status: ["buried", "delayed"] }, { status: "failed" }, { status: "success" }];
       assert.deepEqual(await Promise.all(counts.map((more) => raftq.countJobs({ queue, ...more }))), [451, 451, 1, 0]);
-      await assert.rejects(raftq.countJobs({ state: "failed" }), { code: "invalid" });
+      const states = ["scheduled", "failed", ["retrying", "on_hold"], ["failed", "scheduled"]];
+      assert.deepEqual(await Promise.all(states.map((state) => raftq.countJobs({ queue, state }))), [450, 1, 0, 451]);
+      assert.equal((await failed.info()).state, "failed");
+      await assert.rejects(raftq.countJobs({ stage: "failed" }), { code: "invalid" });
       await assert.rejects(list({ order: "random" }), { code: "invalid" });
       await assert.rejects(list({ status: [] }), { code: "invalid" });
     });

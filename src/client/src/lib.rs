@@ -86,7 +86,7 @@ pub use jobs::{
     ResultError, Results, Schedule, ScheduleInfo, Submit, WaitError,
 };
 pub use raftq_api as api;
-pub use raftq_api::{OnConflict, OnFailure, SubmitOutcome};
+pub use raftq_api::{JobState, OnConflict, OnFailure, SubmitOutcome};
 pub use streaming::Download;
 pub use trace::TraceContext;
 pub use transport::Answer;

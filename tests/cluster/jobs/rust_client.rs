@@ -3,7 +3,7 @@
 use std::{io::ErrorKind, net::TcpStream, time::Duration};
 
 use raftq_client::{
-    Batch, Client, Failure, JobFilter, JobHandle, JobStatus, Kind, NewJob, OnFailure, WaitError, Worker,
+    Batch, Client, Failure, JobFilter, JobHandle, JobState, JobStatus, Kind, NewJob, OnFailure, WaitError, Worker,
     api::{Depends, FinalStatuses, JobRef},
     testing::{TestCluster, TestNode},
 };
@@ -91,12 +91,14 @@ async fn list_and_count_across_pages_apply_the_filter() -> anyhow::Result<()> {
         (all.clone().group("a&b"), 1001),
         (all.clone().expression(r#"kind = "other""#), 0),
         (delayed, 1),
+        (all.clone().state(JobState::Scheduled).state(JobState::Failed), 1),
     ] {
         let found = (client.list_jobs(filter.clone()).await?.len(), client.count_jobs(filter.clone()).await?);
         assert_eq!(found, (expected, expected), "{filter:?}");
     }
     let newest = client.list_jobs(all.clone().newest_first().limit(1)).await?;
     assert_eq!(format!("{newest:?}"), format!("{:?}", [last.info().await?]));
+    assert_eq!((newest[0].state, newest[0].title.is_some()), (Some(JobState::Scheduled), true));
 
     last.delete().await?;
     assert_eq!(client.count_jobs(all.clone()).await?, 1001);

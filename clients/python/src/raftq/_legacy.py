@@ -29,6 +29,13 @@ RECHECK_S = 60.0
 OPTIONAL_LEASE_FIELDS = ("delay_limit", "signal", "cause")
 #: The value of `suspended` for each beginning of a sentence in `held_by`.
 SUSPENSIONS = {"buried;": "failed", "put aside": "on_hold", "buried until": "unschedulable"}
+#: The state for each status that has only one, and whose name differs.
+STATES = {
+    **dict.fromkeys(("queued", "blocked"), "waiting"),
+    **dict.fromkeys(("reserved", "canceling"), "running"),
+    "success": "succeeded",
+    "error": "failed",
+}
 
 
 def requires_upgrade(error: ApiError) -> bool:
@@ -40,6 +47,16 @@ def suspension(fields: Mapping[str, Any]) -> str | None:
     """Derives `suspended` for a buried job from the sentences in `held_by`."""
     sentences = fields.get("held_by") or ()
     return next((value for text in sentences for prefix, value in SUSPENSIONS.items() if text.startswith(prefix)), None)
+
+
+def state(fields: Mapping[str, Any]) -> str:
+    """Derives `state` for a job from a node that doesn't report it, or from test mode."""
+    status: str = fields["status"]
+    if status == "delayed":
+        return "retrying" if fields.get("fail_reason") else "scheduled"
+    if status == "buried":
+        return "failed" if fields.get("suspended") == "failed" else "on_hold"
+    return STATES.get(status, status)
 
 
 class UniqueCallSubmitter:

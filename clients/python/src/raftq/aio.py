@@ -549,5 +549,6 @@ class Job(JobFields):
         return self._changed(await self._client.call(endpoints.job_action(self.id, verb, fields)))
 
     def _changed(self, fields: dict[str, Any]) -> Self:
+        self.fields.pop("state", None)  # The response has only the status.
         self.fields.update(fields)
         return self

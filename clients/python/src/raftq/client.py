@@ -190,7 +190,7 @@ class Client(PicklableClient):
                     raise TimeoutError(waiter.timeout_message(job.why() if job.status == "blocked" else []))
 
     def jobs(self, **query: object) -> Iterator[Job]:
-        """Lists the matching jobs with their summary fields, for example `client.jobs(queue="mail", status="buried")`."""
+        """Lists the matching jobs with their summary fields, for example `client.jobs(queue="mail", state="failed")`."""
         after: str | None = None
         while True:
             rows, after = self.call(endpoints.page({**query, "after": after or query.get("after")}))
@@ -579,5 +579,6 @@ class Job(JobFields):
         return self._changed(self.client.call(endpoints.job_action(self.id, verb, fields)))
 
     def _changed(self, fields: dict[str, Any]) -> Self:
+        self.fields.pop("state", None)  # The response has only the status.
         self.fields.update(fields)
         return self

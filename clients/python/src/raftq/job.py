@@ -56,6 +56,32 @@ class JobFields:
         return self.fields.get("status")
 
     @property
+    def state(self) -> str | None:
+        """`waiting`, `scheduled`, `retrying`, `running`, `succeeded`, `failed`, `on_hold` or `canceled`. See `status` for `None`."""
+        if self.status is None:
+            return None
+        if self.status == "delayed":
+            self._field("state")
+        return self.fields.get("state") or _legacy.state({**self.fields, "suspended": self.suspended})
+
+    @property
+    def title(self) -> str | None:
+        """One short line that says what the job does, such as `send_mail("ann")`. `None` in test mode."""
+        title: str | None = self._field("title")
+        return title
+
+    @property
+    def index(self) -> int | None:
+        """The job's position in a sweep."""
+        index: int | None = self._field("index")
+        return index
+
+    @property
+    def params(self) -> dict[str, Any]:
+        """The job's parameters in a sweep."""
+        return self._field("params") or {}
+
+    @property
     def suspended(self) -> str | None:
         """Why a buried job doesn't run: `failed`, `on_hold` or `unschedulable`. `None` for all other jobs."""
         if self._field("status") != "buried":

@@ -67,6 +67,8 @@ class Options(TypedDict, total=False):
     grace_s: float
     keep_output: bool
     meta: dict[str, Any]
+    index: int
+    params: dict[str, Any]
     comment: str
     reason: str
 

@@ -1,7 +1,7 @@
 /** A job of the in-memory cluster. */
 
 import type { ConflictPolicy } from "../definition.js";
-import type { JobStatus, WireJob, WireLogLine } from "../wire.js";
+import type { JobState, JobStatus, WireJob, WireLogLine } from "../wire.js";
 import type { StoredWorkflow } from "./workflow.js";
 
 const FINAL_STATUSES: JobStatus[] = ["success", "error", "canceled"];
@@ -47,6 +47,8 @@ export interface StoredJob {
   scheduledAt: number;
   /** Distinguishes the two reasons for the status `buried`. */
   onHold: boolean;
+  /** Whether the last lease ended with a failure, which distinguishes the two reasons for the status `delayed`. */
+  hasFailedAttempt?: boolean;
   attempts: number;
   failures: number;
   lease?: number;
@@ -75,7 +77,17 @@ export function toWireJob(job: StoredJob): WireJob {
   const { id, queue, status, version, attempts, progress, result, spec } = job;
   const { kind, args, name = null, meta = null } = spec;
   const ops = [{ kind, args, result, history: [{ error: job.error ?? null }] }];
-  return { id, queue, kind, name, status, version, attempts, fail_reason: job.failReason ?? null, meta, progress, ops };
+  const fail_reason = job.failReason ?? null;
+  return { id, queue, kind, name, state: stateOf(job), status, version, attempts, fail_reason, meta, progress, ops };
+}
+
+export function stateOf(job: StoredJob): JobState {
+  if (job.status === "delayed") return job.hasFailedAttempt ? "retrying" : "scheduled";
+  if (job.status === "buried") return job.onHold ? "on_hold" : "failed";
+  if (job.status === "success") return "succeeded";
+  if (job.status === "error") return "failed";
+  if (job.status === "canceled") return "canceled";
+  return isActive(job) ? "running" : "waiting";
 }
 
 export function isFinal(job: StoredJob): boolean {

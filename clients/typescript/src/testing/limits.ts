@@ -2,8 +2,16 @@
 
 import type { StoredJob } from "./job.js";
 
-const UNIT_MS: Record<string, number> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
-const LIMIT = /^(.*):(\d+)(?:\/(\d*)(ms|s|m|h|d))?$/;
+/** Each unit of time is identified by the beginning of its names. */
+const UNITS: [RegExp, number][] = [
+  [/^(ms|milli)/i, 1],
+  [/^s/i, 1_000],
+  [/^m/i, 60_000],
+  [/^h/i, 3_600_000],
+  [/^d/i, 86_400_000],
+  [/^w/i, 604_800_000],
+];
+const LIMIT = /^(.*):(\d+)(?:\/(\d*)([a-z]+))?$/i;
 
 interface Limits {
   concurrency?: number;
@@ -48,7 +56,8 @@ function limitsOf(job: StoredJob): Map<string, Limits> {
   for (const text of job.spec.limits ?? []) {
     const [, name = text, count, units, unit] = LIMIT.exec(text) ?? [];
     const limits = groups.get(name) ?? {};
-    if (unit) limits.rate = { count: Number(count), periodMs: (units ? Number(units) : 1) * (UNIT_MS[unit] ?? 0) };
+    const [, unitMs] = UNITS.find(([names]) => names.test(unit ?? "")) ?? [];
+    if (unitMs) limits.rate = { count: Number(count), periodMs: (units ? Number(units) : 1) * unitMs };
     else if (count) limits.concurrency = Number(count);
     groups.set(name, limits);
   }

@@ -1,7 +1,7 @@
 /** Job listings of the in-memory cluster. */
 
 import { RaftqError } from "../errors.js";
-import { type StoredJob, toWireJob } from "./job.js";
+import { stateOf, type StoredJob, toWireJob } from "./job.js";
 
 /** Returns all matches in one page. */
 export function listStoredJobs(all: Iterable<StoredJob>, query: URLSearchParams): unknown {
@@ -26,11 +26,13 @@ export function unsupportedError(action: string): RaftqError {
   return new RaftqError("unsupported", `cannot ${action} in TestRaftq: use startNode() from raftq/testing`);
 }
 
-function matches({ status, queue, spec }: StoredJob, query: URLSearchParams): boolean {
+function matches(job: StoredJob, query: URLSearchParams): boolean {
+  const { status, queue, spec } = job;
   const statuses = query.get("status")?.replace("failed", "buried,error").split(",") ?? [status];
   const values = { queue: [queue], group: spec.groups ?? [], name: [spec.name], unique: [spec.unique] };
   return (
     statuses.includes(status) &&
+    (query.get("state")?.split(",").includes(stateOf(job)) ?? true) &&
     Object.entries(values).every(([field, own]) => !query.has(field) || own.some((value) => value === query.get(field)))
   );
 }

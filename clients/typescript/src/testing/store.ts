@@ -156,6 +156,7 @@ export class JobStore {
       this.#limits.recordClaim(job, this.#clock);
       job.lease = this.#nextLease++;
       job.worker = worker.id;
+      job.hasFailedAttempt = false;
       if (start || (start_rerunnable && job.spec.rerun_on_loss !== false)) this.#start(job);
       else this.#setStatus(job, "reserved");
       const { name = null, meta = null, kind, args, tenant, retries = 0, timeout_s, grace_s } = job.spec;
@@ -379,6 +380,7 @@ export class JobStore {
   #fail(job: StoredJob, item: LeaseItem): void {
     const { retries = 0, backoff: { base_ms = 30_000, cap_ms = 1_800_000 } = {} } = job.spec;
     job.failures += 1;
+    job.hasFailedAttempt = true;
     if (item.retryable === false || job.failures > retries || job.isOrphan) this.#giveUp(job);
     else this.#requeue(job, item.delay_ms ?? Math.min(base_ms * 2 ** (job.failures - 1), cap_ms));
   }

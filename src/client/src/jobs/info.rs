@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use raftq_api::{Field, JobId, WallMs};
-use serde::{Deserialize, Serialize, de::value::StrDeserializer};
+use raftq_api::{Field, JobId, JobState, MaybeKnown, WallMs};
+use serde::{Deserialize, Deserializer, Serialize, de::value::StrDeserializer};
 use serde_json::Value;
 
 /// The stage of a job's life (docs/reference/jobs.md).
@@ -42,7 +42,16 @@ pub enum JobStatus {
 #[non_exhaustive]
 pub struct JobInfo {
     pub id: JobId,
+    /// What is happening to the job. `None` if the node is too old, or reports a state that this release lacks.
+    #[serde(default, deserialize_with = "known_state")]
+    pub state: Option<JobState>,
     pub status: JobStatus,
+    /// One short line, such as `mail(to="ann")`. `None` if the node is too old.
+    pub title: Option<String>,
+    /// The job's position in a sweep.
+    pub index: Option<i64>,
+    /// The job's parameters in a sweep.
+    pub params: Option<Value>,
     pub kind: Option<String>,
     pub queue: Option<String>,
     /// The number of attempts that have started.
@@ -71,6 +80,8 @@ impl JobInfo {
         Field::StartedAt,
         Field::EndedAt,
     ];
+    /// The fields that older nodes reject.
+    pub(super) const NEWER_FIELDS: &[Field] = &[Field::State, Field::Title, Field::Index, Field::Params];
 }
 
 impl JobStatus {
@@ -88,4 +99,8 @@ impl fmt::Display for JobStatus {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(formatter)
     }
+}
+
+fn known_state<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<JobState>, D::Error> {
+    Ok(Option::<MaybeKnown<JobState>>::deserialize(deserializer)?.and_then(|state| state.known()))
 }

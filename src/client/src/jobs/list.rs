@@ -1,7 +1,7 @@
 //! Lists and counts the jobs that match a filter.
 
 use raftq_api::{
-    Field,
+    Field, JobState,
     endpoints::{JobListQuery, JobListResponse, ListJobs},
 };
 
@@ -34,6 +34,15 @@ impl JobFilter {
         Self { query: JobListQuery { group: Some(group.to_owned()), ..self.query }, ..self }
     }
 
+    /// Selects the jobs in this state. Repeat the call to accept several states.
+    pub fn state(mut self, state: JobState) -> Self {
+        self.query.state = Some(match self.query.state {
+            Some(others) => format!("{others},{}", state.name()),
+            None => state.name().to_owned(),
+        });
+        self
+    }
+
     /// Selects the jobs with this status. Repeat the call to accept several statuses.
     pub fn status(mut self, status: JobStatus) -> Self {
         self.query.status = Some(match self.query.status {
@@ -62,8 +71,17 @@ impl JobFilter {
 impl Client {
     /// Lists the matching jobs. A long list takes several requests, so it is not a snapshot of one moment.
     pub async fn list_jobs(&self, filter: JobFilter) -> Result<Vec<JobInfo>, ClientError> {
+        match self.list_fields(filter.clone(), &[JobInfo::FIELDS, JobInfo::NEWER_FIELDS].concat()).await {
+            Err(ClientError::Refused(error)) if error.details.get("field").is_some_and(|field| field == "fields") => {
+                self.list_fields(filter, JobInfo::FIELDS).await
+            }
+            result => result,
+        }
+    }
+
+    async fn list_fields(&self, filter: JobFilter, fields: &[Field]) -> Result<Vec<JobInfo>, ClientError> {
         let limit = filter.limit.unwrap_or(usize::MAX);
-        let mut query = JobListQuery { fields: Some(Field::join(JobInfo::FIELDS)), ..filter.query };
+        let mut query = JobListQuery { fields: Some(Field::join(fields)), ..filter.query };
         let mut jobs = Vec::new();
         while jobs.len() < limit {
             query.limit = Some((limit - jobs.len()).min(PAGE_SIZE_MAX));

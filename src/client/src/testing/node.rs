@@ -337,6 +337,9 @@ fn job_record(job: &Job) -> JobRecord {
     JobRecord {
         id: job.id,
         status: job.status.to_string().as_str().into(),
+        state: Some(job.state().into()),
+        index: job.spec.index,
+        params: UserJson(job.spec.params.clone()),
         version: 1,
         kind: job.kind().to_owned(),
         queue: job.queue().to_owned(),

@@ -4,9 +4,9 @@
 use std::{collections::BTreeMap, mem, time::SystemTime};
 
 use raftq_api::{
-    ClaimRequest, ErrorBody, FinalStatuses, JobId, JobRef, LeaseId, LeaseItem, LeaseResult, LogDoc, OnConflict,
-    OnFailure, ReleaseCause, ScheduleRequest, Spec, StepType, StopCause, SubmitOutcome, SubmitRequest, UniqueUntil,
-    WallMs,
+    ClaimRequest, ErrorBody, FinalStatuses, JobId, JobRef, JobState, LeaseId, LeaseItem, LeaseResult, LogDoc,
+    OnConflict, OnFailure, ReleaseCause, ScheduleRequest, Spec, StepType, StopCause, SubmitOutcome, SubmitRequest,
+    UniqueUntil, WallMs,
 };
 use serde_json::{Number, value::RawValue};
 
@@ -46,6 +46,8 @@ pub(crate) struct Job {
     pub scheduled_at_ms: u64,
     /// Distinguishes the two reasons for [`JobStatus::Buried`].
     pub is_on_hold: bool,
+    /// Whether the last lease ended with a failure, which distinguishes the two reasons for [`JobStatus::Delayed`].
+    has_failed_attempt: bool,
     /// The running job was canceled twice.
     is_killed: bool,
     ready_at_ms: u64,
@@ -118,6 +120,7 @@ impl Queue {
             self.leases += 1;
             let job = &mut self.jobs[id.0 as usize - 1];
             job.lease = Some(LeaseId(self.leases));
+            job.has_failed_attempt = false;
             job.workflow.begin_run();
             (job.status, job.worker) = (JobStatus::Reserved, claim.worker.id.clone());
             if claim.start || (claim.start_rerunnable && job.is_rerunnable()) {
@@ -256,6 +259,7 @@ impl Queue {
             failures: 0,
             scheduled_at_ms: start_ms,
             is_on_hold: false,
+            has_failed_attempt: false,
             is_killed: false,
             ready_at_ms: start_ms,
             started_at_ms: 0,
@@ -448,6 +452,19 @@ impl Job {
         JobStatus::Queued
     }
 
+    pub fn state(&self) -> JobState {
+        match self.status {
+            JobStatus::Queued | JobStatus::Blocked | JobStatus::Unknown => JobState::Waiting,
+            JobStatus::Delayed if self.has_failed_attempt => JobState::Retrying,
+            JobStatus::Delayed => JobState::Scheduled,
+            JobStatus::Reserved | JobStatus::Running | JobStatus::Canceling => JobState::Running,
+            JobStatus::Success => JobState::Succeeded,
+            JobStatus::Buried if self.is_on_hold => JobState::OnHold,
+            JobStatus::Buried | JobStatus::Error => JobState::Failed,
+            JobStatus::Canceled => JobState::Canceled,
+        }
+    }
+
     fn failed_status(&self) -> JobStatus {
         if self.spec.on_failure == Some(OnFailure::Error) { JobStatus::Error } else { JobStatus::Buried }
     }
@@ -463,7 +480,7 @@ impl Job {
         let grown = backoff.base_ms.unwrap_or(BACKOFF_BASE_MS).saturating_mul(2_u64.saturating_pow(self.failures));
         let delay_ms = call.delay_ms.unwrap_or(grown.min(backoff.cap_ms.unwrap_or(BACKOFF_CAP_MS)));
         self.ready_at_ms = now_ms.saturating_add(delay_ms);
-        self.failures += 1;
+        (self.failures, self.has_failed_attempt) = (self.failures + 1, true);
         JobStatus::Queued
     }
 }

@@ -22,6 +22,7 @@ fn page<'a>(jobs: impl Iterator<Item = &'a Job>) -> ResultPage {
         name: job.spec.name.as_deref().map(Into::into),
         group: None,
         status: Some(job.status.to_string().as_str().into()),
+        state: Some(job.state().into()),
         result: job.result.clone(),
         fail_reason: job.fail_reason.clone().filter(|_| job.status.is_unsuccessful()),
         error: job.error.as_deref().filter(|_| job.status.is_unsuccessful()).map(Into::into),

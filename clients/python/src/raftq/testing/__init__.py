@@ -20,6 +20,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 from urllib.parse import parse_qs, unquote
 
+from .. import _legacy
 from .._transport.request import Request
 from ..errors import ApiError, Conflict, Invalid, NotFound
 from ..job import ENDED, SETTLED
@@ -44,6 +45,7 @@ Handler = Callable[[Task], object]
 #: The fields of a job whose spec doesn't set them.
 DEFAULTS: Fields = {
     **dict.fromkeys(("name", "meta", "checkpoint", "progress", "fail_reason", "suspended", "signal", "ended_at")),
+    **dict.fromkeys(("title", "index", "params")),
     "queue": "default",
     "status": "queued",
     "rerun_on_loss": True,
@@ -188,7 +190,7 @@ class FakeCluster:
 
     def _bulk_response(self, action: str, select: Fields) -> Fields:
         selected = [job for job in self._stored if _matches(job, select)]
-        if "ids" not in select and "status" not in select:
+        if select.keys().isdisjoint(("ids", "state", "status")):
             selected = [job for job in selected if job["status"] == "buried"]
         on_hold = [job for job in selected if job["suspended"] == "on_hold"]
         skipped = on_hold if action == "retry" and "ids" not in select else []
@@ -284,6 +286,8 @@ class FakeCluster:
             raise NotImplementedError(f"cannot list jobs by {order} in test mode: this order needs a cluster")
         if "ids" in select:
             select["ids"] = [int(number) for number in select["ids"].split(",")]
+        if "state" in select:
+            select["state"] = select["state"].split(",")
         if "status" in select:
             select["status"] = select["status"].replace("failed", "buried,error").split(",")
         jobs = [] if "worker" in select else [job for job in self._stored if _matches(job, select)]
@@ -362,9 +366,10 @@ def _replace_spec(job: Fields, old_spec: Fields, new: Fields) -> None:
 
 def _matches(job: Fields, select: Fields) -> bool:
     for name, wanted in select.items():
-        if name not in ("ids", "group", "queue", "status", "name", "tenant"):
+        if name not in ("ids", "group", "queue", "state", "status", "name", "tenant"):
             raise NotImplementedError(f"cannot use the filter {name} in test mode: this filter needs a cluster")
-        values = (job.get("groups") or ()) if name == "group" else [job.get("id" if name == "ids" else name)]
+        special = {"group": job.get("groups") or (), "ids": [job["id"]], "state": [_legacy.state(job)]}
+        values = special.get(name, [job.get(name)])
         if set(values).isdisjoint(wanted if isinstance(wanted, list) else [wanted]):
             return False
     return True
