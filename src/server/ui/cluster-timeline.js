@@ -26,7 +26,7 @@ export function timeline(snapshots) {
   const lags = snapshots.map(({ members }) => Math.max(0, ...members.map(({ lag }) => lag ?? 0)));
   const rates = snapshots.map((_, index) => commitRate(snapshots, index));
   return h(
-    "div.timeline",
+    "div.lanes",
     {},
     segmentLane("Term", samples, termSegment),
     last.members.map(({ id }) =>
@@ -38,7 +38,7 @@ export function timeline(snapshots) {
     last.members.length > 1 && areaLane("Lag", "lag", samples, lags, " entries"),
     areaLane("Commits", "commits", samples, rates, "/s"),
     h(
-      "div.time-axis",
+      "div.lane-axis",
       { "data-key": "axis", "aria-hidden": "true" },
       [spanMs, spanMs / 2].map((ms) =>
         h("span", {}, `${ms < MIN_SPAN_MS ? `${Math.round(ms / 1000)} s` : duration(ms)} ago`),
@@ -111,7 +111,7 @@ function areaLane(name, kind, samples, values, unit) {
     "svg",
     { class: kind, viewBox: "0 0 100 100", preserveAspectRatio: "none" },
     svg("path", { class: "area", d: `${line}V100H${samples[0].from}z` }),
-    svg("path", { class: "line", d: line }),
+    svg("path", { class: "outline", d: line }),
   );
   const summary = `peak ${digits(peak)}${peak === 1 ? unit.replace("entries", "entry") : unit}`;
   return lane(name, summary, [chart, h("span.peak", {}, summary)]);

@@ -43,7 +43,7 @@ export function runBars(runs) {
     const facts = [date(job.received_at), job.run_ms !== null && duration(job.run_ms), runError(job)];
     const label = `Job ${job.id}: ${stateLabel(job.state)}`;
     return h(
-      `a.run.${toneOf(job.state)}`,
+      `a.run-bar.${toneOf(job.state)}`,
       {
         href: jobHref(job.id),
         "data-key": job.id,

@@ -15,7 +15,7 @@ VIEWS = {
     "queues": ".queues",
     "queues/default": ".names",
     "groups": ".group",
-    "schedules": ".run",
+    "schedules": ".run-bar",
     "schedules/report": ".run-list",
     "workers": ".running-jobs",
     "cluster": ".policy",

@@ -18,7 +18,7 @@ def test_create_schedule_keeps_dialog_on_error_and_runs(page: Page, node: Node) 
     page.click("button", "Run now")
     job = int(page.see("#notice", "submitted").split()[1])
     assert node.field("ops", job)[0][0]["args"]["cwd"] == "/"
-    page.see(f".run.succeeded[aria-label='Job {job}: succeeded']")
+    page.see(f".run-bar.succeeded[aria-label='Job {job}: succeeded']")
 
 
 def test_show_failing_schedule_names_error_and_pauses(page: Page, node: Node) -> None:
