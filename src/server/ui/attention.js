@@ -1,4 +1,4 @@
-// The "Needs attention" card of the Overview: failures grouped by cause, and the cluster's other problems.
+// The "Needs attention" card: failed and retrying jobs grouped by cause, and the other problems of a cluster or queue.
 
 import { plain } from "./api.js";
 import { selectJobs } from "./bulk.js";
@@ -9,12 +9,14 @@ import { causeFilter, loadFailures } from "./failure-groups.js";
 import { problemKey, stopsWork } from "./health-banner.js";
 import { latest } from "./health.js";
 import { icon } from "./icons.js";
-import { ACTIONS, runAction } from "./job-actions.js";
-import { withFilter, withStatus } from "./job-queries.js";
-import { commandLine, errorLine, failureCause } from "./job-text.js";
+import { ACTIONS, changeButton, runAction } from "./job-actions.js";
+import { withFilter } from "./job-queries.js";
+import { stateBadge } from "./job-state.js";
+import { failureCause } from "./job-text.js";
+import { guarded } from "./permissions.js";
 import { ended, ranged, timeOf } from "./range.js";
 import { render } from "./render.js";
-import { href } from "./routes.js";
+import { href, queueHref } from "./routes.js";
 import { change } from "./settings.js";
 
 /** More groups would push the rest of the Overview off the screen. A group that blocks jobs is always shown. */
@@ -30,28 +32,42 @@ export class Attention {
   /** @type {RankedFailures} */
   #failures = { groups: [], after: null };
   #query = new URLSearchParams();
+  /** @type {import("./failure-groups.js").FailureScope} */
+  #scope = {};
+  #key = "";
   #showsAll = false;
   /** @type {HTMLElement[]} */
   #rows = [];
   /** Whether the user ran an action whose effect must appear even though the pointer is still over the list. */
   #hasActed = false;
 
-  /** @param {URLSearchParams} query */
-  async load(query) {
+  constructor() {
+    // The top bar shows a new warning immediately, and this card must not contradict it until the next refresh.
+    const onHealth = () => (this.node.isConnected ? this.render() : removeEventListener("health", onHealth));
+    addEventListener("health", onHealth);
+  }
+
+  /**
+   * @param {URLSearchParams} query Selects the time range.
+   * @param {import("./failure-groups.js").FailureScope} [scope]
+   */
+  async load(query, scope = {}) {
     const hadActed = this.#hasActed;
     this.#hasActed = false;
-    this.#failures = await this.#cache.get(String(query), () => loadFailures(query));
-    if (hadActed || String(query) !== String(this.#query)) this.#rows = [];
-    this.#query = query;
+    const key = JSON.stringify([String(query), scope]);
+    this.#failures = await this.#cache.get(key, () => loadFailures(query, scope));
+    if (hadActed || key !== this.#key) this.#rows = [];
+    [this.#key, this.#query, this.#scope] = [key, query, scope];
   }
 
   render() {
     const { groups, after } = this.#failures;
     const visible = groups.filter((group, index) => this.#showsAll || index < INITIAL_GROUPS || group.blocks > 0);
-    // The groups say more than the number of failed jobs.
-    const problems = latest.problems.filter(
-      ({ code }) => code !== "buried" || (!ranged(this.#query) && groups.length === 0),
-    );
+    const scope = this.#scope;
+    const problems = latest.problems
+      .filter(({ queue }) => !scope.queue || queue === scope.queue)
+      // The groups say more than the number of failed jobs.
+      .filter(({ code }) => code !== "buried" || (!ranged(this.#query) && groups.length === 0));
     this.#rows = this.#inStableOrder([
       ...problems.filter(stopsWork).map((problem) => this.#problemRow(problem)),
       ...visible.map((group) => this.#failureRow(group)),
@@ -61,8 +77,8 @@ export class Attention {
       this.#showsAll = true;
       this.render();
     };
-    const retryAll = () => this.#act(ACTIONS.retry, withStatus(withFilter({}, ended(this.#query)), "failed"));
-    const olderHref = href("jobs", { status: "failed", after: Number(after) + 1, ...timeOf(this.#query) });
+    const retryAll = () => this.#act(ACTIONS.retry, withFilter({ state: "failed" }, ended(this.#query)));
+    const olderHref = href("jobs", { ...scope, state: "failed", after: Number(after) + 1, ...timeOf(this.#query) });
     const footer = [
       groups.length > visible.length &&
         button(`Show ${count(groups.length - visible.length, "more cause")}`, showAll, { kind: "quiet" }),
@@ -75,12 +91,20 @@ export class Attention {
     render(
       this.node,
       card(
-        "Needs attention",
-        groups.length > 1 && button("Retry all failed", retryAll, { icon: "retry" }),
+        scope.name ? `Failures of ${scope.name}` : "Needs attention",
+        !scope.queue &&
+          groups.filter(({ state }) => state === "failed").length > 1 &&
+          changeButton([], "Retry all failed", retryAll, { icon: "retry" }),
         this.#rows.length > 0
           ? h("ul.rows", {}, this.#rows)
           : !footer.some(Boolean) &&
-              emptyState("succeeded", "All clear", h("p", {}, "No jobs have failed, and nothing is paused.")),
+              (scope.queue
+                ? h("p.dim.card-text", {}, "No jobs have failed or are retrying.")
+                : emptyState(
+                    "succeeded",
+                    "All clear",
+                    h("p", {}, "No jobs have failed or are retrying, and nothing is paused."),
+                  )),
         footer.some(Boolean) && h("footer", {}, footer),
       ),
     );
@@ -115,22 +139,27 @@ export class Attention {
   #failureRow(group) {
     const time = timeOf(this.#query);
     const cause = capitalize(failureCause(group));
-    const line = errorLine(group);
+    const line = group.error_line?.trim();
+    const { state } = group;
+    const retry = state === "retrying" ? ACTIONS.retryNow : ACTIONS.retry;
+    const targets = group.queues.map((queue) => ({ queue }));
     const context = () => h("p", {}, h("b", {}, cause), line && [": ", h("code", {}, line)]);
     // A job that finished as `error` cannot be canceled, but archiving also removes the job from this list.
-    const dismiss = group.select.status === "error" ? ACTIONS.archive : ACTIONS.cancel;
-    const example = group.job && (group.job.name ? plain(group.job.name) : shorten(commandLine(group.job.ops), 44));
+    const dismiss = group.status === "error" ? ACTIONS.archive : ACTIONS.cancel;
+    const example = group.job && (group.job.name ? plain(group.job.name) : shorten(group.job.title, 44));
     const listHref = href("jobs", {
-      status: "failed",
-      q: `${causeFilter(group)} and status = ${group.select.status}`,
+      ...this.#scope,
+      state,
+      // Failed jobs that have finished form groups of their own.
+      q: state === "failed" ? `${causeFilter(group)} and status = ${group.status}` : causeFilter(group),
       ...time,
     });
     return h(
       "li.failure",
       { "data-key": `${group.select.status} ${causeFilter(group)}` },
       h(
-        "a.amount.failed",
-        { href: listHref, "aria-label": `${digits(group.count)} failed, show the jobs` },
+        `a.amount.${state}`,
+        { href: listHref, "aria-label": `${digits(group.count)} ${state}, show the jobs` },
         digits(group.count),
       ),
       h(
@@ -141,14 +170,19 @@ export class Attention {
           {},
           h("a.headline", { href: listHref }, line || cause),
           " ",
+          state === "retrying" && [stateBadge(state), " "],
           group.blocks > 0 && h("span.badge.on-hold", {}, `blocks ${count(group.blocks, "job")}`),
         ),
         h(
           "p.dim.truncate",
           {},
           joined([
-            line && cause,
-            group.queues.join(", "),
+            line && !line.startsWith(failureCause(group)) && cause,
+            !this.#scope.queue &&
+              joined(
+                group.queues.map((queue) => h("a", { href: queueHref(queue) }, queue)),
+                ", ",
+              ),
             h("a", { href: href(`jobs/${group.example}`, time) }, example ?? `job ${group.example}`),
             when(group.last_at),
           ]),
@@ -157,8 +191,8 @@ export class Attention {
       h(
         "div.actions",
         {},
-        button("Retry", () => this.#act(ACTIONS.retry, group.select, context()), { icon: "retry" }),
-        button(dismiss.label, () => this.#act(dismiss, group.select, context()), dismiss),
+        changeButton(targets, retry.label, () => this.#act(retry, group.select, context()), { icon: "retry" }),
+        changeButton(targets, dismiss.label, () => this.#act(dismiss, group.select, context()), dismiss),
       ),
     );
   }
@@ -178,8 +212,13 @@ export class Attention {
       h(
         "div.actions",
         {},
-        remedy && button(remedy.label, apply, { icon: "play" }),
-        problem.href && h("a.button", { href: problem.href }, "Show"),
+        remedy &&
+          guarded(
+            button(remedy.label, apply, { icon: "play" }),
+            problem.queue ? "administer" : "administerAll",
+            problem,
+          ),
+        problem.href && !this.#scope.queue && h("a.button", { href: problem.href }, "Show"),
       ),
     );
   }

@@ -3,8 +3,8 @@
 import { ask, Refusal } from "./api.js";
 import { capitalize } from "./controls.js";
 import { count, digits, h, refreshSoon } from "./dom.js";
-import { batches, BRIEF_FIELDS, idsOf, scanJobs } from "./job-queries.js";
-import { statusBadge } from "./job-status.js";
+import { batches, BRIEF_FIELDS, fetchJobs, idsOf, scanJobs } from "./job-queries.js";
+import { jobBadge } from "./job-state.js";
 import { jobName } from "./job-text.js";
 import { done } from "./notice.js";
 import { href } from "./routes.js";
@@ -20,10 +20,11 @@ const MAX_REPORTED_ERRORS = 3;
 /** @typedef {{ changed: number[], rejections: Rejection[] }} BulkResult */
 /**
  * @typedef {object} BulkOptions
- * @property {string} [status] Skips the jobs whose status changed after the user saw them.
+ * @property {JobState[]} [states] Skips the jobs whose state changed after the user saw them.
  * @property {boolean} [kill]
  * @property {boolean} [dry_run]
  * @property {string | number} [priority]
+ * @property {object} [set] The patch of an edit.
  */
 
 /**
@@ -40,13 +41,13 @@ export async function selectJobs(selection) {
  * @param {BulkOptions} [options]
  * @returns {Promise<BulkResult & { dependents: number[] }>} `dependents` are the other jobs that a cancel ends.
  */
-export async function applyBulk(verb, ids, { status, ...fields } = {}) {
+export async function applyBulk(verb, ids, { states, ...fields } = {}) {
   /** @type {BulkResult} */
   const result = { changed: [], rejections: [] };
   /** @type {Set<number>} */
   const dependents = new Set();
   for (const batch of batches(ids)) {
-    const response = await sendBulk(verb, { ids: batch.join(), status }, fields);
+    const response = await sendBulk(verb, batch, states?.join(), fields);
     for (const { id, changed, error } of response.results ?? []) {
       if (changed) result.changed.push(id);
       if (error) result.rejections.push({ id, ...error });
@@ -61,20 +62,20 @@ export async function applyBulk(verb, ids, { status, ...fields } = {}) {
  * Requeues jobs that may depend on each other. The server rejects a job whose dependency is in a later batch, or whose
  * dependents are still being canceled, so rejected jobs are sent again while that makes progress.
  * @param {number[]} ids
- * @param {string} status
+ * @param {JobState[]} states
  * @param {"retry" | "unhold"} verb
  * @returns {Promise<BulkResult>}
  */
-export async function requeue(ids, status, verb = "retry") {
+export async function requeue(ids, states, verb = "retry") {
   const result = await applyBulk(
     verb,
     ids.toSorted((a, b) => a - b),
-    { status },
+    { states },
   );
   if (result.changed.length === 0 || result.rejections.length === 0) return result;
   const rest = await requeue(
     result.rejections.map(({ id }) => id),
-    status,
+    states,
     verb,
   );
   return { changed: [...result.changed, ...rest.changed], rejections: rest.rejections };
@@ -92,7 +93,7 @@ export function report({ changed, rejections }, { verb, outcome, undo, undoLabel
     done(`${capitalize(describeIds(changed))} ${outcome}.`, { href: link, undo, undoLabel });
   }
   if (rejections.length > 0) throw new Error(`cannot ${verb} ${describeRejections(rejections)}`);
-  if (changed.length === 0) throw new Error(`cannot ${verb}: no job needed the change; check the current status`);
+  if (changed.length === 0) throw new Error(`cannot ${verb}: no job needed the change; check the current state`);
 }
 
 /**
@@ -106,7 +107,7 @@ export function describeUndo(verb, { changed, rejections }, expected) {
   const cause =
     rejections.length > 0
       ? `Cannot change ${describeRejections(rejections)}`
-      : "The rest changed status in the meantime.";
+      : "The rest changed state in the meantime.";
   return `${verb} only ${digits(changed.length)} of ${count(expected, "job")}. ${cause}`;
 }
 
@@ -127,28 +128,28 @@ export function affectedJobs(title, jobs) {
   if (jobs.length === 0) return null;
   const items = jobs
     .slice(0, MAX_LISTED_JOBS)
-    .map((job) =>
-      h("li", {}, h("span.dim", {}, String(job.id)), h("span.truncate", {}, jobName(job)), statusBadge(job)),
-    );
+    .map((job) => h("li", {}, h("span.dim", {}, String(job.id)), h("span.truncate", {}, jobName(job)), jobBadge(job)));
   const rest = jobs.length > MAX_LISTED_JOBS && h("li.dim", {}, `and ${digits(jobs.length - MAX_LISTED_JOBS)} more`);
   return [h("p", {}, title), h("ul.affected", { tabindex: "0", "aria-label": title }, items, rest)];
 }
 
 /**
  * @param {string} verb
- * @param {{ ids: string, status: string | undefined }} select
+ * @param {number[]} ids
+ * @param {string | undefined} state
  * @param {object} fields
  * @returns {Promise<BulkResponse>}
  */
-async function sendBulk(verb, select, fields) {
-  // A retry by ID would lift a hold that was placed after the user saw the job.
-  const filter = verb === "retry" ? "not suspended = on_hold" : undefined;
+async function sendBulk(verb, ids, state, fields) {
   try {
-    return await ask("/v1/jobs/bulk", "POST", { do: verb, select: { ...select, filter }, ...fields });
+    return await ask("/v1/jobs/bulk", "POST", { do: verb, select: { ids: ids.join(), state }, ...fields });
   } catch (error) {
-    // During a rolling upgrade, the leader may know only `kick`.
-    if (!(["retry", "unhold"].includes(verb) && error instanceof Refusal && error.code === "invalid")) throw error;
-    return ask("/v1/jobs/bulk", "POST", { do: "kick", select, ...fields });
+    if (!(state && error instanceof Refusal && error.code === "invalid")) throw error;
+    // During a rolling upgrade, the leader may know neither `state` nor the newer names of `kick`.
+    const matching = idsOf(await fetchJobs(ids, "id", { state }));
+    return matching.length > 0
+      ? sendBulk(["retry", "unhold"].includes(verb) ? "kick" : verb, matching, undefined, fields)
+      : {};
   }
 }
 

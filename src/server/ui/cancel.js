@@ -1,10 +1,10 @@
 // Cancels jobs. The server also cancels their dependents, so the dialog lists those jobs and Undo restores them.
 
 import { affectedJobs, applyBulk, describeJobs, describeUndo, report, requeue } from "./bulk.js";
-import { dependenciesOf, DEPENDENCY_FIELDS, fetchDependents } from "./dependencies.js";
+import { fetchDependents } from "./dependencies.js";
 import { confirm, count, h } from "./dom.js";
 import { BRIEF_FIELDS, fetchJobs, idsOf } from "./job-queries.js";
-import { isFinished, isRunning, isWaiting, statusOf } from "./job-status.js";
+import { isFinished, isPending, isRunning, PENDING_STATES } from "./job-state.js";
 
 /** The server does not report the dependents that a cancel releases, so the UI runs a bounded search for them. */
 const MAX_SEARCHED_DEPENDENCIES = 1000;
@@ -40,9 +40,7 @@ export async function cancelJobs(jobs, context) {
  * @returns {Promise<CancelPlan>}
  */
 async function planCancel(jobs) {
-  // Ops can be large, and only a job on hold needs them.
-  const fields = jobs.some((job) => statusOf(job) === "on-hold") ? DEPENDENCY_FIELDS : BRIEF_FIELDS;
-  const targets = (await fetchJobs(idsOf(jobs), fields)).filter((job) => !isFinished(job));
+  const targets = (await fetchJobs(idsOf(jobs), BRIEF_FIELDS)).filter((job) => !isFinished(job));
   const { dependents } = await applyBulk("cancel", idsOf(targets), { kill: targets.some(isRunning), dry_run: true });
   const [canceled, released] = await Promise.all([
     fetchJobs(dependents, BRIEF_FIELDS),
@@ -92,7 +90,7 @@ function isCoveredBy(plan, confirmed) {
 function areRestorable(jobs) {
   const ids = new Set(idsOf(jobs));
   return jobs.every(
-    (job) => isWaiting(job) || (statusOf(job) === "on-hold" && dependenciesOf(job).some(({ id }) => ids.has(id))),
+    (job) => isPending(job) || (job.state === "on_hold" && job.blocked_by.some(({ id }) => ids.has(id))),
   );
 }
 
@@ -121,9 +119,9 @@ async function execute({ targets }) {
   // The server rejects a target that was already canceled as the dependent of another target.
   const rejected = await fetchJobs(
     result.rejections.map(({ id }) => id),
-    "id,status",
+    "id,state",
   );
-  const alreadyCanceled = new Set(idsOf(rejected.filter((job) => job.status === "canceled")));
+  const alreadyCanceled = new Set(idsOf(rejected.filter((job) => job.state === "canceled")));
   const rejections = result.rejections.filter(({ id }) => !alreadyCanceled.has(id));
   const accepted = new Set(result.changed);
   const canceled = targets.filter((job) => accepted.has(job.id) || alreadyCanceled.has(job.id));
@@ -141,19 +139,19 @@ async function execute({ targets }) {
  */
 async function restore(targets, dependents) {
   const ids = [...idsOf(targets), ...dependents];
-  const result = await requeue(ids, "canceled");
+  const result = await requeue(ids, ["canceled"]);
   const restored = new Set(result.changed);
   // A job that waits for a group is canceled only when the group finishes, so the job may still be waiting.
   if (targets.every((job) => restored.has(job.id))) {
     const pending = await fetchJobs(
       dependents.filter((id) => !restored.has(id)),
-      "id,status",
+      "id,state",
     );
-    for (const job of pending.filter(isWaiting)) restored.add(job.id);
+    for (const job of pending.filter(isPending)) restored.add(job.id);
   }
 
   const held = idsOf(targets.filter((job) => job.suspended === "on_hold"));
-  const holds = await applyBulk("bury", held, { status: "queued,delayed,blocked" });
+  const holds = await applyBulk("bury", held, { states: PENDING_STATES });
   const heldAgain = new Set(holds.changed);
   for (const id of held) if (!heldAgain.has(id)) restored.delete(id);
   const rejections = [...result.rejections, ...holds.rejections];

@@ -1,11 +1,9 @@
-// Finds the jobs that depend on other jobs. The API lists only a job's own dependencies, so this requires a search.
+// Finds the jobs that depend on any of many jobs, for which a graph per job would take too many requests.
 
 import { batches, BRIEF_FIELDS, idsOf, scanJobs } from "./job-queries.js";
 
-export const DEPENDENCY_FIELDS = `${BRIEF_FIELDS},groups,ops,reasons`;
-
-/** A delay or a hold takes precedence over `blocked` in the status of a job that waits for another job. */
-export const DEPENDENT_STATUSES = "blocked,delayed,buried";
+/** The fields that `endedByDependency` needs. */
+export const DEPENDENCY_FIELDS = `${BRIEF_FIELDS},reasons`;
 
 /** Keeps a filter within the server's length limit. */
 const IDS_PER_FILTER = 200;
@@ -13,34 +11,12 @@ const IDS_PER_FILTER = 200;
 /** A job can depend on a later job of the same submission, which contains at most this many jobs. */
 const MAX_SUBMISSION_SIZE = 10_000;
 
-const GROUP_PREFIX = "group:";
-
-/**
- * Returns the jobs that a job depends on, with the outcomes that it accepts.
- * @param {Job} job
- */
-export function dependenciesOf(job) {
-  return declaredDependencies(job).flatMap(([id, statuses]) =>
-    typeof id === "number" ? [{ id, accepts: statuses.length > 0 ? statuses : ["success", "error"] }] : [],
-  );
-}
-
-/**
- * Returns the names of the groups that a job depends on.
- * @param {Job} job
- */
-export function awaitedGroups(job) {
-  return declaredDependencies(job).flatMap(([target]) =>
-    typeof target === "string" ? [target.slice(GROUP_PREFIX.length)] : [],
-  );
-}
-
 /**
  * Returns whether the job finished only because one of its dependencies had an outcome that the job does not accept.
  * @param {Job} job
  */
 export function endedByDependency(job) {
-  if (job.status === "canceled") return job.reasons?.at(-1)?.source === "dependency";
+  if (job.state === "canceled") return job.reasons?.at(-1)?.source === "dependency";
   return job.status === "error" && job.fail_reason === "dependency";
 }
 
@@ -76,9 +52,4 @@ export async function findEndedDependents(jobs) {
     found.push(...frontier);
   }
   return found;
-}
-
-/** @param {Job} job */
-function declaredDependencies(job) {
-  return job.ops?.flatMap((op) => op.depends ?? []) ?? [];
 }

@@ -1,92 +1,39 @@
 // Draws the pipeline around a job, with one edge for each declared dependency.
 
-import {
-  awaitedGroups,
-  dependenciesOf,
-  DEPENDENCY_FIELDS,
-  DEPENDENT_STATUSES,
-  fetchDependents,
-} from "./dependencies.js";
 import { h } from "./dom.js";
 import { layoutGraph, NODE_HEIGHT, NODE_WIDTH } from "./graph-layout.js";
 import { icon } from "./icons.js";
-import { fetchJobs, idsOf } from "./job-queries.js";
-import { STATUSES, statusOf } from "./job-status.js";
-import { jobName } from "./job-text.js";
+import { stateLabel, toneOf } from "./job-state.js";
 import { styled, svg } from "./render.js";
 import { href, jobHref } from "./routes.js";
 
-/** The most jobs that the graph shows in each direction. */
-const MAX_JOBS_PER_DIRECTION = 20;
-/** A pipeline of up to this size also shows the branches that do not involve the job. */
-const MAX_JOBS_WITH_SIBLINGS = 14;
-
-/** @typedef {{ jobs: Job[], isComplete: boolean }} Pipeline */
+const MAX_JOBS = 40;
+const GROUP_PREFIX = "group:";
 
 /**
- * Reads the job's ancestors and descendants, and the other jobs that its descendants depend on.
  * @param {Job} job
- * @returns {Promise<Pipeline>}
+ * @param {JobGraph} graph
  */
-export async function loadPipeline(job) {
-  const jobs = new Map([[job.id, job]]);
-  let isComplete = true;
-
-  /**
-   * @param {Job[]} start
-   * @param {(jobs: Job[]) => Promise<Job[]>} fetchNeighbors
-   */
-  async function expand(start, fetchNeighbors) {
-    const limit = jobs.size + MAX_JOBS_PER_DIRECTION;
-    for (let frontier = start; frontier.length > 0;) {
-      const neighbors = await fetchNeighbors(frontier);
-      frontier = [];
-      for (const neighbor of neighbors) {
-        if (jobs.has(neighbor.id)) continue;
-        if (jobs.size >= limit) {
-          isComplete = false;
-          return;
-        }
-        jobs.set(neighbor.id, neighbor);
-        frontier.push(neighbor);
-      }
-    }
-  }
-
-  await expand([job], fetchChildren);
-  await expand([...jobs.values()], fetchParents);
-  if (jobs.size > 1 && jobs.size < MAX_JOBS_WITH_SIBLINGS) {
-    const siblings = (await fetchChildren([...jobs.values()])).filter(({ id }) => !jobs.has(id));
-    if (jobs.size + new Set(idsOf(siblings)).size <= MAX_JOBS_WITH_SIBLINGS) {
-      for (const sibling of siblings) jobs.set(sibling.id, sibling);
-      await expand(siblings, fetchParents);
-    }
-  }
-  return { jobs: [...jobs.values()].sort((a, b) => a.id - b.id), isComplete };
-}
-
-/**
- * @param {number} currentId
- * @param {Pipeline} pipeline
- */
-export function dependencyGraph(currentId, { jobs, isComplete }) {
-  const groups = [...new Set(jobs.flatMap(awaitedGroups))];
-  const nodes = [...jobs.map((job) => String(job.id)), ...groups.map((group) => `group:${group}`)];
+export function dependencyGraph(job, graph) {
+  const currentId = job.id;
+  const shown = nearestIds(currentId, graph.edges);
+  const jobs = graph.jobs.filter(({ id }) => shown.has(id)).sort((a, b) => a.id - b.id);
+  const targets = new Set(job.ops.flatMap((op) => op.depends ?? []).map(([target]) => String(target)));
+  const groups = [...targets].filter((target) => target.startsWith(GROUP_PREFIX));
+  const nodes = [...jobs.map(({ id }) => String(id)), ...groups];
   if (nodes.length < 2) return null;
-  const edges = jobs.flatMap((job) => {
-    const sources = [
-      ...dependenciesOf(job).map(({ id }) => String(id)),
-      ...awaitedGroups(job).map((group) => `group:${group}`),
-    ];
-    return [...new Set(sources)].filter((from) => nodes.includes(from)).map((from) => ({ from, to: String(job.id) }));
-  });
+  const declared = [...graph.edges, ...groups.map((from) => ({ from, to: currentId }))];
+  // Several ops of a job can depend on the same job.
+  const unique = new Map(declared.map(({ from, to }) => [`${from} ${to}`, { from: String(from), to: String(to) }]));
+  const edges = [...unique.values()].filter(({ from, to }) => nodes.includes(from) && nodes.includes(to));
+  const isComplete = !graph.truncated && jobs.length === graph.jobs.length;
   const { width, height, positions, paths } = layoutGraph(nodes, edges);
 
   const lines = edges.map(({ from, to }, index) => {
     const isAdjacent = [from, to].includes(String(currentId));
     return svg("path", { d: paths[index], class: isAdjacent ? "adjacent" : "", "data-from": from, "data-to": to });
   });
-  const boxes = [...jobs.map((job) => jobNode(job, currentId)), ...groups.map(groupNode)].map((box, index) =>
+  const boxes = [...jobs.map((node) => jobNode(node, currentId, edges)), ...groups.map(groupNode)].map((box, index) =>
     styled(box, {
       left: `${positions[index].left}px`,
       top: `${positions[index].top}px`,
@@ -110,30 +57,43 @@ export function dependencyGraph(currentId, { jobs, isComplete }) {
 }
 
 /**
- * @param {Job} job
- * @param {number} currentId
+ * Returns the jobs with the fewest edges between them and a job.
+ * @param {number} id
+ * @param {JobGraph["edges"]} edges
  */
-function jobNode(job, currentId) {
-  const status = statusOf(job);
-  const parents = dependenciesOf(job).map(({ id }) => id);
-  const properties = {
-    href: jobHref(job.id),
-    title: jobName(job),
-    "data-key": job.id,
-    "aria-current": job.id === currentId ? "true" : null,
-  };
+function nearestIds(id, edges) {
+  const ids = new Set([id]);
+  // The iteration also visits the IDs that it adds.
+  for (const current of ids) {
+    for (const { from, to } of edges) {
+      if (ids.size >= MAX_JOBS) return ids;
+      if (from === current || to === current) ids.add(from).add(to);
+    }
+  }
+  return ids;
+}
+
+/**
+ * @param {JobGraph["jobs"][number]} job
+ * @param {number} currentId
+ * @param {import("./graph-layout.js").Edge[]} edges
+ */
+function jobNode({ id, name, title, state }, currentId, edges) {
+  const parents = edges.filter(({ to }) => to === String(id)).map(({ from }) => from);
+  const properties = { href: jobHref(id), title, "data-key": id, "aria-current": id === currentId ? "true" : null };
   return h(
-    `a.graph-node.${status}`,
+    `a.graph-node.${toneOf(state)}`,
     properties,
-    icon(status),
-    h("b.truncate", {}, jobName(job)),
-    h("small", {}, `${job.id} · ${STATUSES[status].label}`),
-    parents.length > 0 && h("span.visually-hidden", {}, `, depends on job ${parents.join(", ")}`),
+    icon(toneOf(state)),
+    h("b.truncate", {}, name ?? title),
+    h("small", {}, `${id} · ${stateLabel(state)}`),
+    parents.length > 0 && h("span.visually-hidden", {}, `, depends on ${parents.join(", ")}`),
   );
 }
 
-/** @param {string} group */
-function groupNode(group) {
+/** @param {string} target */
+function groupNode(target) {
+  const group = target.slice(GROUP_PREFIX.length);
   return h(
     "a.graph-node.canceled",
     { href: href("jobs", { group }), title: group },
@@ -141,23 +101,4 @@ function groupNode(group) {
     h("b.truncate", {}, group),
     h("small", {}, "group"),
   );
-}
-
-/** @param {Job[]} jobs */
-function fetchParents(jobs) {
-  // Unfinished dependencies come first, because they explain why a job is waiting.
-  const ids = jobs.flatMap((job) => [...job.blocked_by, ...dependenciesOf(job)].map(({ id }) => id));
-  return fetchJobs([...new Set(ids)].slice(0, 5 * MAX_JOBS_PER_DIRECTION), DEPENDENCY_FIELDS);
-}
-
-/** @param {Job[]} jobs */
-async function fetchChildren(jobs) {
-  const ids = idsOf(jobs);
-  const limits = { maxJobs: MAX_JOBS_PER_DIRECTION + 1, maxMs: 200 };
-  const [blocked, others] = await Promise.all([
-    fetchDependents(ids, { status: DEPENDENT_STATUSES }, limits),
-    // There is no index of finished dependents, so this search covers only the jobs that were submitted soon afterward.
-    fetchDependents(ids, { archived: true, after: Math.max(0, Math.min(...ids) - MAX_JOBS_PER_DIRECTION) }, limits),
-  ]);
-  return [...blocked, ...others];
 }

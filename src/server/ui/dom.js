@@ -21,45 +21,6 @@ export function put(place, content) {
   } else if (place.textContent !== String(content ?? "") || place.firstElementChild) place.textContent = content ?? "";
 }
 
-/** While somebody points at a list or uses its buttons, its rows stay where they are: new ones come last, and none goes. */
-export function steady(parent, items, key) {
-  if (!parent.known?.size || !parent.matches(":hover, :focus-within")) return items;
-  const current = new Map(items.map(item => [key(item), item])), shown = [...parent.known.keys()];
-  return [...shown.map(name => current.get(name) ?? parent.known.get(name).item), ...items.filter(item => !parent.known.has(key(item)))];
-}
-
-/** Keeps one child for each item, in their order. `make(item)` gives `{ node, update(item) }`; known items keep their node. */
-export function keyed(parent, items, key, make) {
-  const before = parent.known ?? new Map(), known = new Map();
-  for (const item of items) {
-    const one = before.get(key(item)) ?? make(item);
-    one.item = item;
-    one.update(item);
-    known.set(key(item), one);
-  }
-  for (const [name, one] of before) if (!known.has(name)) one.node.remove();
-  let at = parent.firstChild;
-  for (const { node } of known.values()) {
-    if (node === at) at = at.nextSibling;
-    else parent.insertBefore(node, at);
-  }
-  parent.known = known;
-}
-
-/** A table with a body for `keyed`. A column may be `[name, class]`. */
-export function table(label, columns) {
-  const body = h("tbody"), heads = columns.map(column => [column].flat());
-  const head = h("thead", {}, h("tr", {}, heads.map(([name, kind]) => h(kind ? `th.${kind}` : "th", { scope: "col" }, name || h("span.visually-hidden", {}, "Actions")))));
-  return { node: h("div.wide", {}, h("table", { "aria-label": label }, head, body)), body, classes: heads.map(([, kind]) => kind) };
-}
-
-/** A row for `keyed` in a table: `values(item)` gives texts or elements; `fixed` elements are made once and follow them. */
-export function row(table, values, ...fixed) {
-  const cells = table.classes.map(kind => h(kind ? `td.${kind}` : "td"));
-  fixed.forEach((element, at) => cells[cells.length - fixed.length + at].append(element));
-  return { node: h("tr", {}, cells), update: item => values(item).forEach((value, at) => put(cells[at], value)) };
-}
-
 const UNITS = [["d", 86400], ["h", 3600], ["min", 60], ["s", 1]];
 /** 90 000 ms is "1 min 30 s". */
 export function duration(ms) {
@@ -121,7 +82,7 @@ export async function confirm(question, verb, field, more) {
 
 function input({ value = "", hint, secret, choices, type }) {
   if (choices) return h("select", {}, Object.entries(choices).map(([name, text]) => h("option", { value: name, selected: name === String(value) }, text)));
-  const tag = /[\r\n]/.test(value) ? "textarea" : "input";
+  const tag = type === "textarea" || /[\r\n]/.test(value) ? "textarea" : "input";
   return h(tag, { value: String(value ?? ""), placeholder: hint, autocomplete: secret ? "current-password" : "off", type: secret ? "password" : type });
 }
 
@@ -190,5 +151,5 @@ export const refreshSoon = () => dispatchEvent(new Event("refresh"));
 /** What to type first, with the address only if `raftq` would not find this node by itself. */
 export function firstCommand(...words) {
   const isFound = ["127.0.0.1", "localhost"].includes(location.hostname) && ["7401", "7402", "7403"].includes(location.port);
-  return h("pre", {}, `raftq ${isFound ? "" : `--server ${location.host} `}${words.join(" ")}`);
+  return h("pre", {}, `raftq ${isFound ? "" : `--server ${location.pathname === "/" ? location.host : "HOST:PORT"} `}${words.join(" ")}`);
 }

@@ -1,9 +1,11 @@
-// Reads the server's groups of failures, which are ranked by how many jobs they block.
+// Reads the server's groups of failed and retrying jobs, which are ranked by how many jobs they block.
 
 import { ask } from "./api.js";
 import { fetchJobs } from "./job-queries.js";
 import { span } from "./range.js";
 import { queryString } from "./routes.js";
+
+/** @typedef {{ queue?: string, name?: string | null }} FailureScope */
 
 /**
  * @typedef {object} RankedFailures
@@ -13,15 +15,16 @@ import { queryString } from "./routes.js";
 
 /**
  * @param {URLSearchParams} query
+ * @param {FailureScope} scope
  * @returns {Promise<RankedFailures>}
  */
-export async function loadFailures(query) {
+export async function loadFailures(query, scope) {
   const [since, until] = span(query).map((at) => at && Math.round(at));
   /** @type {FailureList} */
-  const { groups, after } = await ask(`/v1/failures?${queryString({ since, until })}`);
+  const { groups, after } = await ask(`/v1/failures?${queryString({ ...scope, retrying: true, since, until })}`);
   const examples = await fetchJobs(
     groups.map((group) => group.example),
-    "id,name,ops",
+    "id,name,title",
   );
   return {
     groups: groups.map((group) => ({

@@ -4,7 +4,7 @@ import { ask, Refusal } from "./api.js";
 import { QueryCache } from "./cache.js";
 import { button, emptyState, pageHeader, searchField } from "./controls.js";
 import { firstCommand, h, refreshSoon } from "./dom.js";
-import { groupCard, summarizeGroup } from "./group-progress.js";
+import { groupCard } from "./group-progress.js";
 import { render } from "./render.js";
 import { queryString } from "./routes.js";
 
@@ -48,7 +48,7 @@ export function groupsView() {
       node,
       pageHeader("Groups", searchField("Find groups by prefix", search)),
       list.groups.length === 0 && h("div.card", {}, explainEmptyList(list, prefix)),
-      list.groups.slice(0, maxGroups).map((group) => groupCard(summarizeGroup(group))),
+      list.groups.slice(0, maxGroups).map(groupCard),
       list.groups.length > maxGroups && h("p", {}, button("Show more groups", showMore)),
       !list.isComplete && h("p.dim", {}, "Not all groups are listed. Type the beginning of a name to find a group."),
     );
@@ -93,7 +93,7 @@ function fetchGroups(params) {
  */
 function explainEmptyList({ unavailable }, prefix) {
   if (unavailable) {
-    const hint = h("p", {}, "To track one group, search for ", h("code", {}, "group:NAME"), ".");
+    const hint = h("p", {}, "To list a group's jobs, search for ", h("code", {}, "group:NAME"), ".");
     return emptyState("warning", "Cannot list groups", h("p", {}, unavailable), hint);
   }
   if (prefix) return emptyState("search", "No matching groups");

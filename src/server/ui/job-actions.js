@@ -1,17 +1,18 @@
 // The actions that apply to one or more jobs. An action asks for confirmation unless it is harmless for a single job.
 
-import { ask, plain } from "./api.js";
+import { ask, now, plain } from "./api.js";
 import { affectedJobs, applyBulk, describeJobs, describeUndo, report, requeue } from "./bulk.js";
 import { cancelJobs } from "./cancel.js";
 import { button } from "./controls.js";
 import { findEndedDependents } from "./dependencies.js";
-import { confirm, count, form, h, refreshSoon, typed } from "./dom.js";
+import { confirm, count, date, form, h, refreshSoon, typed } from "./dom.js";
 import { idsOf } from "./job-queries.js";
-import { isFinished, isWaiting, statusOf } from "./job-status.js";
+import { isFinished, isPending, PENDING_STATES } from "./job-state.js";
 import { done } from "./notice.js";
+import { denial, guarded } from "./permissions.js";
 import { jobHref } from "./routes.js";
 
-const WAITING = "queued,delayed,blocked";
+const HOUR_MS = 3_600_000;
 
 /**
  * @typedef {object} JobAction
@@ -28,7 +29,7 @@ export const ACTIONS = {
     label: "Retry",
     icon: "retry",
     kind: "primary",
-    appliesTo: (job) => ["failed", "canceled"].includes(statusOf(job)) && !job.replaced_by,
+    appliesTo: (job) => ["failed", "canceled"].includes(job.state) && !job.replaced_by,
     run: retry,
   },
   unhold: {
@@ -38,29 +39,47 @@ export const ACTIONS = {
     appliesTo: (job) => job.suspended === "on_hold",
     run: unhold,
   },
-  start: { label: "Start now", icon: "play", appliesTo: (job) => job.status === "delayed", run: startNow },
+  retryNow: { label: "Retry now", icon: "retry", appliesTo: (job) => job.state === "retrying", run: retryNow },
+  start: { label: "Start now", icon: "play", appliesTo: (job) => job.state === "scheduled", run: startNow },
+  reschedule: {
+    label: "Reschedule",
+    icon: "scheduled",
+    appliesTo: (job) => job.state === "scheduled" || job.state === "waiting",
+    run: reschedule,
+  },
   hold: {
     label: "Hold",
     icon: "pause",
-    appliesTo: (job) => isWaiting(job) || job.suspended === "failed",
+    appliesTo: (job) => isPending(job) || job.suspended === "failed",
     run: hold,
   },
-  priority: { label: "Priority", icon: "priority", appliesTo: isWaiting, run: changePriority },
+  priority: { label: "Priority", icon: "priority", appliesTo: isPending, run: changePriority },
   archive: { label: "Archive", icon: "archive", appliesTo: (job) => isFinished(job) && !job.archived, run: archive },
   cancel: { label: "Cancel", icon: "close", kind: "danger", appliesTo: (job) => !isFinished(job), run: cancelJobs },
 };
 
 /**
- * Runs an action on the jobs that it applies to.
+ * Runs an action on the jobs that it applies to and that the token can change.
  * @param {JobAction} action
  * @param {Job[]} jobs
  * @param {Content} [context] Describes the selection in the dialog.
  */
 export async function runAction(action, jobs, context) {
-  const targets = jobs.filter(action.appliesTo);
+  const applicable = jobs.filter(action.appliesTo);
+  const targets = applicable.filter(canChange);
   if (targets.length > 0) return action.run(targets, context);
   refreshSoon();
-  throw new Error(`cannot ${action.label.toLowerCase()}: no matching jobs remain`);
+  const reason = applicable.length > 0 && denial("changeJobs", applicable[0]);
+  throw new Error(reason || `cannot ${action.label.toLowerCase()}: no matching jobs remain`);
+}
+
+/**
+ * Returns a button that changes jobs. It is disabled if the token can change none of them.
+ * @param {import("./permissions.js").Target[]} targets The jobs, or what is known about them.
+ * @param {Parameters<typeof button>} parameters
+ */
+export function changeButton(targets, ...parameters) {
+  return guarded(button(...parameters), "changeJobs", targets.find(canChange) ?? targets[0]);
 }
 
 /**
@@ -73,7 +92,10 @@ export function actionButtons(jobs, onConfirmed) {
   const actions = Object.values(ACTIONS);
   return actions
     .filter((action) => jobs.some(action.appliesTo))
-    .map((action) => button(action.label, async () => (await runAction(action, jobs)) && onConfirmed?.(), action));
+    .map((action) => {
+      const run = async () => (await runAction(action, jobs)) && onConfirmed?.();
+      return changeButton(jobs.filter(action.appliesTo), action.label, run, action);
+    });
 }
 
 /** @param {Job} job */
@@ -84,6 +106,11 @@ export async function rerun(job) {
   refreshSoon();
 }
 
+/** @param {import("./permissions.js").Target} target */
+function canChange(target) {
+  return denial("changeJobs", target) === null;
+}
+
 /** @type {JobAction["run"]} */
 async function retry(jobs, context) {
   const dependents = await findEndedDependents(jobs);
@@ -92,7 +119,7 @@ async function retry(jobs, context) {
   const about = [context, affectedJobs("These dependent jobs could not run, and will also be retried:", dependents)];
   if ((all.length > 1 || context) && !(await confirm(question, `Retry ${describeJobs(all)}`, null, { about })))
     return false;
-  const result = await requeue(idsOf(all), "buried,error,canceled");
+  const result = await requeue(idsOf(all), ["failed", "canceled"]);
   // A retry cannot be undone, but a hold stops the jobs that have not started yet.
   report(result, {
     verb: "retry",
@@ -106,8 +133,17 @@ async function retry(jobs, context) {
 /** @type {JobAction["run"]} */
 async function unhold(jobs) {
   if (jobs.length > 1 && !(await confirmPlain("Unhold", jobs))) return false;
-  const result = await requeue(idsOf(jobs), "buried", "unhold");
+  const result = await requeue(idsOf(jobs), ["on_hold"], "unhold");
   report(result, { verb: "unhold", outcome: "no longer on hold", undo: () => holdAgain(result.changed) });
+  return true;
+}
+
+/** @type {JobAction["run"]} */
+async function retryNow(jobs, context) {
+  const about = [context, h("p", {}, "The jobs skip the rest of their backoff delay.")];
+  const question = `Retry ${describeJobs(jobs)} now?`;
+  if ((jobs.length > 1 || context) && !(await confirm(question, "Retry now", null, { about }))) return false;
+  report(await requeue(idsOf(jobs), ["retrying"]), { verb: "retry", outcome: "queued for retry" });
   return true;
 }
 
@@ -115,8 +151,30 @@ async function unhold(jobs) {
 async function startNow(jobs) {
   const about = h("p", {}, "This discards the scheduled start time, and cannot be undone.");
   if (!(await confirm(`Start ${describeJobs(jobs)} now?`, "Start now", null, { about }))) return false;
-  report(await requeue(idsOf(jobs), "delayed"), { verb: "start", outcome: "queued" });
+  report(await requeue(idsOf(jobs), ["scheduled"]), { verb: "start", outcome: "queued" });
   return true;
+}
+
+/** @type {JobAction["run"]} */
+async function reschedule(jobs) {
+  const previous = jobs[0].ready_at;
+  const suggested = new Date(previous ?? now() + HOUR_MS);
+  const value = new Date(suggested.getTime() - suggested.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+  const field = { name: "start", label: "Start time", type: "datetime-local", value };
+  /** @type {(ids: number[], at: number) => ReturnType<typeof applyBulk>} */
+  const moveTo = (ids, at) => applyBulk("edit", ids, { set: { run_at_ms: at }, states: ["scheduled", "waiting"] });
+  const values = await form(`Reschedule ${describeJobs(jobs)}`, "Save", [field], async ({ start }) => {
+    const at = Date.parse(start);
+    if (Number.isNaN(at)) throw new Error("Enter a date and a time.");
+    const result = await moveTo(idsOf(jobs), at);
+    const undo =
+      previous !== null && jobs.every((job) => job.ready_at === previous)
+        ? async () =>
+            describeUndo("Restored the start time of", await moveTo(result.changed, previous), result.changed.length)
+        : undefined;
+    report(result, { verb: "reschedule", outcome: `rescheduled for ${date(at)}`, undo });
+  });
+  return Boolean(values);
 }
 
 /** @type {JobAction["run"]} */
@@ -124,9 +182,9 @@ async function hold(jobs) {
   if (jobs.length > 1 && !(await confirmPlain("Hold", jobs))) return false;
   const result = await applyBulk("bury", idsOf(jobs));
   // Unholding would start a failed job instead of restoring its failure.
-  const isReversible = jobs.every(isWaiting);
+  const isReversible = jobs.every(isPending);
   const undo = async () =>
-    describeUndo("Restored", await requeue(result.changed, "buried", "unhold"), result.changed.length);
+    describeUndo("Restored", await requeue(result.changed, ["on_hold"], "unhold"), result.changed.length);
   report(result, { verb: "hold", outcome: "put on hold", undo: isReversible ? undo : undefined });
   return true;
 }
@@ -163,7 +221,7 @@ async function archive(jobs, context) {
 
 /** @param {number[]} ids */
 async function holdAgain(ids) {
-  return describeUndo("Held", await applyBulk("bury", ids, { status: WAITING }), ids.length);
+  return describeUndo("Held", await applyBulk("bury", ids, { states: PENDING_STATES }), ids.length);
 }
 
 /**

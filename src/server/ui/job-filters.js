@@ -1,11 +1,11 @@
-// The status tabs and filters above the job list.
+// The state tabs and filters above the job list.
 
 import { capitalize, select } from "./controls.js";
 import { count, digits, h } from "./dom.js";
 import { icon } from "./icons.js";
-import { parseStatus, STATUS_NAMES, STATUSES, sum } from "./job-status.js";
+import { stateLabel, STATES, sum, toneOf } from "./job-state.js";
 import { withFilters } from "./routes.js";
-import { impliesArchived } from "./search-query.js";
+import { impliesArchived, stateSelectionOf } from "./search-query.js";
 import { timeSelect } from "./time-select.js";
 
 const SORT_ORDERS = { "": "Newest first", oldest: "Oldest first", next: "Next to run first" };
@@ -15,26 +15,28 @@ const MAX_QUEUE_OPTIONS = 200;
 
 /**
  * @param {Route} route
- * @param {import("./job-counts.js").JobCounts | null} jobCounts
+ * @param {StateCounts | null} counts
  */
-export function statusTabs(route, jobCounts) {
-  const value = route.query.get("status");
-  /** @type {(status: Status | null) => HTMLElement} */
-  const tab = (status) => {
-    const statuses = status ? [status] : STATUS_NAMES;
-    const total = jobCounts && sum(statuses.map((name) => jobCounts.counts[name]));
-    const suffix = statuses.some((name) => jobCounts?.partial.has(name)) ? "+" : "";
-    const isCurrent = status ? parseStatus(value) === status : !value;
+export function stateTabs(route, counts) {
+  const selected = stateSelectionOf(route.query);
+  /** @type {(state: JobState | null) => HTMLElement} */
+  const tab = (state) => {
+    const total = counts && (state ? counts[state] : sum(Object.values(counts)));
+    const isCurrent = state ? selected.state === state : !selected.state && !selected.status;
+    const properties = {
+      href: withFilters(route, { state, status: null }),
+      class: state && toneOf(state),
+      "aria-current": isCurrent ? "true" : null,
+    };
     return h(
       "a",
-      { href: withFilters(route, { status }), class: status, "aria-current": isCurrent ? "true" : null },
-      status && icon(status),
-      status ? capitalize(STATUSES[status].label) : "All",
-      " ",
-      h(total ? "span.count" : "span.count.zero", {}, total === null ? "–" : digits(total) + suffix),
+      properties,
+      state && icon(toneOf(state)),
+      state ? capitalize(stateLabel(state)) : "All",
+      total !== null && [" ", h(total ? "span.count" : "span.count.zero", {}, digits(total))],
     );
   };
-  return h("nav.tabs", { "aria-label": "Status" }, tab(null), STATUS_NAMES.map(tab));
+  return h("nav.tabs", { "aria-label": "State" }, tab(null), STATES.map(tab));
 }
 
 /**
@@ -70,9 +72,11 @@ export function filterControls(route, queueNames) {
  * @param {Route} route
  */
 function filterChips(route) {
-  return ["status", "group", "worker", "name", "tenant", "ids", "q"].map((name) => {
+  const { state } = stateSelectionOf(route.query);
+  const hasTab = STATES.some((name) => name === state);
+  return ["state", "status", "group", "worker", "name", "tenant", "index", "ids", "q"].map((name) => {
     const value = route.query.get(name);
-    if (!value || (name === "status" && parseStatus(value))) return null;
+    if (!value || (hasTab && (name === "state" || name === "status"))) return null;
     const label = { q: value, ids: count(value.split(",").length, "selected job") }[name] ?? `${name}: ${value}`;
     const properties = {
       href: withFilters(route, { [name]: null }),

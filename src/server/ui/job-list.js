@@ -1,7 +1,7 @@
 // One page of the job list. Rows stay in place while the user works with them, even if the search results change.
 
 import { QueryCache } from "./cache.js";
-import { BRIEF_FIELDS, fetchJobs, idsOf, scanJobs, withStatus } from "./job-queries.js";
+import { BRIEF_FIELDS, fetchJobs, idsOf, scanJobs } from "./job-queries.js";
 import { endOf } from "./range.js";
 import { selectionOf } from "./search-query.js";
 
@@ -10,7 +10,8 @@ export const PAGE_ROWS = 50;
 /** After this time, the list shows what it has found and offers to continue the search. */
 const SEARCH_MS = 4000;
 
-const ROW_FIELDS = `${BRIEF_FIELDS},kind,groups,received_at,started_at,run_started_at,run_ms,peak_ram_mb,ended_at,changed_at,exit_code,error_line,signal,failed_at,ready_at,wait_reasons,reasons,max_fails,tenant,resources,progress,worker,lease_phase`;
+/** These fields have a bounded size. `ops` would include each job's payload and output. */
+const ROW_FIELDS = `${BRIEF_FIELDS},title,index,timeout_s,max_ram_mb,kind,groups,received_at,started_at,run_started_at,run_ms,peak_ram_mb,ended_at,changed_at,exit_code,error_line,signal,failed_at,wait_reasons,reasons,max_fails,tenant,resources,progress,worker,lease_phase`;
 
 /** @type {Record<string, string>} The API's `order` for each `sort` parameter. */
 const ORDERS = { oldest: "id", next: "priority" };
@@ -27,14 +28,12 @@ export class JobList {
   isLoaded = false;
   /** @type {QueryCache<JobPage>} */
   #matches = new QueryCache();
-  /** @type {Map<number, Op[]>} Ops include the output of every attempt, so they are read only once per row. */
-  #ops = new Map();
   #query;
 
   /** @param {URLSearchParams} query */
   constructor(query) {
     this.#query = query;
-    this.selection = withStatus(selectionOf(query), query.get("status"));
+    this.selection = selectionOf(query);
     this.order = ORDERS[query.get("sort") ?? ""] ?? "newest";
   }
 
@@ -86,19 +85,7 @@ export class JobList {
    * @returns {Promise<Job[]>}
    */
   async #load(jobs) {
-    const ids = idsOf(jobs);
-    const [current, withOps] = await Promise.all([
-      fetchJobs(ids, ROW_FIELDS),
-      fetchJobs(
-        ids.filter((id) => !this.#ops.has(id)),
-        "id,ops",
-      ),
-    ]);
-    this.#ops = new Map([
-      ...[...this.#ops].filter(([id]) => ids.includes(id)),
-      ...withOps.map((job) => /** @type {const} */ ([job.id, job.ops])),
-    ]);
-    const byId = new Map(current.map((job) => [job.id, { ...job, ops: this.#ops.get(job.id) ?? [] }]));
-    return jobs.flatMap((job) => byId.get(job.id) ?? (job.status ? { ...job, missing: true } : []));
+    const byId = new Map((await fetchJobs(idsOf(jobs), ROW_FIELDS)).map((job) => [job.id, job]));
+    return jobs.flatMap((job) => byId.get(job.id) ?? (job.state ? { ...job, missing: true } : []));
   }
 }

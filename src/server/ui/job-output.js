@@ -2,7 +2,8 @@
 
 import { ask, plain } from "./api.js";
 import { h } from "./dom.js";
-import { isRunning } from "./job-status.js";
+import { isRunning } from "./job-state.js";
+import { isCommand } from "./job-text.js";
 import { OutputView } from "./output-view.js";
 import { files, written } from "./output.js";
 
@@ -50,7 +51,8 @@ export class JobOutput {
     this.#stderrTools.update(output, output.stderr_bytes);
 
     const writesToFiles = job.ops.some((op) => files(op, job.id).length > 0);
-    this.#placeholder.hidden = writesToFiles || !this.#stdout.node.hidden || !this.#stderr.node.hidden;
+    const expectsOutput = job.ops.some(({ kind }) => isCommand(kind)) && !writesToFiles;
+    this.#placeholder.hidden = !expectsOutput || !this.#stdout.node.hidden || !this.#stderr.node.hidden;
     this.#placeholder.textContent = isRunning(job) ? "No output yet." : "The job produced no output.";
 
     if (log.length === 0) return;

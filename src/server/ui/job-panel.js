@@ -1,25 +1,27 @@
-// The panel that shows one job: its status, actions, steps, dependencies, output and attempts.
+// The panel that shows one job: its state, actions, input, result, dependencies, output and attempts.
 
-import { ask, number, plain, Refusal } from "./api.js";
+import { ask, plain, Refusal } from "./api.js";
 import { QueryCache } from "./cache.js";
-import { button, emptyState, joined } from "./controls.js";
-import { dependencyGraph, loadPipeline } from "./dependency-graph.js";
-import { duration, form, h, refreshSoon, typed, when } from "./dom.js";
+import { emptyState, joined } from "./controls.js";
+import { dependencyGraph } from "./dependency-graph.js";
+import { duration, h, refreshSoon, when } from "./dom.js";
 import { icon } from "./icons.js";
-import { actionButtons, rerun } from "./job-actions.js";
+import { actionButtons, changeButton, rerun } from "./job-actions.js";
+import { JobAttempts } from "./job-attempts.js";
+import { editJob, editLabel, editResources } from "./job-edit.js";
 import { JobOutput } from "./job-output.js";
 import { BRIEF_FIELDS, fetchJobs } from "./job-queries.js";
 import {
-  attemptsSection,
   childIds,
   childrenSection,
-  commandSection,
   detailsSection,
   explanation,
+  inputSection,
+  parametersSection,
+  resultSection,
 } from "./job-sections.js";
-import { isFinished, isRunning, isWaiting, statusBadge } from "./job-status.js";
+import { isFinished, isPending, isRunning, jobBadge } from "./job-state.js";
 import { fetchWorkflow, stepsSection } from "./job-steps.js";
-import { GPU, requestedAmount } from "./named-resources.js";
 import { bar, runsSince } from "./progress.js";
 import { render } from "./render.js";
 import { findRootCause, rootCauseCallout } from "./root-cause.js";
@@ -29,13 +31,29 @@ import { fetchWorkerWarnings } from "./worker-status.js";
 
 const MAX_CHILDREN = 100;
 
+/**
+ * What the panel reads in addition to the job.
+ * @typedef {object} Related
+ * @property {Why | null} [why]
+ * @property {JobGraph} [graph]
+ * @property {import("./root-cause.js").RootCause | null} [rootCause]
+ * @property {Workflow | null} [workflow]
+ * @property {string} [workerWarning]
+ */
+
 export class JobPanel {
   #header = h("header");
   #summary = h("div", {}, h("p.loading", { role: "status" }, "Loading…"));
-  #history = h("div");
+  #children = h("div");
+  #attempts = new JobAttempts();
+  #details = h("div");
   #output;
-  /** @type {QueryCache<[import("./dependency-graph.js").Pipeline, import("./root-cause.js").RootCause | null]>} */
-  #dependencies = new QueryCache();
+  /** @type {Related} */
+  #related = {};
+  /** @type {JobState | null} */
+  #shownState = null;
+  /** @type {QueryCache<JobGraph>} */
+  #graph = new QueryCache();
   /** @type {QueryCache<Workflow | null>} */
   #workflow = new QueryCache();
   /** @type {number | null} The version of the job whose output is shown. */
@@ -51,47 +69,76 @@ export class JobPanel {
       this.#header,
       this.#summary,
       this.#output.node,
-      this.#history,
+      this.#children,
+      this.#attempts.node,
+      this.#details,
     );
     this.#renderHeader(null);
   }
 
   async refresh() {
     const job = await this.#fetchJob();
-    this.#output.node.hidden = !job;
+    for (const section of [this.#output.node, this.#children, this.#attempts.node, this.#details])
+      section.hidden = !job;
     if (!job) {
       this.#renderHeader(null);
       render(
         this.#summary,
         emptyState("search", `Job ${this.id} does not exist`, h("p", {}, "The job may have been deleted.")),
       );
-      render(this.#history);
       return;
     }
-    const why = await fetchWhy(job);
-    const [[pipeline, rootCause], workflow, children, workerWarnings] = await Promise.all([
-      this.#dependencies.get(String(job.version), () => Promise.all([loadPipeline(job), findRootCause(job, why)])),
+    if (job.state !== this.#shownState) Object.assign(this.#related, { why: null, rootCause: null });
+    this.#shownState = job.state;
+    // The job appears first, and each further response adds to it.
+    this.#renderHeader(job);
+    this.#renderSummary(job);
+    this.#attempts.render(job);
+    render(this.#details, detailsSection(job));
+    await Promise.all([this.#refreshDependencies(job), this.#refreshProgress(job)]);
+  }
+
+  /** @param {Job} job */
+  async #refreshDependencies(job) {
+    const [why, graph] = await Promise.all([
+      fetchWhy(job),
+      this.#graph.get(String(job.version), () => ask(`/v1/jobs/${job.id}/graph`)),
+    ]);
+    Object.assign(this.#related, { why, graph, rootCause: await findRootCause(job, why, graph) });
+    this.#renderSummary(job);
+  }
+
+  /** @param {Job} job */
+  async #refreshProgress(job) {
+    const [workflow, children, workerWarnings] = await Promise.all([
       this.#workflow.get(String(job.version), () => fetchWorkflow(job)),
       fetchJobs(childIds(job).slice(0, MAX_CHILDREN), BRIEF_FIELDS),
       fetchWorkerWarnings([job]),
       (isRunning(job) || job.version !== this.#outputVersion) && this.#output.refresh(job),
     ]);
     this.#outputVersion = job.version;
-    const workerWarning = workerWarnings.get(job.worker);
-    this.#renderHeader(job);
+    Object.assign(this.#related, { workflow, workerWarning: workerWarnings.get(job.worker) });
+    this.#renderSummary(job);
+    render(this.#children, childrenSection(job, children));
+  }
+
+  /** @param {Job} job */
+  #renderSummary(job) {
+    const { why = null, graph, rootCause, workflow, workerWarning } = this.#related;
     render(
       this.#summary,
-      h("p.dim.timeline", {}, joined(timeline(job, this.#output.liveMemoryMb))),
+      h("p.dim.milestones", {}, joined(timeline(job, this.#output.liveMemoryMb))),
       h("div.actions", { role: "group", "aria-label": "Actions" }, panelActions(job)),
       isRunning(job) && bar(job),
       workerWarning && h("div.callout.failed", {}, h("p", {}, workerWarning)),
       explanation(job, why),
       rootCause && rootCauseCallout(job, rootCause),
       workflow && stepsSection(job, workflow),
-      dependencyGraph(job.id, pipeline),
-      commandSection(job),
+      graph && dependencyGraph(job, graph),
+      inputSection(job),
+      parametersSection(job),
+      resultSection(job),
     );
-    render(this.#history, childrenSection(job, children), attemptsSection(job), detailsSection(job));
   }
 
   /** @returns {Promise<Job | null>} */
@@ -113,7 +160,7 @@ export class JobPanel {
     render(
       this.#header,
       h("h2", {}, `Job ${this.id}`, job?.name && ` · ${plain(job.name)}`),
-      job && statusBadge(job),
+      job && jobBadge(job),
       h(
         "button.icon-button",
         { type: "button", "aria-label": "Close job", title: "Close (Esc)", onclick: close, "data-key": "close" },
@@ -143,12 +190,12 @@ function timeline(job, liveMemoryMb) {
   const parent = job.parent !== null && [" by ", h("a", { href: jobHref(job.parent) }, `job ${job.parent}`)];
   const submitted = ["Submitted ", when(job.received_at), parent];
   if (isRunning(job)) {
-    const limits = limitsOf([job.ops.find((op) => op.status === "running") ?? job.ops[0]]);
+    const limits = limitsOf(job);
     const memory = memoryTaken(job, limits, liveMemoryMb);
     const verb = job.lease_phase === "canceling" ? "stopping after " : "running for ";
     return [submitted, runsSince(job) !== null && [verb, runTime(job, limits)], memory && [memory, " memory"]];
   }
-  const hasRun = !isWaiting(job) && runsSince(job) !== null;
+  const hasRun = !isPending(job) && runsSince(job) !== null;
   return [
     submitted,
     hasRun && ["started ", when(runsSince(job))],
@@ -165,52 +212,17 @@ function panelActions(job) {
     await ask(`/v1/jobs/${job.id}/cancel`, "POST", { after_op: true });
     refreshSoon();
   };
+  const edit = editLabel(job);
   return [
     actionButtons([job]),
-    isFinished(job) && button("Rerun", () => rerun(job), { icon: "plus" }),
+    isFinished(job) && changeButton([job], "Rerun", () => rerun(job), { icon: "plus" }),
+    edit && changeButton([job], edit, () => editJob(job), { icon: "edit" }),
     job.status === "running" &&
       job.ops.length > 1 &&
-      button("Cancel after this step", stopAfterStep, { kind: "danger" }),
+      changeButton([job], "Cancel after this step", stopAfterStep, { kind: "danger" }),
     (job.needs !== null || Object.keys(job.resources).length > 0) &&
       !isFinished(job) &&
       !isRunning(job) &&
-      button("Edit resources", () => editResources(job), { icon: "edit" }),
+      changeButton([job], "Edit resources", () => editResources(job), { icon: "edit" }),
   ];
-}
-
-/** @param {Job} job */
-async function editResources(job) {
-  const { id, needs } = job;
-  const names = [...new Set([GPU, ...Object.keys(job.resources)])];
-  const needFields = [
-    { name: "cores", label: "Cores", value: number(needs?.cores) },
-    { name: "ram_mb", label: "Memory (MB)", value: number(needs?.ram_mb) },
-    { name: "disk_mb", label: "Disk (MB)", value: number(needs?.disk_mb) },
-  ];
-  const namedFields = names.map((name) => ({
-    name: `resources.${name}`,
-    label: name === GPU ? "GPUs" : `Resource ${name}`,
-    value: requestedAmount(job, name),
-  }));
-  const fields = [...(needs ? needFields : []), ...namedFields];
-  await form(`Edit the resources of job ${id}`, "Save", fields, (values) => {
-    // The patch removes a resource whose amount is null.
-    const amounts = names.map((name) => /** @type {const} */ ([name, decimal(values[`resources.${name}`]) || null]));
-    const changed = amounts.filter(([name, amount]) => (amount ?? 0) !== requestedAmount(job, name));
-    return ask(`/v1/jobs/${id}`, "PATCH", {
-      ...(needs && {
-        needs: { cores: decimal(values.cores), ram_mb: typed(values.ram_mb), disk_mb: typed(values.disk_mb) },
-      }),
-      ...(changed.length > 0 && { resources: Object.fromEntries(changed) }),
-    });
-  });
-  refreshSoon();
-}
-
-/**
- * Returns text that is not a number unchanged, so that the server explains the error.
- * @param {string} text
- */
-function decimal(text) {
-  return Number.isFinite(Number(text)) ? Number(text) : text;
 }

@@ -1,14 +1,14 @@
 // Reads lists of jobs. The server examines a bounded number of jobs per request, so most queries need several pages.
 
 import { ask } from "./api.js";
-import { parseStatus, STATUSES } from "./job-status.js";
 import { queryString } from "./routes.js";
 
 /** The most jobs in one page, and the most IDs in one request. */
 const PAGE_SIZE = 1000;
 
-/** The fields needed to name a job, show its status and decide which actions apply. */
-export const BRIEF_FIELDS = "id,name,queue,priority,archived,status,suspended,replaced_by,fail_reason,blocked_by";
+/** The fields needed to name a job, show its state and decide which actions apply. */
+export const BRIEF_FIELDS =
+  "id,name,queue,submitted_by,priority,archived,state,status,suspended,replaced_by,fail_reason,blocked_by,ready_at";
 
 /**
  * @param {Params} params
@@ -70,17 +70,6 @@ export function batches(items, size = PAGE_SIZE) {
 export function withFilter(selection, filter) {
   if (!filter) return selection;
   return { ...selection, filter: selection.filter ? `(${selection.filter}) and (${filter})` : filter };
-}
-
-/**
- * @param {JobSelection} selection
- * @param {string | null} value A status that users see, or a list of API statuses.
- * @returns {JobSelection}
- */
-export function withStatus(selection, value) {
-  const status = parseStatus(value);
-  if (!status) return value ? { ...selection, status: value } : selection;
-  return withFilter({ ...selection, status: STATUSES[status].apiStatuses.join() }, STATUSES[status].filter);
 }
 
 /**

@@ -1,26 +1,28 @@
 // The cells that describe a job in a list.
 
 import { plain } from "./api.js";
-import { coming, h, shorten } from "./dom.js";
-import { statusOf } from "./job-status.js";
-import { commandLine, failureSummary } from "./job-text.js";
+import { coming, h } from "./dom.js";
+import { failureSummary } from "./job-text.js";
 import { requestedResources } from "./named-resources.js";
 import { bar } from "./progress.js";
 import { describeWaitReason } from "./wait-reasons.js";
 
-const MAX_COMMAND_LENGTH = 160;
 const MAX_NAMED_BLOCKERS = 3;
 
 /**
- * Returns the job's name, named resources and command.
+ * Returns the job's name, index, named resources and title.
  * @param {Job} job
  */
 export function jobTitle(job) {
-  const line = job.ops.length > 0 ? commandLine(job.ops) : "";
+  const name = job.name ? plain(job.name) : "";
+  const title = job.title ?? "";
+  // An application job is named after its function, such as `tasks:send_mail` for `send_mail("ann")`.
+  const repeatsName = name === title || (title.indexOf("(") > 0 && name.endsWith(title.split("(")[0]));
   return [
-    job.name && h("b", {}, `${plain(job.name)} `),
+    name && !repeatsName && h("b", {}, `${name} `),
+    job.index !== null && [h("span.tag.resource", { title: "Index" }, `#${plain(job.index)}`), " "],
     requestedResources(job).map((text) => [h("span.tag.resource", {}, text), " "]),
-    h("code", { title: line.slice(0, 2000) }, shorten(line, MAX_COMMAND_LENGTH)),
+    h("code", { title }, title),
   ];
 }
 
@@ -32,7 +34,7 @@ export function jobTitle(job) {
  */
 export function jobDetails(job, { position, workerWarning }) {
   const failure = job.fail_reason && failureSummary(job);
-  switch (statusOf(job)) {
+  switch (job.state) {
     case "running":
       if (workerWarning) return h("span.error-text", {}, workerWarning);
       if (job.lease_phase === "prefetched") return `starts on ${job.worker} when a slot is free`;
@@ -43,6 +45,11 @@ export function jobDetails(job, { position, workerWarning }) {
       return job.replaced_by ? `replaced by job ${job.replaced_by}` : failure;
     case "succeeded":
       return null;
+    case "retrying":
+      return [
+        job.ready_at !== null && ["retries ", coming(job.ready_at), " · "],
+        h("span.retry-text", { title: failure }, failure),
+      ];
     default:
       return waitReason(job) || position;
   }
@@ -50,11 +57,7 @@ export function jobDetails(job, { position, workerWarning }) {
 
 /** @param {Job} job */
 function waitReason(job) {
-  if (job.status === "delayed" && job.ready_at) {
-    return job.fail_reason
-      ? ["retries ", coming(job.ready_at), ` · ${failureSummary(job)}`]
-      : ["starts ", coming(job.ready_at)];
-  }
+  if (job.state !== "on_hold" && job.ready_at) return ["starts ", coming(job.ready_at)];
   if (job.status === "blocked" && job.blocked_by.length > 0) {
     const names = job.blocked_by
       .slice(0, MAX_NAMED_BLOCKERS)

@@ -1,15 +1,14 @@
 // The sections of the job panel that depend only on the job's own record.
 
-import { jsonText, number, plain } from "./api.js";
+import { number, plain } from "./api.js";
 import { capitalize, joined } from "./controls.js";
-import { coming, command, count, digits, duration, h, memory, sentence, when } from "./dom.js";
-import { icon } from "./icons.js";
-import { isFinished, statusBadge, statusOf } from "./job-status.js";
-import { errorLine, failureCause, failureSummary, jobLink } from "./job-text.js";
+import { coming, command, count, digits, h, memory, sentence } from "./dom.js";
+import { isFinished, jobBadge, toneOf } from "./job-state.js";
+import { describeGpus, errorLine, failureCause, isCommand, jobLink } from "./job-text.js";
+import { jsonBlock } from "./json-view.js";
 import { requestedResources } from "./named-resources.js";
-import { outputBlock } from "./output-view.js";
 import { files } from "./output.js";
-import { href, jobHref } from "./routes.js";
+import { href, jobHref, queueHref } from "./routes.js";
 import { describeWaitReason, MAX_FAILS_SOURCE } from "./wait-reasons.js";
 
 /** Wait reasons that the panel already shows as a time, a root cause or part of another reason. */
@@ -21,11 +20,11 @@ const SHOWN_ELSEWHERE = ["delay", "start_time", "dependency", "max_fails"];
  * @param {Why | null} why
  */
 export function explanation(job, why) {
-  const status = statusOf(job);
-  const hasFailed = Boolean(job.fail_reason) && (status === "failed" || status === "canceled");
+  const { state } = job;
+  const hasFailed = Boolean(job.fail_reason) && ["failed", "retrying", "canceled"].includes(state);
   const reason = job.reasons.at(-1);
   const showsReason =
-    reason && reason.source !== MAX_FAILS_SOURCE && !job.replaced_by && (status === "on-hold" || status === "canceled");
+    reason && reason.source !== MAX_FAILS_SOURCE && !job.replaced_by && (state === "on_hold" || state === "canceled");
   const lines = [
     hasFailed && errorLine(job) && h("code", {}, errorLine(job)),
     hasFailed && job.process_started === false && "The command did not start.",
@@ -34,8 +33,7 @@ export function explanation(job, why) {
       h("a", { href: jobHref(job.replaced_by) }, `job ${job.replaced_by}`),
       ".",
     ],
-    job.ready_at !== null && [job.fail_reason ? "Retries " : "Starts ", coming(job.ready_at), "."],
-    job.status === "delayed" && job.fail_reason && `Last attempt: ${failureSummary(job)}`,
+    job.ready_at !== null && [state === "retrying" ? "Retries " : "Starts ", coming(job.ready_at), "."],
     ...(why ? waitLines(job, why) : []),
     showsReason &&
       (reason.source === "dependency"
@@ -45,48 +43,59 @@ export function explanation(job, why) {
   if (!hasFailed && lines.length === 0) return null;
   const title = isFinished(job) ? "Why the job was canceled" : "Why the job is waiting";
   return h(
-    `div.callout.${status}`,
+    `div.callout.${toneOf(state)}`,
     { "data-key": "explanation" },
-    h("h3", {}, hasFailed ? `${status === "failed" ? "Failed" : "Last attempt"}: ${failureCause(job)}` : title),
+    h("h3", {}, hasFailed ? `${state === "failed" ? "Failed" : "Last attempt"}: ${failureCause(job)}` : title),
     lines.map((line) => h("p", {}, line)),
   );
 }
 
-/** @param {Job} job */
-export function commandSection(job) {
-  const directory = job.ops[0].args?.cwd;
+/**
+ * Shows what the job runs: its commands, or the arguments of an application job.
+ * @param {Job} job
+ */
+export function inputSection(job) {
+  const { ops } = job;
+  const hasOnlyCommands = ops.every(({ kind }) => isCommand(kind));
+  const directory = isCommand(ops[0].kind) && ops[0].args?.cwd;
+  const title = hasOnlyCommands ? (ops.length > 1 ? "Commands" : "Command") : "Arguments";
   return h(
     "section",
-    { "data-key": "command" },
-    h("h3", {}, job.ops.length > 1 ? "Commands" : "Command"),
-    job.ops.map((op) => [
-      h("pre.command", { tabindex: "0" }, command(op)),
-      files(op, job.id).map((line) => h("p.dim", {}, line)),
-    ]),
+    { "data-key": "input" },
+    h("h3", {}, title),
+    ops.map((op) =>
+      isCommand(op.kind)
+        ? [h("pre.command", { tabindex: "0" }, command(op)), files(op, job.id).map((line) => h("p.dim", {}, line))]
+        : [ops.length > 1 && h("p.dim", {}, `Step ${op.index + 1}: ${op.kind}`), jsonBlock(op.body ?? op.args ?? null)],
+    ),
     directory && h("p.dim", {}, `Working directory: ${directory}`),
   );
 }
 
 /** @param {Job} job */
-export function attemptsSection(job) {
-  const items = job.ops.flatMap((op) => [
-    ...op.history.map((attempt) => attemptItem(job, op, attempt)),
-    op.result !== null &&
-      h(
-        "li",
-        {},
-        h(
-          "div",
-          {},
-          h("b", {}, job.ops.length > 1 ? `Result of step ${op.index + 1}` : "Result"),
-          jsonBlock(op.result),
-        ),
-      ),
-  ]);
+export function parametersSection({ params }) {
+  const entries = Object.entries(params ?? {});
   return (
-    items.some(Boolean) &&
-    h("section", { "data-key": "attempts" }, h("h3", {}, "Attempts"), h("ul.attempts", {}, items))
+    entries.length > 0 &&
+    h(
+      "section",
+      { "data-key": "parameters" },
+      h("h3", {}, "Parameters"),
+      h(
+        "dl",
+        {},
+        entries.map(([name, value]) => [h("dt", {}, name), h("dd", {}, h("code", {}, plain(value)))]),
+      ),
+    )
   );
+}
+
+/** @param {Job} job */
+export function resultSection({ ops }) {
+  const results = ops
+    .filter(({ result }) => result !== null)
+    .map((op) => [ops.length > 1 && h("p.dim", {}, `Step ${op.index + 1}`), jsonBlock(op.result)]);
+  return results.length > 0 && h("section", { "data-key": "result" }, h("h3", {}, "Result"), results);
 }
 
 /**
@@ -113,7 +122,7 @@ export function childrenSection(job, children) {
       h(
         "ul.attempts",
         {},
-        children.map((child) => h("li", {}, statusBadge(child), jobLink(child))),
+        children.map((child) => h("li", {}, jobBadge(child), jobLink(child))),
       ),
     )
   );
@@ -123,7 +132,9 @@ export function childrenSection(job, children) {
 export function detailsSection(job) {
   /** @type {Record<string, Content>} */
   const facts = {
-    Queue: h("a", { href: href("jobs", { queue: job.queue }) }, job.queue),
+    Queue: h("a", { href: queueHref(job.queue) }, job.queue),
+    Kind: !isCommand(job.kind) && job.kind,
+    Index: job.index !== null && plain(job.index),
     Groups:
       job.groups.length > 0 &&
       joined(
@@ -139,7 +150,7 @@ export function detailsSection(job) {
       h("a", { href: href("jobs", { tenant: job.tenant }) }, job.tenant),
     "Failure limit": job.max_fails !== null && `${count(job.max_fails, "failure")} per group`,
     Retries: job.retries > 0 && `${job.retries_left} of ${job.retries} left`,
-    Worker: job.worker,
+    Worker: job.worker && joined([job.worker, describeGpus(job.gpus)]),
     "Submitted by": job.submitted_by !== "anonymous" && job.submitted_by,
     "Parent job": job.parent !== null && h("a", { href: jobHref(job.parent) }, String(job.parent)),
     "Unique key": job.unique,
@@ -183,45 +194,4 @@ function describeNeeds({ cores, ram_mb: ramMb, disk_mb: diskMb }) {
     diskMb && `${memory(diskMb)} of disk`,
   ];
   return parts.filter(Boolean);
-}
-
-/** @param {unknown} value */
-function jsonBlock(value) {
-  return h("pre", { tabindex: "0" }, typeof value === "string" ? plain(value) : jsonText(value));
-}
-
-/**
- * @param {Job} job
- * @param {Op} op
- * @param {Attempt} attempt
- */
-function attemptItem(job, op, attempt) {
-  // An interruption, such as a leader change, does not count as an attempt and has no number.
-  const name = [
-    job.ops.length > 1 && `step ${op.index + 1}`,
-    attempt.attempt ? `attempt ${attempt.attempt}` : "not counted",
-  ];
-  const status = attempt.fail_reason ? "failed" : "succeeded";
-  const facts = [
-    attempt.process_started === false ? "did not start" : attempt.wall_ms !== null && duration(number(attempt.wall_ms)),
-    attempt.peak_ram_mb ? memory(attempt.peak_ram_mb) : null,
-    attempt.host ?? attempt.worker,
-    when(attempt.ended_at ?? attempt.started_at),
-  ];
-  const error = !["signal", "interrupted"].includes(attempt.fail_reason ?? "") && attempt.error;
-  // The output section shows only the latest step.
-  const outputs = job.ops.length > 1 ? [attempt.stdout, attempt.stderr] : [];
-  return h(
-    `li.${status}`,
-    {},
-    icon(status),
-    h(
-      "div",
-      {},
-      h("b", {}, capitalize(name.filter(Boolean).join(", "))),
-      `: ${attempt.fail_reason ? failureCause(attempt) : "succeeded"}`,
-      h("p.dim", {}, joined(facts)),
-      [error, ...outputs].map((text) => text && outputBlock(text)),
-    ),
-  );
 }

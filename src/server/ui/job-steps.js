@@ -1,22 +1,23 @@
 // The section of the job panel that lists a workflow's steps and their children.
 
 import { ask, now } from "./api.js";
-import { button, joined } from "./controls.js";
+import { joined } from "./controls.js";
 import { coming, count, digits, duration, form, h, refreshSoon } from "./dom.js";
-import { icon } from "./icons.js";
-import { fromApiStatus, STATUSES } from "./job-status.js";
+import { changeButton } from "./job-actions.js";
+import { stateBadge } from "./job-state.js";
 import { failureCause } from "./job-text.js";
+import { parseTypedJson } from "./json-view.js";
 import { done } from "./notice.js";
 import { href, jobHref } from "./routes.js";
 
-/** @type {Record<Step["status"], [Status, string]>} The color and label of each step status. */
+/** @type {Record<Step["status"], [JobState, string]>} The color and label of each step status. */
 const STEP_STATUSES = {
   waiting: ["waiting", "waiting"],
   success: ["succeeded", "succeeded"],
   error: ["failed", "failed"],
   timeout: ["failed", "timed out"],
   canceled: ["canceled", "canceled"],
-  reopened: ["waiting", "retrying"],
+  reopened: ["retrying", "retrying"],
 };
 
 /** The counts of a step's children, in the order in which the server lists the children. */
@@ -54,7 +55,7 @@ export function stepsSection(job, { steps, omitted }) {
  * @param {Step} step
  */
 function stepItem(job, step) {
-  const [status, label] = STEP_STATUSES[step.status];
+  const [state, label] = STEP_STATUSES[step.status];
   const { signal, until, counts } = step;
   const total = counts ? CHILD_STATES.reduce((sum, state) => sum + counts[state], 0) : 0;
   const facts = [
@@ -67,10 +68,12 @@ function stepItem(job, step) {
   return h(
     "li",
     { "data-key": `${step.op} ${step.name}` },
-    row(badge(status, label), h("b", {}, step.name), (step.ended_at ?? now()) - step.started_at, [
+    row(stateBadge(state, label), h("b", {}, step.name), (step.ended_at ?? now()) - step.started_at, [
       facts.some(Boolean) && h("span.dim", {}, joined(facts)),
       outcome(step.result_preview, step.error),
-      signal !== null && step.status === "waiting" && button("Send signal", () => sendSignal(job.id, signal)),
+      signal !== null &&
+        step.status === "waiting" &&
+        changeButton([job], "Send signal", () => sendSignal(job.id, signal)),
     ]),
     step.children.length > 0 && h("ul", {}, step.children.map(childItem)),
     total > step.children.length &&
@@ -80,14 +83,12 @@ function stepItem(job, step) {
 
 /** @param {StepChild} child */
 function childItem(child) {
-  const isOnHold = child.suspended === "on_hold" || child.suspended === "unschedulable";
-  const status = child.status && (isOnHold ? "on-hold" : fromApiStatus(child.status));
   const cause = child.fail_reason && failureCause({ exit_code: null, fail_reason: child.fail_reason });
   return h(
     "li",
     { "data-key": String(child.id) },
     row(
-      status ? badge(status, STATUSES[status].label) : h("span.badge.canceled", {}, "unknown"),
+      child.state ? stateBadge(child.state) : h("span.badge.canceled", {}, "unknown"),
       [h("a", { href: jobHref(child.id) }, `job ${child.id}`), child.name !== null && ` ${child.name}`],
       child.run_ms,
       [outcome(child.result_preview, child.error ?? cause)],
@@ -109,14 +110,6 @@ function row(status, name, ms, details) {
     h("div", {}, h("span", {}, name), details),
     h("span.dim", {}, ms !== null && duration(ms)),
   );
-}
-
-/**
- * @param {Status} status
- * @param {string} label
- */
-function badge(status, label) {
-  return h(`span.badge.${status}`, {}, icon(status), label);
 }
 
 /**
@@ -142,25 +135,8 @@ async function sendSignal(id, name) {
   const key = crypto.getRandomValues(new Uint32Array(4)).join("-");
   const field = { name: "value", label: "Value (JSON)", hint: 'Optional, such as true or "some text"' };
   const isSent = await form(`Send signal ${name} to job ${id}`, "Send", [field], ({ value }) =>
-    ask(`/v1/jobs/${id}/signals`, "POST", { name, key, value: parseValue(value) }),
+    ask(`/v1/jobs/${id}/signals`, "POST", { name, key, value: parseTypedJson(value.trim() || "null") }),
   );
   if (isSent) done(`Sent signal ${name} to job ${id}`);
   refreshSoon();
-}
-
-/**
- * Browsers that have `JSON.rawJSON` send every digit of a large number.
- * @param {string} text
- * @returns {unknown}
- */
-function parseValue(text) {
-  const { rawJSON } = /** @type {{ rawJSON?: (source: string) => unknown }} */ (JSON);
-  /** @type {(key: string, item: unknown, context?: { source?: string }) => unknown} */
-  const keepDigits = (_, item, context) =>
-    typeof item === "number" && rawJSON && context?.source ? rawJSON(context.source) : item;
-  try {
-    return JSON.parse(text.trim() || "null", keepDigits);
-  } catch (cause) {
-    throw new Error("The value is not valid JSON. To send text, put it in double quotes.", { cause });
-  }
 }

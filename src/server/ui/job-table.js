@@ -2,7 +2,7 @@
 
 import { h, when } from "./dom.js";
 import { jobDetails, jobTitle } from "./job-row.js";
-import { statusBadge } from "./job-status.js";
+import { jobBadge } from "./job-state.js";
 import { styled } from "./render.js";
 import { href, jobHref } from "./routes.js";
 import { limitsOf, liveMemory, memoryTaken, runTime } from "./usage.js";
@@ -54,7 +54,7 @@ export class JobTable {
     const columns = [
       ["check", [selectAll, h("span.visually-hidden", {}, "Select")]],
       ["id", "ID"],
-      ["status", "Status"],
+      ["status", "State"],
       ["job", "Job"],
       ["queue", "Queue"],
       ["timing", "Run time"],
@@ -118,7 +118,7 @@ export class JobTable {
    * @param {number} time
    */
   #row(job, isOpen, time) {
-    const limits = job.ops.length > 0 ? limitsOf(job.ops) : undefined;
+    const limits = limitsOf(job);
     const details = jobDetails(job, {
       position: this.#positions.describe(job),
       workerWarning: this.#workerWarnings.get(job.worker),
@@ -138,7 +138,7 @@ export class JobTable {
       { "data-key": job.id, onclick },
       h("td.check", {}, checkbox),
       h("td.id", {}, h("a", { href: jobHref(job.id), "aria-current": isOpen ? "true" : null }, String(job.id))),
-      h("td.status", {}, statusBadge(job)),
+      h("td.status", {}, jobBadge(job)),
       h(
         "td.job",
         {},

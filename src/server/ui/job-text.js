@@ -1,8 +1,10 @@
 // Short descriptions of jobs and their failures.
 
 import { plain } from "./api.js";
-import { command, h } from "./dom.js";
+import { h } from "./dom.js";
 import { jobHref } from "./routes.js";
+
+const COMMAND_KINDS = ["exec", "exec_to_files", "exec_as", "sleep"];
 
 /** @type {Record<string, string>} */
 const FAIL_REASONS = {
@@ -33,16 +35,19 @@ export function failureCause({ exit_code: exitCode, fail_reason: reason, signal 
 
 /**
  * Returns the last line of a failure's error output, unless the line is only the worker's description of a signal.
+ * Only the attempts reveal that, so a job without `ops` never has a line for a signal.
  * @param {Failure & { ops?: Op[] }} failure
  */
-export function errorLine({ error_line: line, fail_reason: reason, ops = [] }) {
-  const isFromWorker = ops.some((op) => op.history.some((attempt) => attempt.error === line));
+export function errorLine({ error_line: line, fail_reason: reason, ops }) {
+  const isFromWorker = ops?.some((op) => op.history.some((attempt) => attempt.error === line)) ?? true;
   return !line || (reason === "signal" && isFromWorker) ? "" : line.trim();
 }
 
 /** @param {Failure} failure */
 export function failureSummary(failure) {
-  return [failureCause(failure), errorLine(failure)].filter(Boolean).join(" · ");
+  const [cause, line] = [failureCause(failure), errorLine(failure)];
+  // The message of an exception usually starts with its type, which is also the cause.
+  return line.startsWith(cause) ? line : [cause, line].filter(Boolean).join(" · ");
 }
 
 /** @param {Job} job */
@@ -55,7 +60,18 @@ export function jobLink(job) {
   return h("a", { href: jobHref(job.id) }, jobName(job));
 }
 
-/** @param {Op[]} ops */
-export function commandLine(ops) {
-  return ops.length > 1 ? `${ops.length} steps: ${ops.map(command).join("; ")}` : command(ops[0]);
+/**
+ * Returns whether raftq's own workers run this kind of op, as opposed to an application.
+ * @param {string} kind
+ */
+export function isCommand(kind) {
+  return COMMAND_KINDS.includes(kind);
+}
+
+/**
+ * Returns a text such as "GPUs 0, 1", or an empty string.
+ * @param {string[] | null | undefined} ids
+ */
+export function describeGpus(ids) {
+  return ids?.length ? `${ids.length > 1 ? "GPUs" : "GPU"} ${ids.join(", ")}` : "";
 }

@@ -8,20 +8,18 @@ import { count, digits, firstCommand, h, refreshSoon } from "./dom.js";
 import { groupCard, loadGroup } from "./group-progress.js";
 import { latest } from "./health.js";
 import { actionButtons } from "./job-actions.js";
-import { countJobs } from "./job-counts.js";
-import { filterControls, statusTabs } from "./job-filters.js";
+import { filterControls, stateTabs } from "./job-filters.js";
 import { JobList, PAGE_ROWS } from "./job-list.js";
 import { JobPanel } from "./job-panel.js";
+import { totalCounts } from "./job-state.js";
 import { handleTableKey, JobTable } from "./job-table.js";
 import { atTime, ranged } from "./range.js";
 import { render } from "./render.js";
 import { href, queryString, withFilters } from "./routes.js";
-import { selectionOf } from "./search-query.js";
 import { newJob } from "./submit.js";
 
-const COUNT_MS = 1000;
-
-/** @typedef {import("./job-counts.js").JobCounts} JobCounts */
+/** The server counts jobs by queue and state, so the tabs have no counts if the URL has any other parameter. */
+const COUNTED_PARAMS = ["queue", "state", "status", "sort", "after"];
 
 /** @implements {View} */
 export class JobsView {
@@ -31,16 +29,12 @@ export class JobsView {
   #table = new JobTable(() => this.#render());
   /** @type {JobPanel | null} */
   #panel = null;
-  /** @type {QueryCache<JobCounts>} */
-  #countCache = new QueryCache();
-  /** @type {JobCounts | null} */
-  #counts = null;
-  /** @type {QueryCache<import("./group-progress.js").GroupSummary>} */
+  /** @type {QueryCache<Group | null>} */
   #groupCache = new QueryCache();
-  /** @type {import("./group-progress.js").GroupSummary | null} */
+  /** @type {Group | null} */
   #group = null;
-  /** @type {string[]} */
-  #queueNames = [];
+  /** @type {Queue[] | null} */
+  #queues = null;
   #searchError = "";
   #content = h("div.list-content");
   #pane = h("div.list", {}, pageHeader("Jobs", h("span.primary-action", {}, newJob())), this.#content);
@@ -51,7 +45,6 @@ export class JobsView {
     const previous = this.#route.query;
     this.#route = route;
     if (differs(previous, route.query, ["after"])) this.#table.selected.clear();
-    if (differs(previous, route.query, ["after", "status", "sort"])) this.#counts = null;
     if (previous.get("group") !== route.query.get("group")) this.#group = null;
     if (differs(previous, route.query, [])) this.#reload();
     this.#open(/^\d+$/.test(route.path[1] ?? "") ? Number(route.path[1]) : null);
@@ -59,7 +52,7 @@ export class JobsView {
   }
 
   async refresh() {
-    await Promise.all([this.#refreshList(), this.#panel?.refresh()]);
+    await Promise.all([this.#refreshList(), this.#refreshQueues(), this.#panel?.refresh()]);
   }
 
   /** @param {KeyboardEvent} event */
@@ -96,21 +89,8 @@ export class JobsView {
     }
     this.#render();
     if (!list.isLoaded) return;
-    await Promise.all([
-      this.#table.refreshDetails(list.rows),
-      this.#refreshCounts(),
-      this.#refreshGroup(),
-      this.#refreshQueues(),
-    ]);
+    await Promise.all([this.#table.refreshDetails(list.rows), this.#refreshGroup()]);
     this.#render();
-  }
-
-  async #refreshCounts() {
-    const { query } = this.#route;
-    // A relative time range changes the selection every millisecond, so the URL is the cache key.
-    const key = queryWithout(query, ["after", "status", "sort"]);
-    const counts = await this.#countCache.get(key, () => countJobs(selectionOf(query), COUNT_MS));
-    if (!differs(query, this.#route.query, ["after", "status", "sort"])) this.#counts = counts;
   }
 
   async #refreshGroup() {
@@ -124,7 +104,15 @@ export class JobsView {
     if (latest.isBarred) return;
     // The list of jobs is usable even if the token cannot read the queues.
     const list = await /** @type {Promise<QueueList>} */ (ask("/v1/queues")).catch(() => null);
-    if (list) this.#queueNames = list.queues.map((queue) => queue.name);
+    this.#queues = list?.queues ?? null;
+    this.#render();
+  }
+
+  #counts() {
+    const { query } = this.#route;
+    if (!this.#queues || queryWithout(query, COUNTED_PARAMS)) return null;
+    const selected = query.get("queue");
+    return totalCounts(this.#queues.filter(({ name }) => !selected || name === selected));
   }
 
   #isFrozen() {
@@ -152,8 +140,8 @@ export class JobsView {
       h(
         "section.card",
         { "aria-label": "List of jobs", "data-key": "list of jobs" },
-        statusTabs(this.#route, this.#counts),
-        h("div.filters", {}, filterControls(this.#route, this.#queueNames), showNew),
+        stateTabs(this.#route, this.#counts()),
+        h("div.filters", {}, filterControls(this.#route, this.#queues?.map(({ name }) => name) ?? []), showNew),
         rows.length > 0
           ? [this.#table.build(rows, { openId: this.#panel?.id, timeColumn }), this.#footer()]
           : h("div", { role: "status" }, this.#emptyState()),
@@ -167,7 +155,8 @@ export class JobsView {
     const goBack = async () => {
       location.hash = withFilters(this.#route, { after: await this.#list.previousCursor() });
     };
-    const mayOmitJobs = !next && !selection.archived && /success|error|canceled/.test(selection.status ?? "success");
+    const selectsFinished = /succe|failed|error|canceled/.test(selection.state ?? selection.status ?? "succeeded");
+    const mayOmitJobs = !next && !selection.archived && selectsFinished;
     return h(
       "footer.pagination",
       {},

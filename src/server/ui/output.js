@@ -1,5 +1,6 @@
 // All that a command has written to one of its streams: how much it is, a search through it, a download, and a tab for it. Or the file that has it.
 
+import { urlOf } from "./api.js";
 import { withoutControlLines } from "./control-lines.js";
 import { count, digits, h, put } from "./dom.js";
 import { toPlainText } from "./terminal.js";
@@ -64,6 +65,6 @@ export function written(id, name) {
     const which = lease ? `lease=${lease}` : `op=${op}&attempt=${attempt}`;
     node.hidden = !(bytes > SHORT);
     put(label, `${size(bytes ?? 0)} in total`);
-    for (const link of [download, open]) link.setAttribute("href", `/v1/jobs/${id}/output/${name}?${which}`);
+    for (const link of [download, open]) link.setAttribute("href", urlOf(`/v1/jobs/${id}/output/${name}?${which}`));
   } };
 }

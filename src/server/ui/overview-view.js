@@ -3,17 +3,15 @@
 import { ask, now } from "./api.js";
 import { Attention } from "./attention.js";
 import { QueryCache } from "./cache.js";
-import { capitalize, card, emptyState } from "./controls.js";
+import { card, emptyState } from "./controls.js";
 import { count, digits, duration, firstCommand, h } from "./dom.js";
 import { health, latest } from "./health.js";
-import { icon } from "./icons.js";
-import { countFinishedFailures, queueCounts } from "./job-counts.js";
 import { fetchPage } from "./job-queries.js";
-import { STATUSES, sum } from "./job-status.js";
+import { sum, totalCounts } from "./job-state.js";
 import { render } from "./render.js";
-import { href } from "./routes.js";
+import { href, queueHref } from "./routes.js";
 import { RUNNING_FIELDS, runningJobs } from "./running-jobs.js";
-import { statusBar } from "./status-bar.js";
+import { stateTile, workloadBar } from "./state-bar.js";
 import { newJob } from "./submit.js";
 import { Throughput } from "./throughput.js";
 import { liveMemory } from "./usage.js";
@@ -31,8 +29,8 @@ export class OverviewView {
   #throughput = new Throughput();
   #attention = new Attention();
   #memory = liveMemory();
-  /** @type {QueryCache<[Map<string, number>, Backlogs]>} */
-  #queueDetails = new QueryCache();
+  /** @type {QueryCache<Backlogs>} */
+  #backlogs = new QueryCache();
   #tiles = h("div.tiles");
   #cards = h("div.overview-cards");
   #welcome = h(
@@ -63,20 +61,18 @@ export class OverviewView {
   async refresh() {
     const route = this.#route;
     const [stats, list, { jobs: running }] = await Promise.all([
-      /** @type {Promise<{ totals: { submitted: number, success: number } }>} */ (ask("/v1/stats")),
+      /** @type {Promise<{ totals: { submitted: number } }>} */ (ask("/v1/stats")),
       /** @type {Promise<QueueList>} */ (ask("/v1/queues")),
-      fetchPage({ status: "running", limit: MAX_RUNNING_JOBS, fields: RUNNING_FIELDS }),
+      fetchPage({ state: "running", limit: MAX_RUNNING_JOBS, fields: RUNNING_FIELDS }),
       this.#throughput.load(route.query),
       this.#attention.load(route.query),
       latest.text || health(),
     ]);
-    const [failures, backlogs] = await this.#queueDetails.get("", () =>
-      Promise.all([countFinishedFailures(list.queues), estimateBacklogs(list)]),
-    );
+    const backlogs = await this.#backlogs.get("", () => estimateBacklogs(list));
     // Memory usage is supplementary.
     await this.#memory.refresh(running).catch(() => false);
 
-    const counts = { ...queueCounts(list.queues, failures), succeeded: stats.totals.success };
+    const counts = totalCounts(list.queues);
     this.#welcome.hidden = stats.totals.submitted > 0;
     this.#dashboard.hidden = !this.#welcome.hidden && latest.problems.length === 0;
     render(this.#tiles, tiles(counts, list, backlogs));
@@ -84,11 +80,11 @@ export class OverviewView {
     this.#attention.render();
     render(
       this.#cards,
-      card("Queues", h("a", { href: "#/queues" }, "All queues"), queueSummary(list, failures)),
+      card("Queues", h("a", { href: "#/queues" }, "All queues"), queueSummary(list)),
       card(
         "Running now",
         counts.running > running.length &&
-          h("a", { href: href("jobs", { status: "running" }) }, `All ${digits(counts.running)}`),
+          h("a", { href: href("jobs", { state: "running" }) }, `All ${digits(counts.running)}`),
         running.length > 0 ? runningJobs(running, this.#memory.of) : h("p.dim.card-text", {}, "No jobs are running."),
       ),
     );
@@ -96,31 +92,25 @@ export class OverviewView {
 }
 
 /**
- * @param {StatusCounts} counts
+ * @param {StateCounts} counts
  * @param {QueueList} list
  * @param {Backlogs} backlogs
  */
 function tiles(counts, { queues }, backlogs) {
   const perMinute = sum(queues.map((queue) => queue.ended_per_hour ?? 0)) / 60;
-  /** @type {[Status, string][]} */
+  /** @param {JobState} state */
+  const inQueues = (state) => `in ${count(queues.filter((queue) => queue.states?.[state]).length, "queue")}`;
+  /** @type {[JobState, string][]} */
   const notes = [
     ["waiting", waitingNote(queues, backlogs)],
-    ["running", `in ${count(queues.filter((queue) => queue.counts.running).length, "queue")}`],
+    ["scheduled", counts.scheduled > 0 ? "start at a set time" : "none"],
+    ["retrying", counts.retrying > 0 ? inQueues("retrying") : "none"],
+    ["running", inQueues("running")],
     ["failed", counts.failed > 0 ? "unresolved" : "none unresolved"],
-    ["on-hold", counts["on-hold"] > 0 ? "will not start on their own" : "none"],
-    ["succeeded", perMinute >= 1 ? `${digits(Math.round(perMinute))}/min, 10-min average` : "in total"],
+    ["on_hold", counts.on_hold > 0 ? "will not start on their own" : "none"],
+    ["succeeded", perMinute >= 1 ? `${digits(Math.round(perMinute))}/min, 10-min average` : "not yet archived"],
   ];
-  return notes.map(([status, note]) =>
-    h(
-      `a.tile.${status}`,
-      { href: href("jobs", { status, archived: status === "succeeded" }) },
-      h("span.label", {}, icon(status), capitalize(STATUSES[status].label)),
-      " ",
-      h("b", {}, digits(counts[status])),
-      " ",
-      h("span.dim.truncate", {}, note),
-    ),
-  );
+  return notes.map(([state, note]) => stateTile(state, counts[state], href("jobs", { state }), note));
 }
 
 /**
@@ -136,11 +126,8 @@ function waitingNote(queues, backlogs) {
   return `longest wait ${duration(Math.max(0, ...backlogged.map((queue) => now() - (queue.waiting_since ?? now()))))}`;
 }
 
-/**
- * @param {QueueList} list
- * @param {Map<string, number>} failures
- */
-function queueSummary({ queues, paused }, failures) {
+/** @param {QueueList} list */
+function queueSummary({ queues, paused }) {
   /** @type {(queue: Queue) => number} */
   const load = (queue) => sum(Object.values(queue.counts));
   const busiest = queues
@@ -151,15 +138,17 @@ function queueSummary({ queues, paused }, failures) {
     "ul.queue-summary",
     {},
     busiest.map((queue) => {
-      const counts = queueCounts([queue], failures);
+      const counts = totalCounts([queue]);
       return h(
         "li",
         { "data-key": queue.name },
-        h("a.truncate", { href: href("jobs", { queue: queue.name }) }, queue.name),
-        statusBar(counts),
+        h("a.truncate", { href: queueHref(queue.name) }, queue.name),
+        workloadBar(counts),
         paused || queue.paused
           ? h("span.badge.on-hold", {}, "paused")
-          : h("span.dim", {}, `${digits(counts.waiting)} waiting`),
+          : counts.retrying > 0
+            ? h("span.retry-text", {}, `${digits(counts.retrying)} retrying`)
+            : h("span.dim", {}, `${digits(counts.waiting)} waiting`),
       );
     }),
   );

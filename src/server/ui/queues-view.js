@@ -1,19 +1,24 @@
-// The Queues view: the jobs of each queue by status, its backlog, and the workers that serve it.
+// The Queues view: the jobs of each queue by state, its backlog, and the workers that serve it.
 
-import { ask, now } from "./api.js";
-import { selectJobs } from "./bulk.js";
+import { ask } from "./api.js";
 import { QueryCache } from "./cache.js";
-import { button, emptyState, joined, showError } from "./controls.js";
-import { confirm, count, digits, duration, firstCommand, h } from "./dom.js";
-import { ACTIONS, runAction } from "./job-actions.js";
-import { countFinishedFailures, queueCounts } from "./job-counts.js";
-import { withStatus } from "./job-queries.js";
+import { button, emptyState } from "./controls.js";
+import { confirm, digits, firstCommand, h } from "./dom.js";
+import { totalCounts } from "./job-state.js";
+import { guarded } from "./permissions.js";
+import {
+  cancelWaitingButton,
+  fairnessToggle,
+  longestWait,
+  pauseButton,
+  recentRate,
+  servedBy,
+  setPaused,
+} from "./queue-controls.js";
 import { render } from "./render.js";
-import { href } from "./routes.js";
-import { change } from "./settings.js";
-import { statusBar, statusLegend } from "./status-bar.js";
+import { href, queueHref } from "./routes.js";
+import { stateLegend, workloadBar } from "./state-bar.js";
 import { estimateBacklogs, roughly } from "./wait-estimate.js";
-import { reportedQueues } from "./worker-status.js";
 
 const MAX_QUEUES = 200;
 
@@ -22,7 +27,6 @@ const MAX_QUEUES = 200;
  * @property {QueueList} list
  * @property {Pool} pool
  * @property {RegisteredWorker[]} workers
- * @property {Map<string, number>} failures
  * @property {Map<string, number | null>} backlogs
  */
 
@@ -30,8 +34,8 @@ const MAX_QUEUES = 200;
 export function queuesView() {
   /** @type {QueueData | null} */
   let data = null;
-  /** @type {QueryCache<[QueueData["failures"], QueueData["backlogs"]]>} */
-  const details = new QueryCache();
+  /** @type {QueryCache<QueueData["backlogs"]>} */
+  const backlogCache = new QueryCache();
   const filter = /** @type {HTMLInputElement} */ (
     h("input", { type: "search", placeholder: "Find a queue", "aria-label": "Find a queue", oninput: draw })
   );
@@ -40,12 +44,10 @@ export function queuesView() {
 
   function draw() {
     if (!data) return;
-    render(
-      globalActions,
-      data.list.paused
-        ? button("Resume all", setPaused("*", false), { icon: "play", kind: "primary" })
-        : button("Pause all", pauseAll, { icon: "pause" }),
-    );
+    const toggle = data.list.paused
+      ? button("Resume all", setPaused("*", false), { icon: "play", kind: "primary" })
+      : button("Pause all", pauseAll, { icon: "pause" });
+    render(globalActions, guarded(toggle, "administerAll"));
     render(content, queueList(data, filter.value));
   }
 
@@ -65,10 +67,8 @@ export function queuesView() {
         /** @type {Promise<Pool>} */ (ask("/v1/pool")),
         /** @type {Promise<{ workers: RegisteredWorker[] }>} */ (ask("/v1/workers")),
       ]);
-      const [failures, backlogs] = await details.get("", () =>
-        Promise.all([countFinishedFailures(list.queues), estimateBacklogs(list)]),
-      );
-      data = { list, pool, workers, failures, backlogs };
+      const backlogs = await backlogCache.get("", () => estimateBacklogs(list));
+      data = { list, pool, workers, backlogs };
       draw();
     },
   };
@@ -105,15 +105,9 @@ function queueList(data, search) {
  */
 function queueRow(queue, data) {
   const { name } = queue;
-  const counts = queueCounts([queue], data.failures);
+  const counts = totalCounts([queue]);
   const isPaused = queue.paused || data.list.paused;
   const estimate = roughly(data.backlogs.get(name));
-  const cancelWaiting = async () =>
-    runAction(
-      ACTIONS.cancel,
-      await selectJobs(withStatus({ queue: name }, "waiting")),
-      h("p", {}, "Waiting jobs in queue ", h("b", {}, name)),
-    );
   return h(
     "li",
     { "data-key": name },
@@ -123,7 +117,7 @@ function queueRow(queue, data) {
       h(
         "h2",
         {},
-        h("a.truncate", { href: href("jobs", { queue: name }) }, name),
+        h("a.truncate", { href: queueHref(name) }, name),
         " ",
         isPaused && h("span.badge.on-hold", {}, "paused"),
       ),
@@ -133,38 +127,17 @@ function queueRow(queue, data) {
     h(
       "div.queue-bar",
       {},
-      statusBar(counts),
-      statusLegend(counts, (status) => href("jobs", { queue: name, status, archived: status === "succeeded" })),
+      workloadBar(counts),
+      stateLegend(counts, (state) => href("jobs", { queue: name, state })),
     ),
     h(
       "dl.figures",
       {},
-      figure("Longest wait", queue.waiting_since ? duration(now() - queue.waiting_since) : ""),
+      figure("Longest wait", longestWait(queue)),
       figure("Clears in", estimate),
-      figure("10-min average", rate(queue.ended_per_hour)),
+      figure("10-min average", recentRate(queue)),
     ),
-    h(
-      "div.actions",
-      {},
-      queue.paused
-        ? button("Resume", setPaused(name, false), { icon: "play", kind: "primary" })
-        : button("Pause", setPaused(name, true), { icon: "pause" }),
-      button("Cancel waiting", cancelWaiting, { kind: "danger", disabled: counts.waiting === 0 }),
-    ),
-  );
-}
-
-/** @param {Queue} queue */
-function fairnessToggle({ name, fair = false }) {
-  async function onchange() {
-    showError(null);
-    await change(`/v1/queues/${encodeURIComponent(name)}`, "PUT", { fair: !fair })().catch(showError);
-  }
-  return h(
-    "label.fair",
-    { title: "In a fair queue, tenants take turns within each priority." },
-    h("input", { type: "checkbox", checked: fair, onchange }),
-    "Fair to tenants",
+    h("div.actions", {}, pauseButton(queue), cancelWaitingButton(name, counts.waiting)),
   );
 }
 
@@ -174,37 +147,6 @@ function fairnessToggle({ name, fair = false }) {
  */
 function figure(label, value) {
   return h("div", {}, h("dt", {}, label), h("dd", {}, value || "–"));
-}
-
-/** @param {number | undefined} perHour */
-function rate(perHour) {
-  if (!perHour) return "";
-  return perHour < 60 ? `${count(perHour, "job")}/h` : `${count(Math.round(perHour / 60), "job")}/min`;
-}
-
-/**
- * @param {string} name
- * @param {QueueData} data
- */
-function servedBy(name, { pool, workers }) {
-  const external = workers.filter((worker) => worker.type !== "pool" && reportedQueues(worker).includes(name));
-  const usesPool = pool.active && pool.size > 0 && pool.queues.includes(name);
-  if (!usesPool && external.length === 0) return h("a.warning-text", { href: "#/workers" }, "No registered worker");
-  return joined(
-    [
-      usesPool && "Built-in workers",
-      external.length === 1 ? external[0].id : external.length > 1 && count(external.length, "worker"),
-    ],
-    ", ",
-  );
-}
-
-/**
- * @param {string} name
- * @param {boolean} paused
- */
-function setPaused(name, paused) {
-  return change(`/v1/queues/${encodeURIComponent(name)}`, "PUT", { paused });
 }
 
 async function pauseAll() {

@@ -1,27 +1,27 @@
-// Follows a job's dependencies and children to the job that is ultimately responsible for its status.
+// Follows a job's dependencies and children to the job that is ultimately responsible for its state.
 
-import { button } from "./controls.js";
-import { dependenciesOf, DEPENDENCY_FIELDS, endedByDependency } from "./dependencies.js";
+import { DEPENDENCY_FIELDS, endedByDependency } from "./dependencies.js";
 import { count, h } from "./dom.js";
-import { ACTIONS, runAction } from "./job-actions.js";
+import { ACTIONS, changeButton, runAction } from "./job-actions.js";
 import { fetchJobs } from "./job-queries.js";
-import { isFinished, statusOf } from "./job-status.js";
+import { isFinished, toneOf } from "./job-state.js";
 import { failureSummary, jobLink, jobName } from "./job-text.js";
 import { describeWaitReason } from "./wait-reasons.js";
 
 const FIELDS = `${DEPENDENCY_FIELDS},kind,exit_code,error_line,signal,max_fails,wait_reasons,parent`;
-const MAX_JOBS = 2000;
 const MAX_NAMED_STEPS = 4;
 
 /**
- * How each status ends the explanation. The statuses that need the user's attention come first.
- * @type {Partial<Record<Status, string>>}
+ * How each state ends the explanation. The states that need the user's attention come first.
+ * @type {Record<JobState, string>}
  */
 const OUTCOMES = {
   failed: "failed",
-  "on-hold": "is on hold",
+  on_hold: "is on hold",
   canceled: "was canceled",
   succeeded: "succeeded",
+  retrying: "is retrying",
+  scheduled: "is scheduled",
   waiting: "is waiting",
   running: "is running",
 };
@@ -36,10 +36,11 @@ const OUTCOMES = {
 /**
  * @param {Job} job
  * @param {Why | null} why
+ * @param {JobGraph} graph
  * @returns {Promise<RootCause | null>}
  */
-export async function findRootCause(job, why) {
-  if (endedByDependency(job)) return traceFinishedJob(job);
+export async function findRootCause(job, why, graph) {
+  if (endedByDependency(job)) return traceFinishedJob(job, graph);
   if (!why) return null;
   const known = await fetchJobs(
     why.root_causes.map(({ id }) => id),
@@ -59,73 +60,63 @@ export async function findRootCause(job, why) {
  */
 export function rootCauseCallout(job, { path, isIndirect, roots }) {
   const root = path[path.length - 1];
-  const status = statusOf(root);
+  const { state } = root;
   const relation = isFinished(job) ? "depends on" : "is waiting for";
   const indirectRelation = isFinished(job) ? "indirectly depends on" : "is indirectly waiting for";
   const steps = path.map((step, index) => [index > 0 && `, which ${relation} `, jobLink(step)]);
   const waitReason =
-    status !== "running" && root.wait_reasons.length > 0 && describeWaitReason(root.wait_reasons[0], root);
-  const detail = status === "failed" ? failureSummary(root) : waitReason;
+    state !== "running" && root.wait_reasons.length > 0 && describeWaitReason(root.wait_reasons[0], root);
+  const detail = state === "failed" || state === "retrying" ? failureSummary(root) : waitReason;
 
-  const action = status === "on-hold" ? ACTIONS.unhold : ACTIONS.retry;
-  const fixable = roots.filter(action.appliesTo);
+  const action = state === "on_hold" ? ACTIONS.unhold : ACTIONS.retry;
+  const fixable = roots.filter((cause) => action.appliesTo(cause) && !endedByDependency(cause));
   const label = `${action.label} ${fixable.length === 1 ? jobName(fixable[0]) : count(fixable.length, "job")}`;
   return h(
-    `div.callout.${status}`,
+    `div.callout.${toneOf(state)}`,
     { "data-key": "root-cause" },
     h("h3", {}, "Root cause"),
-    h("p", {}, `This job ${isIndirect ? indirectRelation : relation} `, steps, `, which ${OUTCOMES[status]}.`),
+    h("p", {}, `This job ${isIndirect ? indirectRelation : relation} `, steps, `, which ${OUTCOMES[state]}.`),
     detail && h("p", {}, h("code", {}, detail)),
-    fixable.length > 0 && button(label, () => runAction(action, fixable), action),
+    fixable.length > 0 && changeButton(fixable, label, () => runAction(action, fixable), action),
   );
 }
 
 /**
  * The server reports root causes only for unfinished jobs.
  * @param {Job} job
+ * @param {JobGraph} graph
  * @returns {Promise<RootCause | null>}
  */
-async function traceFinishedJob(job) {
+async function traceFinishedJob(job, graph) {
+  const finished = new Map(graph.jobs.filter(isFinished).map(({ id, status }) => [id, status]));
+  const unmet = graph.edges.filter(({ from, accept }) => {
+    const status = finished.get(from);
+    return status && !(accept.length > 0 ? accept : ["success", "error"]).includes(status);
+  });
+  const candidates = await fetchJobs([...new Set(unmet.map(({ from }) => from))], FIELDS);
+  /** @type {(dependent: Job) => Job[]} The jobs that made a job finish without running. */
+  const causesOf = (dependent) => {
+    const edges = endedByDependency(dependent) ? unmet.filter(({ to }) => to === dependent.id) : [];
+    return candidates.filter(({ id }) => edges.some(({ from }) => from === id));
+  };
   /** @type {Map<number, Job>} The job through which the search reached each dependency. */
   const dependentOf = new Map();
   /** @type {Job[]} */
   const roots = [];
-  let frontier = [job];
-  while (frontier.length > 0 && dependentOf.size < MAX_JOBS) {
-    const level = await fetchCauses(frontier);
-    frontier = [];
-    for (const [dependent, causes] of level) {
-      if (causes.length === 0 && dependent !== job) roots.push(dependent);
-      for (const cause of causes.filter(({ id }) => !dependentOf.has(id) && id !== job.id)) {
-        dependentOf.set(cause.id, dependent);
-        frontier.push(cause);
-      }
+  const pending = [job];
+  for (const dependent of pending) {
+    const causes = causesOf(dependent);
+    if (causes.length === 0 && dependent !== job) roots.push(dependent);
+    for (const cause of causes.filter(({ id }) => !dependentOf.has(id) && id !== job.id)) {
+      dependentOf.set(cause.id, dependent);
+      pending.push(cause);
     }
   }
   const order = Object.keys(OUTCOMES);
-  roots.sort((a, b) => order.indexOf(statusOf(a)) - order.indexOf(statusOf(b)));
+  roots.sort((a, b) => order.indexOf(a.state) - order.indexOf(b.state));
   const path = [];
   for (let step = roots.at(0); step && step !== job; step = dependentOf.get(step.id)) path.unshift(step);
   if (path.length === 0) return null;
   const isIndirect = path.length > MAX_NAMED_STEPS;
   return { path: isIndirect ? path.slice(-1) : path, isIndirect, roots };
-}
-
-/**
- * Reads the jobs that caused each job to finish without running.
- * @param {Job[]} jobs
- * @returns {Promise<[Job, Job[]][]>}
- */
-async function fetchCauses(jobs) {
-  /** @param {Job} job */
-  const candidatesOf = (job) => (endedByDependency(job) ? dependenciesOf(job) : []);
-  const ids = jobs.flatMap(candidatesOf).map(({ id }) => id);
-  const known = new Map((await fetchJobs([...new Set(ids)], FIELDS)).map((job) => [job.id, job]));
-  return jobs.map((job) => [
-    job,
-    candidatesOf(job).flatMap(({ id, accepts }) => {
-      const dependency = known.get(id);
-      return dependency && isFinished(dependency) && !accepts.includes(dependency.status) ? [dependency] : [];
-    }),
-  ]);
 }

@@ -7,7 +7,8 @@ import { bar } from "./progress.js";
 import { jobHref } from "./routes.js";
 import { limitsOf, memoryTaken, runTime } from "./usage.js";
 
-export const RUNNING_FIELDS = "id,name,queue,status,worker,started_at,run_started_at,progress,resources,ops";
+export const RUNNING_FIELDS =
+  "id,name,title,index,queue,state,status,worker,started_at,run_started_at,progress,resources,timeout_s,max_ram_mb";
 
 /**
  * @param {Job[]} jobs
@@ -18,7 +19,7 @@ export function runningJobs(jobs, liveMemoryOf = () => undefined) {
     "ul.rows.running-jobs",
     {},
     jobs.map((job) => {
-      const limits = limitsOf(job.ops);
+      const limits = limitsOf(job);
       return h(
         "li",
         { "data-key": job.id },

@@ -1,11 +1,12 @@
 // Converts what the user types and the parameters of the URL into a selection of jobs.
 
-import { quote, withFilter } from "./job-queries.js";
+import { withFilter } from "./job-queries.js";
+import { STATES, toneOf } from "./job-state.js";
 import { ended, timeOf } from "./range.js";
 import { href } from "./routes.js";
 
 /** The URL parameters that can be typed as `NAME:VALUE`. */
-export const QUALIFIERS = ["status", "queue", "group", "worker", "name", "tenant"];
+export const QUALIFIERS = ["state", "queue", "group", "worker", "name", "tenant", "index"];
 
 /** The job fields that a filter can compare. A browser test checks this list against the server. */
 export const FILTER_FIELDS =
@@ -14,9 +15,9 @@ export const FILTER_FIELDS =
   comment reasons submitted_by parent keep_output ops attempts retries_left lost exit_code fail_reason error_line run_ms
   peak_ram_mb worker received_at started_at run_started_at ended_at changed_at archived version log_serial log_dropped
   progress checkpoint blocked_by held_by ready_at tenant resources max_fails wait_reasons suspended failed_at replaced_by
-  lease_phase signal process_started grace_s`.split(/\s+/);
+  lease_phase signal process_started grace_s state title index params gpus timeout_s max_ram_mb`.split(/\s+/);
 
-const QUALIFIER = new RegExp(`(?:^|\\s)(${QUALIFIERS.join("|")}):(?:"((?:[^"\\\\]|\\\\.)+)"|(\\S+))`, "g");
+const QUALIFIER = new RegExp(`(?:^|\\s)(status|${QUALIFIERS.join("|")}):(?:"((?:[^"\\\\]|\\\\.)+)"|(\\S+))`, "g");
 const COMPARISON = /^\s*(?:not\b\s*|\(\s*)*([a-z]\w*)[\w.]*\s*(?:[=<>~]|!=|!~|in\s*\()/i;
 
 /**
@@ -48,6 +49,7 @@ export function searchHref(text, { path, query }) {
   const words = isFilter(text)
     ? text
     : text.replace(QUALIFIER, (_, name, quoted, bare) => {
+        if (name === "state" || name === "status") Object.assign(params, { state: null, status: null });
         params[name] = bare ?? quoted.replace(/\\(.)/g, "$1");
         return "";
       });
@@ -55,13 +57,13 @@ export function searchHref(text, { path, query }) {
 }
 
 /**
- * Returns the API's selection for a URL, without the status.
+ * Returns the API's selection for a URL.
  * @param {URLSearchParams} query
  */
 export function selectionOf(query) {
   /** @type {JobSelection} */
-  const selection = {};
-  for (const name of ["ids", "queue", "group", "worker", "name"]) {
+  const selection = stateSelectionOf(query);
+  for (const name of ["ids", "queue", "group", "worker", "name", "tenant", "index"]) {
     const value = query.get(name);
     if (value) selection[name] = value;
   }
@@ -69,8 +71,19 @@ export function selectionOf(query) {
   if (text && isFilter(text)) selection.filter = text;
   else if (text) selection.words = text;
   if (query.get("archived") || impliesArchived(query)) selection.archived = "true";
-  const tenant = query.get("tenant");
-  return withFilter(withFilter(selection, tenant && `tenant = ${quote(tenant)}`), ended(query));
+  return withFilter(selection, ended(query));
+}
+
+/**
+ * Returns the URL's `state`, or its list of API statuses. Links from released versions name a state in `status`.
+ * @param {URLSearchParams} query
+ * @returns {JobSelection}
+ */
+export function stateSelectionOf(query) {
+  const [state, status] = [query.get("state"), query.get("status")];
+  const named = STATES.find((name) => [name, toneOf(name)].includes(state ?? status ?? "")) ?? state;
+  if (named) return { state: named };
+  return status ? { status } : {};
 }
 
 /**

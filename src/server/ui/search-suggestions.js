@@ -3,7 +3,7 @@
 import { ask, plain } from "./api.js";
 import { QueryCache } from "./cache.js";
 import { fetchPage, quote } from "./job-queries.js";
-import { STATUS_NAMES } from "./job-status.js";
+import { STATES } from "./job-state.js";
 import { FILTER_FIELDS, isFilter, jobIdIn, QUALIFIERS } from "./search-query.js";
 
 const MAX_SUGGESTIONS = 8;
@@ -21,12 +21,13 @@ const RECENT_JOBS = 500;
 
 /** @type {Record<string, string>} */
 const HINTS = {
-  status: "Jobs with a status",
+  state: "Jobs in a state",
   queue: "Jobs in a queue",
   group: "Jobs in a group",
   worker: "Jobs on a worker",
   name: "Jobs with a name",
   tenant: "Jobs of a tenant",
+  index: "Jobs of a sweep, such as 1-5,7",
 };
 
 const EXAMPLE_FILTER = "exit_code = 1 and attempts > 1";
@@ -74,7 +75,7 @@ export function suggest(text, knownValues) {
     return before
       ? qualifiers
       : [...qualifiers, { label: EXAMPLE_FILTER, hint: "Filter", text: EXAMPLE_FILTER, isComplete: false }];
-  const values = valueSuggestions(before, word, { status: STATUS_NAMES, ...knownValues });
+  const values = valueSuggestions(before, word, { state: STATES, ...knownValues });
   return [...qualifiers, ...values, ...(before ? [] : fieldSuggestions(before, word))].slice(0, MAX_SUGGESTIONS);
 }
 

@@ -2,12 +2,13 @@
 
 import { ask } from "./api.js";
 import { action, form } from "./dom.js";
+import { guarded } from "./permissions.js";
 
-export const newJob = () => action("New job", async () => {
+export const newJob = () => guarded(action("New job", async () => {
   const fields = [{ name: "shell", label: "Command", hint: "./extract --all" }, { name: "cwd", label: "Working directory", hint: "/srv/etl" }, { name: "queue", label: "Queue", value: "default" }];
   await form("New job", "Submit", fields, async ({ shell, cwd, queue }) => {
     const { results: [job] } = await ask("/v1/jobs", "POST", { shell, cwd: cwd.trim() || undefined, queue: queue.trim() });
     if (!job.ok) throw new Error(job.error.message);
     location.hash = `#/jobs/${job.id}`;
   });
-});
+}), "submit");

@@ -1,8 +1,8 @@
 // Divides the cluster's history into the intervals of the throughput chart.
 
+import { attemptsAt, loadActivity } from "./activity.js";
 import { ask, now } from "./api.js";
-import { scanJobs } from "./job-queries.js";
-import { ended, span } from "./range.js";
+import { span } from "./range.js";
 
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
@@ -29,7 +29,6 @@ const MIN_BUCKETS = 12;
 const MAX_BUCKETS = 72;
 /** The server samples its counters just after the end of each step of this length. */
 const SAMPLE_MS = 10_000;
-const QUEUE_SCAN_LIMITS = { maxJobs: 20_000, maxMs: 3000 };
 
 /**
  * @typedef {object} Bucket
@@ -49,10 +48,7 @@ const QUEUE_SCAN_LIMITS = { maxJobs: 20_000, maxMs: 3000 };
  * @param {URLSearchParams} query
  */
 export async function loadBuckets(query) {
-  const [from, to] = span(query);
-  const end = Math.min(to ?? Infinity, now());
-  const start = from ?? end - (to ? 30 * DAY : HOUR);
-
+  const { start, end } = boundsOf(query);
   const recent = await fetchHistory("hour");
   // A young cluster has all of its data in a finer history than the requested range would need.
   const oldest = Math.max(start, recent.since ?? start);
@@ -76,34 +72,30 @@ export async function loadBuckets(query) {
 }
 
 /**
- * Counts the finished jobs of each queue per bucket. The history has no data by queue, so this reads the jobs.
- * @param {Bucket[]} buckets
+ * Counts the attempts of each queue in the URL's time range. The name `null` stands for the remaining queues.
+ * @param {URLSearchParams} query
  */
-export async function countByQueue(buckets) {
-  /** @type {Map<string, number[]>} */
-  const byQueue = new Map();
-  if (buckets.length === 0) return { byQueue, isComplete: true };
-  const range = {
-    from: new Date(buckets[0].from).toISOString(),
-    to: new Date(buckets[buckets.length - 1].to).toISOString(),
-  };
-  const filter = `(${ended(new URLSearchParams(range))}) and attempts > 0`;
-  const search = {
-    status: "success,error,buried",
-    archived: true,
-    order: "newest",
-    filter,
-    fields: "queue,ended_at,failed_at",
-  };
-  const { jobs, next } = await scanJobs(search, QUEUE_SCAN_LIMITS);
-  for (const job of jobs) {
-    const finishedAt = job.ended_at ?? job.failed_at;
-    if (finishedAt === null) continue;
-    const counts = byQueue.get(job.queue) ?? buckets.map(() => 0);
-    counts[indexAt(buckets, finishedAt)] += 1;
-    byQueue.set(job.queue, counts);
-  }
-  return { byQueue, isComplete: next === null };
+export async function loadQueueCounts(query) {
+  const { start, end } = boundsOf(query);
+  const reaching = /** @type {const} */ (["hour", "day", "week"]).find((name) => start >= now() - HISTORY_REACH[name]);
+  const { intervals, names } = await loadActivity({ range: reaching ?? "week", by: "queue" });
+  const steps = [...intervals.entries()].filter(([, { from, to }]) => to > start && from < end);
+  if (steps.length === 0) return null;
+  const [[, first], [, last]] = [steps[0], steps[steps.length - 1]];
+  const buckets = emptyBuckets(first.from, last.from, first.to - first.from);
+  const queues = names.map((series) => {
+    const values = buckets.map(() => 0);
+    for (const [index, { from }] of steps) values[indexAt(buckets, from)] += attemptsAt(series, index);
+    return { name: series.name, values };
+  });
+  return { intervals: buckets.map((bucket) => ({ ...bucket, hasData: true })), queues, isComplete: Boolean(reaching) };
+}
+
+/** @param {URLSearchParams} query */
+function boundsOf(query) {
+  const [from, to] = span(query);
+  const end = Math.min(to ?? Infinity, now());
+  return { start: from ?? end - (to ? 30 * DAY : HOUR), end };
 }
 
 /**

@@ -1,28 +1,29 @@
-// The throughput card of the Overview: finished jobs by status or by queue, or the backlog.
+// The throughput card of the Overview: finished jobs by outcome, attempts by queue, or the backlog.
 
-import { BarChart } from "./bar-chart.js";
 import { QueryCache } from "./cache.js";
 import { emptyState } from "./controls.js";
 import { digits, duration, h } from "./dom.js";
-import { sum } from "./job-status.js";
+import { sum } from "./job-state.js";
 import { ranged, timeOf } from "./range.js";
 import { render } from "./render.js";
-import { href } from "./routes.js";
-import { countByQueue, loadBuckets } from "./throughput-data.js";
+import { href, queueHref } from "./routes.js";
+import { loadBuckets, loadQueueCounts } from "./throughput-data.js";
+import { TimeChart } from "./time-chart.js";
 import { timeSelect } from "./time-select.js";
 
-const MODES = { status: "By status", queue: "By queue", backlog: "Backlog" };
+const MODES = { status: "By outcome", queue: "By queue", backlog: "Backlog" };
 /** The number of colors in the stylesheet. The remaining queues share one series. */
 const MAX_QUEUE_SERIES = 6;
 const HISTORY_CACHE_MS = 5000;
 
 /** @typedef {import("./throughput-data.js").Bucket} Bucket */
-/** @typedef {import("./bar-chart.js").ChartData & { caption: string, legend: Content }} Presentation */
+/** @typedef {import("./time-chart.js").Interval} Interval */
+/** @typedef {import("./time-chart.js").ChartData & { caption: string, legend: Content }} Presentation */
 
 export class Throughput {
   #header = h("header");
   #summary = h("div.chart-summary");
-  #chart = new BarChart();
+  #chart = new TimeChart("Throughput");
   node = h("section.card.throughput", { "aria-label": "Throughput" }, this.#header, this.#summary, this.#chart.node);
   /** @type {QueryCache<Presentation | null>} */
   #cache = new QueryCache(HISTORY_CACHE_MS);
@@ -32,11 +33,11 @@ export class Throughput {
   /** @param {URLSearchParams} query */
   async load(query) {
     this.#presentation = await this.#cache.get(String(query), async () => {
+      const mode = modeOf(query);
+      if (mode === "queue") return byQueue(query);
       const buckets = await loadBuckets(query);
       if (buckets.length === 0) return null;
-      const mode = modeOf(query);
-      if (mode === "backlog") return backlog(buckets);
-      return mode === "queue" ? byQueue(buckets, query) : byStatus(buckets, query);
+      return mode === "backlog" ? backlog(buckets) : byOutcome(buckets, query);
     });
   }
 
@@ -77,24 +78,22 @@ function modeOf(query) {
   return Object.keys(MODES).find((mode) => mode === query.get("chart")) ?? "status";
 }
 
-/** @param {Bucket[]} buckets */
+/** @param {Interval[]} intervals */
 function intervalOf([{ from, to }]) {
   return duration(to - from);
 }
 
-/** @param {Bucket} bucket */
+/** @param {Interval} interval */
 function finishedJobsHref({ from, to }) {
   return href("jobs", { from: new Date(from).toISOString(), to: new Date(to).toISOString() });
 }
 
 /**
- * @param {import("./bar-chart.js").ChartData["series"][number]} series
- * @param {Params} filter
- * @param {URLSearchParams} query
+ * @param {{ label: string, tone: string, values: number[] }} series
+ * @param {string} url
  */
-function legendLink({ label, tone, values }, filter, query) {
-  const time = ranged(query) ? timeOf(query) : { ended: "hour" };
-  return h(`a.${tone}`, { href: href("jobs", { ...filter, ...time }) }, h("b", {}, digits(sum(values))), ` ${label}`);
+function legendLink({ label, tone, values }, url) {
+  return h(`a.${tone}`, { href: url }, h("b", {}, digits(sum(values))), ` ${label}`);
 }
 
 /**
@@ -102,7 +101,7 @@ function legendLink({ label, tone, values }, filter, query) {
  * @param {URLSearchParams} query
  * @returns {Presentation}
  */
-function byStatus(buckets, query) {
+function byOutcome(buckets, query) {
   const series = /** @type {const} */ (["succeeded", "failed"]).map((status) => ({
     label: status,
     tone: status,
@@ -115,46 +114,46 @@ function byStatus(buckets, query) {
     q: `id >= ${firstId} and id < ${firstId + submitted}`,
     after: firstId + submitted,
   });
+  const time = ranged(query) ? timeOf(query) : { ended: "hour" };
   return {
-    buckets,
+    kind: "counts",
+    intervals: buckets,
     series,
     caption: `Finished jobs per ${intervalOf(buckets)}`,
     legend: [
-      series.map((entry) => legendLink(entry, { status: entry.label }, query)),
+      series.map((entry) => legendLink(entry, href("jobs", { state: entry.label, ...time }))),
       h("a.plain", { href: submittedHref }, h("b", {}, digits(submitted)), " submitted"),
     ],
-    noteOf: (bucket) => `${digits(bucket.submitted)} submitted`,
+    notes: buckets.map((bucket) => `${digits(bucket.submitted)} submitted`),
     hrefOf: finishedJobsHref,
   };
 }
 
 /**
- * @param {Bucket[]} buckets
  * @param {URLSearchParams} query
- * @returns {Promise<Presentation>}
+ * @returns {Promise<Presentation | null>}
  */
-async function byQueue(buckets, query) {
-  const { byQueue: counts, isComplete } = await countByQueue(buckets);
-  const ranked = [...counts].sort(([, a], [, b]) => sum(b) - sum(a));
-  // Alphabetical order keeps each queue's color stable when the ranking changes.
-  const named = ranked.slice(0, MAX_QUEUE_SERIES).sort(([a], [b]) => a.localeCompare(b));
-  const series = named.map(([label, values], index) => ({ label, tone: `series-${index}`, values }));
-  const legend = series.map((entry) => legendLink(entry, { queue: entry.label }, query));
-  if (ranked.length > MAX_QUEUE_SERIES) {
-    const values = buckets.map((_, index) => sum(ranked.slice(MAX_QUEUE_SERIES).map(([, other]) => other[index])));
+async function byQueue(query) {
+  const counts = await loadQueueCounts(query);
+  if (!counts) return null;
+  const { intervals, queues, isComplete } = counts;
+  const ranked = queues.filter(({ values }) => sum(values) > 0).sort((a, b) => sum(b.values) - sum(a.values));
+  const busiest = ranked.filter(({ name }) => name !== null).slice(0, MAX_QUEUE_SERIES);
+  const series = busiest
+    .map(({ name, values }) => ({ label: String(name), values }))
+    // Alphabetical order keeps each queue's color stable when the ranking changes.
+    .sort((a, b) => a.label.localeCompare(b.label))
+    .map((entry, index) => ({ ...entry, tone: `series-${index}` }));
+  const legend = series.map((entry) => legendLink(entry, queueHref(entry.label)));
+  const rest = ranked.filter((queue) => !busiest.includes(queue));
+  if (rest.length > 0) {
+    const values = intervals.map((_, index) => sum(rest.map((queue) => queue.values[index])));
     const others = { label: "other queues", tone: "canceled", values };
     series.push(others);
-    legend.push(legendLink(others, {}, query));
+    legend.push(legendLink(others, "#/queues"));
   }
-  const coverage = isComplete ? "" : ` (newest ${digits(sum(ranked.map(([, values]) => sum(values))))} jobs only)`;
-  return {
-    buckets,
-    series,
-    legend,
-    caption: `Finished jobs per ${intervalOf(buckets)}${coverage}`,
-    noteOf: () => "",
-    hrefOf: finishedJobsHref,
-  };
+  const caption = `Attempts per ${intervalOf(intervals)}${isComplete ? "" : " (last 7 days only)"}`;
+  return { kind: "counts", intervals, series, legend, caption, hrefOf: finishedJobsHref };
 }
 
 /**
@@ -165,14 +164,15 @@ function backlog(buckets) {
   const values = buckets.map((bucket) => bucket.waiting);
   const longestWaitMs = Math.max(...buckets.map((bucket) => bucket.longestWaitMs));
   return {
-    buckets,
+    kind: "counts",
+    intervals: buckets,
     series: [{ label: "waiting", tone: "waiting", values }],
     caption: "Jobs waiting for a worker",
     legend: [
       h("span.waiting", {}, h("b", {}, digits(Math.max(...values))), " at the peak"),
       longestWaitMs > 0 && h("span.plain", {}, h("b", {}, duration(longestWaitMs)), " longest wait"),
     ],
-    noteOf: (bucket) => (bucket.longestWaitMs > 0 ? `longest wait ${duration(bucket.longestWaitMs)}` : ""),
-    hrefOf: () => href("jobs", { status: "waiting", sort: "oldest" }),
+    notes: buckets.map(({ longestWaitMs: ms }) => (ms > 0 ? `longest wait ${duration(ms)}` : "")),
+    hrefOf: () => href("jobs", { state: "waiting", sort: "oldest" }),
   };
 }

@@ -25,11 +25,14 @@ declare global {
     key?(event: KeyboardEvent): void;
   }
 
+  type Activity = Schema.Activity;
+  type ActivitySeries = Activity["total"];
   type ApiStatus = Schema.Status;
   type Attempt = Schema.Attempt;
   type Group = Schema.Group;
   type GroupPage = Schema.GroupList;
   type Cluster = Schema.Cluster;
+  type JobGraph = Schema.JobGraph;
   type Limit = Schema.Limit;
   type LimitList = Schema.LimitList;
   type LogResponse = Schema.Log;
@@ -50,7 +53,7 @@ declare global {
 
   // These types add what the API leaves open, such as the arguments of a command.
   type Op = Omit<Schema.JobOp, "args" | "result" | "depends"> & {
-    args?: { cwd?: string };
+    args?: { cwd?: string; shell?: string; argv?: string[] };
     result: { jobs?: unknown } | null;
     /** Pairs of a job ID or `group:NAME`, and the accepted statuses. */
     depends?: [number | string, ApiStatus[]][];
@@ -58,7 +61,7 @@ declare global {
   type BulkResponse = Pick<Schema.BulkAnswer, "dependents"> & {
     results?: { id: number; changed?: boolean; error?: Schema.ErrorBody }[];
   };
-  type FailureGroup = Schema.FailureGroup & { blocks: number };
+  type FailureGroup = Schema.FailureGroup & { blocks: number; state: "failed" | "retrying" };
   type FailureList = Omit<Schema.Failures, "groups"> & { groups: FailureGroup[] };
 
   /** A job. A response contains only the fields that the request selected. */

@@ -99,7 +99,7 @@ declare module "*/usage.js" {
     seconds: number | null;
     ram_mb: number | null;
   }
-  export function limitsOf(ops: Op[]): Limits;
+  export function limitsOf(job: Job): Limits;
   export function runTime(job: Job, limits?: Limits): Content;
   export function memoryTaken(job: Job, limits?: Limits, liveMb?: number): Content;
   export function liveMemory(): { of(job: Job): number | undefined; refresh(jobs: Job[]): Promise<boolean> };

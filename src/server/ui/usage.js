@@ -2,21 +2,18 @@
 
 import { ask, now, number } from "./api.js";
 import { duration, h, memory } from "./dom.js";
-import { isFinished as hasEnded, isRunning as isAtWork } from "./job-status.js";
+import { isFinished as hasEnded, isRunning as isAtWork } from "./job-state.js";
 import { elapsed, runsSince } from "./progress.js";
 
-/** What every command of the job may take before it is killed. Steps with different limits have none in common. */
-export function limitsOf(ops) {
-  const common = name => ops.every(op => op.args?.[name] != null && number(op.args[name]) === number(ops[0].args[name])) ? number(ops[0].args[name]) : null;
-  return { seconds: common("timeout_s"), ram_mb: common("max_ram_mb") };
-}
+/** The limits of the job's current op. */
+export const limitsOf = job => ({ seconds: number(job.timeout_s), ram_mb: job.max_ram_mb });
 
 const beside = (taken, limit) => !limit ? taken : taken ? h("span", { title: `${taken} of ${limit}` }, taken, h("span.dim", {}, ` of ${limit}`)) : h("span.dim", {}, `up to ${limit}`);
 const hasRun = job => isAtWork(job) || hasEnded(job) || job.status === "buried";
 
 /** "4 min of 1 h" */
 export function runTime(job, { seconds } = {}) {
-  const taken = isAtWork(job) ? elapsed(job) : job.run_ms != null ? duration(job.run_ms) : job.ended_at && job.started_at ? duration(job.ended_at - job.started_at) : "";
+  const taken = isAtWork(job) ? elapsed(job) : job.run_ms != null ? duration(job.run_ms) : "";
   // "1 min 32 s" has no room beside a limit.
   return taken && seconds ? beside(taken.split(" ").slice(0, 2).join(" "), duration(seconds * 1000)) : taken;
 }

@@ -8,7 +8,7 @@ import { QueryCache } from "./cache.js";
 import { count, digits, duration } from "./dom.js";
 import { latest } from "./health.js";
 import { fetchPage } from "./job-queries.js";
-import { sum } from "./job-status.js";
+import { sum } from "./job-state.js";
 import { canBeOvertaken } from "./wait-reasons.js";
 
 const SAMPLE_SIZE = 30;
@@ -27,17 +27,15 @@ export async function startIntervalMs(selection) {
   const [finished, running] = await Promise.all([
     fetchPage({
       ...selection,
-      status: "success",
+      state: "succeeded",
       order: "newest",
       limit: SAMPLE_SIZE,
-      fields: "run_ms,started_at,ended_at",
+      fields: "run_ms",
     }),
     fetchPage({ ...selection, status: "running", limit: 1000, fields: "id" }),
   ]);
   if (finished.jobs.length < MIN_SAMPLE_SIZE || running.jobs.length === 0) return null;
-  const runTimes = finished.jobs.map(
-    (job) => job.run_ms ?? Number(job.ended_at) - Number(job.started_at ?? job.ended_at),
-  );
+  const runTimes = finished.jobs.map((job) => job.run_ms ?? 0);
   return sum(runTimes) / runTimes.length / running.jobs.length;
 }
 

@@ -1,8 +1,7 @@
 // Describes the server's typed wait reasons. A reason without an entry here is shown with the server's message.
 
 import { coming, count } from "./dom.js";
-
-const COMMAND_KINDS = ["exec", "exec_to_files", "exec_as", "sleep"];
+import { isCommand } from "./job-text.js";
 
 /** While a job waits for one of these reasons, later jobs in its queue can start. */
 const OVERTAKEN_CODES = ["limit_full", "rate_limited", "no_worker", "no_fitting_worker", "worker_paused"];
@@ -18,7 +17,7 @@ export const MAX_FAILS_SOURCE = "max_fails";
 export function describeWaitReason(reason, job) {
   switch (reason.code) {
     case "no_worker":
-      return COMMAND_KINDS.includes(job.kind)
+      return isCommand(job.kind)
         ? `no worker serves queue ${job.queue}`
         : `no worker accepts jobs of kind ${job.kind} in queue ${job.queue}`;
     case "pool_inactive":

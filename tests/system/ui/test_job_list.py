@@ -1,4 +1,4 @@
-"""The job list: status tabs, search, paging, selection and live updates."""
+"""The job list: state tabs, search, paging, selection and live updates."""
 
 import re
 
@@ -8,25 +8,32 @@ from page import Page, row
 from polling import until
 
 
-def test_tabs_mixed_jobs_show_counts_of_current_search(page: Page, node: Node) -> None:
+def test_tabs_mixed_jobs_show_server_counts_without_scanning(page: Page, node: Node) -> None:
     node.wait_for("success", *node.submit_all([{"sleep": 0, "name": "apple"}, {"sleep": 0}]))
     failed = [node.submit_failure("boom", name="apple"), node.submit_failure("boom", on_failure="error")]
     node.wait_for("running", node.submit(sleep=3600))
-    held, canceled, _ = (node.submit_delayed(name="apple") for _ in range(3))
+    held, canceled, scheduled = (node.submit_delayed(name="apple") for _ in range(3))
     node.act("bury", held)
     node.act("cancel", canceled)
+    retrying = node.submit(shell="echo 503 >&2; exit 7", retries=1, backoff={"base_ms": HOUR_MS, "cap_ms": HOUR_MS})
+    node.wait_for("delayed", retrying)
+    waiting = node.submit(sleep=0, queue="idle")
     page.open("jobs")
-    page.see_all(".tabs .count", ["8", "1", "1", "2", "2", "1", "1"])
-    assert set(page.browser.texts("td.status")) == {"waiting", "running", "succeeded", "failed", "on hold", "canceled"}
-    page.click(".tabs .failed")
-    page.see_jobs(*reversed(failed))
+    page.see_all(".tabs .count", ["10", "1", "1", "1", "1", "2", "2", "1", "1"])
+    page.expect(lambda: len(set(page.browser.texts("td.status"))), 8)
+    assert not [path for path in page.browser.run("return test.requests") if "similar" in path]
+    tabs = {"waiting": [waiting], "scheduled": [scheduled], "retrying": [retrying], "on-hold": [held], "failed": failed[::-1]}
+    for tab, jobs in tabs.items():
+        page.click(f".tabs .{tab}")
+        page.see_jobs(*jobs)
     page.search("apple")
-    page.see_all(".tabs .count", ["5", "1", "0", "1", "1", "1", "1"])
     page.see_jobs(failed[0])
+    page.see_none(".tabs .count")
 
-    # Links from released versions use the API's statuses.
-    page.open("jobs?status=buried,error")
-    page.see(".tabs [aria-current]", "Failed")
+    # Links from released versions name the state in `status`.
+    page.open("jobs?status=on-hold&queue=idle")
+    page.see(".tabs [aria-current]", "On hold")
+    page.see_all(".tabs .count", ["1", "1", *"0000000"])
 
 
 def test_search_words_filters_and_ids_find_jobs(page: Page, node: Node) -> None:
@@ -42,7 +49,7 @@ def test_search_words_filters_and_ids_find_jobs(page: Page, node: Node) -> None:
         page.search(text)
         page.see_jobs(job)
     page.open("jobs")
-    page.search("status:failed")
+    page.search("state:failed")
     page.see_jobs(failed)
     page.see(row(failed), "exit code 7 · Connection")
     page.search("status = soon")
@@ -94,7 +101,7 @@ def test_search_archived_jobs_offers_them_and_finds_them_by_time(page: Page, nod
 
 def test_select_all_matching_cancels_jobs_of_all_pages(page: Page, node: Node) -> None:
     jobs = node.submit_all([{"sleep": 0, "delay_ms": HOUR_MS, "name": "film"}] * 60)
-    page.open("jobs?status=waiting&q=film")
+    page.open("jobs?state=scheduled&q=film")
     page.click("a", "Next")
     page.see_jobs(*reversed(jobs[:10]))
     page.click("button", "Previous")
@@ -169,22 +176,26 @@ def test_list_waiting_jobs_shows_reason_or_position(page: Page, node: Node) -> N
     for job, text in expected.items():
         page.see(row(job), text)
     page.see(".panel .callout", "Why the job is waiting", "3 jobs")
-    page.stub("status=success&order=newest", {"jobs": [{"run_ms": 720_000}] * 5, "next": None})
+    page.stub("state=succeeded&order=newest", {"jobs": [{"run_ms": 720_000}] * 5, "next": None})
     page.see(row(third), "3 jobs ahead, starts in about 24 min")
 
 
-def test_list_long_error_is_not_cut_off(page: Page, node: Node) -> None:
+def test_list_long_error_and_id_are_not_cut_off(page: Page, node: Node) -> None:
     job = node.submit_failure("smtp: connect to mail.example.org:587: connection refused after 3 attempts", 75)
-    page.open("jobs?status=failed")
+    page.open("jobs?state=failed")
     page.see(row(job), "after 3 attempts")
     assert page.browser.run("const cell = document.querySelector('td .details'); return cell.scrollWidth <= cell.clientWidth")
+    page.stub("ids=", {"jobs": [node.get(f"jobs/{job}") | {"id": 100_764}], "next": None})
+    page.stub("order=newest", {"jobs": [{"id": 100_764}], "next": None})
+    page.see_jobs(100_764)
+    assert page.browser.run("const cell = document.querySelector('td.id'); return cell.scrollWidth <= cell.clientWidth")
 
 
 def test_refresh_without_interaction_adds_older_job_that_enters_status(page: Page, node: Node) -> None:
     page.requests_refreshes = False
     older, newer = node.submit_delayed(), node.submit_delayed()
     node.act("bury", newer)
-    page.open("jobs?status=on-hold")
+    page.open("jobs?state=on_hold")
     page.see_jobs(newer)
     node.act("bury", older)
     page.see_jobs(newer, older)
@@ -243,8 +254,9 @@ def test_search_failed_jobs_by_end_time_finds_them(page: Page, node: Node) -> No
 
 def test_search_tenant_and_typed_fields_finds_jobs(page: Page, node: Node) -> None:
     training = node.submit_delayed(tenant="acme", resources={"gpu": 0.5})
-    unserved = node.submit(sleep=0, queue="films", tenant="globex")
-    for text, job in (("tenant:acme", training), ("wait_reasons.code = no_worker", unserved), ("resources.gpu > 0", training)):
+    unserved = node.submit(sleep=0, queue="films", tenant="globex", index=7, params={"lr": 0.1})
+    searches = {"tenant:acme": training, "wait_reasons.code = no_worker": unserved, "resources.gpu > 0": training}
+    for text, job in (searches | {"index:5-9": unserved, "params.lr = 0.1": unserved}).items():
         page.open("jobs")
         page.see_jobs(unserved, training)
         page.search(text)

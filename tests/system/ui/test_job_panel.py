@@ -3,7 +3,7 @@
 import pathlib
 
 from browser import ENTER
-from cluster import Node, wait_command
+from cluster import Cluster, Node, wait_command
 from page import Page, row
 
 MARKUP = '<img src=x onerror="window.hacked=1"><b>bold</b>'
@@ -44,9 +44,19 @@ def test_change_priority_invalid_value_keeps_error_and_undo_restores(page: Page,
     page.expect(lambda: node.field("priority", job), [0])
 
 
-def test_start_delayed_job_requires_confirmation(page: Page, node: Node) -> None:
+def test_reschedule_changes_start_time_and_start_requires_confirmation(page: Page, node: Node) -> None:
     job = node.submit_delayed()
+    [original] = node.field("ready_at", job)
     page.open(f"jobs/{job}")
+    page.click(".panel button", "Reschedule")
+    page.see("dialog")
+    chosen = page.browser.run("return Date.parse(document.querySelector('dialog input').value = '2099-01-02T03:04')")
+    page.confirm("Save")
+    page.see(".panel .callout", "Starts 2 Jan 2099 03:04")
+    assert node.field("ready_at", job) == [chosen]
+    page.click("#notice button", "Undo")
+    page.expect(lambda: node.field("ready_at", job), [original])
+
     assert "Retry" not in page.see(".panel .actions", "Start now")
     page.click(".panel button", "Start now")
     page.see("dialog", f"Start job {job} now?")
@@ -158,10 +168,11 @@ def test_hold_delayed_job_and_undo_keeps_start_time(page: Page, node: Node) -> N
 
 
 def test_show_job_with_named_resources_lists_and_edits_them(page: Page, node: Node) -> None:
-    job = node.submit_delayed(tenant="acme", resources={"gpu": 0.5, "license": 2})
+    job = node.submit_delayed(tenant="acme", resources={"gpu": 0.5, "license": 2}, index=0, params={"lr": 0.01, "net": "<b>"})
     page.open(f"jobs/{job}")
-    page.see(row(job), "0.5 GPU", "license × 2")
-    page.see(".panel dl", "0.5 GPU, license × 2", "Tenant acme")
+    page.see("[data-key=parameters]", "lr 0.01 net <b>")
+    page.see(row(job), "#0", "0.5 GPU", "license × 2")
+    page.see(".panel dl", "Index 0", "0.5 GPU, license × 2", "Tenant acme")
     page.click(".panel button", "Edit resources")
     page.fill_dialog("Resource license", "0")
     page.fill_dialog("GPUs", "1.5\n")
@@ -174,14 +185,32 @@ def test_show_missing_program_says_command_did_not_start(page: Page, node: Node)
     job = node.submit(argv=["no-such-program"])
     page.open(f"jobs/{job}")
     page.see(".panel .callout", "Failed: program not found", "The command did not start.")
-    page.see(".timeline", "failed")
+    page.see(".milestones", "failed")
 
 
 def test_show_replaced_job_links_to_successor_and_offers_no_retry(page: Page, node: Node) -> None:
     job = node.submit_delayed()
     node.act("cancel", job)
     page.open("cluster")
+    # The stub for the job also matches the path of its graph, which therefore needs a stub of its own.
+    page.stub("/graph", node.get(f"jobs/{job}/graph"))
     page.stub(f"/v1/jobs/{job}", node.get(f"jobs/{job}") | {"replaced_by": 77})
     page.open(f"jobs/{job}")
     page.see(".panel .callout a[href='#/jobs/77']", "job 77")
     assert "Retry" not in page.see(".panel .actions", "Rerun")
+
+
+def test_edit_and_retry_command_keeps_output_and_gpu_of_earlier_attempt(page: Page, cluster: Cluster, node: Node) -> None:
+    cluster.start_worker("lab", "--queue", "train", "--gpus", "3")
+    job = node.submit(shell="echo 'test_total FAILED'; exit 1", queue="train", resources={"gpu": 1})
+    page.open(f"jobs/{job}")
+    page.see(".panel .callout", "exit code 1", "test_total FAILED")
+    page.click(".panel button", "Edit and retry")
+    page.fill_dialog("Command", "echo passed")
+    page.confirm("Save and retry")
+    page.see_all(OUTPUT, ["passed"])
+    page.see(".panel > header", "succeeded")
+    page.click(".attempts button", "Show output")
+    page.see(".attempts li.failed", "Attempt 1: exit code 1", "GPU ", "test_total FAILED")
+    download = "return fetch(document.querySelector('.attempts a[download]').href).then((response) => response.text())"
+    assert page.browser.run(download) == "test_total FAILED\n"

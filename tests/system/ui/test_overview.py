@@ -3,7 +3,7 @@
 import time
 
 from browser import ENTER, LEFT
-from cluster import Node
+from cluster import HOUR_MS, Node
 from page import Page, row
 
 MINUTE_MS = 60_000
@@ -30,10 +30,44 @@ def test_count_held_job_is_not_failed(page: Page, node: Node) -> None:
     node.act("bury", held)
     node.submit_all([{"sleep": 0, "queue": "idle"}] * 3)
     page.open()
-    page.see_all(".tile b", ["3", "0", "1", "1", "0"])
+    page.see_all(".tile b", ["3", "0", "0", "0", "1", "1", "0"])
     page.click(".tile.on-hold")
     page.see_jobs(held)
     page.see(row(held), "on hold until you unhold it")
+
+
+def test_show_outage_groups_retrying_jobs_and_retries_only_them(page: Page, node: Node) -> None:
+    scheduled = node.submit_delayed()
+    page.open()
+    page.see(".attention", "All clear")
+    spec = {"shell": "test $RAFTQ_ATTEMPT = 2 || { echo 503 Service Unavailable >&2; exit 7; }", "retries": 10}
+    jobs = node.submit_all([spec | {"backoff": {"base_ms": HOUR_MS, "cap_ms": HOUR_MS}}] * 3)
+    node.wait_for("delayed", *jobs)
+    page.see(".failure", "3 503 Service Unavailable retrying")
+    page.see(".tile.retrying", "3")
+    assert "All clear" not in page.see(".attention")
+    page.click(".failure .headline")
+    page.see_jobs(*reversed(jobs))
+    page.see(row(jobs[0]), "retrying", "retries ", "503 Service Unavailable")
+
+    page.open()
+    page.click(".failure button", "Retry now")
+    page.see("dialog", "Retry 3 jobs now?")
+    page.confirm("Retry now")
+    node.wait_for("success", *jobs)
+    assert node.field("state", scheduled) == ["scheduled"]
+
+
+def test_receive_warning_between_refreshes_removes_all_clear(page: Page, node: Node) -> None:
+    node.submit_delayed()
+    page.open()
+    page.see(".attention", "All clear")
+    page.block("/v1/failures")
+    page.wait_for_requests("/v1/failures")
+    node.request("PUT", "queues/default", {"paused": True})
+    page.browser.run("return import('/ui/health.js').then(({ health }) => health()).then(() => true)")
+    page.see(".health-pill", "1 warning")
+    assert "All clear" not in page.browser.texts(".attention")[0]
 
 
 def test_retry_failure_group_runs_all_of_its_jobs(page: Page, node: Node) -> None:
@@ -135,7 +169,7 @@ def test_chart_real_history_counts_jobs_and_links_to_them(page: Page, node: Node
     page.open("?chart=queue")
     page.see(".chart-summary .legend", "default")
     page.see(".bar .series-0")
-    page.click(".segmented a", "By status")
+    page.click(".segmented a", "By outcome")
     page.see(".bar .succeeded")
     page.see(".bar .failed")
     page.click(".chart-summary a.failed")
@@ -174,7 +208,7 @@ def test_estimate_backlog_uses_run_times_and_ignores_paused_queue(page: Page, no
     node.submit_all([{"sleep": 3600}] * 30)
     page.open()
     page.see(".tile.waiting", "longest wait")
-    page.stub("status=success&order=newest", {"jobs": [{"run_ms": 60_000}] * 5, "next": None})
+    page.stub("state=succeeded&order=newest", {"jobs": [{"run_ms": 60_000}] * 5, "next": None})
     page.see(".tile.waiting", "30", "backlog clears in about 15 min")
     node.request("PUT", "queues/default", {"paused": True})
     page.see(".tile.waiting", "longest wait")

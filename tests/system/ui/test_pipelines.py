@@ -116,8 +116,13 @@ def test_draw_pipeline_has_exactly_declared_edges_also_when_finished(page: Page,
     sales, load = node.submit_after(join), node.submit_after(join)
     finance = node.submit_after(load, done)
     edges = sorted([[done, join], [blocker, join], [join, sales], [join, load], [load, finance], [done, finance]])
+    page.open("cluster")
+    page.block("/graph")
     page.open(f"jobs/{join}")
+    page.see(".panel .command")
+    page.unblock("/graph")
     page.expect(lambda: page.browser.run(EDGES), edges)
+    assert not [path for path in page.browser.run("return test.requests") if "filter=" in path]
 
     node.act("kick", blocker)
     node.wait_for("success", sales, finance)

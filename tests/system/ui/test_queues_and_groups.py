@@ -12,7 +12,8 @@ def test_show_queue_has_status_bar_whose_counts_match_list(page: Page, node: Nod
     node.act("cancel", canceled)
     node.submit_delayed()
     page.open("queues")
-    page.see(".queues .status-bar[aria-label='1 succeeded, 2 failed, 1 waiting']")
+    page.see(".queues .status-bar[aria-label='2 failed, 1 scheduled']")
+    page.see(".queues .legend", "1 succeeded 2 failed 1 canceled 1 scheduled")
     page.see(".queues li", "Built-in workers", "10-min average")
     page.click(".legend a", "2 failed")
     page.see_jobs(*reversed(failed))
@@ -43,7 +44,8 @@ def test_show_group_has_progress_including_archived_jobs(page: Page, node: Node)
     page.see(".group", "6 of 10 jobs done", "60%")
     page.click(".group h2 a", "render")
     page.see(".jobs .group .status-bar[aria-label='5 succeeded, 1 failed, 4 waiting']")
-    page.see_all(".tabs .count", ["10", "4", "0", "5", "1", "0", "0"])
+    page.click(".group .legend a", "4 waiting")
+    page.see_jobs(*reversed(waiting))
 
     page.click("button", "Cancel group")
     page.confirm("Cancel 5 jobs")
@@ -84,16 +86,14 @@ def test_list_groups_puts_active_first_and_finds_by_prefix(page: Page, node: Nod
 
 
 @pytest.mark.parametrize(("code", "status", "cause"), [("forbidden", 403, "read role"), ("busy", 503, "upgraded")])
-def test_show_groups_without_counters_explains_and_counts_jobs(
-    page: Page, node: Node, code: str, status: int, cause: str
-) -> None:
-    node.submit_delayed(groups=["render"])
+def test_show_groups_without_counters_explains_and_lists_jobs(page: Page, node: Node, code: str, status: int, cause: str) -> None:
+    job = node.submit_delayed(groups=["render"])
     page.open("cluster")
     page.stub("/v1/groups", {"error": {"code": code, "message": "rejected"}}, status)
     page.open("groups")
     page.see(".empty", "Cannot list groups", cause)
     page.search("group:render")
-    page.see(".jobs .group", "0 of 1 job done")
+    page.see_jobs(job)
 
 
 def test_reach_max_fails_explains_holds_and_retry_keeps_them(page: Page, node: Node) -> None:

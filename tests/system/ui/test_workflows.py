@@ -1,21 +1,8 @@
 """The steps of a workflow in the job panel."""
 
-from typing import Any
-
 from cluster import HOUR_MS, Node
+from leases import call, claim
 from page import Page
-
-
-def claim(node: Node, queue: str) -> dict[str, int]:
-    """Claims a job, and returns the fields that identify its lease."""
-    request = {"worker": {"id": "tester"}, "queues": [queue], "start": True, "steps": True}
-    grant = node.request("POST", "claim", request)["jobs"][0]
-    return {"job": grant["job"]["id"], "lease": grant["lease"]}
-
-
-def call(node: Node, lease: dict[str, int], verb: str, **fields: Any) -> None:
-    results = node.request("POST", "leases", {"items": [{**lease, "do": verb, **fields}]})["results"]
-    assert results[0]["ok"], results
 
 
 def test_open_workflow_follows_children_and_sends_signal(page: Page, node: Node) -> None:
@@ -45,6 +32,6 @@ def test_open_workflow_follows_children_and_sends_signal(page: Page, node: Node)
 
     page.click(".steps a", f"job {failed['job']}")
     page.see(".panel h2", f"Job {failed['job']}")
-    page.click(".timeline a", f"job {job}")
+    page.click(".milestones a", f"job {job}")
     page.click(".steps a", "Show all children")
     page.expect(lambda: len(page.browser.texts("td.id")), 25)

@@ -1,0 +1,90 @@
+// The controls and facts of a queue that both the Queues view and the queue's page show.
+
+import { now } from "./api.js";
+import { selectJobs } from "./bulk.js";
+import { button, joined, showError } from "./controls.js";
+import { count, duration, h } from "./dom.js";
+import { ACTIONS, changeButton, runAction } from "./job-actions.js";
+import { stateLabel } from "./job-state.js";
+import { guarded } from "./permissions.js";
+import { change } from "./settings.js";
+import { reportedQueues } from "./worker-status.js";
+
+/** @param {Pick<Queue, "name" | "paused">} queue */
+export function pauseButton({ name, paused }) {
+  const control = paused
+    ? button("Resume", setPaused(name, false), { icon: "play", kind: "primary" })
+    : button("Pause", setPaused(name, true), { icon: "pause" });
+  return guarded(control, "administer", { queue: name });
+}
+
+/**
+ * @param {string} queue
+ * @param {number} waiting The number of waiting jobs.
+ */
+export function cancelWaitingButton(queue, waiting) {
+  const run = () => changeQueueJobs(ACTIONS.cancel, queue, "waiting");
+  return changeButton([{ queue }], "Cancel waiting", run, { kind: "danger", disabled: waiting === 0 });
+}
+
+/**
+ * Runs an action on a queue's jobs in one state.
+ * @param {import("./job-actions.js").JobAction} action
+ * @param {string} queue
+ * @param {JobState} state
+ */
+export async function changeQueueJobs(action, queue, state) {
+  const context = h("p", {}, `The ${stateLabel(state)} jobs in queue `, h("b", {}, queue));
+  await runAction(action, await selectJobs({ queue, state }), context);
+}
+
+/** @param {Pick<Queue, "name" | "fair">} queue */
+export function fairnessToggle({ name, fair = false }) {
+  async function onchange() {
+    showError(null);
+    await change(`/v1/queues/${encodeURIComponent(name)}`, "PUT", { fair: !fair })().catch(showError);
+  }
+  const control = h(
+    "label.fair",
+    { title: "In a fair queue, tenants take turns within each priority." },
+    h("input", { type: "checkbox", checked: fair, onchange }),
+    "Fair to tenants",
+  );
+  return guarded(control, "administer", { queue: name });
+}
+
+/**
+ * @param {string} name
+ * @param {boolean} paused
+ */
+export function setPaused(name, paused) {
+  return change(`/v1/queues/${encodeURIComponent(name)}`, "PUT", { paused });
+}
+
+/**
+ * @param {string} name
+ * @param {{ pool: Pool, workers: RegisteredWorker[] }} capacity
+ */
+export function servedBy(name, { pool, workers }) {
+  const external = workers.filter((worker) => worker.type !== "pool" && reportedQueues(worker).includes(name));
+  const usesPool = pool.active && pool.size > 0 && pool.queues.includes(name);
+  if (!usesPool && external.length === 0) return h("a.warning-text", { href: "#/workers" }, "No registered worker");
+  return joined(
+    [
+      usesPool && "Built-in workers",
+      external.length === 1 ? external[0].id : external.length > 1 && count(external.length, "worker"),
+    ],
+    ", ",
+  );
+}
+
+/** @param {Pick<Queue, "waiting_since">} queue */
+export function longestWait({ waiting_since: since }) {
+  return since ? duration(now() - since) : "";
+}
+
+/** @param {Pick<Queue, "ended_per_hour">} queue */
+export function recentRate({ ended_per_hour: perHour }) {
+  if (!perHour) return "";
+  return perHour < 60 ? `${count(perHour, "job")}/h` : `${count(Math.round(perHour / 60), "job")}/min`;
+}

@@ -1,0 +1,80 @@
+"""Jobs that have arguments and a result instead of a command and its output."""
+
+import json
+
+from cluster import Node
+from leases import call, claim
+from page import Page, row
+
+BIG = 2**53 + 1
+RESPONSE_BYTES = """
+const lists = performance.getEntriesByType("resource").filter(({ name }) => name.includes("/v1/"));
+return Math.max(...lists.map(({ decodedBodySize }) => decodedBodySize));
+"""
+
+
+def submit_call(node: Node, *args: object, **spec: object) -> int:
+    """Submits a function call as the Python client does."""
+    payload = {"function": "tasks:send_mail", "args": args, "kwargs": {"cc": "bob"}}
+    return node.submit(kind="python:tasks:send_mail", name="tasks:send_mail", queue="mail", args=payload, **spec)
+
+
+def raise_error(node: Node) -> None:
+    call(node, claim(node, "mail"), "finish", outcome="failure", fail_reason="ValueError", error="ValueError: no such mailbox")
+
+
+def test_list_large_payload_shows_title_and_run_time_without_downloading_it(page: Page, node: Node) -> None:
+    failed = submit_call(node, "ann", "x" * 300_000)
+    raise_error(node)
+    submit_call(node, "eve", "x" * 300_000)
+    claim(node, "mail")
+    page.open()
+    page.see(".running-jobs", 'send_mail("eve"')
+    page.see(".failure", "no such mailbox")
+    page.open("jobs")
+    assert page.see(row(failed), 'send_mail("ann"').count("send_mail") == 1
+    page.see_all(f"{row(failed)} .details", ["ValueError: no such mailbox"])
+    page.see(f"{row(failed)} .timing", "s")
+    assert 0 < page.browser.run(RESPONSE_BYTES) < 200_000
+
+
+def test_edit_and_retry_replaces_arguments_exactly_and_shows_result(page: Page, node: Node) -> None:
+    job = submit_call(node, "<b>ann</b>", BIG, str(BIG), timeout_s=60, priority=-3)
+    raise_error(node)
+    page.open(f"jobs/{job}")
+    arguments = page.see("[data-key=input] .json", '"<b>ann</b>"', f'{BIG}, "{BIG}"')
+    assert json.loads(arguments) == node.field("ops", job)[0][0]["args"]
+    assert "no output" not in page.see(".panel", "Arguments")
+
+    page.click(".panel button", "Edit and retry")
+    page.fill_dialog("Arguments", '{"args": [007]}')
+    page.confirm("Save and retry")
+    page.see("dialog [role=alert]", "not valid JSON")
+    edited = {"function": "tasks:send_mail", "args": [BIG + 2], "kwargs": {"bcc": None}}
+    page.fill_dialog("Arguments", json.dumps(edited))
+    page.confirm("Save and retry")
+    page.see(".panel > header", "waiting")
+    [[op]] = node.field("ops", job)
+    assert (op["args"], op["timeout_s"], op["priority"]) == (edited, 60, -3)
+
+    call(node, claim(node, "mail"), "finish", outcome="success", result={"message_id": BIG})
+    page.see_all("[data-key=result] .json", [f'{{"message_id": {BIG}}}'])
+    page.click(".attempts button", "Show error")
+    page.see(".attempts li.failed", "no such mailbox")
+
+    page.click(".panel button", "Edit and rerun")
+    page.fill_dialog("Arguments", "[1]")
+    page.confirm("Submit a copy")
+    page.see("#notice", f"resubmitted as job {job + 1}")
+    assert [ops[0]["args"] for ops in node.field("ops", job, job + 1)] == [edited, [1]]
+
+
+def test_edit_after_concurrent_edit_keeps_other_change(page: Page, node: Node) -> None:
+    job = submit_call(node, "ann")
+    page.open(f"jobs/{job}")
+    page.click(".panel button", "Edit")
+    page.see("dialog")
+    node.request("PATCH", f"jobs/{job}", {"args": {"args": ["eve"]}})
+    page.confirm("Save")
+    page.see("dialog [role=alert]", "was edited while this dialog was open")
+    assert node.field("ops", job)[0][0]["args"]["args"] == ["eve"]
