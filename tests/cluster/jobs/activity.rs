@@ -211,12 +211,12 @@ fn health_with_jobs_that_fail_on_one_gpu_names_it_until_it_is_paused() {
         assert_eq!(warnings(&world.client, "gpu_suspected"), [""; 0]);
         world.submit(&world.task_with(1, spec.clone()));
         let first = claim();
-        assert_eq!(first.raw["gpus"], json!(["0"]));
+        assert_eq!(first.raw["op"]["gpus"], json!(["0"]));
         world.fail(&first, "exit_nonzero");
         world.succeed(&claim(), json!(null));
     }
-    let warning = "GPU 0 of worker tester may be faulty: 2 jobs failed on it and then succeeded elsewhere. Take it out of \
-                   service with `raftq pause --worker tester --gpus 0`.";
+    let warning = "GPU 0 of worker tester may be faulty: 2 jobs failed on it and then succeeded elsewhere. Take it \
+                   out of service with `raftq pause --worker tester --gpus 0`.";
     assert_eq!(warnings(&world.client, "gpu_suspected"), [warning]);
     assert!(world.get("/metrics").text.contains("raftq_gpu_suspected{worker=\"tester\",gpu=\"0\"} 1\n"));
     world.post("/v1/workers/tester/pause", &json!({ "gpus": ["0"] })).ok();

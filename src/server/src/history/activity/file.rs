@@ -30,7 +30,7 @@ impl ActivityFile {
         let path = data_dir.join(FILE);
         fs::read(&path).and_then(|bytes| Self::decode(&bytes)).unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(path = %path.display(), %error, "cannot read the queue statistics; starting without them");
+                tracing::warn!(path = %path.display(), %error, "cannot read the queue statistics; starting over");
             }
             Self::default()
         })

@@ -36,8 +36,8 @@ pub fn suspected_gpu_problems(state: &State) -> Vec<HealthProblemView> {
     let problem = |SuspectedGpu { worker, id, failures }| {
         let command = format_command_line(["raftq", "pause", "--worker", worker, "--gpus", id]);
         let text = format!(
-            "GPU {id} of worker {worker} may be faulty: {failures} jobs failed on it and then succeeded elsewhere. Take \
-             it out of service with `{command}`."
+            "GPU {id} of worker {worker} may be faulty: {failures} jobs failed on it and then succeeded elsewhere. \
+             Take it out of service with `{command}`."
         );
         HealthProblemView::warning("gpu_suspected", text)
     };
