@@ -129,14 +129,15 @@ enum Command {
     #[command(
         alias = "add",
         after_help = "Prints the ID of each job. --time-limit kills the job, --time is an estimate for scheduling, \
-                      and --timeout limits how long this command waits.\n\nTIME is a duration such as 90, 90s, 5m, \
-                      1h30m or 2d. SIZE is an amount such as 500M or 2G, in MB if the unit is omitted.\n\n\
+                      and --timeout limits how long this command waits.\n\nTIME is a duration such as 90, 90s, 10min, \
+                      1h30m or 2d. SIZE is an amount such as 500M or 4GiB, in MB if the unit is omitted.\n\n\
                       Examples:\n  \
                       raftq submit -- ./extract --day 2026-11-20\n  \
                       raftq submit --wait --shell 'sort names | uniq'\n  \
                       raftq submit -q etl --retries 3 --depends 17:success -- ./load\n  \
                       raftq submit --group nightly --once --commands jobs.txt\n  \
                       raftq submit --array 1-1000 --gpus 0.5 --max-fails 3 --group sweep -- ./train\n  \
+                      raftq submit --table params.csv --group sweep -- python train.py --lr {lr}\n  \
                       raftq submit --depends group:sweep:success -- ./report\n  \
                       raftq submit --tenant acme --limit smtp:5/s -- ./send-mail\n  \
                       raftq submit --unique reindex --debounce 5m -- ./reindex"
@@ -157,7 +158,7 @@ enum Command {
         after_help = "Examples:\n  raftq show 17\n  raftq show 17 --output\n  raftq show 17-19 --json"
     )]
     Show(show::ShowArgs),
-    /// Print the results of a group, or of a job's dependencies
+    /// Print the results of selected jobs, or of a job's dependencies
     #[command(
         after_help = "A pipe gets one JSON object per job, with its id, status, and result or error. Exits with \
                             1 if any job has not succeeded or was deleted.\n\n\
@@ -177,7 +178,8 @@ enum Command {
     #[command(
         after_help = "Exits with the command's exit code, with 128 plus the signal number if a signal killed the \
                       command, or with 124 if the command reached its time limit. raftq also uses the codes 1 to \
-                      6, so check the last line on standard error.\n\n\
+                      6, so check the last line on standard error. With several jobs, prints each job's output \
+                      when the job finishes.\n\n\
                       Examples:\n  raftq watch 17"
     )]
     Watch(watch::WatchArgs),
@@ -189,7 +191,7 @@ enum Command {
                       raftq cancel 17\n  \
                       raftq cancel 17 --kill\n  \
                       raftq cancel 17 --dry-run\n  \
-                      raftq cancel --status waiting --queue etl --reason 'wrong day'"
+                      raftq cancel --state waiting --queue etl --reason 'wrong day'"
     )]
     Cancel(modify::CancelArgs),
     /// Send a signal to a workflow
@@ -206,8 +208,10 @@ enum Command {
     #[command(
         after_help = "A job keeps its ID and gets all of its automatic retries back. Passing the ID of a delayed job \
                       or a job on hold starts that job, but a selection never lifts a hold. Without IDs, --since or \
-                      --status, only unfinished jobs are selected, so add `--status failed,canceled` to include finished jobs.\n\n\
-                      Examples:\n  raftq retry 17\n  raftq retry --status failed --group nightly\n  \
+                      a state, only unfinished jobs are selected, so add `--state failed,canceled` to include \
+                      finished jobs.\n\n\
+                      Examples:\n  raftq retry 17\n  raftq retry --state failed --group nightly\n  \
+                      raftq retry --state retrying --queue mail\n  \
                       raftq retry --since yesterday --queue etl"
     )]
     Retry(modify::RetryArgs),
@@ -217,15 +221,16 @@ enum Command {
     /// Submit copies of jobs, including jobs that succeeded
     #[command(
         after_help = "Each copy gets a new ID, and dependencies among the jobs also apply to the copies. To run a \
-                      failed job again under the same ID, use `raftq retry`.\n\n\
-                      Examples:\n  raftq rerun 17\n  raftq rerun 17-19"
+                      failed job again under the same ID, use `raftq retry`. Without IDs or a state, only \
+                      jobs that succeeded, failed or were canceled are selected.\n\n\
+                      Examples:\n  raftq rerun 17\n  raftq rerun 17-19\n  raftq rerun --group sweep --index 3,7"
     )]
     Rerun(rerun::RerunArgs),
     /// Put jobs on hold so that they do not start
     #[command(after_help = "A job stays on hold until you run `raftq unhold`. A delayed job keeps its start time. A \
                       failed job is put on hold only if you pass its ID.\n\n\
                       Examples:\n  raftq hold 17 --reason 'not before Monday'\n  \
-                      raftq hold --status waiting --queue etl")]
+                      raftq hold --state waiting --queue etl")]
     Hold(modify::HoldArgs),
     /// Lift the hold on jobs
     #[command(after_help = "Changes only jobs that are on hold. To run a failed job again, use `raftq retry`.\n\n\
@@ -235,15 +240,19 @@ enum Command {
     #[command(hide = true, after_help = "Examples:\n  raftq bury 17 --reason 'not before Monday'")]
     Bury(modify::HoldArgs),
     /// Change the fields of jobs that are not running
-    #[command(after_help = "Examples:\n  \
-                            raftq edit 17 --set cwd=/srv/etl --set retries=3\n  \
+    #[command(after_help = "Takes the flags of `raftq submit`, and leaves other fields unchanged. -q, -g, -n and \
+                            --unique select jobs, so use --set to change those fields. --tenant changes the tenant, \
+                            so use --filter to select by tenant.\n\n\
+                            Examples:\n  \
+                            raftq edit 17 --time-limit 2h --retries 3\n  \
+                            raftq edit 17 --delay 3h\n  \
                             raftq edit --group sweep --gpus 1\n  \
                             raftq edit 17 --if-version 4711 --set queue=slow")]
     Edit(modify::EditArgs),
     /// Delete jobs permanently
     #[command(
         aliases = ["rm", "remove"],
-        after_help = "Examples:\n  raftq delete 17\n  raftq delete --status canceled --queue etl --dry-run"
+        after_help = "Examples:\n  raftq delete 17\n  raftq delete --state canceled --queue etl --dry-run"
     )]
     Delete(modify::DeleteArgs),
     /// Change the priority of jobs
@@ -251,7 +260,7 @@ enum Command {
     Priority(priority::PriorityArgs),
     /// Hide finished jobs from the default list
     #[command(after_help = "Archived jobs remain available by ID and with `raftq list --archived`.\n\n\
-                            Examples:\n  raftq archive 17-99\n  raftq archive --status succeeded --group nightly")]
+                            Examples:\n  raftq archive 17-99\n  raftq archive --state succeeded --group nightly")]
     Archive(modify::ArchiveArgs),
     /// Archive all finished jobs older than a given age
     #[command(after_help = "Examples:\n  raftq autoarchive 6h\n  raftq autoarchive all")]
@@ -274,7 +283,7 @@ enum Command {
     /// Stop starting jobs from a queue or on a worker
     #[command(after_help = "Running jobs continue, and the queue still accepts submissions.\n\n\
                             Examples:\n  raftq pause etl --wait\n  raftq pause etl --for 10m\n  raftq pause --all\n  \
-                            raftq pause --worker builder-7 --wait")]
+                            raftq pause --worker builder-7 --wait\n  raftq pause --worker gpu-3 --gpus 2")]
     Pause(queues::PauseArgs),
     /// Resume a paused queue or worker
     #[command(after_help = "Examples:\n  raftq resume etl\n  raftq resume --all\n  raftq resume --worker builder-7")]
@@ -296,7 +305,7 @@ enum Command {
     Policy(queues::PolicyArgs),
     /// Show or change the leader's built-in worker pool
     #[command(after_help = "Without a subcommand, shows the pool's status.\n\n\
-                            Examples:\n  raftq pool\n  raftq pool resize 8")]
+                            Examples:\n  raftq pool\n  raftq pool resize 8\n  raftq pool queues --add etl")]
     Pool(pool::PoolArgs),
     /// Manage recurring jobs
     #[command(
@@ -341,12 +350,13 @@ enum Command {
     /// Explain why a job is not running, including the root cause among its dependencies and children
     #[command(after_help = "Examples:\n  raftq why 17")]
     Why(inspect::WhyArgs),
-    /// Show failed jobs, grouped by cause
+    /// Show failed and retrying jobs, grouped by cause
     #[command(
         alias = "failed",
         after_help = "The causes that block the most jobs come first. `raftq retry` also accepts --since and \
                       --until.\n\n\
-                      Examples:\n  raftq failures\n  raftq failures --since yesterday --verbose"
+                      Examples:\n  raftq failures\n  raftq failures --queue mail\n  \
+                      raftq failures --since yesterday --verbose"
     )]
     Failures(failures::FailuresArgs),
     /// Show the progress of job groups
@@ -354,10 +364,13 @@ enum Command {
                       Examples:\n  raftq groups --active\n  raftq groups nightly")]
     Groups(groups::GroupsArgs),
     /// Show totals, throughput and learned resource usage
-    #[command(after_help = "Examples:\n  raftq stats\n  raftq stats --history day\n  raftq stats --forget assembly")]
+    #[command(after_help = "Examples:\n  raftq stats\n  raftq stats -q mail\n  \
+                            raftq stats --history day\n  raftq stats --forget assembly")]
     Stats(stats::StatsArgs),
     /// List workers
-    #[command(after_help = "Examples:\n  raftq workers\n  raftq worker list\n  raftq workers --forget builder-7")]
+    #[command(
+        after_help = "Examples:\n  raftq workers\n  raftq workers --gpus\n  raftq worker list\n  raftq workers --forget builder-7"
+    )]
     Workers(nouns::WorkersNoun),
     /// Stream job events
     #[command(after_help = "Examples:\n  raftq events\n  raftq events --kind finished --json")]
@@ -396,10 +409,12 @@ enum Command {
     #[command(
         alias = "log",
         after_help = "Copies the command's standard output to standard output, and the command's standard error to \
-                      standard error. A terminal does not show `::raftq` control lines, but a pipe gets every byte.\n\n\
+                      standard error. A terminal does not show `::raftq` control lines, but a pipe gets every byte. \
+                      For an application job without output, prints the job's log and error, on standard error in \
+                      a pipe.\n\n\
                       Examples:\n  \
                       raftq logs 17\n  \
-                      raftq logs --group nightly --status failed --tail 5\n  \
+                      raftq logs --group nightly --state failed --tail 5\n  \
                       raftq logs 17 -f --tail 20\n  \
                       raftq logs 17 --attempt 2 --stderr\n  \
                       raftq logs 17 --grep 'error|warning'"
@@ -522,7 +537,7 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Logs(args) => logs::run(&context, args).await,
         Command::Tail(args) => logs::follow(&context, args).await,
         Command::Show(args) => match args.output_only_jobs() {
-            Some(ids) => logs::run(&context, logs::LogsArgs::for_jobs(ids)).await,
+            Some(jobs) => logs::run(&context, logs::LogsArgs::for_jobs(jobs.clone())).await,
             None => show::run(&context, args).await,
         },
         Command::Results(args) => results::run(&context, args).await,

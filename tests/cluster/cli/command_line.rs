@@ -203,7 +203,7 @@ fn kick_reports_skipped_jobs() {
     assert!(ran.exit == Some(0) && ran.out.starts_with("matched\t1\n"), "{}", ran.out);
     assert_says(
         &ran,
-        "skipped 2 jobs that finished as failed or canceled; to retry them too, add --status failed,canceled",
+        "skipped 2 jobs that finished as failed or canceled; to retry them too, add --state failed,canceled",
     );
     let kicked = raftq(&cluster, &["kick", "-g", "night", "--status", "error,canceled"]);
     assert_eq!((kicked.out.lines().next(), &*kicked.printed), (Some("matched\t2"), ""));

@@ -1,1 +1,219 @@
-//! The states that a terminal shows and selects.
+//! The states that a terminal shows and selects, and the selectors that all commands for jobs share.
+
+use serde_json::{Value, json};
+
+use super::{
+    exit_codes::typed,
+    terminal_views::{assert_view, on_terminal, on_terminal_of_width, piped, start_cluster},
+};
+use crate::{
+    harness::{Cluster, SETTLE, World, eventually},
+    jobs::workflows::{suspend, take},
+};
+
+/// Polls until the view contains `fragment`, and returns the view.
+#[track_caller]
+fn await_view(cluster: &Cluster, arguments: &str, fragment: &str) -> String {
+    eventually(fragment, SETTLE, || Some(on_terminal(cluster, arguments)).filter(|view| view.contains(fragment)))
+}
+
+fn fail_with(world: &World, error: &str) {
+    let finish = json!({ "outcome": "failure", "fail_reason": "ValueError", "error": error });
+    world.lease_ok(world.take().item("finish", finish));
+}
+
+fn retried_in_an_hour() -> Value {
+    json!({ "retries": 10, "backoff": { "base_ms": 3_600_000, "cap_ms": 3_600_000 } })
+}
+
+/// In queue `q`, job 1 has failed, job 2 is retrying, job 3 is scheduled, job 4 is on hold and job 5 is waiting.
+fn submit_one_job_per_state(cluster: &Cluster) -> World<'_> {
+    let world = World::new(cluster, "q");
+    world.submit(&world.task(1));
+    fail_with(&world, "ValueError: no address");
+    world.submit(&world.task_with(1, retried_in_an_hour()));
+    fail_with(&world, "ValueError: try later");
+    world.submit_each(&vec![world.task_with(1, json!({ "delay_ms": 172_800_000 })); 2]);
+    piped(cluster, "hold 4");
+    world.submit(&world.task(1));
+    world
+}
+
+#[test]
+fn inspect_jobs_in_each_state_shows_counts_and_selects_the_same_jobs() {
+    let cluster = start_cluster();
+    submit_one_job_per_state(&cluster);
+
+    let states = ["1 failed", "2 retrying", "ValueError: try later\n", "3 scheduled", "4 on hold", "5 waiting"];
+    assert_view(&cluster, "list", &states);
+    assert_view(&cluster, "queues", &["WAITING SCHEDULED RETRYING RUNNING FAILED ON HOLD", "\nq 1 1 1 - 1 1 - -\n"]);
+    assert_view(&cluster, "status", &["1 waiting, 1 scheduled, 1 retrying, 0 running, 1 failed, 1 on hold"]);
+    assert_view(&cluster, "show 2", &["State retrying: ValueError\n"]);
+    assert_view(&cluster, "why --state scheduled", &["Job 3 is scheduled\n"]);
+    assert_view(&cluster, "priority 1-4 --to 1 2>/dev/null", &[": failed\n", ": retrying\n", ": on hold\n"]);
+    for (id, state) in (1..).zip(["failed", "retrying", "scheduled", "on-hold", "waiting"]) {
+        assert_eq!(piped(&cluster, &format!("list --state {state} -o id")), format!("{id}\n"));
+        assert!(piped(&cluster, &format!("delete --state {state} --dry-run")).starts_with("matched\t1\n"), "{state}");
+    }
+
+    assert_eq!(piped(&cluster, "list --status failed -o id,status"), "1\tburied\n4\tburied\n");
+    assert_eq!(piped(&cluster, "list --status waiting -o id"), "2\n3\n5\n");
+    assert!(!piped(&cluster, "show 2").contains("retrying"));
+    let misplaced = typed(&cluster, "raftq list --status retrying");
+    assert!(misplaced.code == 2 && misplaced.stderr.contains("use --state retrying"), "{}", misplaced.stderr);
+}
+
+#[test]
+fn change_jobs_by_status_spares_held_and_scheduled_jobs() {
+    let cluster = start_cluster();
+    submit_one_job_per_state(&cluster);
+
+    on_terminal(&cluster, "retry --status waiting --yes 2>/dev/null");
+    assert_view(&cluster, "delete --status failed 2>/dev/null", &["Deleted 1 job."]);
+    for command in ["kick", "retry 4", "cancel", "rerun"] {
+        piped(&cluster, &format!("{command} --status failed"));
+    }
+    assert_eq!(piped(&cluster, "list -o id,state"), "2\twaiting\n3\tscheduled\n4\ton_hold\n5\twaiting\n");
+
+    piped(&cluster, "retry --state scheduled");
+    piped(&cluster, "delete --status failed,on_hold");
+    assert_eq!(piped(&cluster, "list -o id,state"), "2\twaiting\n3\twaiting\n5\twaiting\n");
+}
+
+#[test]
+fn check_status_while_every_attempt_fails_reports_the_error() {
+    let cluster = start_cluster();
+    let world = World::new(&cluster, "hooks");
+    world.submit_each(&vec![world.task_with(1, retried_in_an_hour()); 40]);
+    (0..40).for_each(|_| fail_with(&world, "503 Service Unavailable"));
+
+    assert_view(&cluster, "failures -q hooks", &["RETRYING BLOCKS", "\n40 - ", "503 Service Unavailable"]);
+    assert_view(&cluster, "failures -q other", &["No failed jobs match."]);
+    assert_view(&cluster, "failures --state failed", &["No failed jobs match."]);
+    assert_eq!(piped(&cluster, "failures"), "");
+    assert_eq!(piped(&cluster, "failures 1-7 --retrying | cut -f 1,9"), "7\tretrying\n");
+    let status = eventually("the health report names the error", SETTLE, || {
+        let view = on_terminal(&cluster, "status");
+        view.split("\n\n").next()?.replace('\n', " ").contains("503 Service Unavailable").then_some(view)
+    });
+    assert!(status.contains("40 retrying") && !status.contains("All is well"), "{status}");
+
+    let verbose = on_terminal(&cluster, "failures 1-7 --verbose");
+    let retry = verbose.lines().find_map(|line| line.strip_prefix("Retry raftq ")).expect("a retry command");
+    assert!(piped(&cluster, retry).starts_with("matched\t7\nchanged\t7\n"));
+}
+
+#[test]
+fn inspect_application_job_shows_title_arguments_log_and_error() {
+    let cluster = start_cluster();
+    let world = World::new(&cluster, "mail");
+    let args = json!({ "function": "tasks:send_mail", "args": ["ann", "x".repeat(500)] });
+    let spec = json!({ "queue": "mail", "name": "tasks:send_mail", "kind": "python", "args": args, "tenant": "acme" });
+    world.submit_each(&[spec, world.task(1)]);
+    let held = world.take();
+    world.lease_ok(held.item("touch", json!({ "log": [{ "type": "message", "text": "connecting" }] })));
+    let error = "Traceback:\nValueError: no address";
+    world.lease_ok(held.item("finish", json!({ "outcome": "failure", "fail_reason": "ValueError", "error": error })));
+    world.succeed(&world.take(), json!({ "sent": [1] }));
+
+    let list = on_terminal(&cluster, "list");
+    assert!(list.contains("1 failed send_mail(\"ann\", ") && list.matches("ValueError").count() == 1, "{list}");
+    assert_view(&cluster, "show 1", &["\nRun time ", "Arguments {\n\"args\": [\n\"ann\",\n"]);
+    assert_view(&cluster, "show 2", &["Result {\n\"sent\": [\n1\n]\n}\n"]);
+    assert_view(&cluster, "logs 1", &[" connecting\nTraceback:\nValueError: no address\n"]);
+    let logs = typed(&cluster, "raftq logs 1 --tail 1");
+    assert_eq!((logs.stdout.as_str(), logs.stderr.as_str()), ("", "ValueError: no address\n"));
+
+    assert_eq!(piped(&cluster, "list --search ann -o id"), "1\n");
+    assert!(piped(&cluster, "cancel --tenant acme --search ann --dry-run").starts_with("matched\t1\n"));
+    assert_eq!(typed(&cluster, "raftq delete --search ' '").code, 2);
+}
+
+#[test]
+fn work_with_sweep_needs_no_job_ids() {
+    let cluster = start_cluster();
+    let world = World::new(&cluster, "q");
+    let row = |index: u64, lr: &str| json!({ "groups": ["sweep"], "index": index, "params": { "lr": lr } });
+    world.submit_each(&[row(10, "-0.5"), row(20, "=A1"), row(30, "9")].map(|row| world.task_with(1, row)));
+    world.succeed(&world.take(), json!({ "loss": -2, "note": "@cmd" }));
+    world.succeed(&world.take(), json!({ "loss": 1 }));
+    fail_with(&world, "ValueError: diverged");
+
+    assert!(on_terminal_of_width(&cluster, 80, "list").contains("3 failed sweep[30] lr=9 "));
+    assert_view(&cluster, "show --index 30", &["Name sweep[30]\n", "Parameters lr=9\n"]);
+    assert_view(&cluster, "failures -g sweep", &["3 sweep[30] lr=9 ValueError: diverged"]);
+    assert_view(&cluster, "logs -g sweep --state failed", &["==> job 3 (sweep[30] lr=9) <==\nValueError: diverged"]);
+    assert_view(&cluster, "wait -g sweep --index 30 || true", &["job 3 (sweep[30] lr=9) has failed"]);
+    assert_view(&cluster, "results -g sweep --index 20", &["2 succeeded - {\"loss\":1}\n"]);
+    assert_eq!(
+        piped(&cluster, "list -g sweep --format csv -o index,params,result"),
+        "index,lr,loss,note\n10,-0.5,-2,'@cmd\n20,'=A1,1,\n30,9,,\n"
+    );
+    assert_eq!(piped(&cluster, "list --index 10 --format tsv -o state,result.loss"), "state\tloss\nsucceeded\t-2\n");
+
+    assert_eq!(piped(&cluster, "rerun -g sweep --index 10,30"), "4\n5\n");
+    assert_view(&cluster, "rerun -g sweep --dry-run", &["Would rerun 3 jobs."]);
+    assert_eq!(piped(&cluster, "list --state waiting -o index,params.lr"), "10\t-0.5\n30\t9\n");
+}
+
+#[test]
+fn pause_gpu_or_host_is_shown_among_the_workers() {
+    let cluster = start_cluster();
+    let world = World::new(&cluster, "q");
+    let gpus = json!({ "named_resources": { "gpu": [1, 1] }, "gpu_ids": ["a", "b"] });
+    let mut entry = gpus.clone();
+    (entry["host"], entry["ttl_ms"]) = (json!("rack7"), json!(600_000));
+    world.put("/v1/workers/tester", &entry).ok();
+    world.put("/v1/workers/second", &json!({ "host": "rack7", "ttl_ms": 600_000 })).ok();
+
+    assert_view(&cluster, "pause --worker rack7 --gpus a --wait", &["Paused GPU a of worker tester."]);
+    assert_eq!(typed(&cluster, "raftq pause --worker rack7 --gpus c").code, 2);
+    world.submit(&world.task_with(1, json!({ "resources": { "gpu": 1 } })));
+    let held = world.claim_with(gpus).pop().expect("one GPU is in service");
+    assert_view(&cluster, "workers", &["1/2 busy, 1 paused", "tester a paused -\ntester b busy 1\n"]);
+    world.lease_ok(held.item("start", json!({})));
+    world.succeed(&held, json!(null));
+    assert_view(&cluster, "show 1", &[", GPU b"]);
+    piped(&cluster, "resume --worker tester --gpus a");
+    assert_eq!(piped(&cluster, "workers --gpus"), "tester\ta\tidle\t-\t0\ntester\tb\tidle\t-\t0\n");
+
+    assert_view(&cluster, "pause --worker rack7", &["Paused worker second.", "Paused worker tester."]);
+    world.put("/v1/workers/second", &json!({ "ttl_ms": 1000 })).ok();
+    await_view(&cluster, "workers", "second paused, offline\n");
+}
+
+#[test]
+fn add_queue_to_pool_runs_its_jobs_and_tables_keep_values_whole() {
+    let cluster = start_cluster();
+
+    assert_view(&cluster, "pool queues --add etl,mail", &["Queues default,etl,mail\n"]);
+    piped(&cluster, "submit -q etl --wait -- true");
+    assert!(piped(&cluster, "pool queues --remove default").ends_with("queues\tetl,mail\n"));
+    assert!(piped(&cluster, "pool queues default").ends_with("queues\tdefault\n"));
+
+    let members = on_terminal_of_width(&cluster, 50, "cluster status");
+    assert!(members.contains(&format!("\n1 {} ", cluster.servers()[0])), "{members}");
+    assert!(members.contains("DISK FREE MB\n1 "), "{members}");
+}
+
+#[test]
+fn cancel_workflow_without_kill_names_the_running_child() {
+    let cluster = start_cluster();
+    let world = World::new(&cluster, "q");
+    world.submit(&world.task(1));
+    suspend(&world, &take(&world), &json!([{ "name": "parts", "type": "children", "jobs": [world.task(1)] }]));
+    world.take();
+
+    assert_view(&cluster, "cancel 1", &["1 child job keeps running; to stop it, run `raftq cancel --kill 2`"]);
+}
+
+#[test]
+fn drain_with_callback_behind_failed_member_names_both() {
+    let cluster = start_cluster();
+    assert_eq!(typed(&cluster, "raftq submit -g night --wait -- false").code, 1);
+    piped(&cluster, "submit -d group:night:success -- true");
+
+    let until_noted = "until grep -q 'job 1' notes || ! kill -0 $!; do sleep 0.1; done; kill $!; cat notes";
+    let notes = typed(&cluster, &format!("raftq drain on --wait --timeout 30s 2> notes & {until_noted}")).stdout;
+    assert!(notes.contains("job 2 waits for job 1, which has failed"), "{notes}");
+}

@@ -10,8 +10,13 @@ const API_NAMES: [&str; 6] = ["buried", "queued", "held_by", "_ms", "_mb", "exit
 
 /// Runs `raftq ARGUMENTS` on a pseudo-terminal, and returns the text with single spaces between the words of each line.
 #[track_caller]
-fn on_terminal(cluster: &Cluster, arguments: &str) -> String {
-    let line = format!("script -qec 'stty columns 160 rows 50; raftq --color never {arguments}' /dev/null");
+pub fn on_terminal(cluster: &Cluster, arguments: &str) -> String {
+    on_terminal_of_width(cluster, 160, arguments)
+}
+
+#[track_caller]
+pub fn on_terminal_of_width(cluster: &Cluster, width: usize, arguments: &str) -> String {
+    let line = format!("script -qec 'stty columns {width} rows 50; raftq --color never {arguments}' /dev/null");
     let output = typed(cluster, &line);
     assert_eq!(output.code, 0, "{arguments}: {}", output.stdout);
     assert!(!output.stdout.contains(['\x1b', '\x07']), "{arguments}: {:?}", output.stdout);
@@ -34,7 +39,7 @@ pub fn piped(cluster: &Cluster, arguments: &str) -> String {
     output.stdout
 }
 
-fn start_cluster() -> Cluster {
+pub fn start_cluster() -> Cluster {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     cluster
@@ -62,9 +67,9 @@ fn inspect_pipeline_on_terminal_uses_the_vocabulary() {
 
     assert_view(&cluster, "list", &["1 failed", "exit code 3: no table", "2 waiting", "4 succeeded", "5 on hold"]);
     assert_view(&cluster, "list 1 4 5 -o id,status", &["ID STATUS\n1 failed\n4 succeeded\n5 on hold\n"]);
-    assert_view(&cluster, "list -o +worker", &["ID STATUS COMMAND QUEUE", " WORKER\n", "echo no table"]);
-    assert_view(&cluster, "show 1", &["Status failed: exit code 3\n", "Stderr no table\n", "raftq retry 1"]);
-    assert_view(&cluster, "show 5", &["Status on hold\n", "Note later", "raftq unhold 5"]);
+    assert_view(&cluster, "list -o +worker", &["ID STATE COMMAND QUEUE", " WORKER\n", "echo no table"]);
+    assert_view(&cluster, "show 1", &["State failed: exit code 3\n", "Stderr no table\n", "raftq retry 1"]);
+    assert_view(&cluster, "show 5", &["State on hold\n", "Note later", "raftq unhold 5"]);
     assert_view(&cluster, "queues", &["WAITING RUNNING FAILED ON HOLD SUCCEEDED CANCELED\ndefault 2 - 3 1 1 -\n"]);
     assert_view(&cluster, "status", &["2 waiting, 0 running, 3 failed, 1 on hold", "FAILED BLOCKS"]);
     assert_view(&cluster, "why 3", &["Job 3 is waiting\n", "Root cause: job 1 failed\n", "no table"]);
@@ -107,7 +112,7 @@ fn list_failures_puts_the_blocking_failure_first() {
     assert_view(&cluster, "failures --since 1h", &["LAST\n1 2 1 echo no table", "\n2 - 7 ", "exit code 3: bad image"]);
     let verbose = on_terminal(&cluster, "failures --verbose");
     assert!(
-        verbose.contains("Blocks 2 jobs\n") && verbose.contains("raftq retry --status failed --filter"),
+        verbose.contains("Blocks 2 jobs\n") && verbose.contains("raftq retry --state failed --filter"),
         "{verbose}"
     );
     assert_view(&cluster, "failures --until 2020-01-01", &["No jobs failed in this period."]);

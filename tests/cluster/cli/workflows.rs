@@ -99,7 +99,7 @@ fn results_read_all_pages_and_report_missing_results() {
     assert_eq!(piped(&cluster, &read), "1003\n");
     let line = r#"{"id":1002,"name":"big","result":[12345678901234567890123],"status":"success"}"#;
     assert_eq!(piped(&cluster, "logs 1003").trim_end(), line);
-    assert_view(&cluster, "results 1003", &["ID STATUS NAME RESULT\n1002 succeeded big [12345678901234567890123]\n"]);
+    assert_view(&cluster, "results 1003", &["ID STATE NAME RESULT\n1002 succeeded big [12345678901234567890123]\n"]);
 
     piped(&cluster, "delete 1002");
     let deleted = typed(&cluster, "raftq results 1003");

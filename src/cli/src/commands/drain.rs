@@ -1,10 +1,10 @@
 //! `raftq drain`: rejects new submissions and optionally waits until all accepted jobs finish.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use clap::Subcommand;
 use raftq_api::{
-    DrainRequest, DrainView, JobStatus, StatsResponse,
+    DrainRequest, DrainView, JobState, JobStatus, StatsResponse,
     endpoints::{SetDrain, ShowDrain, ShowStats},
 };
 use serde_json::json;
@@ -14,8 +14,8 @@ use super::wait::blockers::{BlockerReporter, REPORT_INTERVAL};
 use crate::{
     context::{CliContext, POLL_INTERVAL},
     error::{CliError, CliResult, ExitKind},
-    output::vocabulary::state_name,
     parse::units,
+    requests::states::Counts,
 };
 
 #[derive(Debug, clap::Args)]
@@ -102,22 +102,19 @@ fn count_remaining(stats: &StatsResponse) -> u64 {
     stats.live.iter().filter(|(status, _)| *status != JobStatus::Buried.name()).map(|(_, count)| count).sum()
 }
 
-/// Describes the remaining jobs. Includes buried jobs, because blocked jobs may depend on them.
+/// Describes the remaining jobs. Includes failed jobs and jobs on hold, because blocked jobs may depend on them.
 fn describe_remaining(stats: &StatsResponse) -> String {
-    let mut by_state = BTreeMap::<String, u64>::new();
-    for (status, count) in stats.live.iter().filter(|(_, count)| **count > 0) {
-        let status = JobStatus::from(status.as_str());
-        let state = if status == JobStatus::Buried { "failed or on hold" } else { state_name(&status, None) };
-        *by_state.entry(state.to_owned()).or_default() += count;
-    }
-    let counts: Vec<String> = by_state.iter().rev().map(|(state, count)| format!("{count} {state}")).collect();
+    let is_relevant = |state: &JobState| !matches!(state, JobState::Succeeded | JobState::Canceled);
+    let states: Vec<JobState> = JobState::ALL.into_iter().filter(is_relevant).collect();
     let estimate =
         stats.etc_ms.map(|ms| format!("; about {} at this rate", units::format_duration(Duration::from_millis(ms))));
-    format!("{}{}", counts.join(", "), estimate.unwrap_or_default())
+    format!("{}{}", Counts::of_cluster(stats).describe(&states), estimate.unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     #[test]
@@ -126,6 +123,6 @@ mod tests {
         let live: BTreeMap<String, u64> = live.map(|(status, count)| (status.to_owned(), count)).into();
         let stats = StatsResponse { live, etc_ms: Some(250_000), ..StatsResponse::default() };
         assert_eq!(count_remaining(&stats), 43);
-        assert_eq!(describe_remaining(&stats), "40 waiting, 3 running, 2 failed or on hold; about 4m10s at this rate");
+        assert_eq!(describe_remaining(&stats), "40 waiting, 3 running, 2 failed; about 4m10s at this rate");
     }
 }

@@ -1,5 +1,7 @@
 //! `raftq pool`: the built-in worker pool, which runs on the leader.
 
+use std::sync::Arc;
+
 use clap::Subcommand;
 
 use raftq_api::{
@@ -13,7 +15,7 @@ use super::wait;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    parse::selector::SelectorArgs,
+    parse::{selector::SelectorArgs, units},
     requests::resolve_selector,
 };
 
@@ -36,6 +38,10 @@ enum PoolCommand {
         #[arg(value_name = "N")]
         size: u32,
     },
+    /// Choose the queues whose jobs the pool runs
+    #[command(after_help = "Without arguments, shows the pool's status. Running jobs continue.\n\n\
+                            Examples:\n  raftq pool queues --add etl\n  raftq pool queues default mail")]
+    Queues(PoolQueuesArgs),
     /// Start claiming jobs
     #[command(after_help = "Examples:\n  raftq pool activate")]
     Activate,
@@ -48,11 +54,45 @@ enum PoolCommand {
     Quiesce,
 }
 
+#[derive(Debug, clap::Args)]
+struct PoolQueuesArgs {
+    /// Serve exactly these queues [default: the current queues]
+    #[arg(value_name = "QUEUE", value_delimiter = ',', value_parser = units::parse_name)]
+    queues: Vec<String>,
+    /// Also serve these queues
+    #[arg(long, value_name = "QUEUE,...", value_delimiter = ',', value_parser = units::parse_name)]
+    add: Vec<String>,
+    /// Stop serving these queues
+    #[arg(long, value_name = "QUEUE,...", value_delimiter = ',', value_parser = units::parse_name)]
+    remove: Vec<String>,
+}
+
+impl PoolQueuesArgs {
+    fn apply_to(&self, current: &[Arc<str>]) -> Vec<Arc<str>> {
+        let kept = current.iter().filter(|_| self.queues.is_empty()).map(|name| &**name);
+        let mut queues: Vec<Arc<str>> = Vec::new();
+        for name in kept.chain(self.queues.iter().chain(&self.add).map(String::as_str)) {
+            if !self.remove.iter().any(|removed| removed == name) && !queues.iter().any(|queue| **queue == *name) {
+                queues.push(name.into());
+            }
+        }
+        queues
+    }
+}
+
 pub async fn run(context: &CliContext, args: PoolArgs) -> CliResult {
     let request = match args.command.unwrap_or(PoolCommand::Status) {
         PoolCommand::Status => return print(context, &context.request(ShowPool).send().await?),
         PoolCommand::Quiesce => return quiesce(context).await,
         PoolCommand::Resize { size } => PoolRequest { size: Some(size), ..PoolRequest::default() },
+        PoolCommand::Queues(change) => {
+            let pool = context.request(ShowPool).send().await?;
+            let queues = change.apply_to(&pool.queues);
+            if queues == pool.queues {
+                return print(context, &pool);
+            }
+            PoolRequest { queues: Some(queues), ..PoolRequest::default() }
+        }
         PoolCommand::Activate => PoolRequest { active: Some(true), ..PoolRequest::default() },
         PoolCommand::Deactivate => PoolRequest { active: Some(false), ..PoolRequest::default() },
     };

@@ -1,30 +1,37 @@
 //! `raftq rerun`: submits copies of jobs regardless of their outcome. Several jobs are rerun in one log entry, and
 //! keep the dependencies among them.
 
-use raftq_api::{JobId, RerunJobsRequest, RerunResult, endpoints::RerunJobs};
+use raftq_api::{BulkAnswer, JobId, RerunJobsRequest, RerunResult, endpoints::RerunJobs};
 
 use raftq_types::limits::JOBS_PER_REQUEST_MAX;
 use serde_json::json;
 
+use super::modify::{RequiredSelector, sparing};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind, exit_for_code},
-    output::error_messages,
-    parse::units::IdRange,
-    requests::legacy,
+    output::{error_messages, summary::bulk_summary},
+    parse::selector::SelectorArgs,
+    requests::{legacy, resolve_selector},
 };
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("ids", |ids| ids.required_unless_present_any(SelectorArgs::PROPERTIES)))]
 pub struct RerunArgs {
-    /// Job IDs or ranges, such as `17 20-29`. Dependencies among these jobs also apply to the copies
-    #[arg(required = true, value_name = "ID")]
-    ids: Vec<IdRange>,
+    #[command(flatten)]
+    select: RequiredSelector,
 }
 
 /// Prints the IDs of the new jobs, one per line, as `submit` does.
 pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
-    let ids: Vec<JobId> = args.ids.iter().flat_map(|ids| ids.iter()).map(JobId).collect();
-    let results = submit_copies(context, ids).await?;
+    let ids = Box::pin(select_jobs(context, &args.select.selection)).await?;
+    if args.select.dry_run {
+        return print_count(context, ids.len() as u64);
+    }
+    if !args.select.confirm_verb(context, "rerun", ids.len() as u64)? {
+        return Ok(ExitKind::Failed);
+    }
+    let results = if ids.is_empty() { Vec::new() } else { submit_copies(context, ids).await? };
     let mut stopped_by = None;
     for result in &results {
         match (result.id, &result.error) {
@@ -42,6 +49,23 @@ pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
     // An error that is not specific to a job, such as a full queue, has its own exit code.
     let exit = ExitKind::ok_if(results.iter().all(|result| result.ok));
     Ok(stopped_by.map_or(exit, |error| exit_for_code(&error.code)))
+}
+
+/// Without IDs or a state, selects only jobs that have run their course, because a copy of a waiting or running job would
+/// do the same work twice.
+async fn select_jobs(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<JobId>, CliError> {
+    let mut selection = selection.clone();
+    if selection.ids.is_empty() && !selection.restricts_state() {
+        selection.status = Some("succeeded,failed,canceled".to_owned());
+    }
+    let selection = sparing::exclude(context, &selection, sparing::spared_holds(&selection).as_slice()).await?;
+    Ok(resolve_selector::resolve_for_printing(context, &selection).await?.into_iter().map(JobId).collect())
+}
+
+fn print_count(context: &CliContext, matched: u64) -> CliResult {
+    let sentence = bulk_summary("rerun", &BulkAnswer { matched, ..BulkAnswer::default() }, true);
+    context.output.outcome(&sentence, &json!({ "matched": matched }))?;
+    Ok(ExitKind::Ok)
 }
 
 async fn submit_copies(context: &CliContext, ids: Vec<JobId>) -> Result<Vec<RerunResult>, CliError> {

@@ -1,43 +1,48 @@
-//! `raftq results`: prints the results of a group's jobs, or of the jobs that a job depends on.
+//! `raftq results`: prints the results of selected jobs, or of the jobs that a job depends on.
 
 use raftq_api::{
-    JobId, JobStatus, ResultRecord,
-    endpoints::{LeasedPageQuery, ListDependencies, ListGroupResults, ListInputs, PageQuery},
+    Field, JobId, JobState, JobStatus, MaybeKnown, ResultRecord, Suspension,
+    endpoints::{JobListQuery, LeasedPageQuery, ListDependencies, ListGroupResults, ListInputs, PageQuery},
     json::big_numbers,
 };
 use serde::Deserialize;
+use serde_json::json;
 
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{
         format::{Cell, ColumnWidth, Style, pluralize, render_columns, truncate_to_width},
-        vocabulary::{describe_error, state_name},
+        vocabulary::{describe_error, state_cell},
     },
-    parse::units,
-    requests::{decoded::Decoded, legacy},
+    parse::selector::SelectorArgs,
+    requests::{decoded::Decoded, job_json::JobJson, legacy},
 };
 
 const COLUMNS: [(&str, ColumnWidth); 4] = [
     ("ID", ColumnWidth::Content),
-    ("STATUS", ColumnWidth::Content),
+    ("STATE", ColumnWidth::Content),
     ("NAME", ColumnWidth::Capped),
     ("RESULT", ColumnWidth::Fill),
 ];
 
+/// The page size for a selection, which is small because ops can contain output.
+const JOBS_PER_REQUEST: usize = 100;
+const ID_HELP: &str =
+    "Print the results of the jobs and groups that this job depends on [default: the job that runs this command]";
+
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("ids", |id| id.help(ID_HELP).conflicts_with_all(SelectorArgs::PROPERTIES)))]
 pub struct ResultsArgs {
-    /// Print the results of the jobs and groups that this job depends on [default: the job that runs this command]
-    #[arg(value_name = "ID", value_parser = units::parse_job_id)]
-    id: Option<u64>,
-    /// Print the results of this group's jobs instead
-    #[arg(long, short, value_name = "NAME", conflicts_with = "id", value_parser = units::parse_name)]
-    group: Option<String>,
+    #[command(flatten)]
+    select: SelectorArgs,
 }
 
 /// The list to read.
 enum Source {
     Group(String),
+    /// The jobs with these properties, unless the selection is an entire group.
+    Selection(Box<JobListQuery>),
     Dependencies(u64),
     /// The dependencies of the job that runs this command.
     OwnJob {
@@ -63,7 +68,7 @@ struct Totals {
 
 /// Exits with 1 unless every result is available, so that a script cannot mistake a partial list for a complete list.
 pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
-    let source = Source::select(args)?;
+    let source = Source::select(&args.select)?;
     let render_context = context.output.render_context();
     let (mut totals, mut rows, mut after) = (Totals::default(), Vec::new(), None);
     loop {
@@ -91,13 +96,20 @@ pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
 }
 
 impl Source {
-    fn select(args: ResultsArgs) -> Result<Self, CliError> {
+    fn select(selection: &SelectorArgs) -> Result<Self, CliError> {
         let variable = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();
-        match (args.group, args.id, variable("RAFTQ_JOB_ID"), variable("RAFTQ_LEASE")) {
-            (Some(group), ..) => Ok(Self::Group(group)),
-            (None, Some(id), ..) | (None, None, Some(id), None) => Ok(Self::Dependencies(id)),
-            (None, None, Some(id), Some(lease)) => Ok(Self::OwnJob { id, lease }),
-            (None, None, None, _) => {
+        match (&selection.group, selection.property_count()) {
+            (_, 0) => {}
+            (Some(group), 1) => return Ok(Self::Group(group.clone())),
+            _ => return Ok(Self::Selection(Box::new(selection.properties()))),
+        }
+        match (&*selection.ids(), variable("RAFTQ_JOB_ID"), variable("RAFTQ_LEASE")) {
+            (&[id], ..) | (&[], Some(id), None) => Ok(Self::Dependencies(id)),
+            ([], Some(id), Some(lease)) => Ok(Self::OwnJob { id, lease }),
+            ([_, _, ..], ..) => Err(CliError::usage(
+                "cannot read the dependencies of several jobs; for their own results, use `raftq list ID... -o id,result`",
+            )),
+            ([], None, _) => {
                 Err(CliError::usage("cannot read results: this command runs outside a job; specify an ID or --group"))
             }
         }
@@ -107,6 +119,7 @@ impl Source {
         let query = PageQuery { limit: None, after };
         let id = match self {
             Self::Group(name) => return context.request(ListGroupResults(name.clone())).query(&query).send_as().await,
+            Self::Selection(selection) => return Box::pin(read_selected(context, selection, query.after)).await,
             Self::Dependencies(id) | Self::OwnJob { id, .. } => JobId(*id),
         };
         match (self, context.request(ListDependencies(id)).query(&query).send_as().await) {
@@ -139,6 +152,7 @@ impl Totals {
         if total == 0 {
             return Some(match source {
                 Source::Group(name) => format!("group {name} has no jobs"),
+                Source::Selection(_) => "no job matches the selection".to_owned(),
                 Source::Dependencies(id) | Source::OwnJob { id, .. } => {
                     format!("job {id} has no dependency results; for its own result and steps, run `raftq show {id}`")
                 }
@@ -152,6 +166,28 @@ impl Totals {
     }
 }
 
+/// Reads a page of jobs, and converts the jobs to the form in which the cluster lists a group's results.
+async fn read_selected(
+    context: &CliContext,
+    selection: &JobListQuery,
+    after: Option<String>,
+) -> Result<Page, CliError> {
+    let fields = [Field::Id, Field::Name, Field::Status, Field::State, Field::FailReason, Field::ErrorLine, Field::Ops];
+    let (fields, limit) = (Some(Field::join(&fields)), Some(JOBS_PER_REQUEST));
+    let page = context.read_job_page::<JobJson>(&JobListQuery { fields, limit, after, ..selection.clone() }).await?;
+    let convert = |job: &JobJson| {
+        let mut record = json!({ "id": job.id(), "name": job.name, "status": job.status, "state": job.raw["state"] });
+        if job.succeeded() {
+            record["result"] = job.ops.last().map(|op| op.result.to_value()).into();
+        } else if job.state() == Some(JobState::Failed) {
+            (record["fail_reason"], record["error"]) = (json!(job.typed.fail_reason), json!(job.error_line));
+        }
+        record.as_object_mut().expect("the record is an object").retain(|_, value| !value.is_null());
+        Decoded::new(record).map_err(anyhow::Error::from)
+    };
+    Ok(Page { results: page.jobs.iter().map(convert).collect::<Result<_, _>>()?, deleted: 0, next: page.next })
+}
+
 fn is_denied(failure: &CliError) -> bool {
     failure.rejection().is_some_and(|error| error.code == "forbidden" || error.code == "not_found")
 }
@@ -160,14 +196,19 @@ fn is_denied(failure: &CliError) -> bool {
 fn to_row(result: &Decoded<ResultRecord>, width: usize) -> Vec<Cell> {
     let error = describe_error(result.fail_reason.as_deref(), result.error.as_deref());
     let state = match &result.status {
-        None => "deleted",
-        Some(JobStatus::Buried) if error.is_none() => "on hold",
-        Some(status) => state_name(status, None),
+        None => Cell::new("deleted", Style::Plain),
+        Some(status) => {
+            // An older node reports no state, but sends an error only for a job that has failed.
+            let suspension = error.is_none().then_some(Suspension::OnHold);
+            state_cell(
+                result.state.as_ref().and_then(MaybeKnown::known).or_else(|| legacy::states::infer(status, suspension)),
+            )
+        }
     };
     let value = result.raw.get("result").map(|value| big_numbers::restore_numbers(value.to_string()));
     vec![
         result.id.to_string().into(),
-        Cell::new(state, Style::for_status(state)),
+        state,
         result.name.as_deref().unwrap_or("-").into(),
         truncate_to_width(&value.or(error).unwrap_or_default(), width).into(),
     ]

@@ -48,7 +48,7 @@ impl CliContext {
             let request = self.request(ListJobs).query(&JobListQuery { fields, ..query.clone() });
             request.map_call(|call| call.deadline(self.deadline() + wait).waiting(wait)).send_as()
         };
-        retry_with_released_fields(query.fields.clone(), read).await
+        retry_with_released_fields(query.fields.clone(), read).await.map_err(legacy::explain_missing_selector)
     }
 }
 
@@ -103,14 +103,14 @@ impl<'a, E: Endpoint> Request<'a, E> {
 
 /// Reads jobs, and repeats the read without the fields that a released node rejects.
 async fn retry_with_released_fields<T, F: Future<Output = Result<T, CliError>>>(
-    fields: Option<String>,
+    mut fields: Option<String>,
     read: impl Fn(Option<String>) -> F,
 ) -> Result<T, CliError> {
-    let released = fields.as_deref().and_then(legacy::released_fields);
-    // A separate statement keeps the two reads from occupying the future at the same time.
-    let outcome = read(fields).await;
-    match outcome {
-        Err(failure) if released.is_some() && legacy::rejects_field(&failure, "fields") => read(released).await,
-        outcome => outcome,
+    loop {
+        let earlier = fields.as_deref().and_then(legacy::earlier_fields);
+        match read(fields).await {
+            Err(failure) if earlier.is_some() && legacy::rejects_field(&failure, "fields") => fields = earlier,
+            outcome => return outcome,
+        }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! All functions are pure, so that views can be compared with golden files.
 
-use raftq_api::JobStatus;
+use raftq_api::{JobState, JobStatus};
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 /// The rendering parameters of a view.
@@ -13,6 +13,13 @@ pub struct RenderContext {
     pub color: bool,
     /// Milliseconds since 1970.
     pub now: u64,
+}
+
+impl RenderContext {
+    /// Returns the maximum width of a [`ColumnWidth::Capped`] column.
+    pub fn capped_width(self) -> usize {
+        self.width / 6
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,14 +34,25 @@ pub enum Style {
 }
 
 impl Style {
-    /// Returns the color of a job's API status, or of its term from [`super::vocabulary`].
+    pub fn for_state(state: Option<JobState>) -> Self {
+        match state {
+            Some(JobState::Succeeded) => Self::Good,
+            Some(JobState::Failed) => Self::Bad,
+            Some(JobState::Running) => Self::Busy,
+            Some(JobState::Retrying | JobState::OnHold) => Self::Held,
+            Some(JobState::Canceled) => Self::Dim,
+            Some(JobState::Waiting | JobState::Scheduled) | None => Self::Plain,
+        }
+    }
+
+    /// Returns the color of an API status in a pipe, for `--color always`.
     pub fn for_status(status: &str) -> Self {
-        match (JobStatus::from(status), status) {
-            (JobStatus::Success, _) | (_, "succeeded") => Self::Good,
-            (JobStatus::Error | JobStatus::Buried, _) | (_, "failed") => Self::Bad,
-            (JobStatus::Running | JobStatus::Reserved | JobStatus::Canceling, _) => Self::Busy,
-            (JobStatus::Delayed | JobStatus::Blocked, _) | (_, "on hold") => Self::Held,
-            (JobStatus::Canceled, _) => Self::Dim,
+        match JobStatus::from(status) {
+            JobStatus::Success => Self::Good,
+            JobStatus::Error | JobStatus::Buried => Self::Bad,
+            JobStatus::Running | JobStatus::Reserved | JobStatus::Canceling => Self::Busy,
+            JobStatus::Delayed | JobStatus::Blocked => Self::Held,
+            JobStatus::Canceled => Self::Dim,
             _ => Self::Plain,
         }
     }
@@ -170,6 +188,8 @@ impl<T: AsRef<str>> From<T> for Cell {
 pub enum ColumnWidth {
     /// As wide as its longest cell.
     Content,
+    /// As wide as its longest cell, but omitted if the table does not fit. The rightmost such column is omitted first.
+    Optional,
     /// As wide as its longest cell, up to a sixth of the terminal.
     Capped,
     /// An equal share of the width that the other columns leave.
@@ -180,45 +200,87 @@ const COLUMN_GAP: usize = 2;
 /// The minimum width of a flexible column, even on a narrow terminal.
 const FILL_WIDTH_MIN: usize = 8;
 
-/// Writes rows under their headings, one line each, within the width of the terminal.
-pub fn render_columns(headings: &[(&str, ColumnWidth)], rows: &[Vec<Cell>], context: RenderContext) -> String {
-    let natural = |index: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(index)).map(|cell| cell.text.width());
-        cells.chain([headings[index].0.width()]).max().unwrap_or(0)
-    };
-    let mut widths: Vec<usize> = (0..headings.len()).map(natural).collect();
-    for (width, (heading, sizing)) in widths.iter_mut().zip(headings) {
-        if *sizing == ColumnWidth::Capped {
-            *width = (*width).min((context.width / 6).max(heading.width()));
-        }
-    }
-    let others: usize = widths
-        .iter()
-        .zip(headings)
-        .filter(|(_, (_, sizing))| *sizing != ColumnWidth::Fill)
-        .map(|(width, _)| width)
-        .sum();
-    let mut rest = context.width.saturating_sub(others + COLUMN_GAP * headings.len().saturating_sub(1));
-    let mut flexible: Vec<usize> =
-        (0..headings.len()).filter(|index| headings[*index].1 == ColumnWidth::Fill).collect();
-    // Narrow columns go first, so that the wider columns get the space that they leave.
-    flexible.sort_by_key(|index| widths[*index]);
-    for (position, index) in flexible.iter().enumerate() {
-        let share = rest / (flexible.len() - position);
-        widths[*index] = widths[*index].min(share.max(FILL_WIDTH_MIN));
-        rest = rest.saturating_sub(widths[*index]);
-    }
-    let head: Vec<Cell> = headings.iter().map(|(heading, _)| Cell::new(heading, Style::Dim)).collect();
-    std::iter::once(&head).chain(rows).map(|row| render_row(row, &widths, context.color)).collect()
+/// A column that is displayed.
+#[derive(Clone, Copy)]
+struct ColumnLayout {
+    /// The position of the column's cell in each row.
+    index: usize,
+    sizing: ColumnWidth,
+    width: usize,
 }
 
-fn render_row(row: &[Cell], widths: &[usize], color: bool) -> String {
-    let last = row.iter().rposition(|cell| !cell.text.is_empty()).unwrap_or(0);
+/// Writes rows under their headings, one line each, within the width of the terminal.
+///
+/// A value is never split across lines. If the columns do not fit, even without the optional ones, the table continues
+/// in another block that repeats the first column.
+pub fn render_columns(headings: &[(&str, ColumnWidth)], rows: &[Vec<Cell>], context: RenderContext) -> String {
+    let measure = |(index, (heading, sizing)): (usize, &(&str, ColumnWidth))| {
+        let cells = rows.iter().filter_map(|row| row.get(index)).map(|cell| cell.text.width());
+        let natural = cells.max().unwrap_or(0);
+        let width = if *sizing == ColumnWidth::Capped { natural.min(context.capped_width()) } else { natural };
+        ColumnLayout { index, sizing: *sizing, width: width.max(heading.width()) }
+    };
+    let mut columns: Vec<ColumnLayout> =
+        headings.iter().enumerate().map(measure).filter(|column| column.width > 0).collect();
+    while minimum_width(&columns) > context.width
+        && let Some(optional) = columns.iter().rposition(|column| column.sizing == ColumnWidth::Optional)
+    {
+        columns.remove(optional);
+    }
+    let head: Vec<Cell> = headings.iter().map(|(heading, _)| Cell::new(heading, Style::Dim)).collect();
+    let render_block = |mut block: Vec<ColumnLayout>| {
+        shrink_flexible_columns(&mut block, context.width);
+        std::iter::once(&head).chain(rows).map(|row| render_row(row, &block, context.color)).collect::<String>()
+    };
+    split_into_blocks(&columns, context.width).into_iter().map(render_block).collect::<Vec<_>>().join("\n")
+}
+
+fn minimum_width(columns: &[ColumnLayout]) -> usize {
+    let minimum = |column: &ColumnLayout| match column.sizing {
+        ColumnWidth::Fill => column.width.min(FILL_WIDTH_MIN),
+        _ => column.width,
+    };
+    columns.iter().map(minimum).sum::<usize>() + COLUMN_GAP * columns.len().saturating_sub(1)
+}
+
+fn split_into_blocks(columns: &[ColumnLayout], width: usize) -> Vec<Vec<ColumnLayout>> {
+    let Some((first, others)) = columns.split_first() else { return Vec::new() };
+    let (mut blocks, mut block) = (Vec::new(), vec![*first]);
+    for column in others {
+        block.push(*column);
+        if block.len() > 2 && minimum_width(&block) > width {
+            block.pop();
+            blocks.push(std::mem::replace(&mut block, vec![*first, *column]));
+        }
+    }
+    blocks.push(block);
+    blocks
+}
+
+/// Divides the width that the other columns leave among the flexible columns.
+fn shrink_flexible_columns(columns: &mut [ColumnLayout], width: usize) {
+    let gaps = COLUMN_GAP * columns.len().saturating_sub(1);
+    let (mut flexible, fixed): (Vec<_>, Vec<_>) =
+        columns.iter_mut().partition(|column| column.sizing == ColumnWidth::Fill);
+    let mut rest = width.saturating_sub(fixed.iter().map(|column| column.width).sum::<usize>() + gaps);
+    // Narrow columns go first, so that the wider columns get the space that they leave.
+    flexible.sort_by_key(|column| column.width);
+    let count = flexible.len();
+    for (position, column) in flexible.into_iter().enumerate() {
+        column.width = column.width.min((rest / (count - position)).max(FILL_WIDTH_MIN));
+        rest = rest.saturating_sub(column.width);
+    }
+}
+
+fn render_row(row: &[Cell], columns: &[ColumnLayout], color: bool) -> String {
+    let cells: Vec<(&Cell, usize)> =
+        columns.iter().filter_map(|column| Some((row.get(column.index)?, column.width))).collect();
+    let last = cells.iter().rposition(|(cell, _)| !cell.text.is_empty()).unwrap_or(0);
     let mut line = String::new();
-    for (index, (cell, width)) in row.iter().zip(widths).enumerate().take(last + 1) {
-        let text = truncate_to_width(&cell.text, *width);
+    for (position, (cell, width)) in cells.into_iter().enumerate().take(last + 1) {
+        let text = truncate_to_width(&cell.text, width);
         line.push_str(&cell.style.paint(&text, color && !text.is_empty()));
-        if index < last {
+        if position < last {
             line.push_str(&" ".repeat(width.saturating_sub(text.width()) + COLUMN_GAP));
         }
     }
@@ -247,6 +309,17 @@ mod tests {
             assert_eq!(sanitize(text), shown, "{text:?}");
         }
         assert_eq!(sanitize_line("a\nb\tc"), "a\\nb c");
+    }
+
+    #[test]
+    fn render_too_wide_table_omits_optional_columns_and_continues_below() {
+        let (content, optional) = (ColumnWidth::Content, ColumnWidth::Optional);
+        let headings = [("ID", content), ("API", content), ("LAG", optional), ("PEER", content)];
+        let rows = [["1", "127.0.0.1:7401", "0", "127.0.0.1:7501"].map(Cell::from).to_vec()];
+        let render = |width| render_columns(&headings, &rows, RenderContext { width, color: false, now: 0 });
+        assert!(render(39).ends_with("\n1   127.0.0.1:7401  0    127.0.0.1:7501\n"));
+        assert_eq!(render(38), "ID  API             PEER\n1   127.0.0.1:7401  127.0.0.1:7501\n");
+        assert_eq!(render(20), "ID  API\n1   127.0.0.1:7401\n\nID  PEER\n1   127.0.0.1:7501\n");
     }
 
     #[test]

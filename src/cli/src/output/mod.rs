@@ -12,6 +12,7 @@ pub mod details;
 pub mod error_messages;
 pub mod format;
 pub mod humanize;
+pub mod job_text;
 pub mod summary;
 mod terminal_state;
 pub mod vocabulary;
@@ -24,7 +25,6 @@ use std::{
     time::Duration,
 };
 
-use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use raftq_api::{ErrorBody, ErrorEnvelope, json::big_numbers};
 use raftq_common::{clock::Clock, os::stderr};
@@ -33,7 +33,7 @@ use serde_json::{Value, json};
 use super::{
     output::{
         details::Details,
-        format::{RenderContext, Style},
+        format::{Cell, ColumnWidth, RenderContext, Style},
         terminal_state::TerminalState,
     },
     parse::units,
@@ -165,7 +165,7 @@ impl Console {
     pub fn rows(&self, headings: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
         let text = match self.format {
             OutputFormat::Table if rows.is_empty() => return Ok(()),
-            OutputFormat::Table => render_table(headings, rows),
+            OutputFormat::Table => render_table(headings, rows, self.render_context()),
             OutputFormat::Plain if self.color => render_plain(&colorize_rows(headings, rows)),
             OutputFormat::Plain | OutputFormat::Json => render_plain(rows),
         };
@@ -326,19 +326,12 @@ fn colorize_rows(headings: &[&str], rows: &[Vec<String>]) -> Vec<Vec<String>> {
     rows
 }
 
-/// Renders a table that wraps long cells. Views truncate cells instead ([`super::output::format::render_columns`]),
-/// because they show one line per job.
-fn render_table(headings: &[&str], rows: &[Vec<String>]) -> String {
-    let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
-    if let Some((width, _)) = terminal_size::terminal_size() {
-        table.set_width(width.0);
-    }
-    table.set_header(headings.iter().map(|heading| heading.replace('_', " ").to_uppercase()));
-    for row in rows {
-        table.add_row(row.iter().map(|cell| format::sanitize_line(cell)));
-    }
-    table.lines().map(|line| format!("{}\n", line.trim_end())).collect()
+/// Renders a table in which every value is complete.
+fn render_table(headings: &[&str], rows: &[Vec<String>], context: RenderContext) -> String {
+    let labels: Vec<String> = headings.iter().map(|heading| heading.replace('_', " ").to_uppercase()).collect();
+    let headings: Vec<_> = labels.iter().map(|label| (label.as_str(), ColumnWidth::Content)).collect();
+    let rows: Vec<Vec<Cell>> = rows.iter().map(|row| row.iter().map(Cell::from).collect()).collect();
+    format::render_columns(&headings, &rows, context)
 }
 
 fn render_plain(rows: &[Vec<String>]) -> String {
@@ -398,7 +391,8 @@ mod tests {
     #[test]
     fn table_has_headings_and_columns() {
         let rows = vec![vec!["17".into(), "queued".into()], vec!["1234".into(), "success".into()]];
-        assert_eq!(render_table(&["id", "status"], &rows), " ID    STATUS\n 17    queued\n 1234  success\n");
+        let context = RenderContext { width: 80, color: false, now: 0 };
+        assert_eq!(render_table(&["id", "status"], &rows, context), "ID    STATUS\n17    queued\n1234  success\n");
     }
 
     #[test]

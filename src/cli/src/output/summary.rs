@@ -29,6 +29,7 @@ fn conjugate(verb: &str) -> (&'static str, &'static str) {
         "unhold" => ("unhold", "Lifted the hold on"),
         "delete" => ("delete", "Deleted"),
         "archive" => ("archive", "Archived"),
+        "rerun" => ("rerun", "Reran"),
         "edit" => ("edit", "Edited"),
         _ => ("change", "Changed"),
     }

@@ -1,20 +1,18 @@
-//! The terms that a terminal shows in place of API values: waiting, running, succeeded, failed, on hold and canceled.
+//! The terms that a terminal shows in place of API values.
 //!
 //! Piped output and `--json` keep the API values, because scripts match them.
 
-use raftq_api::{JobStatus, QueueView, Suspension};
+use raftq_api::{JobState, JobStatus, QueueView};
 
-/// Returns the term for an API status. `suspended` distinguishes a failed job from a job on hold, because both have the
-/// status `buried`. An unknown status is returned unchanged.
-pub fn state_name(status: &JobStatus, suspended: Option<Suspension>) -> &str {
-    match (status, suspended) {
-        (JobStatus::Buried, Some(Suspension::OnHold | Suspension::Unschedulable)) => "on hold",
-        (JobStatus::Buried | JobStatus::Error, _) => "failed",
-        (JobStatus::Success, _) => "succeeded",
-        _ if status.is_waiting() => "waiting",
-        _ if status.is_leased() => JobStatus::Running.name(),
-        _ => status.name(),
-    }
+use super::format::{Cell, Style};
+
+/// Returns the term for a state. `None` is a state that only a later release knows.
+pub fn state_label(state: Option<JobState>) -> &'static str {
+    state.map_or("unknown", JobState::label)
+}
+
+pub fn state_cell(state: Option<JobState>) -> Cell {
+    Cell::new(state_label(state), Style::for_state(state))
 }
 
 /// Describes a failure in a few words, such as `exit code 3` or `time limit exceeded`.
@@ -49,6 +47,15 @@ pub fn describe_error(fail_reason: Option<&str>, error: Option<&str>) -> Option<
     error.map(str::to_owned).or_else(|| Some(describe_failure(Some(fail_reason?), None, None)))
 }
 
+/// Joins a cause and an error line, unless the line starts with the cause, as in `ValueError: no address`.
+pub fn with_error_line(cause: String, line: Option<&str>) -> String {
+    match line {
+        Some(line) if line.starts_with(&cause) => line.to_owned(),
+        Some(line) => format!("{cause}: {line}"),
+        None => cause,
+    }
+}
+
 /// Returns how many jobs in `queue` have one of the API `statuses`.
 pub fn count_jobs(queue: &QueueView, statuses: &[JobStatus]) -> u64 {
     statuses.iter().filter_map(|status| queue.counts.get(status.name())).sum()
@@ -57,26 +64,6 @@ pub fn count_jobs(queue: &QueueView, statuses: &[JobStatus]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn name_state_every_status_uses_the_vocabulary() {
-        for (status, suspended, name) in [
-            ("queued", None, "waiting"),
-            ("delayed", None, "waiting"),
-            ("blocked", None, "waiting"),
-            ("reserved", None, "running"),
-            ("canceling", None, "running"),
-            ("success", None, "succeeded"),
-            ("error", None, "failed"),
-            ("buried", Some(Suspension::Failed), "failed"),
-            ("buried", Some(Suspension::OnHold), "on hold"),
-            ("buried", Some(Suspension::Unschedulable), "on hold"),
-            ("canceled", None, "canceled"),
-            ("added_later", None, "added_later"),
-        ] {
-            assert_eq!(state_name(&status.into(), suspended), name);
-        }
-    }
 
     #[test]
     fn describe_failure_at_a_limit_reports_the_limit_instead_of_the_signal() {

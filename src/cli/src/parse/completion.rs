@@ -14,7 +14,12 @@ use raftq_api::{
 };
 
 use crate::{
-    Cli, commands::list::table, context::CliContext, error::CliError, output::Console, requests::job_json::JobJson,
+    Cli,
+    commands::list::table,
+    context::CliContext,
+    error::CliError,
+    output::{Console, vocabulary::state_label},
+    requests::job_json::JobJson,
 };
 
 const VARIABLE: &str = "RAFTQ_COMPLETE";
@@ -82,12 +87,12 @@ fn job_candidates() -> Vec<CompletionCandidate> {
     let query = JobListQuery {
         order: Some("newest".to_owned()),
         limit: Some(JOB_CANDIDATES_MAX),
-        fields: Some(Field::join(&[Field::Id, Field::Status, Field::Suspended, Field::Name, Field::Ops])),
+        fields: Some(Field::join(&[Field::Id, Field::State, Field::Title])),
         ..JobListQuery::default()
     };
     let Some(page) = fetch(async |context| context.read_job_page(&query).await) else { return Vec::new() };
     let offer = |job: &JobJson| {
-        let description = format!("{} {}", table::state_of(job), table::command(&job.ops));
+        let description = format!("{} {}", state_label(job.state()), table::title(job));
         CompletionCandidate::new(job.id().to_string()).help(Some(description.into()))
     };
     page.jobs.iter().map(offer).collect()

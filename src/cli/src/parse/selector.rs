@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use raftq_api::{JobStatus, endpoints::JobListQuery, statuses_meant};
+use raftq_api::{JobState, JobStatus, endpoints::JobListQuery, statuses_meant};
 use raftq_types::job::Status;
 
 use super::units::IdRange;
@@ -11,18 +11,19 @@ use super::units::IdRange;
 /// command's own flags that follow.
 const HELP_HEADING: &str = "Job selection";
 
-const ON_HOLD: &str = "on-hold";
-
-/// The selection that `raftq list` and the bulk commands share.
+/// The selection that all commands for jobs share.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct SelectorArgs {
     /// Job IDs or ranges, such as `17 20-29`
     #[arg(value_name = "ID")]
     pub ids: Vec<IdRange>,
-    /// Select jobs by status, separated by commas: waiting, running, succeeded, failed (including jobs on hold),
-    /// on-hold or canceled. The API statuses queued, delayed, blocked, buried, reserved, canceling, success and error
-    /// also work
-    #[arg(help_heading = HELP_HEADING, long, value_name = "STATUS,...", hide_possible_values = true)]
+    /// Select jobs by state, separated by commas: waiting, scheduled, retrying, running, succeeded, failed, on-hold or
+    /// canceled
+    #[arg(help_heading = HELP_HEADING, long, value_name = "STATE,...", value_delimiter = ',', value_parser = parse_state)]
+    pub state: Vec<JobState>,
+    /// Select jobs by API status, separated by commas: queued, delayed, blocked, buried, reserved, running, canceling,
+    /// success, error or canceled. Prefer --state
+    #[arg(help_heading = HELP_HEADING, long, value_name = "STATUS,...", value_parser = parse_statuses)]
     pub status: Option<String>,
     /// Select jobs in this queue
     #[arg(help_heading = HELP_HEADING, long, short)]
@@ -33,6 +34,15 @@ pub struct SelectorArgs {
     /// Select jobs with this name
     #[arg(help_heading = HELP_HEADING, long, short)]
     pub name: Option<String>,
+    /// Select the jobs of an array or a sweep by index, such as `1-5,7`
+    #[arg(help_heading = HELP_HEADING, long, value_name = "INDEXES", value_parser = parse_indexes)]
+    pub index: Option<String>,
+    /// Select jobs that run on behalf of this tenant
+    #[arg(help_heading = HELP_HEADING, long, value_name = "NAME", value_parser = parse_text)]
+    pub tenant: Option<String>,
+    /// Select jobs that contain all of these words, for example in their name, command or arguments
+    #[arg(help_heading = HELP_HEADING, long, value_name = "WORDS", value_parser = parse_text, allow_hyphen_values = true)]
+    pub search: Option<String>,
     /// Select jobs that this worker has claimed
     #[arg(help_heading = HELP_HEADING, long)]
     pub worker: Option<String>,
@@ -47,7 +57,8 @@ pub struct SelectorArgs {
 
 impl SelectorArgs {
     /// The flags that select jobs by their properties.
-    pub const PROPERTIES: [&str; 7] = ["status", "queue", "group", "name", "worker", "unique", "filter"];
+    pub const PROPERTIES: [&str; 11] =
+        ["state", "status", "queue", "group", "name", "index", "tenant", "search", "worker", "unique", "filter"];
 
     /// Returns the IDs without duplicates.
     pub fn ids(&self) -> Vec<u64> {
@@ -70,14 +81,53 @@ impl SelectorArgs {
 
     /// Returns the number of properties that the selection restricts.
     pub fn property_count(&self) -> usize {
-        let Self { status, queue, group, name, worker, unique, filter, ids: _ } = self;
-        [status, queue, group, name, worker, unique, filter].into_iter().flatten().count()
+        self.flags().count()
+    }
+
+    /// Returns whether the selection says which states or statuses it wants, so that no default applies.
+    pub fn restricts_state(&self) -> bool {
+        !self.state.is_empty() || self.status.is_some()
+    }
+
+    /// Returns the arguments that repeat this selection in another command.
+    pub fn arguments(&self) -> Vec<String> {
+        let flags = self.flags().flat_map(|(name, value)| match value.starts_with('-') {
+            true => vec![format!("--{name}={value}")],
+            false => vec![format!("--{name}"), value],
+        });
+        self.ids.iter().map(IdRange::to_string).chain(flags).collect()
+    }
+
+    /// Returns the name and value of each property flag that is set.
+    fn flags(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let Self { status, queue, group, name, index, tenant, search, worker, unique, filter, state: _, ids: _ } =
+            self.clone();
+        let values = [self.state_names(), status, queue, group, name, index, tenant, search, worker, unique, filter];
+        Self::PROPERTIES.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?)))
+    }
+
+    fn state_names(&self) -> Option<String> {
+        (!self.state.is_empty()).then(|| self.state.iter().map(|state| state.name()).collect::<Vec<_>>().join(","))
     }
 
     /// Returns the query for the selected properties, without the IDs.
     pub fn properties(&self) -> JobListQuery {
-        let Self { status, queue, group, name, worker, unique, filter, ids: _ } = self.clone().with_api_statuses();
-        JobListQuery { status, queue, group, name, worker, unique, filter, ..JobListQuery::default() }
+        let Self { status, queue, group, name, index, tenant, search: words, worker, unique, filter, state: _, ids: _ } =
+            self.clone().with_api_statuses();
+        JobListQuery {
+            state: self.state_names(),
+            status,
+            queue,
+            group,
+            name,
+            index,
+            tenant,
+            words,
+            worker,
+            unique,
+            filter,
+            ..JobListQuery::default()
+        }
     }
 
     /// Returns this selection with other statuses.
@@ -88,12 +138,12 @@ impl SelectorArgs {
     /// Translates `on-hold`. In the API, jobs on hold share the status `buried` with failed jobs.
     fn with_api_statuses(self) -> Self {
         let words: Vec<&str> = self.status.iter().flat_map(|status| status.split(',')).collect();
-        if !words.contains(&ON_HOLD) {
+        if !words.iter().copied().any(is_on_hold) {
             return self;
         }
         let includes_failed = words.iter().any(|word| statuses_meant(word).contains(&Status::Buried));
         let statuses: Vec<&str> =
-            words.iter().map(|&word| if word == ON_HOLD { Status::Buried.name() } else { word }).collect();
+            words.iter().map(|&word| if is_on_hold(word) { Status::Buried.name() } else { word }).collect();
         let status = Some(statuses.join(","));
         Self { status, ..self }.and_filter((!includes_failed).then(|| "not (suspended = failed)".to_owned()))
     }
@@ -117,9 +167,63 @@ pub fn join_ids<'a>(ids: impl IntoIterator<Item = &'a u64>) -> String {
     ids.into_iter().map(u64::to_string).collect::<Vec<_>>().join(",")
 }
 
+pub fn parse_state(text: &str) -> Result<JobState, String> {
+    JobState::parse(text.trim()).ok_or_else(|| {
+        let hint = if statuses_meant(text).is_empty() { "" } else { "; for an API status, use --status" };
+        format!("invalid state '{text}': expected one of {}{hint}", state_words())
+    })
+}
+
+/// Leaves the syntax to the cluster, but accepts the spaces in `1, 2`.
+pub fn parse_indexes(text: &str) -> Result<String, String> {
+    parse_text(&text.split(',').map(str::trim).collect::<Vec<_>>().join(","))
+}
+
+/// Rejects a blank value, such as an unset shell variable, which could otherwise select every job.
+fn parse_text(text: &str) -> Result<String, String> {
+    if text.trim().is_empty() { Err("expected a value that is not blank".to_owned()) } else { Ok(text.to_owned()) }
+}
+
+fn parse_statuses(text: &str) -> Result<String, String> {
+    let is_unknown = |word: &&str| !word.is_empty() && statuses_meant(word).is_empty() && !is_on_hold(word);
+    match text.split(',').map(str::trim).find(is_unknown) {
+        None => Ok(text.to_owned()),
+        Some(word) if JobState::parse(word).is_some() => Err(format!("'{word}' is a state: use --state {word}")),
+        Some(word) => Err(format!(
+            "invalid status '{word}': expected one of {}; or use --state with one of {}",
+            Status::ALL.map(Status::name).join(", "),
+            state_words()
+        )),
+    }
+}
+
+fn is_on_hold(word: &str) -> bool {
+    JobState::parse(word) == Some(JobState::OnHold)
+}
+
+fn state_words() -> String {
+    JobState::ALL.map(|state| state.name().replace('_', "-")).join(", ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parse_selector_with_wrong_flag_or_blank_value_is_rejected() {
+        assert_eq!(parse_statuses("failed,retrying").unwrap_err(), "'retrying' is a state: use --state retrying");
+        assert!(parse_statuses("done").unwrap_err().contains("waiting, scheduled, retrying"));
+        assert!(parse_statuses("on_hold,on-hold,buried,pending").is_ok());
+        assert!(parse_state("buried").unwrap_err().ends_with("use --status"));
+        assert!(parse_text(" ").is_err() && parse_indexes("").is_err());
+    }
+
+    #[test]
+    fn arguments_repeat_the_selection() {
+        let (state, search) = (vec![JobState::Failed, JobState::OnHold], Some("-x".to_owned()));
+        let selection = SelectorArgs { ids: vec![IdRange::single(7)], state, search, ..SelectorArgs::default() };
+        assert_eq!(selection.arguments(), ["7", "--state", "failed,on_hold", "--search=-x"]);
+    }
 
     #[test]
     fn duplicate_ids_are_deduplicated() {

@@ -56,7 +56,7 @@ const FOREIGN_COMMANDS: [(&str, &str); 17] = [
     ("stop", "`raftq kill ID...` stops a job, `raftq pause QUEUE` a queue"),
     ("start", "`raftq retry ID...` starts a job again, `raftq resume QUEUE` a queue"),
     ("top", "use `raftq status --watch`"),
-    ("clean", "`raftq autoarchive all` hides finished jobs, `raftq delete --status success` deletes them"),
+    ("clean", "`raftq autoarchive all` hides finished jobs, `raftq delete --state succeeded` deletes them"),
     ("get", "`raftq list` shows jobs, `raftq show ID` one of them"),
     ("describe", "use `raftq show ID`"),
     ("cron", "use `raftq schedule`"),
@@ -211,7 +211,7 @@ fn command_before_dashes(word: &str, words: &[OsString]) -> Option<String> {
 
 /// Flags that the releases did not have. After a job's command, they remain arguments of that command, so that a script
 /// with `raftq submit ./train --gpus 2` keeps its meaning.
-const NEWER_FLAGS: [&str; 7] = ["array", "debounce", "gpus", "max-fails", "on-conflict", "resource", "tenant"];
+const NEWER_FLAGS: [&str; 8] = ["array", "debounce", "gpus", "max-fails", "on-conflict", "resource", "table", "tenant"];
 
 /// Splits the words of a job's command into long `raftq submit` flags with their values, and the remaining command.
 pub fn trailing_flags(words: &[OsString], at: usize) -> (Vec<String>, Vec<String>) {

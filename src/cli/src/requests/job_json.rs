@@ -1,11 +1,11 @@
 //! A job as the API returns it, with the facts that commands derive from its fields.
 
 use raftq_api::{
-    AttemptRecord, BlockerView, JobRecord, JobStatus, OpRecord, Suspension, WaitCause, last_line,
+    AttemptRecord, BlockerView, JobRecord, JobState, JobStatus, OpRecord, Suspension, WaitCause, last_line,
     spec::exec_args::output_files,
 };
 
-use super::{decoded::Decoded, legacy::sentences};
+use super::{decoded::Decoded, legacy::sentences, states};
 use crate::output::waits;
 
 const SIGKILL: i32 = 9;
@@ -16,6 +16,11 @@ pub type JobJson = Decoded<JobRecord>;
 impl JobJson {
     pub fn id(&self) -> u64 {
         self.typed.id.0
+    }
+
+    /// Requires the field `state`.
+    pub fn state(&self) -> Option<JobState> {
+        states::of_job(self)
     }
 
     pub fn succeeded(&self) -> bool {

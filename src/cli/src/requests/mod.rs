@@ -7,5 +7,6 @@ pub mod legacy;
 pub mod output_reader;
 pub mod pagination;
 pub mod resolve_selector;
+pub mod states;
 pub mod token_expiry;
 pub mod token_source;

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::legacy;
 use crate::{context::CliContext, error::CliError};
 
 /// The maximum number of jobs per page and of IDs per request (docs/reference/http-api.md, Listings).
@@ -38,7 +39,8 @@ impl CliContext {
     pub fn bulk(&self, request: BulkRequest) -> impl Stream<Item = Result<BulkAnswer, CliError>> {
         stream::try_unfold(Some(request), move |request| async move {
             let Some(request) = request else { return Ok(None) };
-            let response = self.request(ChangeJobs).body(&request).send().await?.counts;
+            let response = self.request(ChangeJobs).body(&request).send().await;
+            let response = response.map_err(legacy::explain_missing_selector)?.counts;
             let next = response.next.clone().map(|after| BulkRequest { after: Some(after), ..request });
             Ok::<_, CliError>(Some((response, next)))
         })

@@ -26,11 +26,24 @@ pub async fn resolve_ids(context: &CliContext, selection: &SelectorArgs) -> Resu
     Ok(jobs.iter().map(|job| job.id.0).collect())
 }
 
-/// Like [`resolve_ids`], but a selection without IDs or statuses matches only unfinished jobs.
+/// Like [`resolve_ids`], but a selection without IDs, states or statuses matches only unfinished jobs.
 pub async fn resolve_live_ids(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<u64>, CliError> {
-    let status =
-        selection.status.clone().or_else(|| selection.ids.is_empty().then(|| JobStatus::join(&JobStatus::LIVE)));
-    resolve_ids(context, &SelectorArgs { status, ..selection.clone() }).await
+    if selection.restricts_state() || !selection.ids.is_empty() {
+        return resolve_ids(context, selection).await;
+    }
+    resolve_ids(context, &selection.with_statuses(&JobStatus::LIVE)).await
+}
+
+/// Returns the jobs that a command prints: the IDs as they were typed, or all jobs that match the properties.
+pub async fn resolve_for_printing(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<u64>, CliError> {
+    if !selection.is_by_property() {
+        return Ok(selection.ids.iter().flat_map(|ids| ids.iter()).collect());
+    }
+    let ids = resolve_ids(context, selection).await?;
+    if ids.is_empty() {
+        context.output.note("no job matches the selection");
+    }
+    Ok(ids)
 }
 
 /// Returns the number of jobs on the first page and whether that page is the last.

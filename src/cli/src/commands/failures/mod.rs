@@ -1,9 +1,10 @@
 //! `raftq failures`: shows failed jobs in the groups and the order that the server determines.
 
+mod query;
 pub mod view;
 
 use raftq_api::{
-    FailureGroupView, Field,
+    FailureGroupView, FailuresResponse, Field, JobState,
     endpoints::{FailuresQuery, JobListQuery, ListFailures},
 };
 use serde_json::json;
@@ -12,11 +13,17 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::format_cell,
-    parse::{selector::join_ids, units},
-    requests::job_json::JobJson,
+    parse::{
+        selector::{SelectorArgs, join_ids},
+        units,
+    },
+    requests::{decoded::Decoded, job_json::JobJson, legacy},
 };
 
-/// The fields of each group's example job. `raftq status --json` prints them.
+/// The fields of each group's example job that a terminal shows.
+pub const DISPLAYED_FIELDS: &[Field] =
+    &[Field::Id, Field::Title, Field::Name, Field::Groups, Field::Index, Field::Params];
+/// The fields of each group's example job that `raftq status` uses in a pipe, and prints with `--json`.
 pub const EXAMPLE_FIELDS: &[Field] = &[
     Field::Id,
     Field::Status,
@@ -30,11 +37,16 @@ pub const EXAMPLE_FIELDS: &[Field] = &[
 
 #[derive(Debug, clap::Args)]
 pub struct FailuresArgs {
+    #[command(flatten)]
+    select: SelectorArgs,
+    /// Include jobs that are waiting for an automatic retry. A terminal includes them by default
+    #[arg(long)]
+    retrying: bool,
     /// Show only jobs that failed since this time, such as today, yesterday, 06:10, 2h or 2026-12-24 [default: no limit]
-    #[arg(long, value_name = "TIME", value_parser = units::parse_since)]
+    #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_since)]
     since: Option<u64>,
     /// Show only jobs that failed up to this time. Accepts the same values as --since [default: no limit]
-    #[arg(long, value_name = "TIME", value_parser = units::parse_until)]
+    #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_until)]
     until: Option<u64>,
     /// Show each cause in full, with the command that retries its jobs. Applies only on a terminal
     #[arg(long, short)]
@@ -42,35 +54,57 @@ pub struct FailuresArgs {
 }
 
 pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
+    let asks_for_retrying = args.retrying || args.select.state.contains(&JobState::Retrying);
     let query = FailuresQuery {
         since: args.since.map(|at| at.to_string()),
         until: args.until.map(|at| at.to_string()),
-        ..FailuresQuery::default()
+        retrying: asks_for_retrying.then_some(true),
+        ..query::for_selection(&args.select)
     };
-    let response = context.request(ListFailures).query(&query).send_decoded().await?;
+    let response = fetch_groups(context, &query).await?;
     if context.output.is_json() {
         context.output.json(&response.raw)?;
     } else if context.output.is_terminal() {
         print_for_terminal(context, &response.groups, &args).await?;
     } else {
-        context.output.rows(&[], &response.groups.iter().map(piped_row).collect::<Vec<_>>())?;
+        let row = |group: &FailureGroupView| {
+            let state = asks_for_retrying.then(|| view::state_of(group).name().to_owned());
+            piped_row(group).into_iter().chain(state).collect()
+        };
+        context.output.rows(&[], &response.groups.iter().map(row).collect::<Vec<_>>())?;
     }
     if let Some(after) = &response.after {
         context.output.note(&format!(
-            "jobs up to {after} were not examined, because there are too many failures; see `raftq list --status failed`"
+            "jobs up to {after} were not examined, because there are too many failures; see `raftq list --state failed`"
         ));
     }
     Ok(ExitKind::Ok)
 }
 
+/// Fetches the failure groups. On a terminal, they include retrying jobs if the node can report those.
+pub async fn fetch_groups(context: &CliContext, query: &FailuresQuery) -> Result<Decoded<FailuresResponse>, CliError> {
+    if context.output.is_terminal() {
+        let query = FailuresQuery { retrying: Some(true), ..query.clone() };
+        match context.request(ListFailures).query(&query).send_decoded().await {
+            Err(failure) if legacy::rejects_field(&failure, "retrying") => {}
+            response => return response.map_err(legacy::explain_missing_selector),
+        }
+    }
+    context.request(ListFailures).query(query).send_decoded().await.map_err(legacy::explain_missing_selector)
+}
+
 /// Fetches the example job of each group. Omits jobs that were deleted in the meantime.
-pub async fn fetch_examples(context: &CliContext, groups: &[FailureGroupView]) -> Result<Vec<JobJson>, CliError> {
+pub async fn fetch_examples(
+    context: &CliContext,
+    groups: &[FailureGroupView],
+    fields: &[Field],
+) -> Result<Vec<JobJson>, CliError> {
     if groups.is_empty() {
         return Ok(Vec::new());
     }
     let mut ids: Vec<u64> = groups.iter().map(|group| group.example).collect();
     ids.sort_unstable();
-    let (ids, fields) = (Some(join_ids(&ids)), Some(Field::join(EXAMPLE_FIELDS)));
+    let (ids, fields) = (Some(join_ids(&ids)), Some(Field::join(fields)));
     let page = context.read_job_page::<JobJson>(&JobListQuery { ids, fields, ..JobListQuery::default() }).await?;
     Ok(page.jobs.into_iter().filter(|job| !job.missing).collect())
 }
@@ -82,16 +116,24 @@ async fn print_for_terminal(
 ) -> Result<(), CliError> {
     let output = &context.output;
     let Some(first) = groups.first() else {
-        let is_bounded = args.since.is_some() || args.until.is_some();
-        return Ok(output.line(if is_bounded { "No jobs failed in this period." } else { "No failed jobs." })?);
+        let is_selection = args.select.is_by_property() || !args.select.ids.is_empty();
+        return Ok(output.line(match (is_selection, args.since.or(args.until)) {
+            (true, _) => "No failed jobs match.",
+            (false, Some(_)) => "No jobs failed in this period.",
+            (false, None) => "No failed jobs.",
+        })?);
     };
-    let examples = fetch_examples(context, groups).await?;
+    let examples = fetch_examples(context, groups, DISPLAYED_FIELDS).await?;
     if args.verbose {
-        return Ok(output.details(&view::describe(groups, &examples, output.render_context().now))?);
+        return Ok(output.details(&view::describe(groups, &examples, &args.select, output.render_context().now))?);
     }
     output.raw(view::render_table(groups, &examples, output.render_context()).as_bytes())?;
     let id = first.example;
-    Ok(output.line(&format!("\nInspect a job with `raftq show {id}`, or add --verbose for the retry commands."))?)
+    output.line(&format!("\nInspect a job with `raftq show {id}`, or add --verbose for the retry commands."))?;
+    if examples.iter().any(|job| job.index.is_some()) {
+        output.line(&format!("List every index with `{}`.", view::list_command(groups, &args.select)))?;
+    }
+    Ok(())
 }
 
 /// Returns the count, the blocked jobs, the reason, exit code and signal, an example, the last time, and the error.

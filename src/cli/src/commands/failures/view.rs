@@ -1,70 +1,104 @@
 //! The terminal views of failure groups, for `raftq failures` and `raftq status`.
 
-use raftq_api::{FailureGroupView, spec::exec_args::format_command_line};
+use raftq_api::{FailureGroupView, JobState, MaybeKnown, spec::exec_args::format_command_line};
 
 use crate::{
-    commands::list::table::command,
+    commands::list::table::title,
     output::{
         details::Details,
         format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns},
-        humanize,
-        vocabulary::describe_failure,
+        humanize, job_text,
+        vocabulary::{describe_failure, with_error_line},
     },
+    parse::selector::SelectorArgs,
     requests::job_json::JobJson,
 };
 
+/// Returns whether the group's jobs have failed or are retrying. Older nodes report only failed jobs.
+pub fn state_of(group: &FailureGroupView) -> JobState {
+    group.state.as_ref().and_then(MaybeKnown::known).unwrap_or(JobState::Failed)
+}
+
 /// Renders one line per group. `examples` provides the commands.
 pub fn render_table(groups: &[FailureGroupView], examples: &[JobJson], render_context: RenderContext) -> String {
+    let states = states_of(groups);
     let row = |group: &FailureGroupView| {
-        vec![
-            Cell::count(group.count, Style::Bad),
+        let count = |state: &JobState| if state_of(group) == *state { group.count } else { 0 };
+        let mut row: Vec<Cell> =
+            states.iter().map(|state| Cell::count(count(state), Style::for_state(Some(*state)))).collect();
+        let example = example_of(group, examples);
+        let name = example.and_then(|job| job_text::indexed_name(job, render_context.capped_width()));
+        row.extend([
             Cell::count(group.blocks, Style::Held),
-            group.example.to_string().into(),
-            example_command(group, examples).into(),
+            name.map_or_else(|| group.example.to_string(), |name| format!("{} {name}", group.example)).into(),
+            example.map(|job| job_text::params(job).unwrap_or_else(|| title(job))).unwrap_or_default().into(),
             cause(group).into(),
             Cell::new(relative_time(group.last_at, render_context.now), Style::Dim),
-        ]
+        ]);
+        row
     };
-    let headings = [
-        ("FAILED", ColumnWidth::Content),
+    let labels: Vec<String> = states.iter().map(|state| state.label().to_uppercase()).collect();
+    let is_sweep = !examples.is_empty() && examples.iter().all(|job| job_text::params(job).is_some());
+    let mut headings: Vec<_> = labels.iter().map(|label| (label.as_str(), ColumnWidth::Content)).collect();
+    headings.extend([
         ("BLOCKS", ColumnWidth::Content),
         ("EXAMPLE", ColumnWidth::Content),
-        ("COMMAND", ColumnWidth::Capped),
+        (if is_sweep { "PARAMS" } else { "COMMAND" }, ColumnWidth::Capped),
         ("CAUSE", ColumnWidth::Fill),
-        ("LAST", ColumnWidth::Content),
-    ];
+        ("LAST", ColumnWidth::Optional),
+    ]);
     render_columns(&headings, &groups.iter().map(row).collect::<Vec<_>>(), render_context)
 }
 
-/// Describes each group without truncation.
-pub fn describe(groups: &[FailureGroupView], examples: &[JobJson], now: u64) -> Details {
+/// Describes each group without truncation. `selection` is the selection that produced the groups.
+pub fn describe(groups: &[FailureGroupView], examples: &[JobJson], selection: &SelectorArgs, now: u64) -> Details {
     let mut details = Details::default();
     for (index, group) in groups.iter().enumerate() {
         if index > 0 {
             details.start_section();
         }
         details.add_styled("Cause", cause(group), Style::Bad);
-        details.add("Failed", format!("{} in {}", pluralize(group.count, "job"), group.queues.join(", ")));
+        let jobs = format!("{} in {}", pluralize(group.count, "job"), group.queues.join(", "));
+        details.add(&humanize::words(state_of(group).label()), jobs);
         details.add_optional("Blocks", (group.blocks > 0).then(|| pluralize(group.blocks, "job")));
-        details.add("Example", format!("job {}: {}", group.example, example_command(group, examples)));
+        let example = example_of(group, examples).map(|job| format!("{}: {}", job_text::subject(job), title(job)));
+        details.add("Example", example.unwrap_or_else(|| format!("job {}", group.example)));
         details.add("First", humanize::timestamp(group.first_at, now));
         details.add("Last", humanize::timestamp(group.last_at, now));
-        let words = ["raftq", "retry", "--status", "failed", "--filter", group.select.filter.as_str()];
-        details.add("Retry", format_command_line(words));
+        details.add("Retry", retry_command(group, selection));
     }
     details
 }
 
-fn cause(group: &FailureGroupView) -> String {
-    let (exit_code, signal) = (group.exit_code.map(i64::from), group.signal_number.map(i64::from));
-    let cause = describe_failure(Some(&group.fail_reason), exit_code, signal);
-    // If the command printed nothing, the error line only repeats the signal.
-    match group.error_line.as_ref().filter(|line| signal.is_none() || Some(*line) != group.signal.as_ref()) {
-        Some(line) => format!("{cause}: {line}"),
-        None => cause,
-    }
+/// Returns the command that lists the jobs of all groups.
+pub fn list_command(groups: &[FailureGroupView], selection: &SelectorArgs) -> String {
+    command_line("list", &SelectorArgs { state: states_of(groups), ..selection.clone() })
 }
 
-fn example_command(group: &FailureGroupView, examples: &[JobJson]) -> String {
-    examples.iter().find(|job| job.id() == group.example).map(|job| command(&job.ops)).unwrap_or_default()
+/// The group's filter includes the filter of the request, and therefore the IDs and the unique key.
+fn retry_command(group: &FailureGroupView, selection: &SelectorArgs) -> String {
+    let state = Vec::from_iter(group.state.as_ref().and_then(MaybeKnown::known));
+    let status = state.is_empty().then(|| "failed".to_owned());
+    let filter = Some(group.select.filter.clone());
+    command_line("retry", &SelectorArgs { ids: Vec::new(), state, status, unique: None, filter, ..selection.clone() })
+}
+
+fn command_line(command: &str, selection: &SelectorArgs) -> String {
+    format!("raftq {command} {}", format_command_line(selection.arguments().iter().map(String::as_str)))
+}
+
+fn states_of(groups: &[FailureGroupView]) -> Vec<JobState> {
+    let occurs = |state: &JobState| groups.iter().any(|group| state_of(group) == *state);
+    [JobState::Failed, JobState::Retrying].into_iter().filter(occurs).collect()
+}
+
+fn cause(group: &FailureGroupView) -> String {
+    let (exit_code, signal) = (group.exit_code.map(i64::from), group.signal_number.map(i64::from));
+    // If the command printed nothing, the error line only repeats the signal.
+    let line = group.error_line.as_deref().filter(|line| signal.is_none() || Some(*line) != group.signal.as_deref());
+    with_error_line(describe_failure(Some(&group.fail_reason), exit_code, signal), line)
+}
+
+fn example_of<'a>(group: &FailureGroupView, examples: &'a [JobJson]) -> Option<&'a JobJson> {
+    examples.iter().find(|job| job.id() == group.example)
 }

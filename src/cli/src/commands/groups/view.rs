@@ -1,15 +1,18 @@
 //! The terminal views of `raftq groups`.
 
-use raftq_api::{GroupCountsView, GroupView, JobStatus};
+use raftq_api::{GroupView, JobState, spec::exec_args::format_command_line};
 
-use crate::output::{
-    details::Details,
-    format::{Cell, ColumnWidth, RenderContext, Style, progress_bar, render_columns},
-    humanize,
-    vocabulary::state_name,
+use crate::{
+    output::{
+        details::Details,
+        format::{Cell, ColumnWidth, RenderContext, Style, progress_bar, render_columns},
+        humanize,
+        vocabulary::state_label,
+    },
+    requests::states::{self, Counts, TROUBLE_FIRST},
 };
 
-/// The minimum terminal width for one column per status.
+/// The minimum terminal width for one column per state.
 const WIDE_LAYOUT_WIDTH: usize = 110;
 const LIST_BAR_WIDTH: usize = 10;
 const DETAIL_BAR_WIDTH: usize = 30;
@@ -19,11 +22,16 @@ pub fn render_list(groups: &[GroupView], render_context: RenderContext) -> Strin
         return "No groups. Add jobs to a group with `raftq submit --group NAME`.\n".to_owned();
     }
     let is_wide = render_context.width >= WIDE_LAYOUT_WIDTH;
+    let is_shown = |state: &JobState| {
+        !matches!(state, JobState::Scheduled | JobState::Retrying)
+            || groups.iter().any(|group| Counts::of_group(group).get(*state) > 0)
+    };
+    let states: Vec<JobState> = JobState::ALL.into_iter().filter(is_shown).collect();
+    let labels: Vec<String> = states.iter().map(|state| state.label().to_uppercase()).collect();
     let mut headings = vec![("GROUP", ColumnWidth::Fill)];
     headings.extend(["PROGRESS", "TIME LEFT", "TOTAL"].map(|name| (name, ColumnWidth::Content)));
     if is_wide {
-        let names = ["WAITING", "RUNNING", "SUCCEEDED", "FAILED", "ON HOLD", "CANCELED"];
-        headings.extend(names.map(|name| (name, ColumnWidth::Content)));
+        headings.extend(labels.iter().map(|label| (label.as_str(), ColumnWidth::Content)));
     } else {
         headings.push(("JOBS", ColumnWidth::Fill));
     }
@@ -34,10 +42,11 @@ pub fn render_list(groups: &[GroupView], render_context: RenderContext) -> Strin
             time_left(group).unwrap_or_else(|| "-".to_owned()).into(),
             group.total.to_string().into(),
         ];
+        let counts = Counts::of_group(group);
         if is_wide {
-            row.extend(by_state(&group.counts).map(|(state, count)| Cell::count(count, Style::for_status(state))));
+            row.extend(states.iter().map(|state| Cell::count(counts.get(*state), Style::for_state(Some(*state)))));
         } else {
-            row.push(summarize_counts(&group.counts).into());
+            row.push(counts.describe(&TROUBLE_FIRST).into());
         }
         row
     };
@@ -49,38 +58,19 @@ pub fn describe(group: &GroupView, now: u64) -> Details {
     details.add("Group", &group.name);
     details.add_styled("Progress", progress_bar(group.progress, DETAIL_BAR_WIDTH), progress_style(group));
     details.add("Total", group.total.to_string());
-    details.add("Jobs", summarize_counts(&group.counts));
+    let counts = Counts::of_group(group);
+    details.add("Jobs", counts.describe(&TROUBLE_FIRST));
     details.add_optional("Time left", time_left(group).map(|time| format!("about {time}")));
     if let Some(outcome) = &group.outcome {
-        let status = JobStatus::from(outcome.0);
-        let state = state_name(&status, None);
-        details.add_styled("Outcome", state, Style::for_status(state));
+        let state = states::of_status(&outcome.0.into());
+        details.add_styled("Outcome", state_label(state), Style::for_state(state));
     }
     details.add_optional("Started", group.started_at.map(|at| humanize::timestamp(at, now)));
     details.add_optional("Last finished", group.last_finished_at.map(|at| humanize::timestamp(at, now)));
-    if group.counts.failed > 0 {
-        details.add("Next step", format!("raftq list --group {} --status failed", group.name));
+    if counts.get(JobState::Failed) + counts.get(JobState::Retrying) > 0 {
+        details.add("Next step", format_command_line(["raftq", "failures", "--group", group.name.as_str()]));
     }
     details
-}
-
-fn by_state(counts: &GroupCountsView) -> [(&'static str, u64); 6] {
-    [
-        ("waiting", counts.waiting),
-        ("running", counts.running),
-        ("succeeded", counts.succeeded),
-        ("failed", counts.failed),
-        ("on hold", counts.on_hold),
-        ("canceled", counts.canceled),
-    ]
-}
-
-/// Lists the nonzero counts. Failures come first, so that truncation cannot hide them.
-fn summarize_counts(counts: &GroupCountsView) -> String {
-    let mut counts = by_state(counts);
-    counts.sort_by_key(|(state, _)| *state != "failed");
-    let nonzero = counts.iter().filter(|(_, count)| *count > 0);
-    nonzero.map(|(state, count)| format!("{count} {state}")).collect::<Vec<_>>().join(", ")
 }
 
 fn progress_style(group: &GroupView) -> Style {
@@ -99,6 +89,8 @@ fn time_left(group: &GroupView) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use raftq_api::GroupCountsView;
+
     use super::*;
 
     #[test]

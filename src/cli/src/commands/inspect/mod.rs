@@ -1,9 +1,10 @@
 //! Read-only commands: `why`, `events` and `workers`.
 
+mod devices;
 mod why;
 mod workers;
 
-use raftq_api::{JobStatus, json::big_numbers};
+use raftq_api::{JobState, json::big_numbers};
 use serde_json::{Value, json};
 
 pub use self::{
@@ -13,7 +14,7 @@ pub use self::{
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::{humanize, vocabulary::state_name},
+    output::humanize,
 };
 
 #[derive(Debug, clap::Args)]
@@ -60,18 +61,17 @@ pub async fn events(context: &CliContext, args: EventsArgs) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
-/// Formats an event's data as `ID: 17, Status: succeeded`.
+/// Formats an event's data as `ID: 17, State: succeeded`.
 fn describe_event(data: &str) -> String {
     let Ok(Value::Object(fields)) = serde_json::from_str(&big_numbers::escape_numbers(data)) else {
         return data.to_owned();
     };
     let describe = |(name, value): (&String, &Value)| {
-        let text = match (name.as_str(), value.as_str().map(JobStatus::from)) {
-            ("status", Some(JobStatus::Buried)) => "failed or on hold".to_owned(),
-            ("status", Some(status)) => state_name(&status, None).to_owned(),
-            _ => humanize::value(name, value),
-        };
+        let state = value.as_str().and_then(JobState::parse).filter(|_| name == "state");
+        let text = state.map_or_else(|| humanize::value(name, value), |state| state.label().to_owned());
         format!("{}: {text}", humanize::label(name))
     };
-    fields.iter().filter(|(_, value)| !value.is_null()).map(describe).collect::<Vec<_>>().join(", ")
+    let is_shown =
+        |(name, value): &(&String, &Value)| !(value.is_null() || *name == "status" && fields.contains_key("state"));
+    fields.iter().filter(is_shown).map(describe).collect::<Vec<_>>().join(", ")
 }

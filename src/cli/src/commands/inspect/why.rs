@@ -1,35 +1,40 @@
 //! `raftq why`: explains why a job is not running, and follows its dependencies to the root causes.
 
-use raftq_api::{Field, JobId, JobStatus, WaitCause, WhyResponse, endpoints::WhyJob};
+use raftq_api::{Field, JobId, JobState, JobStatus, WaitCause, WhyResponse, endpoints::WhyJob};
 
 use crate::{
-    commands::{list::table::state_of, wait::blockers},
+    commands::wait::blockers,
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{
         format::{RenderContext, Style, pluralize, sanitize_line},
         humanize,
-        vocabulary::state_name,
+        vocabulary::state_label,
         waits,
     },
-    parse::units::{self, IdRange},
-    requests::{decoded::Decoded, job_json},
+    parse::{selector::SelectorArgs, units},
+    requests::{decoded::Decoded, job_json, resolve_selector, states},
 };
 
 /// The number of root causes to explain. Each explanation takes separate requests.
 const ROOT_CAUSES_MAX: usize = 5;
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("ids", |ids| ids.required_unless_present_any(SelectorArgs::PROPERTIES)))]
 pub struct WhyArgs {
-    /// Job IDs or ranges, such as `17 20-29`
-    #[arg(required = true, value_name = "ID")]
-    ids: Vec<IdRange>,
+    #[command(flatten)]
+    select: SelectorArgs,
 }
 
 pub async fn why(context: &CliContext, args: WhyArgs) -> CliResult {
-    let ids: Vec<u64> = args.ids.iter().flat_map(|ids| ids.iter()).collect();
-    if let [id] = ids[..] {
-        return explain(context, id, "").await.map(|()| ExitKind::Ok);
+    let selection = match args.select.restricts_state() || !args.select.ids.is_empty() {
+        true => args.select,
+        false => args.select.with_statuses(&JobStatus::LIVE),
+    };
+    let ids = resolve_selector::resolve_for_printing(context, &selection).await?;
+    // The format of piped lines must not depend on how many jobs match.
+    if let ([id], false) = (&ids[..], selection.is_by_property()) {
+        return explain(context, *id, "").await.map(|()| ExitKind::Ok);
     }
     let mut exit = ExitKind::Ok;
     for id in ids {
@@ -81,7 +86,7 @@ fn print_piped(context: &CliContext, response: &WhyResponse, prefix: &str) -> Re
 
 async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Result<(), CliError> {
     let render_context = context.output.render_context();
-    let mut text = render("Job", response, &fetch_state(context, response).await, render_context);
+    let mut text = render("Job", response, fetch_state(context, response).await, render_context);
     let roots: Vec<u64> = response.root_causes.iter().map(|root| root.id).filter(|id| *id != response.id).collect();
     for id in roots.iter().take(ROOT_CAUSES_MAX) {
         let root = match fetch(context, *id).await {
@@ -89,7 +94,7 @@ async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Res
             Err(failure) if failure.rejection().is_some() => continue,
             root => root?,
         };
-        text += &render("Root cause: job", &root, &fetch_state(context, &root).await, render_context);
+        text += &render("Root cause: job", &root, fetch_state(context, &root).await, render_context);
     }
     if roots.len() > ROOT_CAUSES_MAX {
         let more = pluralize((roots.len() - ROOT_CAUSES_MAX) as u64, "more root cause");
@@ -98,26 +103,26 @@ async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Res
     Ok(context.output.raw(text.as_bytes())?)
 }
 
-/// Returns the job's state. The status `buried` alone does not distinguish a failed job from a job on hold.
-async fn fetch_state(context: &CliContext, response: &WhyResponse) -> String {
+/// Reads the job's state, unless the status in the response determines it.
+async fn fetch_state(context: &CliContext, response: &WhyResponse) -> Option<JobState> {
     let status = JobStatus::from(response.status.as_str());
-    if status == JobStatus::Buried
-        && let Ok(job) = context.read_job(response.id, &[Field::Status, Field::Suspended]).await
+    if states::is_ambiguous(&status)
+        && let Ok(job) = context.read_job(response.id, &[Field::Status, Field::State]).await
         && job.status == status
     {
-        return state_of(&job).to_owned();
+        return job.state();
     }
-    state_name(&status, None).to_owned()
+    states::of_status(&status)
 }
 
 /// Renders a heading such as `Job 17 is waiting`, followed by one line per reason.
-fn render(subject: &str, response: &WhyResponse, state: &str, render_context: RenderContext) -> String {
+fn render(subject: &str, response: &WhyResponse, state: Option<JobState>, render_context: RenderContext) -> String {
     let verb = match state {
-        "succeeded" | "failed" => "",
-        "canceled" => "was ",
+        Some(JobState::Succeeded | JobState::Failed) => "",
+        Some(JobState::Canceled) => "was ",
         _ => "is ",
     };
-    let state = Style::for_status(state).paint(&sanitize_line(state), render_context.color);
+    let state = Style::for_state(state).paint(state_label(state), render_context.color);
     // Older nodes send only `why`.
     let reasons = if response.explanation.is_empty() { &response.why } else { &response.explanation };
     let mut times: Vec<String> = describe_start(response, render_context).into_iter().collect();
@@ -155,14 +160,17 @@ mod tests {
     fn render_failure_uses_explanation_and_escapes_user_text() {
         let (why, explanation) = (vec!["released text".to_owned()], vec!["error: \x1b[2J".to_owned()]);
         let response = WhyResponse { id: 17, why, explanation, ..WhyResponse::default() };
-        assert_eq!(render("Job", &response, "failed", RENDER_CONTEXT), "Job 17 failed\n  error: \\x1b[2J\n");
+        assert_eq!(
+            render("Job", &response, Some(JobState::Failed), RENDER_CONTEXT),
+            "Job 17 failed\n  error: \\x1b[2J\n"
+        );
     }
 
     #[test]
     fn render_rate_limited_job_shows_the_next_start() {
         let cause = WaitCause::RateLimited { limit: "smtp".to_owned(), rate: None, until: 18_001_000 };
         let response = WhyResponse { id: 17, wait_reasons: vec![cause.into()], ..WhyResponse::default() };
-        let text = render("Job", &response, "waiting", RENDER_CONTEXT);
+        let text = render("Job", &response, Some(JobState::Waiting), RENDER_CONTEXT);
         assert!(text.contains("the limit allows the next start at ") && text.ends_with("(in 5 h)\n"), "{text}");
     }
 
@@ -170,7 +178,7 @@ mod tests {
     fn render_delayed_job_of_older_node_shows_its_reason_and_start_time() {
         let response =
             WhyResponse { id: 17, why: vec!["delayed".to_owned()], ready_at: Some(18_001_000), ..Default::default() };
-        let text = render("Job", &response, "waiting", RENDER_CONTEXT);
+        let text = render("Job", &response, Some(JobState::Waiting), RENDER_CONTEXT);
         assert!(
             text.starts_with("Job 17 is waiting\n  delayed\n  starts at ") && text.ends_with("(in 5 h)\n"),
             "{text}"

@@ -5,6 +5,7 @@ use raftq_api::{
     endpoints::{JobListQuery, ListWorkers, ShowPool},
 };
 
+use super::devices;
 use crate::{
     commands::evict_worker,
     context::CliContext,
@@ -34,6 +35,9 @@ pub struct WorkersArgs {
     /// With --forget, requeue the jobs even if the worker was seen recently
     #[arg(long, requires = "forget")]
     force: bool,
+    /// List every GPU with its jobs, instead of the workers
+    #[arg(long, conflicts_with = "forget")]
+    gpus: bool,
 }
 
 /// What the table shows in addition to the registry entries.
@@ -41,6 +45,8 @@ pub struct WorkersArgs {
 struct WorkerActivity {
     pool: Option<PoolView>,
     running: Vec<JobRecord>,
+    /// The workers that are paused but not registered. They stay paused when they return.
+    absent: Vec<String>,
 }
 
 pub async fn workers(context: &CliContext, args: WorkersArgs) -> CliResult {
@@ -48,10 +54,19 @@ pub async fn workers(context: &CliContext, args: WorkersArgs) -> CliResult {
         return evict_worker::evict_worker(context, id, args.force).await;
     }
     let response: Decoded<WorkerListResponse<WorkerJson>> = context.request(ListWorkers).send_as().await?;
+    if args.gpus && !context.output.is_json() {
+        print_devices(context, &response.workers)?;
+        return Ok(ExitKind::Ok);
+    }
+    let is_absent = |name: &&String| response.workers.iter().all(|worker| worker.id != **name);
+    let absent: Vec<String> = response.paused_workers.iter().filter(is_absent).cloned().collect();
     if context.output.is_terminal() {
-        print_table(context, &response.workers).await?;
+        print_table(context, &response.workers, absent).await?;
     } else {
         context.output.listing(&PIPED_FIELDS, &response.raw, "workers")?;
+        for name in absent.iter().filter(|_| !context.output.is_json()) {
+            context.output.note(&format!("worker {name} is paused, but not registered"));
+        }
     }
     for worker in &response.workers {
         if let Some(problem) = describe_problem(worker) {
@@ -61,15 +76,24 @@ pub async fn workers(context: &CliContext, args: WorkersArgs) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
-async fn print_table(context: &CliContext, workers: &[WorkerJson]) -> Result<(), CliError> {
-    if workers.is_empty() {
+fn print_devices(context: &CliContext, workers: &[WorkerJson]) -> std::io::Result<()> {
+    let devices = devices::all(workers.iter().map(|worker| &worker.typed));
+    match context.output.is_terminal() {
+        true if devices.is_empty() => context.output.line("No worker reports its GPUs."),
+        true => context.output.raw(devices::render(&devices, context.output.render_context()).as_bytes()),
+        false => context.output.rows(&[], &devices.iter().map(devices::piped_row).collect::<Vec<_>>()),
+    }
+}
+
+async fn print_table(context: &CliContext, workers: &[WorkerJson], absent: Vec<String>) -> Result<(), CliError> {
+    if workers.is_empty() && absent.is_empty() {
         return Ok(context.output.line("No workers. Start a worker with `raftq worker --queue NAME`.")?);
     }
     let (status, fields) = (Some(JobStatus::join(&JobStatus::LEASED)), Some(Field::join(&[Field::Id, Field::Worker])));
     let query = JobListQuery { status, fields, limit: Some(PAGE_MAX), ..JobListQuery::default() };
     // The table is useful without these details, which an older node or a restricted token may not provide.
     let running = context.read_job_page(&query).await.map(|page| page.jobs).unwrap_or_default();
-    let activity = WorkerActivity { pool: context.request(ShowPool).send().await.ok(), running };
+    let activity = WorkerActivity { pool: context.request(ShowPool).send().await.ok(), running, absent };
     Ok(context.output.raw(render(workers, &activity, context.output.render_context()).as_bytes())?)
 }
 
@@ -82,10 +106,12 @@ fn describe_problem(worker: &WorkerView) -> Option<String> {
 fn render(workers: &[WorkerJson], activity: &WorkerActivity, render_context: RenderContext) -> String {
     let is_wide = render_context.width >= WIDE_LAYOUT_WIDTH;
     let mut headings = ["WORKER", "STATUS", "SLOTS", "JOBS"].map(|name| (name, ColumnWidth::Content)).to_vec();
+    let devices = devices::all(workers.iter().map(|worker| &worker.typed));
+    headings.extend((!devices.is_empty()).then_some(("GPUS", ColumnWidth::Content)));
     headings.extend([("QUEUES", ColumnWidth::Capped), ("RESOURCES", ColumnWidth::Fill)]);
     if is_wide {
         headings.extend([("HOST", ColumnWidth::Capped), ("VERSION", ColumnWidth::Capped)]);
-        headings.push(("LAST SEEN", ColumnWidth::Content));
+        headings.push(("LAST SEEN", ColumnWidth::Optional));
     }
     let row = |worker: &WorkerJson| {
         let pool = activity.pool.as_ref().filter(|_| is_pool(worker));
@@ -100,7 +126,9 @@ fn render(workers: &[WorkerJson], activity: &WorkerActivity, render_context: Ren
         let mut resources = humanize::named_resources(&worker.raw["named_resources"]);
         resources.extend(humanize::capacity(&worker.raw["resources"]));
         let mut row = vec![Cell::from(&worker.id), status(worker, pool), slots.into()];
-        row.extend([job_ids(&worker.id, &activity.running), queues, resources.join(", ")].map(Cell::from));
+        row.push(job_ids(&worker.id, &activity.running).into());
+        row.extend((!devices.is_empty()).then(|| devices::summarize(&worker.gpus).into()));
+        row.extend([queues, resources.join(", ")].map(Cell::from));
         if is_wide {
             row.extend(["host", "version"].map(|name| Cell::from(humanize::value(name, &worker.raw[name]))));
             let seen = worker.raw["last_seen_at"].as_u64().map(|at| relative_time(at, render_context.now));
@@ -108,7 +136,9 @@ fn render(workers: &[WorkerJson], activity: &WorkerActivity, render_context: Ren
         }
         row
     };
-    render_columns(&headings, &workers.iter().map(row).collect::<Vec<_>>(), render_context)
+    let absent_row = |name: &String| vec![Cell::from(name), Cell::new("paused, offline", Style::Held)];
+    let rows: Vec<Vec<Cell>> = workers.iter().map(row).chain(activity.absent.iter().map(absent_row)).collect();
+    render_columns(&headings, &rows, render_context) + &devices::render_section(&devices, render_context)
 }
 
 /// Returns whether the worker is a node's pool. Older nodes do not send the type, and identify a pool by its kind.
@@ -152,8 +182,10 @@ mod tests {
             json!({ "id": "w\u{7}", "unhealthy": { "job": 9, "reason": "not_found" } }),
         ];
         let workers: [WorkerJson; 2] = workers.map(sample);
-        let activity =
-            WorkerActivity { pool: None, running: vec![sample(json!({ "id": 17, "worker": "gpu-1" })).typed] };
+        let activity = WorkerActivity {
+            running: vec![sample(json!({ "id": 17, "worker": "gpu-1" })).typed],
+            ..Default::default()
+        };
         let expected = "WORKER  STATUS     SLOTS  JOBS  QUEUES  RESOURCES\n\
                         gpu-1   paused     1/4    17    etl     gpu (2 devices), 8 cores\n\
                         w\\x07   unhealthy  0      -     -\n";

@@ -1,5 +1,7 @@
 //! `raftq list`: shows jobs, with every filter that the API supports.
 
+mod columns;
+mod export;
 mod limit;
 mod printer;
 pub mod table;
@@ -8,13 +10,15 @@ use raftq_api::{ErrorBody, Field, JobRecord, JobStatus, endpoints::JobListQuery}
 use raftq_client::ClientError;
 use tokio::time::Instant;
 
-use self::limit::LimitArg;
+use self::{
+    export::{ExportFormat, ExportTable},
+    limit::LimitArg,
+};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output,
     parse::{selector::SelectorArgs, units},
-    requests::{job_json::JobJson, pagination::PAGE_MAX},
+    requests::pagination::PAGE_MAX,
 };
 
 /// Returns the text that `--help` prints below the flags.
@@ -28,12 +32,15 @@ A filter compares fields with = != < <= > >= =~ !~ and `in (...)`, and combines 
 and parentheses. Use dots for nested fields, as in `needs.ram_mb > 500`. Times can be written as yesterday, 06:10, 2h \
 or 2026-12-24.
 
--o also accepts `command` (the command line) and `error` (the worker's error message). In a filter, use \
-ops.args.argv, ops.args.shell and ops.history.error instead.";
+-o also accepts `command` (the command line), `error` (the worker's error message), `result`, and keys such as \
+`params.lr` and `result.loss`. In a filter, use ops.args.argv, ops.args.shell and ops.history.error instead of \
+`command` and `error`.";
 const EXAMPLES: &str = "\
 Examples:
   raftq list --running
-  raftq list --since yesterday --status failed
+  raftq list --since yesterday --state failed
+  raftq list --queue mail --search ann@example.org
+  raftq list --group sweep --format csv -o index,params,result > results.csv
   raftq list --group nightly --failed -o +worker,run_ms,peak_ram_mb
   raftq list --filter 'priority < 0 and name =~ \"night\"'";
 
@@ -41,10 +48,14 @@ Examples:
 pub struct ListArgs {
     #[command(flatten)]
     select: SelectorArgs,
-    /// Comma-separated fields to show, such as `id,status,exit_code`. Start with `+` to add fields, as in `+unique`
+    /// Comma-separated fields to show, such as `id,state,exit_code`. Start with `+` to add fields, as in `+unique`
     /// [default: the standard columns]
     #[arg(help_heading = "Output", long = "output", short = 'o', value_name = "FIELDS", allow_hyphen_values = true)]
     fields: Option<String>,
+    /// Export a table with a header for spreadsheets. Parameters and the keys of JSON results become columns
+    /// [default: aligned columns on a terminal, and tab-separated lines in a pipe]
+    #[arg(help_heading = "Output", long, value_name = "FORMAT", value_enum)]
+    format: Option<ExportFormat>,
     /// Include archived jobs
     #[arg(help_heading = "Job selection", long)]
     archived: bool,
@@ -55,7 +66,7 @@ pub struct ListArgs {
     /// Show only jobs submitted up to this time. Accepts the same values as --since [default: no limit]
     #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_until)]
     until: Option<u64>,
-    /// Show only waiting jobs
+    /// Show only jobs that are waiting, scheduled or retrying
     #[arg(
         help_heading = "Job selection",
         long = "waiting",
@@ -103,15 +114,22 @@ pub async fn run(context: &CliContext, args: ListArgs) -> CliResult {
     if args.select.status.is_some() && args.flag_statuses().is_some() {
         return Err(CliError::usage("cannot combine --status with --waiting, --running, --failed or --finished"));
     }
-    let defaults: &[&str] = if args.similar.is_some() { &SIMILAR_FIELDS } else { &FIELDS };
+    if args.format.is_some() && context.output.is_json() {
+        return Err(CliError::usage("cannot combine --format with --json"));
+    }
+    let defaults: &[&str] = match (args.similar, args.format) {
+        (Some(_), _) => &SIMILAR_FIELDS,
+        (None, Some(_)) => &export::DEFAULT_COLUMNS,
+        (None, None) => &FIELDS,
+    };
     let mut fields = chosen_fields(defaults, args.fields.as_deref());
     if args.similar.is_none() && fields.iter().any(|field| field == SIMILAR) {
         return Err(CliError::usage("the field `similar` requires --similar N, which groups similar jobs"));
     }
     let mut layout = table::Layout::new(args.fields.as_deref());
-    let is_terminal = context.output.is_terminal();
+    let is_terminal = args.prints_table(context);
     let mut query = args.query();
-    query.fields = Some(if is_terminal { layout.api_fields() } else { api_fields(&fields).join(",") });
+    query.fields = Some(if is_terminal { layout.api_fields() } else { columns::api_fields(&fields).join(",") });
     if is_terminal && layout.is_standard() && args.similar.is_none() && args.has_default_order() {
         return print_newest(context, &args, query, &layout).await;
     }
@@ -120,7 +138,8 @@ pub async fn run(context: &CliContext, args: ListArgs) -> CliResult {
         fields.push(SIMILAR.to_owned());
         layout.add_column(SIMILAR);
     }
-    let mut listing = printer::ListPrinter::new(context, fields, layout);
+    let export = args.format.map(|format| ExportTable::new(format, fields.clone()));
+    let mut listing = printer::ListPrinter::new(context, fields, layout, export);
     loop {
         let next = read_pages(context, &args, &query, &mut listing).await?;
         if !args.wait || !listing.is_empty() || args.limit.jobs == 0 {
@@ -177,7 +196,7 @@ async fn read_pages(
     query: &JobListQuery,
     listing: &mut printer::ListPrinter<'_>,
 ) -> Result<Option<String>, CliError> {
-    let mut left = args.effective_limit(context.output.is_terminal());
+    let mut left = args.effective_limit(args.prints_table(context));
     let mut after = args.after.clone();
     for ids in args.select.id_chunks(PAGE_MAX) {
         while left > 0 {
@@ -203,37 +222,11 @@ fn with_cli_columns(failure: CliError) -> CliError {
         CliError::Client(ClientError::Refused(error))
             if error.details.get("field").is_some_and(|name| name == "fields") =>
         {
-            let message = format!("{}, {LAST_ATTEMPT_COLUMN}, {COMMAND}", error.message);
+            let message = format!("{}, {}, {}, {}", error.message, columns::ERROR, columns::COMMAND, columns::RESULT);
             CliError::Client(ClientError::Refused(ErrorBody { message, ..error }))
         }
         other => other,
     }
-}
-
-/// This column comes from the last attempt, which the API returns within the ops.
-const LAST_ATTEMPT_COLUMN: &str = "error";
-/// The column for the job's command, as the terminal view shows it. This column is also derived from the ops.
-const COMMAND: &str = "command";
-
-fn api_fields(fields: &[String]) -> Vec<&str> {
-    let mut names: Vec<&str> = Vec::new();
-    for field in fields.iter().filter(|field| *field != SIMILAR) {
-        let name = if [LAST_ATTEMPT_COLUMN, COMMAND].contains(&field.as_str()) { "ops" } else { field.as_str() };
-        if !names.contains(&name) {
-            names.push(name);
-        }
-    }
-    names
-}
-
-fn column(field: &str, job: &JobJson) -> String {
-    if field == COMMAND {
-        return table::command(&job.ops);
-    }
-    if field == LAST_ATTEMPT_COLUMN {
-        return job.last_attempt().and_then(|attempt| attempt.error.clone()).unwrap_or_else(|| "-".to_owned());
-    }
-    output::format_cell(field, &job.raw[field])
 }
 
 fn heading(field: &str) -> &str {
@@ -254,6 +247,10 @@ fn chosen_fields(defaults: &[&str], typed: Option<&str>) -> Vec<String> {
 }
 
 impl ListArgs {
+    fn prints_table(&self, context: &CliContext) -> bool {
+        context.output.is_terminal() && self.format.is_none()
+    }
+
     /// Returns whether the user specified no starting point or order, so that the newest jobs can be shown.
     fn has_default_order(&self) -> bool {
         self.after.is_none() && !self.by_priority && !self.wait && self.select.ids.is_empty() && self.limit.jobs > 0
@@ -299,26 +296,13 @@ impl ListArgs {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-    use crate::requests::decoded::sample;
 
     #[test]
     fn fields_are_replaced_or_added() {
         assert_eq!(chosen_fields(&FIELDS, None), FIELDS);
         assert_eq!(chosen_fields(&FIELDS, Some("id,status")), ["id", "status"]);
         assert_eq!(chosen_fields(&FIELDS, Some("+unique"))[FIELDS.len()..], ["unique"]);
-    }
-
-    #[test]
-    fn last_error_is_available_as_column() {
-        let fields = ["id", "exit_code", "error"].map(str::to_owned);
-        assert_eq!(api_fields(&fields), ["id", "exit_code", "ops"]);
-        let job: JobJson = sample(
-            json!({ "id": 17, "exit_code": 3, "ops": [{ "history": [{ "error": "first" }, { "error": "last" }] }] }),
-        );
-        assert_eq!(fields.each_ref().map(|field| column(field, &job)), ["17", "3", "last"]);
     }
 
     #[test]
@@ -336,12 +320,5 @@ mod tests {
         for line in ["raftq list --failed", "raftq list --error"] {
             assert_eq!(crate::tests::list_args(line).query().status.as_deref(), Some("error,buried"));
         }
-    }
-
-    #[test]
-    fn command_is_available_as_column() {
-        assert_eq!(api_fields(&["command", "error", "ops"].map(str::to_owned)), ["ops"]);
-        let job: JobJson = sample(json!({ "id": 17, "ops": [{ "kind": "exec", "args": { "argv": ["sort", "a"] } }] }));
-        assert_eq!(column("command", &job), "sort a");
     }
 }

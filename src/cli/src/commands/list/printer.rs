@@ -3,7 +3,7 @@
 use raftq_api::{ErrorBody, json::big_numbers};
 use serde_json::json;
 
-use super::{column, heading, table};
+use super::{columns, export::ExportTable, heading, table};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -15,6 +15,7 @@ pub struct ListPrinter<'a> {
     /// The columns of piped output.
     fields: Vec<String>,
     layout: table::Layout,
+    export: Option<ExportTable>,
     /// The buffered jobs for terminal output.
     buffered: Vec<JobJson>,
     count: usize,
@@ -23,8 +24,13 @@ pub struct ListPrinter<'a> {
 }
 
 impl<'a> ListPrinter<'a> {
-    pub fn new(context: &'a CliContext, fields: Vec<String>, layout: table::Layout) -> Self {
-        Self { context, fields, layout, buffered: Vec::new(), count: 0, missing: Vec::new() }
+    pub fn new(
+        context: &'a CliContext,
+        fields: Vec<String>,
+        layout: table::Layout,
+        export: Option<ExportTable>,
+    ) -> Self {
+        Self { context, fields, layout, export, buffered: Vec::new(), count: 0, missing: Vec::new() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -47,6 +53,9 @@ impl<'a> ListPrinter<'a> {
             };
         }
         jobs.retain(|job| !job.missing);
+        if let Some(export) = &mut self.export {
+            return jobs.iter().try_for_each(|job| export.push(job));
+        }
         match output.is_terminal() {
             true => self.buffered.append(&mut jobs),
             false => self.print_rows(&jobs)?,
@@ -57,8 +66,12 @@ impl<'a> ListPrinter<'a> {
     /// Completes the output. `next` is the cursor after the last job, if more jobs match.
     pub fn finish(self, next: Option<String>) -> CliResult {
         let output = &self.context.output;
-        if output.is_json() {
-            let begin = if self.is_empty() { JSON_PREFIX } else { "" };
+        let is_empty = self.is_empty();
+        if let Some(export) = self.export {
+            let text = export.render()?;
+            output.line(text.strip_suffix('\n').unwrap_or(&text))?;
+        } else if output.is_json() {
+            let begin = if is_empty { JSON_PREFIX } else { "" };
             output.line(&format!(r#"{begin}],"next":{}}}"#, json!(next)))?;
         } else if output.is_terminal() && (!self.buffered.is_empty() || self.missing.is_empty()) {
             print_table(self.context, &self.buffered, &self.layout)?;
@@ -74,7 +87,7 @@ impl<'a> ListPrinter<'a> {
 
     fn print_rows(&self, jobs: &[JobJson]) -> Result<(), CliError> {
         let headings: Vec<&str> = self.fields.iter().map(|field| heading(field)).collect();
-        let row = |job: &JobJson| self.fields.iter().map(|field| column(field, job)).collect();
+        let row = |job: &JobJson| self.fields.iter().map(|field| columns::text(field, job)).collect();
         Ok(self.context.output.rows(&headings, &jobs.iter().map(row).collect::<Vec<_>>())?)
     }
 }

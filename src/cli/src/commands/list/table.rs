@@ -4,49 +4,57 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use raftq_api::{
-    Field, JobRecord, JobStatus, OpRecord,
+    Field, JobRecord, JobState, JobStatus, OpRecord,
     endpoints::{JobListQuery, ShowStats},
     json::big_numbers,
-    last_line,
 };
-use serde_json::Value;
 
-use super::{api_fields, column};
+use super::columns;
 use crate::{
     commands::show,
     context::CliContext,
     error::CliError,
     output::{
-        control_lines::visible_text,
         format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
         humanize::{self, megabytes},
-        vocabulary::state_name,
+        job_text,
+        vocabulary::{describe_failure, state_cell, state_label, with_error_line},
     },
     parse::units::format_duration,
-    requests::{
-        job_json::{self, JobJson},
-        pagination::PAGE_MAX,
-    },
+    requests::{job_json::JobJson, legacy::sentences, pagination::PAGE_MAX},
 };
 
-/// The job fields that the standard columns require.
-const FIELDS: [Field; 13] = [
+/// The job fields that the standard columns require. `ops` is not among them, because it contains the payloads.
+const FIELDS: &[Field] = &[
     Field::Id,
+    Field::State,
     Field::Status,
-    Field::Suspended,
     Field::Queue,
     Field::Name,
+    Field::Title,
+    Field::Groups,
+    Field::Index,
+    Field::Params,
     Field::ReceivedAt,
     Field::StartedAt,
+    Field::RunStartedAt,
     Field::EndedAt,
     Field::ChangedAt,
     Field::ReadyAt,
     Field::WaitReasons,
     Field::Progress,
-    Field::Ops,
+    Field::Worker,
+    Field::RunMs,
+    Field::TimeoutS,
+    Field::PeakRamMb,
+    Field::MaxRamMb,
+    Field::FailReason,
+    Field::ExitCode,
+    Field::Signal,
+    Field::ErrorLine,
 ];
 /// The fields that already have a standard column, and that `-o +FIELD` therefore does not repeat.
-const STANDARD_COLUMNS: [&str; 4] = ["id", "status", "command", "queue"];
+const STANDARD_COLUMNS: [&str; 6] = ["id", "state", "status", "title", "command", "queue"];
 /// A requested column is truncated only if it is wider than this.
 const REQUESTED_WIDTH_MAX: usize = 30;
 /// The minimum terminal width for showing memory usage and limits.
@@ -55,7 +63,7 @@ const WIDE_LAYOUT_WIDTH: usize = 100;
 const TIME_LAYOUT_WIDTH: usize = 60;
 /// The width to reserve for the details when choosing the other columns.
 const DETAILS_WIDTH: usize = 35;
-/// The page size, which is small because ops can contain output.
+/// The page size, which is small because requested columns can contain output.
 const JOBS_PER_REQUEST: usize = 200;
 
 /// The columns of the table.
@@ -90,12 +98,12 @@ impl Layout {
     pub fn api_fields(&self) -> String {
         let mut fields = self.requested.clone();
         if self.has_standard_columns {
-            fields.extend(FIELDS.map(|field| field.name().to_owned()));
+            fields.extend(FIELDS.iter().map(|field| field.name().to_owned()));
         } else {
-            fields.extend(self.has_column("status").then(|| "suspended".to_owned()));
+            fields.extend(self.has_column("status").then(|| "state".to_owned()));
             fields.extend(self.has_column("held_by").then(|| "wait_reasons".to_owned()));
         }
-        api_fields(&fields).join(",")
+        columns::api_fields(&fields).join(",")
     }
 }
 
@@ -163,16 +171,18 @@ impl Column {
 pub fn render_table(jobs: &[JobJson], layout: &Layout, render_context: RenderContext) -> String {
     let mut columns = if layout.has_standard_columns { standard_columns(jobs, render_context) } else { Vec::new() };
     for field in &layout.requested {
-        if !(layout.has_standard_columns && field == "name" && jobs.iter().any(|job| job.name.is_some())) {
-            columns.push(requested_column(field, jobs));
+        let column = requested_column(field, jobs);
+        if layout.has_standard_columns {
+            columns.retain(|standard| standard.heading != column.heading);
         }
+        columns.push(column);
     }
     let headings: Vec<_> = columns.iter().map(|column| (column.heading.as_str(), column.width)).collect();
     let row = |index: usize| columns.iter().map(|column| column.cells[index].clone()).collect();
     render_columns(&headings, &(0..jobs.len()).map(row).collect::<Vec<_>>(), render_context)
 }
 
-/// Returns the standard columns. The name, memory and details appear only if a job has them.
+/// Returns the standard columns. The name, parameters, memory and details appear only if a job has them.
 fn standard_columns(jobs: &[JobJson], render_context: RenderContext) -> Vec<Column> {
     let text = |text: Option<String>| Cell::from(text.unwrap_or_default());
     let details =
@@ -181,75 +191,86 @@ fn standard_columns(jobs: &[JobJson], render_context: RenderContext) -> Vec<Colu
     let width = render_context.width.saturating_sub(if details.is_some() { DETAILS_WIDTH } else { 0 });
     let (is_wide, has_time) = (width >= WIDE_LAYOUT_WIDTH, width >= TIME_LAYOUT_WIDTH);
     let when = |job: &JobJson| status_time(job).map(|at| relative_time(at, render_context.now)).unwrap_or_default();
+    let params = Column::new("PARAMS", ColumnWidth::Fill, jobs, |job| text(job_text::params(job))).if_nonempty();
+    // The jobs of a sweep differ in their parameters, which therefore replace the command if only one of them fits.
+    let is_sweep = params.as_ref().is_some_and(|params| params.cells.iter().all(|cell| !cell.text.is_empty()));
     let columns = [
         Some(Column::new("ID", ColumnWidth::Content, jobs, |job| job.id().to_string().into())),
-        Some(Column::new("STATUS", ColumnWidth::Content, jobs, status_cell)),
-        Column::new("NAME", ColumnWidth::Capped, jobs, |job| text(job.name.clone())).if_nonempty(),
-        Some(Column::new("COMMAND", ColumnWidth::Fill, jobs, |job| command(&job.ops).into())),
+        Some(Column::new("STATE", ColumnWidth::Content, jobs, |job| state_cell(job.state()))),
+        Column::new("NAME", ColumnWidth::Capped, jobs, |job| text(name(job, render_context.capped_width())))
+            .if_nonempty(),
+        (is_wide || !is_sweep).then(|| Column::new("COMMAND", ColumnWidth::Fill, jobs, |job| title(job).into())),
+        params.filter(|_| is_wide || is_sweep),
         Some(Column::new("QUEUE", ColumnWidth::Capped, jobs, |job| job.queue.clone().into())),
         has_time.then(|| {
-            Column::new("TIME", ColumnWidth::Content, jobs, |job| text(run_time(job, render_context.now, is_wide)))
+            Column::new("TIME", ColumnWidth::Optional, jobs, |job| text(run_time(job, render_context.now, is_wide)))
         }),
-        Column::new("MEMORY", ColumnWidth::Content, jobs, |job| text(memory(job))).if_nonempty().filter(|_| is_wide),
-        Some(Column::new("WHEN", ColumnWidth::Content, jobs, |job| Cell::new(when(job), Style::Dim))),
+        Column::new("MEMORY", ColumnWidth::Optional, jobs, |job| text(memory(job))).if_nonempty().filter(|_| is_wide),
+        Some(Column::new("WHEN", ColumnWidth::Optional, jobs, |job| Cell::new(when(job), Style::Dim))),
         details,
     ];
     columns.into_iter().flatten().collect()
 }
 
 fn requested_column(field: &str, jobs: &[JobJson]) -> Column {
+    let (_, key) = columns::split_key(field);
     let cell = |job: &JobJson| match field {
-        "status" => status_cell(job),
+        "state" | "status" => state_cell(job.state()),
+        columns::PARAMS => job_text::params(job).unwrap_or_else(|| "-".to_owned()).into(),
         "held_by" | "wait_reasons" if !job.wait_reasons.is_empty() => job.wait_messages().join("; ").into(),
         "resources" => humanize::named_resources(&job.raw[field]).join(", ").into(),
-        super::COMMAND | super::LAST_ATTEMPT_COLUMN => column(field, job).into(),
-        _ => humanize::value(field, &job.raw[field]).into(),
+        _ if key.is_some() => columns::text(field, job).into(),
+        _ => humanize::value(field, &columns::value(field, job)).into(),
     };
-    let mut column = Column::new(&humanize::label(field).to_uppercase(), ColumnWidth::Content, jobs, cell);
+    let heading = key.map_or_else(|| humanize::label(field), str::to_owned);
+    let mut column = Column::new(&heading.to_uppercase(), ColumnWidth::Content, jobs, cell);
     if column.cells.iter().any(|cell| cell.text.chars().count() > REQUESTED_WIDTH_MAX) {
         column.width = ColumnWidth::Fill;
     }
     column
 }
 
-/// Returns the job's state in the vocabulary for people.
-pub fn state_of(job: &JobJson) -> &str {
-    state_name(&job.status, job_json::suspension(job))
+/// Returns the job's title. Requires the field `title`, for which an older node sends the ops.
+pub fn title(job: &JobRecord) -> String {
+    job.title.clone().unwrap_or_else(|| command(&job.ops))
 }
 
-fn status_cell(job: &JobJson) -> Cell {
-    Cell::new(state_of(job), Style::for_status(state_of(job)))
+/// Omits a name that the title repeats, as `send_mail("ann")` repeats `tasks:send_mail`.
+fn name(job: &JobRecord, width: usize) -> Option<String> {
+    let function = job.title.as_deref().and_then(|title| title.split_once('(')).map(|(function, _)| function);
+    let is_repeated = |name: &String| function.is_some_and(|function| !function.is_empty() && name.ends_with(function));
+    job_text::indexed_name(job, width).or_else(|| job.name.clone().filter(|name| !is_repeated(name)))
 }
 
 /// Returns why a job failed or waits, or where it runs.
 fn details(job: &JobJson, now: u64) -> Option<String> {
-    match state_of(job) {
-        "failed" => {
-            let attempt = job.last_attempt()?;
-            let (cause, stderr) = (show::attempt_outcome(attempt), attempt.stderr.as_deref().map(visible_text));
-            let error = attempt.error.as_deref().filter(|_| attempt.terminating_signal().is_none());
-            let line = stderr.as_deref().and_then(last_line).or_else(|| last_line(error?));
-            Some(line.map_or_else(|| cause.clone(), |line| format!("{cause}: {line}")))
+    match job.state() {
+        Some(JobState::Failed | JobState::Retrying) => {
+            let (exit_code, signal) = (job.typed.exit_code.map(i64::from), job.typed.signal.map(i64::from));
+            let cause = describe_failure(Some(job.typed.fail_reason.as_deref()?), exit_code, signal);
+            let line = job.error_line.as_deref().filter(|line| signal.is_none() || !sentences::is_signal_report(line));
+            Some(with_error_line(cause, line))
         }
-        _ if job.status.is_leased() => {
+        Some(JobState::Running) => {
             let percent = job.raw["progress"]["fraction"].as_f64().map(|part| format!("{:.0}%", part * 100.0));
-            let worker = job.ops.iter().find_map(|op| op.worker.as_ref()).map(|worker| format!("on {worker}"));
+            let worker = job.worker.as_ref().map(|worker| format!("on {worker}"));
             let canceling = (job.status == JobStatus::Canceling).then(|| "being canceled".to_owned());
             Some([canceling, percent, worker].into_iter().flatten().collect::<Vec<_>>().join(" "))
         }
-        state => job.timed_wait_messages(|at| relative_time(at, now)).into_iter().find(|message| message != state),
+        state => {
+            let mut messages = job.timed_wait_messages(|at| relative_time(at, now)).into_iter();
+            messages.find(|message| message != state_label(state))
+        }
     }
 }
 
 /// Formats the duration of the last or current attempt, optionally followed by `of` and the time limit.
 fn run_time(job: &JobRecord, now: u64, with_limit: bool) -> Option<String> {
-    let ms = if job.status.is_executing() {
-        let since = job.ops.iter().rev().find_map(|op| op.exec_at).or(job.started_at)?;
-        now.saturating_sub(since)
-    } else {
-        job.last_attempt()?.wall_ms?
+    let ms = match job.status.is_executing() {
+        true => now.saturating_sub(job.run_started_at.or(job.started_at)?),
+        false => job.run_ms?,
     };
-    let maximum = limit(job, "timeout_s").as_ref().and_then(Value::as_f64).filter(|_| with_limit);
+    let maximum = job.timeout_s.as_ref().and_then(serde_json::Number::as_f64).filter(|_| with_limit);
     let maximum = maximum.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     let maximum = maximum.map(|maximum| format!(" of {}", format_duration(maximum))).unwrap_or_default();
     Some(format_duration(Duration::from_millis(ms)) + &maximum)
@@ -257,23 +278,11 @@ fn run_time(job: &JobRecord, now: u64, with_limit: bool) -> Option<String> {
 
 /// Formats the last attempt's peak memory and the limit. For a running command, only the limit is available.
 fn memory(job: &JobRecord) -> Option<String> {
-    let peak = job.last_attempt().and_then(|attempt| attempt.peak_ram_mb);
-    let maximum = limit(job, "max_ram_mb").as_ref().and_then(Value::as_u64).map(megabytes);
-    match (peak.filter(|mb| *mb > 0 && !job.status.is_executing()).map(megabytes), maximum) {
+    match (job.peak_ram_mb.filter(|mb| *mb > 0).map(megabytes), job.max_ram_mb.map(megabytes)) {
         (Some(peak), Some(maximum)) => Some(format!("{peak} of {maximum}")),
         (None, Some(maximum)) if job.status.is_executing() => Some(format!("up to {maximum}")),
         (peak, _) => peak,
     }
-}
-
-/// Returns the limit that all of the job's ops share, or `None` if their limits differ.
-fn limit(job: &JobRecord, name: &str) -> Option<Value> {
-    let mut limits = job.ops.iter().map(|op| match &op.timeout_s {
-        Some(seconds) if name == "timeout_s" => Some(seconds.clone().into()),
-        _ => op.args.to_value().get(name).cloned(),
-    });
-    let first = limits.next()?;
-    if limits.all(|other| other == first) { first } else { None }
 }
 
 /// The command line of a job's first op, or its kind and the start of its body.
@@ -314,18 +323,14 @@ mod tests {
     const NOW: u64 = 1_797_710_728_000;
 
     fn jobs() -> Vec<JobJson> {
-        let exec = |argv: &[&str]| json!([{ "kind": "exec", "args": { "argv": argv } }]);
         let jobs = [
             json!({ "id": 998, "status": "success", "queue": "default", "name": "nightly", "ended_at": NOW - 7_200_000,
-                    "ops": [{ "kind": "exec", "args": { "argv": ["./extract", "--day", "2026-11-20", "--into", "/srv/warehouse/incoming/2026-11-20"],
-                                                     "timeout_s": 7200, "max_ram_mb": 2048 },
-                              "history": [{ "wall_ms": 65_000, "peak_ram_mb": 1_340 }] }] }),
+                    "title": "./extract --day 2026-11-20 --into /srv/warehouse/incoming/2026-11-20",
+                    "timeout_s": 7200, "max_ram_mb": 2048, "run_ms": 65_000, "peak_ram_mb": 1_340 }),
             json!({ "id": 999, "status": "buried", "queue": "a-queue-with-a-long-name", "changed_at": NOW - 190_000,
-                    "ops": [{ "kind": "exec", "args": { "shell": "sort a |\n\tuniq > b" },
-                              "history": [{ "fail_reason": "exit_nonzero", "exit_code": 2, "stderr": "no a\n" }] }] }),
-            json!({ "id": 1000, "status": "running", "queue": "default", "started_at": NOW - 12_000,
-                    "ops": [exec(&["make"])[0], exec(&["make", "install"])[0]] }),
-            json!({ "id": 1001, "status": "delayed", "queue": "mail", "name": "\u{1b}[2J\u{1b}[31mred",
+                    "title": "sort a |\n\tuniq > b", "fail_reason": "exit_nonzero", "exit_code": 2, "error_line": "no a" }),
+            json!({ "id": 1000, "status": "running", "queue": "default", "started_at": NOW - 12_000, "title": "make (+1)" }),
+            json!({ "id": 1001, "status": "delayed", "state": "scheduled", "queue": "mail", "name": "\u{1b}[2J\u{1b}[31mred",
                     "ready_at": NOW + 300_000, "ops": [{ "kind": "body", "body": "hello \u{7}\u{202e}you" }] }),
             json!({ "id": 1002, "status": "queued", "queue": "mail", "received_at": NOW, "wait_reasons": [{ "code": "queue_paused", "message": "paused" }],
                     "ops": [{ "kind": "resize", "args": { "width": 80 } }] }),
@@ -355,10 +360,11 @@ mod tests {
         let render = |typed| render_table(&[sample(job.clone())], &Layout::new(Some(typed)), render_context);
         assert_eq!(
             render("+queue,run_ms"),
-            "ID  STATUS   COMMAND  QUEUE  TIME  WHEN  RUN\n7   on hold           q                  2s\n"
+            "ID  STATE    COMMAND  QUEUE  TIME  WHEN  RUN\n7   on hold           q                  2s\n"
         );
         assert_eq!(render("status,id"), "STATUS   ID\non hold  7\n");
-        assert_eq!(Layout::new(Some("status,command")).api_fields(), "status,ops,suspended");
+        assert_eq!(Layout::new(Some("status,command")).api_fields(), "status,ops,state");
+        assert!(!Layout::new(None).api_fields().split(',').any(|field| field == "ops"));
     }
 
     #[test]

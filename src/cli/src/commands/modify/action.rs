@@ -1,23 +1,27 @@
 //! Applies an action to the selected jobs.
 //!
 //! Jobs specified by ID are changed in one request because they can depend on each other. The cluster validates them
-//! together and returns a result for each job. Jobs selected by properties (`--status failed`) are changed in chunks
+//! together and returns a result for each job. Jobs selected by properties (`--state failed`) are changed in chunks
 //! and counted.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     pin::pin,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
-use raftq_api::{BulkAnswer, BulkRequest, BulkResult, JobId, JobStatus, NamedAnswer, endpoints::ChangeJobs};
+use raftq_api::{BulkAnswer, BulkRequest, BulkResult, JobId, JobState, JobStatus, NamedAnswer, endpoints::ChangeJobs};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{
     operation::{Operation, OperationResult},
     report::{self, report_result},
+    sparing,
 };
 use crate::{
     context::CliContext,
@@ -57,11 +61,20 @@ pub struct JobAction {
     pub message: Option<String>,
     /// Set if a job had already finished, in which case `message` does not apply to that job.
     found_finished: AtomicBool,
+    /// The other jobs that a cancel has ended so far.
+    dependents: Mutex<BTreeSet<u64>>,
 }
 
 impl JobAction {
     pub fn new(operation: Operation, prompt: &'static str, example: &'static str) -> Self {
-        Self { operation, prompt, example, message: None, found_finished: AtomicBool::new(false) }
+        Self {
+            operation,
+            prompt,
+            example,
+            message: None,
+            found_finished: AtomicBool::new(false),
+            dependents: Mutex::default(),
+        }
     }
 
     pub fn with_message(self, message: String) -> Self {
@@ -71,6 +84,14 @@ impl JobAction {
     /// Returns whether a job had already finished. The API reports no error in this case, so the command succeeds.
     pub fn was_already_finished(&self) -> bool {
         self.found_finished.load(Ordering::Relaxed)
+    }
+
+    pub fn dependents(&self) -> BTreeSet<u64> {
+        self.dependents.lock().expect("no holder of the lock panics").clone()
+    }
+
+    fn record_dependents(&self, ids: &[JobId]) {
+        self.dependents.lock().expect("no holder of the lock panics").extend(ids.iter().map(|id| id.0));
     }
 
     /// Returns the job's status if the job had already finished, and records that `message` does not apply.
@@ -93,15 +114,26 @@ impl RequiredSelector {
         Ok(())
     }
 
+    /// Narrows the selection to the jobs that the user meant to change. See [`sparing`].
+    pub async fn for_change(&self, context: &CliContext, action: &JobAction) -> Result<Self, CliError> {
+        let spared = sparing::spared_by_operation(&self.selection, &action.operation);
+        Ok(Self { selection: Box::pin(sparing::exclude(context, &self.selection, &spared)).await?, ..*self })
+    }
+
     pub fn may_prompt(&self) -> bool {
         !self.yes && !self.dry_run && confirm::is_interactive()
     }
 
     /// Prompts before changing this many jobs. Returns true without a prompt in scripts and for small selections.
     pub fn confirm(&self, context: &CliContext, action: &JobAction, jobs: u64) -> Result<bool, CliError> {
+        self.confirm_verb(context, action.prompt, jobs)
+    }
+
+    /// Like [`Self::confirm`], for a command that has no [`JobAction`].
+    pub fn confirm_verb(&self, context: &CliContext, verb: &str, jobs: u64) -> Result<bool, CliError> {
         let unconfirmed_max = if self.selection.is_by_property() { 1 } else { confirm::UNCONFIRMED_IDS_MAX as u64 };
         match self.may_prompt() && jobs > unconfirmed_max {
-            true => confirm::confirm_jobs(context, action.prompt, jobs),
+            true => confirm::confirm_jobs(context, verb, jobs),
             false => Ok(true),
         }
     }
@@ -111,6 +143,7 @@ pub async fn apply(context: &CliContext, target: &RequiredSelector, action: &Job
     if !target.dry_run {
         target.check(action)?;
     }
+    let target = &target.for_change(context, action).await?;
     if !Box::pin(confirm_action(context, target, action)).await? {
         return Ok(ExitKind::Failed);
     }
@@ -151,9 +184,15 @@ pub async fn count_matching(
 pub async fn apply_individually(context: &CliContext, ids: &[u64], action: &JobAction) -> CliResult {
     let progress =
         context.output.progress((ids.len() > CONCURRENT_CALLS_MAX).then_some(ids.len() as u64), action.prompt);
-    let mut answers =
-        stream::iter(ids.iter().map(|id| async move { (*id, action.operation.send(context, JobId(*id)).await) }))
-            .buffered(CONCURRENT_CALLS_MAX);
+    let send = |id: u64| async move {
+        let mut outcome = action.operation.send(context, JobId(id)).await;
+        if let Ok(response) = &mut outcome {
+            let statuses = Vec::from_iter(response.status().map(|status| (id, status.clone())));
+            response.state = Box::pin(report::read_states(context, &statuses)).await.remove(&id);
+        }
+        (id, outcome)
+    };
+    let mut answers = stream::iter(ids.iter().copied().map(send)).buffered(CONCURRENT_CALLS_MAX);
     let (mut results, mut dependents) = (Vec::new(), Vec::new());
     let mut failed = false;
     while let Some((id, outcome)) = answers.next().await {
@@ -175,6 +214,7 @@ pub async fn apply_individually(context: &CliContext, ids: &[u64], action: &JobA
         }
     }
     progress.finish_and_clear();
+    action.record_dependents(&dependents);
     report::finish_results(context, &results, &dependents)?;
     Ok(ExitKind::ok_if(!failed))
 }
@@ -185,6 +225,8 @@ struct BatchOutcome {
     results: HashMap<u64, BulkResult>,
     /// The other jobs that a cancel affected.
     dependents: Vec<JobId>,
+    /// The states that the statuses in `results` leave open.
+    states: HashMap<u64, JobState>,
 }
 
 /// Changes the jobs together, in as few requests as the limit on IDs allows.
@@ -194,6 +236,10 @@ async fn apply_in_batch(context: &CliContext, ids: &[u64], action: &JobAction) -
     if matches!(action.operation, Operation::Unhold) {
         outcome.results.values_mut().for_each(report::reject_unhold_of_failed_job);
     }
+    let jobs = outcome.results.values().filter_map(|result| result.job.as_ref());
+    let statuses: Vec<(u64, JobStatus)> = jobs.map(|job| (job.id.0, job.status.into())).collect();
+    outcome.states = Box::pin(report::read_states(context, &statuses)).await;
+    action.record_dependents(&outcome.dependents);
     report_batch(context, ids, action, outcome, stopped_by)
 }
 
@@ -202,7 +248,7 @@ fn report_batch(
     context: &CliContext,
     ids: &[u64],
     action: &JobAction,
-    BatchOutcome { mut results, dependents }: BatchOutcome,
+    BatchOutcome { mut results, dependents, states }: BatchOutcome,
     mut stopped_by: Option<CliError>,
 ) -> CliResult {
     let mut reported = Vec::new();
@@ -210,6 +256,7 @@ fn report_batch(
     for result in ids.iter().filter_map(|id| results.remove(id)) {
         let Some(error) = &result.error else {
             let accepted = OperationResult::deserialize(json!(result)).map_err(anyhow::Error::from)?;
+            let accepted = OperationResult { state: states.get(&result.id.0).copied(), ..accepted };
             reported.push(report_result(context, result.id.0, action, &accepted)?);
             continue;
         };
@@ -232,7 +279,7 @@ async fn call_in_chunks(
     context: &CliContext,
     ids: &[u64],
     action: &JobAction,
-    BatchOutcome { results, dependents }: &mut BatchOutcome,
+    BatchOutcome { results, dependents, .. }: &mut BatchOutcome,
 ) -> Result<(), CliError> {
     let is_delete = matches!(action.operation, Operation::Delete);
     let mut remaining = ids.to_vec();
@@ -302,6 +349,7 @@ async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, action: 
         total = add_counts(total, chunk);
     }
     progress.finish_and_clear();
+    action.record_dependents(&total.dependents);
     report::print_counts(context, action, target, &total)?;
     Box::pin(report::note_recalls(context, action, target, &total)).await;
     if total.matched == 0 && matches!(action.operation, Operation::Kick | Operation::Retry) {

@@ -26,7 +26,7 @@ pub struct UnholdArgs {
 
 pub async fn hold(context: &CliContext, args: HoldArgs) -> CliResult {
     let request = BuryRequest { reason: args.reason.map(Into::into) };
-    let action = JobAction::new(Operation::Bury(request), "hold", "hold --status waiting");
+    let action = JobAction::new(Operation::Bury(request), "hold", "hold --state waiting");
     apply(context, &args.select, &action).await
 }
 

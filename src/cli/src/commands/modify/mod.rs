@@ -9,6 +9,7 @@ mod hold;
 mod operation;
 mod report;
 mod retry;
+pub mod sparing;
 
 use raftq_api::CancelRequest;
 
@@ -52,7 +53,12 @@ pub struct ArchiveArgs {
 
 pub async fn cancel(context: &CliContext, args: CancelArgs) -> CliResult {
     let request = CancelRequest { kill: args.kill, after_op: args.after_op, reason: args.reason.map(Into::into) };
-    apply(context, &args.select, &JobAction::new(Operation::Cancel(request), "cancel", "cancel --status waiting")).await
+    let action = JobAction::new(Operation::Cancel(request), "cancel", "cancel --state waiting");
+    let exit = apply(context, &args.select, &action).await?;
+    if !args.kill && !args.select.dry_run {
+        Box::pin(report::note_running_children(context, &args.select.selection, action.dependents())).await;
+    }
+    Ok(exit)
 }
 
 /// Runs `raftq kill`, the name that other tools use for this operation.
@@ -61,9 +67,9 @@ pub async fn kill(context: &CliContext, args: CancelArgs) -> CliResult {
 }
 
 pub async fn delete(context: &CliContext, args: DeleteArgs) -> CliResult {
-    apply(context, &args.select, &JobAction::new(Operation::Delete, "delete", "delete --status canceled")).await
+    apply(context, &args.select, &JobAction::new(Operation::Delete, "delete", "delete --state canceled")).await
 }
 
 pub async fn archive(context: &CliContext, args: ArchiveArgs) -> CliResult {
-    apply(context, &args.select, &JobAction::new(Operation::Archive, "archive", "archive --status succeeded")).await
+    apply(context, &args.select, &JobAction::new(Operation::Archive, "archive", "archive --state succeeded")).await
 }

@@ -1,7 +1,7 @@
 //! The changes that commands make to jobs, and the request for each change.
 
 use raftq_api::{
-    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobStatus, PriorityRequest,
+    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobState, JobStatus, PriorityRequest,
     endpoints::{ArchiveJob, BuryJob, CancelJob, DeleteJob, EditJob, EditRequest, KickJob, SetPriority},
 };
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,9 @@ pub enum Operation {
 #[serde(default)]
 pub struct OperationResult {
     pub job: Option<JobJson>,
+    /// The job's state, if it had to be read separately.
+    #[serde(skip)]
+    pub state: Option<JobState>,
     pub changed: Option<bool>,
     /// The other jobs that a cancel also ended.
     pub dependents: Vec<JobId>,
@@ -42,7 +45,11 @@ impl Operation {
 
     /// Returns the request that applies the operation to the jobs that `select` describes.
     pub fn bulk_request(&self, select: Map<String, Value>) -> BulkRequest {
-        let Value::Object(action) = json!(self) else { unreachable!("a tagged enum serializes as an object") };
+        let action = match self {
+            Self::Edit(patch) => json!({ "verb": "edit", "set": patch }),
+            _ => json!(self),
+        };
+        let Value::Object(action) = action else { unreachable!("a tagged enum serializes as an object") };
         BulkRequest { act: BulkDo::With(action), select, limit: None, after: None, dry_run: false }
     }
 

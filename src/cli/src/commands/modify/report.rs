@@ -1,8 +1,10 @@
 //! Prints the results of an action. A pipe gets API values, and a terminal gets the terms for people.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
-use raftq_api::{BulkAnswer, BulkResult, ErrorBody, JobId, JobStatus};
+use raftq_api::{
+    BulkAnswer, BulkResult, ErrorBody, Field, JobId, JobRecord, JobState, JobStatus, endpoints::JobListQuery,
+};
 use raftq_types::job::Status;
 
 use serde_json::{Map, Value, json};
@@ -14,9 +16,9 @@ use super::{
 use crate::{
     context::CliContext,
     error::CliError,
-    output::{format::pluralize, summary::bulk_summary, vocabulary::state_name},
+    output::{format::pluralize, summary::bulk_summary, vocabulary::state_label},
     parse::{selector::SelectorArgs, units::IdRange},
-    requests::resolve_selector,
+    requests::{pagination::PAGE_MAX, resolve_selector, states},
 };
 
 /// Prints the new status of one job, and returns its result for `--json`.
@@ -29,9 +31,10 @@ pub fn report_result(
     let changed = response.changed.unwrap_or(true);
     let finished_as = action.check_finished(response);
     if let Some(status) = finished_as {
-        context
-            .output
-            .note(&format!("job {id} has already finished ({}) and was not changed", state_name(status, None)));
+        context.output.note(&format!(
+            "job {id} has already finished ({}) and was not changed",
+            state_label(states::of_status(status))
+        ));
     }
     if matches!(action.operation, Operation::Kick) && response.status() == Some(&JobStatus::Success) {
         context.output.note(&format!("job {id} has succeeded; `raftq rerun {id}` runs it again as a new job"));
@@ -45,7 +48,7 @@ pub fn report_result(
     let (status, state) = match (&action.operation, response.status()) {
         (Operation::Delete, _) => ("deleted", "deleted"),
         (_, None) => ("changed", "changed"),
-        (operation, Some(status)) => (status.name(), state_after(operation, status)),
+        (operation, Some(status)) => (status.name(), state_after(operation, status, response.state)),
     };
     let unchanged = if changed { "" } else { " (unchanged)" };
     if context.output.is_terminal() {
@@ -73,15 +76,29 @@ fn state_after_recall(operation: &Operation, status: &JobStatus) -> Option<&'sta
     }
 }
 
-/// Returns the term for a job's status after an action. The response does not include why a job is suspended.
-fn state_after<'a>(operation: &Operation, status: &'a JobStatus) -> &'a str {
-    match status {
+/// Returns the term for a job's state after an action. `state` comes from [`read_states`].
+fn state_after<'a>(operation: &Operation, status: &'a JobStatus, state: Option<JobState>) -> &'a str {
+    match (status, state) {
         _ if state_after_recall(operation, status).is_some() => "being recalled",
-        JobStatus::Buried if matches!(operation, Operation::Bury(_)) => "on hold",
-        JobStatus::Buried => "failed or on hold",
-        JobStatus::Canceling => status.name(),
-        status => state_name(status, None),
+        (JobStatus::Canceling, _) => status.name(),
+        (_, Some(state)) => state.label(),
+        (JobStatus::Buried, None) => "failed or on hold",
+        (_, None) => state_label(states::of_status(status)),
     }
+}
+
+/// Reads the states that a terminal shows, because the response to an action has only statuses. Omits a job whose status
+/// determines its state or has changed again. Ignores errors, because the action has been applied.
+pub async fn read_states(context: &CliContext, jobs: &[(u64, JobStatus)]) -> HashMap<u64, JobState> {
+    let ambiguous = jobs.iter().filter(|(_, status)| context.output.is_terminal() && states::is_ambiguous(status));
+    let statuses: HashMap<u64, &JobStatus> = ambiguous.map(|(id, status)| (*id, status)).collect();
+    if statuses.is_empty() {
+        return HashMap::new();
+    }
+    let selection = SelectorArgs { ids: statuses.keys().copied().map(IdRange::single).collect(), ..Default::default() };
+    let found = resolve_selector::read_jobs(context, &selection, &[Field::Id, Field::Status, Field::State]).await;
+    let unchanged = found.iter().flatten().filter(|job| statuses.get(&job.id.0) == Some(&&job.status));
+    unchanged.filter_map(|job| Some((job.id.0, states::of_job(job)?))).collect()
 }
 
 /// Turns the result of an unhold that left a failed job unchanged into an error with a hint. A job whose hold was
@@ -179,6 +196,48 @@ pub async fn note_recalls(context: &CliContext, action: &JobAction, target: &Req
             pluralize(ids.len() as u64, "prefetched job")
         ));
     }
+}
+
+/// Lists the children of canceled workflows that keep running, because only `--kill` stops a running job. `dependents`
+/// are the jobs that the cancel ended in addition to the selected jobs.
+pub async fn note_running_children(context: &CliContext, selection: &SelectorArgs, dependents: BTreeSet<u64>) {
+    // Ignore errors, because the cancel has been applied.
+    let ids = running_children(context, selection, dependents).await.unwrap_or_default();
+    if !ids.is_empty() {
+        let ranges = IdRange::covering(&ids).iter().map(IdRange::to_string).collect::<Vec<_>>().join(" ");
+        let (verb, pronoun) = if ids.len() == 1 { ("keeps", "it") } else { ("keep", "them") };
+        let children = pluralize(ids.len() as u64, "child job");
+        context
+            .output
+            .note(&format!("{children} {verb} running; to stop {pronoun}, run `raftq cancel --kill {ranges}`"));
+    }
+}
+
+async fn running_children(
+    context: &CliContext,
+    selection: &SelectorArgs,
+    mut canceled: BTreeSet<u64>,
+) -> Result<BTreeSet<u64>, CliError> {
+    let query = JobListQuery {
+        status: Some(JobStatus::join(&JobStatus::LEASED)),
+        filter: Some("parent != null".to_owned()),
+        fields: Some(Field::join(&[Field::Id, Field::Parent])),
+        limit: Some(PAGE_MAX),
+        ..JobListQuery::default()
+    };
+    let children = context.read_job_page::<JobRecord>(&query).await?.jobs;
+    let mut parents: BTreeSet<u64> = children.iter().filter_map(|child| Some(child.parent?.0)).collect();
+    if !selection.ids.is_empty() {
+        parents = &parents & &selection.ids().into_iter().collect();
+    }
+    if !parents.is_empty() {
+        let candidates = SelectorArgs { ids: IdRange::covering(&parents), state: Vec::new(), ..selection.clone() };
+        let candidates = candidates.with_statuses(&[JobStatus::Canceled]);
+        let found = resolve_selector::read_jobs(context, &candidates, &[Field::Id]).await?;
+        canceled.extend(found.iter().filter(|job| !job.missing).map(|job| job.id.0));
+    }
+    let orphans = children.iter().filter(|child| child.parent.is_some_and(|parent| canceled.contains(&parent.0)));
+    Ok(orphans.map(|child| child.id.0).collect())
 }
 
 /// Explains that a retry matched nothing because the group's failed jobs are archived.

@@ -32,6 +32,9 @@ pub struct KickArgs {
 pub struct RetryArgs {
     #[command(flatten)]
     select: RequiredSelector,
+    /// Select failed jobs, like `--state failed`
+    #[arg(help_heading = "Job selection", long, conflicts_with_all = ["state", "status"])]
+    failed: bool,
     /// Select jobs that failed at or after this time, such as 2h, 06:10, yesterday or 2026-12-24
     /// [default: no limit]
     #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_since)]
@@ -42,16 +45,19 @@ pub struct RetryArgs {
 }
 
 impl RetryArgs {
-    /// Adds the time range to the selection. A time range selects failed jobs unless `--status` is specified.
+    /// Adds the time range to the selection. A time range selects failed jobs unless a state is specified.
     fn into_selector(self) -> RequiredSelector {
-        let Self { select, since, until } = self;
-        if since.is_none() && until.is_none() {
+        let Self { select, failed, since, until } = self;
+        if !failed && since.is_none() && until.is_none() {
             return select;
         }
         let bounds =
             [since.map(|since| format!("ended_at >= {since}")), until.map(|until| format!("ended_at < {until}"))];
         let mut selection = select.selection.and_filter(bounds.into_iter().flatten());
-        selection.status.get_or_insert_with(|| "failed".to_owned());
+        if !selection.restricts_state() {
+            // Every release understands this status, and a retry spares the jobs on hold that it also matches.
+            selection.status = Some("failed".to_owned());
+        }
         RequiredSelector { selection, ..select }
     }
 }
@@ -68,7 +74,7 @@ pub async fn retry(context: &CliContext, args: RetryArgs) -> CliResult {
     if !select.selection.ids.is_empty() && !select.selection.is_by_property() {
         return kick(context, KickArgs { select }).await;
     }
-    let action = JobAction::new(Operation::Retry, "retry", "retry --status failed");
+    let action = JobAction::new(Operation::Retry, "retry", "retry --state failed");
     let exit = apply_or_kick(context, &select, &action, KickScope::NotOnHold).await?;
     note_finished_failures(context, &select.selection).await;
     Ok(exit)
@@ -90,23 +96,25 @@ pub async fn apply_or_kick(
         report::print_counts(context, action, target, &BulkAnswer::default())?;
         return Ok(ExitKind::Ok);
     }
-    let selection = SelectorArgs { ids, ..target.selection.clone() };
+    // `select_for_kick` has spared the holds. A filter for that purpose would be too new for this node.
+    let status = target.selection.status.as_ref().map(|words| words.replace("failed", "buried,error"));
+    let selection = SelectorArgs { ids, status, ..target.selection.clone() };
     apply(context, &RequiredSelector { selection, ..*target }, &kick_action(action.prompt)).await
 }
 
 fn kick_action(prompt: &'static str) -> JobAction {
-    JobAction::new(Operation::Kick, prompt, "retry --status failed")
+    JobAction::new(Operation::Kick, prompt, "retry --state failed")
 }
 
-/// Reports the retryable jobs that a selection without `--status` skipped because they had finished.
+/// Reports the retryable jobs that a selection without a state skipped because they had finished.
 async fn note_finished_failures(context: &CliContext, selection: &SelectorArgs) {
-    if !selection.is_by_property() || !selection.ids.is_empty() || selection.status.is_some() {
+    if !selection.is_by_property() || !selection.ids.is_empty() || selection.restricts_state() {
         return;
     }
     let finished = selection.with_statuses(&[JobStatus::Error, JobStatus::Canceled]);
     if let Ok((jobs @ 1.., is_complete)) = resolve_selector::count_first_page(context, &finished).await {
         context.output.note(&format!(
-            "skipped {}{} that finished as failed or canceled; to retry them too, add --status failed,canceled",
+            "skipped {}{} that finished as failed or canceled; to retry them too, add --state failed,canceled",
             if is_complete { "" } else { "at least " },
             pluralize(jobs, "job")
         ));

@@ -45,9 +45,13 @@ struct PauseTarget {
     /// Apply to all queues
     #[arg(long, conflicts_with = "queue")]
     all: bool,
-    /// Apply to this worker instead of a queue. A paused worker finishes its jobs but starts no new jobs
+    /// Apply to this worker, or to all workers on this host, instead of a queue. A paused worker finishes its jobs but starts no new jobs
     #[arg(long, value_name = "NAME", conflicts_with_all = ["queue", "all"], value_parser = units::parse_name)]
     worker: Option<String>,
+    /// Apply only to these GPUs of the worker, as `raftq workers --gpus` lists them [default: the entire worker]
+    #[arg(long, value_name = "ID,...", value_delimiter = ',', requires = "worker", conflicts_with_all = ["queue", "all"])]
+    #[arg(value_parser = units::parse_name)]
+    gpus: Vec<String>,
 }
 
 impl PauseTarget {
@@ -67,7 +71,7 @@ impl PauseTarget {
 
 pub async fn pause(context: &CliContext, args: PauseArgs) -> CliResult {
     if let Some(worker) = &args.target.worker {
-        return pause_worker::pause(context, worker, args.wait).await;
+        return pause_worker::pause(context, worker, &args.target.gpus, args.wait).await;
     }
     if args.target.all && !args.yes && confirm::is_interactive() {
         let list = context.request(ListQueues).send().await?;
@@ -104,7 +108,7 @@ async fn is_unknown_queue(context: &CliContext, queue: &str) -> bool {
 
 pub async fn resume(context: &CliContext, args: ResumeArgs) -> CliResult {
     if let Some(worker) = &args.target.worker {
-        return pause_worker::resume(context, worker).await;
+        return pause_worker::resume(context, worker, &args.target.gpus).await;
     }
     set_paused(context, &args.target, false).await?;
     Ok(ExitKind::Ok)

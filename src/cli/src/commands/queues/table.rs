@@ -1,26 +1,23 @@
 //! The queue tables of `raftq queues` and `raftq status` on a terminal.
 
-use raftq_api::{JobStatus, QueueList, QueueView};
+use raftq_api::{JobState, QueueList, QueueView};
 
-use crate::output::{
-    format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns},
-    vocabulary::count_jobs,
+use crate::{
+    output::format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
+    requests::states::Counts,
 };
 
-const LIVE_HEADINGS: [&str; 5] = ["QUEUE", "WAITING", "RUNNING", "FAILED", "ON HOLD"];
+const UNFINISHED_STATES: [JobState; 6] =
+    [JobState::Waiting, JobState::Scheduled, JobState::Retrying, JobState::Running, JobState::Failed, JobState::OnHold];
 
-/// Renders every queue with its live jobs and its totals of finished jobs.
+/// A queue, and the cells that follow its counts.
+type QueueRow<'a> = (&'a QueueView, Vec<Cell>);
+
+/// Renders every queue with the number of its jobs in each state.
 pub fn render_all(list: &QueueList, context: RenderContext) -> String {
-    let row = |queue: &QueueView| {
-        let mut notes = settings(list, queue, context.now);
-        // FAILED counts only the jobs that await a retry. This total also includes failed jobs that were canceled.
-        notes.extend((queue.totals.error > 0).then(|| pluralize(queue.totals.error, "earlier failure")));
-        let mut row = live_cells(queue);
-        row.extend([Cell::count(queue.totals.success, Style::Good), Cell::count(queue.totals.canceled, Style::Plain)]);
-        row.push(Cell::new(notes.join(", "), Style::Held));
-        row
-    };
-    render(&["SUCCEEDED", "CANCELED"], &list.queues.iter().map(row).collect::<Vec<_>>(), context)
+    let row = |queue| (queue, vec![Cell::new(settings(list, queue, context.now).join(", "), Style::Held)]);
+    let states = [&UNFINISHED_STATES[..], &[JobState::Succeeded, JobState::Canceled]].concat();
+    render(&states, &[], list.queues.iter().map(row).collect(), context)
 }
 
 /// A queue with live jobs, and what is known about its oldest ready job.
@@ -32,31 +29,34 @@ pub struct Backlog<'a> {
 
 /// Renders queues with the age and the wait reason of their oldest ready jobs.
 pub fn render_backlogs(list: &QueueList, backlogs: &[Backlog], context: RenderContext) -> String {
-    let row = |backlog: &Backlog| {
+    let rows = backlogs.iter().map(|backlog| {
         let mut notes = settings(list, backlog.queue, context.now);
         notes.extend(backlog.wait_reason.clone().filter(|_| !list.paused && !backlog.queue.paused));
-        let mut row = live_cells(backlog.queue);
-        row.push(backlog.waiting_since.map_or_else(|| "-".to_owned(), |at| relative_time(at, context.now)).into());
-        row.push(Cell::new(notes.join(", "), Style::Held));
-        row
+        let oldest = backlog.waiting_since.map_or_else(|| "-".to_owned(), |at| relative_time(at, context.now));
+        (backlog.queue, vec![oldest.into(), Cell::new(notes.join(", "), Style::Held)])
+    });
+    render(&UNFINISHED_STATES, &["OLDEST"], rows.collect(), context)
+}
+
+/// Scheduled and retrying jobs get a column only if there are any, so that the usual table fits in 80 columns.
+fn render(states: &[JobState], more_headings: &[&str], rows: Vec<QueueRow>, context: RenderContext) -> String {
+    let is_shown = |state: &JobState| {
+        !matches!(state, JobState::Scheduled | JobState::Retrying)
+            || rows.iter().any(|(queue, _)| Counts::of_queue(queue).get(*state) > 0)
     };
-    render(&["OLDEST"], &backlogs.iter().map(row).collect::<Vec<_>>(), context)
-}
-
-fn render(more_headings: &[&str], rows: &[Vec<Cell>], context: RenderContext) -> String {
-    let names = LIVE_HEADINGS.iter().chain(more_headings);
-    let headings: Vec<_> = names.map(|name| (*name, ColumnWidth::Content)).chain([("", ColumnWidth::Fill)]).collect();
-    render_columns(&headings, rows, context)
-}
-
-fn live_cells(queue: &QueueView) -> Vec<Cell> {
-    vec![
-        Cell::from(&*queue.name),
-        Cell::count(count_jobs(queue, &JobStatus::WAITING), Style::Plain),
-        Cell::count(count_jobs(queue, &JobStatus::LEASED), Style::Busy),
-        Cell::count(count_jobs(queue, &[JobStatus::Buried]).saturating_sub(queue.aside), Style::Bad),
-        Cell::count(queue.aside, Style::Held),
-    ]
+    let states: Vec<(JobState, String)> =
+        states.iter().copied().filter(is_shown).map(|state| (state, state.label().to_uppercase())).collect();
+    let mut headings = vec![("QUEUE", ColumnWidth::Content)];
+    headings.extend(states.iter().map(|(state, label)| {
+        (label.as_str(), if UNFINISHED_STATES.contains(state) { ColumnWidth::Content } else { ColumnWidth::Optional })
+    }));
+    headings.extend(more_headings.iter().map(|name| (*name, ColumnWidth::Optional)).chain([("", ColumnWidth::Fill)]));
+    let row = |(queue, more): QueueRow| {
+        let counts = Counts::of_queue(queue);
+        let counts = states.iter().map(|(state, _)| Cell::count(counts.get(*state), Style::for_state(Some(*state))));
+        [Cell::from(&*queue.name)].into_iter().chain(counts).chain(more).collect()
+    };
+    render_columns(&headings, &rows.into_iter().map(row).collect::<Vec<_>>(), context)
 }
 
 /// Lists the settings that differ from the defaults.
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn render_queues_merges_statuses_into_the_vocabulary() {
+    fn render_queues_of_older_node_derives_the_states() {
         let counts = json!({ "queued": 2, "delayed": 3, "blocked": 1, "reserved": 1, "running": 1, "buried": 5 });
         let queue = json!({ "name": "etl", "paused": true, "until": 300_000, "fair": true, "counts": counts, "aside": 2,
                             "totals": { "success": 70, "error": 1, "canceled": 0 } });
@@ -87,7 +87,7 @@ mod tests {
             render_all(&list, RenderContext { width: 120, color: false, now: 0 }),
             "QUEUE  WAITING  RUNNING  FAILED  ON HOLD  SUCCEEDED  CANCELED\n\
              etl    6        2        3       2        70         -         \
-             paused, resumes in 5 min, fair, 1 earlier failure\n"
+             paused, resumes in 5 min, fair\n"
         );
     }
 }

@@ -11,14 +11,14 @@ use raftq_api::{
 };
 use serde_json::{Value, json};
 
-pub use self::view::{add_settings, attempt_outcome};
+pub use self::view::add_settings;
 use super::wait;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{self, control_lines::without_control_lines},
-    parse::units::IdRange,
-    requests::job_json::JobJson,
+    parse::{selector::SelectorArgs, units::IdRange},
+    requests::{job_json::JobJson, resolve_selector},
 };
 
 /// Which fields of a job to show.
@@ -30,10 +30,10 @@ enum DetailMode {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("ids", |ids| ids.required_unless_present_any(SelectorArgs::PROPERTIES)))]
 pub struct ShowArgs {
-    /// Job IDs or ranges, such as `17 20-29`
-    #[arg(required = true, value_name = "ID")]
-    ids: Vec<IdRange>,
+    #[command(flatten)]
+    select: SelectorArgs,
     /// Show every field, including fields that have their default value
     #[arg(long, short)]
     all: bool,
@@ -44,27 +44,28 @@ pub struct ShowArgs {
 
 impl ShowArgs {
     /// Returns the jobs if only their output was requested.
-    pub fn output_only_jobs(&self) -> Option<&[IdRange]> {
-        self.output.then_some(&self.ids)
+    pub fn output_only_jobs(&self) -> Option<&SelectorArgs> {
+        self.output.then_some(&self.select)
     }
 
     /// `show --output`.
     pub fn for_output(ids: Vec<IdRange>) -> Self {
-        Self { ids, all: false, output: true }
+        Self { select: SelectorArgs { ids, ..SelectorArgs::default() }, all: false, output: true }
     }
 }
 
 pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
     let mut missing = false;
-
-    for (index, id) in args.ids.iter().flat_map(|ids| ids.iter()).enumerate() {
+    let ids = resolve_selector::resolve_for_printing(context, &args.select).await?;
+    let is_selection = args.select.ids.len() > 1 || args.select.is_by_property();
+    for (index, id) in ids.into_iter().enumerate() {
         let printed = match args.output {
             true => print_output(context, id).await,
             false => print_job(context, id, index > 0, &args).await,
         };
         match printed {
             Ok(()) => {}
-            Err(failure) if failure.rejection().is_some() && args.ids.len() > 1 => {
+            Err(failure) if failure.rejection().is_some() && is_selection => {
                 context.output.report_rejection("job", id, &failure.body());
                 missing = true;
             }

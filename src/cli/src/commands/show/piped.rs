@@ -11,9 +11,23 @@ use crate::{output, parse::units, requests::job_json::JobJson};
 /// These fields come first, in this order. The remaining fields follow in API order.
 const LEADING_FIELDS: [&str; 8] = ["id", "name", "status", "queue", "priority", "groups", "blocked_by", "held_by"];
 
-/// The first release's output already conveys these facts, so only `--all` adds them.
-const DERIVED_FIELDS: [&str; 7] =
-    ["wait_reasons", "suspended", "failed_at", "replaced_by", "lease_phase", "signal", "process_started"];
+/// Scripts rely on the first release's output, so only `--all` adds these fields.
+const DERIVED_FIELDS: [&str; 14] = [
+    "state",
+    "title",
+    "index",
+    "params",
+    "gpus",
+    "timeout_s",
+    "max_ram_mb",
+    "wait_reasons",
+    "suspended",
+    "failed_at",
+    "replaced_by",
+    "lease_phase",
+    "signal",
+    "process_started",
+];
 
 pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
     let Some(fields) = job.raw.as_object() else { return Vec::new() };

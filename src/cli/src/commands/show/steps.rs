@@ -1,19 +1,24 @@
 //! The steps and children of a workflow in `raftq show`.
 
-use raftq_api::{ChildSummary, GroupCountsView, JobStatus, StepStatus, StepSummary, StepType, WorkflowSummary};
+use raftq_api::{
+    ChildSummary, GroupCountsView, JobStatus, MaybeKnown, StepStatus, StepSummary, StepType, WorkflowSummary,
+};
 use serde_json::json;
 
-use crate::output::{
-    self,
-    format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns},
-    humanize,
-    vocabulary::{describe_error, state_name},
+use crate::{
+    output::{
+        self,
+        format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns},
+        humanize,
+        vocabulary::{describe_error, state_cell},
+    },
+    requests::legacy,
 };
 
 const COLUMNS: [(&str, ColumnWidth); 5] = [
     ("STEP", ColumnWidth::Fill),
     ("TYPE", ColumnWidth::Content),
-    ("STATUS", ColumnWidth::Content),
+    ("STATE", ColumnWidth::Content),
     ("TIME", ColumnWidth::Content),
     ("RESULT", ColumnWidth::Fill),
 ];
@@ -85,11 +90,15 @@ fn step_row(name: String, step: &StepSummary, now: u64) -> Vec<Cell> {
 }
 
 fn child_row(child: &ChildSummary) -> Vec<Cell> {
-    let state = child.status.as_ref().map_or("unknown", |status| state_name(status, child.suspended));
+    let state = child
+        .state
+        .as_ref()
+        .and_then(MaybeKnown::known)
+        .or_else(|| legacy::states::infer(child.status.as_ref()?, child.suspended));
     vec![
         format!("  {} {}", child.id, child.name.as_deref().unwrap_or_default()).into(),
         Cell::new("job", Style::Dim),
-        Cell::new(state, Style::for_status(state)),
+        state_cell(state),
         child.run_ms.map(humanize::duration).unwrap_or_default().into(),
         child_outcome(child).unwrap_or_default().into(),
     ]

@@ -1,21 +1,27 @@
 //! The terminal view of `raftq show`: the job's state and what to do about it, its settings, and then each op.
 
-use raftq_api::{AttemptRecord, JobStatus, OpRecord, ReasonRecord, Suspension, spec::exec_args::output_files};
+use raftq_api::{
+    AttemptRecord, JobState, JobStatus, OpRecord, ReasonRecord, Suspension, spec::exec_args::output_files,
+};
+use raftq_types::job::is_command;
 use serde_json::Value;
 
-use super::{DetailMode, describe_result, is_default};
+use super::{DetailMode, is_default};
 use crate::{
-    commands::list::table::{command, state_of},
+    commands::list::table::command,
     output::{
         control_lines::{visible_text, without_control_lines},
         details::Details,
         format::{Style, progress_bar},
-        humanize,
-        vocabulary::{describe_failure, state_name},
+        humanize, job_text,
+        vocabulary::{describe_failure, state_label},
         waits,
     },
     parse::units,
-    requests::job_json::{self, JobJson},
+    requests::{
+        job_json::{self, JobJson},
+        states,
+    },
 };
 
 /// The fields that have a dedicated entry, or that duplicate the ops. Any other field gets a generic entry.
@@ -23,6 +29,13 @@ const DEDICATED_FIELDS: &[&str] = &[
     "id",
     "name",
     "status",
+    "state",
+    "title",
+    "index",
+    "params",
+    "gpus",
+    "timeout_s",
+    "max_ram_mb",
     "suspended",
     "lease_phase",
     "wait_reasons",
@@ -54,30 +67,30 @@ const DEDICATED_FIELDS: &[&str] = &[
     "releases",
     "step_count",
 ];
+/// The number of lines of a JSON value that are shown without `--all`.
+const JSON_LINES_MAX: usize = 40;
 const PROGRESS_BAR_WIDTH: usize = 20;
 
 pub fn describe(job: &JobJson, mode: DetailMode, now: u64) -> Details {
     let mut details = Details::default();
     details.add("Job", job.id().to_string());
-    details.add_optional("Name", job.name.as_ref());
+    details.add_optional("Name", job_text::indexed_name(job, usize::MAX).or_else(|| job.name.clone()));
+    details.add_optional("Title", job.title.as_ref().filter(|_| job.ops.iter().any(has_arguments)));
+    details.add_optional("Parameters", job_text::params(job));
     add_state(&mut details, job, now);
     add_times(&mut details, job, now);
     match mode {
         DetailMode::All => add_fields(&mut details, &job.raw, |name, _| !DEDICATED_FIELDS.contains(&name)),
         DetailMode::Brief => add_settings(&mut details, &job.raw, DEDICATED_FIELDS),
     }
-    let current = job.ops.iter().position(|op| op.status == JobStatus::Queued);
+    let current = job.ops.iter().position(|op| !op.status.is_final());
     for (index, op) in job.ops.iter().enumerate() {
         details.start_section();
         if job.ops.len() > 1 {
-            // The API reports the next op of a suspended job as queued.
-            let state = match current == Some(index) && job.status == JobStatus::Buried {
-                true => state_of(job),
-                false => state_name(&op.status, None),
-            };
-            details.add_styled(&format!("Op {index}"), state, Style::for_status(state));
+            let state = if current == Some(index) { job.state() } else { states::of_status(&op.status) };
+            details.add_styled(&format!("Op {index}"), state_label(state), Style::for_state(state));
         }
-        add_op(&mut details, op, job.id());
+        add_op(&mut details, op, job, mode);
     }
     details
 }
@@ -121,25 +134,32 @@ fn format_seconds(seconds: f64) -> String {
 }
 
 fn add_state(details: &mut Details, job: &JobJson, now: u64) {
-    let (id, state) = (job.id(), state_of(job));
-    let status = match (state, job.last_attempt()) {
-        ("failed", Some(attempt)) => format!("failed: {}", attempt_outcome(attempt)),
-        _ if job.status == JobStatus::Canceling => "running (being canceled)".to_owned(),
-        _ => state.to_owned(),
+    let (id, state) = (job.id(), job.state());
+    let label = state_label(state);
+    let text = match (state, job.last_attempt()) {
+        (Some(JobState::Failed | JobState::Retrying), Some(attempt)) => {
+            format!("{label}: {}", attempt_outcome(attempt))
+        }
+        _ if job.status == JobStatus::Canceling => format!("{label} (being canceled)"),
+        _ => label.to_owned(),
     };
-    details.add_styled("Status", status, Style::for_status(state));
-    if matches!(state, "waiting" | "on hold") {
+    details.add_styled("State", text, Style::for_state(state));
+    if matches!(state, Some(JobState::Waiting | JobState::Scheduled | JobState::Retrying | JobState::OnHold)) {
         let messages = job.timed_wait_messages(|at| format!("at {}", humanize::timestamp(at, now))).into_iter();
-        details.add("Reason", messages.filter(|message| *message != state).collect::<Vec<_>>().join("\n"));
+        details.add("Reason", messages.filter(|message| *message != label).collect::<Vec<_>>().join("\n"));
     }
     for ReasonRecord { source, text, .. } in &job.reasons {
         details.add("Note", format!("{text} ({source})"));
     }
     details.add_optional("Progress", describe_progress(&job.progress.to_value()));
     let next_step = match state {
-        "failed" => Some(format!("raftq logs {id}, then raftq retry {id}")),
-        "on hold" if job_json::suspension(job) == Some(Suspension::OnHold) => Some(format!("raftq unhold {id}")),
-        "on hold" | "waiting" => {
+        Some(JobState::Failed) => Some(format!("raftq logs {id}, then raftq retry {id}")),
+        Some(JobState::Retrying) => Some(format!("raftq logs {id}")),
+        Some(JobState::Scheduled) => Some(format!("raftq retry {id} starts it now")),
+        Some(JobState::OnHold) if job_json::suspension(job) == Some(Suspension::OnHold) => {
+            Some(format!("raftq unhold {id}"))
+        }
+        Some(JobState::OnHold | JobState::Waiting) => {
             let signal = job.wait_reasons.iter().find_map(|reason| waits::signal_command(id, &reason.cause));
             Some(signal.unwrap_or_else(|| format!("raftq why {id}")))
         }
@@ -165,24 +185,40 @@ fn add_times(details: &mut Details, job: &JobJson, now: u64) {
     details.add_optional("Started", time(job.started_at));
     details.add_optional("Failed", time(job.failed_at.filter(|_| job.ended_at.is_none())));
     details.add_optional("Finished", time(job.ended_at));
+    details.add_optional("Run time", job.run_ms.map(humanize::duration));
 }
 
-fn add_op(details: &mut Details, op: &OpRecord, job: u64) {
-    let args = op.args.to_value();
-    details.add("Command", command(std::slice::from_ref(op)));
+/// Returns whether the op belongs to an application, which defines the meaning of its JSON arguments.
+fn has_arguments(op: &OpRecord) -> bool {
+    !is_command(&op.kind) && op.kind != "sleep" && !op.args.is_null()
+}
+
+fn add_op(details: &mut Details, op: &OpRecord, job: &JobJson, mode: DetailMode) {
+    let lines_max = if mode == DetailMode::All { usize::MAX } else { JSON_LINES_MAX };
+    let mut args = op.args.to_value();
+    if has_arguments(op) {
+        details.add("Kind", &op.kind);
+        details.add("Arguments", job_text::indented_json(&args.take(), lines_max));
+    } else {
+        details.add("Command", command(std::slice::from_ref(op)));
+    }
     details.add_optional("Directory", args["cwd"].as_str());
     let time_limit_s = op.timeout_s.as_ref().map_or_else(|| args["timeout_s"].as_f64(), serde_json::Number::as_f64);
     details.add_optional("Time limit", time_limit_s.map(format_seconds));
     details.add_optional("Memory limit", args["max_ram_mb"].as_u64().map(humanize::megabytes));
-    for (name, file) in output_files(&args, job) {
+    for (name, file) in output_files(&args, job.id()) {
         details.add(&humanize::label(name), file);
     }
     for attempt in &op.history {
         details.add(&format!("Attempt {}", attempt.attempt), summarize_attempt(attempt));
     }
     details.add_optional("Worker", location(op.worker.as_deref(), op.host.as_deref()));
+    details.add_optional("GPUs", op.worker.as_ref().map(|_| job.gpus.join(", ")));
     details.add_optional("Retries left", (op.retries_left > 0).then(|| op.retries_left.to_string()));
-    details.add_optional("Result", describe_result(op));
+    // A command without a result file has the result 0.
+    let result =
+        Some(op.result.to_value()).filter(|result| !(result.is_null() || is_command(&op.kind) && *result == 0));
+    details.add_optional("Result", result.map(|result| job_text::indented_json(&result, lines_max)));
     let Some(last) = op.history.last() else { return };
     details.add_optional("Error", last.error.as_deref().map(visible_text));
     details.add_optional("Stdout", last.stdout.as_deref().map(|text| visible_text(&without_control_lines(text))));
@@ -191,18 +227,21 @@ fn add_op(details: &mut Details, op: &OpRecord, job: u64) {
 
 /// Returns a line such as `exit code 3 after 1.2s, 2026-11-21 18:00:00, w1 on n1, CPU 1s, 20 MB`.
 fn summarize_attempt(attempt: &AttemptRecord) -> String {
-    let duration = attempt.wall_ms.map(|ms| format!(" after {}", humanize::duration(ms))).unwrap_or_default();
+    let elapsed = || attempt.ended_at?.checked_sub(attempt.started_at?);
+    let duration =
+        attempt.wall_ms.or_else(elapsed).map(|ms| format!(" after {}", humanize::duration(ms))).unwrap_or_default();
     let parts = [
         Some(attempt_outcome(attempt) + &duration),
         attempt.started_at.or(attempt.ended_at).map(units::format_time),
         location(attempt.worker.as_deref(), attempt.host.as_deref()),
+        (!attempt.gpus.is_empty()).then(|| format!("GPU {}", attempt.gpus.join("+"))),
         attempt.cpu_ms.map(|ms| format!("CPU {}", humanize::duration(ms))),
         attempt.peak_ram_mb.filter(|mb| *mb > 0).map(humanize::megabytes),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-pub fn attempt_outcome(attempt: &AttemptRecord) -> String {
+fn attempt_outcome(attempt: &AttemptRecord) -> String {
     match attempt.fail_reason.as_deref() {
         None => "succeeded".to_owned(),
         reason => {
@@ -231,7 +270,7 @@ mod tests {
 
     #[test]
     fn describe_failed_job_shows_each_fact_once_without_api_names() {
-        let attempt = json!({ "attempt": 1, "fail_reason": "exit_nonzero", "exit_code": 3, "wall_ms": 2048, "worker": "w1",
+        let attempt = json!({ "attempt": 1, "fail_reason": "exit_nonzero", "exit_code": 3, "wall_ms": 2048, "worker": "w1", "gpus": ["2", "3"],
                               "peak_ram_mb": 20, "stdout": "::raftq progress 0.5\n1%\r\u{1b}[1m50%\u{7}\n" });
         let job = json!({
             "id": 17, "status": "buried", "suspended": "failed", "queue": "etl", "priority": 0, "run_ms": 2048,
@@ -240,14 +279,15 @@ mod tests {
         });
         let expected = [
             "Job 17",
-            "Status failed: exit code 3",
+            "State failed: exit code 3",
             "Next step raftq logs 17, then raftq retry 17",
+            "Run time 2.0s",
             "Queue etl",
             "Resources gpu 0.5",
             "Tenant acme",
             "",
             "Command make",
-            "Attempt 1 exit code 3 after 2.0s, w1, 20 MB",
+            "Attempt 1 exit code 3 after 2.0s, w1, GPU 2+3, 20 MB",
             "Stdout 50%\\x07",
         ];
         assert_eq!(lines(job), expected);
@@ -260,7 +300,7 @@ mod tests {
                           "reasons": [{ "source": "ops", "text": "not before Monday" }] });
         assert_eq!(
             lines(job),
-            ["Job 17", "Status on hold", "Note not before Monday (ops)", "Next step raftq unhold 17"]
+            ["Job 17", "State on hold", "Note not before Monday (ops)", "Next step raftq unhold 17"]
         );
     }
 }

@@ -19,7 +19,7 @@ use raftq_api::{
     ClusterStatus, DrainView, FailureGroupView, Field, HealthLevel, HealthResponse, JobId, JobStatus, PoolView,
     QueueList, QueueView, ScheduleDueView, ScheduleListResponse, StatsResponse, WaitCause, WorkerListResponse,
     endpoints::{
-        JobListQuery, ListFailures, ListQueues, ListSchedules, ListWorkers, ShowDrain, ShowPool, ShowStats, WhyJob,
+        FailuresQuery, JobListQuery, ListQueues, ListSchedules, ListWorkers, ShowDrain, ShowPool, ShowStats, WhyJob,
     },
 };
 use serde_json::{Value, json};
@@ -216,14 +216,15 @@ async fn add_busy_slots_reason(context: &CliContext, job: &mut JobJson) {
 
 /// Returns the kinds of failure, and one job per kind with the count in `similar`.
 async fn fetch_failures(context: &CliContext) -> Result<(Vec<FailureGroupView>, Vec<JobJson>), CliError> {
-    let response = match context.request(ListFailures).send().await {
+    let response = match failures::fetch_groups(context, &FailuresQuery::default()).await {
         Err(failure) if failure.rejection().is_some_and(|error| error.code == "not_found") => {
             let jobs = fetch_failures_legacy(context).await?;
             return Ok((jobs.iter().map(legacy_failure_group).collect(), jobs));
         }
-        response => response?,
+        response => response?.typed,
     };
-    let mut jobs = failures::fetch_examples(context, &response.groups).await?;
+    let fields = if context.output.is_terminal() { failures::DISPLAYED_FIELDS } else { failures::EXAMPLE_FIELDS };
+    let mut jobs = failures::fetch_examples(context, &response.groups, fields).await?;
     for job in &mut jobs {
         let count = response.groups.iter().find(|group| group.example == job.id()).map(|group| group.count);
         job.set_similar(count);

@@ -1,6 +1,6 @@
 //! The terminal screen of `raftq status`.
 
-use raftq_api::{JobRecord, JobStatus, QueueView, WaitCause};
+use raftq_api::{JobRecord, JobState, QueueView, WaitCause};
 
 use super::{QUEUES_MAX, StatusSnapshot, busy_queues, screen};
 use crate::{
@@ -10,6 +10,7 @@ use crate::{
         queues::table::{Backlog, render_backlogs},
     },
     output::format::{RenderContext, pluralize, relative_time},
+    requests::states::Counts,
 };
 
 pub fn render(snapshot: &StatusSnapshot, context: RenderContext) -> String {
@@ -46,18 +47,16 @@ fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
 /// Summarizes the job counts: `12 waiting, 3 running, 5 failed; 1.5 jobs/s`. There is no ETA because it would include
 /// jobs that no worker can run. `raftq stats` shows an ETA.
 fn job_summary(snapshot: &StatusSnapshot) -> String {
-    let (waiting, running) =
-        (screen::count_live(snapshot, &JobStatus::WAITING), screen::count_live(snapshot, &JobStatus::LEASED));
-    let on_hold = snapshot.stats.aside;
-    let failed = screen::count_live(snapshot, &[JobStatus::Buried]).saturating_sub(on_hold);
-    let mut summary = format!("{waiting} waiting, {running} running");
-    // Failed jobs that have finished are not live, so "0 failed" would contradict the table of failures.
-    if failed > 0 || snapshot.failure_groups.is_empty() {
-        summary += &format!(", {failed} failed");
-    }
-    if on_hold > 0 {
-        summary += &format!(", {on_hold} on hold");
-    }
+    let counts = Counts::of_cluster(&snapshot.stats);
+    let is_shown = |state: &JobState| match state {
+        JobState::Waiting | JobState::Running => true,
+        JobState::Succeeded | JobState::Canceled => false,
+        // An older node counts only the failed jobs that are live, so "0 failed" could contradict the table of failures.
+        JobState::Failed if snapshot.failure_groups.is_empty() => true,
+        _ => counts.get(*state) > 0,
+    };
+    let shown = JobState::ALL.into_iter().filter(is_shown);
+    let summary = shown.map(|state| format!("{} {}", counts.get(state), state.label())).collect::<Vec<_>>().join(", ");
     summary + &screen::throughput(snapshot).map(|rate| format!("; {rate:.1} jobs/s")).unwrap_or_default()
 }
 

@@ -7,11 +7,11 @@ use std::{
 };
 
 use raftq_api::{
-    Field, JobId, JobStatus,
+    Field, JobId, JobState, JobStatus,
     endpoints::{JobListQuery, WhyJob},
 };
 
-use super::suspended;
+use super::{outcome::is_for_people, suspended};
 use crate::{
     context::CliContext,
     error::CliError,
@@ -36,12 +36,12 @@ pub struct BlockerReporter {
 }
 
 impl BlockerReporter {
-    /// Prints each reason why queued or suspended jobs are waiting, once per reason. Examines one page of each status
+    /// Prints each reason why queued or blocked jobs are waiting, once per reason. Examines one page of each status
     /// across all queues.
     pub async fn report(&mut self, context: &CliContext) -> Result<(), CliError> {
         let query = JobListQuery {
             status: Some(JobStatus::Queued.to_string()),
-            fields: Some(Field::join(&[Field::Id, Field::Status, Field::WaitReasons])),
+            fields: Some(Field::join(&[Field::Id, Field::Status, Field::WaitReasons, Field::BlockedBy])),
             limit: Some(PAGE_MAX),
             ..JobListQuery::default()
         };
@@ -49,15 +49,15 @@ impl BlockerReporter {
         self.report_for_jobs(context, &page.jobs).await;
         let page =
             context.read_job_page(&JobListQuery { status: Some(JobStatus::Blocked.to_string()), ..query }).await?;
-        self.report_suspended(context, &page.jobs).await;
+        self.report_for_jobs(context, &page.jobs).await;
         Ok(())
     }
 
-    /// Like `report`, but for the given jobs. Also reports failed dependencies of blocked jobs.
+    /// Like `report`, but for the given jobs. Also reports retrying jobs, if they have the field `state`.
     pub async fn report_for_jobs(&mut self, context: &CliContext, jobs: &[JobJson]) {
         let failed = failed_blockers(context, jobs).await;
         let failed = failed.into_iter().map(|(blocker, id)| (blocker.to_string(), buried_blocker_message(id, blocker)));
-        for (reason, sentence) in wait_reason_messages(jobs).into_iter().chain(failed) {
+        for (reason, sentence) in wait_reason_messages(jobs).into_iter().chain(failed).chain(retry_message(jobs)) {
             if self.reported.insert(reason) {
                 context.output.note(&sentence);
             }
@@ -102,6 +102,17 @@ async fn failed_blockers(context: &CliContext, jobs: &[JobJson]) -> BTreeMap<u64
 
 pub fn buried_blocker_message(id: u64, blocker: u64) -> String {
     format!("job {id} waits for job {blocker}, which has failed or is on hold: `raftq retry {blocker}` runs it")
+}
+
+/// Returns the reason and the message for retrying jobs, whose failures a wait would otherwise report only at the end.
+fn retry_message(jobs: &[JobJson]) -> Option<(String, String)> {
+    let mut retrying = jobs.iter().filter(|job| job.state() == Some(JobState::Retrying));
+    let first = retrying.next().filter(|_| is_for_people())?.id();
+    let subject = match retrying.count() {
+        0 => format!("job {first} is"),
+        others => format!("job {first} and {others} more are"),
+    };
+    Some((JobState::Retrying.name().to_owned(), format!("{subject} retrying after a failure; see `raftq failures`")))
 }
 
 /// Maps each wait reason to a message that includes the ID of one affected job.

@@ -1,7 +1,7 @@
 //! `raftq wait --group`. The cluster decides the group's outcome, so the exit code and the totals do not depend on when
 //! the wait starts. The members are read only to report them individually.
 
-use raftq_api::{GroupCountsView, GroupView, JobStatus, StatusName, endpoints::ShowGroup};
+use raftq_api::{GroupView, JobState, JobStatus, StatusName, endpoints::ShowGroup};
 use raftq_types::{job::Status, limits::GROUP_IDLE_MS};
 
 use super::{await_all, wait_for_selected};
@@ -10,10 +10,10 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
     parse::selector::SelectorArgs,
-    requests::{legacy, resolve_selector},
+    requests::{legacy, resolve_selector, states::Counts},
 };
 
-/// Waits for the group `name`. `selection` has no IDs or statuses, but can select a part of the group.
+/// Waits for the group `name`. `selection` has no IDs or states, but can select a part of the group.
 pub async fn wait_for_group(context: &CliContext, name: &str, selection: &SelectorArgs) -> CliResult {
     if !legacy::cluster_rules(context).await?.group_outcomes {
         return wait_without_totals(context, selection).await;
@@ -108,9 +108,8 @@ async fn read_group(context: &CliContext, name: &str) -> Result<Option<GroupView
 }
 
 fn describe_totals(group: &GroupView) -> String {
-    let GroupCountsView { waiting, succeeded, failed, on_hold, canceled, .. } = group.counts;
-    let others = [(failed, "failed"), (on_hold, "on hold"), (canceled, "canceled"), (waiting, "waiting")];
-    let others = others.into_iter().filter(|(count, _)| *count > 0).map(|(count, state)| format!("{count} {state}"));
-    let counts: Vec<String> = [format!("{succeeded} succeeded")].into_iter().chain(others).collect();
-    format!("group {} has {}: {}", group.name, pluralize(group.total, "job"), counts.join(", "))
+    let counts = Counts::of_members(&group.counts);
+    let others = counts.describe(&[JobState::Failed, JobState::OnHold, JobState::Canceled, JobState::Waiting]);
+    let (jobs, separator) = (pluralize(group.total, "job"), if others.is_empty() { "" } else { ", " });
+    format!("group {} has {jobs}: {} succeeded{separator}{others}", group.name, counts.get(JobState::Succeeded))
 }

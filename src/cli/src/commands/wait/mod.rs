@@ -30,16 +30,13 @@ pub use self::outcome::{command_exit, describe_outcome};
 use self::{
     blockers::{BlockerReporter, REPORT_INTERVAL, buried_blocker_message},
     ctrl_c::PendingJobs,
-    outcome::describe_failure,
+    outcome::{describe_delay, describe_failure},
 };
 use crate::{
     context::{CliContext, UNREACHABLE_MAX},
     error::{CliError, CliResult, ExitKind},
-    output::format::pluralize,
-    parse::{
-        selector::{SelectorArgs, join_ids},
-        units,
-    },
+    output::{format::pluralize, job_text::SUBJECT_FIELDS},
+    parse::selector::{SelectorArgs, join_ids},
     requests::{
         decoded::Decoded,
         job_json::{JobJson, buried_blockers},
@@ -61,7 +58,9 @@ pub const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 const BATCH_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between two such reads, because a job with heavy output changes constantly.
 const READ_MS_MIN: usize = 50;
-const LIVE_FIELDS: &[Field] = &[Field::Id, Field::Status, Field::Version, Field::WaitReasons, Field::BlockedBy];
+const LIVE_FIELDS: &[Field] =
+    &[Field::Id, Field::Status, Field::State, Field::Version, Field::WaitReasons, Field::BlockedBy];
+const FINISHED_FIELDS: &[Field] = &[Field::Status, Field::State, Field::Suspended, Field::Ops];
 /// The page size for finished jobs, which is small because ops can contain output.
 const FINISHED_JOBS_PER_REQUEST: usize = 100;
 
@@ -84,7 +83,7 @@ pub struct LastSeen {
 pub async fn run(context: &CliContext, args: WaitArgs) -> CliResult {
     let selection = &args.select;
     let ids = match &selection.group {
-        Some(name) if selection.ids.is_empty() && selection.status.is_none() => {
+        Some(name) if selection.ids.is_empty() && !selection.restricts_state() => {
             return group::wait_for_group(context, name, selection).await;
         }
         _ if selection.is_by_property() => resolve_selector::resolve_live_ids(context, selection).await?,
@@ -191,7 +190,7 @@ async fn until_all_settled(
         let is_live: HashSet<u64> = live.iter().map(JobJson::id).collect();
         let (mut live_ids, over): (Vec<u64>, Vec<u64>) = open.iter().partition(|id| is_live.contains(*id));
         for some in over.chunks(FINISHED_JOBS_PER_REQUEST) {
-            let mut jobs = fetch_jobs(context, some, &[Field::Id, Field::Status, Field::Suspended, Field::Ops]).await?;
+            let mut jobs = fetch_jobs(context, some, &[&SUBJECT_FIELDS[..], FINISHED_FIELDS].concat()).await?;
             for id in some {
                 let settled = match jobs.remove(id) {
                     Some(job) if job.status.is_settled() => Ok(job),
@@ -338,9 +337,10 @@ impl BlockerLookup {
 
     /// Reports when a delayed job is due, so that a user who follows a failed command sees the pending retry.
     async fn report_retry_time(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
-        let job = context.between_polls().read_job(id, &[Field::Status, Field::ReadyAt]).await?;
+        let fields = [Field::Id, Field::Status, Field::State, Field::ReadyAt, Field::ErrorLine];
+        let job = context.between_polls().read_job(id, &fields).await?;
         if let Some(at) = job.ready_at.filter(|_| job.status == JobStatus::Delayed) {
-            self.print_once(context, format!("job {id} is waiting until {}", units::format_time(at)));
+            self.print_once(context, describe_delay(&job, at));
         }
         Ok(())
     }

@@ -2,40 +2,58 @@
 
 use std::io::{self, IsTerminal};
 
-use raftq_api::{JobStatus, Suspension};
+use raftq_api::{JobState, JobStatus, Suspension};
 
 use crate::{
     error::ExitKind,
-    output::{format, vocabulary},
-    requests::job_json::{self, JobJson},
+    output::{format, job_text, vocabulary},
+    parse::units,
+    requests::{
+        job_json::{self, JobJson},
+        legacy::sentences,
+    },
 };
 
 /// Describes the job's outcome, including the cause if the command did not start.
 pub fn describe_outcome(job: &JobJson) -> String {
-    describe_with_status(
-        job,
-        if is_for_people() { vocabulary::state_name(&job.status, None) } else { job.status.name() },
-    )
+    describe_with_status(job, if is_for_people() { vocabulary::state_label(job.state()) } else { job.status.name() })
+}
+
+/// Says that a delayed job starts at `at`, and why it is retrying.
+pub fn describe_delay(job: &JobJson, at: u64) -> String {
+    let (id, at) = (job.id(), units::format_time(at));
+    match job.state().filter(|_| is_for_people()) {
+        Some(JobState::Scheduled) => format!("job {id} is scheduled for {at}"),
+        Some(JobState::Retrying) => {
+            let error = job.error_line.as_ref().map(|line| format!(": {line}")).unwrap_or_default();
+            format!("job {id} is retrying at {at}{error}")
+        }
+        _ => format!("job {id} is waiting until {at}"),
+    }
+}
+
+fn subject(job: &JobJson) -> String {
+    if is_for_people() { job_text::subject(job) } else { format!("job {}", job.id()) }
 }
 
 /// Logs keep the API's values, which scripts search for.
-fn is_for_people() -> bool {
+pub fn is_for_people() -> bool {
     io::stdout().is_terminal() || io::stderr().is_terminal()
 }
 
 fn describe_with_status(job: &JobJson, status: &str) -> String {
-    let id = job.id();
+    let (id, subject) = (job.id(), subject(job));
     let reason =
         failure_reason(job).filter(|_| !job.succeeded()).map(|reason| format!(" ({reason})")).unwrap_or_default();
     let error = job.error().map(|error| format::truncate_to_width(&format::sanitize_line(error), ERROR_MAX));
     let error = error.map(|error| format!(": {error}")).unwrap_or_default();
     match job_json::suspension(job) {
-        Some(Suspension::OnHold) => format!("job {id} is on hold; see `raftq show {id}`, then `raftq unhold {id}`"),
-        Some(Suspension::Unschedulable) => format!("job {id} is too large for every worker; see `raftq why {id}`"),
+        Some(Suspension::OnHold) => format!("{subject} is on hold; see `raftq show {id}`, then `raftq unhold {id}`"),
+        Some(Suspension::Unschedulable) => format!("{subject} is too large for every worker; see `raftq why {id}`"),
         Some(Suspension::Failed) => {
-            format!("job {id} has failed{reason}{error}; see `raftq show {id}`{}", next_step_hint(job))
+            format!("{subject} has failed{reason}{error}; see `raftq show {id}`{}", next_step_hint(job))
         }
-        None => format!("job {id}: {status}{reason}{error}"),
+        None => format!("{subject}: {status}{reason}{error}"),
     }
 }
 
@@ -54,19 +72,18 @@ const LAST_LINE_MAX: usize = 200;
 /// The maximum length of a worker's error, which needs extra space for paths and a hint.
 const ERROR_MAX: usize = 600;
 
-/// Describes the failure, the command's last line on standard error, and where to find the full output.
+/// Describes the failure, the job's error line, and where to find the full output.
 pub fn describe_failure(job: &JobJson) -> String {
     if job.error().is_some() || job_json::suspension(job).is_some_and(|cause| cause != Suspension::Failed) {
         return describe_outcome(job);
     }
-    let written = job.last_attempt().and_then(|attempt| attempt.stderr.as_deref()).unwrap_or_default();
-    let Some(last) = written.lines().map(str::trim).rfind(|line| !line.is_empty()) else {
+    let Some(last) = job.error_line.as_deref().map(str::trim).filter(|line| !sentences::is_signal_report(line)) else {
         return describe_outcome(job);
     };
     let reason = failure_reason(job).map(|reason| format!(" ({reason})")).unwrap_or_default();
     let (id, last) = (job.id(), format::truncate_to_width(&format::sanitize_line(last), LAST_LINE_MAX));
     let ended = if job.status == JobStatus::Canceled { "was canceled" } else { "has failed" };
-    format!("job {id} {ended}{reason}: {last}; see `raftq show {id} --output`{}", next_step_hint(job))
+    format!("{} {ended}{reason}: {last}; see `raftq show {id} --output`{}", subject(job), next_step_hint(job))
 }
 
 /// Returns a short cause, such as `exit code 3`, `signal 9` or `time`.
@@ -148,9 +165,10 @@ mod tests {
 
     #[test]
     fn failure_message_ends_with_last_output() {
-        let attempt = json!([{ "exit_code": 3, "fail_reason": "exit_nonzero", "stderr": "one\n\u{1b}[31mno such table\u{1b}[0m\n\n" }]);
+        let mut failed = job("buried", json!([{ "exit_code": 3, "fail_reason": "exit_nonzero" }]));
+        failed.typed.error_line = Some("no such table".to_owned());
         assert_eq!(
-            describe_failure(&job("buried", attempt)),
+            describe_failure(&failed),
             "job 17 has failed (exit code 3): no such table; see `raftq show 17 --output`, then `raftq retry 17` \
              or `raftq cancel 17`"
         );

@@ -23,11 +23,14 @@ use raftq_api::{
 pub use self::filter::{LineMatcher, OutputFilter};
 use self::printer::AttemptPrinter;
 
-use super::wait::{self, BlockerLookup, LastSeen};
+use super::{
+    logs::{self, LogsArgs},
+    wait::{self, BlockerLookup, LastSeen},
+};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult},
-    parse::units,
+    parse::{selector::SelectorArgs, units},
     requests::{
         decoded::Decoded,
         job_json::JobJson,
@@ -36,14 +39,14 @@ use crate::{
 };
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("ids", |ids| ids.required_unless_present_any(SelectorArgs::PROPERTIES)))]
 pub struct WatchArgs {
-    /// Job ID
-    #[arg(value_parser = units::parse_job_id)]
-    id: u64,
+    #[command(flatten)]
+    select: SelectorArgs,
 }
 
 pub async fn run(context: &CliContext, args: WatchArgs) -> CliResult {
-    follow(context, args.id).await
+    logs::follow(context, LogsArgs::for_jobs(args.select)).await
 }
 
 /// Streams log lines and output until the job finishes or requires intervention.

@@ -8,15 +8,30 @@ pub mod evict_worker;
 pub mod group;
 pub mod rerun;
 pub mod sentences;
+pub mod states;
 pub mod unique_key;
+
+use std::collections::HashSet;
 
 use raftq_api::{ErrorBody, endpoints::ShowCluster};
 use raftq_types::feature_level::{FeatureLevel, Rules};
 
 use crate::{context::CliContext, error::CliError};
 
-/// The job fields for which a released node has only the sentences in `held_by`.
-const TYPED_FIELDS: [&str; 2] = ["suspended", "wait_reasons"];
+/// The job fields that releases added, newest release first, each with the older fields that stand in for it.
+const ADDED_FIELDS: [&[(&str, &[&str])]; 3] = [
+    &[
+        ("state", &["status", "suspended"]),
+        ("title", &["ops"]),
+        ("index", &[]),
+        ("params", &[]),
+        ("gpus", &[]),
+        ("timeout_s", &[]),
+        ("max_ram_mb", &[]),
+    ],
+    &[("suspended", &["held_by"]), ("wait_reasons", &["held_by"]), ("signal", &[])],
+    &[("run_ms", &[]), ("run_started_at", &[]), ("peak_ram_mb", &[]), ("error_line", &[])],
+];
 
 /// Returns the features that the cluster supports now.
 ///
@@ -25,6 +40,12 @@ const TYPED_FIELDS: [&str; 2] = ["suspended", "wait_reasons"];
 pub async fn cluster_rules(context: &CliContext) -> Result<&'static Rules, CliError> {
     let status = context.request(ShowCluster).send().await?;
     Ok(status.feature_level.map_or(FeatureLevel::FIRST, FeatureLevel).rules())
+}
+
+/// Returns whether every node can select and count jobs by state.
+pub async fn has_states(context: &CliContext) -> Result<bool, CliError> {
+    // States need no rule of their own, but every node at the level of this rule has them.
+    Ok(cluster_rules(context).await?.sweeps)
 }
 
 /// Returns whether the node rejected this field, parameter or header.
@@ -44,11 +65,36 @@ pub fn explain_missing_route(failure: CliError, action: &str) -> CliError {
     }
 }
 
-/// Rewrites the `fields` parameter for a released node. Returns `None` if nothing would change.
-pub fn released_fields(fields: &str) -> Option<String> {
-    fields.split(',').find(|field| TYPED_FIELDS.contains(field))?;
-    let known = fields.split(',').filter(|field| !TYPED_FIELDS.contains(field) && *field != "held_by");
-    Some(known.chain(["held_by"]).collect::<Vec<_>>().join(","))
+/// Explains that the node does not know a selector, instead of reporting an unknown parameter.
+pub fn explain_missing_selector(failure: CliError) -> CliError {
+    let Some(error) = failure.rejection() else { return failure };
+    let field = error.details.get("field").and_then(serde_json::Value::as_str).unwrap_or_default();
+    let flag = match field.strip_prefix("select.").unwrap_or(field) {
+        _ if !sentences::is_unknown_field(error, field) => return failure,
+        "words" => "search",
+        flag @ ("state" | "tenant" | "index" | "retrying" | "queue" | "group" | "name" | "filter") => flag,
+        _ => return failure,
+    };
+    let hint = if flag == "state" { ", or use --status" } else { "" };
+    let message = format!("cannot use --{flag}: the node runs an earlier version of raftq; upgrade the cluster{hint}");
+    CliError::Rejected(ErrorBody { message, ..error.clone() })
+}
+
+/// Rewrites the `fields` parameter for the newest release that lacks any of the fields. Returns `None` if all releases
+/// have them.
+pub fn earlier_fields(fields: &str) -> Option<String> {
+    let is_requested = |(added, _): &(&str, &[&str])| fields.split(',').any(|field| field == *added);
+    let added = ADDED_FIELDS.into_iter().find(|added| added.iter().any(is_requested))?;
+    let mut earlier: Vec<&str> = Vec::new();
+    for field in fields.split(',') {
+        match added.iter().find(|(added, _)| *added == field) {
+            Some((_, substitutes)) => earlier.extend(*substitutes),
+            None => earlier.push(field),
+        }
+    }
+    let mut seen = HashSet::new();
+    earlier.retain(|field| seen.insert(*field));
+    Some(if earlier.is_empty() { "id".to_owned() } else { earlier.join(",") })
 }
 
 #[cfg(test)]
@@ -56,8 +102,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn released_fields_replaces_typed_fields_with_held_by() {
-        assert_eq!(released_fields("id,suspended,wait_reasons").as_deref(), Some("id,held_by"));
-        assert_eq!(released_fields("id,bogus"), None);
+    fn earlier_fields_steps_back_one_release_at_a_time() {
+        let steps = std::iter::successors(Some("id,state,index,wait_reasons".to_owned()), |it| earlier_fields(it));
+        assert_eq!(steps.skip(1).collect::<Vec<_>>(), ["id,status,suspended,wait_reasons", "id,status,held_by"]);
+        assert_eq!(earlier_fields("index").as_deref(), Some("id"));
+        assert_eq!(earlier_fields("id,bogus"), None);
     }
 }

@@ -29,7 +29,8 @@ pub fn is_signal_report(text: &str) -> bool {
     text.contains("ended by signal ")
 }
 
-/// Returns whether a released node rejected a field because it does not know the field.
+/// Returns whether a released node rejected a field or a query parameter because it does not know the name.
 pub fn is_unknown_field(error: &ErrorBody, name: &str) -> bool {
-    error.details.get("field").is_some_and(|field| field == name) && error.message.contains("there is no such field")
+    let says_unknown = ["there is no such field", "unknown parameter"].iter().any(|text| error.message.contains(text));
+    says_unknown && error.details.get("field").is_some_and(|field| field == name)
 }

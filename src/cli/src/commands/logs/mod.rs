@@ -1,6 +1,8 @@
 //! `raftq logs`: prints all or part of a job's output.
 
-use std::collections::VecDeque;
+mod job_log;
+
+use std::collections::{HashMap, VecDeque};
 
 use futures::future::join_all;
 use raftq_api::Field;
@@ -14,7 +16,7 @@ use super::{
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::control_lines::ControlLineFilter,
+    output::{control_lines::ControlLineFilter, job_text},
     parse::{selector::SelectorArgs, units::IdRange},
     requests::{
         job_json::JobJson,
@@ -73,9 +75,9 @@ fn parse_pattern(text: &str) -> Result<Regex, String> {
 
 impl LogsArgs {
     /// Selects the full output of these jobs' newest attempts.
-    pub fn for_jobs(ids: &[IdRange]) -> Self {
+    pub fn for_jobs(select: SelectorArgs) -> Self {
         Self {
-            select: SelectorArgs { ids: ids.to_vec(), ..SelectorArgs::default() },
+            select,
             follow: false,
             tail: None,
             head: None,
@@ -85,18 +87,6 @@ impl LogsArgs {
             stdout: false,
             stderr: false,
         }
-    }
-
-    /// Returns the selected jobs. A selection by properties includes finished jobs.
-    async fn resolve_ids(&self, context: &CliContext) -> Result<Vec<u64>, CliError> {
-        if !self.select.is_by_property() {
-            return Ok(self.select.ids.iter().flat_map(|ids| ids.iter()).collect());
-        }
-        let ids = resolve_selector::resolve_ids(context, &self.select).await?;
-        if ids.is_empty() {
-            context.output.note("no job matches the selection");
-        }
-        Ok(ids)
     }
 
     fn output_filter(&self) -> OutputFilter {
@@ -114,18 +104,20 @@ pub async fn run(context: &CliContext, args: LogsArgs) -> CliResult {
         return follow(context, args).await;
     }
     let selection = args.output_filter();
-    let ids = args.resolve_ids(context).await?;
+    let ids = resolve_selector::resolve_for_printing(context, &args.select).await?;
     // The JSON object stays compatible with the first release.
     if context.output.is_json() && selection.is_everything() && args.head.is_none() && !ids.is_empty() {
         return show::run(context, ShowArgs::for_output(ids.into_iter().map(IdRange::single).collect())).await;
     }
+    let has_headers = context.output.is_terminal() && (ids.len() > 1 || args.select.is_by_property());
     let mut is_missing = false;
     // A sliding window would leave requests in flight while printing, and they would time out if a pager blocks stdout.
     for batch in ids.chunks(READ_AHEAD_JOBS) {
         let responses = join_all(batch.iter().map(|&id| ReadAhead::fetch(context, id, &selection))).await;
+        let qualifiers = if has_headers { read_qualifiers(context, batch).await } else { HashMap::new() };
         for (&id, ahead) in batch.iter().zip(responses) {
-            if context.output.is_terminal() && (ids.len() > 1 || args.select.is_by_property()) {
-                context.output.line(&format!("==> job {id} <=="))?;
+            if has_headers {
+                context.output.line(&format!("==> job {id}{} <==", qualifiers.get(&id).map_or("", String::as_str)))?;
             }
             match print(context, id, &selection, args.head, ahead).await {
                 Ok(()) => {}
@@ -141,9 +133,16 @@ pub async fn run(context: &CliContext, args: LogsArgs) -> CliResult {
     Ok(ExitKind::ok_if(!is_missing))
 }
 
+/// Reads the indexes and parameters for the headers. Ignores errors, which reading the output reports.
+async fn read_qualifiers(context: &CliContext, ids: &[u64]) -> HashMap<u64, String> {
+    let selection = SelectorArgs { ids: ids.iter().copied().map(IdRange::single).collect(), ..SelectorArgs::default() };
+    let jobs = resolve_selector::read_jobs(&context.between_polls(), &selection, &job_text::SUBJECT_FIELDS).await;
+    jobs.iter().flatten().map(|job| (job.id.0, job_text::qualifier(job))).collect()
+}
+
 /// `raftq logs -f` and `raftq tail`.
 pub async fn follow(context: &CliContext, args: LogsArgs) -> CliResult {
-    match *args.resolve_ids(context).await? {
+    match *resolve_selector::resolve_for_printing(context, &args.select).await? {
         [] => Ok(ExitKind::Ok),
         [id] => watch::follow_filtered(context, id, &args.output_filter()).await,
         ref ids => follow_many(context, ids, &args.output_filter()).await,
@@ -194,7 +193,7 @@ async fn print(
     mut ahead: ReadAhead,
 ) -> Result<(), CliError> {
     let mut stream = OutputStream { job: id, of: selection.attempt(), name: StreamName::Stdout };
-    let (mut is_silent, mut absent) = (false, None);
+    let (mut is_silent, mut has_output, mut absent) = (false, false, None);
     for name in StreamName::BOTH.into_iter().filter(|name| selection.includes(*name)) {
         stream.name = name;
         let first = ahead.chunks.pop_front().transpose()?;
@@ -203,6 +202,7 @@ async fn print(
         // Read both streams from the same attempt, even if a new attempt starts in between.
         stream.of = of;
         is_silent |= end == 0;
+        has_output |= end > 0;
     }
     if let Some(members) = absent {
         output_reader::warn_unreachable_members(context, id, &members);
@@ -213,8 +213,33 @@ async fn print(
             None => read_ops(context, id).await?,
         };
         wait::report_output_files(context, &job);
+        if !has_output && selection.name != Some(StreamName::Stdout) {
+            Box::pin(print_job_log(context, &job, selection, head)).await?;
+        }
     }
     Ok(())
+}
+
+/// Prints an application job's log and error. In a pipe, standard output remains reserved for a command's output.
+async fn print_job_log(
+    context: &CliContext,
+    job: &JobJson,
+    selection: &OutputFilter,
+    head: Option<u64>,
+) -> Result<(), CliError> {
+    let Some(text) = job_log::read(context, job, selection).await? else { return Ok(()) };
+    if text.is_empty() && context.output.is_terminal() {
+        context.output.note(&format!("job {0} has no output, log or error; see `raftq show {0}`", job.id()));
+    }
+    // With `--json`, every line on standard error is an object.
+    if context.output.is_json() {
+        return Ok(());
+    }
+    let mut sink = LineSink::new(context, StreamName::Stderr, selection, head);
+    sink.is_error = !context.output.is_terminal();
+    sink.last = selection.tail.map(|lines| (VecDeque::new(), usize::try_from(lines).unwrap_or(usize::MAX)));
+    sink.put(text.as_bytes())?;
+    sink.finish()
 }
 
 /// Returns the attempt that was printed and the final offset, or `None` if the job has nothing more to print. Sets

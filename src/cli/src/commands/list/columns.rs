@@ -1,0 +1,84 @@
+//! The columns that `-o` accepts: the API's job fields, and the values that the CLI extracts from them.
+
+use serde_json::Value;
+
+use super::{SIMILAR, table};
+use crate::{output, requests::job_json::JobJson};
+
+pub const COMMAND: &str = "command";
+/// The worker's error message in the last attempt.
+pub const ERROR: &str = "error";
+pub const PARAMS: &str = "params";
+/// The result of the last op.
+pub const RESULT: &str = "result";
+
+/// Returns the job fields to request for these columns.
+pub fn api_fields(columns: &[String]) -> Vec<&str> {
+    let mut names: Vec<&str> = Vec::new();
+    for column in columns.iter().filter(|column| *column != SIMILAR) {
+        let name = match split_key(column) {
+            (COMMAND | ERROR, None) | (RESULT, _) => "ops",
+            (PARAMS, _) => PARAMS,
+            _ => column.as_str(),
+        };
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    names
+}
+
+pub fn value(column: &str, job: &JobJson) -> Value {
+    match split_key(column) {
+        (COMMAND, None) => table::command(&job.ops).into(),
+        (ERROR, None) => job.last_attempt().and_then(|attempt| attempt.error.clone()).into(),
+        ("state", None) if job.raw["state"].is_null() => job.state().map(raftq_api::JobState::name).into(),
+        ("title", None) => table::title(job).into(),
+        (PARAMS, key) => member(&job.raw[PARAMS], key),
+        (RESULT, key) => {
+            let last_op = job.raw["ops"].as_array().and_then(|ops| ops.last());
+            last_op.map_or(Value::Null, |op| member(&op[RESULT], key))
+        }
+        _ => job.raw[column].clone(),
+    }
+}
+
+/// Formats a column for a pipe.
+pub fn text(column: &str, job: &JobJson) -> String {
+    // The user's keys have no units, so `result.created_at` is not a timestamp.
+    let name = if split_key(column).1.is_some() { "" } else { column };
+    output::format_cell(name, &value(column, job))
+}
+
+/// Splits `params.lr` into `params` and `lr`.
+pub fn split_key(column: &str) -> (&str, Option<&str>) {
+    column.split_once('.').map_or((column, None), |(field, key)| (field, Some(key)))
+}
+
+/// Follows a dotted path. A key that itself contains dots takes precedence.
+fn member(value: &Value, path: Option<&str>) -> Value {
+    let Some(path) = path else { return value.clone() };
+    match (value.get(path), path.split_once('.')) {
+        (Some(member), _) => member.clone(),
+        (None, Some((outer, inner))) => member(&value[outer], Some(inner)),
+        (None, None) => Value::Null,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::requests::decoded::sample;
+
+    #[test]
+    fn extract_columns_reads_ops_and_params() {
+        let columns = ["exit_code", "error", "command", "params.a.b", "result.val.loss", "result.x"].map(str::to_owned);
+        assert_eq!(api_fields(&columns), ["exit_code", "ops", "params"]);
+        let op = json!({ "kind": "exec", "args": { "argv": ["sort", "a"] }, "result": { "val": { "loss": 0.5 } },
+                         "history": [{ "error": "first" }, { "error": "last" }] });
+        let job: JobJson = sample(json!({ "id": 17, "exit_code": 3, "params": { "a.b": "c" }, "ops": [op] }));
+        assert_eq!(columns.each_ref().map(|column| text(column, &job)), ["3", "last", "sort a", "c", "0.5", "-"]);
+    }
+}

@@ -1,0 +1,77 @@
+//! Identifies jobs for people, and formats the JSON that users attach to them.
+
+use raftq_api::{Field, JobRecord, json::big_numbers};
+use serde_json::Value;
+use unicode_width::UnicodeWidthStr;
+
+use super::format::{sanitize_line, truncate_to_width};
+
+/// The fields that [`subject`] requires.
+pub const SUBJECT_FIELDS: [Field; 5] = [Field::Id, Field::Name, Field::Groups, Field::Index, Field::Params];
+/// The maximum width of a name, and of the parameters, within a sentence.
+const INLINE_WIDTH_MAX: usize = 60;
+
+/// Returns `sweep[30]` for a job with an index, using its name or else its group. Only the name is shortened to fit
+/// `width`, because the index is what distinguishes the jobs.
+pub fn indexed_name(job: &JobRecord, width: usize) -> Option<String> {
+    let index = format!("[{}]", job.index?);
+    let name = job.name.as_ref().or(job.groups.first()).map(|name| sanitize_line(name)).unwrap_or_default();
+    Some(truncate_to_width(&name, width.saturating_sub(index.width())) + &index)
+}
+
+/// Returns `job 17`, or `job 17 (sweep[30] lr=0.1)` for a job with an index or parameters.
+pub fn subject(job: &JobRecord) -> String {
+    format!("job {}{}", job.id, qualifier(job))
+}
+
+/// Returns the part of [`subject`] that follows the ID.
+pub fn qualifier(job: &JobRecord) -> String {
+    let params = params(job).map(|params| truncate_to_width(&sanitize_line(&params), INLINE_WIDTH_MAX));
+    let parts: Vec<String> = indexed_name(job, INLINE_WIDTH_MAX).into_iter().chain(params).collect();
+    if parts.is_empty() { String::new() } else { format!(" ({})", parts.join(" ")) }
+}
+
+/// Formats the parameters as `lr=0.1 seed=3`.
+pub fn params(job: &JobRecord) -> Option<String> {
+    let Value::Object(params) = job.params.to_value() else { return None };
+    let pairs: Vec<String> = params.iter().map(|(name, value)| format!("{name}={}", plain_text(value))).collect();
+    (!pairs.is_empty()).then(|| pairs.join(" "))
+}
+
+/// Returns a string without quotes, and any other value as JSON on one line.
+pub fn plain_text(value: &Value) -> String {
+    big_numbers::restore_numbers(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+}
+
+/// Formats a value as indented JSON, and notes how many lines after the first `lines_max` are omitted.
+pub fn indented_json(value: &Value, lines_max: usize) -> String {
+    let text = big_numbers::restore_numbers(format!("{value:#}"));
+    let mut lines = text.lines();
+    let shown = lines.by_ref().take(lines_max).collect::<Vec<_>>().join("\n");
+    match lines.count() {
+        0 => shown,
+        omitted => format!("{shown}\n… and {omitted} more; add --all to see every line"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::requests::decoded::sample;
+
+    #[test]
+    fn name_sweep_job_in_narrow_column_keeps_the_index() {
+        let job = json!({ "id": 7, "groups": ["learning-rates"], "index": 30, "params": { "lr": "0.1", "n": 3 } });
+        let job = sample::<JobRecord>(job);
+        assert_eq!(indexed_name(&job, 10).as_deref(), Some("learn…[30]"));
+        assert_eq!(subject(&job), "job 7 (learning-rates[30] lr=0.1 n=3)");
+        assert_eq!(subject(&sample::<JobRecord>(json!({ "id": 7, "name": "load" }))), "job 7");
+    }
+
+    #[test]
+    fn indent_long_json_reports_the_omitted_lines() {
+        assert_eq!(indented_json(&json!([1, 2, 3]), 2), "[\n  1,\n… and 3 more; add --all to see every line");
+    }
+}

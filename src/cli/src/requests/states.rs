@@ -1,0 +1,90 @@
+//! Reads the states that the cluster reports. `legacy::states` covers nodes that report only API statuses.
+
+use std::collections::BTreeMap;
+
+use raftq_api::{GroupCountsView, GroupView, JobRecord, JobState, JobStatus, MaybeKnown, QueueView, StatsResponse};
+
+use super::legacy;
+
+/// The order of counts in a summary. Trouble comes first, so that truncation cannot hide it.
+pub const TROUBLE_FIRST: [JobState; 8] = [
+    JobState::Failed,
+    JobState::Retrying,
+    JobState::Waiting,
+    JobState::Scheduled,
+    JobState::Running,
+    JobState::Succeeded,
+    JobState::OnHold,
+    JobState::Canceled,
+];
+
+/// The number of jobs in each state, in the order of [`JobState::ALL`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts([u64; JobState::ALL.len()]);
+
+impl Counts {
+    pub fn from_fn(count: impl Fn(JobState) -> u64) -> Self {
+        Self(JobState::ALL.map(count))
+    }
+
+    pub fn of_queue(queue: &QueueView) -> Self {
+        Self::reported(&queue.states).unwrap_or_else(|| legacy::states::queue_counts(queue))
+    }
+
+    pub fn of_cluster(stats: &StatsResponse) -> Self {
+        Self::reported(&stats.states).unwrap_or_else(|| legacy::states::cluster_counts(stats))
+    }
+
+    pub fn of_group(group: &GroupView) -> Self {
+        Self::reported(&group.states).unwrap_or_else(|| Self::of_members(&group.counts))
+    }
+
+    /// These counts include scheduled and retrying members in `waiting`.
+    pub fn of_members(counts: &GroupCountsView) -> Self {
+        Self::from_fn(|state| match state {
+            JobState::Waiting => counts.waiting,
+            JobState::Scheduled | JobState::Retrying => 0,
+            JobState::Running => counts.running,
+            JobState::Succeeded => counts.succeeded,
+            JobState::Failed => counts.failed,
+            JobState::OnHold => counts.on_hold,
+            JobState::Canceled => counts.canceled,
+        })
+    }
+
+    /// Returns `None` for an older node, which sends no counts by state.
+    fn reported(counts: &BTreeMap<String, u64>) -> Option<Self> {
+        (!counts.is_empty()).then(|| Self::from_fn(|state| counts.get(state.name()).copied().unwrap_or(0)))
+    }
+
+    pub fn get(&self, state: JobState) -> u64 {
+        JobState::ALL.into_iter().zip(self.0).find(|(counted, _)| *counted == state).map_or(0, |(_, count)| count)
+    }
+
+    /// Lists the nonzero counts of `states`, such as `3 failed, 1 on hold`.
+    pub fn describe(&self, states: &[JobState]) -> String {
+        let nonzero = states.iter().filter(|state| self.get(**state) > 0);
+        nonzero.map(|state| format!("{} {}", self.get(*state), state.label())).collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// Returns the job's state, or `None` if only a later release knows it. Requires the field `state`.
+pub fn of_job(job: &JobRecord) -> Option<JobState> {
+    job.state.as_ref().and_then(MaybeKnown::known).or_else(|| legacy::states::of_job(job))
+}
+
+/// Returns the states that a job with this API status can be in, starting with the most common one.
+pub fn with_status(status: &JobStatus) -> impl Iterator<Item = JobState> {
+    let permits = move |state: &JobState| state.statuses().iter().any(|permitted| permitted.name() == status.name());
+    JobState::ALL.into_iter().filter(permits)
+}
+
+/// Returns the state for something that has only a status, such as an op or a group's outcome.
+pub fn of_status(status: &JobStatus) -> Option<JobState> {
+    with_status(status).next()
+}
+
+/// Returns whether the status alone does not determine a job's state.
+pub fn is_ambiguous(status: &JobStatus) -> bool {
+    with_status(status).count() > 1
+}
