@@ -1,9 +1,9 @@
-//! Groups the commands of `raftq --help` under headings.
+//! Groups the commands of `raftq --help` under headings, and abridges the `-h` of commands that describe a job.
 //!
 //! clap supports only one heading for subcommands, so this module lets clap render each group separately and places
 //! the results in the help template. The template is built only when help is requested, to keep startup fast.
 
-use clap::{Command, CommandFactory, error::ErrorKind};
+use clap::{Arg, Command, CommandFactory, error::ErrorKind};
 
 use crate::Cli;
 
@@ -35,6 +35,39 @@ pub const GROUPS: [(&str, &[&str]); 6] = [
     ("Tools", &["beanstalkd", "bench", "drill", "completions", "man"]),
 ];
 
+/// The flags that `-h` shows for a command that takes the flags of a job.
+const COMMON_FLAGS: [&str; 25] = [
+    "shell",
+    "cwd",
+    "env",
+    "time-limit",
+    "cores",
+    "gpus",
+    "ram",
+    "queue",
+    "priority",
+    "limit",
+    "delay",
+    "run-at",
+    "depends",
+    "name",
+    "group",
+    "retries",
+    "max-fails",
+    "once",
+    "commands",
+    "array",
+    "table",
+    "wait",
+    "follow",
+    "set",
+    "dry-run",
+];
+/// The headings whose flags `-h` always shows.
+const COMMON_HEADINGS: [&str; 2] = ["Schedule", "Job selection"];
+/// The number of examples that an abridged help keeps.
+const ABRIDGED_EXAMPLES_MAX: usize = 3;
+
 /// The text below the options of `raftq --help`.
 pub const NOTES: &str = "\
 Examples:
@@ -63,10 +96,47 @@ pub fn grouped_command() -> Command {
 
 /// If `error` carries help text, parses the process's arguments again to get the grouped help.
 pub fn with_groups(error: clap::Error) -> clap::Error {
-    match error.kind() {
-        ErrorKind::DisplayHelp => grouped_command().try_get_matches().err().unwrap_or(error),
-        _ => error,
+    if error.kind() != ErrorKind::DisplayHelp {
+        return error;
     }
+    let mut tree = grouped_command();
+    // clap stops at the first request for help. Its own short help would switch `--help` to a layout twice as long.
+    if std::env::args_os().find(|word| word == "-h" || word == "--help").is_some_and(|word| word == "-h") {
+        // Building copies the global flags into each command.
+        tree.build();
+        tree = abridge(tree);
+    }
+    tree.try_get_matches().err().unwrap_or(error)
+}
+
+/// Reduces the help of each command that takes the flags of a job to the common flags and a few examples.
+fn abridge(command: Command) -> Command {
+    if !command.get_arguments().any(|flag| flag.get_long() == Some("shell")) {
+        return command.mut_subcommands(abridge);
+    }
+    let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let examples: Vec<&str> = notes.lines().filter(|line| line.starts_with("  ")).take(ABRIDGED_EXAMPLES_MAX).collect();
+    let notes = format!("Examples:\n{}\n\nUse --help to see all flags and their defaults.", examples.join("\n"));
+    command.mut_args(abridge_flag).after_help(notes)
+}
+
+/// Hides an uncommon flag, and cuts the description of a common flag to its first sentence.
+fn abridge_flag(flag: Arg) -> Arg {
+    let is_common = flag.is_positional()
+        || flag.get_long().is_some_and(|name| COMMON_FLAGS.contains(&name))
+        || flag.get_help_heading().is_some_and(|heading| COMMON_HEADINGS.contains(&heading));
+    if !is_common {
+        return flag.hide(true);
+    }
+    let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+    let end = [". ", " [default: "].iter().filter_map(|mark| help.find(mark)).min().unwrap_or(help.len());
+    // The full syntax of these values would push each description onto a line of its own.
+    let flag = match flag.get_long() {
+        Some("depends") => flag.value_name("ID"),
+        Some("limit") => flag.value_name("NAME:MAX"),
+        _ => flag,
+    };
+    flag.help(help[..end].to_owned())
 }
 
 /// Renders one heading with its commands. clap removes the styles later if the output does not support them.
