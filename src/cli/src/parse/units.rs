@@ -13,31 +13,42 @@ use jiff::{Timestamp, civil, tz::TimeZone};
 use raftq_api::{Cores, WallMs};
 use raftq_calendar::{Direction, ReferenceTime};
 use raftq_common::{clock::Clock, home};
+use raftq_types::units::{self, InvalidDuration};
 
-/// Parses `90`, `90s`, `1500ms`, `5m`, `6h` or `2d`. A bare number means seconds. Also accepts `1h30m`, which raftq
-/// prints, and Slurm's `1:00:00` and `2-12:00:00`.
+const MEGABYTE: u64 = 1 << 20;
+
+/// The value of a flag that takes a size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Size {
+    pub megabytes: u64,
+    /// Whether the unit was `B`, which every release has read as MB.
+    looks_like_bytes: bool,
+}
+
+impl Size {
+    /// Returns a warning if the user probably meant another size.
+    pub fn warning(self, flag: &str) -> Option<String> {
+        let megabytes = self.megabytes;
+        self.looks_like_bytes
+            .then(|| format!("{flag} {megabytes}B means {megabytes} MB, not bytes; use one of the units K, M, G or T"))
+    }
+}
+
+/// Parses a duration such as `1500ms`, `10min` or `1h30m`, or Slurm's `1:00:00` and `2-12:00:00`. A bare number means
+/// seconds.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     if let Some(time) = parse_clock_duration(text) {
         return Ok(time);
     }
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let before = digits.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-    if before.ends_with(['d', 'h', 'm', 's']) && digits.len() < text.len() {
-        let sum = parse_duration(before)?.checked_add(parse_duration(&text[before.len()..])?);
-        return sum.ok_or_else(|| format!("invalid duration '{text}': the value is out of range"));
-    }
-    let number: f64 =
-        digits.parse().map_err(|_| format!("invalid duration '{text}': expected a value such as 1h, 90m or 3600"))?;
-    let seconds = match &text[digits.len()..] {
-        "ms" => 0.001,
-        "" | "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        "d" => 86400.0,
-        unit => return Err(format!("invalid time unit '{unit}': expected ms, s, m, h or d")),
+    let duration = match text.trim().parse() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| InvalidDuration::OutOfRange),
+        Err(_) => units::parse_duration(text),
     };
-    Duration::try_from_secs_f64(number * seconds)
-        .map_err(|_| format!("invalid duration '{text}': the value is out of range"))
+    duration.map_err(|error| match error {
+        InvalidDuration::Syntax => format!("invalid duration '{text}': expected a value such as 1h, 90m or 3600"),
+        InvalidDuration::Unit(_) => error.to_string(),
+        InvalidDuration::OutOfRange => format!("invalid duration '{text}': {error}"),
+    })
 }
 
 /// Parses `HOURS:MINUTES:SECONDS` with an optional `DAYS-` prefix. A time with only two parts would be ambiguous.
@@ -81,27 +92,32 @@ pub fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 /// Parses a number of cores, such as `2` or `0.5`.
 pub fn parse_cores(text: &str) -> Result<Cores, String> {
-    serde_json::from_str(text)
-        .map_err(|_| format!("invalid number of cores '{text}': expected a value such as 2 or 0.5"))
+    let cores = text.trim().parse::<f64>().ok().and_then(|number| serde_json::from_value(number.into()).ok());
+    cores.ok_or_else(|| format!("invalid number of cores '{text}': expected a value such as 2 or 0.5"))
 }
 
-/// Megabytes: `500`, `500M`, `2G`, `1T`; a bare number is MB.
-pub fn parse_megabytes(text: &str) -> Result<u64, String> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let number: f64 =
-        digits.parse().map_err(|_| format!("invalid size '{text}': expected a value such as 500, 500M or 2G"))?;
-    let factor = match text[digits.len()..].to_ascii_uppercase().trim_end_matches('B') {
-        "" | "M" => 1.0,
-        "G" => 1024.0,
-        "T" => 1024.0 * 1024.0,
-        unit => return Err(format!("invalid size unit '{unit}': expected M, G or T")),
-    };
-    let megabytes = (number * factor).ceil();
+/// Parses a size such as `500M` or `4GiB`, and rounds it up to whole megabytes. A bare number means megabytes.
+pub fn parse_size(text: &str) -> Result<Size, String> {
+    let digits = text.trim_end().trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let unit = text[digits.len()..].trim_end();
+    let number: f64 = digits
+        .trim()
+        .parse()
+        .map_err(|_| format!("invalid size '{text}': expected a value such as 500, 500M or 2G"))?;
+    let looks_like_bytes = unit.eq_ignore_ascii_case("b");
+    let unit_bytes = if unit.is_empty() || looks_like_bytes { Some(MEGABYTE) } else { units::size_unit_bytes(unit) };
+    let unit_bytes = unit_bytes.ok_or_else(|| format!("invalid size unit '{unit}': expected K, M, G or T"))?;
+    let megabytes = number * (unit_bytes as f64 / MEGABYTE as f64);
     if (0.0..9e15).contains(&megabytes) {
-        Ok(megabytes as u64)
+        Ok(Size { megabytes: megabytes.ceil() as u64, looks_like_bytes })
     } else {
         Err(format!("invalid size '{text}': the value is out of range"))
     }
+}
+
+/// Like [`parse_size`], for a value that gets no warning.
+pub fn parse_megabytes(text: &str) -> Result<u64, String> {
+    parse_size(text).map(|size| size.megabytes)
 }
 
 /// A job ID (`17`) or an inclusive range of IDs (`17-30`).
@@ -271,12 +287,15 @@ mod tests {
             ("1h30m", 5_400_000),
             ("4m05s", 245_000),
             ("1d1h0m250ms", 90_000_250),
+            ("10min", 600_000),
+            ("2H", 7_200_000),
+            ("1 week", 604_800_000),
             ("1:00:00", 3_600_000),
             ("2-12:30:05", 217_805_000),
         ] {
             assert_eq!(parse_duration(text).map(|d| d.as_millis()), Ok(milliseconds), "{text}");
         }
-        for text in ["", "s", "5 m", "-1", "5y", "1e400", "1h30", "h5m", "1h-5m", "10:00", "1:60:00"] {
+        for text in ["", "s", "5M", "inf", "-1", "5y", "1e400", "1h30", "h5m", "1h-5m", "10:00", "1:60:00"] {
             assert!(parse_duration(text).is_err(), "{text}");
         }
     }
@@ -301,6 +320,21 @@ mod tests {
             let message = text.parse::<IdRange>().expect_err(text);
             assert!(message.contains(why), "{text}: {message}");
         }
+    }
+
+    #[test]
+    fn parse_size_in_any_spelling_warns_only_about_bytes() {
+        for (text, megabytes) in [("4GiB", 4096), ("4Gi", 4096), ("4 GB", 4096), ("1500k", 2), ("512B", 512)] {
+            let size = parse_size(text).expect(text);
+            assert_eq!((size.megabytes, size.warning("--ram").is_some()), (megabytes, text == "512B"), "{text}");
+        }
+        assert!(["", "G", "-1", "1e400", "4iB"].iter().all(|text| parse_size(text).is_err()));
+    }
+
+    #[test]
+    fn parse_cores_without_leading_zero_succeeds() {
+        assert_eq!(parse_cores(".5"), Ok(Cores { milli: 500 }));
+        assert!(["", "nan", "inf", "-1", "0.0001"].iter().all(|text| parse_cores(text).is_err()));
     }
 
     #[test]

@@ -119,6 +119,11 @@ fn batch_examples_print_the_documented_output() {
 }
 
 #[test]
+fn sweep_examples_print_the_documented_output() {
+    check_documented_output("docs/guides/sweeps.md");
+}
+
+#[test]
 fn gpu_examples_print_the_documented_output() {
     check_documented_output("docs/guides/gpus.md");
 }

@@ -1,10 +1,6 @@
-//! `--array`: the indexes of an array, and the spec that its jobs share.
+//! `--array`: the indexes of an array.
 
 use std::str::FromStr;
-
-use raftq_api::Spec;
-
-use super::spec_args::SpecTemplate;
 
 /// Bounds the memory for the indexes and for the IDs of the jobs.
 const INDEXES_MAX: u64 = 1_000_000;
@@ -24,6 +20,9 @@ impl FromStr for ArrayIndexes {
         }
         let mut indexes = Vec::new();
         for part in text.split(',') {
+            if part.contains(':') && !part.contains('-') {
+                return Err(invalid("a range before the step; write a range as 1-100, or with a step as 0-99:10"));
+            }
             let (first, last, step) = parse_range(part)
                 .ok_or_else(|| invalid("indexes or ascending ranges, such as 1-1000, 0-99:10 or 1,5,10-19"))?;
             if (last - first) / step >= INDEXES_MAX - indexes.len() as u64 {
@@ -41,19 +40,8 @@ impl FromStr for ArrayIndexes {
 fn parse_range(text: &str) -> Option<(u64, u64, u64)> {
     let (range, step) = text.split_once(':').unwrap_or((text, "1"));
     let (first, last) = range.split_once('-').unwrap_or((range, range));
-    let (first, last, step) = (first.parse().ok()?, last.parse().ok()?, step.parse().ok()?);
+    let (first, last, step) = (first.trim().parse().ok()?, last.trim().parse().ok()?, step.trim().parse().ok()?);
     (first <= last && step > 0).then_some((first, last, step))
-}
-
-/// Returns the template for an array's jobs, which always belong to a group.
-pub fn template(mut spec: Spec) -> SpecTemplate {
-    if spec.groups.is_empty() {
-        // A resubmission with `--once` must use the group of the jobs that already exist.
-        let from_key = spec.unique.as_deref().and_then(|key| key.get(key.len().checked_sub(8)?..));
-        let suffix = from_key.map_or_else(|| format!("{:08x}", rand::random::<u32>()), str::to_owned);
-        spec.groups.push(format!("array-{suffix}").into());
-    }
-    SpecTemplate::new(spec, None)
 }
 
 #[cfg(test)]
@@ -62,7 +50,7 @@ mod tests {
 
     #[test]
     fn parse_array_sorts_and_deduplicates_indexes() {
-        for (text, indexes) in [("7", vec![7]), ("0-9:4", vec![0, 4, 8]), ("5,1-3,2", vec![1, 2, 3, 5])] {
+        for (text, indexes) in [("7", vec![7]), ("0-9:4", vec![0, 4, 8]), ("5, 1 - 3,2", vec![1, 2, 3, 5])] {
             assert_eq!(text.parse(), Ok(ArrayIndexes(indexes)), "{text}");
         }
         assert_eq!("1-1000000".parse().map(|ArrayIndexes(indexes)| indexes.len()), Ok(1_000_000));
@@ -70,7 +58,20 @@ mod tests {
 
     #[test]
     fn parse_invalid_or_huge_array_fails() {
-        for text in ["", "a", "5-1", "-1", "1-", "1-5:0", "1,,2", "1-9%2", "0-18446744073709551615", "1-1000000,0"] {
+        for text in [
+            "",
+            "a",
+            "5-1",
+            "-1",
+            "1-",
+            "1-5:0",
+            "1,,2",
+            "1:100",
+            "1 2",
+            "1-9%2",
+            "0-18446744073709551615",
+            "1-1000000,0",
+        ] {
             assert!(text.parse::<ArrayIndexes>().is_err(), "{text}");
         }
     }

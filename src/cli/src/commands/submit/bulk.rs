@@ -1,4 +1,4 @@
-//! Submits jobs from a file or an array in ordered batches.
+//! Submits jobs from a file, an array or a table in ordered batches.
 //!
 //! A regular file is fully validated before any job is submitted, so that the user can correct and resubmit the file. A
 //! stream is submitted as it arrives. If a line cannot be read, the error reports the line to resume from.
@@ -14,6 +14,7 @@ use super::{
     Waiting,
     batch_deps::DependencyResolver,
     conflict_args::ConflictArgs,
+    failed_batch::warn_if_joined,
     job_reader::{InputJob, JobList, JobReader, ParsedJob},
     json_splitter::SyntaxError,
     stale_failures::SubmittedGroups,
@@ -24,6 +25,7 @@ use crate::{
     error::{CliError, CliResult, ExitKind, exit_for_code},
     output::format::pluralize,
     parse::input::InputFile,
+    requests::legacy,
 };
 
 pub struct BulkOptions {
@@ -60,12 +62,17 @@ pub async fn run(context: &CliContext, options: BulkOptions) -> CliResult {
     validate_flags(&options).map_err(CliError::with_flag_names)?;
     let job_count = match &options.jobs {
         JobList::Array { indexes, .. } => Some(indexes.0.len() as u64),
+        JobList::Table { .. } => Some(validate_file(context, &options)?),
         list if list.input().is_some_and(InputFile::is_stream) => None,
         _ => Some(validate_file(context, &options)?),
     };
+    let omits_sweep_fields = options.jobs.is_sweep() && !legacy::cluster_rules(context).await?.sweeps;
+    if omits_sweep_fields && matches!(options.jobs, JobList::Table { .. }) {
+        context.output.note("the cluster runs an earlier version, so it cannot list these jobs by index or parameter");
+    }
     let progress = context.output.progress(job_count, "submitted");
     let mut tally = SubmitProgress::default();
-    let mut batches = BatchReader::open(&options)?;
+    let mut batches = BatchReader { omits_sweep_fields, ..BatchReader::open(&options)? };
     while let Some(batch) = batches.next().map_err(|failure| tally.add_progress(failure, None))? {
         let lines = &batch.lines;
         let next = lines.first().map(|first| (options.jobs.position_name(), *first));
@@ -80,8 +87,11 @@ pub async fn run(context: &CliContext, options: BulkOptions) -> CliResult {
         batches.references.warn(context, *first).await;
     }
     // A rejected line has no ID in the response, so its job would wrongly appear to be left behind.
-    if tally.refused == 0 {
+    if batches.once && tally.refused == 0 {
         batches.groups.warn_stale_failures(context, &tally.ids).await;
+    }
+    if let Some((first, _)) = tally.created.filter(|_| !batches.once && tally.existed == 0) {
+        warn_if_joined(context, &batches.groups, first, tally.ids.len() as u64).await;
     }
     let exit = match options.waiting {
         Waiting::ForOutcome if !tally.ids.is_empty() => wait::wait_for_jobs(context, &tally.ids).await?,
@@ -99,6 +109,10 @@ fn validate_flags(options: &BulkOptions) -> Result<(), CliError> {
         JobList::Specs { .. } => return Ok(()),
         JobList::Commands { template, .. } => template.with_line("true".to_owned()),
         JobList::Array { template, .. } => template.with_index(0),
+        JobList::Table { jobs, .. } => match (0..jobs.count()).find_map(|row| jobs.spec(row).ok()) {
+            Some(spec) => spec,
+            None => return Ok(()),
+        },
     };
     options.conflict.apply(&mut sample);
     sample.check().map_err(|rejection| CliError::Rejected(rejection.into()))
@@ -177,6 +191,8 @@ struct BatchReader<'p> {
     jobs: JobReader<'p>,
     atomic: bool,
     once: bool,
+    /// Whether to omit `index` and `params`, which an older cluster rejects.
+    omits_sweep_fields: bool,
     links: DependencyResolver,
     references: References,
     groups: SubmittedGroups,
@@ -196,6 +212,7 @@ impl<'p> BatchReader<'p> {
             jobs,
             atomic,
             once,
+            omits_sweep_fields: false,
             links: DependencyResolver::default(),
             references,
             groups: SubmittedGroups::default(),
@@ -220,10 +237,11 @@ impl<'p> BatchReader<'p> {
                 ParsedJob::Invalid(text, _) => text.to_string(),
                 ParsedJob::Spec(spec) => {
                     self.references.add_limits(spec.limits.iter().map(|limit| &**limit));
-                    if self.once {
-                        self.groups.add(spec);
-                    }
+                    self.groups.add(spec);
                     let mut linked = self.links.resolve(spec, lines.len());
+                    if self.omits_sweep_fields {
+                        (linked.index, linked.params) = (None, None);
+                    }
                     self.options.conflict.apply(&mut linked);
                     if (self.once || self.options.conflict.needs_key()) && spec.unique.is_none() {
                         linked.unique = Some(job_key(spec).into());
@@ -273,9 +291,9 @@ impl<'p> BatchReader<'p> {
     }
 }
 
-/// Returns the group of an array's jobs, whose name may have been generated.
-fn array_group(options: &BulkOptions) -> Option<&str> {
-    let JobList::Array { template, .. } = &options.jobs else { return None };
+/// Returns the group of an array or a table, whose name may have been generated.
+fn sweep_group(options: &BulkOptions) -> Option<&str> {
+    let template = options.jobs.template().filter(|_| options.jobs.is_sweep())?;
     template.spec.groups.first().map(|group| &**group)
 }
 
@@ -311,7 +329,7 @@ impl SubmitProgress {
             if context.output.is_json() {
                 let mut value = json!(result);
                 value[options.jobs.position_name()] = Value::from(*line);
-                if let Some(group) = array_group(options) {
+                if let Some(group) = sweep_group(options) {
                     value["group"] = group.into();
                 }
                 context.output.json(&value)?;
@@ -347,7 +365,7 @@ impl SubmitProgress {
         let new = self.ids.len() as u64 - self.existed;
         let others = [(self.existed, "existed"), (self.refused, "rejected")].into_iter().filter(|(many, _)| *many > 0);
         let others: String = others.map(|(many, what)| format!("; {many} {what}")).collect();
-        let group = array_group(options).map(|group| format!(", in group {group}")).unwrap_or_default();
+        let group = sweep_group(options).map(|group| format!(", in group {group}")).unwrap_or_default();
         context.output.line(&format!("{} submitted{range}{group}{others}", pluralize(new, "job")))?;
         Ok(())
     }

@@ -1,7 +1,9 @@
-//! Produces the jobs of a list one at a time: specs or shell commands from a file, or the jobs of an array.
+//! Produces the jobs of a list one at a time: specs or shell commands from a file, or the jobs of an array or
+//! a table.
 
 use std::{
     io::{self, BufRead},
+    ops::Range,
     slice,
 };
 
@@ -12,6 +14,7 @@ use super::{
     array::ArrayIndexes,
     json_splitter::{JsonSplitter, RawSpec, SyntaxError},
     spec_args::SpecTemplate,
+    table::TableJobs,
 };
 use crate::{
     error::CliError,
@@ -46,12 +49,17 @@ pub enum JobList {
         indexes: ArrayIndexes,
         template: Box<SpecTemplate>,
     },
+    /// The input has been read completely.
+    Table {
+        input: InputFile,
+        jobs: Box<TableJobs>,
+    },
 }
 
 impl JobList {
     pub fn input(&self) -> Option<&InputFile> {
         match self {
-            Self::Specs { input, .. } | Self::Commands { input, .. } => Some(input),
+            Self::Specs { input, .. } | Self::Commands { input, .. } | Self::Table { input, .. } => Some(input),
             Self::Array { .. } => None,
         }
     }
@@ -59,8 +67,14 @@ impl JobList {
     pub fn template(&self) -> Option<&SpecTemplate> {
         match self {
             Self::Commands { template, .. } | Self::Array { template, .. } => Some(template),
+            Self::Table { jobs, .. } => Some(&jobs.template),
             Self::Specs { .. } => None,
         }
+    }
+
+    /// Returns whether the jobs get an index and a group.
+    pub fn is_sweep(&self) -> bool {
+        matches!(self, Self::Array { .. } | Self::Table { .. })
     }
 
     /// Returns what [`InputJob::line`] counts, for messages and JSON results.
@@ -73,6 +87,7 @@ pub enum JobReader<'l> {
     Specs(Box<JsonSplitter>, Option<&'l str>),
     Commands(CommandLineReader, &'l SpecTemplate),
     Array(slice::Iter<'l, u64>, &'l SpecTemplate),
+    Table(Range<usize>, &'l TableJobs),
 }
 
 impl<'l> JobReader<'l> {
@@ -87,6 +102,7 @@ impl<'l> JobReader<'l> {
             }
             JobList::Commands { input, template } => Self::Commands(CommandLineReader::new(text(input)?), template),
             JobList::Array { indexes, template } => Self::Array(indexes.0.iter(), template),
+            JobList::Table { jobs, .. } => Self::Table(0..jobs.count(), jobs),
         })
     }
 
@@ -98,6 +114,11 @@ impl<'l> JobReader<'l> {
                 lines.next()?.map(|(line, command)| job(line, template.with_line(command)))
             }
             Self::Array(indexes, template) => indexes.next().map(|index| job(*index, template.with_index(*index))),
+            Self::Table(rows, jobs) => {
+                let Some(row) = rows.next() else { return Ok(None) };
+                let line = jobs.line(row);
+                Some(job(line, jobs.spec(row).map_err(|what| SyntaxError { line, what })?))
+            }
         })
     }
 

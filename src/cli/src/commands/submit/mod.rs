@@ -1,10 +1,12 @@
-//! `raftq submit`: submits one job from flags, or many from a file or an array.
+//! `raftq submit`: submits one job from flags, or many from a file, an array or a table.
 
 mod array;
 mod batch_deps;
 mod bulk;
 pub mod conflict_args;
 mod cwd;
+mod env_file;
+mod failed_batch;
 mod job_reader;
 mod json_splitter;
 mod no_worker_warning;
@@ -13,6 +15,7 @@ mod script;
 pub mod spec_args;
 mod spec_size;
 mod stale_failures;
+mod table;
 mod warnings;
 
 use std::path::PathBuf;
@@ -25,7 +28,7 @@ use serde_json::json;
 
 use self::{
     array::ArrayIndexes, conflict_args::ConflictArgs, cwd::resolve_working_dir, job_reader::JobList,
-    warnings::IgnoredSettings,
+    spec_args::SpecTemplate, stale_failures::SubmittedGroups, table::TableJobs, warnings::IgnoredSettings,
 };
 use super::{
     wait::{self, ctrl_c::PendingJobs},
@@ -40,7 +43,7 @@ use crate::{
 use raftq_client::EndpointCall;
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("many").args(["file", "commands", "array"]))]
+#[command(group = clap::ArgGroup::new("many").args(["file", "commands", "array", "table"]))]
 pub struct SubmitArgs {
     #[command(flatten)]
     spec: spec_args::SpecArgs,
@@ -65,7 +68,17 @@ pub struct SubmitArgs {
         conflicts_with_all = ["kind", "args", "body", "text", "unique"]
     )]
     array: Option<ArrayIndexes>,
-    /// Submit either all jobs in the file or array, or none
+    /// Submit one job per row of a CSV, TSV or JSON Lines file. `-` is standard input. `{NAME}` in the command's
+    /// arguments, --name, --env, --cwd and file paths becomes the value of the column NAME. Shell text is not changed,
+    /// and reads the value from RAFTQ_PARAM_NAME. Without --group, the jobs get a generated group
+    #[arg(
+        help_heading = "Multiple jobs",
+        long,
+        value_name = "FILE",
+        conflicts_with_all = ["kind", "args", "body", "text", "sleep", "unique"]
+    )]
+    table: Option<PathBuf>,
+    /// Submit either all jobs in the file, array or table, or none
     #[arg(help_heading = "Multiple jobs", long, requires = "many")]
     atomic: bool,
     #[command(flatten)]
@@ -102,24 +115,35 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
     let SubmitArgs { conflict, atomic, wait, follow, .. } = args;
     let (references, queue) = (args.spec.references(), args.spec.queue());
     let spec_args = args.spec.with_command_key(conflict.needs_key());
-    let jobs = match (args.file, args.commands, args.array) {
+    let jobs = match (args.file, args.commands, args.array, args.table) {
         (Some(file), ..) => {
             // If the current directory was deleted, or its name is not UTF-8, the jobs get no directory.
             let directory = resolve_working_dir(None).ok().map(|directory| directory.path);
             JobList::Specs { input: InputFile::open(&file)?, directory }
         }
-        (_, Some(file), _) => {
+        (_, Some(file), ..) => {
             JobList::Commands { input: InputFile::open(&file)?, template: Box::new(spec_args.into_template()?) }
         }
-        (.., Some(indexes)) => JobList::Array { indexes, template: Box::new(array::template(spec_args.into_spec()?)) },
-        (None, None, None) => {
+        (.., Some(indexes), _) => {
+            JobList::Array { indexes, template: Box::new(SpecTemplate::grouped(spec_args.into_spec()?, "array")) }
+        }
+        (.., Some(file)) => {
+            let input = InputFile::open(&file)?;
+            let jobs = Box::new(TableJobs::read(&input, spec_args)?);
+            jobs.warnings().iter().for_each(|remark| context.output.note(remark));
+            JobList::Table { input, jobs }
+        }
+        (None, None, None, None) => {
             let mut spec = spec_args.into_spec()?;
+            let mut groups = SubmittedGroups::default();
+            groups.add(&spec);
             conflict.apply(&mut spec);
             let (id, existed) = submit_job(context, spec, conflict.once).await.map_err(CliError::with_flag_names)?;
             print_job_id(context, id, existed, follow)
                 .map_err(|failure| failure.with_progress(format!("job {id} was submitted")))?;
             if !existed {
                 references.warn(context, id).await;
+                failed_batch::warn_if_joined(context, &groups, id, 1).await;
                 no_worker_warning::warn_if_unserved(context, id, queue.as_deref()).await;
             }
             return await_job(context, id, Waiting::from_flags(wait, follow)).await;
@@ -224,8 +248,12 @@ fn into_accepted(result: &SubmitResult) -> Result<(u64, bool), CliError> {
 
 /// Names the job whose command runs this CLI, so that the callbacks of its batch also wait for the new members.
 fn from_running_job(call: EndpointCall<'_, SubmitJobs>) -> EndpointCall<'_, SubmitJobs> {
-    let id = std::env::var("RAFTQ_JOB_ID").ok().and_then(|id| id.parse().ok());
-    call.map_call(|call| call.sent_by_job(id))
+    call.map_call(|call| call.sent_by_job(running_job()))
+}
+
+/// Returns the job whose command runs this CLI.
+fn running_job() -> Option<u64> {
+    std::env::var("RAFTQ_JOB_ID").ok()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -1,16 +1,22 @@
 //! Reports failed jobs that a resubmitted list leaves behind. A corrected line creates a new job, while the failed job
 //! stays in its groups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use raftq_api::{Field, JobRecord, JobStatus, Spec, Suspension, endpoints::JobListQuery};
 
 use super::{batch_deps::depends, warnings::dependency_group};
 use crate::{context::CliContext, requests::job_json};
 
-/// The groups that the list's jobs belong to or depend on.
+/// The groups that the submitted jobs belong to or depend on.
 #[derive(Default)]
-pub struct SubmittedGroups(BTreeSet<String>);
+pub struct SubmittedGroups {
+    joined: BTreeSet<Arc<str>>,
+    awaited: BTreeSet<Arc<str>>,
+}
 
 /// The number of most recent buried jobs to examine, and the maximum number to report.
 const BURIED_SCANNED_MAX: usize = 1000;
@@ -18,14 +24,22 @@ const BURIED_LISTED_MAX: usize = 20;
 
 impl SubmittedGroups {
     pub fn add(&mut self, spec: &Spec) {
-        self.0.extend(
-            spec.groups.iter().map(|name| &**name).chain(depends(spec).filter_map(dependency_group)).map(Into::into),
-        );
+        self.joined.extend(spec.groups.iter().cloned());
+        self.awaited.extend(depends(spec).filter_map(dependency_group).map(Into::into));
+    }
+
+    /// Returns the groups that get new members, except those that a submitted job waits for.
+    pub fn only_joined(&self) -> impl Iterator<Item = &str> {
+        self.joined.difference(&self.awaited).map(|name| &**name)
+    }
+
+    fn contains(&self, name: &str) -> bool {
+        self.joined.contains(name) || self.awaited.contains(name)
     }
 
     /// Reports failed jobs in these groups that are not part of the list. Ignores read errors.
     pub async fn warn_stale_failures(&self, context: &CliContext, submitted: &[u64]) {
-        if self.0.is_empty() {
+        if self.joined.is_empty() && self.awaited.is_empty() {
             return;
         }
         let query = JobListQuery {
@@ -46,7 +60,7 @@ impl SubmittedGroups {
             .iter()
             .filter(|job| job_json::suspension(job) == Some(Suspension::Failed) && !submitted.contains(&job.id.0));
         let left: BTreeMap<u64, &String> =
-            stale.filter_map(|job| Some((job.id.0, job.groups.iter().find_map(|name| self.0.get(name))?))).collect();
+            stale.filter_map(|job| Some((job.id.0, job.groups.iter().find(|name| self.contains(name))?))).collect();
         let (first, group) = left.first_key_value()?;
         let ids = left.keys().take(BURIED_LISTED_MAX).map(u64::to_string).collect::<Vec<_>>().join(" ");
         Some(match left.len() - 1 {
@@ -72,7 +86,7 @@ mod tests {
 
     #[test]
     fn stale_failed_jobs_in_submitted_groups_are_reported() {
-        let groups = SubmittedGroups(["parts".to_owned()].into());
+        let groups = SubmittedGroups { joined: ["parts".into()].into(), ..SubmittedGroups::default() };
         let job = |id: u64, group: &str| json!({ "id": id, "groups": ["x", group], "status": "buried" });
         let warning = |jobs: Vec<Value>| {
             let jobs: Vec<JobRecord> = serde_json::from_value(jobs.into()).expect("a list of jobs");

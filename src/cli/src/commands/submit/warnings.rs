@@ -8,17 +8,19 @@ use std::{
 
 use raftq_api::{
     Depends, Field, FinalStatuses, JobRef, JobStatus, LimitDifference, LimitListResponse, SubmitResult,
-    endpoints::{JobListQuery, ListLimits},
+    endpoints::{JobListQuery, LimitListQuery, ListLimits},
     near,
     spec::exec_args::{format_command_line, is_shell_builtin},
 };
 
 use super::script::Script;
-use crate::{context::CliContext, parse::selector::join_ids, requests::job_json::JobJson};
+use crate::{context::CliContext, error::CliError, parse::selector::join_ids, requests::job_json::JobJson};
 
 /// Operators that only a shell understands. Few programs take them as arguments: `expr` and `test` do.
 const OPERATORS: &[&str] = &["|", "||", "&&", ">", ">>", "2>&1"];
 const PROGRAMS_WITH_OPERATORS: &[&str] = &["expr", "test", "["];
+/// The maximum number of limit groups to look up, and to search for a name that resembles a missing group's name.
+const LIMITS_CHECKED_MAX: usize = 100;
 
 /// A hint if the program is a shell builtin, or if an argument is meant for a shell.
 pub fn program_hint(command: &[String], cwd: Option<&str>) -> Option<String> {
@@ -93,15 +95,34 @@ impl References {
             let jobs = context.read_job_page::<JobJson>(&query).await.map(|page| page.jobs).unwrap_or_default();
             remarks.extend(jobs.iter().filter_map(|job| dependency_warning(job, *awaited.get(&job.id())?)));
         }
-        if !self.limits.is_empty()
-            && let Ok(known) = context.request(ListLimits).send().await
-        {
-            remarks.extend(limit_warnings(&self.limits, &known));
-        }
+        remarks.extend(self.missing_limit_warnings(context).await.unwrap_or_default());
         remarks.iter().for_each(|remark| context.output.note(remark));
         if let Some(script) = &self.script {
             script.warn_if_changed(context, id).await;
         }
+    }
+
+    /// Reads only the named limit groups, because a cluster can have one for each of its customers.
+    async fn missing_limit_warnings(&self, context: &CliContext) -> Result<Vec<String>, CliError> {
+        // The parameter is a comma-separated list.
+        let names = self.limits.iter().map(|name| &**name).filter(|name| !name.contains(','));
+        let names: Vec<&str> = names.take(LIMITS_CHECKED_MAX).collect();
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let query = LimitListQuery { names: Some(names.join(",")), ..LimitListQuery::default() };
+        let mut known = match context.request(ListLimits).query(&query).send().await {
+            Err(failure) if failure.rejection().is_some() => {
+                // An older node can only list all groups.
+                return Ok(limit_warnings(&names, &context.request(ListLimits).send().await?));
+            }
+            response => response?,
+        };
+        if context.output.is_terminal() && !limit_warnings(&names, &known).is_empty() {
+            let query = LimitListQuery { limit: Some(LIMITS_CHECKED_MAX), ..LimitListQuery::default() };
+            known.limits.extend(context.request(ListLimits).query(&query).send().await?.limits);
+        }
+        Ok(limit_warnings(&names, &known))
     }
 }
 
@@ -127,14 +148,14 @@ fn dependency_warning(job: &JobJson, accept: FinalStatuses) -> Option<String> {
     }
 }
 
-fn limit_warnings(named: &BTreeSet<Box<str>>, known: &LimitListResponse) -> Vec<String> {
+fn limit_warnings(named: &[&str], known: &LimitListResponse) -> Vec<String> {
     let known: Vec<&str> = known
         .limits
         .iter()
         .filter(|limit| limit.max.is_some() || limit.rate.is_some())
         .map(|limit| &*limit.name)
         .collect();
-    let unknown = named.iter().filter(|name| !known.contains(&&***name));
+    let unknown = named.iter().filter(|name| !known.contains(name));
     let remark = |name: &str| {
         let meant = near(name, &known).map(|meant| format!("; did you mean {meant}?"));
         format!(
@@ -263,7 +284,7 @@ mod tests {
         named.add_limits(["db", "dbb", "new:3"]);
         let known = json!({ "limits": [{ "name": "db", "max": 2, "running": 0 }, { "name": "dbb", "max": null, "running": 0 }] });
         let known: LimitListResponse = serde_json::from_value(known).expect("a list of limits");
-        let remarks = limit_warnings(&named.limits, &known);
+        let remarks = limit_warnings(&named.limits.iter().map(|name| &**name).collect::<Vec<_>>(), &known);
         assert!(
             matches!(&*remarks, [one] if one.contains("group `dbb` does not exist") && one.ends_with("did you mean `db`?"))
         );

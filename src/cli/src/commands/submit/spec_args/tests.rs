@@ -126,3 +126,24 @@ fn slurm_time_without_limit_warns() {
         assert_eq!(warnings.iter().any(|warning| warning.contains("--time-limit")), warns, "{line}");
     }
 }
+
+#[test]
+fn ordinary_spellings_reach_the_spec_in_api_units() {
+    check(
+        "--gpus 0 --cores .5 --ram 4GiB --time 10min --limit smtp:100/min --sleep 1",
+        r#"{"limits":["smtp:100/m"],"needs":{"cores":0.5,"ram_mb":4096,"disk_mb":0,"time_s":600},"sleep":1}"#,
+    );
+}
+
+#[test]
+fn misleading_flags_warn() {
+    for (line, expected) in [
+        ("--ram 512B", Some("512 MB")),
+        ("--max-fails 3 --retries 1", Some("after its last retry")),
+        ("--ram 512MB --max-fails 3 --retries 0", None),
+    ] {
+        let words = ["submit", "--shell", "true"].into_iter().chain(line.split(' '));
+        let warnings = TestCli::parse_from(words).spec.warnings().concat();
+        assert!(expected.map_or(warnings.is_empty(), |part| warnings.contains(part)), "{line}: {warnings}");
+    }
+}

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use raftq_api::{Backoff, Body, Depends, JobStatus, explain_json};
+use raftq_types::rate::Rate;
 use serde_json::{Number, json, value::RawValue};
 
 use crate::{
@@ -13,7 +14,7 @@ use crate::{
 /// The value of `--time`.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeEstimate {
-    pub duration: Duration,
+    duration: Duration,
     /// Whether the user wrote `H:MM:SS`. In Slurm, this flag with this syntax sets a limit.
     is_slurm_syntax: bool,
 }
@@ -24,6 +25,10 @@ impl TimeEstimate {
             duration: units::parse_duration(text)?,
             is_slurm_syntax: units::parse_clock_duration(text).is_some(),
         })
+    }
+
+    pub fn whole_seconds(self) -> u64 {
+        self.duration.as_secs_f64().ceil() as u64
     }
 
     pub fn slurm_warning(self) -> Option<String> {
@@ -110,6 +115,12 @@ pub fn parse_backoff(text: &str) -> Result<Backoff, String> {
     let base_ms = Some(milliseconds(units::parse_duration(base)?));
     let cap_ms = cap.map(units::parse_duration).transpose()?.map(milliseconds);
     Ok(Backoff { base_ms, cap_ms })
+}
+
+/// Rewrites `smtp:100/min` as `smtp:100/m`, because older nodes know only the short units. The cluster validates the rest.
+pub fn with_short_rate(limit: &str) -> String {
+    let rated = limit.rsplit_once(':').and_then(|(name, rate)| Some((name, rate.parse::<Rate>().ok()?)));
+    rated.map_or_else(|| limit.to_owned(), |(name, rate)| format!("{name}:{rate}"))
 }
 
 /// Variables that describe this shell and mean nothing to another process.

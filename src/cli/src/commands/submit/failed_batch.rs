@@ -1,0 +1,54 @@
+//! Warns if a new run joins a batch that has failed, and therefore inherits its outcome (docs/reference/batches.md,
+//! When a new batch starts).
+//!
+//! The check follows the submission, because only the cluster knows whether a job starts a new batch.
+
+use raftq_api::{
+    Field, JobRecord,
+    endpoints::{JobListQuery, ShowGroup},
+    spec::exec_args::format_command_line,
+};
+
+use super::{running_job, stale_failures::SubmittedGroups};
+use crate::{context::CliContext, output::format::pluralize, requests::pagination::PAGE_MAX};
+
+/// The maximum number of groups to check, because each takes a request.
+const GROUPS_CHECKED_MAX: usize = 5;
+
+/// Checks the groups of `count` new jobs, whose lowest ID is `first`. Ignores read errors.
+pub async fn warn_if_joined(context: &CliContext, groups: &SubmittedGroups, first: u64, count: u64) {
+    // A running job extends a batch instead of starting a run.
+    if running_job().is_some() {
+        return;
+    }
+    for group in groups.only_joined().take(GROUPS_CHECKED_MAX) {
+        if let Some(failed @ 1..) = earlier_failures(context, group, first, count).await {
+            let name = format_command_line([group]);
+            context.output.note(&format!(
+                "group `{group}` still has {} from an earlier run, so its outcome stays failed; repair that run with \
+                 `raftq retry -g {name} --state failed`, or discard both runs with `raftq cancel -g {name} --kill` and \
+                 submit again",
+                pluralize(failed, "failed job")
+            ));
+        }
+    }
+}
+
+/// Counts the failures that the group's batch had before the submission. Returns `None` if they cannot be counted, or if
+/// the earlier jobs are still running, in which case the user is adding to their run.
+async fn earlier_failures(context: &CliContext, group: &str, first: u64, count: u64) -> Option<u64> {
+    let counts = context.request(ShowGroup(group.to_owned())).send().await.ok()?.counts;
+    if counts.failed == 0 || counts.waiting + counts.running > count {
+        return None;
+    }
+    // New jobs may have failed already. They are counted second, so that a race cannot cause a false warning.
+    let query = JobListQuery {
+        group: Some(group.to_owned()),
+        filter: Some(format!("id >= {first} and (status = error or suspended = failed)")),
+        fields: Some(Field::join(&[Field::Id])),
+        limit: Some(PAGE_MAX),
+        ..JobListQuery::default()
+    };
+    let page = context.read_job_page::<JobRecord>(&query).await.ok().filter(|page| page.next.is_none())?;
+    counts.failed.checked_sub(page.jobs.len() as u64)
+}

@@ -1,0 +1,183 @@
+//! Parses CSV and TSV as spreadsheets, data frames and editors write them.
+
+use std::collections::BTreeSet;
+
+use csv::{ReaderBuilder, StringRecord};
+
+use super::{Cell, CellValue, LineCounter, Row, SyntaxError, Table};
+
+/// The delimiters, most distinctive first. A table with semicolons often has commas in its names and numbers.
+pub const DELIMITERS: &[u8] = b"\t;,";
+/// The number of records from which the delimiter is detected.
+const SAMPLE_RECORDS_MAX: usize = 100;
+
+struct Record {
+    line: u64,
+    fields: Vec<Field>,
+}
+
+struct Field {
+    text: String,
+    is_quoted: bool,
+}
+
+struct Header {
+    /// The column of each field. A field without a name has none.
+    columns: Vec<Option<usize>>,
+    /// Whether the names are separated as in `lr, epochs`. Otherwise, spaces around a value are part of it.
+    is_padded: bool,
+}
+
+/// Parses a table whose first record names the columns. Its delimiter is one of `candidates`, unless it declares one.
+pub fn parse(text: &str, candidates: &[u8]) -> Result<Table, SyntaxError> {
+    let (delimiter, text) = declared_delimiter(text).unwrap_or_else(|| (detect_delimiter(text, candidates), text));
+    let (mut table, mut records) = (Table::default(), records(text, delimiter));
+    let Some(names) = records.next().transpose()? else { return Ok(table) };
+    let header = Header::parse(&names, &mut table)?;
+    let (mut short_line, mut unnamed) = (None, BTreeSet::new());
+    for record in records {
+        let record = record?;
+        if header.columns.iter().skip(record.fields.len()).any(Option::is_some) {
+            short_line.get_or_insert(record.line);
+        }
+        let fields = (1_usize..).zip(&record.fields).zip(&header.columns);
+        unnamed
+            .extend(fields.filter(|((_, field), column)| column.is_none() && !field.is_blank()).map(|((at, _), _)| at));
+        table.add_row(header.parse_row(&record)?)?;
+    }
+    table.warnings.extend(unnamed.into_iter().map(|at| format!("ignored column {at}, which has no name")));
+    table.warnings.extend(
+        short_line.map(|line| format!("line {line} has fewer values than the header, so its last columns are empty")),
+    );
+    table.warnings.extend(decimal_comma_warning(&table.rows).filter(|_| delimiter != b','));
+    Ok(table)
+}
+
+impl Field {
+    fn is_blank(&self) -> bool {
+        self.text.trim().is_empty()
+    }
+}
+
+impl Header {
+    /// Adds the named columns to the table.
+    fn parse(record: &Record, table: &mut Table) -> Result<Self, SyntaxError> {
+        let line = record.line;
+        let is_padded = record.fields.iter().any(|field| !field.is_blank() && field.text.starts_with(' '));
+        let mut header = Self { columns: Vec::new(), is_padded };
+        for field in &record.fields {
+            let name = header.value(field, line)?.trim();
+            if table.columns.iter().any(|known| known == name) {
+                return Err(SyntaxError { line, what: format!("two columns are named `{name}`; rename one of them") });
+            }
+            header.columns.push((!name.is_empty()).then(|| table.add_column(name.to_owned(), line)).transpose()?);
+        }
+        if table.columns.iter().all(|name| name.parse::<f64>().is_ok_and(f64::is_finite)) {
+            table.warnings.push(format!("line {line} has only numbers, but it names the columns and gets no job"));
+        }
+        Ok(header)
+    }
+
+    fn parse_row(&self, Record { line, fields }: &Record) -> Result<Row, SyntaxError> {
+        if fields.iter().skip(self.columns.len()).any(|field| !field.is_blank()) {
+            let what = format!(
+                "the row has {} values, but the header has {}; put a value that contains the delimiter in double quotes",
+                fields.len(),
+                self.columns.len()
+            );
+            return Err(SyntaxError { line: *line, what });
+        }
+        let mut cells = Vec::new();
+        for (at, column) in self.columns.iter().enumerate() {
+            let Some(column) = *column else { continue };
+            let text = fields.get(at).map_or(Ok(""), |field| self.value(field, *line))?;
+            cells.push(Cell { column, value: CellValue::Text(text.to_owned()) });
+        }
+        Ok(Row { line: *line, cells })
+    }
+
+    fn value<'f>(&self, field: &'f Field, line: u64) -> Result<&'f str, SyntaxError> {
+        if field.is_quoted || !self.is_padded {
+            return Ok(&field.text);
+        }
+        if field.text.trim_start().starts_with('"') {
+            return Err(SyntaxError {
+                line,
+                what: "a quote must directly follow the delimiter; remove the space".into(),
+            });
+        }
+        Ok(field.text.trim())
+    }
+}
+
+/// Reads Excel's first line `sep=;`. The remaining text starts with that line's end, which preserves line numbers.
+fn declared_delimiter(text: &str) -> Option<(u8, &str)> {
+    let (first, rest) = text.split_at(text.find(['\r', '\n'])?);
+    let (keyword, declared) = first.trim_start_matches('"').split_once('=')?;
+    let (delimiter, padding) = declared.as_bytes().split_first()?;
+    let is_declaration = keyword.eq_ignore_ascii_case("sep")
+        && (delimiter.is_ascii_punctuation() || b"\t ".contains(delimiter))
+        && *delimiter != b'"'
+        && padding.iter().all(|byte| byte == delimiter || b"\" ".contains(byte));
+    is_declaration.then_some((*delimiter, rest))
+}
+
+/// Prefers a delimiter that splits all records alike, and then the one that finds the most names. A table with one
+/// column gets the last candidate.
+fn detect_delimiter(text: &str, candidates: &[u8]) -> u8 {
+    let score = |delimiter: &u8| {
+        let sample = records(text, *delimiter).take(SAMPLE_RECORDS_MAX);
+        let widths: Vec<usize> = sample.map(|record| record.map_or(0, |record| record.fields.len())).collect();
+        match widths.first() {
+            Some(&names @ 2..) if widths.len() > 1 && widths.iter().all(|width| *width == names) => usize::MAX,
+            Some(&names @ 2..) => names,
+            _ => 0,
+        }
+    };
+    // Among equal scores, `max_by_key` returns the last.
+    let best = candidates.iter().rev().map(|delimiter| (score(delimiter), delimiter)).max_by_key(|(score, _)| *score);
+    best.filter(|(score, _)| *score > 0).map(|(_, delimiter)| delimiter).or(candidates.last()).copied().unwrap_or(b',')
+}
+
+/// Returns the records that have at least one value.
+fn records(text: &str, delimiter: u8) -> impl Iterator<Item = Result<Record, SyntaxError>> {
+    let reader =
+        ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(text.as_bytes());
+    let mut lines = LineCounter::new(text.as_bytes());
+    let records = reader.into_records().map(move |record| {
+        let record = record.map_err(|error| SyntaxError { line: lines.line, what: error.to_string() })?;
+        let start = record.position().and_then(|position| usize::try_from(position.byte()).ok()).unwrap_or_default();
+        // The position precedes any empty lines.
+        let source = text.get(start..).unwrap_or_default().trim_start_matches(['\r', '\n']);
+        let line = lines.line_at(text.len() - source.len());
+        let what = "a quoted value is not closed, or has text after its closing quote; write a quote inside it as \"\"";
+        let fields = match_source(&record, source).ok_or_else(|| SyntaxError { line, what: what.to_owned() })?;
+        Ok(Record { line, fields })
+    });
+    records.filter(|record| !record.as_ref().is_ok_and(|record| record.fields.iter().all(Field::is_blank)))
+}
+
+/// Returns the fields if writing them again yields `source`. The csv crate accepts any input, so a stray quote would
+/// otherwise swallow the following rows without an error.
+fn match_source(record: &StringRecord, mut source: &str) -> Option<Vec<Field>> {
+    let mut fields = Vec::with_capacity(record.len());
+    for text in record {
+        let is_quoted = source.starts_with('"');
+        let rest = match is_quoted {
+            true => source.strip_prefix(&format!("\"{}\"", text.replace('"', "\"\"")))?,
+            false => source.strip_prefix(text)?,
+        };
+        source = rest.get(1..).unwrap_or_default();
+        fields.push(Field { text: text.to_owned(), is_quoted });
+    }
+    Some(fields)
+}
+
+/// Spreadsheets write `0,001` in many locales, but few programs accept that.
+fn decimal_comma_warning(rows: &[Row]) -> Option<String> {
+    let is_decimal = |text: &&str| text.contains(',') && text.replacen(',', ".", 1).parse::<f64>().is_ok();
+    rows.iter().find_map(|row| {
+        let text = row.cells.iter().map(|cell| cell.value.text()).find(is_decimal)?;
+        Some(format!("line {} has the value `{text}`; raftq does not convert decimal commas to points", row.line))
+    })
+}

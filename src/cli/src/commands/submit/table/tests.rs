@@ -1,0 +1,162 @@
+//! Tests of reading tables, and of the specs that their rows become.
+
+use clap::Parser;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::{commands::submit::spec_args::SpecArgs, tests::words};
+
+#[derive(Parser)]
+struct TestCli {
+    #[command(flatten)]
+    spec: SpecArgs,
+}
+
+/// Returns the rows as `name=value` pairs, or the error.
+fn read(file_name: &str, bytes: &[u8]) -> Result<String, String> {
+    let table = Table::parse(bytes, file_name).map_err(|error| format!("line {}: {}", error.line, error.what))?;
+    let cell = |cell: &Cell| format!("{}={}", table.columns[cell.column], cell.value.text());
+    let rows = table.rows.iter().map(|row| row.cells.iter().map(cell).collect::<Vec<_>>().join("&"));
+    Ok(rows.collect::<Vec<_>>().join("|"))
+}
+
+fn jobs(text: &str, flags: &str) -> TableJobs {
+    let table = Table::parse(text.as_bytes(), "-").expect(text);
+    TableJobs::new(table, TestCli::parse_from(words(&format!("submit {flags}"))).spec).expect(flags)
+}
+
+fn specs(text: &str, flags: &str) -> Vec<Value> {
+    let jobs = jobs(text, flags);
+    (0..jobs.count()).map(|row| json!(jobs.spec(row).expect("a complete row"))).collect()
+}
+
+fn utf16(text: &str, unit_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    format!("\u{feff}{text}").encode_utf16().flat_map(unit_bytes).collect()
+}
+
+#[test]
+fn read_table_in_any_dialect_yields_the_same_rows() {
+    let texts = [
+        "lr,who\n1e-3,é\n007,b",
+        "lr,who\r\n1e-3,é\r\n007,b\r\n",
+        "lr,who\r1e-3,é\r007,b\r",
+        "lr;who\r\n1e-3;é\r\n007;b\r\n;\r\n;\r\n\u{1a}",
+        "lr\twho\t\t\n1e-3\té\t\t\n007\tb\n",
+        "sep=|\r\nlr|who\r\n1e-3|é\r\n007|b\r\n",
+        "\"sep=;\"\nlr;who\n1e-3;é\n007;b\n",
+        "\n,,\n\"lr\",\"who\",\n\"1e-3\",\"é\",\n\n\"007\",\"b\",,,\n",
+        "lr, who\n1e-3, é\n007 , b\n",
+        ",lr,who\n0,1e-3,é\n1,007,b\n",
+        "{\"lr\": 1e-3, \"who\": \"\\u00e9\"}\r\n\r\n\u{feff}{\"lr\": \"007\", \"who\": \"b\"}",
+        "[\r {\"lr\": 1e-3,\r \"who\": \"é\"},\r {\"lr\": \"007\", \"who\": \"b\"}\r]",
+    ];
+    for text in texts {
+        let with_bom = format!("\u{feff}{text}").into_bytes();
+        for bytes in [text.as_bytes().to_vec(), with_bom, utf16(text, u16::to_le_bytes), utf16(text, u16::to_be_bytes)]
+        {
+            assert_eq!(read("-", &bytes).as_deref(), Ok("lr=1e-3&who=é|lr=007&who=b"), "{text:?}");
+        }
+    }
+}
+
+#[test]
+fn read_table_with_special_characters_keeps_values() {
+    for (file_name, text, expected) in [
+        ("t.csv", "a,b\r\n\"x\ny\",\"say \"\"hi\"\", ok\"\r\n", "a=x\ny&b=say \"hi\", ok"),
+        ("t.csv", "size, MB;n\n1,5;3\n", "size, MB=1,5&n=3"),
+        ("t.csv", "\"a;b\",c\n1;2,3\n", "a;b=1;2&c=3"),
+        ("t.csv", "a,b\n 5\" disk,#x\n", "a= 5\" disk&b=#x"),
+        ("t.csv", "{a}\nx;y\n", "{a}=x;y"),
+        ("t.TSV", "a,b\n1,2\n", "a,b=1,2"),
+        ("t.csv", "a,b\n1\n", "a=1&b="),
+        ("t.csv", "a,b\n", ""),
+        ("t.csv", "", ""),
+        (
+            "-",
+            r#"{"n":123456789012345678901234567890,"x":null,"y":[1.0]}"#,
+            "n=123456789012345678901234567890&x=&y=[1.0]",
+        ),
+    ] {
+        assert_eq!(read(file_name, text.as_bytes()).as_deref(), Ok(expected), "{text:?}");
+    }
+}
+
+#[test]
+fn read_invalid_table_reports_the_line() {
+    for (bytes, start, part) in [
+        (&b"a\rok\rcaf\xe9\r"[..], "line 3:", "Latin-1"),
+        (b"a\0,\0b\0", "line 1:", "UTF-8"),
+        (b"sep=,\r\na,a\r\n", "line 2:", "two columns are named `a`"),
+        (b"a,b\r\n\"x\r\ny\",1\r\n\r\n1,2,3\r\n", "line 5:", "3 values"),
+        (b"a,b\n1,\"2\n3,4\n", "line 2:", "not closed"),
+        (b"a,b\n\"1,2\n\"3\",4\n", "line 2:", "not closed"),
+        (b"a, b\n1, \"2\"\n", "line 2:", "remove the space"),
+        (b"{\"a\":1}\r{\"a\":}\r", "line 2:", "invalid JSON"),
+        (b"{\"a\":1}\n[1]\n", "line 2:", "expected an object"),
+        (b"{\"a\":1,\"a\":2}", "line 1:", "two parameters"),
+    ] {
+        let error = read("-", bytes).expect_err(part);
+        assert!(error.starts_with(start) && error.contains(part), "{part}: {error}");
+    }
+}
+
+#[test]
+fn build_spec_substitutes_exact_column_names_once() {
+    let flags = "--cwd /srv/{a} -n n{a} -e E={b} --stdout o-%a-%j-{b} -- ./run --a={a} {b} {} {A} {{a}} '{a b}'";
+    let spec = specs("a,b\n1,5% {a}\n", flags).remove(0);
+    assert_eq!(spec["argv"], json!(["./run", "--a=1", "5% {a}", "{}", "{A}", "{1}", "{a b}"]));
+    assert_eq!((&spec["cwd"], &spec["name"]), (&json!("/srv/1"), &json!("n1")));
+    assert_eq!(spec["stdout_file"], "o-1-%j-5%% {a}");
+    let env = json!({ "E": "5% {a}", "RAFTQ_INDEX": "1", "RAFTQ_PARAM_a": "1", "RAFTQ_PARAM_b": "5% {a}" });
+    assert_eq!(spec["env"], env);
+    assert_eq!((&spec["index"], &spec["params"]), (&json!(1), &json!({ "a": "1", "b": "5% {a}" })));
+}
+
+#[test]
+fn build_spec_with_shell_text_leaves_it_unchanged() {
+    assert_eq!(specs("a\n1\n", "--shell 'echo {a}'")[0]["shell"], "echo {a}");
+    assert_eq!(specs("a\n1\n", "-- sh -c 'echo {a}' sh {a}")[0]["argv"], json!(["sh", "-c", "echo {a}", "sh", "1"]));
+}
+
+#[test]
+fn build_spec_from_json_keeps_numbers_and_requires_used_values() {
+    let jobs = jobs("{\"z\": 1e-3, \"a\": 1}\n{\"z\": 2}", "-- ./run {a}");
+    assert_eq!(jobs.spec(0).expect("a complete row").params.expect("parameters").get(), r#"{"z":1e-3,"a":1}"#);
+    assert_eq!(jobs.spec(1).err().as_deref(), Some("the row has no value for `{a}`"));
+}
+
+#[test]
+fn derive_keys_ignores_order_and_separates_identical_rows() {
+    let keys = |text: &str| -> Vec<Value> {
+        specs(text, "--unique-command --shell ./run").iter().map(|spec| spec["unique"].clone()).collect()
+    };
+    let (first, second) = (keys("a,b\n1,x\n2,x\n1,x\n"), keys("b;a\nx;3\nx;2\nx;1\n"));
+    assert_eq!((&first[0], &first[1]), (&second[2], &second[1]));
+    assert!(first[0] != first[1] && first[0] != first[2] && !first.contains(&second[0]));
+    assert!(!raftq_api::is_first_part(first[0].as_str().expect("a key")), "a node would add the index");
+}
+
+#[test]
+fn check_table_reports_probable_mistakes() {
+    for (text, flags, part) in [
+        ("lr\n1\n", "-- ./run {LR}", "no column `LR`, so `{LR}` is used as written; did you mean `lr`?"),
+        ("lr\n1\n", "-- bash -c 'run {lr}'", "use \"$RAFTQ_PARAM_lr\""),
+        ("lr\n1\n", "--shell 'run $RAFTQ_PARAM_LR'", "did you mean `RAFTQ_PARAM_lr`?"),
+        ("lr\n1\n", "-g run-{lr} -- ./run", "`run-{lr}` is used as written"),
+        ("lr;n\n0,1;2\n", "-- ./run", "decimal commas"),
+        (",lr\n0,1\n", "-- ./run", "ignored column 1"),
+        ("lr,n\n1\n", "-- ./run", "line 2 has fewer values"),
+        ("0.1,2\n0.2,3\n", "-- ./run", "only numbers"),
+    ] {
+        let warnings = jobs(text, flags).warnings();
+        assert!(matches!(&*warnings, [warning] if warning.contains(part)), "{flags}: {warnings:?}");
+    }
+    assert_eq!(jobs("lr,\n1,\n", "-- ./run {lr} {} ${HOME} {\"a\":1}").warnings(), [""; 0]);
+}
+
+#[test]
+fn use_columns_with_the_same_variable_fails() {
+    let table = Table::parse(b"a b,a-b\n1,2\n", "-").expect("a table");
+    let failure = TableJobs::new(table, TestCli::parse_from(["submit", "--", "true"]).spec).err().expect("a conflict");
+    assert!(failure.to_string().contains("RAFTQ_PARAM_a_b"), "{failure}");
+}
