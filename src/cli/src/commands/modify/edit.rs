@@ -1,109 +1,114 @@
-//! `raftq edit`: changes fields of the selected jobs, with one request per job.
+//! `raftq edit`: changes fields of the selected jobs.
 
-use std::time::Duration;
-
-use raftq_api::{Amount, BulkAnswer, endpoints::EditRequest};
-
-use raftq_types::resources::GPU;
-use serde_json::{Map, Value, json};
+use clap::{Arg, builder::Resettable};
+use raftq_api::{BulkAnswer, endpoints::EditRequest};
+use serde_json::{Map, Value};
 
 use super::{
     Operation,
-    action::{JobAction, RequiredSelector, apply_individually},
+    action::{JobAction, RequiredSelector, apply, apply_individually},
     report,
 };
 use crate::{
+    commands::submit::spec_args::JobArgs,
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    parse::{field_assignment, resources, units},
-    requests::resolve_selector,
+    parse::{field_assignment, selector::SelectorArgs, units::IdRange},
+    requests::{legacy, resolve_selector},
 };
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("changes")
-    .args(["set", "gpus", "resource", "limit", "tenant", "max_fails", "time_limit", "grace"])
-    .required(true)
-    .multiple(true))]
+#[command(mut_args = adapt_flag)]
 pub struct EditArgs {
-    #[command(flatten)]
-    select: RequiredSelector,
-    /// Set a spec field to a text or JSON value, such as `retries=3` or `needs.ram_mb=500`. `null` resets the field.
+    /// Set a spec field to a text or JSON value, such as `queue=slow` or `needs.ram_mb=500`. `null` resets the field.
     /// Repeatable
     #[arg(long, value_name = "FIELD=VALUE", value_parser = parse_assignment)]
     set: Vec<(String, Value)>,
-    /// Amount of GPUs to reserve, such as 2 or 0.5. 0 removes the request [default: unchanged]
-    #[arg(long, value_name = "N")]
-    gpus: Option<Amount>,
-    /// Request a named resource or a worker label. An amount of 0 removes the request. Repeatable [default: unchanged]
-    #[arg(long, value_name = "NAME[=AMOUNT]", value_parser = resources::parse_request)]
-    resource: Vec<(String, Amount)>,
-    /// Replace the job's limit groups, in the syntax of `raftq submit --limit`. Repeatable [default: unchanged]
-    #[arg(long, value_name = "NAME[:MAX|:RATE]")]
-    limit: Vec<String>,
-    /// Tenant on whose behalf the job runs [default: unchanged]
-    #[arg(long, value_name = "NAME")]
-    tenant: Option<String>,
-    /// Put the job on hold once this many jobs in its group have failed [default: unchanged]
-    #[arg(long, value_name = "N")]
-    max_fails: Option<u32>,
-    /// Time limit of each attempt [default: unchanged]
-    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
-    time_limit: Option<Duration>,
-    /// Time that the job gets to stop after its time limit, a cancellation or a worker's shutdown [default: unchanged]
-    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
-    grace: Option<Duration>,
-    /// Edit the job only if it still has this version from `raftq show --json` [default: any version]
+    /// Edit the job only if it still has this version from `raftq show --json`
     #[arg(long, value_name = "N")]
     if_version: Option<u64>,
+    #[command(flatten)]
+    select: RequiredSelector,
+    #[command(flatten)]
+    job: Box<JobArgs>,
 }
 
 impl EditArgs {
-    /// Builds the request body, which is a JSON merge patch.
-    fn patch(&self) -> Result<Map<String, Value>, String> {
-        let mut assignments = self.set.clone();
-        let gpus = self.gpus.iter().map(|amount| (GPU, amount));
-        let requests: Map<String, Value> = gpus
-            .chain(self.resource.iter().map(|(name, amount)| (name.as_str(), amount)))
-            .map(|(name, amount)| (name.to_owned(), json!(Some(amount).filter(|_| amount.milli > 0))))
-            .collect();
-        let flags = [
-            ("resources", (!requests.is_empty()).then(|| requests.into())),
-            ("limits", (!self.limit.is_empty()).then(|| json!(self.limit))),
-            ("tenant", self.tenant.as_deref().map(Value::from)),
-            ("max_fails", self.max_fails.map(Value::from)),
-            ("timeout_s", self.time_limit.map(|limit| limit.as_secs_f64().into())),
-            ("grace_s", self.grace.map(|grace| grace.as_secs_f64().into())),
-            ("version", self.if_version.map(Value::from)),
-        ];
-        // The flags come first, so that `--set resources.io=1` adds to `--gpus` instead of being overwritten.
-        assignments.splice(..0, flags.into_iter().filter_map(|(field, value)| Some((field.to_owned(), value?))));
-        let mut fields = Map::new();
-        for (path, value) in assignments {
-            set_field(&mut fields, &path, value)?;
+    /// Returns the selection and the request body, which is a JSON merge patch.
+    fn into_parts(mut self) -> Result<(RequiredSelector, Map<String, Value>), CliError> {
+        // Before `edit` took a command, `--` could precede the IDs.
+        if let Ok(ids) = self.job.command.iter().map(|word| word.parse()).collect::<Result<Vec<IdRange>, _>>() {
+            self.select.selection.ids.extend(ids);
+            self.job.command.clear();
         }
-        Ok(fields)
+        let mut fields = self.job.patch()?;
+        // This flag set the tenant before other commands used it to select jobs.
+        fields.extend(self.select.selection.tenant.take().map(|tenant| ("tenant".to_owned(), tenant.into())));
+        // The flags come first, so that `--set resources.io=1` adds to `--gpus` instead of being overwritten.
+        for (path, value) in self.set {
+            set_field(&mut fields, &path, value).map_err(CliError::usage)?;
+        }
+        if fields.is_empty() {
+            return Err(CliError::usage(
+                "cannot edit jobs: no change is specified; pass a flag such as --retries 3, or --set FIELD=VALUE",
+            ));
+        }
+        if let Some(version) = self.if_version {
+            fields.entry("version").or_insert(version.into());
+        }
+        Ok((self.select, fields))
     }
 }
 
 pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     context.warn_about_timeout();
-    let patch = args.patch().map_err(CliError::usage)?;
-    let action = JobAction::new(Operation::Edit(EditRequest(patch)), "edit", "edit --set retries=3");
-    let target = &args.select;
+    args.job.warnings().iter().for_each(|remark| context.output.note(remark));
+    let (target, patch) = args.into_parts()?;
+    // A version belongs to one job.
+    let has_version = patch.contains_key("version");
+    let action = JobAction::new(Operation::Edit(EditRequest(patch)), "edit", "edit --retries 3");
     target.check(&action)?;
-    let ids = match target.selection.is_by_property() || target.dry_run {
+    let is_selection = target.selection.is_by_property() || target.dry_run;
+    let is_one_job = !is_selection && target.selection.ids().len() == 1;
+    let in_bulk = !has_version && !is_one_job && legacy::has_states(context).await?;
+    // A pipe gets a result for each job, which the bulk route returns only for a list of IDs.
+    if in_bulk && context.output.is_terminal() && !context.output.is_json() {
+        return Box::pin(apply(context, &target, &action)).await;
+    }
+    let target = target.for_change(context, &action).await?;
+    let ids = match is_selection {
         true => resolve_selector::resolve_live_ids(context, &target.selection).await?,
         false => target.selection.ids(),
     };
     if target.dry_run || ids.is_empty() {
         let counts = BulkAnswer { matched: ids.len() as u64, ..BulkAnswer::default() };
-        report::print_counts(context, &action, target, &counts)?;
+        report::print_counts(context, &action, &target, &counts)?;
         return Ok(ExitKind::Ok);
     }
     if !target.confirm(context, &action, ids.len() as u64)? {
         return Ok(ExitKind::Failed);
     }
-    apply_individually(context, &ids, &action).await
+    if !in_bulk {
+        return apply_individually(context, &ids, &action).await;
+    }
+    let selection = SelectorArgs { ids: ids.into_iter().map(IdRange::single).collect(), ..SelectorArgs::default() };
+    Box::pin(apply(context, &RequiredSelector { selection, dry_run: false, yes: true }, &action)).await
+}
+
+/// Adapts a flag that is shared with another command. The defaults of a new job do not apply to an edit.
+fn adapt_flag(flag: Arg) -> Arg {
+    match flag.get_id().as_str() {
+        "tenant" => flag.help_heading("Scheduling").help("Tenant on whose behalf the job runs"),
+        "args" => flag.requires(Resettable::Reset).help("Arguments to merge into the job's own, as JSON or @FILE"),
+        "command" => flag.help("New program and arguments"),
+        _ => {
+            let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+            match help.split_once(" [default: ") {
+                Some((description, _)) => flag.help(description.to_owned()),
+                None => flag,
+            }
+        }
+    }
 }
 
 /// Sets a field of the request. `needs.ram_mb` is a field of `needs`, which may have other fields already.
@@ -128,6 +133,7 @@ fn parse_assignment(text: &str) -> Result<(String, Value), String> {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use serde_json::json;
 
     use super::*;
 
@@ -137,16 +143,36 @@ mod tests {
         args: EditArgs,
     }
 
+    fn parts(line: &str) -> Result<(RequiredSelector, Map<String, Value>), CliError> {
+        TestCli::parse_from(line.split(' ')).args.into_parts()
+    }
+
     #[test]
-    fn edit_with_flags_builds_one_merge_patch() {
-        let line = "edit -g night --gpus 0.5 --resource io=0 --set resources.disk=2 --tenant acme --max-fails 3";
-        let patch = TestCli::parse_from(line.split(' ')).args.patch().expect("the flags do not conflict");
-        let expected = json!({ "resources": { "gpu": 0.5, "io": null, "disk": 2 }, "tenant": "acme", "max_fails": 3 });
-        assert_eq!(Value::from(patch), expected);
+    fn edit_with_flags_patches_only_the_named_fields() {
+        for (flags, expected) in [
+            (
+                "--gpus 0.5 --resource io=0 --set resources.disk=2 --max-fails 3",
+                json!({ "resources": { "gpu": 0.5, "io": null, "disk": 2 }, "max_fails": 3 }),
+            ),
+            ("--ram 4GiB --time-limit 10min", json!({ "needs": { "ram_mb": 4096 }, "timeout_s": 600 })),
+            ("--delay 0 -r 2 -e A=1", json!({ "delay_ms": 0, "retries": 2, "env": { "A": "1" } })),
+            ("--args [1]", json!({ "args": [1], "body": null })),
+            ("-- ./train 5", json!({ "argv": ["./train", "5"] })),
+        ] {
+            let (_, patch) = parts(&format!("edit -g night {flags}")).expect(flags);
+            assert_eq!(Value::from(patch), expected, "{flags}");
+        }
+    }
+
+    #[test]
+    fn edit_with_released_flags_keeps_their_meaning() {
+        let (target, patch) = parts("edit -q a -g b -n c --unique d --tenant acme -- 17 20-21").expect("a change");
+        assert_eq!(Value::from(patch), json!({ "tenant": "acme" }));
+        assert_eq!((target.selection.property_count(), target.selection.ids()), (4, vec![17, 20, 21]));
     }
 
     #[test]
     fn edit_without_changes_is_rejected() {
-        assert!(TestCli::try_parse_from(["edit", "17"]).is_err());
+        assert!(parts("edit 17 --if-version 3").is_err_and(|failure| failure.exit() == ExitKind::Usage));
     }
 }
