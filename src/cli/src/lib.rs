@@ -368,9 +368,8 @@ enum Command {
                             raftq stats --history day\n  raftq stats --forget assembly")]
     Stats(stats::StatsArgs),
     /// List workers
-    #[command(
-        after_help = "Examples:\n  raftq workers\n  raftq workers --gpus\n  raftq worker list\n  raftq workers --forget builder-7"
-    )]
+    #[command(after_help = "Examples:\n  raftq workers\n  raftq workers --gpus\n  raftq worker list\n  \
+                      raftq workers --forget builder-7")]
     Workers(nouns::WorkersNoun),
     /// Stream job events
     #[command(after_help = "Examples:\n  raftq events\n  raftq events --kind finished --json")]

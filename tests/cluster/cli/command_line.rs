@@ -242,7 +242,7 @@ fn command_field_works_in_output_but_not_in_filter() {
     let ran = raftq(&cluster, &["list", "-o", "id,command"]);
     assert_eq!(ran.out, "1\tsort /dev/null | uniq\n", "{}", ran.printed);
     let refused = raftq(&cluster, &["list", "--filter", "command =~ sort"]);
-    assert_says(&refused, "ops.args.shell =~");
+    assert_says(&refused, "ops.args.shell, as in title =~");
     let found = raftq(&cluster, &["list", "--filter", "ops.args.shell =~ \"sort\"", "-o", "id"]);
     assert_eq!(found.out, "1\n", "{}", found.printed);
 }

@@ -204,7 +204,10 @@ fn cancel_workflow_without_kill_names_the_running_child() {
     suspend(&world, &take(&world), &json!([{ "name": "parts", "type": "children", "jobs": [world.task(1)] }]));
     world.take();
 
-    assert_view(&cluster, "cancel 1", &["1 child job keeps running; to stop it, run `raftq cancel --kill 2`"]);
+    // The progress counter uses escape sequences if standard error is the terminal.
+    let note = "1 child job keeps running; to stop it, run `raftq cancel --kill 2`";
+    assert_view(&cluster, "cancel 1 2> notes && cat notes", &["job 1: canceled\n", note]);
+    piped(&cluster, "cancel --kill 2");
 }
 
 #[test]

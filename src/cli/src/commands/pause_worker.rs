@@ -1,4 +1,4 @@
-//! `raftq pause --worker` and `raftq resume --worker`: drain workers or single GPUs without stopping their running jobs.
+//! `raftq pause --worker` and `raftq resume --worker`: drain workers or single GPUs without stopping their jobs.
 
 use std::collections::BTreeSet;
 

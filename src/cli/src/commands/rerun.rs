@@ -51,7 +51,7 @@ pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
     Ok(stopped_by.map_or(exit, |error| exit_for_code(&error.code)))
 }
 
-/// Without IDs or a state, selects only jobs that have run their course, because a copy of a waiting or running job would
+/// Without IDs or a state, selects only jobs that have ended, because a copy of a waiting or running job would
 /// do the same work twice.
 async fn select_jobs(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<JobId>, CliError> {
     let mut selection = selection.clone();

@@ -75,11 +75,16 @@ pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
         let page = source.read_page(context, after).await;
         let page = page.map_err(|failure| legacy::explain_missing_route(failure, "read the results"))?;
         totals.add(&page);
-        for result in &page.results {
-            match context.output.is_terminal() {
-                true => rows.push(to_row(result, render_context.width)),
-                false => context.output.json(&result.raw)?,
+        for mut result in page.results {
+            if context.output.is_terminal() {
+                rows.push(to_row(&result, render_context.width));
+                continue;
             }
+            // Scripts rely on the released fields, so only `--json` adds the state.
+            if let Some(fields) = result.raw.as_object_mut().filter(|_| !context.output.is_json()) {
+                fields.remove("state");
+            }
+            context.output.json(&result.raw)?;
         }
         after = page.next;
         if after.is_none() {
@@ -107,7 +112,7 @@ impl Source {
             (&[id], ..) | (&[], Some(id), None) => Ok(Self::Dependencies(id)),
             ([], Some(id), Some(lease)) => Ok(Self::OwnJob { id, lease }),
             ([_, _, ..], ..) => Err(CliError::usage(
-                "cannot read the dependencies of several jobs; for their own results, use `raftq list ID... -o id,result`",
+                "cannot read the dependencies of several jobs; for their own results, use `raftq list -o id,result`",
             )),
             ([], None, _) => {
                 Err(CliError::usage("cannot read results: this command runs outside a job; specify an ID or --group"))

@@ -19,7 +19,8 @@ pub struct SelectorArgs {
     pub ids: Vec<IdRange>,
     /// Select jobs by state, separated by commas: waiting, scheduled, retrying, running, succeeded, failed, on-hold or
     /// canceled
-    #[arg(help_heading = HELP_HEADING, long, value_name = "STATE,...", value_delimiter = ',', value_parser = parse_state)]
+    #[arg(help_heading = HELP_HEADING, long, value_name = "STATE,...", value_delimiter = ',')]
+    #[arg(value_parser = parse_state)]
     pub state: Vec<JobState>,
     /// Select jobs by API status, separated by commas: queued, delayed, blocked, buried, reserved, running, canceling,
     /// success, error or canceled. Prefer --state
@@ -41,7 +42,8 @@ pub struct SelectorArgs {
     #[arg(help_heading = HELP_HEADING, long, value_name = "NAME", value_parser = parse_text)]
     pub tenant: Option<String>,
     /// Select jobs that contain all of these words, for example in their name, command or arguments
-    #[arg(help_heading = HELP_HEADING, long, value_name = "WORDS", value_parser = parse_text, allow_hyphen_values = true)]
+    #[arg(help_heading = HELP_HEADING, long, value_name = "WORDS", value_parser = parse_text)]
+    #[arg(allow_hyphen_values = true)]
     pub search: Option<String>,
     /// Select jobs that this worker has claimed
     #[arg(help_heading = HELP_HEADING, long)]
@@ -112,7 +114,7 @@ impl SelectorArgs {
 
     /// Returns the query for the selected properties, without the IDs.
     pub fn properties(&self) -> JobListQuery {
-        let Self { status, queue, group, name, index, tenant, search: words, worker, unique, filter, state: _, ids: _ } =
+        let Self { status, queue, group, name, index, tenant, search, worker, unique, filter, state: _, ids: _ } =
             self.clone().with_api_statuses();
         JobListQuery {
             state: self.state_names(),
@@ -122,7 +124,7 @@ impl SelectorArgs {
             name,
             index,
             tenant,
-            words,
+            words: search,
             worker,
             unique,
             filter,

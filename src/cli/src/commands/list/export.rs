@@ -1,4 +1,4 @@
-//! `raftq list --format csv|tsv`: a table for spreadsheets, in which each parameter and each key of a result is a column.
+//! `raftq list --format csv|tsv`: a table for spreadsheets, with a column for each parameter and key of a result.
 //!
 //! The header depends on every job, so the table is written after the last page.
 
@@ -109,7 +109,7 @@ fn flatten(row: &mut BTreeMap<ColumnKey, String>, key: ColumnKey, value: &Value)
 /// Puts an apostrophe before text that a spreadsheet would evaluate. Quoting does not prevent that.
 ///
 /// A spreadsheet can split a line at another separator than ours, such as the semicolon in many locales, so the text
-/// after each separator is checked too. After a comma, only `=` is guarded, which keeps lists of negative numbers intact.
+/// after each separator is checked too. After a comma, only `=` is guarded, to keep lists of numbers intact.
 fn neutralize(text: &str) -> String {
     let mut guarded = String::with_capacity(text.len());
     for part in text.split_inclusive([',', ';', '\t', '\n', '\r']) {

@@ -328,9 +328,12 @@ mod tests {
                     "title": "./extract --day 2026-11-20 --into /srv/warehouse/incoming/2026-11-20",
                     "timeout_s": 7200, "max_ram_mb": 2048, "run_ms": 65_000, "peak_ram_mb": 1_340 }),
             json!({ "id": 999, "status": "buried", "queue": "a-queue-with-a-long-name", "changed_at": NOW - 190_000,
-                    "title": "sort a |\n\tuniq > b", "fail_reason": "exit_nonzero", "exit_code": 2, "error_line": "no a" }),
-            json!({ "id": 1000, "status": "running", "queue": "default", "started_at": NOW - 12_000, "title": "make (+1)" }),
-            json!({ "id": 1001, "status": "delayed", "state": "scheduled", "queue": "mail", "name": "\u{1b}[2J\u{1b}[31mred",
+                    "title": "sort a |\n\tuniq > b", "fail_reason": "exit_nonzero", "exit_code": 2,
+                    "error_line": "no a" }),
+            json!({ "id": 1000, "status": "running", "queue": "default", "started_at": NOW - 12_000,
+                    "title": "make (+1)" }),
+            json!({ "id": 1001, "status": "delayed", "state": "scheduled", "queue": "mail",
+                    "name": "\u{1b}[2J\u{1b}[31mred",
                     "ready_at": NOW + 300_000, "ops": [{ "kind": "body", "body": "hello \u{7}\u{202e}you" }] }),
             json!({ "id": 1002, "status": "queued", "queue": "mail", "received_at": NOW, "wait_reasons": [{ "code": "queue_paused", "message": "paused" }],
                     "ops": [{ "kind": "resize", "args": { "width": 80 } }] }),
@@ -360,7 +363,7 @@ mod tests {
         let render = |typed| render_table(&[sample(job.clone())], &Layout::new(Some(typed)), render_context);
         assert_eq!(
             render("+queue,run_ms"),
-            "ID  STATE    COMMAND  QUEUE  TIME  WHEN  RUN\n7   on hold           q                  2s\n"
+            "ID  STATE    COMMAND  QUEUE  TIME  WHEN  RUN\n7   on hold           q      2.0s        2s\n"
         );
         assert_eq!(render("status,id"), "STATUS   ID\non hold  7\n");
         assert_eq!(Layout::new(Some("status,command")).api_fields(), "status,ops,state");

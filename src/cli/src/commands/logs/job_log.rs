@@ -11,8 +11,8 @@ use crate::{
     requests::job_json::JobJson,
 };
 
-/// Returns the job's log lines, followed by the error of the selected attempt. Returns `None` for a command. Requires the
-/// field `ops`.
+/// Returns the job's log lines, followed by the error of the selected attempt. Returns `None` for a command. Requires
+/// the field `ops`.
 pub async fn read(context: &CliContext, job: &JobJson, selection: &OutputFilter) -> Result<Option<String>, CliError> {
     let is_selected = |op: &&OpRecord| selection.op.map_or(op.attempts > 0, |index| index == u64::from(op.index));
     let Some(op) = job.ops.iter().rfind(is_selected).filter(|op| !is_command(&op.kind)) else { return Ok(None) };

@@ -87,8 +87,8 @@ fn state_after<'a>(operation: &Operation, status: &'a JobStatus, state: Option<J
     }
 }
 
-/// Reads the states that a terminal shows, because the response to an action has only statuses. Omits a job whose status
-/// determines its state or has changed again. Ignores errors, because the action has been applied.
+/// Reads the states that a terminal shows, because the response to an action has only statuses. Omits a job whose
+/// status determines its state or has changed again. Ignores errors, because the action has been applied.
 pub async fn read_states(context: &CliContext, jobs: &[(u64, JobStatus)]) -> HashMap<u64, JobState> {
     let ambiguous = jobs.iter().filter(|(_, status)| context.output.is_terminal() && states::is_ambiguous(status));
     let statuses: HashMap<u64, &JobStatus> = ambiguous.map(|(id, status)| (*id, status)).collect();

@@ -45,12 +45,13 @@ struct PauseTarget {
     /// Apply to all queues
     #[arg(long, conflicts_with = "queue")]
     all: bool,
-    /// Apply to this worker, or to all workers on this host, instead of a queue. A paused worker finishes its jobs but starts no new jobs
+    /// Apply to this worker, or to all workers on this host, instead of a queue. A paused worker finishes its jobs but
+    /// starts no new jobs
     #[arg(long, value_name = "NAME", conflicts_with_all = ["queue", "all"], value_parser = units::parse_name)]
     worker: Option<String>,
     /// Apply only to these GPUs of the worker, as `raftq workers --gpus` lists them [default: the entire worker]
-    #[arg(long, value_name = "ID,...", value_delimiter = ',', requires = "worker", conflicts_with_all = ["queue", "all"])]
-    #[arg(value_parser = units::parse_name)]
+    #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = units::parse_name)]
+    #[arg(requires = "worker", conflicts_with_all = ["queue", "all"])]
     gpus: Vec<String>,
 }
 

@@ -270,8 +270,9 @@ mod tests {
 
     #[test]
     fn describe_failed_job_shows_each_fact_once_without_api_names() {
-        let attempt = json!({ "attempt": 1, "fail_reason": "exit_nonzero", "exit_code": 3, "wall_ms": 2048, "worker": "w1", "gpus": ["2", "3"],
-                              "peak_ram_mb": 20, "stdout": "::raftq progress 0.5\n1%\r\u{1b}[1m50%\u{7}\n" });
+        let attempt = json!({ "attempt": 1, "fail_reason": "exit_nonzero", "exit_code": 3, "wall_ms": 2048,
+                              "worker": "w1", "gpus": ["2", "3"], "peak_ram_mb": 20,
+                              "stdout": "::raftq progress 0.5\n1%\r\u{1b}[1m50%\u{7}\n" });
         let job = json!({
             "id": 17, "status": "buried", "suspended": "failed", "queue": "etl", "priority": 0, "run_ms": 2048,
             "peak_ram_mb": 20, "buries": 1, "tenant": "acme", "resources": { "gpu": 0.5 },

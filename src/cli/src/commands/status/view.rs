@@ -51,7 +51,7 @@ fn job_summary(snapshot: &StatusSnapshot) -> String {
     let is_shown = |state: &JobState| match state {
         JobState::Waiting | JobState::Running => true,
         JobState::Succeeded | JobState::Canceled => false,
-        // An older node counts only the failed jobs that are live, so "0 failed" could contradict the table of failures.
+        // An older node counts only live jobs, so "0 failed" could contradict the table of failures.
         JobState::Failed if snapshot.failure_groups.is_empty() => true,
         _ => counts.get(*state) > 0,
     };
