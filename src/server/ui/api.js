@@ -51,6 +51,7 @@ export async function ask(path, method = "GET", body, { timeoutMs, isLocal } = {
   if (isLocal) headers["raftq-consistency"] = "local";
   if (body) headers["content-type"] = "application/json";
   if (!isRead) headers["idempotency-key"] = crypto.getRandomValues(new Uint32Array(4)).join("-");
+  const sentAt = performance.now();
   let answer, text;
   try {
     answer = await fetch(urlOf(path), { method, headers, body: body && jsonText(body, 0), signal: AbortSignal.timeout(time + SPARE_MS) });
@@ -67,19 +68,7 @@ export async function ask(path, method = "GET", body, { timeoutMs, isLocal } = {
   } catch {
     throw new Refusal(null, answer.status);
   }
-  if (answer.status === 401 && path !== "/v1/session") dispatchEvent(new CustomEvent("unauthorized", { detail: json.error }));
+  if (answer.status === 401 && path !== "/v1/session") dispatchEvent(new CustomEvent("unauthorized", { detail: { ...json.error, sentAt } }));
   if (!answer.ok) throw new Refusal(json.error, answer.status);
   return json;
-}
-
-/** Does a verb to all selected jobs behind `after`, piece by piece. The answer has the sums and the first refusals. */
-export async function bulk(verb, select, more = {}, after = null) {
-  const sum = { matched: 0, changed: 0, refused: 0, refusals: [] };
-  do {
-    const piece = await ask("/v1/jobs/bulk", "POST", { do: verb, select, ...more, ...(after ? { after } : {}) });
-    for (const name of ["matched", "changed", "refused"]) sum[name] += piece[name];
-    sum.refusals.push(...piece.refusals.slice(0, 5 - sum.refusals.length));
-    after = piece.next;
-  } while (after);
-  return sum;
 }

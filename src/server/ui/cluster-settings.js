@@ -28,11 +28,12 @@ const ACCESS_MODES = {
 
 /**
  * Reads the node's own copy of the settings, which is available without a leader.
+ * @param {number} timeoutMs
  * @returns {Promise<Settings>}
  */
-export async function loadSettings() {
+export async function loadSettings(timeoutMs) {
   /** @type {<T>(path: string) => Promise<T>} */
-  const read = (path) => ask(path, "GET", undefined, { isLocal: true });
+  const read = (path) => ask(path, "GET", undefined, { isLocal: true, timeoutMs });
   const [auth, drain, policy] = await Promise.all([
     /** @type {Promise<Auth>} */ (read("/v1/auth")),
     /** @type {Promise<Drain>} */ (read("/v1/drain")),

@@ -74,7 +74,7 @@ export function clusterView() {
       const hasChanged = before?.leader !== snapshots.at(-1)?.leader;
       if (hasChanged || performance.now() >= nextHealthAt) checkHealth();
       draw();
-      render(settingsGrid, settingsCards(await settingsCache.get("", loadSettings)));
+      render(settingsGrid, settingsCards(await settingsCache.get("", () => loadSettings(STATUS_TIMEOUT_MS))));
     } catch (error) {
       // The diagram shows an outage, unless the page has never reached a node.
       if (!isOutage(error) || snapshots.length === 0) throw error;

@@ -8,10 +8,11 @@ import { setToken } from "./permissions.js";
 import { render } from "./render.js";
 
 /** @typedef {import("../../../clients/typescript/src/schemas.js").Auth} Auth */
-/** @typedef {{ message: string, details?: { reason?: string } }} Rejection */
+/** @typedef {{ message: string, details?: { reason?: string }, sentAt: number }} Rejection */
 
 /** @type {HTMLDialogElement | null} */
 let loginDialog = null;
+let loggedInAt = 0;
 
 /** Returns whether the page is waiting for a token, without which the node rejects every request. */
 export function isLocked() {
@@ -37,11 +38,12 @@ export async function refreshSession() {
 
 /**
  * Covers the page until the user logs in. A dialog leaves the view and any half-filled form intact underneath.
- * @param {Rejection} [rejection]
+ * @param {Rejection} rejection
  */
 export function showLogin(rejection) {
-  if (loginDialog) return;
-  const hadToken = rejection && rejection.details?.reason !== "no_token";
+  // A slow request from before the login says nothing about the new token.
+  if (loginDialog || rejection.sentAt < loggedInAt) return;
+  const hadToken = rejection.details?.reason !== "no_token";
   const input = /** @type {HTMLInputElement} */ (
     h("input", {
       type: "password",
@@ -91,6 +93,7 @@ export function showLogin(rejection) {
 /** @param {string} token */
 async function logIn(token) {
   await ask("/v1/session", "POST", { token });
+  loggedInAt = performance.now();
   await refreshSession();
   const dialog = loginDialog;
   loginDialog = null;

@@ -108,7 +108,7 @@ function hasProblem(worker) {
 /** Returns a function that looks up a worker's jobs. Commands are read only for the jobs that are listed. */
 async function loadJobs() {
   const { jobs } = await scanJobs(
-    { status: "reserved,running,canceling", fields: "id,worker,effective_needs,resources" },
+    { state: "running", fields: "id,worker,effective_needs,resources" },
     JOB_SCAN_LIMITS,
   );
   const byWorker = Map.groupBy(jobs, (job) => job.worker);

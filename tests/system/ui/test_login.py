@@ -91,7 +91,7 @@ def test_log_in_as_submitter_leads_to_own_jobs(page: Page, cluster: Cluster) -> 
     page.click(".page-header button", "New job")
     page.fill_dialog("Command", "echo mine\n")
     page.see("pre[aria-label=Output]", "mine")
-    page.see(".tabs .succeeded .count", "1")
+    page.see(".job-table .badge", "succeeded")
     page.see_none(".stale")
 
 
