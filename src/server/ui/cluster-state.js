@@ -133,7 +133,7 @@ function record(status, isConnected) {
 function observeMembers(status) {
   const isFollowing = status.leader && status.leader.id !== status.id;
   const reported = isFollowing && leaderReport?.term === status.term ? leaderReport.members : [];
-  const members = status.members.map((member) => reported.find(({ id }) => id === member.id) ?? member);
+  const members = status.members.map((member) => withKnownPosition(reported.find(({ id }) => id === member.id) ?? member));
   const logEnd = members.find(({ id }) => id === status.leader?.id)?.applied ?? null;
   return members.map((member) => {
     const state = stateOf(member, status);
@@ -144,6 +144,18 @@ function observeMembers(status) {
     const applied = member.applied ?? (member.id === status.id ? status.applied : null);
     return { ...member, state, applied, lag: status.leader ? member.lag : null, isEstimate: false };
   });
+}
+
+/**
+ * A new leader searches for each member's position, and reports a lower bound until it has found it.
+ * @param {Member} member
+ */
+function withKnownPosition(member) {
+  const { id, applied, lag } = member;
+  const position = lastPositions.get(id);
+  if (position === undefined || applied === null || lag === null) return member;
+  const logEnd = applied + lag;
+  return applied < position && position <= logEnd ? { ...member, applied: position, lag: logEnd - position } : member;
 }
 
 /**

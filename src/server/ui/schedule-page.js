@@ -92,7 +92,7 @@ function runsCard(schedule, runs) {
     h("span.dim", {}, runSummary(runs)),
     h("div.card-text", {}, runs.length > 0 ? runBars(runs) : h("p.dim", {}, "No recent runs."), skipNotice(schedule)),
     h("ul.rows.run-list", {}, rows),
-    h("footer.dim", {}, `In total: ${digits(schedule.submitted)} submitted · ${digits(schedule.skipped)} skipped`),
+    h("footer.dim", {}, `Scheduled runs: ${digits(schedule.submitted)} submitted · ${digits(schedule.skipped)} skipped`),
   );
 }
 

@@ -107,10 +107,7 @@ function hasProblem(worker) {
 
 /** Returns a function that looks up a worker's jobs. Commands are read only for the jobs that are listed. */
 async function loadJobs() {
-  const { jobs } = await scanJobs(
-    { state: "running", fields: "id,worker,effective_needs,resources" },
-    JOB_SCAN_LIMITS,
-  );
+  const { jobs } = await scanJobs({ state: "running", fields: "id,worker,effective_needs,resources" }, JOB_SCAN_LIMITS);
   const byWorker = Map.groupBy(jobs, (job) => job.worker);
   const shownIds = [...byWorker.values()].flatMap((held) => idsOf(held.slice(0, MAX_JOBS_PER_WORKER)));
   const shown = Map.groupBy(await fetchJobs(shownIds, RUNNING_FIELDS), (job) => job.worker);

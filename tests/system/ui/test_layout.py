@@ -55,7 +55,7 @@ def test_audit_every_view_finds_no_violation(page: Page, width: int, theme: str)
     page.browser.emulate(width, 800, theme)
     page.open("cluster")
     sample = {name: [3] for name in ("submitted", "succeeded", "failed", "waiting", "oldest_ms", "last_job")}
-    page.stub("range=hour", {"since": None, "step_ms": 10_000, "at": [time.time() * 1000], **sample})
+    page.stub("history?range=hour", {"since": None, "step_ms": 10_000, "at": [time.time() * 1000], **sample})
     page.see(".banner")
     for route, loaded in VIEWS.items():
         page.open(route)
