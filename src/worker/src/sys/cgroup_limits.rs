@@ -54,18 +54,22 @@ pub struct MemoryCgroup {
 struct MemoryFiles {
     limits: &'static [&'static str],
     used: &'static str,
-    cached: [&'static str; 2],
+    cached: &'static [&'static str],
+    /// The kernel's memory, in a version that does not report which part is reclaimable.
+    kernel: Option<&'static str>,
 }
 
 const CGROUP_V1: MemoryFiles = MemoryFiles {
     limits: &["memory.limit_in_bytes"],
     used: "memory.usage_in_bytes",
-    cached: ["total_active_file ", "total_inactive_file "],
+    cached: &["total_active_file ", "total_inactive_file "],
+    kernel: Some("memory.kmem.usage_in_bytes"),
 };
 const CGROUP_V2: MemoryFiles = MemoryFiles {
     limits: &["memory.max", "memory.high"],
     used: "memory.current",
-    cached: ["active_file ", "inactive_file "],
+    cached: &["active_file ", "inactive_file ", "slab_reclaimable "],
+    kernel: None,
 };
 
 /// The cgroups of a process that count memory.
@@ -93,11 +97,13 @@ impl MemoryCgroup {
         number(&self.directory, self.files.used).unwrap_or(0)
     }
 
-    /// Returns the page cache's share of the usage, which the kernel can reclaim.
+    /// Returns the share of the usage that the kernel can reclaim: the page cache, and cached inodes and directory
+    /// entries. In version 1, all kernel memory counts, because it is large only if it consists of those caches.
     pub fn cached(&self) -> u64 {
+        let kernel = self.files.kernel.and_then(|file| number(&self.directory, file)).unwrap_or(0);
         let statistics = text(&self.directory, "memory.stat").unwrap_or_default();
         let number = |name: &&str| statistics.lines().find_map(|line| line.strip_prefix(*name)?.parse::<u64>().ok());
-        self.files.cached.iter().filter_map(number).sum()
+        self.files.cached.iter().filter_map(number).sum::<u64>() + kernel
     }
 }
 

@@ -125,6 +125,10 @@ mod tests {
         assert_eq!(glance(&mut watch, 621), (false, true), "this is no news");
         write("memory.stat", format!("anon 5\nactive_file {}\ninactive_file {}\n", 20 * MB, 90 * MB));
         assert_eq!(glance(&mut watch, 639), (false, false), "the rest is cache");
+        write("memory.stat", format!("anon 5\nslab_reclaimable {}\nslab_unreclaimable 7\n", 500 * MB));
+        assert_eq!(glance(&mut watch, 639), (false, false), "the rest is cached inodes");
+        write("memory.stat", format!("anon 5\nslab_reclaimable 7\nslab_unreclaimable {}\n", 500 * MB));
+        assert_eq!(glance(&mut watch, 639), (true, true), "the kernel cannot free this memory");
     }
 
     #[test]
