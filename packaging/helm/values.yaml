@@ -46,7 +46,7 @@ worker:
   # Concurrent jobs per pod. If a job exhausts the pod's memory, the kernel can kill all jobs in the pod.
   slots: 1
   args: []             # further flags of `raftq worker`
-  scratch: 10Gi
+  scratch: 10Gi        # the size of /tmp, and the disk space that the worker offers to jobs
   resources:
     requests: { cpu: "1", memory: 1Gi }
     limits: { memory: 1Gi }

@@ -22,6 +22,14 @@ helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version }}
 {{- printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) }}
 {{- end }}
 
+{{/* Converts a Kubernetes quantity such as 10Gi or 500M to whole MiB, which raftq calls MB. */}}
+{{- define "raftq.megabytes" -}}
+{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "Pi" 1125899906842624 }}
+{{- $unit := regexFind "[A-Za-z]*$" . }}
+{{- $bytes := get $units $unit | required (printf "invalid size '%s': expected a quantity such as 10Gi" .) }}
+{{- divf (mulf (trimSuffix $unit .) $bytes) 1048576 | floor | int64 }}
+{{- end }}
+
 {{/* The id of the node in the pod with this number: dict "root" . "pod" 0 */}}
 {{- define "raftq.id" -}}
 {{ get .root.Values.ids (toString .pod) | default (add1 .pod) }}

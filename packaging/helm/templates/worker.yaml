@@ -29,6 +29,10 @@ spec:
             - --queue={{ .Values.worker.queues | join "," }}
             - --slots={{ .Values.worker.slots }}
             - --scratch-dir=/tmp/raftq
+            {{- if and .Values.worker.scratch (not (regexMatch "(^| )--disk" (join " " .Values.worker.args))) }}
+            # The volume reports the host's free space, but the pod is evicted if it exceeds the size limit.
+            - --disk={{ include "raftq.megabytes" .Values.worker.scratch }}
+            {{- end }}
             {{- range .Values.worker.args }}
             - {{ . | quote }}
             {{- end }}
