@@ -12,7 +12,8 @@ CLAIM_WAIT_SECONDS = 20
 # The first claims are spread over this time, and each waits until a different point of the later intervals.
 RAMP_UP_SECONDS = 3
 HEARTBEAT_SECONDS = 10
-MEMBER_REFRESH_SECONDS = 1
+# The interval of an idle worker. A worker that has held a job in the last minute refreshes every second.
+MEMBER_REFRESH_SECONDS = 10
 SLOTS = 4
 RESOURCES = {"cores": SLOTS, "ram_mb": 16_000, "disk_mb": 100_000}
 KINDS = ["exec", "exec_to_files", "exec_as", "sleep"]

@@ -2,6 +2,7 @@
 
 mod autoscaler;
 mod commands;
+mod devices;
 mod environment;
 mod gpu_sweep;
 mod offers;

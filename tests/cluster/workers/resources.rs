@@ -15,19 +15,19 @@ pub fn wait_for_newest_level(cluster: &Cluster) {
 }
 
 /// Returns a job that records its devices in the file `devices-ID`, and runs until that file is removed.
-fn holding_job(cluster: &Cluster, queue: &str, resources: Value) -> Value {
+pub fn holding_job(cluster: &Cluster, queue: &str, resources: Value) -> Value {
     let line = "echo \"${CUDA_VISIBLE_DEVICES-unset}\" > new-$RAFTQ_JOB_ID; mv new-$RAFTQ_JOB_ID devices-$RAFTQ_JOB_ID; \
                 while test -e devices-$RAFTQ_JOB_ID; do sleep 0.02; done";
     json!({"queue": queue, "shell": line, "cwd": cluster.directory(), "resources": resources})
 }
 
 /// Waits until a holding job runs, and returns its device list.
-fn devices_of(cluster: &Cluster, id: u64) -> String {
+pub fn devices_of(cluster: &Cluster, id: u64) -> String {
     let file = cluster.directory().join(format!("devices-{id}"));
     eventually(&format!("job {id} runs"), SETTLE, || fs::read_to_string(&file).ok()).trim().to_owned()
 }
 
-fn finish(cluster: &Cluster, id: u64) {
+pub fn finish(cluster: &Cluster, id: u64) {
     fs::remove_file(cluster.directory().join(format!("devices-{id}"))).expect("the job is running");
 }
 
@@ -72,7 +72,7 @@ fn pool_with_gpus_packs_fractions_within_its_devices() {
     let cluster = Cluster::builder().nodes(1).pool_size(8).start();
     let node = cluster.node(1);
     node.kill();
-    node.runs_after("export CUDA_VISIBLE_DEVICES=0");
+    node.runs_after("export CUDA_VISIBLE_DEVICES=0,4,6");
     node.start_with(&["--pool-gpus", "4,6"]);
     cluster.wait_ready(node);
     check_device_assignment(&cluster, "default");

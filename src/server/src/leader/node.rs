@@ -43,6 +43,10 @@ impl QueueHandle for Node {
         Node::with_state(self, |reading| reading.members())
     }
 
+    fn cluster_id(&self) -> Option<String> {
+        Some(self.cluster()?.to_string())
+    }
+
     fn subscribe_applied(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
         self.subscribe_batches()
     }

@@ -44,6 +44,11 @@ pub trait QueueHandle: Clone + Send + Sync + 'static {
     /// again.
     fn members(&self) -> BTreeSet<u64>;
 
+    /// The cluster's ID, as the API reports it. A state machine without a log has none.
+    fn cluster_id(&self) -> Option<String> {
+        None
+    }
+
     /// Subscribes to the applied entries.
     fn subscribe_applied(&self) -> broadcast::Receiver<Arc<AppliedBatch>>;
 

@@ -8,9 +8,8 @@ use std::{
 };
 
 use raftq_api::{
-    DemandAnswer, DemandView, WorkerRef,
-    endpoints::{DemandQuery, ShowDemand},
-    to_requests,
+    DemandAnswer, WorkerRef,
+    endpoints::{DemandQuery, ListWorkers, ShowDemand},
 };
 use raftq_client::{Client, ClientError};
 use tokio::time::Instant;
@@ -21,10 +20,12 @@ use super::{
     heartbeat::StatusHeartbeat,
     launch::{BatchJob, BatchJobState, WorkerTemplate},
     leader_lock::{self, LeaderLock},
-    partition::largest,
-    plan::{SizeDemand, WorkerCounts, WorkerLimits, plan},
+    packing::Packer,
+    partition::{Allocation, largest},
+    plan::{WorkerCounts, WorkerLimits, plan},
     size::{WorkerSize, describe},
     state::ControllerState,
+    status::{format_status, missing_gpus, workers_by_size},
 };
 use crate::KINDS;
 
@@ -34,8 +35,6 @@ pub struct AutoscalerConfig {
     /// The limits on all workers and on pending workers, respectively.
     pub max: u32,
     pub max_waiting: u32,
-    /// The allowed partitions. An empty list allows all partitions.
-    pub partitions: Vec<String>,
     /// The time limit to request for jobs that do not specify a duration.
     pub unknown: Duration,
     /// The interval between rounds while there is work. An idle dispatcher is woken as soon as a job arrives.
@@ -112,6 +111,12 @@ impl<'a> Autoscaler<'a> {
 
     /// Runs forever, dispatching whenever this process holds the lock job's lease.
     pub async fn run(&self) {
+        if self.system.options(WorkerSize::default()).unconditional_gpus > 0 {
+            self.report(
+                "the batch options request a GPU even for jobs that need none; remove that option, and submit GPU jobs \
+                 with --gpus",
+            );
+        }
         loop {
             match self.lock.acquire().await {
                 Ok(true) => {
@@ -196,17 +201,20 @@ impl<'a> Autoscaler<'a> {
         // Read the entries before the demand, so that a worker that claims a job in between is overcounted rather than
         // undercounted.
         let mut entries = self.system.list_workers().await?;
-        self.withdraw_held(&mut entries, state).await?;
+        self.refresh_partitions(state).await?;
+        self.withdraw_stuck(&mut entries, state).await?;
         let answer =
             self.demand(Duration::ZERO).await.map_err(|error| BackendError::OutcomeUnknown(error.to_string()))?;
         let mut existing = workers_by_size(&self.system.launch, &entries, &answer.busy_workers.unwrap_or_default());
         state.record_existing(&existing);
-        self.refresh_partitions(state).await?;
-        let mut wanted = demand_by_size(&self.system.launch, &answer.demand);
+        self.check_gpu_counts(&existing, state).await;
+        let allocation_for = |size| self.allocation_for(state, size);
+        let packer = Packer { launch: &self.system.launch, existing: &existing, allocation_for: &allocation_for };
+        let mut wanted = packer.pack(&answer.demand);
         let is_calm = wanted.is_empty() && state.surplus.is_empty();
         wanted.iter_mut().for_each(|one| one.is_refused = state.is_backing_off(one.size));
         let sizes: Vec<WorkerSize> = wanted.iter().map(|one| one.size).collect();
-        wanted.retain(|one| state.allocation_for(one.size, self.config.unknown.as_secs()).is_some());
+        wanted.retain(|one| self.allocation_for(state, one.size).is_some());
         let limits = WorkerLimits { max: self.config.max.into(), max_waiting: self.config.max_waiting.into() };
         let plan = plan(&wanted, &existing, &state.surplus, limits);
         let withdrawn = self.withdraw(&entries, &plan.withdraw).await;
@@ -215,19 +223,42 @@ impl<'a> Autoscaler<'a> {
             current.waiting += self.submit(state, *size, *count, current.waiting + current.running).await;
         }
         state.surplus = plan.surplus;
-        let mut problems: Vec<String> = sizes.iter().filter_map(|size| self.problem(state, *size)).collect();
+        let mut problems: Vec<String> = Vec::new();
+        for problem in sizes.iter().flat_map(|size| self.problems(state, *size)) {
+            if !problems.contains(&problem) {
+                problems.push(problem);
+            }
+        }
         problems.extend(withdrawn.err().map(|error| error.to_string()));
         if !problems.is_empty() {
             self.report(&problems.join("; "));
         }
-        Ok(RoundOutcome { text: format_status(&existing, self.config.max.into(), &problems), is_calm })
+        Ok(RoundOutcome { text: format_status(&existing, &entries, self.config.max.into(), &problems), is_calm })
     }
 
-    /// Returns the reason that no more workers of this size can be submitted, if any.
-    fn problem(&self, state: &ControllerState, size: WorkerSize) -> Option<String> {
-        match state.allocation_for(size, self.config.unknown.as_secs()) {
+    fn allocation_for(&self, state: &ControllerState, size: WorkerSize) -> Option<Allocation> {
+        state.allocation_for(size, &self.system.allocation_request(size, self.config.unknown))
+    }
+
+    /// Returns what prevents or limits the submission of workers of this size.
+    fn problems(&self, state: &ControllerState, size: WorkerSize) -> Vec<String> {
+        let problem = match self.allocation_for(state, size) {
             None => Some(format!("no partition has room for {}", describe(size))),
             Some(_) => state.problem(size),
+        };
+        problem.into_iter().chain(state.restrictions(size)).collect()
+    }
+
+    /// Suspends a size whose workers receive too few GPUs. Such workers stay idle, exit and would be submitted again.
+    async fn check_gpu_counts(&self, existing: &BTreeMap<WorkerSize, WorkerCounts>, state: &mut ControllerState) {
+        if !existing.iter().any(|(size, current)| size.gpus > 0 && current.running > current.busy) {
+            return;
+        }
+        // If the request fails, the next round repeats it.
+        let Ok(list) = self.client.endpoint(ListWorkers).send().await else { return };
+        let idle = list.workers.iter().filter(|worker| worker.held == 0);
+        for (size, problem) in idle.filter_map(|worker| missing_gpus(&self.system.launch, worker)) {
+            state.back_off(size, &problem);
         }
     }
 
@@ -235,9 +266,7 @@ impl<'a> Autoscaler<'a> {
         if state.partitions_fetched_at.is_some_and(|at| at.elapsed() < PARTITION_CACHE_TTL) {
             return Ok(());
         }
-        let mut partitions = self.system.partitions().await?;
-        let allowed = &self.config.partitions;
-        partitions.retain(|one| allowed.is_empty() || allowed.contains(&one.name));
+        let partitions = self.system.partitions().await?;
         if partitions.is_empty() {
             return Err(BackendError::Rejected(format!(
                 "cannot start workers: {} has no open partition that is allowed",
@@ -250,22 +279,24 @@ impl<'a> Autoscaler<'a> {
 
     /// Submits up to `count` workers in addition to the `before` existing workers, and returns the number submitted.
     async fn submit(&self, state: &mut ControllerState, size: WorkerSize, mut count: u64, before: u64) -> u64 {
-        let unknown_s = self.config.unknown.as_secs();
         let submitted = loop {
-            let Some(allocation) = state.allocation_for(size, unknown_s).filter(|_| self.lock.is_held()) else {
+            let Some(allocation) = self.allocation_for(state, size).filter(|_| self.lock.is_held()) else {
                 return 0;
             };
             let submitted = self.system.submit(size, count, &allocation).await;
             self.submitted_at.set(Some(Instant::now()));
-            match &submitted {
-                Err(BackendError::Rejected(text)) if is_partition_error(text) => {
-                    if !state.skip_partition(size, unknown_s) {
+            let Err(BackendError::Rejected(text)) = &submitted else { break submitted };
+            match self.system.obstacle_in(text) {
+                Some(obstacle) => {
+                    state.restrict(size, (&allocation.partition, allocation.time_s), obstacle, text);
+                    if self.allocation_for(state, size).is_none_or(|next| next == allocation) {
+                        state.lift_restrictions(size);
                         break submitted;
                     }
                 }
                 // A limit rejects the entire submission, so a smaller submission may succeed.
-                Err(BackendError::Rejected(_)) if count > 1 => count /= 2,
-                _ => break submitted,
+                None if count > 1 => count /= 2,
+                None => break submitted,
             }
         };
         let waiting = *submitted.as_ref().unwrap_or(&0);
@@ -273,31 +304,37 @@ impl<'a> Autoscaler<'a> {
         waiting
     }
 
-    /// Withdraws held workers, which would need a manual release, and removes them from `entries`. Otherwise, jobs
-    /// would wait for these workers while other machines are idle.
-    async fn withdraw_held(
+    /// Withdraws the workers that will never start by themselves, and removes them from `entries`. Otherwise, they
+    /// would count toward `--max` forever.
+    async fn withdraw_stuck(
         &self,
         entries: &mut Vec<BatchJob>,
         state: &mut ControllerState,
     ) -> Result<(), BackendError> {
-        let mut reasons = BTreeMap::new();
-        let mut ids = Vec::new();
-        entries.retain(|entry| {
-            let BatchJobState::Held(reason) = &entry.state else { return true };
-            reasons.insert(entry.size, reason.clone());
-            ids.push(entry.id.clone());
-            false
-        });
-        if ids.is_empty() {
+        let is_stuck = |entry: &mut BatchJob| matches!(entry.state, BatchJobState::Held | BatchJobState::Blocked(_));
+        let stuck: Vec<BatchJob> = entries.extract_if(.., is_stuck).collect();
+        if stuck.is_empty() {
             return Ok(());
         }
-        for (size, reason) in reasons {
-            state.back_off(
-                size,
-                &format!("{} put a worker on hold, so the worker was withdrawn: {reason}", self.system.via),
-            );
+        let latest: BTreeMap<_, _> = stuck.iter().map(|one| (one.size, self.allocation_for(state, one.size))).collect();
+        for entry in &stuck {
+            let reason = entry.reason.as_deref().unwrap_or("no reason");
+            let BatchJobState::Blocked(obstacle) = entry.state else {
+                let via = self.system.via;
+                state.back_off(
+                    entry.size,
+                    &format!("{via} put a worker on hold, so the worker was withdrawn: {reason}"),
+                );
+                continue;
+            };
+            let latest = latest[&entry.size].as_ref();
+            let partitions = entry.partitions.as_deref().or(latest.map(|one| one.partition.as_str()));
+            let time_s = entry.time_s.or(latest.map(|one| one.time_s)).unwrap_or(0);
+            for partition in partitions.into_iter().flat_map(|names| names.split(',')) {
+                state.restrict(entry.size, (partition, time_s), obstacle, reason);
+            }
         }
-        self.system.withdraw_held(&ids).await
+        self.system.withdraw_held(&stuck.into_iter().map(|entry| entry.id).collect::<Vec<_>>()).await
     }
 
     async fn withdraw(&self, entries: &[BatchJob], sizes: &[(WorkerSize, u64)]) -> Result<(), BackendError> {
@@ -337,108 +374,5 @@ impl<'a> Autoscaler<'a> {
             (self.on_message)(text);
             text.clone_into(&mut self.last_message.borrow_mut());
         }
-    }
-}
-
-/// Returns whether a rejection concerns access to a partition (a queue in LSF) rather than the number of workers.
-fn is_partition_error(refusal: &str) -> bool {
-    let refusal = refusal.to_lowercase();
-    refusal.contains("partition") || refusal.contains("queue")
-}
-
-/// Aggregates the demand by worker size, preserving priority order. Omits the jobs that request named resources that
-/// the workers lack.
-fn demand_by_size(launch: &WorkerTemplate, demand: &[DemandView]) -> Vec<SizeDemand> {
-    let mut wanted: Vec<SizeDemand> = Vec::new();
-    for DemandView { needs, resources, jobs, work_s, .. } in demand {
-        let resources = to_requests(resources);
-        if !launch.provides(&resources) {
-            continue;
-        }
-        let size = WorkerSize::for_request(needs, &resources);
-        match wanted.iter_mut().find(|one| one.size == size) {
-            Some(one) => {
-                one.jobs += jobs;
-                one.work_s = one.work_s.saturating_add(*work_s);
-            }
-            None => wanted.push(SizeDemand { size, jobs: *jobs, work_s: *work_s, is_refused: false }),
-        }
-    }
-    wanted
-}
-
-fn workers_by_size(
-    launch: &WorkerTemplate,
-    entries: &[BatchJob],
-    busy: &[Box<str>],
-) -> BTreeMap<WorkerSize, WorkerCounts> {
-    let mut existing: BTreeMap<WorkerSize, WorkerCounts> = BTreeMap::new();
-    for entry in entries {
-        let current = existing.entry(entry.size).or_default();
-        match entry.state {
-            BatchJobState::Pending | BatchJobState::Held(_) => current.waiting += 1,
-            BatchJobState::Running => current.running += 1,
-            BatchJobState::Suspended => (current.running, current.busy) = (current.running + 1, current.busy + 1),
-        }
-    }
-    for size in busy.iter().filter_map(|name| launch.parse_size(name)) {
-        // The cluster may still report a worker as busy shortly after the batch system has removed it.
-        if let Some(current) = existing.get_mut(&size).filter(|current| current.busy < current.running) {
-            current.busy += 1;
-        }
-    }
-    existing
-}
-
-/// Formats a status such as `2 running, 3 waiting for a machine`, followed by any problems.
-fn format_status(existing: &BTreeMap<WorkerSize, WorkerCounts>, max: u64, problems: &[String]) -> String {
-    let sum = |count: fn(&WorkerCounts) -> u64| existing.values().map(count).sum::<u64>();
-    let (running, waiting) = (sum(|current| current.running), sum(|current| current.waiting));
-    let mut parts = vec![format!("{running} running")];
-    if waiting > 0 {
-        parts.push(format!("{waiting} waiting for a machine"));
-    }
-    if running + waiting >= max {
-        parts.push(format!("--max allows no more than {max}"));
-    }
-    [vec![parts.join(", ")], problems.to_vec()].concat().join("; ")
-}
-
-#[cfg(test)]
-mod tests {
-    use raftq_api::NeedsSpec;
-
-    use super::*;
-
-    #[test]
-    fn demand_is_aggregated_by_size_in_order() {
-        let one = |ram_mb, jobs| DemandView {
-            needs: NeedsSpec { ram_mb, ..NeedsSpec::default() },
-            jobs,
-            work_s: 60,
-            ..DemandView::default()
-        };
-        let wanted = demand_by_size(&WorkerTemplate::default(), &[one(2048, 1), one(0, 2), one(1024, 4), one(2048, 8)]);
-        let sums: Vec<_> = wanted.iter().map(|one| (one.size.ram_mb, one.jobs, one.work_s)).collect();
-        assert_eq!(sums, [(2048, 9, 120), (1024, 6, 120)]);
-    }
-
-    #[test]
-    fn workers_are_counted_by_size_and_reported() {
-        let launch = WorkerTemplate { prefix: "raftq-1-".into(), ..WorkerTemplate::default() };
-        let size: WorkerSize = "c1m1024t0".parse().expect("a size");
-        let entry = |state| BatchJob { id: "1".into(), size, state };
-        let busy = ["raftq-1-c1m1024t0-1_1", "raftq-1-c1m1024t0-1_2", "raftq-1-c2m1024t0-9_1"].map(Into::into);
-        let stopped = workers_by_size(&launch, &[entry(BatchJobState::Suspended), entry(BatchJobState::Running)], &[]);
-        assert_eq!(stopped, BTreeMap::from([(size, WorkerCounts { waiting: 0, running: 2, busy: 1 })]));
-        let current = workers_by_size(&launch, &[entry(BatchJobState::Pending), entry(BatchJobState::Running)], &busy);
-        assert_eq!(current, BTreeMap::from([(size, WorkerCounts { waiting: 1, running: 1, busy: 1 })]));
-        assert_eq!(format_status(&current, 3, &[]), "1 running, 1 waiting for a machine");
-        let problem = "no partition".to_owned();
-        assert_eq!(
-            format_status(&current, 2, &[problem]),
-            "1 running, 1 waiting for a machine, --max allows no more than 2; no partition"
-        );
-        assert_eq!(format_status(&BTreeMap::new(), 3, &[]), "0 running");
     }
 }

@@ -44,7 +44,7 @@ struct PublishedStatus {
 
 impl StatusHeartbeat {
     pub fn new(client: Client, name: String, via: BackendKind, host: String, launch: &WorkerTemplate) -> Self {
-        let (queues, resources) = (launch.queues.clone(), launch.resources.clone());
+        let (queues, resources) = (launch.queues.clone(), launch.largest_resources());
         Self { client, name, via, host, queues, resources, last: RefCell::new(None) }
     }
 

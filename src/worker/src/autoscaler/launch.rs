@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use raftq_api::spec::exec_args::format_command_line;
 use raftq_types::resources::{GPU, ResourceRequests, Supplies, Supply, format_milli};
 
-use super::{partition::SHUTDOWN_MARGIN_S, size::WorkerSize};
+use super::{partition::SHUTDOWN_MARGIN_S, setup, shape::WorkerShape, size::WorkerSize};
 
 /// How long an idle worker waits for more jobs, which is cheaper than starting a new worker.
 const IDLE_S: u64 = 30;
@@ -30,6 +30,15 @@ pub struct WorkerTemplate {
     pub pass_env: Vec<String>,
     /// More arguments for `sbatch` or `bsub`.
     pub options: Vec<String>,
+    /// The allowed partitions. An empty list allows all partitions.
+    pub partitions: Vec<String>,
+    /// Replaces `partitions` for workers with GPUs, unless empty.
+    pub gpu_partitions: Vec<String>,
+    pub gpu_model: Option<String>,
+    /// A shell command that runs before each worker.
+    pub setup: Option<String>,
+    /// In order of preference.
+    pub shapes: Vec<WorkerShape>,
 }
 
 /// A worker as the batch system knows it.
@@ -39,17 +48,38 @@ pub struct BatchJob {
     pub id: String,
     pub size: WorkerSize,
     pub state: BatchJobState,
+    /// Why the worker has not started, unless it is simply waiting for its turn.
+    pub reason: Option<String>,
+    /// The comma-separated partitions and the time limit that were requested, if the batch system reports them.
+    pub partitions: Option<String>,
+    pub time_s: Option<u64>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchJobState {
     /// The worker is waiting for a machine.
     Pending,
     Running,
     /// The batch system has suspended the worker on its machine, so the worker cannot claim jobs.
     Suspended,
-    /// The worker will not be scheduled until it is released manually. The string is the reason.
-    Held(String),
+    /// The worker will not be scheduled until it is released manually.
+    Held,
+    /// The batch system has accepted the worker, but will never start it.
+    Blocked(Obstacle),
+}
+
+/// The part of a request that a site's policy does not allow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    TimeLimit,
+    /// The partition does not admit this user or this size.
+    Partition,
+}
+
+impl BatchJob {
+    pub fn new(id: String, size: WorkerSize, state: BatchJobState) -> Self {
+        Self { id, size, state, reason: None, partitions: None, time_s: None }
+    }
 }
 
 impl WorkerTemplate {
@@ -65,24 +95,50 @@ impl WorkerTemplate {
         Some(size.parse().unwrap_or_default())
     }
 
-    /// Whether a worker with enough GPUs can run a job with these requests.
+    pub(super) fn shape(&self, size: WorkerSize) -> Option<&WorkerShape> {
+        let id = size.shape?;
+        self.shapes.iter().find(|shape| shape.id() == id)
+    }
+
+    /// Returns the named resources of a worker, other than GPUs.
+    pub(super) fn resources_of(&self, size: WorkerSize) -> Supplies {
+        let mut resources = self.resources.clone();
+        resources.0.extend(self.shape(size).into_iter().flat_map(|shape| shape.resources.0.clone()));
+        resources
+    }
+
+    /// Returns the largest supply of each named resource that any worker has, other than GPUs.
+    pub(super) fn largest_resources(&self) -> Supplies {
+        let mut largest = self.resources.clone();
+        for (name, supply) in self.shapes.iter().flat_map(|shape| &shape.resources.0) {
+            if supply.largest_request() > largest.largest_request(name) {
+                largest.0.insert(name.clone(), supply.clone());
+            }
+        }
+        largest
+    }
+
+    /// Whether a worker without a shape, but with enough GPUs, can run a job with these requests.
     pub fn provides(&self, requests: &ResourceRequests) -> bool {
         requests.iter().all(|(name, amount)| **name == *GPU || *amount <= self.resources.largest_request(name))
     }
 
-    /// The arguments of a worker, except for its name and its GPUs. `time_s` is how long its allocation lasts.
-    pub fn arguments(&self, size: WorkerSize, time_s: Option<u64>) -> Vec<String> {
-        let mut words =
-            ["worker", "--server", &self.servers, "--queue", &self.queues.join(",")].map(str::to_owned).to_vec();
+    /// The command line of a worker, except for its name and its GPUs. `time_s` is how long its allocation lasts.
+    pub fn command_line(&self, size: WorkerSize, time_s: Option<u64>) -> Vec<String> {
+        let setup_commands = [self.setup.as_deref(), self.shape(size).and_then(|shape| shape.setup.as_deref())];
+        let mut words = setup::command_prefix(&setup_commands.into_iter().flatten().collect::<Vec<_>>());
+        words.push(self.program.display().to_string());
+        words.extend(["worker", "--server", &self.servers, "--queue", &self.queues.join(",")].map(str::to_owned));
         for (flag, file) in [("--ca", &self.ca), ("--token-file", &self.token_file)] {
             words.extend(file.iter().flat_map(|file| [flag.to_owned(), file.display().to_string()]));
         }
-        let WorkerSize { cores, ram_mb, .. } = size;
-        // Each worker runs one job at a time, so that job counts translate directly into worker counts.
-        words.extend(["--slots", "1", "--cores", &cores.to_string(), "--ram", &ram_mb.to_string()].map(str::to_owned));
+        for (flag, amount) in [("--slots", size.slots), ("--cores", size.cores), ("--ram", size.ram_mb)] {
+            words.extend([flag.to_owned(), amount.to_string()]);
+        }
         // Otherwise, a large worker would run small jobs while the job that it was started for waits.
         words.push("--largest-first".to_owned());
-        for (name, supply) in &self.resources.0 {
+        words.extend((size.gpus > 0).then(|| "--gpu-jobs-only".to_owned()));
+        for (name, supply) in &self.resources_of(size).0 {
             let amount =
                 if let Supply::Amount(milli) = supply { format!("={}", format_milli(*milli)) } else { String::new() };
             words.push(format!("--resource={name}{amount}"));
@@ -98,8 +154,7 @@ impl WorkerTemplate {
     /// Returns a batch script that `exec`s the worker, so that signals reach the worker. `id` is a shell expression
     /// that expands to the entry's ID in the batch system.
     pub fn script(&self, size: WorkerSize, time_s: u64, id: &str) -> String {
-        let program = self.program.display().to_string();
-        let mut words = [vec![program], self.arguments(size, Some(time_s))].concat();
+        let mut words = self.command_line(size, Some(time_s));
         if size.gpus > 0 {
             // The batch system lists the allocation's devices in the worker's environment.
             words.extend(["--gpus", "auto"].map(str::to_owned));
@@ -119,7 +174,9 @@ mod tests {
         let launch = WorkerTemplate { resources, ..WorkerTemplate::default() };
         let script = launch.script("c1m1024t0g2".parse().expect("a size"), 600, "1");
         assert!(
-            ["--gpus auto", "--resource=avx512", "--resource=io=1.5"].iter().all(|flag| script.contains(flag)),
+            ["--gpus auto", "--gpu-jobs-only", "--resource=avx512", "--resource=io=1.5"]
+                .iter()
+                .all(|flag| script.contains(flag)),
             "{script}"
         );
         assert!(launch.provides(&[(GPU.into(), 2000), ("io".into(), 1000)].into()));

@@ -13,21 +13,26 @@
 //!
 //! Several of these processes can run concurrently. Only the holder of a lock job's lease is active (`leader_lock`).
 //!
-//! Each worker runs one job at a time and exits when idle, so workers need no supervision.
+//! `packing` turns the demand into worker sizes, and `plan` decides how many workers of each size to submit. Workers
+//! exit when idle, so they need no supervision.
 
 mod backend;
+mod backoff;
 mod controller;
 mod heartbeat;
+mod launch;
 mod leader_lock;
+mod options;
+mod packing;
 mod partition;
 mod plan;
+mod setup;
+mod shape;
 mod size;
 mod state;
-
-mod launch;
-
-mod backoff;
+mod status;
 
 pub use backend::{Backend, BackendKind};
 pub use controller::{Autoscaler, AutoscalerConfig};
 pub use launch::WorkerTemplate;
+pub use shape::WorkerShape;

@@ -1,6 +1,6 @@
 //! Chooses the batch system partition and time limit for a worker.
 
-use std::{cmp::Reverse, collections::BTreeSet};
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use super::size::WorkerSize;
 
@@ -13,6 +13,10 @@ pub struct Partition {
     pub cores: Option<u64>,
     pub ram_mb: Option<u64>,
     pub gpus: Option<u64>,
+    /// The number of GPUs of each model, or `None` if the batch system does not report models.
+    pub gpu_models: Option<BTreeMap<String, u64>>,
+    /// Whether the partition is meant for jobs with GPUs.
+    pub is_for_gpus: bool,
     /// The maximum time limit, or `None` if unlimited.
     pub time_s: Option<u64>,
 }
@@ -27,6 +31,17 @@ pub struct Allocation {
     pub is_ram_known: bool,
 }
 
+/// The user's constraints on the allocation of one worker size.
+#[derive(Clone, Debug, Default)]
+pub struct AllocationRequest {
+    /// An empty list allows all partitions.
+    pub partitions: Vec<String>,
+    pub gpus: u64,
+    pub gpu_model: Option<String>,
+    /// The time limit to request if the size has no duration.
+    pub default_time_s: u64,
+}
+
 /// The memory overhead of the worker's processes, in addition to the job.
 const WORKER_RAM_MB: u64 = 100;
 /// The time between the worker's deadline and the expiry of its allocation, in which the worker stops its job and
@@ -34,33 +49,40 @@ const WORKER_RAM_MB: u64 = 100;
 /// should not interrupt the last job.
 pub const SHUTDOWN_MARGIN_S: u64 = 120;
 /// The total time overhead of a worker: shutdown plus startup.
-const TIME_OVERHEAD_S: u64 = SHUTDOWN_MARGIN_S + 60;
+pub const TIME_OVERHEAD_S: u64 = SHUTDOWN_MARGIN_S + 60;
 /// How long a worker accepts new jobs. With a shorter period, each short job would pay for a worker startup.
 const ACCEPT_PERIOD_S: u64 = 1800;
 
-/// Returns the best partition for a worker of this size, skipping the first `closed` candidates, or `None` if none
-/// remains. For jobs of unknown duration, the worker requests `unknown_s`, capped at the longest time limit available.
-pub fn choose(partitions: &[Partition], size: WorkerSize, unknown_s: u64, closed: usize) -> Option<Allocation> {
+impl Partition {
+    fn gpus_of(&self, model: Option<&str>) -> Option<u64> {
+        match (model, &self.gpu_models) {
+            (Some(model), Some(models)) => Some(models.get(&model.to_lowercase()).copied().unwrap_or(0)),
+            _ => self.gpus,
+        }
+    }
+}
+
+/// Returns the best partition for a worker of this size, or `None` if none has room. A worker without GPUs goes to a
+/// GPU partition only as a last resort. A size without a duration accepts a shorter time limit than the default.
+pub fn choose(partitions: &[Partition], size: WorkerSize, request: &AllocationRequest) -> Option<Allocation> {
     let (needed_s, wished_s) = match size.time_s {
-        0 => (unknown_s, unknown_s),
+        0 => (request.default_time_s, request.default_time_s),
         time_s => (time_s + TIME_OVERHEAD_S, time_s + ACCEPT_PERIOD_S + TIME_OVERHEAD_S),
     };
     let ram_mb = size.ram_mb + WORKER_RAM_MB;
     let has = |limit: Option<u64>, need: u64| limit.is_none_or(|limit| need <= limit);
     let limit = |one: &Partition| one.time_s.unwrap_or(u64::MAX);
-    let mut fitting: Vec<&Partition> = partitions.iter().collect();
-    fitting.retain(|one| has(one.cores, size.cores) && has(one.ram_mb, ram_mb) && has(one.gpus, size.gpus));
-    if fitting.iter().any(|one| has(one.time_s, needed_s)) {
-        fitting.retain(|one| has(one.time_s, needed_s));
-        fitting.sort_by_key(|one| (!one.is_default, limit(one)));
-    } else if size.time_s == 0 {
-        fitting.sort_by_key(|one| Reverse(limit(one)));
-    } else {
-        return None;
-    }
-    // A partition appears once per machine type, so deduplicate by name.
-    let mut names = BTreeSet::new();
-    let best = fitting.into_iter().filter(|one| names.insert(&one.name)).nth(closed)?;
+    let fitting = partitions.iter().filter(|one| {
+        (request.partitions.is_empty() || request.partitions.contains(&one.name))
+            && has(one.cores, size.cores)
+            && has(one.ram_mb, ram_mb)
+            && has(one.gpus_of(request.gpu_model.as_deref()), request.gpus)
+            && (size.time_s == 0 || has(one.time_s, needed_s))
+    });
+    let best = fitting.min_by_key(|one| {
+        let is_for_other_jobs = one.is_for_gpus != (request.gpus > 0);
+        (is_for_other_jobs, Reverse(limit(one).min(needed_s)), !one.is_default, limit(one))
+    })?;
     let (time_s, is_ram_known) = (wished_s.min(limit(best)), best.ram_mb.is_some());
     Some(Allocation { partition: best.name.clone(), ram_mb, time_s, is_ram_known })
 }
@@ -85,14 +107,51 @@ mod tests {
     fn partition(name: &str, cores: u64, ram_gb: u64, hours: Option<u64>) -> Partition {
         let is_default = name == "short";
         let (ram_mb, time_s) = (Some(ram_gb * 1024), hours.map(|hours| hours * 3600));
-        Partition { name: name.into(), is_default, cores: Some(cores), ram_mb, gpus: Some(0), time_s }
+        Partition {
+            name: name.into(),
+            is_default,
+            cores: Some(cores),
+            ram_mb,
+            gpus: Some(0),
+            time_s,
+            ..Partition::default()
+        }
+    }
+
+    fn gpu_partition(name: &str, model: &str, hours: Option<u64>) -> Partition {
+        let gpu_models = Some([(model.to_owned(), 2)].into());
+        Partition { gpus: Some(2), gpu_models, is_for_gpus: true, ..partition(name, 16, 8, hours) }
+    }
+
+    fn choose_for(all: &[Partition], size: &str, gpu_model: Option<&str>) -> Option<Allocation> {
+        let size: WorkerSize = size.parse().expect("a size");
+        let gpu_model = gpu_model.map(str::to_owned);
+        choose(
+            all,
+            size,
+            &AllocationRequest { partitions: Vec::new(), gpus: size.gpus, gpu_model, default_time_s: 43_200 },
+        )
+    }
+
+    #[test]
+    fn choose_for_cpu_size_uses_gpu_partition_only_without_alternative() {
+        let all = [
+            partition("short", 4, 8, Some(1)),
+            gpu_partition("gpu", "t4", Some(48)),
+            partition("long", 4, 8, Some(168)),
+        ];
+        let chosen = |all, size| choose_for(all, size, None).expect("a partition has room").partition;
+        assert_eq!([chosen(&all[..], "c1m1024t0"), chosen(&all[..2], "c1m1024t0")], ["long", "short"]);
+        assert_eq!([chosen(&all[..], "c5m1024t0"), chosen(&all[..2], "c1m1024t90")], ["gpu", "gpu"]);
     }
 
     #[test]
     fn choose_for_gpu_size_skips_partitions_without_enough_gpus() {
-        let all = [partition("short", 4, 8, None), Partition { gpus: Some(2), ..partition("gpu", 4, 8, None) }];
-        let chosen = |size: &str| choose(&all, size.parse().expect("a size"), 60, 0).map(|chosen| chosen.partition);
-        assert_eq!((chosen("c1m1024t0g2").as_deref(), chosen("c1m1024t0g3")), (Some("gpu"), None));
+        let all =
+            [partition("short", 4, 8, None), gpu_partition("old", "t4", None), gpu_partition("new", "a100", None)];
+        let chosen = |size, model| choose_for(&all, size, model).map(|chosen| chosen.partition);
+        assert_eq!((chosen("c1m1024t0g2", None).as_deref(), chosen("c1m1024t0g3", None)), (Some("old"), None));
+        assert_eq!(chosen("c1m1024t0g2", Some("A100")).as_deref(), Some("new"));
     }
 
     #[test]
@@ -120,11 +179,11 @@ mod tests {
             // A job of unknown duration gets twelve hours.
             ("c1m1024t0", Some(("day", 43_200))),
         ] {
-            let chosen = choose(&all, size.parse().expect("a size"), 43_200, 0);
+            let chosen = choose_for(&all, size, None);
             let chosen = chosen.as_ref().map(|it| (it.partition.as_str(), it.time_s));
             assert_eq!(chosen, expected, "{size}");
         }
-        let short = choose(&all[..1], "c1m1024t0".parse().expect("a size"), 43_200, 0).expect("the longest there is");
+        let short = choose_for(&all[..1], "c1m1024t0", None).expect("the longest there is");
         assert_eq!((short.time_s, short.ram_mb), (3600, 1124));
     }
 

@@ -8,7 +8,7 @@ use raftq_types::resources::{GPU, ResourceRequests, UNIT_MILLI};
 /// The minimum worker memory, which also applies to jobs that do not request memory.
 const RAM_MIN_MB: u64 = 1024;
 
-/// The resources that a worker offers to a job.
+/// The resources that a worker offers to its jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WorkerSize {
     pub cores: u64,
@@ -16,6 +16,9 @@ pub struct WorkerSize {
     /// The duration of the worker's jobs, or 0 if unspecified.
     pub time_s: u64,
     pub gpus: u64,
+    pub slots: u64,
+    /// The ID of the worker's shape, or `None` if the size was derived from a job.
+    pub shape: Option<u32>,
 }
 
 impl WorkerSize {
@@ -24,15 +27,27 @@ impl WorkerSize {
     pub fn for_request(needs: &NeedsSpec, resources: &ResourceRequests) -> Self {
         let gpus = resources.get(GPU).map_or(0, |milli| milli.div_ceil(UNIT_MILLI));
         let cores = needs.cores.milli.div_ceil(1000).max(1);
-        Self { cores, ram_mb: needs.ram_mb.max(RAM_MIN_MB), time_s: needs.time_s, gpus }
+        Self { cores, ram_mb: needs.ram_mb.max(RAM_MIN_MB), time_s: needs.time_s, gpus, slots: 1, shape: None }
+    }
+
+    /// Returns the size for this many jobs of this size that share their GPU.
+    pub fn times(self, slots: u64) -> Self {
+        Self { cores: self.cores.saturating_mul(slots), ram_mb: self.ram_mb.saturating_mul(slots), slots, ..self }
     }
 }
 
-/// `c4m8192t60`: cores, megabytes, minutes. A size with GPUs has a suffix such as `g2`.
+/// `c4m8192t60`: cores, megabytes, minutes. The optional suffixes are the GPUs (`g2`), the slots (`s4`) and the shape
+/// (`x1f`).
 impl fmt::Display for WorkerSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "c{}m{}t{}", self.cores, self.ram_mb, self.time_s.div_ceil(60))?;
-        if self.gpus > 0 { write!(f, "g{}", self.gpus) } else { Ok(()) }
+        if self.gpus > 0 {
+            write!(f, "g{}", self.gpus)?;
+        }
+        if self.slots > 1 {
+            write!(f, "s{}", self.slots)?;
+        }
+        self.shape.map_or(Ok(()), |shape| write!(f, "x{shape:x}"))
     }
 }
 
@@ -40,6 +55,8 @@ impl FromStr for WorkerSize {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
+        let (text, shape) = text.split_once('x').map_or((text, None), |(text, shape)| (text, Some(shape)));
+        let (text, slots) = text.split_once('s').unwrap_or((text, "1"));
         let (text, gpus) = text.split_once('g').unwrap_or((text, "0"));
         let (cores, rest) = text.strip_prefix('c').and_then(|rest| rest.split_once('m')).ok_or(())?;
         let (ram_mb, minutes) = rest.split_once('t').ok_or(())?;
@@ -49,6 +66,8 @@ impl FromStr for WorkerSize {
             ram_mb: number(ram_mb)?,
             time_s: number(minutes)?.saturating_mul(60),
             gpus: number(gpus)?,
+            slots: number(slots)?,
+            shape: shape.map(|shape| u32::from_str_radix(shape, 16)).transpose().map_err(drop)?,
         })
     }
 }
@@ -82,6 +101,8 @@ mod tests {
         assert_eq!((size.to_string().as_str(), size.to_string().parse()), ("c4m8192t60", Ok(size)));
         let half_gpu = WorkerSize::for_request(&NeedsSpec::default(), &[(GPU.into(), 500)].into());
         assert_eq!((half_gpu.to_string().as_str(), half_gpu.to_string().parse()), ("c1m1024t0g1", Ok(half_gpu)));
+        let shaped = WorkerSize { shape: Some(0xc1), ..half_gpu.times(2) };
+        assert_eq!((shaped.to_string().as_str(), shaped.to_string().parse()), ("c2m2048t0g1s2xc1", Ok(shaped)));
         for wrong in ["", "c4", "c4m8", "c4m8tx", "4m8t1"] {
             assert_eq!(wrong.parse::<WorkerSize>(), Err(()), "{wrong}");
         }

@@ -1,19 +1,25 @@
 //! State carried between reconciliation rounds. Losing this state is harmless.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
 use super::{
     backend::exec::BackendError,
     backoff::Backoff,
-    partition::{Allocation, Partition, choose},
+    launch::Obstacle,
+    partition::{Allocation, AllocationRequest, Partition, TIME_OVERHEAD_S, choose},
     plan::WorkerCounts,
     size::{WorkerSize, describe},
 };
 
 /// Submissions of a size back off after this many attempts without a worker being observed running.
 const FAILED_SUBMISSIONS_MAX: u32 = 3;
+/// How long to respect a limit that a refused worker has revealed. Finding a time limit again takes several rounds.
+const LEARNED_TIME_LIMIT_TTL: Duration = Duration::from_secs(3600);
+const CLOSED_PARTITION_TTL: Duration = Duration::from_secs(600);
+/// The shortest time limit to try for jobs of unknown duration.
+const TIME_LIMIT_MIN_S: u64 = 600;
 
 #[derive(Default)]
 pub struct ControllerState {
@@ -21,10 +27,17 @@ pub struct ControllerState {
     /// The sizes that the batch system rejected, with the error message.
     refused: BTreeMap<WorkerSize, (Backoff, String)>,
     submitted: BTreeMap<WorkerSize, SubmissionCount>,
-    /// For each size, the number of partitions that denied access to this user.
-    closed: BTreeMap<WorkerSize, usize>,
+    /// The limits that the partition list does not show, such as those of a QOS, by size and partition.
+    restrictions: BTreeMap<WorkerSize, BTreeMap<String, Restriction>>,
     partitions: Vec<Partition>,
     pub partitions_fetched_at: Option<Instant>,
+}
+
+struct Restriction {
+    /// The time limit to try next, or `None` if the partition is closed to this size.
+    time_s: Option<u64>,
+    reason: String,
+    expires_at: Instant,
 }
 
 /// The submissions of a size since a worker was last observed running, or all workers were observed pending.
@@ -42,23 +55,52 @@ impl ControllerState {
 
     pub fn set_partitions(&mut self, partitions: Vec<Partition>) {
         (self.partitions, self.partitions_fetched_at) = (partitions, Some(Instant::now()));
-        // Permissions may also have changed.
-        self.closed.clear();
+        self.restrictions.retain(|_, by_partition| {
+            by_partition.retain(|_, restriction| restriction.expires_at > Instant::now());
+            !by_partition.is_empty()
+        });
     }
 
     /// Returns the allocation to request for a worker of this size.
-    pub fn allocation_for(&self, size: WorkerSize, unknown_s: u64) -> Option<Allocation> {
-        choose(&self.partitions, size, unknown_s, self.closed.get(&size).copied().unwrap_or(0))
+    pub fn allocation_for(&self, size: WorkerSize, request: &AllocationRequest) -> Option<Allocation> {
+        let Some(restrictions) = self.restrictions.get(&size) else { return choose(&self.partitions, size, request) };
+        let restricted = |partition: &Partition| {
+            let Some(restriction) = restrictions.get(&partition.name) else { return Some(partition.clone()) };
+            let time_s = restriction.time_s?.min(partition.time_s.unwrap_or(u64::MAX));
+            Some(Partition { time_s: Some(time_s), ..partition.clone() })
+        };
+        choose(&self.partitions.iter().filter_map(restricted).collect::<Vec<_>>(), size, request)
     }
 
-    /// Skips the current partition because it denied access to this user. Returns `false` if no partition remains.
-    pub fn skip_partition(&mut self, size: WorkerSize, unknown_s: u64) -> bool {
-        *self.closed.entry(size).or_default() += 1;
-        let has_more = self.allocation_for(size, unknown_s).is_some();
-        if !has_more {
-            self.closed.remove(&size);
+    /// Records that a partition refused a worker with the limit `time_s`. The next worker of this size requests half of
+    /// that time if the time was the obstacle and the jobs allow it, and otherwise goes to another partition.
+    pub fn restrict(&mut self, size: WorkerSize, (partition, time_s): (&str, u64), obstacle: Obstacle, reason: &str) {
+        let shortest_s = if size.time_s == 0 { TIME_LIMIT_MIN_S } else { size.time_s + TIME_OVERHEAD_S };
+        let shorter_s = (time_s / 2).next_multiple_of(60).max(shortest_s);
+        let time_s = (obstacle == Obstacle::TimeLimit && shorter_s < time_s).then_some(shorter_s);
+        let ttl = if time_s.is_some() { LEARNED_TIME_LIMIT_TTL } else { CLOSED_PARTITION_TTL };
+        let restrictions = self.restrictions.entry(size).or_default();
+        // An older worker can be refused after a newer worker with a shorter limit.
+        if restrictions.get(partition).is_none_or(|known| time_s < known.time_s) {
+            let restriction = Restriction { time_s, reason: reason.to_owned(), expires_at: Instant::now() + ttl };
+            restrictions.insert(partition.to_owned(), restriction);
         }
-        has_more
+        // The refused workers disappear, but not because they exited.
+        self.submitted.remove(&size);
+    }
+
+    /// Makes the next submission of this size start again with the best partition.
+    pub fn lift_restrictions(&mut self, size: WorkerSize) {
+        self.restrictions.remove(&size);
+    }
+
+    /// Describes the limits that workers of this size have met.
+    pub fn restrictions(&self, size: WorkerSize) -> impl Iterator<Item = String> {
+        let all = self.restrictions.get(&size).into_iter().flatten();
+        all.map(|(partition, Restriction { time_s, reason, .. })| match time_s {
+            Some(time_s) => format!("requesting at most {} min in partition {partition} ({reason})", time_s / 60),
+            None => format!("skipping partition {partition} ({reason})"),
+        })
     }
 
     /// Resets the submission count of each healthy size. A running worker proves that the size works, and if all
@@ -169,11 +211,36 @@ mod tests {
         let one = |name: &str, is_default| Partition { name: name.into(), is_default, ..Partition::default() };
         let (mut state, size) = (ControllerState::default(), WorkerSize::default());
         state.set_partitions(vec![one("open", false), one("closed", true), one("closed", true)]);
-        let place = |state: &ControllerState| state.allocation_for(size, 60).expect("there is one").partition;
-        assert_eq!(place(&state), "closed");
-        assert!(state.skip_partition(size, 60));
-        assert_eq!(place(&state), "open");
-        assert!(!state.skip_partition(size, 60));
-        assert_eq!(place(&state), "closed", "all have refused: from the beginning");
+        let place = |state: &ControllerState| state.allocation_for(size, &request()).map(|chosen| chosen.partition);
+        assert_eq!(place(&state).as_deref(), Some("closed"));
+        state.restrict(size, ("closed", 60), Obstacle::Partition, "AccountNotAllowed");
+        assert_eq!(place(&state).as_deref(), Some("open"));
+        assert_eq!(state.restrictions(size).collect::<Vec<_>>(), ["skipping partition closed (AccountNotAllowed)"]);
+        state.restrict(size, ("open", 60), Obstacle::Partition, "AccountNotAllowed");
+        assert_eq!(place(&state), None);
+        state.lift_restrictions(size);
+        assert_eq!(place(&state).as_deref(), Some("closed"));
+    }
+
+    fn request() -> AllocationRequest {
+        AllocationRequest { default_time_s: 43_200, ..AllocationRequest::default() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refused_time_limit_is_halved_while_the_jobs_fit() {
+        for (size, expected) in [("c1m1024t0", &[720, 360, 180, 90, 45, 23, 12, 10][..]), ("c1m1024t30", &[63, 33])] {
+            let (mut state, size) = (ControllerState::default(), size.parse().expect("a size"));
+            let partitions = vec![Partition { name: "lab".into(), ..Partition::default() }];
+            state.set_partitions(partitions.clone());
+            let mut minutes = Vec::new();
+            while let Some(allocation) = state.allocation_for(size, &request()) {
+                minutes.push(allocation.time_s / 60);
+                state.restrict(size, ("lab", allocation.time_s), Obstacle::TimeLimit, "PartitionTimeLimit");
+            }
+            assert_eq!(minutes, expected);
+            tokio::time::advance(CLOSED_PARTITION_TTL).await;
+            state.set_partitions(partitions);
+            assert!(state.allocation_for(size, &request()).is_some());
+        }
     }
 }

@@ -43,6 +43,7 @@ pub use tasks::{FoundOnPeer, PeerFileProbe, TaskEvent};
 use raftq_types::{
     command::LeaseAction,
     ids::{JobId, LeaseId},
+    job::Needs,
     resources::{ResourceRequests, Supplies},
 };
 
@@ -145,6 +146,17 @@ impl LeaseHolder {
         Self { resources: ResourceLedger::new(inventory), ..self }
     }
 
+    /// Sets the share of a job that requests no cores. Call this after [`Self::with_resources`].
+    pub fn with_slot_cores(mut self, milli: u64) -> Self {
+        self.resources.set_slot_cores(milli);
+        self
+    }
+
+    /// Identifies the cluster for the GPU locks. Call this before the first claim that can receive jobs.
+    pub fn set_cluster_id(&mut self, id: &str) {
+        self.resources.set_cluster_id(id);
+    }
+
     /// Returns the named resources that the next claim offers. A command retains its resources until its process tree
     /// is gone, even if its lease was lost. Call this only while no claim is in flight.
     pub fn offer_resources(&mut self) -> Supplies {
@@ -182,8 +194,8 @@ impl LeaseHolder {
 
     /// Runs a job in response to [`HolderInstruction::Run`].
     pub fn start(&mut self, task: Task) -> TaskHandle {
-        let cores_milli = self.table.active_grant(task.lease).map_or(0, |grant| grant.needs.cores_milli.into());
-        let assignment = self.resources.assignment(task.lease, cores_milli);
+        let needs = self.table.active_grant(task.lease).map_or_else(Needs::default, |grant| grant.needs);
+        let assignment = self.resources.assignment(task.lease, needs);
         self.prefetch.record_start(task.lease);
         self.runs.start(task, assignment)
     }
@@ -220,9 +232,13 @@ impl LeaseHolder {
         self.table.release(grant, actions::release_unstarted(reason));
     }
 
-    /// Returns the next event of a command. Waits indefinitely while no command is running.
+    /// Returns the next event. Waits indefinitely while no command is running and no GPU is locked elsewhere.
     pub async fn next_event(&mut self) -> TaskEvent {
-        self.runs.next().await
+        tokio::select! {
+            biased;
+            event = self.runs.next() => event,
+            () = self.resources.gpu_check_due() => TaskEvent::GpuCheckDue,
+        }
     }
 
     /// Handles an event and all other events that are ready. The supervisor reports exits in batches, and a single
@@ -244,6 +260,7 @@ impl LeaseHolder {
         match event {
             TaskEvent::StillRunning(lease) => self.report_pid(lease),
             TaskEvent::Updated(lease) => self.schedule_touch(lease),
+            TaskEvent::GpuCheckDue => (ended.frees_capacity, ended.warning) = self.resources.check_gpu_locks(),
             TaskEvent::Exited(lease, report, had_elsewhere) => {
                 ended.warning = self.start_failure_warning(&report).or(ended.warning.take());
                 ended.frees_capacity |= self.handle_exit(lease, &report, had_elsewhere);

@@ -18,7 +18,7 @@ const PID_REPORT_DELAY: Duration = Duration::from_millis(100);
 /// How long a failed command's report waits for [`PeerFileProbe`], which checks the job's paths and can block on them.
 const PEER_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An event of a running command.
+/// An event that a lease holder must handle.
 pub enum TaskEvent {
     /// The command has been running for [`PID_REPORT_DELAY`]. Most commands exit sooner, and their report includes the
     /// process ID.
@@ -27,6 +27,8 @@ pub enum TaskEvent {
     Updated(LeaseId),
     /// The command's entire process tree is gone. Another machine may have the files that were missing here.
     Exited(LeaseId, Arc<AttemptReport>, FoundOnPeer),
+    /// It is time to check the GPUs that other processes have locked.
+    GpuCheckDue,
 }
 
 /// Whether another machine is known to have the files that a command could not find.
@@ -80,7 +82,7 @@ impl LeasedTasks {
                 let event = self.handles.get(lease).map(|handle| self.next_event_of(*lease, handle.clone()));
                 self.events.extend(event);
             }
-            TaskEvent::Exited(..) => {}
+            TaskEvent::Exited(..) | TaskEvent::GpuCheckDue => {}
         }
         event
     }

@@ -15,7 +15,7 @@ use raftq_common::clock::boottime::Boottime;
 use raftq_types::limits::CLAIM_MAX;
 use tokio::time::Instant;
 
-use super::{CLAIM_TIMEOUT, RemoteWorker, starts::ClaimTerms};
+use super::{CLAIM_TIMEOUT, RemoteWorker, predecessors, starts::ClaimTerms};
 use crate::older_nodes::rejects_field;
 
 /// How long an offer stays open.
@@ -28,6 +28,8 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 /// A withdrawal can overtake its claim, and is therefore repeated until the claim returns.
 const WITHDRAW_INTERVAL: Duration = Duration::from_millis(250);
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
+/// A proxy can hide the cluster's ID, which must not prevent claims.
+const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the worker remembers about its long poll.
 #[derive(Clone, Copy)]
@@ -46,7 +48,7 @@ impl RemoteWorker<'_> {
     /// Sends a claim for the free slots.
     pub(super) fn send_claim(&mut self, now: Instant) {
         let is_claiming = self.pending_claim.is_some() || (self.pending_report.is_some() && self.report_has_claim);
-        if is_claiming || now < self.next_request_at() {
+        if is_claiming || self.pending_cluster_id.is_some() || now < self.next_request_at() {
             return;
         }
         let wait = self.claim_wait(now);
@@ -116,6 +118,7 @@ impl RemoteWorker<'_> {
             free: Some(left.to_claim_resources(time_s).into()),
             named_resources: named_resources.into(),
             gpu_ids: if self.supports().devices { gpu_ids } else { Vec::new() },
+            gpu_jobs_only: self.config.gpu_jobs_only && self.supports().devices,
             largest_first: self.largest_first,
             ..ClaimRequest::default()
         })
@@ -128,6 +131,10 @@ impl RemoteWorker<'_> {
         match answer {
             Ok(answer) => {
                 self.idle = answer.jobs.is_empty() && offer.shows_idleness;
+                if self.capabilities.is_none() && !self.holder.gpu_ids().is_empty() {
+                    let id = tokio::time::timeout(CLUSTER_ID_TIMEOUT, predecessors::cluster_id(self.context.client));
+                    self.pending_cluster_id = Some(Box::pin(async move { (sent, id.await.unwrap_or_default()) }));
+                }
                 self.record_success(answer.capabilities);
                 self.claims_separately = false;
                 self.take_grants(sent.after_ms(answer.waited_ms.unwrap_or(0)), answer.jobs, offer.terms);

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use raftq_api::{ClaimedJob, Cores, LeasesAnswer, LeasesRequest};
 use raftq_client::Client;
 
-use crate::{Capacity, resources::ResourceConfig};
+use crate::Capacity;
 
 /// The maximum number of concurrent jobs that a user can configure.
 pub const SLOTS_MAX: u32 = 1000;
@@ -22,9 +22,10 @@ pub struct RemoteWorkerConfig {
     pub cores: Option<Cores>,
     pub ram_mb: Option<u64>,
     pub disk_mb: Option<u64>,
-    pub resources: ResourceConfig,
     /// Whether to claim the largest jobs that fit before smaller jobs.
     pub largest_first: bool,
+    /// Whether to leave jobs without GPUs to other workers.
+    pub gpu_jobs_only: bool,
     /// The lifetime of the worker. The worker claims no job that needs more than the remaining time.
     pub max_time: Option<Duration>,
     pub exit_when_idle: bool,
@@ -44,6 +45,22 @@ impl RemoteWorkerConfig {
             ram_mb: self.ram_mb.unwrap_or(machine.ram_mb),
             disk_mb: self.disk_mb.unwrap_or(machine.disk_mb),
         }
+    }
+
+    /// Returns a warning if the default slot count, which ignores GPUs, can leave GPUs idle.
+    pub(super) fn slot_warning(&self, slots: u32, gpus: usize) -> Option<String> {
+        let problem = match gpus {
+            0 => return None,
+            _ if self.slots.is_some() => return None,
+            _ if gpus > slots as usize => {
+                format!("so at most {slots} of the {gpus} GPUs can run separate jobs; set --slots")
+            }
+            _ if self.gpu_jobs_only => return None,
+            _ => {
+                "so other jobs can take every slot while GPUs are idle; set --slots, or use --gpu-jobs-only".to_owned()
+            }
+        };
+        Some(format!("the default slot count of {slots} ignores GPUs, {problem}"))
     }
 }
 

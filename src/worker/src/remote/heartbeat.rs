@@ -2,7 +2,10 @@
 
 use std::{cell::Cell, sync::Arc, time::Duration};
 
-use super::config::WorkerContext;
+use super::{
+    config::WorkerContext,
+    gpu_overlap::{self, GpuHardware},
+};
 use raftq_api::{
     FreeSpec, LOSES_OUTPUT, NamedResources, WorkerRequest,
     endpoints::{ListWorkers, RemoveWorker},
@@ -18,8 +21,11 @@ use crate::{Capacity, registration::put_entry};
 /// The web UI marks a worker as silent when a heartbeat is 5 s late. The entry expires about a minute later.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 pub const TTL_MS: u64 = raftq_types::runner::REGISTRATION_TTL_MS;
-/// How often the worker refreshes the member list, because an operator can replace all nodes in quick succession.
+/// How often an active worker refreshes the member list, because an operator can replace all nodes in quick succession.
 const MEMBER_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a worker counts as active after its start or its last job. This is longer than any pause of the event loop
+/// while the worker holds jobs.
+const ACTIVE_PERIOD: Duration = Duration::from_secs(60);
 const MEMBER_REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a heartbeat. The next heartbeat supersedes a late one.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -85,6 +91,9 @@ pub struct Registration<'a> {
     pub capacity: Capacity,
     pub named_resources: Supplies,
     pub gpu_ids: Vec<std::sync::Arc<str>>,
+    pub gpu_hardware: Option<GpuHardware>,
+    /// When the worker started or last held a job.
+    pub active_at: &'a Cell<Instant>,
     pub disk: &'a ReportedDiskSpace,
     pub loss: OutputLoss,
     pub queues: Vec<String>,
@@ -95,22 +104,35 @@ pub struct Registration<'a> {
 
 impl Registration<'_> {
     /// Sends heartbeats and never returns. A worker without an entry still runs jobs but is not listed. Between
-    /// heartbeats, refreshes the member list for the worker and its commands.
+    /// heartbeats, refreshes the member list for the worker and its commands, which also detects a frozen leader. An
+    /// idle worker does so only after a change of leader and halfway between heartbeats, because a cluster can have
+    /// thousands of idle workers.
     pub async fn run(&self) {
+        let client = self.context.client;
         let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
         let mut members = tokio::time::interval(MEMBER_REFRESH_INTERVAL);
         members.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut idle_refresh_at, mut refreshed_from) = (None, client.current());
+        let mut unchecked_gpus = self.gpu_hardware.as_ref();
         loop {
             tokio::select! {
                 biased;
                 _ = heartbeat.tick() => {
+                    idle_refresh_at = Some(Instant::now() + HEARTBEAT_INTERVAL / 2);
                     if let Err(error) = self.renew().await {
                         self.context.observer.note(&format!("cannot register this worker, so `raftq workers` might not list it: {error}"));
+                    } else if let Some(gpus) = unchecked_gpus.take() {
+                        gpus.warn_about_overlap(self.context).await;
                     }
                 }
                 _ = members.tick() => {
+                    let is_due = idle_refresh_at.take_if(|at| *at <= Instant::now()).is_some();
+                    if !is_due && self.active_at.get().elapsed() > ACTIVE_PERIOD && client.current() == refreshed_from {
+                        continue;
+                    }
+                    refreshed_from = client.current();
                     let deadline = Instant::now() + MEMBER_REFRESH_TIMEOUT;
-                    self.context.client.learn_members(deadline).await;
+                    client.learn_members(deadline).await;
                     // The leader may be frozen. A write finds its successor, and the worker's long polls then follow.
                     if Instant::now() >= deadline {
                         heartbeat.reset_immediately();
@@ -129,6 +151,9 @@ impl Registration<'_> {
         ]);
         if self.loss.is_recent() {
             metadata.insert(LOSES_OUTPUT.to_owned(), true.into());
+        }
+        if let Some(gpus) = &self.gpu_hardware {
+            metadata.insert(gpu_overlap::METADATA_KEY.to_owned(), serde_json::json!(gpus));
         }
         let entry = WorkerRequest {
             kind: Some("runner".to_owned()),

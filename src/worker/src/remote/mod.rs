@@ -2,6 +2,7 @@
 
 mod claims;
 mod config;
+mod gpu_overlap;
 mod heartbeat;
 mod instance_record;
 mod lease_deadlines;
@@ -19,7 +20,7 @@ mod task_input;
 pub use config::{Observer, RemoteWorkerConfig, SLOTS_MAX, WorkerContext};
 pub use heartbeat::TTL_MS;
 
-use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{cell::Cell, collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use raftq_api::{
     Capabilities, ClaimAnswer, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, StopListResponse, WorkerRef,
@@ -33,6 +34,7 @@ use tokio::time::Instant;
 
 use self::{
     claims::Offer,
+    gpu_overlap::GpuHardware,
     heartbeat::{OutputLoss, Registration, ReportedDiskSpace},
     lease_deadlines::LeaseRenewals,
     lifetime::Lifetime,
@@ -82,6 +84,10 @@ struct RemoteWorker<'a> {
     worker_ref: WorkerRef,
     capacity: Capacity,
     disk: &'a ReportedDiskSpace,
+    /// When the worker started or last held a job, for the registration.
+    active_at: &'a Cell<Instant>,
+    /// The GPU locks need the cluster's ID, so claims wait for this request.
+    pending_cluster_id: PendingRequest<'a, String>,
     runner: Runner,
     holder: LeaseHolder,
     renewals: LeaseRenewals,
@@ -129,16 +135,20 @@ struct RemoteWorker<'a> {
 pub async fn run(
     context: WorkerContext<'_>,
     config: &RemoteWorkerConfig,
+    resources: ResourceInventory,
     supervisor: SupervisorHandle,
 ) -> Result<(), WorkerError> {
     let runner = Runner::new(supervisor);
     let host = crate::host_name();
     let name = config.name.clone().unwrap_or_else(|| format!("{host}-{}", std::process::id()));
     let capacity = config.capacity_on(runner.machine_capacity());
-    let resources = config.resources.detect().await;
     if resources.found_no_gpu() {
-        context.observer.note("--gpus auto found no GPU; this worker runs only jobs that request no GPU");
+        context.observer.note("--gpus auto found no GPU; this worker runs no jobs that request one");
     }
+    if let Some(warning) = config.slot_warning(capacity.slots, resources.gpu_ids().len()) {
+        context.observer.note(&warning);
+    }
+    let active_at = &Cell::new(Instant::now());
     let (queues, kinds) = (config.queues.clone(), config.kinds.clone());
     let time_s = config.max_time.map(|time| time.saturating_sub(DEFAULT_GRACE).as_secs());
     let disk = &ReportedDiskSpace::new(capacity.disk_mb);
@@ -152,6 +162,8 @@ pub async fn run(
         capacity,
         named_resources: resources.supplies.clone(),
         gpu_ids: resources.gpu_ids(),
+        gpu_hardware: resources.gpus.as_ref().and_then(|gpus| GpuHardware::of_this_process(gpus.uuids())),
+        active_at,
         disk,
         loss,
         queues,
@@ -160,7 +172,8 @@ pub async fn run(
     };
     let worker_ref =
         WorkerRef { id: name.as_str().into(), host: host.into(), pid: std::process::id(), instance: Some(instance) };
-    let remote_worker = RemoteWorker::new(context, config, worker_ref, (capacity, disk), resources, runner.clone());
+    let remote_worker =
+        RemoteWorker::new(context, config, worker_ref, (capacity, disk, active_at), resources, runner.clone());
     let mut outputs = runner.outputs().map(|outputs| OutputUploader::new(context, Arc::clone(outputs))).transpose()?;
     let sending = async {
         match &mut outputs {
@@ -190,7 +203,7 @@ impl<'a> RemoteWorker<'a> {
         context: WorkerContext<'a>,
         config: &'a RemoteWorkerConfig,
         worker_ref: WorkerRef,
-        (capacity, disk): (Capacity, &'a ReportedDiskSpace),
+        (capacity, disk, active_at): (Capacity, &'a ReportedDiskSpace, &'a Cell<Instant>),
         resources: ResourceInventory,
         runner: Runner,
     ) -> Self {
@@ -201,7 +214,12 @@ impl<'a> RemoteWorker<'a> {
             worker_ref,
             capacity,
             disk,
-            holder: LeaseHolder::new(runner.clone(), Duration::ZERO).with_output_in_touches().with_resources(resources),
+            active_at,
+            pending_cluster_id: None,
+            holder: LeaseHolder::new(runner.clone(), Duration::ZERO)
+                .with_output_in_touches()
+                .with_resources(resources)
+                .with_slot_cores(capacity.cores_milli / u64::from(capacity.slots.max(1))),
             runner,
             renewals: LeaseRenewals::default(),
             live: LiveOutputCollector::default(),
@@ -238,6 +256,9 @@ impl<'a> RemoteWorker<'a> {
             self.apply_stop_requests();
             self.start_prefetched();
             let now = Instant::now();
+            if !self.holder.table().is_idle() {
+                self.active_at.set(now);
+            }
             self.send_reports(now);
             if self.is_done() || self.shutdown_deadline().is_some_and(|at| Instant::now() >= at) {
                 return self.finish();
@@ -251,6 +272,10 @@ impl<'a> RemoteWorker<'a> {
                 (sent, answer) = await_response(&mut self.pending_claim) => self.handle_claim_response(sent, answer),
                 _ = await_response(&mut self.pending_withdrawal) => self.pending_withdrawal = None,
                 (_, list) = await_response(&mut self.pending_stops) => self.handle_stops_response(list),
+                (_, id) = await_response(&mut self.pending_cluster_id) => {
+                    self.pending_cluster_id = None;
+                    self.holder.set_cluster_id(&id);
+                }
                 event = self.holder.next_event() => {
                     let ended = self.holder.handle_event(event).await;
                     self.handle_exit(&ended);

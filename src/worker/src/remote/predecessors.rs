@@ -49,7 +49,7 @@ pub async fn run(context: WorkerContext<'_>, root: Arc<Path>, worker: String, in
 }
 
 /// Waits until a node of a cluster responds.
-async fn cluster_id(client: &Client) -> String {
+pub async fn cluster_id(client: &Client) -> String {
     loop {
         let response = client.endpoint(IsAlive).local().send_raw().await.ok();
         let index = response.as_ref().and_then(|response| response.headers.get("raftq-index")?.to_str().ok());

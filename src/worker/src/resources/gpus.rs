@@ -1,6 +1,14 @@
-//! Finds a machine's GPUs, and restricts a command to some of them through its environment.
+//! Resolves a worker's GPUs once, and restricts each command to some of them through its environment.
+//!
+//! A device has an *ID*, which selects it in a command's device list and names it in the cluster, and an *identity*,
+//! which is the same for every worker on the machine. The ID stays as the user wrote it, because some programs accept
+//! only indexes.
 
-use std::{collections::BTreeSet, fs, path::Path, process::Stdio, str::FromStr, time::Duration};
+use std::{collections::BTreeSet, str::FromStr};
+
+use raftq_types::limits::DEVICES_MAX;
+
+use super::gpu_hardware::{self, Card, Hardware};
 
 const CUDA_LIST: &str = "CUDA_VISIBLE_DEVICES";
 const HIP_LIST: &str = "HIP_VISIBLE_DEVICES";
@@ -8,10 +16,10 @@ const ROCR_LIST: &str = "ROCR_VISIBLE_DEVICES";
 /// The variables that select GPUs. On AMD hardware, ROCm applies its list first, and the other lists select among the
 /// devices that remain.
 pub const DEVICE_LISTS: [&str; 4] = [CUDA_LIST, HIP_LIST, ROCR_LIST, "GPU_DEVICE_ORDINAL"];
-
-const AMD_TOPOLOGY: &str = "/sys/class/kfd/kfd/topology/nodes";
-/// `nvidia-smi` can hang if a device has failed.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
+/// By default, CUDA numbers the fastest device first, while `nvidia-smi` follows the PCI bus.
+pub const DEVICE_ORDER: &str = "CUDA_DEVICE_ORDER";
+/// Batch systems number the devices of each allocation from 0.
+const ALLOCATION_IDS: [&str; 3] = ["SLURM_JOB_ID", "LSB_JOBID", "LSB_JOBINDEX"];
 
 /// The value of `--gpus` or `pool.gpus`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,9 +33,49 @@ pub enum GpuSelection {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gpus {
     pub ids: Vec<String>,
+    /// One for each ID.
+    pub(super) identities: Vec<DeviceIdentity>,
     /// The variable in which the IDs are valid.
     list: &'static str,
+    /// The other variables that determine what the IDs mean.
+    context: Vec<(&'static str, String)>,
 }
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum DeviceIdentity {
+    /// The complete UUID, according to the driver.
+    Uuid(String),
+    /// A device file or an unverified ID, together with the batch allocation.
+    Local(String),
+}
+
+/// Why the listed devices cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum GpuError {
+    #[error("cannot use GPU {id}: it is not in the inherited list {list}={value}; select auto, or unset the variable")]
+    NotInherited { id: String, list: &'static str, value: String },
+    #[error("cannot use GPU {0}: it matches several devices; specify more of the UUID")]
+    Ambiguous(String),
+    #[error("cannot use GPU {0}: the list already contains that device under another ID")]
+    Repeated(String),
+}
+
+/// The facts from which the devices are resolved.
+struct Machine<'a> {
+    is_amd: bool,
+    hardware: Hardware,
+    variable: &'a dyn Fn(&str) -> Option<String>,
+}
+
+/// The cards that the IDs of one device list refer to.
+struct DeviceTable {
+    cards: Vec<Card>,
+    /// Whether a device that is not among the cards certainly does not exist.
+    is_complete: bool,
+    allocation: String,
+}
+
+type Device = (String, DeviceIdentity);
 
 impl FromStr for GpuSelection {
     type Err = String;
@@ -37,51 +85,187 @@ impl FromStr for GpuSelection {
             return Ok(Self::Auto);
         }
         let mut ids: Vec<String> = Vec::new();
-        for id in text.split(',') {
-            let id = parse_id(id).ok_or("expected auto, or comma-separated device indexes or UUIDs such as 0,1")?;
-            if ids.contains(&id) {
-                return Err(format!("expected each device once, but {id} is listed twice"));
+        for entry in text.split(',') {
+            let listed = parse_id(entry).map(|id| vec![id]).or_else(|| parse_range(entry));
+            for id in listed.ok_or("expected auto, or device indexes or UUIDs such as 0,1 or 0-3")? {
+                if ids.contains(&id) {
+                    return Err(format!("expected each device once, but {id} is listed twice"));
+                }
+                ids.push(id);
             }
-            ids.push(id);
+            if ids.len() > DEVICES_MAX {
+                return Err(format!("expected at most {DEVICES_MAX} devices"));
+            }
         }
         Ok(Self::Ids(ids))
     }
 }
 
 impl Gpus {
-    /// Resolves a selection. `auto` uses this process's own device list, because a batch system might have granted only
-    /// some of the machine's devices. Without a list, `auto` selects all devices.
-    pub async fn detect(selection: &GpuSelection) -> Self {
-        let is_amd = Path::new("/dev/kfd").exists() && !Path::new("/dev/nvidiactl").exists();
-        let preferred = if is_amd { [HIP_LIST, ROCR_LIST, CUDA_LIST] } else { [CUDA_LIST, HIP_LIST, ROCR_LIST] };
-        let own = preferred.into_iter().find_map(|list| Some((list, std::env::var(list).ok()?)));
-        let list = own.as_ref().map_or(if is_amd { ROCR_LIST } else { CUDA_LIST }, |(list, _)| *list);
-        let ids = match (selection, own) {
-            (GpuSelection::Ids(ids), _) => ids.clone(),
-            (GpuSelection::Auto, Some((_, text))) => parse_device_list(&text),
-            (GpuSelection::Auto, None) if is_amd => indexes(count_amd_devices()),
-            (GpuSelection::Auto, None) => query_nvidia_smi().await.unwrap_or_else(|| indexes(count_nvidia_files())),
+    /// Resolves a selection, and adds any problems that do not prevent the start to `warnings`.
+    pub(super) async fn detect(selection: &GpuSelection, warnings: &mut Vec<String>) -> Result<Self, GpuError> {
+        let is_amd = gpu_hardware::is_amd();
+        let hardware = if is_amd { gpu_hardware::query_amd() } else { gpu_hardware::query_nvidia().await };
+        Machine { is_amd, hardware, variable: &|name| std::env::var(name).ok() }.resolve(selection, warnings)
+    }
+
+    /// Returns the IDs of all GPUs that this process may use.
+    pub(crate) async fn visible_ids() -> Vec<String> {
+        Self::detect(&GpuSelection::Auto, &mut Vec::new()).await.map(|gpus| gpus.ids).unwrap_or_default()
+    }
+
+    /// Hides all devices from commands.
+    pub(super) fn none() -> Self {
+        Self { ids: Vec::new(), identities: Vec::new(), list: CUDA_LIST, context: Vec::new() }
+    }
+
+    /// Returns the UUIDs that the driver has confirmed.
+    pub(crate) fn uuids(&self) -> Vec<String> {
+        let uuid = |identity: &DeviceIdentity| match identity {
+            DeviceIdentity::Uuid(uuid) => Some(uuid.clone()),
+            DeviceIdentity::Local(_) => None,
         };
-        Self { ids, list }
+        self.identities.iter().filter_map(uuid).collect()
     }
 
     /// Returns the variables that restrict a command to the devices at these positions in [`Self::ids`]. `None` removes
-    /// a variable.
+    /// a variable, because a job's own list or order would select other devices.
     pub fn restrict_to(&self, positions: &[usize]) -> Vec<(&'static str, Option<String>)> {
         if positions.is_empty() {
             return [CUDA_LIST, HIP_LIST, ROCR_LIST].map(|list| (list, Some(String::new()))).into();
         }
         let ids: Vec<&str> =
             positions.iter().filter_map(|position| self.ids.get(*position)).map(String::as_str).collect();
-        let value = |list: &str| match list {
-            _ if list == self.list => Some(ids.join(",")),
-            // HIP's indexes are relative to this process's ROCm list.
-            ROCR_LIST if self.list == HIP_LIST => std::env::var(ROCR_LIST).ok(),
-            // A second list would filter the assigned devices again.
-            _ => None,
+        let value = |name: &str| match name == self.list {
+            true => Some(ids.join(",")),
+            false => self.context.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone()),
         };
-        DEVICE_LISTS.map(|list| (list, value(list))).into()
+        DEVICE_LISTS.into_iter().chain([DEVICE_ORDER]).map(|name| (name, value(name))).collect()
     }
+}
+
+impl Machine<'_> {
+    /// An inherited list bounds the selection, because a batch system might have granted only some of the devices.
+    fn resolve(&self, selection: &GpuSelection, warnings: &mut Vec<String>) -> Result<Gpus, GpuError> {
+        let lists = if self.is_amd { [HIP_LIST, ROCR_LIST, CUDA_LIST] } else { [CUDA_LIST, HIP_LIST, ROCR_LIST] };
+        let own = lists.into_iter().find_map(|list| Some((list, (self.variable)(list)?)));
+        let list = own.as_ref().map_or(if self.is_amd { ROCR_LIST } else { CUDA_LIST }, |(list, _)| *list);
+        // HIP's indexes are relative to this process's ROCm list.
+        let outer_list = (self.variable)(ROCR_LIST).filter(|_| list == HIP_LIST);
+        // An inherited list was written for the order that this process has.
+        let order =
+            (self.variable)(DEVICE_ORDER).or_else(|| (own.is_none() && !self.is_amd).then(|| "PCI_BUS_ID".into()));
+        let table = self.device_table(outer_list.as_deref());
+        if let Hardware::Broken(error) = &self.hardware {
+            warnings.push(format!("cannot query the GPUs: {error}"));
+        }
+        let mut devices = match selection {
+            GpuSelection::Auto if matches!(self.hardware, Hardware::Broken(_)) => Vec::new(),
+            GpuSelection::Auto => own.map_or_else(|| table.all(), |(_, text)| table.inherited(&text)),
+            GpuSelection::Ids(ids) => table.selected(ids, own, warnings)?,
+        };
+        devices.truncate(DEVICES_MAX);
+        let (ids, identities): (Vec<String>, _) = devices.into_iter().unzip();
+        if ids.iter().filter(|id| id.starts_with("MIG-")).count() > 1 {
+            warnings
+                .push("each MIG instance counts as one GPU, but a CUDA process can use only one instance".to_owned());
+        }
+        let context = [(ROCR_LIST, outer_list), (DEVICE_ORDER, order)];
+        let context = context.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+        Ok(Gpus { ids, identities, list, context })
+    }
+
+    fn device_table(&self, outer_list: Option<&str>) -> DeviceTable {
+        let (mut cards, is_complete) = match &self.hardware {
+            Hardware::Listed(cards) => (cards.clone(), true),
+            Hardware::Unlisted(cards) => (cards.clone(), false),
+            Hardware::Broken(_) => (Vec::new(), false),
+        };
+        if let Some(outer_list) = outer_list {
+            let named = |id: String| cards.iter().find(|card| refers_to(&id, card)).cloned();
+            let remaining = outer_list.split(',').map_while(parse_id).map_while(named);
+            cards = remaining.enumerate().map(|(index, card)| Card { index, ..card }).collect();
+        }
+        let allocation = ALLOCATION_IDS.map(|name| (self.variable)(name).unwrap_or_default()).join(" ");
+        DeviceTable { cards, is_complete, allocation: allocation + outer_list.filter(|_| !is_complete).unwrap_or("") }
+    }
+}
+
+impl DeviceTable {
+    /// CUDA's indexes differ from those of `nvidia-smi` if a card is missing or has MIG instances.
+    fn all(&self) -> Vec<Device> {
+        let has_usable_indexes =
+            self.cards.iter().enumerate().all(|(at, card)| card.index == at && card.instances.is_empty());
+        let id =
+            |card: &Card| card.uuid.clone().filter(|_| !has_usable_indexes).unwrap_or_else(|| card.index.to_string());
+        self.cards.iter().flat_map(|card| self.devices_of(&id(card), card)).collect()
+    }
+
+    /// Reads a device list as CUDA does: the first invalid entry, such as `-1` or Slurm's `NoDevFiles`, ends the list.
+    fn inherited(&self, text: &str) -> Vec<Device> {
+        let mut seen = BTreeSet::new();
+        let devices = text.split(',').map_while(parse_id).map_while(|id| self.find(&id).ok().flatten()).flatten();
+        devices.filter(|(_, identity)| seen.insert(identity.clone())).collect()
+    }
+
+    fn selected(
+        &self,
+        ids: &[String],
+        own: Option<(&'static str, String)>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<Device>, GpuError> {
+        let mut selected: Vec<Device> = Vec::new();
+        for id in ids {
+            let devices = self.find(id)?.unwrap_or_else(|| {
+                warnings.push(format!("the driver does not list GPU {id}, so jobs that receive it will probably fail"));
+                vec![self.unverified(id)]
+            });
+            let overlaps = |others: &[Device]| devices.iter().any(|one| others.iter().any(|other| other.1 == one.1));
+            if let Some((list, value)) = &own
+                && !value.split(',').map_while(parse_id).any(|listed| listed == *id)
+                && !devices.iter().all(|one| self.inherited(value).iter().any(|allowed| allowed.1 == one.1))
+            {
+                return Err(GpuError::NotInherited { id: id.clone(), list: *list, value: value.clone() });
+            }
+            if overlaps(&selected) {
+                return Err(GpuError::Repeated(id.clone()));
+            }
+            selected.extend(devices);
+        }
+        Ok(selected)
+    }
+
+    /// Returns the devices that an ID stands for, or `None` if there is certainly no such device.
+    fn find(&self, id: &str) -> Result<Option<Vec<Device>>, GpuError> {
+        let cards = self.cards.iter().filter(|card| refers_to(id, card)).map(|card| self.devices_of(id, card));
+        let instances = self.cards.iter().flat_map(|card| &card.instances).filter(|uuid| uuid.starts_with(id));
+        let instances = instances.map(|uuid| vec![(id.to_owned(), DeviceIdentity::Uuid(uuid.clone()))]);
+        let mut matches = cards.chain(instances);
+        match (matches.next(), matches.next()) {
+            (Some(_), Some(_)) => Err(GpuError::Ambiguous(id.to_owned())),
+            (Some(devices), None) => Ok(Some(devices)),
+            // Newer drivers accept the old form of MIG IDs, but do not list it.
+            (None, _) => Ok((!self.is_complete || id.starts_with("MIG-GPU-")).then(|| vec![self.unverified(id)])),
+        }
+    }
+
+    /// A card with MIG instances stands for those instances.
+    fn devices_of(&self, id: &str, card: &Card) -> Vec<Device> {
+        if !card.instances.is_empty() {
+            return card.instances.iter().map(|uuid| (uuid.clone(), DeviceIdentity::Uuid(uuid.clone()))).collect();
+        }
+        let local = || self.unverified(card.file.as_deref().unwrap_or(id)).1;
+        vec![(id.to_owned(), card.uuid.clone().map_or_else(local, DeviceIdentity::Uuid))]
+    }
+
+    fn unverified(&self, id: &str) -> Device {
+        (id.to_owned(), DeviceIdentity::Local(format!("{} {id}", self.allocation)))
+    }
+}
+
+/// Whether the ID is the card's index, or the beginning of its UUID.
+fn refers_to(id: &str, card: &Card) -> bool {
+    id.parse::<usize>() == Ok(card.index) || card.uuid.as_ref().is_some_and(|uuid| uuid.starts_with(id))
 }
 
 /// Parses an index, or a UUID such as `GPU-8932f937` or `MIG-GPU-8932f937/1/0`.
@@ -95,61 +279,118 @@ fn parse_id(text: &str) -> Option<String> {
     is_valid.then(|| text.to_owned())
 }
 
-/// Parses a device list as CUDA does: the first invalid entry, such as `-1` or Slurm's `NoDevFiles`, ends the list.
-fn parse_device_list(text: &str) -> Vec<String> {
-    let mut seen = BTreeSet::new();
-    text.split(',').map_while(parse_id).filter(|id| seen.insert(id.clone())).collect()
-}
-
-fn indexes(count: usize) -> Vec<String> {
-    (0..count).map(|index| index.to_string()).collect()
-}
-
-async fn query_nvidia_smi() -> Option<Vec<String>> {
-    let mut command = tokio::process::Command::new("nvidia-smi");
-    command.args(["--query-gpu=index", "--format=csv,noheader"]).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(QUERY_TIMEOUT, command.output()).await.ok()?.ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).lines().filter_map(parse_id).collect())
-}
-
-/// Counts the files `/dev/nvidiaN`. CUDA numbers the accessible devices from 0, whatever their file names are.
-fn count_nvidia_files() -> usize {
-    let names =
-        fs::read_dir("/dev").into_iter().flatten().flatten().filter_map(|file| file.file_name().into_string().ok());
-    names.filter(|name| name.strip_prefix("nvidia").is_some_and(|index| index.parse::<u32>().is_ok())).count()
-}
-
-/// Counts the GPUs in the kernel's topology, in which CPUs have the GPU ID 0.
-fn count_amd_devices() -> usize {
-    let nodes = fs::read_dir(AMD_TOPOLOGY).into_iter().flatten().flatten();
-    nodes.filter(|node| fs::read_to_string(node.path().join("gpu_id")).is_ok_and(|id| id.trim() != "0")).count()
+/// Parses `0-3`. Returns at most one index more than a worker can have.
+fn parse_range(text: &str) -> Option<Vec<String>> {
+    let (first, last) = text.split_once('-')?;
+    let (first, last): (u32, u32) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
+    (first <= last).then(|| (first..=last).take(DEVICES_MAX + 1).map(|index| index.to_string()).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Cards with the UUIDs `GPU-a0`, `GPU-a1` and so on.
+    fn cards(count: usize) -> Vec<Card> {
+        (0..count).map(|index| Card { index, uuid: Some(format!("GPU-a{index}")), ..Card::default() }).collect()
+    }
+
+    fn resolve(is_amd: bool, hardware: Hardware, own: &[(&str, &str)], flag: &str) -> (Result<Gpus, GpuError>, String) {
+        let variable = |name: &str| own.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
+        let mut warnings = Vec::new();
+        let gpus = Machine { is_amd, hardware, variable: &variable }.resolve(&flag.parse().unwrap(), &mut warnings);
+        (gpus, warnings.join("; "))
+    }
+
+    fn nvidia(own: &[(&str, &str)], flag: &str) -> Result<Gpus, GpuError> {
+        resolve(false, Hardware::Listed(cards(4)), own, flag).0
+    }
+
+    /// Returns the variables that a job on the first device has.
+    fn first_assignment(gpus: &Gpus) -> String {
+        let set = gpus.restrict_to(&[0]).into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?)));
+        set.collect::<Vec<_>>().join(" ")
+    }
+
     #[test]
     fn parse_selection_with_invalid_or_repeated_id_fails() {
         assert_eq!("auto".parse(), Ok(GpuSelection::Auto));
-        assert_eq!("3, GPU-8932f937".parse(), Ok(GpuSelection::Ids(vec!["3".into(), "GPU-8932f937".into()])));
-        for invalid in ["", "0,", "0,00", "-1", "0.5", "0-3", "all", "auto,1", "GPU-"] {
+        assert_eq!("1-2, GPU-89".parse(), Ok(GpuSelection::Ids(vec!["1".into(), "2".into(), "GPU-89".into()])));
+        for invalid in ["", "0,", "0,00", "-1", "0.5", "3-0", "0-2,2", "0-4000000000", "all", "auto,1", "GPU-"] {
             assert!(invalid.parse::<GpuSelection>().is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn parse_device_list_stops_at_first_invalid_entry() {
-        for (text, expected) in [("2,3,2", "2 3"), ("", ""), ("NoDevFiles", ""), ("1,-1,0", "1")] {
-            assert_eq!(parse_device_list(text).join(" "), expected, "{text}");
+    fn auto_with_inherited_list_stops_at_first_invalid_entry() {
+        for (text, expected) in [
+            ("2,3,2", "2 3"),
+            ("", ""),
+            ("NoDevFiles", ""),
+            ("1,-1,0", "1"),
+            ("1,7,0", "1"),
+            ("GPU-a2,2,0", "GPU-a2 0"),
+        ] {
+            assert_eq!(nvidia(&[(CUDA_LIST, text)], "auto").unwrap().ids.join(" "), expected, "{text}");
         }
     }
 
     #[test]
-    fn restrict_amd_devices_sets_only_one_list() {
-        let gpus = Gpus { ids: vec!["4".into(), "6".into()], list: ROCR_LIST };
-        let set: Vec<_> = gpus.restrict_to(&[1]).into_iter().filter(|(_, value)| value.is_some()).collect();
-        assert_eq!(set, [(ROCR_LIST, Some("6".to_owned()))]);
-        assert!(gpus.restrict_to(&[]).iter().all(|(_, value)| value.as_deref() == Some("")));
+    fn assignment_uses_bus_order_unless_list_or_order_is_inherited() {
+        for (own, expected) in [
+            (&[][..], "CUDA_VISIBLE_DEVICES=0 CUDA_DEVICE_ORDER=PCI_BUS_ID"),
+            (&[(DEVICE_ORDER, "FASTEST_FIRST")], "CUDA_VISIBLE_DEVICES=0 CUDA_DEVICE_ORDER=FASTEST_FIRST"),
+            (&[(CUDA_LIST, "2,3")], "CUDA_VISIBLE_DEVICES=2"),
+        ] {
+            assert_eq!(first_assignment(&nvidia(own, "auto").unwrap()), expected);
+        }
+    }
+
+    #[test]
+    fn select_devices_outside_inherited_list_or_twice_fails() {
+        let own = [(CUDA_LIST, "2,3")];
+        assert!(matches!(nvidia(&own, "0,1"), Err(GpuError::NotInherited { id, .. }) if id == "0"));
+        assert_eq!(nvidia(&own, "3,GPU-a2").unwrap().uuids(), ["GPU-a3", "GPU-a2"]);
+        assert_eq!(nvidia(&[], "1,GPU-a1"), Err(GpuError::Repeated("GPU-a1".into())));
+        assert_eq!(nvidia(&[], "GPU-a"), Err(GpuError::Ambiguous("GPU-a".into())));
+    }
+
+    #[test]
+    fn card_with_mig_instances_stands_for_its_instances() {
+        let mut cards = cards(2);
+        cards[0].instances = ["MIG-x", "MIG-y"].map(str::to_owned).to_vec();
+        for (flag, expected) in [("auto", "MIG-x MIG-y GPU-a1"), ("0", "MIG-x MIG-y"), ("MIG-y", "MIG-y")] {
+            assert_eq!(resolve(false, Hardware::Listed(cards.clone()), &[], flag).0.unwrap().ids.join(" "), expected);
+        }
+    }
+
+    #[test]
+    fn driver_error_is_reported_and_leaves_only_explicit_devices() {
+        for (flag, count) in [("auto", 0), ("0,1", 2)] {
+            let (gpus, warning) = resolve(false, Hardware::Broken("mismatch".into()), &[(CUDA_LIST, "0,1")], flag);
+            assert_eq!((gpus.unwrap().ids.len(), warning.as_str()), (count, "cannot query the GPUs: mismatch"));
+        }
+        assert!(resolve(false, Hardware::Listed(cards(1)), &[], "0,1").1.contains("does not list GPU 1"));
+    }
+
+    #[test]
+    fn unverified_index_differs_between_allocations() {
+        let identities = |job| {
+            let (gpus, warning) = resolve(false, Hardware::Unlisted(Vec::new()), &[("SLURM_JOB_ID", job)], "0");
+            assert_eq!(warning, "");
+            gpus.unwrap().identities
+        };
+        assert_eq!(identities("1"), identities("1"));
+        assert_ne!(identities("1"), identities("2"));
+    }
+
+    #[test]
+    fn amd_hip_list_is_relative_to_rocm_list() {
+        let amd = |own| resolve(true, Hardware::Listed(cards(4)), own, "auto").0.unwrap();
+        assert_eq!(first_assignment(&amd(&[])), "ROCR_VISIBLE_DEVICES=0");
+        let stacked = amd(&[(ROCR_LIST, "2,3"), (HIP_LIST, "1")]);
+        assert_eq!(first_assignment(&stacked), "HIP_VISIBLE_DEVICES=1 ROCR_VISIBLE_DEVICES=2,3");
+        assert_eq!(stacked.uuids(), ["GPU-a3"]);
+        assert!(stacked.restrict_to(&[]).iter().all(|(_, value)| value.as_deref() == Some("")));
     }
 }

@@ -3,6 +3,8 @@
 //! The operator's settings ([`ResourceConfig`]) are resolved once at startup ([`ResourceInventory`]). The
 //! [`ResourceLedger`] then tracks which lease uses which part.
 
+mod gpu_hardware;
+mod gpu_locks;
 pub mod gpus;
 mod ledger;
 
@@ -14,7 +16,7 @@ use raftq_types::{
     resources::{GPU, Supplies, Supply, UNIT_MILLI, check_resource_name},
 };
 
-pub use gpus::{GpuSelection, Gpus};
+pub use gpus::{GpuError, GpuSelection, Gpus};
 pub use ledger::{ResourceAssignment, ResourceLedger};
 
 /// The value of `--resource NAME[=AMOUNT]`, or an entry of `pool.resources`.
@@ -77,9 +79,6 @@ impl ResourceConfig {
         if named.len() + usize::from(gpus.is_some()) > RESOURCES_PER_WORKER_MAX {
             return Err(format!("invalid resources: expected at most {RESOURCES_PER_WORKER_MAX} names"));
         }
-        if matches!(&gpus, Some(GpuSelection::Ids(ids)) if ids.len() > DEVICES_MAX) {
-            return Err(format!("invalid GPU list: expected at most {DEVICES_MAX} devices"));
-        }
         Ok(Self { gpus, others })
     }
 
@@ -88,12 +87,22 @@ impl ResourceConfig {
         &self.others
     }
 
-    /// Finds the selected GPUs.
+    /// Finds the selected GPUs, and adds any problems that do not prevent the start to `warnings`.
+    pub async fn try_detect(&self, warnings: &mut Vec<String>) -> Result<ResourceInventory, GpuError> {
+        let Some(selection) = &self.gpus else { return Ok(self.inventory(None)) };
+        Ok(self.inventory(Some(Gpus::detect(selection, warnings).await?)))
+    }
+
+    /// Finds the selected GPUs for a node, which must start even if its pool cannot use them. Logs any problems.
     pub async fn detect(&self) -> ResourceInventory {
-        let gpus = match &self.gpus {
-            Some(selection) => Some(Gpus::detect(selection).await),
-            None => None,
-        };
+        let mut warnings = Vec::new();
+        let detected = self.try_detect(&mut warnings).await;
+        warnings.extend(detected.as_ref().err().map(ToString::to_string));
+        warnings.iter().for_each(|warning| tracing::warn!("pool.gpus: {warning}"));
+        detected.unwrap_or_else(|_| self.inventory(Some(Gpus::none())))
+    }
+
+    fn inventory(&self, gpus: Option<Gpus>) -> ResourceInventory {
         let count = gpus.as_ref().map_or(0, |gpus| gpus.ids.len());
         ResourceInventory { supplies: with_gpus(self.others.clone(), count), gpus }
     }
@@ -102,10 +111,10 @@ impl ResourceConfig {
 impl ResourceInventory {
     /// Returns one ID for each position of the `gpu` supply.
     pub fn gpu_ids(&self) -> Vec<Arc<str>> {
-        self.gpus.iter().flat_map(|gpus| &gpus.ids).take(DEVICES_MAX).map(|id| id.as_str().into()).collect()
+        self.gpus.iter().flat_map(|gpus| &gpus.ids).map(|id| id.as_str().into()).collect()
     }
 
-    /// Whether `auto` was selected and found no device.
+    /// Whether GPUs were selected, but none is available.
     pub fn found_no_gpu(&self) -> bool {
         self.gpus.as_ref().is_some_and(|gpus| gpus.ids.is_empty())
     }

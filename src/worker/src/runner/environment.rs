@@ -2,7 +2,8 @@
 //!
 //! 1. `PATH`, `HOME`, `LANG`, `USER` and `LOGNAME` of this process.
 //! 2. The submitter's variables (`--env-inherit`).
-//! 3. The variables that describe this machine, if the command runs as this process's user.
+//! 3. The variables that describe this machine, if the command runs as this process's user. Those of a batch
+//!    allocation are reduced to the job's share.
 //! 4. The variables that the operator lists (`--pass-env`).
 //! 5. The login variables of the command's user, if that is another user.
 //! 6. The op's `env_file`, which the supervisor reads, and then the op's `env`.
@@ -15,10 +16,13 @@ use std::collections::BTreeMap;
 
 use nix::unistd::{User, geteuid};
 
-use super::{RunnerInner, Task, exec_args::ExecOp, scratch::ScratchDir};
+use super::{RunnerInner, Task, exec_args::ExecOp, scratch::ScratchDir, share::describe_share};
 use crate::{
     protocol::{LEASE_VARIABLE, MARKER_VARIABLE},
-    resources::{ResourceAssignment, gpus::DEVICE_LISTS},
+    resources::{
+        ResourceAssignment,
+        gpus::{DEVICE_LISTS, DEVICE_ORDER},
+    },
     sys::user::OsUser,
 };
 
@@ -26,7 +30,7 @@ const PATH_DEFAULT: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 /// The machine-specific variables, in addition to [`DEVICE_LISTS`] and the allocation variables.
 const MACHINE_VARIABLES: [&str; 8] = [
     "TMPDIR",
-    "CUDA_DEVICE_ORDER",
+    DEVICE_ORDER,
     "NVIDIA_VISIBLE_DEVICES",
     "ZE_AFFINITY_MASK",
     "LSF_BINDIR",
@@ -90,6 +94,7 @@ impl CommandEnvironment {
         if scratch.owner().is_none() {
             variables.extend(host.machine.clone());
         }
+        describe_share(&mut variables, assignment);
         variables.extend(host.passed.clone());
         variables.extend(scratch.owner().into_iter().flat_map(OsUser::login_env));
         variables.extend(exec.env.clone());

@@ -11,6 +11,7 @@ mod output_writer;
 pub mod report;
 pub mod scratch;
 pub(crate) mod scratch_root;
+mod share;
 pub mod shutdown_detection;
 pub mod supervisor_client;
 pub mod task_state;

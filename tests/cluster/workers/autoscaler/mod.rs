@@ -1,6 +1,7 @@
-//! Tests of `raftq runners`, which starts workers locally, through a real Slurm, or through mock LSF commands.
+//! Tests of `raftq runners`, which starts workers locally, through a real Slurm, or through mock commands.
 
 mod lsf;
+mod shapes;
 mod slurm;
 
 use std::{collections::BTreeSet, fs, time::Duration};

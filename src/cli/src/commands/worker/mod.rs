@@ -57,15 +57,18 @@ pub struct WorkerArgs {
     #[arg(help_heading = "Capacity", long, value_name = "N", value_parser = units::parse_cores)]
     cores: Option<Cores>,
     /// Memory available to jobs, such as 8G [default: all]
-    #[arg(help_heading = "Capacity", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
-    ram: Option<u64>,
+    #[arg(help_heading = "Capacity", long, value_name = "SIZE", value_parser = units::parse_size)]
+    ram: Option<units::Size>,
     /// Disk space available to jobs, such as 100G [default: all free space]
-    #[arg(help_heading = "Capacity", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
-    disk: Option<u64>,
-    /// GPUs to assign to jobs: device IDs such as 0,1, or `auto` for all visible devices. Jobs that request no GPU see
-    /// none [default: none]
+    #[arg(help_heading = "Capacity", long, value_name = "SIZE", value_parser = units::parse_size)]
+    disk: Option<units::Size>,
+    /// GPUs to assign to jobs: device IDs such as 0,1 or 0-3, or `auto` for all visible devices. Jobs that request no
+    /// GPU see none [default: none]
     #[arg(help_heading = "Capacity", long, value_name = "IDS|auto")]
     gpus: Option<GpuSelection>,
+    /// Claim only jobs that request a GPU
+    #[arg(help_heading = "Capacity", long, requires = "gpus")]
+    gpu_jobs_only: bool,
     /// Named resource available to jobs, such as io=4. A name without an amount is a label that any number of jobs can
     /// request. Can be repeated [default: none]
     #[arg(help_heading = "Capacity", long, value_name = "NAME[=AMOUNT]", value_delimiter = ',')]
@@ -122,29 +125,30 @@ pub struct WorkerArgs {
 }
 
 impl WorkerArgs {
-    fn config(&self) -> Result<RemoteWorkerConfig, CliError> {
-        Ok(RemoteWorkerConfig {
+    fn config(&self) -> RemoteWorkerConfig {
+        RemoteWorkerConfig {
             name: self.name.clone(),
             queues: self.queue.clone(),
             kinds: self.kinds.clone(),
             slots: self.slots,
             cores: self.cores,
-            ram_mb: self.ram,
-            disk_mb: self.disk,
-            resources: ResourceConfig::new(self.gpus.clone(), &self.resource).map_err(CliError::usage)?,
+            ram_mb: self.ram.map(|size| size.megabytes),
+            disk_mb: self.disk.map(|size| size.megabytes),
             largest_first: self.largest_first,
+            gpu_jobs_only: self.gpu_jobs_only,
             max_time: self.max_time,
             exit_when_idle: self.exit_when_idle,
             idle_time: self.idle_time,
             lease: self.lease,
-        })
+        }
     }
 }
 
 /// Runs the worker. Call this before any thread is started, because the supervisor must come first.
 pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
     set_non_dumpable();
-    let config = args.config()?;
+    let config = args.config();
+    let resources = ResourceConfig::new(args.gpus.clone(), &args.resource).map_err(CliError::usage)?;
     let users = RunAsPolicy { default: args.run_as.clone(), others: args.run_as_allowed.clone() };
     users.check().map_err(|error| CliError::usage(format!("--run-as: {error}")))?;
     let scratch = args.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
@@ -160,9 +164,14 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let context = CliContext::new(common, Console::detect(common.json).nonblocking())?.warn_if_token_exposed(common);
     let working = async {
+        let sizes = [("--ram", args.ram), ("--disk", args.disk)];
+        let mut warnings: Vec<String> = sizes.into_iter().filter_map(|(flag, size)| size?.warning(flag)).collect();
+        let resources = resources.try_detect(&mut warnings).await;
+        warnings.iter().for_each(|warning| context.output.note(warning));
+        let resources = resources.map_err(|error| CliError::usage(error.to_string()))?;
         let observer = ProgressPrinter::new(context.output);
         let worker = WorkerContext { client: &context.client, ca: context.ca.as_ref(), observer: &observer };
-        let ended = Box::pin(remote::run(worker, &config, supervisor)).await;
+        let ended = Box::pin(remote::run(worker, &config, resources, supervisor)).await;
         if args.exit_when_idle {
             idle_exit_warning::warn_waiting_jobs(&context, &args.queue).await;
         }

@@ -171,6 +171,7 @@ impl<Q: QueueHandle> Pool<Q> {
             .with_resources(inventory)
             .with_peer_file_probe(self.runner.clone(), check_peers);
         while let Some(mut term) = ActiveTerm::next(&leader_term).await {
+            holder.set_cluster_id(&self.queue.cluster_id().unwrap_or_default());
             let mut session = PoolSession::begin(&mut self, &mut holder, term.leader_term);
             tokio::select! {
                 () = session.run() => {}

@@ -19,17 +19,18 @@ use crate::{
     autoscaler::{
         launch::{BatchJob, BatchJobState, WorkerTemplate},
         partition::Partition,
+        setup,
         size::WorkerSize,
     },
-    resources::{GpuSelection, Gpus},
+    resources::Gpus,
     sys::procfs,
 };
 
 pub async fn partitions() -> Vec<Partition> {
     let machine = Capacity::detect(&std::env::temp_dir());
     let (cores, ram_mb) = (Some(machine.cores_milli / 1000), Some(machine.ram_mb));
-    let gpus = Some(Gpus::detect(&GpuSelection::Auto).await.ids.len() as u64);
-    vec![Partition { name: "this machine".to_owned(), is_default: true, cores, ram_mb, gpus, time_s: None }]
+    let gpus = Some(Gpus::visible_ids().await.len() as u64);
+    vec![Partition { name: "this machine".to_owned(), is_default: true, cores, ram_mb, gpus, ..Partition::default() }]
 }
 
 pub fn list_workers(launch: &WorkerTemplate) -> Vec<BatchJob> {
@@ -38,7 +39,7 @@ pub fn list_workers(launch: &WorkerTemplate) -> Vec<BatchJob> {
         let id = process.file_name().into_string().ok().filter(|id| id.parse::<u32>().is_ok())?;
         // An exited process no longer has a command line.
         let line = fs::read(process.path().join("cmdline")).ok()?;
-        Some(BatchJob { id, size: size(launch, &line)?, state: BatchJobState::Running })
+        Some(BatchJob::new(id, size(launch, &line)?, BatchJobState::Running))
     };
     processes.filter_map(entry).collect()
 }
@@ -47,7 +48,7 @@ pub fn list_workers(launch: &WorkerTemplate) -> Vec<BatchJob> {
 fn size(launch: &WorkerTemplate, line: &[u8]) -> Option<WorkerSize> {
     let words: Vec<&str> = line.split(|byte| *byte == 0).map(|word| std::str::from_utf8(word).unwrap_or("")).collect();
     let name = words.iter().position(|word| *word == "--name").and_then(|at| words.get(at + 1))?;
-    launch.parse_size(name).filter(|_| words.get(1) == Some(&"worker"))
+    launch.parse_size(name).filter(|_| words.get(1) == Some(&"worker") || words.get(3) == Some(&setup::SHELL_NAME))
 }
 
 /// Starts up to `count` workers, as the remaining capacity allows, and returns the number started.
@@ -71,7 +72,7 @@ pub async fn submit(launch: &WorkerTemplate, size: WorkerSize, count: u64) -> Re
 
 /// Returns the IDs of the GPUs that are on no worker's command line.
 async fn unassigned_gpus(launch: &WorkerTemplate) -> Vec<String> {
-    let mut ids = Gpus::detect(&GpuSelection::Auto).await.ids;
+    let mut ids = Gpus::visible_ids().await;
     for worker in list_workers(launch) {
         let line = procfs::read(format!("/proc/{}/cmdline", worker.id)).unwrap_or_default();
         let assigned = line.split('\0').skip_while(|word| *word != "--gpus").nth(1).unwrap_or_default();
@@ -84,8 +85,9 @@ fn start(launch: &WorkerTemplate, size: WorkerSize, gpus: &[String]) -> Result<(
     let spawn_error = |error: std::io::Error| {
         BackendError::OutcomeUnknown(format!("cannot start {}: {error}", launch.program.display()))
     };
-    let mut command = Command::new(&launch.program);
-    command.args(launch.arguments(size, None));
+    let words = launch.command_line(size, None);
+    let mut command = Command::new(&words[0]);
+    command.args(&words[1..]);
     if !gpus.is_empty() {
         command.args(["--gpus", &gpus.join(",")]);
     }
@@ -124,6 +126,7 @@ mod tests {
             ("/bin/raftq worker --slots 1 --name raftq-1-c1m1024t0-ab", true),
             ("/bin/raftq worker --name raftq-2-c1m1024t0-ab", false),
             ("/bin/raftq workers --name raftq-1-c1m1024t0-ab", false),
+            ("bash -c script raftq-setup /bin/raftq worker --name raftq-1-c1m1024t0-ab", true),
             ("/bin/raftq worker --name", false),
             ("", false),
         ] {

@@ -9,8 +9,9 @@ use std::{fmt, time::Duration};
 
 use super::{
     backend::exec::BackendError,
-    launch::{BatchJob, WorkerTemplate},
-    partition::{Allocation, Partition},
+    launch::{BatchJob, Obstacle, WorkerTemplate},
+    options::BatchOptions,
+    partition::{Allocation, AllocationRequest, Partition},
     size::WorkerSize,
 };
 
@@ -40,11 +41,67 @@ pub struct Backend {
 impl Backend {
     /// Returns the partitions that currently accept jobs.
     pub async fn partitions(&self) -> Result<Vec<Partition>, BackendError> {
-        match self.via {
-            BackendKind::Slurm => slurm::partitions(&self.launch).await,
-            BackendKind::Lsf => lsf::partitions().await,
-            BackendKind::Local => Ok(local::partitions().await),
+        let sizes = [0, 1].map(|gpus| WorkerSize { gpus, ..WorkerSize::default() });
+        let sizes = sizes.into_iter().chain(self.launch.shapes.iter().map(|shape| shape.size(0)));
+        let options: Vec<BatchOptions> = sizes.map(|size| self.options(size)).collect();
+        let named: Vec<&str> = options.iter().flat_map(|one| &one.partitions).map(String::as_str).collect();
+        let mut partitions = match self.via {
+            BackendKind::Slurm => slurm::partitions(&self.launch, &named).await?,
+            BackendKind::Lsf => lsf::partitions().await?,
+            BackendKind::Local => local::partitions().await,
+        };
+        // The batch system decides whether its own option is valid, even if it does not list that partition.
+        for name in options.iter().filter(|one| one.partition_argument.is_some()).flat_map(|one| &one.partitions) {
+            if !partitions.iter().any(|one| one.name == *name) {
+                partitions.push(Partition { name: name.clone(), ..Partition::default() });
+            }
         }
+        partitions
+            .retain(|one| named.contains(&one.name.as_str()) || options.iter().any(|any| any.partitions.is_empty()));
+        for partition in &mut partitions {
+            partition.is_for_gpus |= self.launch.gpu_partitions.contains(&partition.name);
+        }
+        Ok(partitions)
+    }
+
+    /// Combines the user's settings for a worker of this size. The more specific settings win.
+    pub(super) fn options(&self, size: WorkerSize) -> BatchOptions {
+        let add: fn(&mut BatchOptions, &[String]) = match self.via {
+            BackendKind::Slurm => BatchOptions::add_slurm,
+            BackendKind::Lsf => BatchOptions::add_lsf,
+            BackendKind::Local => return BatchOptions::default(),
+        };
+        let launch = &self.launch;
+        let mut options = BatchOptions { partitions: launch.partitions.clone(), ..BatchOptions::default() };
+        add(&mut options, &launch.options);
+        if size.gpus > 0 {
+            options.select(&launch.gpu_partitions, launch.gpu_model.as_deref());
+        }
+        if let Some(shape) = launch.shape(size) {
+            options.select(&shape.partitions, shape.gpu_model.as_deref());
+            add(&mut options, &shape.options);
+        }
+        options
+    }
+
+    /// Returns the constraints on the allocation. `default_time` applies unless the size's shape has a time limit.
+    pub(super) fn allocation_request(&self, size: WorkerSize, default_time: Duration) -> AllocationRequest {
+        let options = self.options(size);
+        AllocationRequest {
+            gpus: options.gpus_to_request(size.gpus),
+            partitions: options.partitions,
+            gpu_model: options.gpu_model,
+            default_time_s: self.launch.shape(size).and_then(|shape| shape.time_s).unwrap_or(default_time.as_secs()),
+        }
+    }
+
+    /// Returns what a rejected submission must change, unless that is the number of workers. The commands report this
+    /// only as text.
+    pub(super) fn obstacle_in(&self, rejection: &str) -> Option<Obstacle> {
+        let mut words = rejection.split(|c: char| !c.is_ascii_alphanumeric());
+        let limit = if self.via == BackendKind::Slurm { words.find_map(slurm::obstacle) } else { None };
+        let text = rejection.to_lowercase();
+        limit.or((text.contains("partition") || text.contains("queue")).then_some(Obstacle::Partition))
     }
 
     /// Returns our pending and running workers.
@@ -59,8 +116,8 @@ impl Backend {
     /// Returns the number of workers submitted, which can be less than `count` for local workers.
     pub async fn submit(&self, size: WorkerSize, count: u64, allocation: &Allocation) -> Result<u64, BackendError> {
         match self.via {
-            BackendKind::Slurm => slurm::submit(&self.launch, size, count, allocation).await,
-            BackendKind::Lsf => lsf::submit(&self.launch, size, count, allocation).await,
+            BackendKind::Slurm => slurm::submit(&self.launch, &self.options(size), size, count, allocation).await,
+            BackendKind::Lsf => lsf::submit(&self.launch, &self.options(size), size, count, allocation).await,
             BackendKind::Local => local::submit(&self.launch, size, count).await,
         }
     }

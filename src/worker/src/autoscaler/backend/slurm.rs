@@ -1,21 +1,33 @@
 //! Slurm: `sinfo`, `squeue`, `sbatch`, `scancel`.
 
-use std::iter;
+use std::{collections::BTreeMap, iter};
 
 use super::exec::{BackendError, run};
 use crate::autoscaler::{
-    launch::{BatchJob, BatchJobState, WorkerTemplate},
+    launch::{BatchJob, BatchJobState, Obstacle, WorkerTemplate},
+    options::BatchOptions,
     partition::{Allocation, Partition},
     size::WorkerSize,
 };
 
 /// The memory that `sinfo` reports for machines whose memory is not configured.
 const UNKNOWN_RAM_MB: u64 = 1;
+/// The pending reasons of a worker that is simply waiting for its turn.
+const ORDINARY_REASONS: [&str; 4] = ["", "None", "Priority", "Resources"];
 
-pub async fn partitions(launch: &WorkerTemplate) -> Result<Vec<Partition>, BackendError> {
+/// Includes a hidden partition only if it is one of those that the user has `named`.
+pub async fn partitions(launch: &WorkerTemplate, named: &[&str]) -> Result<Vec<Partition>, BackendError> {
     // With --exact, each distinct machine configuration has a separate line.
-    let answer = run_slurm_command(launch, "sinfo", &["--noheader", "--exact", "--format=%P|%l|%c|%m|%a|%G"]).await?;
-    Ok(answer.lines().filter_map(parse_partition).collect())
+    let arguments = ["--all", "--noheader", "--exact", "--format=%P|%l|%c|%m|%a|%G"];
+    let visible = run_slurm_command(launch, "sinfo", &arguments[1..]).await?;
+    let mut partitions: Vec<Partition> = visible.lines().filter_map(parse_partition).collect();
+    let missing: Vec<&str> =
+        named.iter().copied().filter(|name| partitions.iter().all(|one| one.name != *name)).collect();
+    if !missing.is_empty() {
+        let all = run_slurm_command(launch, "sinfo", &arguments).await?;
+        partitions.extend(all.lines().filter_map(parse_partition).filter(|one| missing.contains(&one.name.as_str())));
+    }
+    Ok(partitions)
 }
 
 /// `short*|10:00|4|8000|up|gpu:4`
@@ -23,21 +35,31 @@ fn parse_partition(line: &str) -> Option<Partition> {
     let fields: Vec<&str> = line.trim().split('|').collect();
     let [name, time, cores, ram_mb, "up", ref gres @ ..] = fields[..] else { return None };
     let number = |text: &str| text.trim_end_matches('+').parse().ok();
+    let gpu_models = gres.first().map(|gres| count_gpus(gres));
+    let gpus: Option<u64> = gpu_models.as_ref().map(|models| models.values().sum());
     Some(Partition {
         name: name.trim_end_matches('*').to_owned(),
         is_default: name.ends_with('*'),
         cores: number(cores),
         ram_mb: number(ram_mb).filter(|ram_mb| *ram_mb > UNKNOWN_RAM_MB),
-        gpus: gres.first().map(|gres| count_gpus(gres)),
+        gpus,
+        gpu_models,
+        is_for_gpus: gpus.is_some_and(|gpus| gpus > 0),
         time_s: parse_time_limit(time),
     })
 }
 
-/// Counts the GPUs in a list of generic resources, such as `gpu:a100:2(S:0,1),gpu:t4:1,nvme:1` or `(null)`.
-fn count_gpus(gres: &str) -> u64 {
-    let entries = gres.split(',').filter_map(|entry| entry.split('(').next());
-    let gpus = entries.filter(|entry| entry.split(':').next() == Some("gpu"));
-    gpus.map(|entry| entry.rsplit(':').next().and_then(|count| count.parse().ok()).unwrap_or(1)).sum()
+/// Counts the GPUs of each model in a list of generic resources, such as `gpu:a100:2(S:0,1),gpu:1,nvme:1` or `(null)`.
+fn count_gpus(gres: &str) -> BTreeMap<String, u64> {
+    let mut models = BTreeMap::new();
+    for entry in gres.split(',').filter_map(|entry| entry.split('(').next()) {
+        let parts: Vec<&str> = entry.split(':').collect();
+        let ["gpu", ref details @ ..] = parts[..] else { continue };
+        let model = details.first().filter(|model| details.len() > 1 || model.parse::<u64>().is_err());
+        let count: u64 = details.last().and_then(|count| count.parse().ok()).unwrap_or(1);
+        *models.entry(model.map(|model| model.to_lowercase()).unwrap_or_default()).or_default() += count;
+    }
+    models
 }
 
 /// `1-02:03:04`, `02:03:04`, `03:04` or `infinite`.
@@ -52,25 +74,48 @@ fn parse_time_limit(text: &str) -> Option<u64> {
 pub async fn list_workers(launch: &WorkerTemplate) -> Result<Vec<BatchJob>, BackendError> {
     // Older Slurm installations do not support `--me`.
     let user = format!("--user={}", nix::unistd::geteuid());
-    let answer = run_slurm_command(launch, "squeue", &["--noheader", "--array", &user, "--format=%i|%t|%j|%r"]).await?;
+    // Without --all, Slurm omits even the user's own entries in hidden partitions.
+    let arguments = ["--all", "--noheader", "--array", &user, "--format=%i|%t|%j|%r|%P|%l"];
+    let answer = run_slurm_command(launch, "squeue", &arguments).await?;
     Ok(answer.lines().filter_map(|line| parse_batch_job(launch, line)).collect())
 }
 
-/// `17_3|PD|raftq-12ab-c1m1024t30|Resources`
+/// `17_3|PD|raftq-12ab-c1m1024t30|Resources|short|1:00:00`
 fn parse_batch_job(launch: &WorkerTemplate, line: &str) -> Option<BatchJob> {
-    let fields: Vec<&str> = line.trim().splitn(4, '|').collect();
-    let [id, state, name, reason] = fields[..] else { return None };
+    let fields: Vec<&str> = line.trim().split('|').collect();
+    let [id, state, name, reason, ref requested @ ..] = fields[..] else { return None };
     let state = match state {
         // In a completing entry, the worker has already exited.
         "CG" => return None,
-        "PD" if needs_intervention(reason) => BatchJobState::Held(reason.to_owned()),
-        "PD" => BatchJobState::Pending,
+        "PD" if needs_intervention(reason) => BatchJobState::Held,
+        "PD" => obstacle(reason).map_or(BatchJobState::Pending, BatchJobState::Blocked),
         // The entry was requeued and held, either manually or after a failed launch.
-        "RH" | "SE" => BatchJobState::Held(reason.to_owned()),
+        "RH" | "SE" => BatchJobState::Held,
         "S" | "ST" => BatchJobState::Suspended,
         _ => BatchJobState::Running,
     };
-    Some(BatchJob { id: id.to_owned(), size: launch.parse_size(name)?, state })
+    Some(BatchJob {
+        id: id.to_owned(),
+        size: launch.parse_size(name)?,
+        state,
+        reason: (!ORDINARY_REASONS.contains(&reason)).then(|| reason.to_owned()),
+        partitions: requested.first().map(|names| (*names).to_owned()),
+        time_s: requested.get(1).and_then(|time| parse_time_limit(time)),
+    })
+}
+
+/// Recognizes the reason codes of a request that violates a limit by itself. By default, Slurm accepts such a request
+/// and leaves it pending forever. Limits per user, account or group are not obstacles, because other jobs will finish.
+pub fn obstacle(reason: &str) -> Option<Obstacle> {
+    let is_maximum = reason.starts_with("QOSMax") || reason.starts_with("AssocMax");
+    let is_per_job = is_maximum && (reason.contains("PerJob") || reason.contains("PerNode"));
+    if reason == "PartitionTimeLimit" || (is_per_job && (reason.contains("Wall") || reason.contains("Minutes"))) {
+        return Some(Obstacle::TimeLimit);
+    }
+    let is_denied = ["AccountNotAllowed", "QOSNotAllowed", "PartitionConfig", "MaxMemPerLimit"].contains(&reason)
+        // Slurm can print a description instead of the first two codes.
+        || reason.replace('_', " ").contains("not permitted to use this partition");
+    (is_per_job || is_denied || reason.starts_with("QOSMin")).then_some(Obstacle::Partition)
 }
 
 /// Returns whether a pending reason requires manual intervention, such as `JobHeldAdmin`, `launch failed requeued held`
@@ -83,31 +128,44 @@ fn needs_intervention(reason: &str) -> bool {
 
 pub async fn submit(
     launch: &WorkerTemplate,
+    options: &BatchOptions,
     size: WorkerSize,
     count: u64,
     allocation: &Allocation,
 ) -> Result<u64, BackendError> {
     let script = launch.script(size, allocation.time_s, "${SLURM_ARRAY_JOB_ID}_${SLURM_ARRAY_TASK_ID}");
-    run("sbatch", &arguments(launch, size, count, allocation), &script).await.map(|_| count)
+    run("sbatch", &arguments(launch, options, size, count, allocation), &script).await.map(|_| count)
 }
 
 /// Builds the `sbatch` arguments. The last occurrence of an option wins, so user options come after the overridable
 /// defaults and before the options that [`list_workers`] relies on to find the workers.
-fn arguments(launch: &WorkerTemplate, size: WorkerSize, count: u64, allocation: &Allocation) -> Vec<String> {
+fn arguments(
+    launch: &WorkerTemplate,
+    options: &BatchOptions,
+    size: WorkerSize,
+    count: u64,
+    allocation: &Allocation,
+) -> Vec<String> {
     let Allocation { partition, ram_mb, time_s, is_ram_known } = allocation;
     let log = launch.log.as_ref().map_or("/dev/null".to_owned(), |log| log.display().to_string());
     let mut words = vec![
         format!("--cpus-per-task={}", size.cores),
         format!("--time={}", time_s / 60),
-        format!("--partition={partition}"),
+        format!("--partition={}", options.partition_argument.as_ref().unwrap_or(partition)),
         "--signal=B:TERM@60".to_owned(),
         "--open-mode=append".to_owned(),
         format!("--output={log}"),
     ];
     // Slurm rejects any memory request if the machines' memory is not configured.
     words.extend(is_ram_known.then(|| format!("--mem={ram_mb}M")));
-    words.extend((size.gpus > 0).then(|| format!("--gres=gpu:{}", size.gpus)));
-    words.extend(launch.options.iter().cloned());
+    let gpus = match (options.gpus_to_request(size.gpus), &options.gpu_model) {
+        (0, _) => None,
+        (count, Some(model)) => Some(format!("gpu:{model}:{count}")),
+        (count, None) => Some(format!("gpu:{count}")),
+    };
+    let generic: Vec<String> = gpus.into_iter().chain(options.related_settings.iter().cloned()).collect();
+    words.extend((!generic.is_empty()).then(|| format!("--gres={}", generic.join(","))));
+    words.extend(options.others.iter().cloned());
     words.extend(["--parsable".to_owned(), format!("--array=1-{count}"), format!("--job-name={}", launch.name(size))]);
     words
 }
@@ -152,8 +210,8 @@ mod tests {
             is_default: true,
             cores: Some(4),
             ram_mb: Some(8000),
-            gpus: None,
             time_s: Some(600),
+            ..Partition::default()
         };
         assert_eq!(parse_partition("short*|10:00|4|8000|up"), Some(short));
         let long = parse_partition("long|infinite|4+|8000+|up").expect("it is up");
@@ -179,31 +237,45 @@ mod tests {
     #[test]
     fn submit_gpu_size_requests_generic_resource() {
         let allocation = Allocation { partition: "gpu".into(), ram_mb: 1124, time_s: 600, is_ram_known: true };
-        let gres = |size: &str| {
-            let words = arguments(&WorkerTemplate::default(), size.parse().expect("a size"), 1, &allocation);
-            words.into_iter().find(|word| word.starts_with("--gres"))
+        let gres = |size: &str, option: &[&str]| {
+            let mut options = BatchOptions::default();
+            options.add_slurm(&option.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>());
+            let words = arguments(&WorkerTemplate::default(), &options, size.parse().expect("a size"), 1, &allocation);
+            words.into_iter().filter(|word| word.starts_with("--gres")).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!((gres("c1m1024t0g2").as_deref(), gres("c1m1024t0")), (Some("--gres=gpu:2"), None));
+        assert_eq!([gres("c1m1024t0g2", &[]), gres("c1m1024t0", &[])], ["--gres=gpu:2", ""]);
+        let model = ["--gres=gpu:a100:1,nvme:1"];
+        assert_eq!(
+            [gres("c1m1024t0g2", &model), gres("c1m1024t0", &model)],
+            ["--gres=gpu:a100:2,nvme:1", "--gres=nvme:1"]
+        );
     }
 
     #[test]
     fn unschedulable_entries_are_held() {
         let launch = WorkerTemplate { prefix: "raftq-1-".into(), ..WorkerTemplate::default() };
-        let held = |reason: &str| BatchJobState::Held(reason.to_owned());
         for (state, reason, expected) in [
             ("PD", "Resources", BatchJobState::Pending),
             ("PD", "ReqNodeNotAvail, UnavailableNodes:n1", BatchJobState::Pending),
-            ("PD", "JobHeldUser", held("JobHeldUser")),
-            ("PD", "launch failed requeued held", held("launch failed requeued held")),
-            ("PD", "BadConstraints", held("BadConstraints")),
-            ("RH", "JobHeldAdmin", held("JobHeldAdmin")),
+            ("PD", "JobHeldUser", BatchJobState::Held),
+            ("PD", "launch failed requeued held", BatchJobState::Held),
+            ("PD", "BadConstraints", BatchJobState::Held),
+            ("RH", "JobHeldAdmin", BatchJobState::Held),
+            ("PD", "QOSMaxCpuPerUserLimit", BatchJobState::Pending),
+            ("PD", "AssocGrpCPUMinutesLimit", BatchJobState::Pending),
+            ("PD", "QOSMaxWallDurationPerJobLimit", BatchJobState::Blocked(Obstacle::TimeLimit)),
+            ("PD", "AssocMaxCpuMinutesPerJobLimit", BatchJobState::Blocked(Obstacle::TimeLimit)),
+            ("PD", "QOSMaxGRESPerJob", BatchJobState::Blocked(Obstacle::Partition)),
+            ("PD", "QOSMinGRES", BatchJobState::Blocked(Obstacle::Partition)),
+            ("PD", "AccountNotAllowed", BatchJobState::Blocked(Obstacle::Partition)),
             ("R", "None", BatchJobState::Running),
             ("CF", "None", BatchJobState::Running),
             ("S", "None", BatchJobState::Suspended),
         ] {
-            let entry = parse_batch_job(&launch, &format!("17_3|{state}|raftq-1-c1m1024t30|{reason}")).expect("ours");
-            let size = "c1m1024t30".parse().expect("a size");
-            assert_eq!(entry, BatchJob { id: "17_3".into(), size, state: expected }, "{reason}");
+            let line = format!("17_3|{state}|raftq-1-c1m1024t30|{reason}|lab|1:03:00");
+            let entry = parse_batch_job(&launch, &line).expect("ours");
+            assert_eq!((entry.id.as_str(), entry.size.time_s, entry.state), ("17_3", 1800, expected), "{reason}");
+            assert_eq!((entry.partitions.as_deref(), entry.time_s), (Some("lab"), Some(3780)));
         }
         for others in ["17_3|CG|raftq-1-c1m1024t30|None", "17|PD|sleep|None", ""] {
             assert_eq!(parse_batch_job(&launch, others), None, "{others}");
@@ -216,12 +288,14 @@ mod tests {
         let launch = WorkerTemplate { prefix: "raftq-1-".into(), options, ..WorkerTemplate::default() };
         let known = Allocation { partition: "short".into(), ram_mb: 1124, time_s: 600, is_ram_known: true };
         let size: WorkerSize = "c1m1024t5".parse().expect("a size");
-        let words = arguments(&launch, size, 3, &known);
+        let mut options = BatchOptions::default();
+        options.add_slurm(&launch.options);
+        let words = arguments(&launch, &options, size, 3, &known);
         let position = |word: &str| words.iter().position(|it| it == word);
         assert!(position("--time=10") < position("--time=5"), "{words:?}");
         assert!(position("--job-name=mine") < position("--job-name=raftq-1-c1m1024t5"), "{words:?}");
         assert!(words.contains(&"--mem=1124M".to_owned()));
-        let words = arguments(&launch, size, 3, &Allocation { is_ram_known: false, ..known });
+        let words = arguments(&launch, &options, size, 3, &Allocation { is_ram_known: false, ..known });
         assert!(!words.iter().any(|word| word.starts_with("--mem")), "{words:?}");
 
         assert_eq!(clusters_option(&launch.options).as_deref(), Some("--clusters=gpu"));

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use super::size::WorkerSize;
 
-/// The amount of work that justifies one worker. The plan never requests more workers than there are jobs.
+/// The amount of work that justifies one worker. The plan never requests more workers than the jobs can fill.
 const WORK_PER_WORKER_S: u64 = 1800;
 
 /// Jobs that could run now on a worker of this size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SizeDemand {
     pub size: WorkerSize,
-    pub jobs: u64,
-    /// The total duration of the jobs if run sequentially.
+    /// The number of workers that could run all of the jobs at once.
+    pub loads: u64,
+    /// The time that one worker would need for all of the jobs.
     pub work_s: u64,
     /// Whether the batch system recently rejected this size. If so, existing workers remain and none are submitted.
     pub is_refused: bool,
@@ -88,19 +89,20 @@ pub fn plan(
 }
 
 /// Returns the number of workers needed in addition to the `busy` workers, which will soon be free if the jobs are
-/// short.
+/// short. A size without a duration might be busy with much longer jobs.
 fn additional_workers(wanted: &SizeDemand, busy: u64) -> u64 {
-    let length_s = wanted.work_s.div_ceil(wanted.jobs.max(1));
+    let busy = if wanted.size.time_s == 0 { 0 } else { busy };
+    let length_s = wanted.work_s.div_ceil(wanted.loads.max(1));
     let done_by_busy_s = busy.saturating_mul(WORK_PER_WORKER_S.saturating_sub(length_s));
     match wanted.work_s.saturating_sub(done_by_busy_s) {
         0 if busy > 0 => 0,
-        left_s => left_s.div_ceil(WORK_PER_WORKER_S).clamp(1, wanted.jobs.max(1)),
+        left_s => left_s.div_ceil(WORK_PER_WORKER_S).clamp(1, wanted.loads.max(1)),
     }
 }
 
 impl WorkerCounts {
     /// Returns the number of workers that can take a queued job, either now or once they start.
-    fn free(self) -> u64 {
+    pub fn free(self) -> u64 {
         self.waiting + self.running.saturating_sub(self.busy)
     }
 }

@@ -5,12 +5,12 @@ use super::*;
 const BOUNDS: WorkerLimits = WorkerLimits { max: 20, max_waiting: 10 };
 
 fn size(cores: u64) -> WorkerSize {
-    WorkerSize { cores, ram_mb: 1024, time_s: 1800, gpus: 0 }
+    WorkerSize { cores, ram_mb: 1024, time_s: 1800, gpus: 0, slots: 1, shape: None }
 }
 
 /// Jobs of half an hour each.
 fn long(cores: u64, jobs: u64) -> SizeDemand {
-    SizeDemand { size: size(cores), jobs, work_s: jobs * 1800, is_refused: false }
+    SizeDemand { size: size(cores), loads: jobs, work_s: jobs * 1800, is_refused: false }
 }
 
 fn existing(all: &[(u64, u64, u64, u64)]) -> BTreeMap<WorkerSize, WorkerCounts> {
@@ -54,7 +54,7 @@ fn plan_shares_one_worker_among_short_jobs() {
         (2, 36_000, 1, 2),
         (2, 3600, 2, 2),
     ] {
-        let wanted = [SizeDemand { size: size(1), jobs, work_s, is_refused: false }];
+        let wanted = [SizeDemand { size: size(1), loads: jobs, work_s, is_refused: false }];
         let plan = plan(&wanted, &existing(&[(1, 0, busy, busy)]), &BTreeMap::new(), BOUNDS);
         let submitted: u64 = plan.submit.iter().map(|(_, count)| count).sum();
         assert_eq!(submitted, workers, "{jobs} jobs, {work_s} s, {busy} busy");
@@ -118,7 +118,7 @@ proptest! {
     ) {
         let limits = WorkerLimits { max, max_waiting };
         let mut current: BTreeMap<WorkerSize, WorkerCounts> = (1..).map(size).zip(current).collect();
-        let wish = |(size, (jobs, work_s, is_refused))| SizeDemand { size, jobs, work_s, is_refused };
+        let wish = |(size, (jobs, work_s, is_refused))| SizeDemand { size, loads: jobs, work_s, is_refused };
         let mut wanted: Vec<SizeDemand> = (1..).map(size).zip(wishes).map(wish).collect();
         // Priority is independent of size.
         wanted.reverse();

@@ -5,6 +5,7 @@ mod site;
 use super::exec::{BackendError, run};
 use crate::autoscaler::{
     launch::{BatchJob, BatchJobState, WorkerTemplate},
+    options::BatchOptions,
     partition::{Allocation, Partition},
     size::WorkerSize,
 };
@@ -21,6 +22,8 @@ fn parse_partition(site: &SiteConfig, text: &str) -> Option<Partition> {
     let mut lines = text.lines();
     let mut found = Partition { name: lines.next()?.trim().to_owned(), ..Partition::default() };
     found.is_default = text.contains("This is the default queue");
+    // `bqueues` reports no GPUs, but nearly all sites follow this convention.
+    found.is_for_gpus = found.name.to_lowercase().contains("gpu");
     let (mut is_open, mut is_maximum, mut heading) = (false, true, "");
     for line in lines {
         match heading.split_whitespace().next() {
@@ -92,17 +95,19 @@ fn parse_batch_job(launch: &WorkerTemplate, line: &str) -> Option<BatchJob> {
     let state = match state {
         "DONE" | "EXIT" => return None,
         "PEND" => BatchJobState::Pending,
-        "PSUSP" => BatchJobState::Held("suspended while pending".to_owned()),
+        "PSUSP" => BatchJobState::Held,
         "USUSP" | "SSUSP" => BatchJobState::Suspended,
         _ => BatchJobState::Running,
     };
     let size = launch.parse_size(name)?;
     let index = name.find('[').filter(|_| !id.contains('[')).map_or("", |at| &name[at..]);
-    Some(BatchJob { id: format!("{id}{index}"), size, state })
+    let reason = (state == BatchJobState::Held).then(|| "suspended while pending".to_owned());
+    Some(BatchJob { reason, ..BatchJob::new(format!("{id}{index}"), size, state) })
 }
 
 pub async fn submit(
     launch: &WorkerTemplate,
+    options: &BatchOptions,
     size: WorkerSize,
     count: u64,
     allocation: &Allocation,
@@ -118,7 +123,7 @@ pub async fn submit(
         ("-n", size.cores.to_string()),
         ("-R", format!("select[mem>{free}] rusage[mem={reserved}] span[hosts=1]")),
         ("-W", site.run_limit(*time_s)),
-        ("-q", partition.clone()),
+        ("-q", options.partition_argument.as_ref().unwrap_or(partition).clone()),
         ("-o", log),
     ]
     .map(|(flag, value)| [flag.to_owned(), value])
@@ -126,12 +131,24 @@ pub async fn submit(
     if let Some(limit) = site.memory_limit(*ram_mb) {
         arguments.extend(["-M".to_owned(), limit.to_string()]);
     }
-    if size.gpus > 0 {
-        // By default, LSF lets other jobs share the devices.
-        arguments.extend(["-gpu".to_owned(), format!("num={}:j_exclusive=yes", size.gpus)]);
+    if let Some(request) = gpu_request(options, size) {
+        arguments.extend(["-gpu".to_owned(), request]);
     }
-    arguments.extend(launch.options.iter().cloned());
+    arguments.extend(options.others.iter().cloned());
     run("bsub", &arguments, &launch.script(size, *time_s, "${LSB_JOBID}_${LSB_JOBINDEX}")).await.map(|_| count)
+}
+
+/// Returns the value of `-gpu`, such as `num=2:j_exclusive=yes:gmodel=A100`.
+fn gpu_request(options: &BatchOptions, size: WorkerSize) -> Option<String> {
+    let count = Some(options.gpus_to_request(size.gpus)).filter(|count| *count > 0)?;
+    let mut settings = vec![format!("num={count}")];
+    // By default, LSF lets other jobs share the devices.
+    if size.gpus > 0 && !options.related_settings.iter().any(|setting| setting.starts_with("j_exclusive=")) {
+        settings.push("j_exclusive=yes".to_owned());
+    }
+    settings.extend(options.gpu_model.iter().map(|model| format!("gmodel={model}")));
+    settings.extend(options.related_settings.iter().cloned());
+    Some(settings.join(":"))
 }
 
 /// Withdraws the given entries. A worker that has already started is signaled to exit and releases its job.
@@ -186,9 +203,9 @@ SCHEDULING PARAMETERS
             ("17|PEND|sleep", None),
         ] {
             let entry = parse_batch_job(&launch, line);
-            assert_eq!(entry.as_ref().map(|entry| (entry.id.as_str(), entry.state.clone())), expected, "{line}");
+            assert_eq!(entry.as_ref().map(|entry| (entry.id.as_str(), entry.state)), expected, "{line}");
         }
         let held = parse_batch_job(&launch, "17|PSUSP|raftq-1-c1m1024t30-ab12[3]").expect("ours");
-        assert!(matches!(held.state, BatchJobState::Held(_)), "{held:?}");
+        assert_eq!(held.state, BatchJobState::Held);
     }
 }

@@ -1,10 +1,12 @@
 //! `raftq runners`: starts workers through a batch system, scaled to the available work.
 
+mod shape;
+
 use std::{path::PathBuf, time::Duration};
 
 use raftq_common::os::{shutdown_signals::TerminationSignals, systemd};
 use raftq_worker::{
-    autoscaler::{Autoscaler, AutoscalerConfig, BackendKind, WorkerTemplate},
+    autoscaler::{Autoscaler, AutoscalerConfig, BackendKind, WorkerShape, WorkerTemplate},
     parse_variable_name,
     resources::{NamedSupply, ResourceConfig},
 };
@@ -39,6 +41,21 @@ pub struct RunnersArgs {
     /// Slurm partitions or LSF queues to use [default: all]
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     partition: Vec<String>,
+    /// Partitions or queues for workers with GPUs [default: the value of --partition]
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    gpu_partition: Vec<String>,
+    /// GPU model to request for workers with GPUs, such as a100 [default: any]
+    #[arg(long, value_name = "NAME", value_parser = units::parse_name)]
+    gpu_model: Option<String>,
+    /// Allocation that runs several jobs at a time, such as cores=64,ram=256G. The other keys are gpus, gpu-model,
+    /// slots, time, resource, partition, option and setup. A job uses the first shape that fits. Can be repeated
+    /// [default: one worker per job]
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = shape::parse_shape)]
+    shape: Vec<WorkerShape>,
+    /// Bash command to run before each worker, such as 'module load cuda'. Commands inherit the variables that it
+    /// changes [default: none]
+    #[arg(long, value_name = "COMMAND")]
+    setup: Option<String>,
     /// Lifetime of a worker whose jobs have no time estimate
     #[arg(long, value_name = "TIME", default_value = "12h", value_parser = units::parse_duration)]
     max_time: Duration,
@@ -113,16 +130,15 @@ fn worker_template(context: &CliContext, args: &RunnersArgs) -> Result<WorkerTem
         resources: ResourceConfig::new(None, &args.resource).map_err(CliError::usage)?.without_gpus().clone(),
         pass_env: args.pass_env.clone(),
         options: args.options.clone(),
+        partitions: args.partition.clone(),
+        gpu_partitions: args.gpu_partition.clone(),
+        gpu_model: args.gpu_model.clone(),
+        setup: args.setup.clone(),
+        shapes: args.shape.clone(),
         ..WorkerTemplate::default()
     })
 }
 
 fn autoscaler_config(args: &RunnersArgs) -> AutoscalerConfig {
-    AutoscalerConfig {
-        max: args.max,
-        max_waiting: args.max_pending,
-        partitions: args.partition.clone(),
-        unknown: args.max_time,
-        every: args.every,
-    }
+    AutoscalerConfig { max: args.max, max_waiting: args.max_pending, unknown: args.max_time, every: args.every }
 }
