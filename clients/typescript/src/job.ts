@@ -29,7 +29,7 @@ export interface JobInfo<Result = unknown> {
   title: string | null;
   /** The job's position and parameters in a sweep. */
   index: number | bigint | null;
-  params: Record<string, unknown> | null;
+  params: unknown;
   payload: unknown;
   meta: Record<string, unknown>;
   attempts: number;

@@ -50,7 +50,9 @@ export async function countJobs(api: Api, selection: JobSelection): Promise<numb
   checkOptionNames(selection, SELECTION_NAMES);
   let count = 0;
   // The node returns one example for each set of similar jobs, together with the size of the set.
-  const pages = readPages((after) => readPage<{ similar: number }>(api, selection, { fields: "id", similar: 1, after }));
+  const pages = readPages((after) =>
+    readPage<{ similar: number }>(api, selection, { fields: "id", similar: 1, after }),
+  );
   for await (const page of pages) {
     for (const { similar } of page) count += similar;
   }

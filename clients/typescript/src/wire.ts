@@ -42,7 +42,8 @@ export interface StopList {
 type JobField =
   "id" | "queue" | "kind" | "name" | "status" | "version" | "attempts" | "fail_reason" | "meta" | "progress";
 
-export interface WireJob extends Present<Schema.Job, JobField>, Pick<Schema.Job, "state" | "title" | "index" | "params"> {
+export interface WireJob
+  extends Present<Schema.Job, JobField>, Pick<Schema.Job, "state" | "title" | "index" | "params"> {
   ops: (Pick<Schema.JobOp, "kind" | "args" | "result"> & { history: Pick<Schema.Attempt, "error">[] })[];
 }
 

@@ -57,7 +57,7 @@ class JobFields:
 
     @property
     def state(self) -> str | None:
-        """`waiting`, `scheduled`, `retrying`, `running`, `succeeded`, `failed`, `on_hold` or `canceled`. See `status` for `None`."""
+        """`waiting`, `scheduled`, `retrying`, `running`, `succeeded`, `failed`, `on_hold` or `canceled`; `None` like `status`."""
         if self.status is None:
             return None
         if self.status == "delayed":
