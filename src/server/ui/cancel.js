@@ -40,7 +40,11 @@ export async function cancelJobs(jobs, context) {
  * @returns {Promise<CancelPlan>}
  */
 async function planCancel(jobs) {
-  const targets = (await fetchJobs(idsOf(jobs), BRIEF_FIELDS)).filter((job) => !isFinished(job));
+  const unfinished = (await fetchJobs(idsOf(jobs), BRIEF_FIELDS)).filter((job) => !isFinished(job));
+  // Ops can be large, and `areRestorable` needs them only for a job on hold that is canceled with other jobs.
+  const held = unfinished.length > 1 ? unfinished.filter((job) => job.state === "on_hold") : [];
+  const opsById = new Map((await fetchJobs(idsOf(held), "id,ops")).map(({ id, ops }) => [id, ops]));
+  const targets = unfinished.map((job) => ({ ...job, ops: opsById.get(job.id) ?? [] }));
   const { dependents } = await applyBulk("cancel", idsOf(targets), { kill: targets.some(isRunning), dry_run: true });
   const [canceled, released] = await Promise.all([
     fetchJobs(dependents, BRIEF_FIELDS),
@@ -89,9 +93,9 @@ function isCoveredBy(plan, confirmed) {
  */
 function areRestorable(jobs) {
   const ids = new Set(idsOf(jobs));
-  return jobs.every(
-    (job) => isPending(job) || (job.state === "on_hold" && job.blocked_by.some(({ id }) => ids.has(id))),
-  );
+  /** @param {Op} op */
+  const dependsOnOther = ({ depends = [] }) => depends.some(([target]) => ids.has(Number(target)));
+  return jobs.every((job) => isPending(job) || (job.state === "on_hold" && job.ops.some(dependsOnOther)));
 }
 
 /**

@@ -144,12 +144,15 @@ function queueSummary({ queues, paused }) {
         { "data-key": queue.name },
         h("a.truncate", { href: queueHref(queue.name) }, queue.name),
         workloadBar(counts),
-        paused || queue.paused
-          ? h("span.badge.on-hold", {}, "paused")
-          : counts.retrying > 0
-            ? h("span.retry-text", {}, `${digits(counts.retrying)} retrying`)
-            : h("span.dim", {}, `${digits(counts.waiting)} waiting`),
+        paused || queue.paused ? h("span.badge.on-hold", {}, "paused") : mainCount(counts),
       );
     }),
   );
+}
+
+/** @param {StateCounts} counts */
+function mainCount({ waiting, retrying, failed }) {
+  if (retrying > 0) return h("span.retry-text", {}, `${digits(retrying)} retrying`);
+  if (failed > 0 && waiting === 0) return h("span.error-text", {}, `${digits(failed)} failed`);
+  return h("span.dim", {}, `${digits(waiting)} waiting`);
 }

@@ -29,6 +29,7 @@ def test_open_workflow_follows_children_and_sends_signal(page: Page, node: Node)
     page.fill_dialog("Value", "[12345678901234567890123]\n")
     page.see(".step", "succeeded", "approval", "[12345678901234567890123]")
     page.see_none(".steps button")
+    page.click("#notice button[aria-label=Close]")
 
     page.click(".steps a", f"job {failed['job']}")
     page.see(".panel h2", f"Job {failed['job']}")
