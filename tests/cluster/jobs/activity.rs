@@ -211,7 +211,7 @@ fn health_with_jobs_that_fail_on_one_gpu_names_it_until_it_is_paused() {
         assert_eq!(warnings(&world.client, "gpu_suspected"), [""; 0]);
         world.submit(&world.task_with(1, spec.clone()));
         let first = claim();
-        assert_eq!(first.raw["op"]["gpus"], json!(["0"]));
+        assert_eq!(first.raw["job"]["gpus"], json!(["0"]));
         world.fail(&first, "exit_nonzero");
         world.succeed(&claim(), json!(null));
     }
