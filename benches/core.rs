@@ -17,15 +17,17 @@ use raftq_core::{
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse},
     command::{
-        Claim, ClaimTarget, Command, CommandRequest, EntryClocks, FinishReport, LeaseAction, LeaseItem, PolicyChange,
-        QueueEntry,
+        Claim, ClaimTarget, Command, CommandRequest, EntryClocks, FinishReport, LeaseAction, LeaseItem, LimitChange,
+        PolicyChange, QueueEntry,
     },
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, WallMs},
     job::{Json, LeaderTerm, OpSpec, Payload, Spec},
+    rate::Rate,
 };
 
 const LIVE: [usize; 3] = [1_000, 100_000, 1_000_000];
+const TENANTS: usize = 100_000;
 /// Jobs per entry while filling the queue.
 const FILL: usize = 1_000;
 /// The queue of the measured jobs. The other jobs are in a separate queue.
@@ -114,6 +116,19 @@ impl Engine {
             (CommandResponse::Claimed(mut claimed), took) => (claimed.remove(0).expect("a job was submitted"), took),
             (answer, _) => panic!("a claim answered {answer:?}"),
         }
+    }
+
+    /// Runs the two jobs that the rate allows, with an empty claim at each closed group, and then waits for the rate.
+    fn run_period(&mut self) -> Duration {
+        let empty = || Command::Claim(Claim::of("other", ClaimTarget::Queues(vec![MEASURED.into()])));
+        let mut took = Duration::ZERO;
+        for _ in 0..2 {
+            let (held, claiming) = self.claim();
+            took += claiming + self.apply(empty()).1 + self.lease(&held, success());
+        }
+        took += self.apply(empty()).1;
+        self.index += 1_000;
+        took + self.apply(Command::Tick { hold_wall: true }).1
     }
 
     /// Submits, claims and finishes [`FILL`] jobs, with one entry for each step.
@@ -235,5 +250,36 @@ fn retention(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, lives, retention);
+/// Measures a claim and its finish in a fair queue whose jobs share two limit groups that close alternately. The cost
+/// must not depend on the number of tenants.
+fn tenants(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("two_shared_limits");
+    group.sample_size(20).measurement_time(Duration::from_secs(2)).warm_up_time(Duration::from_millis(500));
+    for tenants in [1, TENANTS] {
+        let mut engine = Engine::with_live(0);
+        engine.apply(Command::Fair { queue: MEASURED.into(), fair: true });
+        let rate = Some(Rate { count: 2, per_ms: 1_000 });
+        for (name, max, rate) in [("conn", Some(1), None), ("api", None, rate)] {
+            let change = LimitChange { max: Some(max), rate: Some(rate), delay_ms: None };
+            engine.apply(Command::EditLimit { name: name.into(), change });
+        }
+        let mut specs = (0..tenants).cycle().map(|tenant| {
+            let limits = vec![("conn".into(), None), ("api".into(), None)];
+            Ok(Arc::new(Spec { tenant: Some(tenant.to_string().into()), limits, ..spec(MEASURED) }))
+        });
+        for _ in 0..TENANTS / FILL {
+            engine.apply(Command::Submit { jobs: specs.by_ref().take(FILL).collect(), atomic: false });
+        }
+        let mut run_period = || {
+            engine.apply(Command::Submit { jobs: specs.by_ref().take(2).collect(), atomic: false });
+            engine.run_period()
+        };
+        group.throughput(Throughput::Elements(2)).bench_function(BenchmarkId::from_parameter(tenants), |bencher| {
+            bencher.iter_custom(|periods| (0..periods).map(|_| run_period()).sum());
+        });
+    }
+    group.finish();
+}
+
+criterion_group!(benches, lives, retention, tenants);
 criterion_main!(benches);

@@ -8,7 +8,7 @@ use raftq_types::{
     applied::{ApplyResult, CommandResponse, NextDeadline, SubmitOutcome},
     command::{Claim, ClaimTarget, Command, CommandRequest, IdempotencyKey, LeaseAction, QueueEntry},
     ids::{ClusterMs, JobId, LeaseId, WallMs},
-    job::{Job, LeaderTerm, Lease, NotBefore, OpStatus, Status},
+    job::{Job, LeaderTerm, Lease, NotBefore, OpStatus, StartTime, Status},
     refusal::Refusal,
     settings::Pool,
 };
@@ -30,6 +30,8 @@ pub struct Guarantees {
     grants: BTreeMap<LeaseId, Grant>,
     /// The start times of the delayed jobs.
     start_times: BTreeMap<JobId, NotBefore>,
+    /// The start times in the specs of those jobs.
+    requested_starts: BTreeMap<JobId, StartTime>,
     pool: Pool,
 }
 
@@ -97,6 +99,8 @@ impl Guarantees {
         p12_every_deadline_is_scheduled(entry, next, &live)?;
         let delayed = live.values().filter(|job| job.status() == Status::Delayed);
         self.start_times = delayed.filter_map(|job| Some((job.id, job.wait.not_before?))).collect();
+        let requested_start = |id: &JobId| Some((*id, store.rows.get(&RowKey::Spec(*id))?.clone().into_spec()?.0.when));
+        self.requested_starts = self.start_times.keys().filter_map(requested_start).collect();
         if let Some(Row::Pool(pool)) = store.rows.get(&RowKey::Pool) {
             self.pool = pool.clone();
         }
@@ -301,7 +305,7 @@ impl Guarantees {
         Ok(())
     }
 
-    /// A delay ends only when it elapses or the job is kicked or replaced.
+    /// A delay ends only when it elapses or the job is kicked, replaced or given another start time.
     fn p10_delays_last(&self, entry: &QueueEntry, live: &BTreeMap<JobId, &Job>) -> Verdict {
         let kicked = named(entry, |command| match command {
             Command::Kick { ids } => Some(ids),
@@ -309,7 +313,15 @@ impl Guarantees {
             | Command::Leases { claim: Some(Claim { wanted: ClaimTarget::AnyState(ids), .. }), .. } => Some(ids),
             _ => None,
         });
-        for (id, start) in &self.start_times {
+        let is_rescheduled = |id: &JobId| {
+            entry.requests.iter().any(|request| match &request.command {
+                Command::Edit { id: edited, edit } | Command::EditNeeds { id: edited, edit } if edited == id => {
+                    edit.spec.iter().flatten().any(|spec| Some(&spec.when) != self.requested_starts.get(id))
+                }
+                _ => false,
+            })
+        };
+        for (id, start) in self.start_times.iter().filter(|(id, _)| !is_rescheduled(id)) {
             let due = match start {
                 NotBefore::Cluster(until) => *until <= entry.clocks.cluster,
                 NotBefore::Wall(at) => *at <= entry.clocks.wall,

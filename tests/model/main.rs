@@ -2,6 +2,7 @@
 
 mod agreement;
 mod chunking;
+mod contention;
 mod coverage;
 mod determinism;
 mod downgrades;

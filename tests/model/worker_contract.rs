@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use raftq_core::{State, rows::RowKey};
 use raftq_types::{
     applied::{CommandResponse, LeaseState},
-    command::{Claim, ClaimTarget, Command, CommandRequest, LeaseAction, LeaseItem, ReleaseCause},
-    ids::{JobId, LeaseId},
-    job::{CancelSignal, Job, Status},
+    command::{Claim, ClaimTarget, Command, CommandRequest, Free, LeaseAction, LeaseItem, ReleaseCause},
+    ids::{JobId, LeaseId, Priority},
+    job::{CancelSignal, Job, Needs, Spec, Status},
     refusal::{Refusal, StateCause},
 };
 
 use crate::{
     generate::{EntrySeed, RequestBuilder, attempts_log},
+    log::{claim, request, spec},
     long_logs::{draw, log},
     random::for_each_seed,
     replica::Replica,
@@ -46,6 +47,19 @@ fn apply_random_requests_keeps_worker_contract() {
         run.replica.checks_every_entry = false;
         entries.iter().for_each(|entry| run.apply(entry));
     });
+    // Random logs rarely make a claim overtake a job and then leave it nothing to take.
+    let (replica, builder) = (Replica::new(), RequestBuilder::new());
+    let mut run = Run { replica, builder, grace_ends: BTreeMap::new(), reached: &mut reached };
+    let job = |ram_mb, priority| Spec {
+        needs: Some(Needs { ram_mb, ..Needs::default() }),
+        priority: Some(Priority(priority)),
+        ..spec()
+    };
+    let claim = |ram_mb| Claim { free: Some(Free { ram_mb: Some(ram_mb), ..Free::default() }), ..claim(true) };
+    run.replica.submit(job(1, 0));
+    run.replica.claim(claim(2));
+    run.replica.submit_all([job(2, -1), job(1, 0)]);
+    run.check_idle_claim(&request(Command::Claim(claim(1))));
     assert!(SITUATIONS.iter().all(|situation| reached.contains_key(situation)), "reached only {reached:?}");
 }
 

@@ -278,6 +278,12 @@ rules! {
         operators_have_own_limit_quota,
         /// Evicting a worker also ends its pause.
         eviction_ends_pause,
+        /// A tenant has a turn for each thing that its jobs compete for, and turns are not compared between queues.
+        turns_per_resource,
+        /// A job reserves what it needs when it would be overtaken, and other jobs can backfill the reservation.
+        backfilling,
+        /// A claim with `largest_first` compares GPUs before cores and memory.
+        largest_first_counts_gpus,
     }
 }
 

@@ -161,6 +161,13 @@ impl Supplies {
         Some(assignment)
     }
 
+    /// Adds a job's share of the GPU at this position back.
+    pub fn give_gpu_at(&mut self, at: usize, milli: u64) {
+        if let Some(free) = self.gpus_mut().get_mut(at) {
+            *free = (*free + milli).min(UNIT_MILLI);
+        }
+    }
+
     fn gpus_mut(&mut self) -> &mut [u64] {
         match self.0.get_mut(GPU) {
             Some(Supply::Devices(devices)) => devices,

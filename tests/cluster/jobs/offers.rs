@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     faults::network::metric,
     harness::{Call, Client, Cluster, Held, SETTLE, World, eventually},
+    jobs::holders::await_newest_level,
 };
 
 /// Longer than any test, so that only a grant or a withdrawal ends the wait.
@@ -103,4 +104,42 @@ fn retried_claim_receives_its_grant_from_the_next_leader() {
     assert!(world.claim().is_none());
     let retried = world.client.call(call()).ok();
     assert_eq!((&retried["jobs"], &retried["waited_ms"]), (&first["jobs"], &json!(0)));
+}
+
+/// Starts the first of two jobs that share the only slot of the limit group `db`.
+fn hold_limit_group(bulk: &World) -> Held {
+    await_newest_level(bulk.cluster);
+    bulk.submit_each(&vec![bulk.task_with(1, json!({"limits": ["db:1"]})); 2]);
+    bulk.take()
+}
+
+/// Finishes a job and claims the next job in the same request. Returns the granted jobs.
+fn finish_and_claim(world: &World, held: &Held) -> Value {
+    let items = [held.item("finish", json!({"outcome": "success"}))];
+    world.post("/v1/leases", &json!({"items": items, "claim": world.claim_body(json!({}))})).ok()["jobs"].clone()
+}
+
+#[test]
+fn finish_with_claim_leaves_limit_slot_to_offer_for_urgent_job() {
+    let cluster = Cluster::of_one();
+    let (bulk, urgent) = (World::new(&cluster, "bulk"), World::new(&cluster, "urgent"));
+    let held = hold_limit_group(&bulk);
+    let job = urgent.submit(&urgent.task_with(1, json!({"limits": ["db:1"], "priority": -1})));
+    let worker = json!({"worker": {"id": "other", "host": "localhost", "pid": 2}});
+    let response = offer(&urgent, worker, || assert_eq!(finish_and_claim(&bulk, &held), json!([])));
+    assert_eq!(Held::read(&response["jobs"][0]).job, job);
+}
+
+#[test]
+fn finish_with_claim_leaves_limit_slot_to_pool_for_urgent_job() {
+    let cluster = Cluster::of_one();
+    let bulk = World::new(&cluster, "bulk");
+    let held = hold_limit_group(&bulk);
+    let await_success =
+        |job| eventually("the pool runs the job", SETTLE, || (bulk.status(job) == "success").then_some(()));
+    let urgent = bulk.submit(&json!({"argv": ["true"], "limits": ["db:1"], "priority": -1}));
+    // The pool has made its offer once it has run a later job.
+    await_success(bulk.submit(&json!({"argv": ["true"]})));
+    assert_eq!(finish_and_claim(&bulk, &held), json!([]));
+    await_success(urgent);
 }

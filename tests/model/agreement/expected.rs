@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_core::rows::{Counters, LimitGroup, Row, RowKey, Turn, WorkerDetails, WorkerRecord, search::SearchTerm};
+use raftq_core::rows::{Counters, LimitGroup, Row, RowKey, WorkerDetails, WorkerRecord, search::SearchTerm};
 use raftq_types::{
     applied::EntryPosition,
     command::WorkerCapabilities,
@@ -200,8 +200,11 @@ fn expect_settings(rows: &mut Expected<'_>, model: &Model) {
         model.limits.iter().map(|(name, group)| (RowKey::Limit(name.clone()), ExpectedRow::Exactly(limit_row(group)))),
     );
     rows.extend(model.fair_queues.iter().map(|queue| (RowKey::Fair(queue.clone()), ExpectedRow::Exactly(Row::Mark))));
-    for ((queue, tenant), &(job, lease)) in &model.turns {
-        rows.insert(RowKey::Turn(queue.clone(), tenant.clone()), ExpectedRow::Exactly(Row::Turn(Turn { job, lease })));
+    for ((queue, tenant), turns) in &model.turns {
+        rows.insert(RowKey::Turns(queue.clone(), tenant.clone()), ExpectedRow::Exactly(Row::Turns(turns.clone())));
+    }
+    for (queue, limit) in &model.shared_limits {
+        rows.insert(RowKey::SharedLimit(queue.clone(), limit.clone()), ExpectedRow::Exactly(Row::Mark));
     }
     rows.extend(model.resource_groups().map(|group| (RowKey::Learned(group.clone()), ExpectedRow::Present)));
 }

@@ -23,6 +23,9 @@ const STEPS: usize = 400;
 const QUEUES: [&str; 2] = ["default", "other"];
 const KINDS: [&str; 2] = ["exec", "etl.load"];
 const LIMIT_GROUPS: [&str; 5] = ["l0", "l1", "l2", "l3", "l4"];
+/// The last level at which an urgent job does not reserve immediately. All later levels use the same index, and the
+/// reference model checks their order.
+const LEVEL: FeatureLevel = FeatureLevel(11);
 /// The test ends before any job has waited long enough for a reservation, which overrides the order.
 const END_MS: u64 = 55_000;
 /// Time passes in whole seconds, so the slices of a rate's window do not round anything.
@@ -108,11 +111,11 @@ fn claim_without_named_resources_never_gets_job_that_needs_them() {
 
 impl Run {
     fn is_upgraded(&self) -> bool {
-        self.replica.state.level() == FeatureLevel::NEWEST
+        self.replica.state.level() == LEVEL
     }
 
     fn upgrade(&mut self) {
-        self.replica.state.set_level(FeatureLevel::NEWEST);
+        self.replica.state.set_level(LEVEL);
         for name in RATED_GROUPS {
             self.replica.edit_limit(name, LimitChange { rate: Some(Some(RATE)), ..LimitChange::default() });
             self.group_mut(name).has_rate = true;

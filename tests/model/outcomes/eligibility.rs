@@ -1,7 +1,7 @@
 //! Defines which jobs users expect to start, from the simulation's own records.
 //!
 //! Nothing here calls the core's placement function, effective needs or wait reasons. The core supplies only a job's
-//! status, lease and losses, the time of its last change, and whether its queue is fair.
+//! status, lease and losses, the time of its last change, its reservation, and whether its queue is fair.
 
 use raftq_types::{
     ids::JobId,
@@ -16,7 +16,7 @@ use super::{
 
 /// How long a job can wait for a larger worker that has left, because that worker may be restarting.
 const GRACE_MS: u64 = 300_000 + CRASH_TTL_MS;
-/// After a job has waited this long, capacity can be reserved for the job at the expense of later jobs.
+/// After a job has waited this long, capacity can be reserved for the job at the expense of its own priority.
 const RESERVATION_AFTER_MS: u64 = 60_000;
 
 impl Cluster {
@@ -89,13 +89,16 @@ impl Cluster {
         })
     }
 
-    /// Returns whether another job has waited long enough to reserve this job's limit group or this busy worker. A
-    /// worker is reserved only against later jobs, and a fair queue has its own order.
+    /// Returns whether another job can reserve this job's limit group or this busy worker. A
+    /// worker is never reserved against a higher priority.
     fn may_yield(&self, job: &Job, worker: &Worker, ready: &[&Job]) -> bool {
         let has_waited = |other: &Job| self.replica.clocks.wall.0 - other.changed_at.0 >= RESERVATION_AFTER_MS;
-        ready.iter().filter(|other| other.id != job.id && has_waited(other)).any(|other| {
+        let is_protected = |other: &Job| has_waited(other) || other.priority() < job.priority();
+        ready.iter().filter(|other| other.id != job.id && is_protected(other)).any(|other| {
+            let has_reserved = other.reservation().is_some_and(|it| it.worker.as_deref() == Some(worker.machine.name));
             let is_earlier = (other.priority(), other.id) < (job.priority(), job.id)
-                || (other.priority() == job.priority() && self.replica.state.is_fair(&job.shape.queue));
+                || (other.priority() == job.priority()
+                    && (has_reserved || self.replica.state.is_fair(&job.shape.queue)));
             let needs_worker = !worker.runs.is_empty() && worker.machine.queues.contains(&other.shape.queue);
             (is_earlier && needs_worker) || !other.limits().is_disjoint(job.limits())
         })

@@ -47,7 +47,8 @@ fn run_random_cluster_starts_every_job_that_fits_an_idle_worker() {
 fn run_for(cluster: &mut Cluster, ms: u64) {
     if let Err(starvation) = cluster.run_for(ms) {
         let reasons = cluster.replica.state.wait_reasons(starvation.job);
-        panic!("{starvation:?}: {reasons:?}, {:?}", cluster.replica.job(starvation.job));
+        let reserved: Vec<_> = cluster.replica.live_jobs().filter(|job| job.reservation().is_some()).collect();
+        panic!("{starvation:?}: {reasons:?}, {:?}\nreserved: {reserved:?}", cluster.replica.job(starvation.job));
     }
 }
 
@@ -62,6 +63,7 @@ fn event(cluster: &mut Cluster, machines: &[Machine], random: &mut StdRng) {
             cluster.crash_worker(name);
             if random.random() {
                 cluster.replica.accept(Command::Worker(WorkerChange::Evict { id: name.into(), force: true }));
+                cluster.paused_workers.remove(name);
             }
         }
         7 | 8 if is_up && name != POOL => cluster.pause_worker(name, random.random_bool(0.4)),

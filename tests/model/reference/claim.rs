@@ -8,14 +8,13 @@ use raftq_types::{
     ids::{JobId, LeaseId},
     job::{Needs, Status},
     refusal::Refusal,
-    resources::{ResourceRequests, Supplies},
+    resources::{GPU, ResourceRequests, Supplies},
 };
 
 use super::{
     Model,
     dependencies::Dependency,
     job::{Job, Lease, OpStatus},
-    order::Rank,
     rejections::not_claimable,
     validation::{allow, wrong_claim},
 };
@@ -30,26 +29,31 @@ pub struct Claimant {
 }
 
 /// An unspecified amount in `free` is unlimited, whereas an unspecified named resource is absent.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub struct Capacity {
     pub free: Free,
     pub named: Supplies,
 }
 
 impl Claimant {
+    pub(super) fn new(claim: &Claim) -> Self {
+        let capacity = Capacity { free: claim.free.unwrap_or_default(), named: claim.named_resources.clone() };
+        Self { claim: claim.clone(), capacity, is_prefetching: false, granted_bytes: 0 }
+    }
+
     fn is_full(&self) -> bool {
         self.granted_bytes >= 16 << 20
     }
+}
 
-    pub(super) fn accepts(&self, job: &Job) -> bool {
-        let (claim, group) = (&self.claim, job.spec.policy.resource_group.as_ref());
-        claim.kinds.as_ref().is_none_or(|kinds| kinds.iter().any(|kind| &**kind == job.kind()))
-            && claim.resource_groups.as_ref().is_none_or(|groups| group.is_some_and(|group| groups.contains(group)))
-    }
+fn accepts(claim: &Claim, job: &Job) -> bool {
+    let group = job.spec.policy.resource_group.as_ref();
+    claim.kinds.as_ref().is_none_or(|kinds| kinds.iter().any(|kind| &**kind == job.kind()))
+        && claim.resource_groups.as_ref().is_none_or(|groups| group.is_some_and(|group| groups.contains(group)))
 }
 
 impl Capacity {
-    fn take(&mut self, needs: &Needs, resources: &ResourceRequests) {
+    pub(super) fn take(&mut self, needs: &Needs, resources: &ResourceRequests) {
         self.adjust(needs, u64::saturating_sub);
         self.named.take(resources);
     }
@@ -71,16 +75,15 @@ impl Capacity {
 impl Model {
     pub(super) fn claim(&mut self, claim: &Claim) -> Result<Vec<Result<ClaimGrant, Refusal>>, Refusal> {
         allow(wrong_claim(claim))?;
-        let capacity = Capacity { free: claim.free.unwrap_or_default(), named: claim.named_resources.clone() };
-        let claimant = &mut Claimant { claim: claim.clone(), capacity, is_prefetching: false, granted_bytes: 0 };
+        let claimant = &mut Claimant::new(claim);
         let grants = match &claim.wanted {
             ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => {
                 return Ok(ids.iter().map(|id| self.claim_by_id(claimant, *id)).collect());
             }
             _ if self.paused_workers.contains(&*claim.worker) => Vec::new(),
-            ClaimTarget::Queues(queues) => self.fill_slots(claimant, queues, claim.max as usize),
+            ClaimTarget::Queues(_) => self.fill_slots(claimant, claim.max as usize),
             ClaimTarget::Ahead { queues, slots } => {
-                let mut grants = self.fill_slots(claimant, queues, claim.max.min(*slots) as usize);
+                let mut grants = self.fill_slots(claimant, claim.max.min(*slots) as usize);
                 claimant.is_prefetching = grants.len() == *slots as usize;
                 while claimant.is_prefetching
                     && !claimant.is_full()
@@ -95,68 +98,77 @@ impl Model {
         Ok(grants.into_iter().map(Ok).collect())
     }
 
-    fn fill_slots(&mut self, claimant: &mut Claimant, queues: &[Arc<str>], slots: usize) -> Vec<ClaimGrant> {
-        let (mut grants, mut starved) = (Vec::new(), None);
-        if slots == 0 {
-            return grants;
-        }
-        match self.check_reservation(claimant, queues) {
-            Some((id, true)) => grants.push(self.grant(claimant, id)),
-            Some((id, false)) => starved = Some(self.rank(&self.jobs[&id])),
-            None => {}
-        }
-        self.reserve_limit_slots(claimant, queues);
-        let starved = starved.or_else(|| self.find_starved(claimant, queues));
+    fn fill_slots(&mut self, claimant: &mut Claimant, slots: usize) -> Vec<ClaimGrant> {
+        let (idle, mut rivals) = (self.idle_capacity(&claimant.claim), self.rivals(&claimant.claim));
+        let mut grants = Vec::new();
         while grants.len() < slots
             && !claimant.is_full()
-            && let Some(id) = self.next_job(claimant, queues, starved)
+            && let Some(id) = self.next_job(claimant, &[]).map(|job| job.id)
         {
-            grants.push(self.grant(claimant, id));
-        }
-        if let Some((.., id)) = starved.filter(|_| grants.len() < slots && !claimant.is_full()) {
-            self.reserve(id, Some(&claimant.claim.worker));
+            if !self.reserve_before(claimant, &idle, &mut rivals, id) {
+                grants.push(self.grant(claimant, id));
+            }
         }
         grants
     }
 
-    /// Only the jobs ahead of a starved job can run. With `largest_first`, a job that uses more than half of the free
-    /// cores or memory comes first, then a job that uses more than a quarter, and so on.
-    fn next_job(&self, claimant: &Claimant, queues: &[Arc<str>], starved: Option<Rank>) -> Option<JobId> {
-        let mut jobs = self.eligible(claimant, &claimant.capacity, queues);
-        jobs.retain(|job| starved.is_none_or(|starved| self.rank(job) < starved));
-        let exceeds = |job: &Job, share: u64| {
-            let (needs, free) = (self.needs(job), claimant.capacity.free);
+    /// With `largest_first`, a job that uses more than half of the free GPUs comes first, then a job that uses more than
+    /// a quarter, and so on. Cores and memory follow in the same way.
+    pub(super) fn next_job(&self, claimant: &Claimant, promised: &[JobId]) -> Option<&Job> {
+        let (capacity, drain) = (&claimant.capacity, self.drain(claimant, promised));
+        let mut jobs = self.eligible(&claimant.claim, capacity, promised);
+        jobs.retain(|job| drain.as_ref().is_none_or(|drain| self.drain_admits(drain, capacity, job)));
+        let exceeds = |job: &Job, (is_gpus, share): (bool, u64)| {
+            let (needs, free) = (self.needs(job), capacity.free);
+            if is_gpus {
+                return job.spec.resources.get(GPU).is_some_and(|it| *it > capacity.named.largest_request(GPU) / share);
+            }
             free.cores_milli.is_some_and(|free| u64::from(needs.cores_milli) > free / share)
                 || free.ram_mb.is_some_and(|free| needs.ram_mb > free / share)
         };
-        let mut shares = [2, 4, 8, 16].into_iter().filter(|_| claimant.claim.largest_first);
-        let large = shares.find_map(|share| jobs.iter().find(|job| exceeds(job, share)));
-        large.or(jobs.first()).map(|job| job.id)
+        let shares = [true, false].into_iter().flat_map(|is_gpus| [2, 4, 8, 16].map(|share| (is_gpus, share)));
+        let large = shares
+            .filter(|_| claimant.claim.largest_first)
+            .find_map(|share| self.first(&jobs.iter().copied().filter(|job| exceeds(job, share)).collect::<Vec<_>>()));
+        let first = large.or_else(|| self.first(&jobs));
+        let reserved = drain.filter(|drain| drain.blockers == 0).map(|drain| &self.jobs[&drain.job]);
+        reserved.filter(|reserved| first.is_none_or(|first| reserved.priority() <= first.priority())).or(first)
     }
 
     /// Returns the first job, if it needs nothing but a slot, can safely wait on the worker, and overtakes no other job.
     fn next_to_prefetch(&self, claimant: &Claimant, queues: &[Arc<str>]) -> Option<JobId> {
-        let job = *self.eligible(claimant, &Capacity::default(), queues).first()?;
+        let job = self.first(&self.eligible(&claimant.claim, &Capacity::default(), &[]))?;
         let can_wait = !job.would_fail_if_lost() && job.spec.policy.max_fails.is_none();
         let is_first = self.constrained(queues).iter().all(|other| other.urgency() > job.urgency());
         (can_wait && is_first && self.needs(job) == Needs::default()).then_some(job.id)
     }
 
-    /// Returns the jobs that the claim could take with this capacity, in order.
-    pub(super) fn eligible(&self, claimant: &Claimant, capacity: &Capacity, queues: &[Arc<str>]) -> Vec<&Job> {
-        let claim = &claimant.claim;
-        let mut jobs: Vec<&Job> = (self.live())
-            .filter(|job| self.is_open_to(job, queues) && self.has_slots(job))
-            .filter(|job| claimant.accepts(job) && self.fits(capacity, job))
-            .filter(|job| !self.is_excluded(&job.wait.placement.excluded, &claim.worker, claim.pool))
-            .filter(|job| !self.must_avoid(job, &claim.worker))
-            .collect();
-        jobs.sort_by_key(|job| self.rank(job));
-        jobs
+    /// Returns the jobs that the claim could take with this capacity, after its rivals have taken the promised jobs.
+    pub(super) fn eligible(&self, claim: &Claim, capacity: &Capacity, promised: &[JobId]) -> Vec<&Job> {
+        let open = self.live().filter(|job| self.is_open_to(job, claim.wanted.queues()) && self.is_left(job, promised));
+        open.filter(|job| self.is_placeable(claim, capacity, job)).collect()
+    }
+
+    /// Returns whether a job and a slot in each of its groups remain after the promised jobs.
+    pub(super) fn is_left(&self, job: &Job, promised: &[JobId]) -> bool {
+        let taken = |name: &str| promised.iter().filter(|id| self.jobs[id].is_limited_by(name)).count();
+        !promised.contains(&job.id)
+            && self.has_slots(job)
+            && job
+                .limit_groups()
+                .iter()
+                .all(|name| self.free_slots(name).is_none_or(|free| taken(name) < free as usize))
+    }
+
+    pub(super) fn is_placeable(&self, claim: &Claim, capacity: &Capacity, job: &Job) -> bool {
+        accepts(claim, job)
+            && self.fits(capacity, job)
+            && !self.is_excluded(&job.wait.placement.excluded, &claim.worker, claim.pool)
+            && !self.must_avoid(job, &claim.worker)
     }
 
     /// Returns the ready jobs that need a limit group or a named resource, by priority and ID.
-    pub(super) fn constrained(&self, queues: &[Arc<str>]) -> Vec<&Job> {
+    fn constrained(&self, queues: &[Arc<str>]) -> Vec<&Job> {
         let mut jobs: Vec<&Job> = self.live().filter(|job| self.is_open_to(job, queues)).collect();
         jobs.retain(|job| !job.spec.limits.is_empty() || !job.spec.resources.is_empty());
         jobs.sort_by_key(|job| job.urgency());
@@ -191,7 +203,7 @@ impl Model {
             ClaimTarget::AnyState(_) => job.depends[job.current()].iter().all(Dependency::is_met),
             _ => status == Status::Queued && !self.is_paused(&job.spec.queue),
         };
-        let is_suitable = !claimant.is_full() && claimant.accepts(job) && self.fits(&claimant.capacity, job);
+        let is_suitable = !claimant.is_full() && accepts(&claimant.claim, job) && self.fits(&claimant.capacity, job);
         if !is_ready || !is_suitable || !self.has_slots(job) || self.paused_workers.contains(&*claimant.claim.worker) {
             return Err(not_claimable(status));
         }
@@ -199,10 +211,11 @@ impl Model {
     }
 
     fn grant(&mut self, claimant: &mut Claimant, id: JobId) -> ClaimGrant {
+        self.last_lease = LeaseId(self.last_lease.0 + 1);
+        self.end_turn(id, claimant);
         let (job, claim) = (&self.jobs[&id], &claimant.claim);
         claimant.capacity.take(&self.needs(job), &job.spec.resources);
         claimant.granted_bytes += job.spec.bytes() + job.output_bytes();
-        self.last_lease = LeaseId(self.last_lease.0 + 1);
         let length_ms = claim.lease_ms.unwrap_or(job.spec.policy.lease_ms);
         let lease = Lease {
             id: self.last_lease,
@@ -221,7 +234,6 @@ impl Model {
         };
         let starts = claim.start || (claim.start_rerunnable && !job.would_fail_if_lost());
         self.count_against_rates(id);
-        self.end_turn(id);
         let wall = self.now.wall;
         let job = self.job_mut(id);
         job.wait.suspension = None;

@@ -142,12 +142,6 @@ impl Model {
         job.spec.limits.iter().all(|(name, _)| self.has_slot(name, job))
     }
 
-    /// A slot that is reserved for another job is unavailable, unless that job's queue is paused.
-    pub(super) fn has_slot(&self, group: &str, job: &Job) -> bool {
-        let others = self.reserved_in(group).filter(|other| other.id != job.id && !self.is_paused(&other.spec.queue));
-        self.free_slots(group).is_none_or(|free| others.count() < free as usize)
-    }
-
     /// Returns `None` if the group is unlimited.
     pub(super) fn free_slots(&self, name: &str) -> Option<u32> {
         let group = self.limits.get(name)?;

@@ -87,7 +87,9 @@ pub struct Model {
     pub paused: BTreeMap<Arc<str>, Option<ClusterMs>>,
     pub limits: BTreeMap<Arc<str>, LimitGroup>,
     pub fair_queues: BTreeSet<Arc<str>>,
-    pub turns: BTreeMap<order::Tenant, order::Turn>,
+    pub turns: BTreeMap<order::Tenant, Vec<raftq_core::rows::PriorityTurn>>,
+    /// The limit groups that several tenants of a fair queue use, by queue.
+    pub shared_limits: BTreeSet<(Arc<str>, Arc<str>)>,
     pub batches: batches::Batches,
     pub paused_workers: BTreeSet<Arc<str>>,
     pub schedules: BTreeMap<Arc<str>, Schedule>,
@@ -154,7 +156,7 @@ impl Model {
     fn command(&mut self, command: &Command) -> CommandResponse {
         let answer = self.verb(command);
         self.wake_all();
-        self.drop_unused_turns();
+        self.update_tenants();
         answer
     }
 

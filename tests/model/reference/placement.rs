@@ -41,6 +41,15 @@ impl Model {
         is_listed || (!worker.is_pool() && queues.is_empty())
     }
 
+    /// Whether a registered worker is active, and could run the job once it is idle.
+    pub(super) fn can_run_now(&self, name: &str, worker: &Worker, job: &Job) -> bool {
+        let is_pool_on = self.pool.active && self.pool.size > 0 && *pool_name(self.leader_term.node) == *name;
+        self.serves(worker, job)
+            && (is_pool_on || !worker.is_pool())
+            && self.fits(&worker.capacity(), job)
+            && !self.is_excluded(&job.wait.placement.excluded, name, worker.is_pool())
+    }
+
     fn candidates(&self, job: &Job, excluded: &ExcludedWorkers) -> Vec<Candidate> {
         let is_pool_on = self.pool.active && self.pool.size > 0;
         let is_for = |worker: &Worker| self.serves(worker, job) && (is_pool_on || !worker.is_pool());

@@ -136,6 +136,9 @@ impl Model {
     fn remove_worker(&mut self, name: &str) -> bool {
         let Some(worker) = self.workers.remove(name) else { return false };
         self.record_departure(worker);
+        for job in self.jobs.values_mut() {
+            job.wait.placement.reservation.take_if(|it| it.worker.as_deref() == Some(name));
+        }
         self.effects.settings = true;
         true
     }

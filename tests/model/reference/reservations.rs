@@ -1,159 +1,298 @@
-//! Capacity reservations for a job that lower-priority jobs would starve (docs/reference/scheduling.md, Order).
+//! Reservations and backfilling (docs/reference/scheduling.md, Reservations).
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    ids::JobId,
+    command::Claim,
+    ids::{JobId, WallMs},
     job::{CapacityReservation, Status},
+    resources::Supply,
 };
 
 use super::{
     Model,
     claim::{Capacity, Claimant},
     job::Job,
-    order::Rank,
 };
 
-const STARVED_AFTER_MS: u64 = 60_000;
-/// A reservation does not wait for a job that has run this long.
-const RUN_MS_MAX: u64 = 12 * 3_600_000;
-/// A reservation lasts two minutes, and is renewed when less than one minute remains.
-const RESERVATION_MS: u64 = 120_000;
-/// The number of classes that a claim examines for starvation.
-const CLASSES_MAX: usize = 16;
+const PATIENCE_MS: u64 = 60_000;
+const RESERVATION_MS: u64 = 60_000;
+const HANDOVER_MS: u64 = 2_000;
+
+/// How a worker makes room for a job.
+pub struct Drain {
+    pub job: JobId,
+    pub blockers: u32,
+    ready_at: Option<WallMs>,
+    spare: Capacity,
+}
+
+/// The offers of a claim's rivals after the jobs that they would take.
+pub struct Rivals {
+    claimants: Vec<(Claimant, u32)>,
+    promised: Vec<JobId>,
+}
 
 impl Job {
     pub(super) fn reservation(&self) -> Option<&CapacityReservation> {
         self.wait.placement.reservation.as_ref()
     }
 
-    /// Returns the properties by which a claim can distinguish jobs.
-    fn class(&self) -> impl Ord {
-        let (spec, policy) = (&self.spec, &self.spec.policy);
-        let needs = (spec.needs.unwrap_or_default(), self.raised, policy.needs_override, &policy.resource_group);
-        let excluded = &self.wait.placement.excluded;
-        let losses = (self.was_lost(), self.is_on_last_chance());
-        (self.kind(), &spec.queue, &spec.tenant, self.limit_groups(), &spec.resources, needs, excluded, losses)
+    fn limit_set(&self) -> (BTreeSet<&Arc<str>>, bool) {
+        (self.limit_groups(), self.spec.resources.values().any(|milli| *milli > 1_000))
     }
 }
 
 impl Model {
-    /// Returns the job that this worker is reserved for, if the claim covers that job, and whether the job fits now. If
-    /// the job will not fit soon, the reservation is released.
-    pub(super) fn check_reservation(&mut self, claimant: &Claimant, queues: &[Arc<str>]) -> Option<(JobId, bool)> {
+    pub(super) fn active_reservation<'a>(&self, job: &'a Job) -> Option<&'a CapacityReservation> {
+        let is_paused = |worker: &str| self.paused_workers.contains(worker);
+        job.reservation().filter(|it| !self.is_paused(&job.spec.queue) && !it.worker.as_deref().is_some_and(is_paused))
+    }
+
+    fn reserved_in<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Job> {
+        self.jobs.values().filter(move |job| self.active_reservation(job).is_some() && job.is_limited_by(group))
+    }
+
+    pub(super) fn unreserved_slots(&self, group: &str) -> Option<u32> {
+        Some(self.free_slots(group)?.saturating_sub(self.reserved_in(group).count() as u32))
+    }
+
+    pub(super) fn has_slot(&self, name: &str, job: &Job) -> bool {
+        let Some(free) = self.free_slots(name) else { return true };
+        let group = &self.limits[name];
+        let holds_back = |other: &&Job| {
+            let ready_at = other.reservation().and_then(|it| it.ready_at);
+            let is_returned = group.rate.is_none_or(|rate| rate.per_ms <= self.ms_until(ready_at))
+                && (group.max.is_none() || self.ends_by(job, ready_at));
+            let is_ahead = match self.active_reservation(job) {
+                Some(_) => other.urgency() < job.urgency(),
+                None => other.priority() <= job.priority(),
+            };
+            is_ahead && !is_returned
+        };
+        self.reserved_in(name).filter(holds_back).count() < free as usize
+    }
+
+    /// Returns the worker's first reservation whose job waits only for this claim's capacity.
+    pub(super) fn drain(&self, claimant: &Claimant, promised: &[JobId]) -> Option<Drain> {
         let worker = Some(&*claimant.claim.worker);
-        let job = self.live().find(|job| job.reservation().is_some_and(|it| it.worker.as_deref() == worker))?;
-        if !self.is_open_to(job, queues) || !claimant.accepts(job) {
-            return None;
-        }
-        let id = job.id;
-        if self.has_slots(job) && self.fits(&claimant.capacity, job) && !self.must_avoid(job, &claimant.claim.worker) {
-            return Some((id, true));
-        }
-        if self.is_starved_on_worker(claimant, job) {
-            self.reserve(id, worker);
-            return Some((id, false));
-        }
-        self.job_mut(id).wait.placement.reservation = None;
-        None
+        let mut jobs: Vec<&Job> =
+            self.live().filter(|job| job.reservation().is_some_and(|it| it.worker.as_deref() == worker)).collect();
+        jobs.retain(|job| self.is_open_to(job, claimant.claim.wanted.queues()) && self.is_left(job, promised));
+        jobs.sort_by_key(|job| job.urgency());
+        jobs.into_iter().find_map(|job| self.plan_drain(claimant, job))
     }
 
-    /// Returns the first job that would fit the worker without the lower-priority jobs that the worker holds.
-    pub(super) fn find_starved(&self, claimant: &Claimant, queues: &[Arc<str>]) -> Option<Rank> {
-        let idle = self.capacity_without(claimant, |_| true);
-        let first_jobs = first_of_classes(self.eligible(claimant, &idle, queues));
-        let mut waiting = first_jobs.filter_map(|first| self.awaiting_reservation(first));
-        let job =
-            waiting.find(|job| !self.fits(&claimant.capacity, job) && self.is_starved_on_worker(claimant, job))?;
-        Some(self.rank(job))
-    }
-
-    /// Reserves a slot in each limit group of the first job that lower-priority jobs keep out of those groups.
-    pub(super) fn reserve_limit_slots(&mut self, claimant: &Claimant, queues: &[Arc<str>]) {
-        let first_jobs = queues.chunks(1).flat_map(|queue| first_of_classes(self.constrained(queue)));
-        let fitting = first_jobs.filter(|job| {
-            self.waited_ms(job) >= STARVED_AFTER_MS && claimant.accepts(job) && self.fits(&claimant.capacity, job)
+    pub(super) fn drain_admits(&self, drain: &Drain, capacity: &Capacity, job: &Job) -> bool {
+        let shares = capacity.named.clone().take(&job.spec.resources).unwrap_or_default();
+        let has_spare_shares = shares.iter().all(|(name, shares)| match &drain.spare.named.0[name] {
+            Supply::Devices(spare) => shares.iter().all(|it| it.milli == 1_000 || it.milli <= spare[it.device]),
+            Supply::Label | Supply::Amount(_) => true,
         });
-        let fitting = fitting.filter(|job| !self.must_avoid(job, &claimant.claim.worker));
-        let waiting = fitting.filter_map(|first| self.awaiting_reservation(first));
-        if let Some((.., id)) = waiting.filter(|job| self.is_starved_in_limits(job)).map(|job| self.rank(job)).min() {
-            self.reserve(id, None);
-        }
+        job.priority() < self.jobs[&drain.job].priority()
+            || self.ends_by(job, drain.ready_at)
+            || (self.fits(&drain.spare, job) && has_spare_shares)
     }
 
-    pub(super) fn reserved_in<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Job> {
-        self.jobs.values().filter(move |job| job.reservation().is_some() && job.is_limited_by(group))
+    pub(super) fn rivals(&self, claim: &Claim) -> Rivals {
+        let present = claim.rivals.iter().filter(|rival| !self.paused_workers.contains(&*rival.worker));
+        let claimants = present.map(|rival| (Claimant::new(rival), rival.free_slots().min(64))).collect();
+        Rivals { claimants, promised: Vec::new() }
     }
 
-    pub(super) fn reserve(&mut self, id: JobId, worker: Option<&str>) {
-        if self.jobs[&id].reservation().is_none_or(|it| self.needs_renewal(it)) {
-            let (worker, until) = (worker.map(Into::into), self.now.cluster.after(RESERVATION_MS));
-            self.job_mut(id).wait.placement.reservation = Some(CapacityReservation { worker, until });
-        }
+    /// Makes a reservation for a job that `next` would overtake. Returns whether there was such a job.
+    pub(super) fn reserve_before(
+        &mut self,
+        claimant: &Claimant,
+        idle: &Capacity,
+        rivals: &mut Rivals,
+        next: JobId,
+    ) -> bool {
+        let next = &self.jobs[&next];
+        let new = (self.reserve_worker(claimant, idle, next))
+            .or_else(|| self.hand_over(rivals, next))
+            .or_else(|| self.reserve_slots(claimant, rivals, next));
+        let Some((id, reservation)) = new else { return false };
+        self.job_mut(id).wait.placement.reservation = Some(reservation);
+        true
     }
 
-    fn needs_renewal(&self, reservation: &CapacityReservation) -> bool {
-        reservation.until <= self.now.cluster.after(RESERVATION_MS / 2)
-    }
-
-    /// Returns the first job of this job's class that has no reservation, if it has waited long enough.
-    fn awaiting_reservation<'a>(&'a self, of_class: &'a Job) -> Option<&'a Job> {
-        let is_open = |job: &&Job| job.reservation().is_none_or(|it| it.worker.is_none() && self.needs_renewal(it));
-        let class = self.live().filter(|job| job.status() == Status::Queued && job.class() == of_class.class());
-        let first = class.filter(is_open).min_by_key(|job| job.urgency())?;
-        (first.wait.placement.excluded.is_empty() && self.waited_ms(first) >= STARVED_AFTER_MS).then_some(first)
-    }
-
-    fn is_starved_on_worker(&self, claimant: &Claimant, job: &Job) -> bool {
-        // A worker that restarted with fewer resources does not get back those of its old leases.
-        let registered = self.workers.get(&*claimant.claim.worker).filter(|worker| self.serves(worker, job));
-        registered.is_none_or(|worker| self.fits(&worker.capacity(), job))
-            && self.has_slots(job)
-            && !self.must_avoid(job, &claimant.claim.worker)
-            && self.fits(&self.capacity_without(claimant, |held| self.starves(held, job)), job)
-    }
-
-    fn is_starved_in_limits(&self, job: &Job) -> bool {
-        let groups = job.limit_groups();
-        let can_reserve = |name: &&Arc<str>| {
-            self.limits.get(*name).is_none_or(|group| group.max != Some(0))
-                && self.reserved_in(name).all(|other| other.id == job.id)
-        };
-        // A job of another tenant that only had its turn does not starve this job.
-        let had_turn = |held: &Job| {
-            self.fair_queues.contains(&job.spec.queue)
-                && (&held.spec.queue, held.priority()) == (&job.spec.queue, job.priority())
-                && groups.iter().all(|name| held.is_limited_by(name) || self.free_slots(name) != Some(0))
-        };
-        let mut holders = groups.iter().flat_map(|name| self.holders(name));
-        !self.has_slots(job)
-            && groups.iter().all(can_reserve)
-            && holders.any(|held| held.urgency() > job.urgency() && self.starves(held, job) && !had_turn(held))
-    }
-
-    /// Returns the claim's capacity if these jobs of its worker had finished.
-    fn capacity_without(&self, claimant: &Claimant, finishes: impl Fn(&Job) -> bool) -> Capacity {
-        let mut capacity = claimant.capacity.clone();
-        for held in self.leased_by(&claimant.claim.worker).filter(|held| finishes(held)) {
-            capacity.give(&self.needs(held), &held.spec.resources);
-        }
+    pub(super) fn idle_capacity(&self, claim: &Claim) -> Capacity {
+        let mut capacity = Claimant::new(claim).capacity;
+        self.leased_by(&claim.worker).for_each(|held| capacity.give(&self.needs(held), &held.spec.resources));
         capacity
     }
 
-    /// A job is expected to finish soon only if it has run for less than half as long as the other job has waited.
-    fn starves(&self, held: &Job, job: &Job) -> bool {
-        let since = held.ops[held.current()].reserved_at.unwrap_or(self.now.wall);
-        self.rank(held) > self.rank(job)
-            && self.now.wall.0.saturating_sub(since.0) < (self.waited_ms(job) / 2).min(RUN_MS_MAX)
+    fn plan_drain(&self, claimant: &Claimant, job: &Job) -> Option<Drain> {
+        let worker = &*claimant.claim.worker;
+        let registered = self.workers.get(worker).filter(|worker| self.serves(worker, job));
+        let mut held: Vec<&Job> = self.leased_by(worker).collect();
+        held.sort_by_key(|held| (self.end(held).is_none(), self.end(held), held.held().map(|(_, lease)| lease.id)));
+        let mut drain = Drain { job: job.id, blockers: 0, ready_at: None, spare: claimant.capacity.clone() };
+        for held in held {
+            let (needs, used, spare) = (self.needs(job), self.needs(held), &drain.spare);
+            let lacks = |free: Option<u64>, need| free.is_some_and(|free| free < need);
+            let mut shared = job.spec.resources.iter().filter(|(name, _)| held.spec.resources.contains_key(*name));
+            if (used.cores_milli > 0 && lacks(spare.free.cores_milli, needs.cores_milli.into()))
+                || (used.ram_mb > 0 && lacks(spare.free.ram_mb, needs.ram_mb))
+                || (used.disk_mb > 0 && lacks(spare.free.disk_mb, needs.disk_mb))
+                || shared.any(|(name, milli)| spare.named.largest_request(name) < *milli)
+            {
+                drain.spare.give(&used, &held.spec.resources);
+                (drain.blockers, drain.ready_at) = (drain.blockers + 1, self.end(held));
+            }
+        }
+        let fits = registered.is_none_or(|worker| self.fits(&worker.capacity(), job))
+            && self.is_placeable(&claimant.claim, &drain.spare, job);
+        drain.spare.take(&self.needs(job), &job.spec.resources);
+        fits.then_some(drain)
     }
 
-    fn waited_ms(&self, job: &Job) -> u64 {
-        self.now.wall.0.saturating_sub(job.changed_at.0)
+    fn reserve_worker(&self, claimant: &Claimant, idle: &Capacity, next: &Job) -> Option<(JobId, CapacityReservation)> {
+        let current = self.drain(claimant, &[]).map(|drain| self.jobs[&drain.job].priority());
+        let is_due = |job: &&Job| self.precedes(job, next) && current.is_none_or(|current| job.priority() < current);
+        let reserve = |job: &Job| {
+            let Drain { blockers, ready_at, .. } = self.plan_drain(claimant, job).filter(|it| it.blockers > 0)?;
+            let (worker, until) = (Some(claimant.claim.worker.clone()), self.now.cluster.after(RESERVATION_MS));
+            Some((job.id, CapacityReservation { worker, until, ready_at, blockers }))
+        };
+        let on_worker = |job| self.active_reservation(job).filter(|it| it.worker.is_some());
+        let outlook = |it: &CapacityReservation| (it.ready_at.is_none(), it.ready_at, it.blockers);
+        let mut jobs = self.eligible(&claimant.claim, idle, &[]);
+        loop {
+            let job = self.first(&jobs).filter(is_due).filter(|_| *idle != claimant.capacity)?;
+            let takes_turns = self.fair_queues.contains(&job.spec.queue) && job.priority() == next.priority();
+            if (takes_turns && !self.is_head(job)) || self.fits(&claimant.capacity, job) {
+                jobs.retain(|other| other.class() != job.class());
+                continue;
+            }
+            let Some(other) = on_worker(job) else { return reserve(job) };
+            let moved = reserve(job).filter(|(_, here)| here.worker != other.worker && outlook(here) < outlook(other));
+            if moved.is_some() {
+                return moved;
+            }
+            jobs.retain(|job| on_worker(job).is_none());
+        }
     }
-}
 
-/// Returns the first job of each class that a claim examines.
-fn first_of_classes(jobs: Vec<&Job>) -> impl Iterator<Item = &Job> {
-    let mut classes = BTreeSet::new();
-    jobs.into_iter().filter(move |&job| classes.insert(job.class())).take(CLASSES_MAX)
+    fn hand_over(&self, rivals: &mut Rivals, next: &Job) -> Option<(JobId, CapacityReservation)> {
+        let demand: u32 = rivals.claimants.iter().map(|(_, slots)| slots).sum();
+        let mut scarce = next.limit_groups();
+        scarce.retain(|name| self.unreserved_slots(name).is_some_and(|slots| slots <= demand));
+        for (rival, slots) in rivals.claimants.iter_mut().filter(|_| !scarce.is_empty()) {
+            while *slots > 0
+                && let Some(job) = self.next_job(rival, &rivals.promised).filter(|job| self.precedes(job, next))
+            {
+                rivals.promised.push(job.id);
+                rival.capacity.take(&self.needs(job), &job.spec.resources);
+                *slots -= 1;
+                if self.active_reservation(job).is_none() && !job.limit_groups().is_disjoint(&scarce) {
+                    let until = self.now.cluster.after(HANDOVER_MS);
+                    return Some((job.id, CapacityReservation { until, ..CapacityReservation::default() }));
+                }
+            }
+        }
+        None
+    }
+
+    /// Protects a job that needs the last slot of one of `next`'s groups, and something else that is contested.
+    fn reserve_slots(&self, claimant: &Claimant, rivals: &Rivals, next: &Job) -> Option<(JobId, CapacityReservation)> {
+        let claims = || [claimant].into_iter().chain(rivals.claimants.iter().map(|(rival, _)| rival));
+        let contested_part = |job: &Job| {
+            let (groups, needs_several_units) = job.limit_set();
+            let contested = groups.into_iter().filter(|name| needs_several_units || self.is_in_several_sets(name));
+            (contested.cloned().collect::<BTreeSet<Arc<str>>>(), needs_several_units)
+        };
+        let could_starve = |job: &Job| {
+            let (groups, needs_several_units) = contested_part(job);
+            needs_several_units || (groups.len() > 1 && groups.iter().any(|name| !next.is_limited_by(name)))
+        };
+        let has_worker = |job: &Job| {
+            let mut held = self.live().filter(|held| matches!(held.status(), Status::Running | Status::Reserved));
+            held.any(|held| self.has_passed_over(held, job))
+                || claims().map(|it| &it.claim).any(|claim| {
+                    claim.wanted.queues().contains(&job.spec.queue)
+                        && self.is_placeable(claim, &self.idle_capacity(claim), job)
+                })
+        };
+        let mut last_slots = next.limit_groups().into_iter().filter(|name| self.unreserved_slots(name) == Some(1));
+        let job = last_slots.find_map(|name| {
+            let heads: Vec<&Job> = self.live().filter(|job| job.is_limited_by(name) && self.is_head(job)).collect();
+            let first_of_set = |job: &Job| {
+                heads.iter().filter(|other| other.limit_set() == job.limit_set()).map(|other| other.urgency()).min()
+            };
+            let first_of_part = |job: &Job| {
+                heads.iter().filter(|other| contested_part(other) == contested_part(job)).map(|it| it.urgency()).min()
+            };
+            let starving = heads.iter().filter(|job| could_starve(job) && self.precedes(job, next));
+            let protected = starving.filter(|job| self.can_reserve_slots(job, name) && has_worker(job));
+            protected.min_by_key(|job| (first_of_part(job), first_of_set(job), job.urgency())).copied()
+        })?;
+        let full = job.limit_groups().into_iter().filter(|name| self.free_slots(name) == Some(0));
+        let ready_at = full.filter_map(|name| self.reopens_at(name)).max();
+        let until = self.now.cluster.after(RESERVATION_MS);
+        Some((job.id, CapacityReservation { until, ready_at, ..CapacityReservation::default() }))
+    }
+
+    fn has_passed_over(&self, held: &Job, job: &Job) -> bool {
+        let name = &*held.held().expect("the job has a lease").1.worker;
+        let fits = match self.workers.get(name) {
+            Some(worker) => self.can_run_now(name, worker, job),
+            None => job.spec.resources.is_empty() && self.needs(job) == raftq_types::job::Needs::default(),
+        };
+        fits && (&held.spec.queue, held.kind()) == (&job.spec.queue, job.kind())
+            && job.urgency() < held.urgency()
+            && !self.paused_workers.contains(name)
+    }
+
+    fn can_reserve_slots(&self, job: &Job, held: &str) -> bool {
+        let soon = self.now.cluster.after(self.limits[held].rate.map_or(0, |rate| rate.per_ms).max(RESERVATION_MS));
+        let reopens = |name: &str| {
+            let is_contested = |name: &str| job.limit_set().1 || self.is_in_several_sets(name);
+            let is_competitor =
+                |holder: &Job| job.limit_groups().iter().any(|name| is_contested(name) && !holder.is_limited_by(name));
+            self.is_in_several_sets(name)
+                && self.limits[name].blocked_until().is_none_or(|until| until <= soon)
+                && (!self.is_at_max(name) || self.holders(name).any(is_competitor))
+        };
+        !self.is_paused(&job.spec.queue)
+            && job.limit_groups().into_iter().all(|name| {
+                self.reserved_in(name).all(|other| job.priority() < other.priority())
+                    && (self.free_slots(name) != Some(0) || reopens(name))
+            })
+    }
+
+    fn reopens_at(&self, name: &str) -> Option<WallMs> {
+        let remaining_ms = self.limits[name].blocked_until().map(|until| until.0.saturating_sub(self.now.cluster.0));
+        let ends = self.holders(name).filter(|_| self.is_at_max(name)).filter_map(|holder| self.end(holder));
+        remaining_ms.map(|ms| WallMs(self.now.wall.0.saturating_add(ms))).max(ends.min())
+    }
+
+    fn is_at_max(&self, name: &str) -> bool {
+        self.limits[name].max.is_some_and(|max| self.holders(name).count() >= max as usize)
+    }
+
+    fn is_in_several_sets(&self, name: &str) -> bool {
+        self.live().filter(|job| job.is_limited_by(name)).map(Job::limit_set).collect::<BTreeSet<_>>().len() > 1
+    }
+
+    fn precedes(&self, job: &Job, next: &Job) -> bool {
+        let has_waited = self.now.wall.0.saturating_sub(job.changed_at.0) >= PATIENCE_MS;
+        let is_earlier =
+            if job.spec.queue == next.spec.queue { self.rank(job) < self.rank(next) } else { job.id < next.id };
+        job.priority() < next.priority() || (job.priority() == next.priority() && has_waited && is_earlier)
+    }
+
+    fn end(&self, held: &Job) -> Option<WallMs> {
+        let (since, time_s) = (held.ops[held.current()].reserved_at?, self.needs(held).time_s);
+        (time_s > 0).then(|| WallMs(since.0 + time_s * 1_000))
+    }
+
+    fn ends_by(&self, job: &Job, time: Option<WallMs>) -> bool {
+        self.needs(job).time_s > 0 && self.needs(job).time_s * 1_000 <= self.ms_until(time)
+    }
+
+    fn ms_until(&self, time: Option<WallMs>) -> u64 {
+        time.map_or(0, |time| time.0.saturating_sub(self.now.wall.0))
+    }
 }

@@ -18,6 +18,6 @@ impl Model {
         self.live_ids(|job| job.held().is_some()).into_iter().for_each(|id| self.lose(id));
         self.check_changed_jobs();
         self.wake_all();
-        self.drop_unused_turns();
+        self.update_tenants();
     }
 }

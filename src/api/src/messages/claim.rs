@@ -180,6 +180,7 @@ impl ClaimRequest {
             }
         };
         Ok(Claim {
+            rivals: Vec::new(),
             worker: self.worker.id,
             host: self.worker.host,
             pid: self.worker.pid,

@@ -8,7 +8,7 @@ use raftq_types::{
 
 use crate::{
     rows::{Row, RowReader},
-    scheduler::starvation::Moment,
+    scheduler::legacy::starvation::Moment,
     state::{State, idempotency_keys::response_row_key},
     step::authorize,
 };
@@ -25,8 +25,8 @@ impl State {
         self.rules().unified_placement
             && claim.check().is_ok()
             && request.key.as_ref().is_none_or(|key| limits::check_key(key).is_ok())
-            && !self.has_job_for(claim)
-            && !now.may_reserve(claim, queues)
+            && self.next_job_for(claim).is_none()
+            && (self.rules().backfilling || !now.may_reserve(claim, queues))
             && !self.may_have_response(rows, request)
     }
 

@@ -34,6 +34,9 @@ pub fn pause_worker(step: &mut ApplyContext, id: &Arc<str>, paused: bool) -> Com
         if state.rules().devices && state.workers.all().get(id).is_some_and(|worker| !worker.more.gpu_ids.is_empty()) {
             step.wake_for_workers();
         }
+        if step.state.indexes.reservations_on(id).next().is_some() {
+            step.wake_all();
+        }
     } else {
         state.paused_workers.remove(id);
         state.changes.delete(RowKey::PausedWorker(id.clone()));

@@ -15,7 +15,7 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::evict,
+    commands::{evict, placement::reservation},
     rows::{RowKey, WorkerDetails, WorkerRecord},
     state::workers,
     step::{ApplyContext, unschedulable},
@@ -142,6 +142,9 @@ pub(super) fn remove(step: &mut ApplyContext, id: &Arc<str>) -> bool {
     let Some(offer) = step.state.workers.all().get(id).map(WorkerRecord::offer) else { return false };
     step.state.workers.remove(id);
     step.state.changes.delete(RowKey::Worker(id.clone()));
+    if step.state.rules().backfilling {
+        reservation::release_worker(step, id);
+    }
     step.emit(Effect::SettingsChanged);
     unschedulable::record_departed_offer(step, offer);
     unschedulable::request_recheck(step);

@@ -1,15 +1,20 @@
 //! Computes a ready job's position in its queue, and the needs that no worker can satisfy. `raftq why` shows both.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use raftq_types::{
-    ids::{JobId, Priority},
+    id_bitmap::PriorityJobSet,
+    ids::JobId,
     job::{Job, Needs, Status},
     needs::ResourceSelector,
     resources::format_milli,
 };
 
-use crate::{rows::WorkerOffer, scheduler::placement::Availability, state::State};
+use crate::{
+    rows::WorkerOffer,
+    scheduler::placement::Availability,
+    state::{State, indexes::JobClass},
+};
 
 /// The number of jobs ahead of a job. Counting stops at [`AHEAD_MAX`], because an exact position is not useful in a
 /// very long queue.
@@ -22,8 +27,8 @@ pub struct QueuePosition {
 
 /// The maximum number of jobs to count.
 const AHEAD_MAX: usize = 1_000;
-/// The maximum number of shapes to examine. A queue in which every job has different needs has one shape per job.
-const SHAPES_MAX: usize = 1_000;
+/// The maximum number of classes to examine. A queue has one class per job if the jobs differ in their needs or tenants.
+const CLASSES_MAX: usize = 100_000;
 
 impl fmt::Display for QueuePosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -108,28 +113,41 @@ impl State {
     /// Counts the ready jobs that are ahead of this job in its queue. Jobs that a limit blocks or that no worker can
     /// run are not counted.
     pub fn queue_position(&self, job: &Job) -> QueuePosition {
-        let mut count = 0;
-        for (examined, (_, jobs)) in self.indexes.ready(&job.shape.queue).enumerate() {
-            if examined == SHAPES_MAX {
-                return QueuePosition { count, is_cut: true };
-            }
-            let head = &self.live[&jobs.first().expect("a class has a job").1];
-            if head.limits().iter().any(|name| self.is_limit_closed(name)) || self.is_too_large(head) {
-                continue;
-            }
-            // Another tenant of a fair queue runs only one job of the same priority before this tenant's next turn.
-            let takes_turns = self.is_fair(&job.shape.queue) && head.shape.tenant != job.shape.tenant;
-            let is_ahead = |other: &(Priority, JobId)| match takes_turns {
-                true => other.0 < job.priority() || (other.1 == head.id && self.rank(head) < self.rank(job)),
-                false => *other < (job.priority(), job.id),
-            };
-            let before = jobs.iter().take_while(is_ahead);
-            count += before.take(AHEAD_MAX + 1 - count).count();
-            if count > AHEAD_MAX {
-                return QueuePosition { count: AHEAD_MAX, is_cut: true };
+        let (queue, position) = (&job.shape.queue, (job.priority(), job.id));
+        let takes_turns = |class: &JobClass| self.is_fair(queue) && class.shape.tenant != job.shape.tenant;
+        let head = |jobs: &PriorityJobSet| &*self.live[&jobs.first().expect("a class has a job").1];
+        let can_run = |head| !Job::limits(head).iter().any(|it| self.is_limit_closed(it)) && !self.is_too_large(head);
+        let classes = || self.indexes.ready(queue).take(CLASSES_MAX);
+        // The number of turns that the job's tenant spends on earlier jobs, and the rank of its next turn.
+        let (mut count, mut own_turns, mut next_turn) = (0, 0, self.rank(job));
+        for (class, jobs) in classes() {
+            let end = if takes_turns(class) { (job.priority(), JobId(0)) } else { position };
+            if count <= AHEAD_MAX && jobs.first() < Some(end) && can_run(head(jobs)) {
+                for (priority, id) in jobs.iter().take_while(|other| *other < end).take(AHEAD_MAX + 1) {
+                    count += 1;
+                    if priority == job.priority() {
+                        (own_turns, next_turn) = (own_turns + 1, next_turn.min(self.rank(&self.live[&id])));
+                    }
+                }
             }
         }
-        QueuePosition { count, is_cut: false }
+        // Each other tenant gets as many turns, and one more if its next turn comes first.
+        let mut turns: BTreeMap<Option<&str>, usize> = BTreeMap::new();
+        for (class, jobs) in classes().filter(|(class, _)| takes_turns(class)) {
+            if count > AHEAD_MAX {
+                break;
+            }
+            let equals = || jobs.iter_from(job.priority(), JobId(0)).take_while(|other| other.0 == job.priority());
+            let Some((_, first)) = equals().next() else { continue };
+            let most = own_turns + usize::from(self.rank(&self.live[&first]) < next_turn);
+            if most > 0 && can_run(head(jobs)) {
+                let taken = turns.entry(class.shape.tenant.as_deref()).or_default();
+                let more = equals().take(most.saturating_sub(*taken)).count();
+                (*taken, count) = (*taken + more, count + more);
+            }
+        }
+        let has_more_classes = self.indexes.queue_index(queue).is_some_and(|it| it.ready().len() > CLASSES_MAX);
+        QueuePosition { count: count.min(AHEAD_MAX), is_cut: count > AHEAD_MAX || has_more_classes }
     }
 
     /// Returns the pool's size if the pool would run this job but has no free slot.

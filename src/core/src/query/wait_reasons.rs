@@ -122,13 +122,13 @@ impl State {
         let excluded = job.excluded_workers();
         let excluded = excluded.keys().filter(|worker| self.is_excluded(excluded, worker, is_pool(worker)));
         let mut reasons: Vec<WaitReason> = excluded.cloned().map(WaitReason::StartFailed).collect();
-        reasons.extend(job.reservation().and_then(|next| next.worker.clone()).map(WaitReason::WorkerReserved));
+        reasons.extend(self.reserving_worker(job).map(|worker| WaitReason::WorkerReserved(worker.into())));
         if self.is_paused_all() {
             reasons.push(WaitReason::AllPaused);
         } else if self.is_paused(&job.shape.queue) {
             reasons.push(WaitReason::QueuePaused);
         }
-        let full = job.limits().iter().filter(|name| self.is_limit_full(name, job.id));
+        let full = job.limits().iter().filter(|name| self.is_limit_full(name, job));
         reasons.extend(full.map(|name| self.limit_reason(name.clone())));
         reasons.extend(self.worker_reason(job));
         reasons

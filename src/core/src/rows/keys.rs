@@ -104,7 +104,7 @@ macro_rules! row_keys {
             SingleKey(step: u32, fingerprint: u32) = INDEX 10 Independent;
             /// A queue whose tenants take turns. Requires feature level 11, as do the following kinds.
             Fair(queue: Arc<str>) = SETTINGS 22 Independent;
-            /// The next turn of a tenant in a fair queue.
+            /// The next turn of a tenant in a fair queue at feature level 11.
             Turn(queue: Arc<str>, tenant: Arc<str>) = SETTINGS 23 Independent;
             PausedWorker(name: Arc<str>) = SETTINGS 24 Independent;
             /// The finished jobs of a group's current batch. A `Batch` replaces this row at feature level 12.
@@ -144,6 +144,10 @@ macro_rules! row_keys {
             /// The batches whose members the next tick must put on hold.
             HaltingBatches = SETTINGS 29 Independent;
             PausedDevice(worker: Arc<str>, gpu: Arc<str>) = SETTINGS 30 Independent;
+            /// The next turns of a tenant in a fair queue, which replace its `Turn`.
+            Turns(queue: Arc<str>, tenant: Arc<str>) = SETTINGS 33 Independent;
+            /// A limit group that several tenants of a fair queue use.
+            SharedLimit(queue: Arc<str>, limit: Arc<str>) = SETTINGS 34 Independent;
         }
     };
 }

@@ -45,7 +45,7 @@ use serde::{Deserialize, Serialize};
 pub use job_span::JobSpan;
 pub use keys::RowKey;
 pub use raftq_types::command::{StartFailureStreak, WorkerDetails};
-pub use scheduling::{GroupTotals, LimitGroup, Turn, UpgradeProgress};
+pub use scheduling::{GroupTotals, JobProfile, LimitGroup, PriorityTurn, ProfileTurn, Turn, UpgradeProgress};
 pub use workers::{DepartedWorker, EXPOSES_THE_NODE, WorkerOffer, WorkerRecord};
 
 /// Reads all rows of a kind: `load!(rows, first_key, key_pattern, row_pattern => action, ...)`. Panics if a row matches
@@ -158,6 +158,7 @@ pub enum Row {
     BatchFailure(Box<batches::BatchFailure>),
     FailedKey(JobId, batches::Membership),
     BatchIds(BTreeSet<batches::BatchId>),
+    Turns(Vec<PriorityTurn>),
 }
 
 /// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.

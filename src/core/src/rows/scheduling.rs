@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
-    ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
+    ids::{ClusterMs, Index, JobId, LeaseId, Priority, WallMs},
     rate::{Rate, RateWindow},
+    resources::ResourceRequests,
     totals::Ends,
 };
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,34 @@ pub struct LimitGroup {
 pub struct Turn {
     pub job: JobId,
     pub lease: LeaseId,
+}
+
+/// What a job competes for with the jobs of other tenants.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct JobProfile {
+    pub kind: Arc<str>,
+    pub resources: ResourceRequests,
+    pub shared_limits: Vec<Arc<str>>,
+    /// The requests, rounded down to a power of four so that a tenant has few profiles.
+    pub cores: u64,
+    pub ram_gb: u64,
+}
+
+/// The next turn of a tenant at one priority.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PriorityTurn {
+    pub priority: Priority,
+    pub turn: Turn,
+    /// The profiles that have kept an earlier turn, or that need something scarce.
+    pub exceptions: Vec<(JobProfile, ProfileTurn)>,
+}
+
+/// The next turn of a tenant's jobs with one profile.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ProfileTurn {
+    pub turn: Turn,
+    /// A tenant spends a turn on its jobs that need something scarce first, or it would lose its share of that thing.
+    pub is_plentiful: bool,
 }
 
 /// The finished jobs of a group's current batch.

@@ -105,9 +105,17 @@ impl Capacity {
         Some(state.usable_gpus(job, &gpus.worker, &gpus.ids))
     }
 
+    /// Adds the needs of a leased job back, on the GPUs that its lease names if there are any.
     pub fn give(&mut self, state: &State, job: &Job) {
         self.free.give(&state.needs(job));
-        self.named.give(&job.shape.resources);
+        let leased = job.lease().map(|lease| &lease.gpus).filter(|leased| !leased.is_empty());
+        let Some((gpus, leased)) = self.gpus.as_ref().zip(leased) else { return self.named.give(&job.shape.resources) };
+        let mut others = job.shape.resources.clone();
+        let milli = others.remove(GPU).unwrap_or(0);
+        self.named.give(&others);
+        for (at, _) in gpus.ids.iter().enumerate().filter(|(_, id)| leased.contains(id)) {
+            self.named.give_gpu_at(at, milli);
+        }
     }
 
     pub fn fits(&self, state: &State, job: &Job) -> bool {

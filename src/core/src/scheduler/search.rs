@@ -1,58 +1,84 @@
 //! Finds the first job that a claim can take.
 
-use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
+use std::{
+    cell::Cell,
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+    sync::Arc,
+};
 
-use raftq_types::{command::Claim, ids::JobId, job::Job};
+use raftq_types::{command::Claim, ids::JobId, job::Job, resources::GPU};
 
 use crate::{
-    scheduler::placement::{Capacity, Fit},
+    rows::ProfileTurn,
+    scheduler::{
+        backfill::WorkerReservation,
+        legacy,
+        placement::{Capacity, Fit},
+    },
     state::{
         State,
-        ready::{Lane, LaneKey, Lot, Obstacle, Rank, Size, SizeRange},
+        ready::{Label, Lot, LotEntry, Rank, Size, Summary},
     },
 };
 
 /// Jobs and limit group slots that a search treats as taken, although the state does not record them yet.
 #[derive(Debug, Default)]
 pub struct Tentative {
-    /// How many jobs to skip in each class, by the ID of its first job.
-    skipped: BTreeMap<JobId, usize>,
+    jobs: BTreeSet<JobId>,
+    /// The first jobs of the classes to skip.
+    classes: BTreeSet<JobId>,
     slots: BTreeMap<Arc<str>, u32>,
 }
 
+#[derive(Clone, Copy)]
 pub struct Search<'a> {
     pub state: &'a State,
     pub claim: &'a Claim,
     pub capacity: &'a Capacity,
     pub tentative: &'a Tentative,
-    /// Accepts only jobs that need more than `1 / n` of the available cores or memory.
-    pub larger_than_share: Option<u64>,
+    /// Accepts only jobs that need more than this share of the capacity.
+    pub larger_than_share: Option<Share>,
+    /// Accepts only jobs that this reservation admits.
+    pub reservation: Option<&'a WorkerReservation>,
+    /// Whether to skip the jobs for which a worker already reserves capacity.
+    pub skips_reserved_jobs: bool,
 }
 
-#[derive(Debug, Default)]
-pub struct SearchResult {
-    pub best: Option<Candidate>,
-    /// The first jobs of classes that are not parked at their current obstacle.
-    pub misparked: Vec<JobId>,
+/// One part in `n` of a claim's remaining capacity.
+#[derive(Clone, Copy)]
+pub enum Share {
+    Gpus(u64),
+    CoresOrMemory(u64),
 }
 
-#[derive(Clone, Copy, Debug)]
-pub struct Candidate {
-    pub rank: Rank,
-    /// The first job of the candidate's class.
-    pub head: JobId,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    Rank,
+    /// By priority and ID, regardless of turns.
+    Age,
+}
+
+/// The search of one root lot.
+struct Traversal<'a> {
+    search: &'a Search<'a>,
+    queue: &'a Arc<str>,
+    order: Order,
+    /// The position of the best job so far, which can be in another root.
+    best: &'a Cell<Option<Rank>>,
 }
 
 impl Tentative {
-    pub fn take(&mut self, state: &State, candidate: Candidate) {
-        *self.skipped.entry(candidate.head).or_default() += 1;
-        for limit in state.live[&candidate.head].limits() {
+    pub fn take(&mut self, job: &Job) {
+        self.jobs.insert(job.id);
+        for limit in job.limits() {
             *self.slots.entry(limit.clone()).or_default() += 1;
         }
     }
 
-    pub fn skip_class(&mut self, candidate: Candidate) {
-        self.skipped.insert(candidate.head, usize::MAX);
+    pub fn skip_class(&mut self, state: &State, job: &Job) {
+        self.classes.extend(state.indexes.class_of(job).and_then(|class| class.first()).map(|(_, id)| id));
     }
 
     fn exhausts(&self, state: &State, limit: &str) -> bool {
@@ -60,106 +86,175 @@ impl Tentative {
     }
 }
 
-impl SearchResult {
-    fn is_before(&self, rank: Rank) -> bool {
-        self.best.is_some_and(|best| best.rank < rank)
+impl<'a> Search<'a> {
+    pub fn new(state: &'a State, claim: &'a Claim, capacity: &'a Capacity) -> Self {
+        static NOTHING: Tentative =
+            Tentative { jobs: BTreeSet::new(), classes: BTreeSet::new(), slots: BTreeMap::new() };
+        let (larger_than_share, reservation) = (None, None);
+        Self { state, claim, capacity, tentative: &NOTHING, larger_than_share, reservation, skips_reserved_jobs: false }
+    }
+
+    /// Returns the first job of the queue that has the oldest job of the highest priority. Turns are compared only
+    /// within a queue, because they would put a fair queue behind all other queues.
+    pub fn run(&self, queues: &[Arc<str>]) -> Option<Rank> {
+        let state = self.state;
+        let has_own_order = |queue: &str| queues.len() > 1 && state.rules().turns_per_resource && state.is_fair(queue);
+        let best = Cell::new(None);
+        for queue in queues.iter().filter(|queue| !state.is_paused(queue)) {
+            self.search_queue(queue, if has_own_order(queue) { Order::Age } else { Order::Rank }, &best);
+        }
+        let queue = &state.live[&best.get()?.id].shape.queue;
+        if has_own_order(queue) {
+            best.set(None);
+            self.search_queue(queue, Order::Rank, &best);
+        }
+        best.get()
+    }
+
+    /// Returns whether the claim could take this ready job, if the job is in one of its queues.
+    fn can_take(&self, job: &Job) -> bool {
+        let state = self.state;
+        let gpus = || job.shape.resources.get(GPU).copied().unwrap_or(0);
+        let is_large_enough = || self.is_large_enough(&Size::of_needs(&state.needs(job), 0), gpus());
+        self.is_open(job)
+            && state.place_on_claim(job, self.claim, self.capacity) == Some(Fit::Fits)
+            && (self.larger_than_share.is_none() || is_large_enough())
+            && self.reservation.is_none_or(|reservation| reservation.admits(state, self.capacity, job))
+    }
+
+    /// Returns whether a ready job waits for nothing but a worker.
+    pub(super) fn is_open(&self, job: &Job) -> bool {
+        let is_full = |limit| self.tentative.exhausts(self.state, limit) || self.state.is_limit_full(limit, job);
+        self.is_visible(job.id) && !job.limits().iter().any(|limit| is_full(limit))
+    }
+
+    /// Looks up the lots of the claim's resources and kinds, so that other lots cost nothing.
+    fn search_queue(&self, queue: &Arc<str>, order: Order, best: &Cell<Option<Rank>>) {
+        let lots = &self.state.ready.lots;
+        for resource in self.capacity.named.0.keys().map(Some).chain([None]) {
+            // The names are sorted, so the classes whose first resource comes after `gpu` request no GPU.
+            let gpus = |summary: &Summary| match resource.map(|name| (**name).cmp(GPU)) {
+                Some(Ordering::Less) => u64::MAX,
+                Some(Ordering::Equal) => summary.max.named_milli,
+                Some(Ordering::Greater) | None => 0,
+            };
+            let Some(root) = lots.find(Label::Queue(queue.clone(), resource.cloned()), None) else { continue };
+            let free = self.capacity.size(resource);
+            let spare = self.reservation.map(|reservation| (reservation, reservation.spare.size(resource)));
+            let accepts = |summary: &Summary| {
+                summary.min.fits_in(&free)
+                    && self.is_large_enough(&summary.max, gpus(summary))
+                    && (!self.claim.gpu_jobs_only || gpus(summary) > 0)
+                    && spare.is_none_or(|(it, spare)| summary.min.fits_in(&spare) || it.backfill.may_admit(summary))
+            };
+            let traversal = Traversal { search: self, queue, order, best };
+            let Some(kinds) = &self.claim.kinds else {
+                traversal.visit(root, ProfileTurn::default(), &accepts);
+                continue;
+            };
+            for lot in kinds.iter().filter_map(|kind| lots.find(Label::Kind(kind.clone()), Some(root.id))) {
+                traversal.visit(lot, ProfileTurn::default(), &accepts);
+            }
+        }
+    }
+
+    fn is_visible(&self, id: JobId) -> bool {
+        let is_reserved = || self.state.reserving_worker(&self.state.live[&id]).is_some();
+        !(self.tentative.jobs.contains(&id)
+            || self.state.faults.is_job_suspended(id)
+            || (self.skips_reserved_jobs && is_reserved()))
+    }
+
+    fn is_large_enough(&self, size: &Size, gpus_milli: u64) -> bool {
+        match self.larger_than_share {
+            None => true,
+            Some(Share::Gpus(n)) => gpus_milli > self.capacity.named.largest_request(GPU) / n,
+            Some(Share::CoresOrMemory(n)) => {
+                let free = self.capacity.size(None);
+                size.cores_milli > free.cores_milli / n || size.ram_mb > free.ram_mb / n
+            }
+        }
+    }
+
+    fn accepts(&self, label: &Label) -> bool {
+        match label {
+            Label::Resource(name) => self.capacity.named.largest_request(name) > 0,
+            Label::Excluded(workers) => !self.state.is_excluded(workers, &self.claim.worker, self.claim.pool),
+            Label::Steps => self.claim.steps,
+            Label::Limit(limit) => !self.tentative.exhausts(self.state, limit),
+            Label::Queue(..) | Label::Kind(_) | Label::Tenant(..) | Label::Profile(..) => true,
+        }
+    }
+
+    /// Returns the job that a class offers, which is usually its first job.
+    fn offered_job(&self, head: JobId) -> Option<&'a Job> {
+        let state = self.state;
+        if self.tentative.classes.contains(&head) {
+            return None;
+        }
+        let first = match self.is_visible(head) {
+            true => head,
+            false => state.indexes.class_of(&state.live[&head])?.iter().find(|(_, id)| self.is_visible(*id))?.1,
+        };
+        let first = &*state.live[&first];
+        if state.rules().backfilling { Some(first) } else { legacy::starvation::offered_job(state, first) }
     }
 }
 
-impl<'a> Search<'a> {
-    pub fn new(state: &'a State, claim: &'a Claim, capacity: &'a Capacity) -> Self {
-        static NOTHING: Tentative = Tentative { skipped: BTreeMap::new(), slots: BTreeMap::new() };
-        Self { state, claim, capacity, tentative: &NOTHING, larger_than_share: None }
-    }
-
-    pub fn run(&self, queues: &[Arc<str>]) -> SearchResult {
-        let mut result = SearchResult::default();
-        let open = queues.iter().filter(|queue| !self.state.is_paused(queue));
-        for (key, lane) in open.flat_map(|queue| self.state.ready.lanes(queue)) {
-            if lane.first_rank().is_some_and(|first| !result.is_before(first)) && self.accepts_lane(key) {
-                self.search_lane(key, lane, &mut result);
-            }
+impl Traversal<'_> {
+    fn visit(&self, lot: &Lot, turn: ProfileTurn, accepts: &dyn Fn(&Summary) -> bool) {
+        let state = self.search.state;
+        if !self.search.accepts(&lot.label) {
+            return;
         }
-        result
+        let turn = turn.max(lot.status.turn);
+        if let Label::Limit(limit) = &lot.label
+            && let Some(backfill) = state.limit_backfill(limit)
+        {
+            // All free slots are reserved. The jobs that they are reserved for need not be the first of their classes.
+            let reserved = state.indexes.reserved_for(limit).map(|id| &*state.live[&id]);
+            reserved.filter(|job| job.shape.queue == *self.queue).for_each(|job| self.consider(job));
+            return self.visit_entries(lot, turn, &|summary| accepts(summary) && backfill.may_admit(summary));
+        }
+        self.visit_entries(lot, turn, accepts);
     }
 
-    fn accepts_lane(&self, key: &LaneKey) -> bool {
-        self.claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(&key.kind))
-            && (self.claim.steps || !key.has_steps)
-            && !(self.claim.gpu_jobs_only && key.resources.is_empty())
-            && key.resources.iter().all(|name| self.capacity.named.largest_request(name) > 0)
-            && !self.state.is_excluded(&key.excluded, &self.claim.worker, self.claim.pool)
-    }
-
-    fn search_lane(&self, key: &LaneKey, lane: &Lane, result: &mut SearchResult) {
-        let named = key.resources.iter().map(|name| self.capacity.named.largest_request(name));
-        let free = Size::of_free(&self.capacity.free, named.fold(0, u64::saturating_add));
-        let may_fit = |sizes: &SizeRange| sizes.min.fits_in(&free) && self.is_large_enough(&sizes.max, &free);
-        lane.visit_open_lots(&may_fit, |first, obstacle, lot| {
-            if result.is_before(first) {
-                return ControlFlow::Break(());
-            }
-            if !matches!(obstacle, Obstacle::Limit(limit) if self.tentative.exhausts(self.state, limit)) {
-                self.search_lot(obstacle, lot, (&may_fit, &free), result);
-            }
-            ControlFlow::Continue(())
-        });
-    }
-
-    fn search_lot(
-        &self,
-        obstacle: &Obstacle,
-        lot: &Lot,
-        (may_fit, free): (&impl Fn(&SizeRange) -> bool, &Size),
-        result: &mut SearchResult,
-    ) {
-        let state = self.state;
-        lot.visit_classes(may_fit, |listed| {
-            if result.is_before(listed) {
-                return ControlFlow::Break(());
-            }
-            let head = &*state.live[&listed.id];
-            if state.rank(head) != listed || head.limits().iter().any(|limit| state.is_limit_closed(limit)) {
-                debug_assert!(state.obstacle(head) != *obstacle, "an open lot is not what blocks its class");
-                result.misparked.push(head.id);
-            }
-            let job = self.next_job(head).filter(|job| self.can_take(job, free));
-            if let Some(rank) = job.map(|job| state.rank(job)).filter(|rank| !result.is_before(*rank)) {
-                result.best = Some(Candidate { rank, head: head.id });
-            }
-            ControlFlow::Continue(())
-        });
-    }
-
-    /// Returns the job that a class offers. This is its first job, unless that job is taken or suspended after a panic,
-    /// or the last slot of a limit group is reserved for a later job of the class.
-    fn next_job(&self, head: &'a Job) -> Option<&'a Job> {
-        let state = self.state;
-        let is_suspended = |id: JobId| state.faults.is_job_suspended(id);
-        let first = match self.tentative.skipped.get(&head.id).copied().unwrap_or(0) {
-            0 if !is_suspended(head.id) => head,
-            skipped => {
-                let class = state.indexes.class_of(head).filter(|class| skipped < class.len())?;
-                &*state.live[&class.iter().map(|(_, id)| id).filter(|id| !is_suspended(*id)).nth(skipped)?]
-            }
+    fn visit_entries(&self, lot: &Lot, turn: ProfileTurn, accepts: &dyn Fn(&Summary) -> bool) {
+        let visit_entry = |first: Rank, entry: &LotEntry| match entry {
+            LotEntry::Class => self.search.offered_job(first.id).into_iter().for_each(|job| self.consider(job)),
+            LotEntry::Lot(id) => self.visit(self.search.state.ready.lots.get(*id), turn, accepts),
         };
-        let Some(full) = state.first_full_limit(&first.shape, first.id) else { return Some(first) };
-        let mut reserved = state.indexes.reserved_for(full).filter(|id| !is_suspended(*id)).map(|id| &*state.live[&id]);
-        reserved.find(|job| {
-            (&job.current_op().kind, &job.shape, job.excluded_workers())
-                == (&head.current_op().kind, &head.shape, head.excluded_workers())
-                && state.first_full_limit(&job.shape, job.id).is_none()
-        })
+        if self.order == Order::Age {
+            let may_improve = |summary: &Summary| self.improves(Rank::by_age(summary.oldest)) && accepts(summary);
+            return lot.entries.visit_oldest_first(&may_improve, &visit_entry);
+        }
+        let _ = lot.entries.visit(accepts, &mut |first, entry| {
+            if !self.improves(first.not_before(turn)) {
+                return ControlFlow::Break(());
+            }
+            visit_entry(first, entry);
+            ControlFlow::Continue(())
+        });
     }
 
-    fn can_take(&self, job: &Job, free: &Size) -> bool {
-        !job.limits().iter().any(|limit| self.tentative.exhausts(self.state, limit))
-            && self.state.place_on_claim(job, self.claim, self.capacity) == Some(Fit::Fits)
-            && (self.larger_than_share.is_none()
-                || self.is_large_enough(&Size::of_needs(&self.state.needs(job), 0), free))
+    fn consider(&self, job: &Job) {
+        let position = match self.order {
+            Order::Rank => self.search.state.rank(job),
+            Order::Age => Rank::by_age((job.priority(), job.id)),
+        };
+        if self.improves(position) && self.search.can_take(job) {
+            self.best.set(Some(position));
+        }
     }
 
-    fn is_large_enough(&self, size: &Size, free: &Size) -> bool {
-        self.larger_than_share.is_none_or(|n| size.cores_milli > free.cores_milli / n || size.ram_mb > free.ram_mb / n)
+    fn improves(&self, position: Rank) -> bool {
+        self.best.get().is_none_or(|best| position < best)
+    }
+}
+
+impl Capacity {
+    /// Returns the size to compare with the classes whose first named resource is this one.
+    fn size(&self, resource: Option<&Arc<str>>) -> Size {
+        Size::of_free(&self.free, resource.map_or(0, |name| self.named.largest_request(name)))
     }
 }

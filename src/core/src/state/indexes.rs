@@ -45,7 +45,7 @@ pub struct JobIndexes {
     /// Jobs by unique key. The newest job owns the key, and older jobs failed before it was submitted.
     unique: BTreeSet<(Arc<str>, JobId)>,
     /// Workers that reserve capacity for a job.
-    rooms: BTreeSet<(Box<str>, JobId)>,
+    reservations: BTreeSet<(Box<str>, JobId)>,
     /// Buried jobs that are requeued once a worker has the resources that they request.
     unserved: BTreeMap<JobClass, PriorityJobSet>,
     /// The number of live jobs that exclude a worker.
@@ -108,7 +108,7 @@ impl JobIndexes {
             self.unique.insert((unique.clone(), job.id));
         }
         if let Some(next) = job.reservation() {
-            self.rooms.extend(next.worker.clone().map(|worker| (worker, job.id)));
+            self.reservations.extend(next.worker.clone().map(|worker| (worker, job.id)));
             for limit in job.limits() {
                 entry(&mut self.limits, limit).reserved_for.insert(job.id);
             }
@@ -152,7 +152,7 @@ impl JobIndexes {
 
     fn remove_reservation(&mut self, job: &Job, next: &CapacityReservation) {
         if let Some(worker) = &next.worker {
-            self.rooms.remove(&(worker.clone(), job.id));
+            self.reservations.remove(&(worker.clone(), job.id));
         }
         for limit in job.limits() {
             let used = self.limits.get_mut(limit).expect("the limits of such a job know it");
@@ -242,6 +242,11 @@ impl JobIndexes {
         self.limits.get(limit).map_or(0, LimitUsage::running)
     }
 
+    /// Returns the jobs that occupy a slot in this limit group.
+    pub fn limit_holders(&self, limit: &str) -> impl Iterator<Item = JobId> {
+        self.limits.get(limit).into_iter().flat_map(|used| used.held.iter()).map(|(_, id)| id)
+    }
+
     /// Returns the jobs that occupy a slot in this limit group and follow the given position in claim order.
     pub fn lower_priority_holders(
         &self,
@@ -258,10 +263,10 @@ impl JobIndexes {
         self.limits.get(limit).into_iter().flat_map(|used| &used.reserved_for).copied()
     }
 
-    /// Returns the job for which this worker reserves capacity.
-    pub fn reservation_on(&self, worker: &str) -> Option<JobId> {
-        let (of, id) = self.rooms.range((worker.into(), JobId(0))..).next()?;
-        (**of == *worker).then_some(*id)
+    /// Returns the jobs for which this worker reserves capacity.
+    pub fn reservations_on(&self, worker: &str) -> impl Iterator<Item = JobId> {
+        let from = (!self.reservations.is_empty()).then(|| self.reservations.range((worker.into(), JobId(0))..));
+        from.into_iter().flatten().take_while(move |(of, _)| **of == *worker).map(|(_, id)| *id)
     }
 
     /// Limit groups that live jobs use.

@@ -71,4 +71,14 @@ impl<T: ?Sized + Ord> Interner<T> {
     pub fn contains(&self, value: &T) -> bool {
         self.known.contains_key(value)
     }
+
+    /// Returns the reference count of a value.
+    pub fn uses(&self, value: &T) -> u64 {
+        self.known.get(value).map_or(0, |known| known.uses)
+    }
+
+    /// Returns the shared copies in ascending order, starting at `first`.
+    pub fn starting_at(&self, first: Arc<T>) -> impl Iterator<Item = &Arc<T>> {
+        self.known.range(first..).map(|(value, _)| value)
+    }
 }

@@ -58,6 +58,8 @@ fn check_shared(state: &State) {
     for job in state.live.values() {
         fresh.intern_job(&mut Job::clone(job));
     }
+    fresh.shapes.take_sharing();
+    fresh.shapes.take_limited_changes();
     let same = fresh.shapes == state.shared.shapes && fresh.policies == state.shared.policies;
     assert!(same && fresh.words == state.shared.words, "shared values are counted as they are used");
 }

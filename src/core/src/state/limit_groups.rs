@@ -5,10 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq_types::{
-    ids::{ClusterMs, JobId},
-    job::JobShape,
-};
+use raftq_types::ids::ClusterMs;
 
 use crate::{
     rows::{LimitGroup, Row, RowKey, RowReader, load},
@@ -135,19 +132,5 @@ impl State {
 
     pub(crate) fn is_limit_closed(&self, limit: &str) -> bool {
         self.free_limit_slots(limit) == Some(0)
-    }
-
-    /// Returns whether a limit group has no slot for this job. A slot that is reserved for another job is unavailable,
-    /// unless that job's queue is paused.
-    pub fn is_limit_full(&self, limit: &str, id: JobId) -> bool {
-        let Some(free) = self.free_limit_slots(limit) else { return false };
-        let others = self.indexes.reserved_for(limit).filter(|other| *other != id);
-        let reserved = others.filter(|other| !self.is_paused(&self.live[other].shape.queue)).count();
-        reserved as u64 >= u64::from(free)
-    }
-
-    /// Returns the shape's first limit group that has no slot for this job.
-    pub fn first_full_limit<'a>(&self, shape: &'a JobShape, id: JobId) -> Option<&'a Arc<str>> {
-        shape.limits.iter().find(|limit| self.is_limit_full(limit, id))
     }
 }

@@ -180,6 +180,8 @@ impl State {
         state.deferred_children = DeferredChildren::load(rows);
         state.waits = WaitIndex::load(rows);
         state.access = AccessState::load(rows);
+        // The rows already record which limit groups are shared.
+        state.shared.shapes.take_sharing();
         state.refresh_ready();
         state
     }

@@ -5,9 +5,15 @@ use std::{
     sync::Arc,
 };
 
-use raftq_types::job::JobShape;
+use raftq_types::{
+    ids::Priority,
+    job::{Job, JobShape},
+};
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader, Turn, load};
+use crate::rows::{JobProfile, PriorityTurn, ProfileTurn, Row, RowChanges, RowKey, RowReader, Turn, load};
+
+/// The number of priorities at which a tenant's turn is stored. Some users give each job its own priority.
+const PRIORITIES_MAX: usize = 16;
 
 /// A queue and the name of a tenant. Jobs without a tenant share the empty name.
 pub type Tenant = (Arc<str>, Arc<str>);
@@ -19,8 +25,13 @@ pub fn tenant_of(shape: &JobShape) -> Tenant {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TurnTable {
     fair: BTreeSet<Arc<str>>,
-    /// The next turn of each tenant that has been served and still has live jobs in the queue.
-    turns: BTreeMap<Tenant, Turn>,
+    /// The next turns of each tenant that has been served and still has live jobs in the queue, sorted by priority.
+    turns: BTreeMap<Tenant, Vec<PriorityTurn>>,
+    /// The turns that were stored at feature level 11, which apply to all priorities.
+    legacy_turns: BTreeMap<Tenant, Turn>,
+    /// The queue and the name of each limit group that several tenants use. A group stays shared until the queue has no
+    /// live job in it, because each change moves all classes of the group.
+    shared_limits: BTreeSet<(Arc<str>, Arc<str>)>,
 }
 
 impl TurnTable {
@@ -30,7 +41,17 @@ impl TurnTable {
         load!(
             rows,
             RowKey::Turn("".into(), "".into()),
-            RowKey::Turn(queue, tenant), Row::Turn(turn) => table.turns.insert((queue, tenant), turn),
+            RowKey::Turn(queue, tenant), Row::Turn(turn) => table.legacy_turns.insert((queue, tenant), turn),
+        );
+        load!(
+            rows,
+            RowKey::Turns("".into(), "".into()),
+            RowKey::Turns(queue, tenant), Row::Turns(turns) => table.turns.insert((queue, tenant), turns),
+        );
+        load!(
+            rows,
+            RowKey::SharedLimit("".into(), "".into()),
+            RowKey::SharedLimit(queue, limit), Row::Mark => table.shared_limits.insert((queue, limit)),
         );
         table
     }
@@ -51,27 +72,95 @@ impl TurnTable {
     pub fn clear_fair(&mut self, changes: &mut RowChanges, queue: &Arc<str>) {
         self.fair.remove(queue);
         changes.delete(RowKey::Fair(queue.clone()));
-        let from = self.turns.range((queue.clone(), Arc::default())..).map(|(tenant, _)| tenant);
-        let tenants: Vec<Tenant> = from.take_while(|(of, _)| of == queue).cloned().collect();
+        let (from, is_in_queue) = ((queue.clone(), Arc::default()), |(of, _): &&Tenant| of == queue);
+        let current = self.turns.range(&from..).map(|(tenant, _)| tenant).take_while(is_in_queue);
+        let legacy = self.legacy_turns.range(&from..).map(|(tenant, _)| tenant).take_while(is_in_queue);
+        let tenants: Vec<Tenant> = current.chain(legacy).cloned().collect();
         tenants.into_iter().for_each(|tenant| self.remove(changes, tenant));
+        let limits: Vec<_> = self.shared_limits.range(&from..).take_while(is_in_queue).cloned().collect();
+        limits.iter().for_each(|(queue, limit)| self.unshare_limit(changes, queue, limit));
     }
 
-    pub fn of_tenant(&self, tenant: &Tenant) -> Turn {
-        self.turns.get(tenant).copied().unwrap_or_default()
+    /// Returns what the jobs of a class compete for with the jobs of other tenants.
+    pub fn profile(&self, kind: &Arc<str>, shape: &JobShape) -> JobProfile {
+        let is_shared = |limit: &&Arc<str>| self.shared_limits.contains(&(shape.queue.clone(), Arc::clone(limit)));
+        let round_down = |amount: u64| amount.checked_ilog(4).map_or(0, |exponent| 4_u64.pow(exponent));
+        JobProfile {
+            kind: kind.clone(),
+            resources: shape.resources.clone(),
+            shared_limits: shape.limits.iter().filter(is_shared).cloned().collect(),
+            cores: round_down(u64::from(shape.needs.cores_milli) / 1000),
+            ram_gb: round_down(shape.needs.ram_mb / 1024),
+        }
     }
 
-    pub fn of_shape(&self, shape: &JobShape) -> Turn {
-        if self.is_fair(&shape.queue) { self.of_tenant(&tenant_of(shape)) } else { Turn::default() }
+    pub fn of_job(&self, job: &Job) -> ProfileTurn {
+        if !self.is_fair(&job.shape.queue) {
+            return ProfileTurn::default();
+        }
+        let (tenant, priority) = (tenant_of(&job.shape), job.priority());
+        match self.has_exceptions(&tenant, priority) {
+            true => self.of_profile(&tenant, priority, &self.profile(&job.current_op().kind, &job.shape)),
+            false => self.of_tenant(&tenant, priority),
+        }
     }
 
-    pub fn set(&mut self, changes: &mut RowChanges, tenant: Tenant, turn: Turn) {
+    /// Returns the turn of the tenant's profiles that have no exception.
+    pub fn of_tenant(&self, tenant: &Tenant, priority: Priority) -> ProfileTurn {
+        let turn = self.at(tenant, priority).map(|at| at.turn).or_else(|| self.legacy_turns.get(tenant).copied());
+        ProfileTurn { turn: turn.unwrap_or_default(), is_plentiful: true }
+    }
+
+    pub fn of_profile(&self, tenant: &Tenant, priority: Priority, profile: &JobProfile) -> ProfileTurn {
+        let exception = self.at(tenant, priority).and_then(|at| at.exceptions.iter().find(|(of, _)| of == profile));
+        exception.map_or_else(|| self.of_tenant(tenant, priority), |(_, turn)| *turn)
+    }
+
+    pub fn has_exceptions(&self, tenant: &Tenant, priority: Priority) -> bool {
+        self.at(tenant, priority).is_some_and(|at| !at.exceptions.is_empty())
+    }
+
+    /// Stores a tenant's next turn. Returns the priority whose turn was dropped to make room, if any.
+    pub fn set(&mut self, changes: &mut RowChanges, tenant: &Tenant, next: PriorityTurn) -> Option<Priority> {
+        let turns = self.turns.entry(tenant.clone()).or_insert_with(|| Vec::with_capacity(1));
+        turns.retain(|other| other.priority != next.priority);
+        let oldest = (0..turns.len()).min_by_key(|at| turns[*at].turn).filter(|_| turns.len() == PRIORITIES_MAX);
+        let dropped = oldest.map(|at| turns.remove(at).priority);
+        turns.insert(turns.partition_point(|other| other.priority < next.priority), next);
+        changes.put(RowKey::Turns(tenant.0.clone(), tenant.1.clone()), Row::Turns(turns.clone()));
+        dropped
+    }
+
+    pub fn set_legacy(&mut self, changes: &mut RowChanges, tenant: &Tenant, turn: Turn) {
         changes.put(RowKey::Turn(tenant.0.clone(), tenant.1.clone()), Row::Turn(turn));
-        self.turns.insert(tenant, turn);
+        self.legacy_turns.insert(tenant.clone(), turn);
     }
 
     pub fn remove(&mut self, changes: &mut RowChanges, tenant: Tenant) {
         if self.turns.remove(&tenant).is_some() {
+            changes.delete(RowKey::Turns(tenant.0.clone(), tenant.1.clone()));
+        }
+        if self.legacy_turns.remove(&tenant).is_some() {
             changes.delete(RowKey::Turn(tenant.0, tenant.1));
         }
+    }
+
+    /// Returns whether the group was not shared before.
+    pub fn share_limit(&mut self, changes: &mut RowChanges, queue: &Arc<str>, limit: &Arc<str>) -> bool {
+        let is_new = self.shared_limits.insert((queue.clone(), limit.clone()));
+        if is_new {
+            changes.put(RowKey::SharedLimit(queue.clone(), limit.clone()), Row::Mark);
+        }
+        is_new
+    }
+
+    pub fn unshare_limit(&mut self, changes: &mut RowChanges, queue: &Arc<str>, limit: &Arc<str>) {
+        if self.shared_limits.remove(&(queue.clone(), limit.clone())) {
+            changes.delete(RowKey::SharedLimit(queue.clone(), limit.clone()));
+        }
+    }
+
+    fn at(&self, tenant: &Tenant, priority: Priority) -> Option<&PriorityTurn> {
+        self.turns.get(tenant)?.iter().find(|at| at.priority == priority)
     }
 }

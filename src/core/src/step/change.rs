@@ -42,7 +42,7 @@ impl ApplyContext<'_> {
         self.state.indexes.remove(job);
         self.state.dependencies.uncount(job);
         let (was, held, shape) = (job.status(), job.lease().is_some(), job.shape.clone());
-        let had_reservation = job.reservation().is_some();
+        let reserved_worker = job.reservation().map(|reservation| reservation.worker.is_some());
         let (lease, unchanged_since) = (job.lease().map(|lease| lease.id), job.changed_at);
         let answer = edit(job, &mut writer);
         job.end_if_superseded(self.clocks.wall);
@@ -74,7 +74,6 @@ impl ApplyContext<'_> {
             self.state.clear_holder(id, ran);
         }
         let job = self.state.live.get_mut(&id).expect("the job was found above");
-        let releases_reservation = had_reservation && job.reservation().is_none();
         let frees_worker = held && job.lease().is_none() && shape.loss_history != LossHistory::Clean;
         let failure_limit = job.policy.max_fails.filter(|_| given_up.is_some() && job.has_failed());
         let (status, has_lost_lease) = (job.status(), held && job.lease().is_none());
@@ -93,8 +92,11 @@ impl ApplyContext<'_> {
                 self.note_arrival(id);
             }
         }
-        if releases_reservation || frees_worker {
+        // A reservation that remains can also hold back fewer jobs now, for example after a priority change.
+        if reserved_worker == Some(true) || frees_worker {
             self.wake_all();
+        } else if reserved_worker.is_some() {
+            shape.limits.iter().for_each(|limit| self.wake_limit(limit));
         }
         if let Some(max_fails) = failure_limit {
             self.check_failure_limit(id, max_fails);
@@ -142,6 +144,9 @@ impl ApplyContext<'_> {
         self.state.dependencies.uncount(&job);
         self.state.shared.release(&job);
         let was = job.status();
+        if job.reservation().is_some() {
+            self.wake_all();
+        }
         let mut writer = JobRowWriter::new(&mut self.state.changes, self.rows, self.clocks, self.state.level.rules());
         edit(&mut job, &mut writer);
         let attempt = writer.attempt;

@@ -1,8 +1,8 @@
-//! Drops the scheduling state of tenants and limit groups that no longer have live jobs.
+//! Updates the scheduling state of tenants and limit groups whose live jobs have changed.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_types::limits;
+use raftq_types::{ids::JobId, limits};
 
 use crate::{
     rows::LimitGroup,
@@ -15,11 +15,17 @@ impl State {
         self.dependencies.batches.store_work(&mut self.changes);
         self.refresh_ready();
         for shape in self.shared.shapes.take_released() {
-            if self.turns.is_fair(&shape.queue) && !self.shared.shapes.has_tenant(&tenant_of(&shape)) {
+            if self.turns.is_fair(&shape.queue) && self.shared.shapes.count_with_tenant(&tenant_of(&shape)) == 0 {
                 self.turns.remove(&mut self.changes, tenant_of(&shape));
             }
-            shape.limits.iter().for_each(|limit| self.evict_limit_if_unused(limit));
+            for limit in &shape.limits {
+                if self.shared.shapes.tenants_in(&shape.queue, limit).next().is_none() {
+                    self.turns.unshare_limit(&mut self.changes, &shape.queue, limit);
+                }
+                self.evict_limit_if_unused(limit);
+            }
         }
+        self.record_shared_limits();
         self.refresh_ready();
     }
 
@@ -30,9 +36,27 @@ impl State {
         if self.rules().unbounded_classes
             && self.limits.implicit_count() > limits::LIMIT_GROUPS_MAX
             && self.limits.get(name).is_some_and(is_idle)
-            && !self.shared.shapes.uses_limit(name)
+            && self.shared.shapes.count_with_limit(name) == 0
         {
             self.edit_limit(name, |group| *group = LimitGroup::default());
         }
+    }
+
+    /// Records the limit groups that a second tenant of a fair queue has begun to use, which changes the profiles of
+    /// their jobs.
+    fn record_shared_limits(&mut self) {
+        let mut moved: BTreeSet<JobId> = BTreeSet::new();
+        for shape in self.shared.shapes.take_sharing() {
+            let applies = self.rules().turns_per_resource && self.turns.is_fair(&shape.queue);
+            for limit in shape.limits.iter().filter(|_| applies) {
+                if self.shared.shapes.tenants_in(&shape.queue, limit).nth(1).is_some()
+                    && self.turns.share_limit(&mut self.changes, &shape.queue, limit)
+                {
+                    let sets = &self.ready.limit_sets;
+                    moved.extend(sets.sets_with(limit).flat_map(|set| sets.heads(set)).map(|(_, id)| id));
+                }
+            }
+        }
+        self.repark(moved);
     }
 }

@@ -41,7 +41,7 @@ use raftq_types::{
 
 use crate::{
     rows::{Counters, FinishedJob, Row, RowKey, RowReader, UpgradeProgress},
-    scheduler::starvation::Moment,
+    scheduler::legacy::starvation::Moment,
     state::{State, indexes::JobClass},
     step::{authorized_job::FoundJob, batches::BatchContext, permissions::RequestPermissions},
 };

@@ -19,8 +19,7 @@ use raftq_types::{
 use crate::{
     commands::legacy::cardinality::SHAPES_MAX,
     rows::{KeyNameRecord, Row, RowKey, RowReader},
-    scheduler::{placement::Capacity, search::Search},
-    state::State,
+    state::{State, ready::Label},
     testing::{MemoryRows, TestReplica, script_args},
 };
 
@@ -203,20 +202,19 @@ fn implicit_limit_groups_beyond_the_cap_are_accepted_and_evicted_when_unused() {
     assert_eq!(filled.state.limit("c0").max, Some(1), "a retry recreates the group");
 }
 
-/// The first claim parks the classes that a shared group blocks, and later searches do not visit them.
 #[test]
-fn search_after_a_claim_visits_no_blocked_class() {
+fn filling_a_shared_group_leaves_no_class_for_a_search_to_visit() {
     let mut filled = BulkReplica::default();
     filled.state.set_level(FeatureLevel::NEWEST);
     assert_eq!(filled.submit(0..1_000, |number| spec(&format!("limits=c{number}:1,shared:1"))), []);
-    let claim = script_args::claim(&[]).expect("the default claim is valid");
-    let blocked = |filled: &BulkReplica| {
-        Search::new(&filled.state, &claim, &Capacity::default()).run(&["default".into()]).misparked.len()
+    let lots = |filled: &BulkReplica| {
+        let (lots, shared) = (&filled.state.ready.lots, Label::Limit("shared".into()));
+        let root = lots.find(Label::Queue("default".into(), None), None).expect("the queue has ready jobs");
+        (lots.starting_at(shared.clone()).take_while(|lot| lot.label == shared).count(), root.listing().is_some())
     };
-    filled.run(Command::Claim(claim.clone()));
-    assert_eq!(blocked(&filled), 999);
-    assert_eq!(filled.run(Command::Claim(claim.clone())), CommandResponse::Claimed(Vec::new()));
-    assert_eq!(blocked(&filled), 0);
+    assert_eq!(lots(&filled), (1, true));
+    filled.run(Command::Claim(script_args::claim(&[]).expect("the default claim is valid")));
+    assert_eq!(lots(&filled), (1, false));
 }
 
 fn limit_groups(filled: &BulkReplica) -> Vec<&str> {

@@ -60,7 +60,8 @@ const UNSET_FIELDS: [&str; 23] = [
 
 /// These kinds of rows exist only while more than 10,000 jobs are being woken, put on hold or canceled, or at an older
 /// level.
-const UNWRITTEN_KINDS: [&str; 6] = ["Waking", "Orphan", "Halting", "DueBatches", "HaltingBatches", "GroupTotals"];
+const UNWRITTEN_KINDS: [&str; 7] =
+    ["Waking", "Orphan", "Halting", "DueBatches", "HaltingBatches", "GroupTotals", "Turn"];
 
 fn kind(key: &RowKey) -> String {
     format!("{key:?}").split('(').next().unwrap_or_default().to_owned()
@@ -240,14 +241,21 @@ async fn removed(leader: &Node) {
     call(leader, job, lease, LeaseAction::With(Box::new(success), LeaseActionModifier::Remove)).await;
 }
 
-/// Fills a fair queue with a group whose jobs have named resources and a rate. One job finishes, and one waits.
+/// Fills a fair queue with a group whose jobs have named resources and a rate. One job finishes, and the others wait.
 async fn take_turns(leader: &Node) {
     let rate = Rate { count: 9, per_ms: 9_000_000 };
     let job = spec(|spec| {
         (spec.queue, spec.tenant, spec.groups) = ("fair".into(), Some("t".into()), [Arc::from("batch")].into());
         (spec.limits, spec.rates) = (vec![("rated".into(), Some(5))], [("rated".into(), rate)].into());
         (spec.resources, spec.policy.max_fails) = ([(GPU.into(), 500)].into(), Some(9));
+        spec.priority = Some(Priority(3));
     });
+    let other_kind = spec(|spec| {
+        (spec.queue, spec.tenant, spec.priority) = ("fair".into(), Some("t".into()), Some(Priority(3)));
+        spec.ops[0].kind = "y".into();
+        spec.needs = Some(Needs { cores_milli: 1000, ram_mb: 1024, ..Needs::default() });
+    });
+    let other_tenant = Arc::new(Spec { tenant: Some("u".into()), ..Spec::clone(&job) });
     let named_resources = Supplies([(GPU.into(), Supply::Devices(vec![1000]))].into());
     let capabilities =
         WorkerCapabilities { named_resources: named_resources.clone(), instance: 7, exposes_the_node: true };
@@ -263,8 +271,13 @@ async fn take_turns(leader: &Node) {
     };
     propose_ok(leader, Command::Worker(WorkerChange::Register(Box::new(worker)))).await;
     propose_ok(leader, Command::Fair { queue: "fair".into(), fair: true }).await;
-    propose_ok(leader, Command::Submit { jobs: vec![Ok(job); 2], atomic: true }).await;
-    let claim = Claim { start: true, named_resources, ..Claim::of(&id, ClaimTarget::Queues(vec!["fair".into()])) };
+    propose_ok(
+        leader,
+        Command::Submit { jobs: [job.clone(), job, other_kind, other_tenant].map(Ok).into(), atomic: true },
+    )
+    .await;
+    let claim = Claim::of(&id, ClaimTarget::Queues(vec!["fair".into()]));
+    let claim = Claim { start: true, named_resources, kinds: Some(vec!["x".into()]), ..claim };
     let CommandResponse::Claimed(claimed) = propose_ok(leader, Command::Claim(claim)).await else {
         panic!("expected grants")
     };

@@ -36,6 +36,8 @@ mod term;
 mod tests;
 mod tick;
 
+use std::sync::Arc;
+
 use raftq_common::clock::Clock;
 use raftq_worker::Runner;
 use tokio::{sync::watch, task::JoinSet};
@@ -45,6 +47,7 @@ use self::{
     pool::{DrainProgress, LiveOutputTable, Pool, PoolMode, PoolOptions},
     queue_handle::QueueHandle,
 };
+use crate::waiters::Waiters;
 
 pub use bootstrap_token::BootstrapToken;
 pub use handover::{DrainOutcome, PoolDrainHandle};
@@ -56,6 +59,7 @@ pub struct LeaderTasks {
     tasks: JoinSet<()>,
     handover: PoolDrainHandle,
     live: LiveOutputTable,
+    waiters: Arc<Waiters>,
 }
 
 /// The dependencies and settings of the duties.
@@ -77,11 +81,12 @@ impl LeaderTasks {
         let (leader_term, term_now) = watch::channel(None);
         let (mode, mode_now) = watch::channel(PoolMode::Running);
         let (condition, condition_now) = watch::channel(DrainProgress::default());
-        let live = LiveOutputTable::default();
+        let (live, waiters) = (LiveOutputTable::default(), Arc::default());
         let pool = Pool {
             queue: queue.clone(),
             runner: runner.clone(),
             live: live.clone(),
+            waiters: Arc::clone(&waiters),
             options: options.clone(),
             mode: mode_now,
             condition,
@@ -107,7 +112,12 @@ impl LeaderTasks {
         tasks.spawn(queue.clone().supervise("the leader's register of pools", register));
         tasks.spawn(queue.clone().supervise("the task that sets up a new cluster", beginning));
         tasks.spawn(queue.clone().supervise("the pool", pool.run(term_now.clone())));
-        Self { stop, tasks, handover: PoolDrainHandle::new(term_now, mode, condition_now), live }
+        Self { stop, tasks, handover: PoolDrainHandle::new(term_now, mode, condition_now), live, waiters }
+    }
+
+    /// Returns the waiting requests that the pool knows of. The HTTP server must register its requests there.
+    pub fn waiters(&self) -> Arc<Waiters> {
+        Arc::clone(&self.waiters)
     }
 
     /// Live output of the jobs that run in this node's pool.

@@ -162,6 +162,9 @@ impl Claim {
     fn downgrade(&mut self, rules: &Rules) {
         self.start_rerunnable &= rules.offers;
         self.steps &= rules.workflows;
+        if !rules.backfilling {
+            self.rivals = Vec::new();
+        }
         if !rules.devices {
             (self.gpu_ids, self.gpu_jobs_only) = (Vec::new(), false);
         }

@@ -49,11 +49,14 @@ pub struct Claim {
     pub gpu_ids: DeviceIds,
     /// Whether to leave all jobs that request no GPU to other workers.
     pub gpu_jobs_only: bool,
+    /// The offers of other workers that may compete with this claim for limit groups. Only the leader knows them, and
+    /// adds them so that every member leaves the same slots to those workers.
+    pub rivals: Vec<Claim>,
 }
 
 extended_layout!(Claim {
     worker, host, pid, pool, wanted, kinds, resource_groups, max, lease_ms, start, [free]
-} adds { (named_resources, largest_first), start_rerunnable, instance, steps, gpu_ids, gpu_jobs_only });
+} adds { (named_resources, largest_first), start_rerunnable, instance, steps, gpu_ids, gpu_jobs_only, rivals });
 
 impl Claim {
     /// Creates a claim that reserves one job, with defaults for all other fields.
@@ -77,6 +80,15 @@ impl Claim {
             steps: false,
             gpu_ids: DeviceIds::new(),
             gpu_jobs_only: false,
+            rivals: Vec::new(),
+        }
+    }
+
+    /// Returns the number of jobs that the worker can start now, which excludes the jobs that it prefetches.
+    pub fn free_slots(&self) -> u32 {
+        match self.wanted {
+            ClaimTarget::Ahead { slots, .. } => self.max.min(slots),
+            ClaimTarget::Queues(_) | ClaimTarget::Ids(_) | ClaimTarget::AnyState(_) => self.max,
         }
     }
 }
@@ -97,6 +109,14 @@ pub enum ClaimTarget {
 }
 
 impl ClaimTarget {
+    /// Returns the queues of a claim that does not list job IDs.
+    pub fn queues(&self) -> &[Arc<str>] {
+        match self {
+            Self::Queues(queues) | Self::Ahead { queues, .. } => queues,
+            Self::Ids(_) | Self::AnyState(_) => &[],
+        }
+    }
+
     /// Returns the job IDs that the claim lists explicitly.
     pub fn ids(&self) -> &[JobId] {
         match self {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    codec::extension::extended_layout,
     ids::{ClusterMs, WallMs},
     job::{Status, stored_wait::StoredWait},
 };
@@ -69,13 +70,18 @@ pub enum Exclusion {
     Instance(u64),
 }
 
-/// A capacity reservation for a job.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A reservation of one slot in each of a job's limit groups, and optionally of its requests on a worker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CapacityReservation {
-    /// The worker that accepts no other job until this job fits. `None` reserves only slots in the job's limit groups.
     pub worker: Option<Box<str>>,
     pub until: ClusterMs,
+    /// When the job is expected to have what it needs, if that is known.
+    pub ready_at: Option<WallMs>,
+    /// The number of the worker's jobs that must end first.
+    pub blockers: u32,
 }
+
+extended_layout!(CapacityReservation { [worker], until } adds { (ready_at, blockers) });
 
 static NO_PLACEMENT_FACTS: PlacementFacts = PlacementFacts {
     excluded: BTreeMap::new(),

@@ -106,6 +106,10 @@ pub fn claim(state: &dyn StateView, seed: &ClaimSeed) -> Claim {
         }
         None => ClaimTarget::Queues(queues(seed)),
     };
+    let rival = (state.rules().backfilling && seed.max % 2 == 1).then(|| {
+        let queues = ClaimTarget::Queues(QUEUES.map(Into::into).into());
+        Claim { max: 2, ..Claim::of(&format!("worker{}", seed.worker + 1), queues) }
+    });
     Claim {
         free: seed.free.as_ref().map(|seed| match seed {
             FreeSeed::Amounts(amounts) => free(amounts),
@@ -119,6 +123,7 @@ pub fn claim(state: &dyn StateView, seed: &ClaimSeed) -> Claim {
         max: seed.max,
         lease_ms: seed.lease_ms,
         start: seed.start,
+        rivals: rival.into_iter().collect(),
         ..Claim::of(&worker, wanted)
     }
 }

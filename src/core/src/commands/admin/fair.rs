@@ -4,17 +4,13 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::{CommandResponse, Effect},
+    command::Claim,
     ids::{JobId, LeaseId},
-    job::JobShape,
     limits,
     refusal::Refusal,
 };
 
-use crate::{
-    rows::Turn,
-    state::{ready::Obstacle, turns::tenant_of},
-    step::ApplyContext,
-};
+use crate::{rows::Turn, scheduler::placement::Capacity, state::turns::tenant_of, step::ApplyContext};
 
 /// Changes the setting, which also applies to the jobs that are already waiting.
 pub fn set_fair(step: &mut ApplyContext, queue: &Arc<str>, fair: bool) -> CommandResponse {
@@ -30,7 +26,8 @@ pub fn set_fair(step: &mut ApplyContext, queue: &Arc<str>, fair: bool) -> Comman
         false => state.turns.clear_fair(&mut state.changes, queue),
     }
     let heads: Vec<JobId> = state.indexes.ready(queue).filter_map(|(_, jobs)| Some(jobs.first()?.1)).collect();
-    state.repark(&heads);
+    state.repark(heads);
+    state.shared.shapes.check_sharing_in(queue);
     step.emit(Effect::SettingsChanged);
     CommandResponse::Done
 }
@@ -41,13 +38,30 @@ fn check(step: &ApplyContext, queue: &str, fair: bool) -> Result<(), Refusal> {
     limits::check_count("queue", step.state.turns.fair_queues().len() + added, limits::QUEUES_MAX)
 }
 
-/// Moves the tenant of a granted job behind all existing jobs and the next submitted job. A tenant that arrives next is
-/// therefore served immediately, but a stream of new tenants cannot starve this tenant.
-pub fn end_turn(step: &mut ApplyContext, shape: &JobShape, lease: LeaseId) {
+/// Ends the turn of a job's tenant. The claim must still have the capacity that it had for the job.
+pub fn end_turn(step: &mut ApplyContext, id: JobId, claim: &Claim, capacity: &Capacity, lease: LeaseId) {
     let state = &mut *step.state;
-    if state.turns.is_fair(&shape.queue) {
-        let turn = Turn { job: JobId(state.counters.last_job.0 + 1), lease };
-        state.turns.set(&mut state.changes, tenant_of(shape), turn);
-        state.refresh_lots(&Obstacle::Turn(tenant_of(shape)));
+    if !state.turns.is_fair(&state.live[&id].shape.queue) {
+        return;
+    }
+    state.refresh_ready();
+    let job = &state.live[&id];
+    let (tenant, priority) = (tenant_of(&job.shape), job.priority());
+    let turn = Turn { job: JobId(state.counters.last_job.0 + 1), lease };
+    if !state.rules().turns_per_resource {
+        state.turns.set_legacy(&mut state.changes, &tenant, turn);
+        return state.refresh_tenant(&tenant, None);
+    }
+    let next = state.turns_after(job, claim, capacity, turn);
+    let moves_profiles = !next.exceptions.is_empty() || state.turns.has_exceptions(&tenant, priority);
+    // A group that was shared before the upgrade to feature level 12 is not recorded yet.
+    state.shared.shapes.check_sharing(&job.shape);
+    if let Some(dropped) = state.turns.set(&mut state.changes, &tenant, next) {
+        state.refresh_tenant(&tenant, Some(dropped));
+        state.refresh_profiles(&tenant, dropped);
+    }
+    state.refresh_tenant(&tenant, Some(priority));
+    if moves_profiles {
+        state.refresh_profiles(&tenant, priority);
     }
 }

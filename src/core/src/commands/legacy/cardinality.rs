@@ -17,7 +17,7 @@ pub fn evict_limit_groups(state: &mut State, named: &BTreeSet<&Arc<str>>) -> boo
         return false;
     }
     let implicit = state.limits.all().iter().filter(|(_, group)| group.is_implicit).map(|(name, _)| name);
-    let is_unused = |name: &&Arc<str>| !state.shared.shapes.uses_limit(name) && !named.contains(name);
+    let is_unused = |name: &&Arc<str>| state.shared.shapes.count_with_limit(name) == 0 && !named.contains(name);
     for name in implicit.filter(is_unused).cloned().collect::<Vec<_>>() {
         state.edit_limit(&name, |group| *group = LimitGroup::default());
     }

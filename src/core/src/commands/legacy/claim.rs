@@ -14,11 +14,11 @@ use raftq_types::{
 
 use crate::{
     commands::{
-        legacy::start_failure,
-        placement::{
-            claim_context::{ClaimContext, can_prefetch},
+        legacy::{
             reservation::{self, ReservationStatus},
+            start_failure,
         },
+        placement::claim_context::{ClaimContext, can_prefetch},
     },
     scheduler::{legacy::needs, placement::claim_accepts},
     state::{indexes::JobClass, ready::Rank},
@@ -88,7 +88,7 @@ fn claim_by_priority(
         if starved.is_some_and(|starved| (starved.priority, starved.id) < (priority, id)) {
             break;
         }
-        if step.state.first_full_limit(&classes[at].shape, id).is_some() || !fits(step, context, &classes[at]) {
+        if step.state.first_full_limit(&step.state.live[&id]).is_some() || !fits(step, context, &classes[at]) {
             continue;
         }
         claimed.extend(context.try_grant(step, id));

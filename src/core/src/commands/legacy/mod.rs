@@ -6,6 +6,7 @@ pub mod batch_limit;
 pub mod cardinality;
 pub mod claim;
 pub mod kick;
+pub mod reservation;
 pub mod retention;
 pub mod search_backfill;
 pub mod start_failure;

@@ -1,7 +1,8 @@
 //! The `claim` command, which reserves ready jobs for a worker with free slots (docs/reference/worker-protocol.md,
 //! Claim).
 //!
-//! A claim repeatedly takes the first job that the [`crate::scheduler`] finds for its remaining resources.
+//! A claim repeatedly takes the first job that the [`crate::scheduler`] finds for its remaining resources. If that job
+//! would overtake a waiting job, the claim first reserves what the waiting job needs, and then chooses again.
 //!
 //! A worker can also prefetch jobs, so that a slot does not wait for the log between two short commands.
 //! Prefetching must not delay other jobs. A prefetched job therefore needs nothing but a slot, and prefetching never
@@ -22,21 +23,18 @@ use crate::{
         legacy,
         placement::{
             claim_context::{ClaimContext, can_prefetch},
-            reservation::{self, ReservationStatus},
+            reservation,
         },
     },
     query::wait_reasons::WaitReason,
     scheduler::{
         placement::{Capacity, Fit},
+        reservation::ReservationPlanner,
         search::Search,
     },
     state::ready::Rank,
     step::ApplyContext,
 };
-
-/// The size classes that a claim with `largest_first` tries in order: more than half of the free cores or memory, more
-/// than a quarter, and so on.
-const LARGE_SHARES: [u64; 4] = [2, 4, 8, 16];
 
 pub fn claim(step: &mut ApplyContext, claim: &Claim) -> CommandResponse {
     match claim_jobs(step, claim) {
@@ -77,56 +75,19 @@ fn claim_for_slots(
     if !step.state.rules().unified_placement {
         return legacy::claim::claim_for_slots(step, context, queues, max);
     }
-    let (max, mut claimed) = (max as usize, Vec::new());
-    if max == 0 {
-        return claimed;
+    if !step.state.rules().backfilling {
+        return legacy::reservation::claim_for_slots(step, context, queues, max);
     }
-    let mut starved = None;
-    match reservation::check_reservation(step, context, queues) {
-        ReservationStatus::None => {}
-        ReservationStatus::Waiting(rank) => starved = Some(rank),
-        ReservationStatus::Fits(id) => claimed.extend(context.try_grant(step, id)),
-    }
-    reservation::reserve_limit_slots(step, context, queues);
-    let starved = starved.or_else(|| reservation::find_starved_job(step, context, queues));
-    while claimed.len() < max
-        && !context.is_full(step)
-        && let Some(next) = next_job(step, context, queues, starved)
-    {
-        claimed.extend(context.try_grant(step, next.id));
-    }
-    if let Some(starved) = starved.filter(|_| claimed.len() < max && !context.is_full(step)) {
-        reservation::reserve(step, starved.id, Some(&context.claim.worker));
+    let (mut planner, mut claimed) = (ReservationPlanner::new(step.state, context.claim), Vec::new());
+    while claimed.len() < max as usize && !context.is_full(step) {
+        step.state.refresh_ready();
+        let Some(next) = Search::new(step.state, context.claim, &context.capacity).next_job() else { break };
+        match planner.before_grant(step.state, &context.capacity, &step.state.live[&next]) {
+            Some((id, new)) => reservation::reserve(step, id, new),
+            None => claimed.extend(context.try_grant(step, next)),
+        }
     }
     claimed
-}
-
-/// Finds the next job to grant. Only the jobs ahead of a starved job are eligible.
-fn next_job(
-    step: &mut ApplyContext,
-    context: &ClaimContext,
-    queues: &[Arc<str>],
-    starved: Option<Rank>,
-) -> Option<Rank> {
-    let is_eligible = |next: &Rank| starved.is_none_or(|starved| *next < starved);
-    let large = LARGE_SHARES.into_iter().filter(|_| context.claim.largest_first).map(Some);
-    large
-        .chain([None])
-        .find_map(|share| search(step, context.claim, &context.capacity, queues, share).filter(is_eligible))
-}
-
-/// Finds the first job that fits, and parks the classes that were found to be blocked.
-fn search(
-    step: &mut ApplyContext,
-    claim: &Claim,
-    capacity: &Capacity,
-    queues: &[Arc<str>],
-    larger_than_share: Option<u64>,
-) -> Option<Rank> {
-    step.state.refresh_ready();
-    let result = Search { larger_than_share, ..Search::new(step.state, claim, capacity) }.run(queues);
-    step.state.repark(&result.misparked);
-    result.best.map(|best| best.rank)
 }
 
 /// Prefetches jobs. Stops at the first job that cannot be prefetched, whether or not that job fits.
@@ -139,13 +100,18 @@ fn prefetch(step: &mut ApplyContext, context: &mut ClaimContext, queues: &[Arc<s
     let mut claimed = Vec::new();
     while claimed.len() < max as usize
         && !context.is_full(step)
-        && let Some(next) = search(step, context.claim, &Capacity::default(), queues, None)
+        && let Some(next) = first_of_any_size(step, context.claim, queues)
         && can_prefetch(step, next.id)
         && !follows_constrained_job(step, queues, next)
     {
         claimed.extend(context.try_grant(step, next.id));
     }
     claimed
+}
+
+fn first_of_any_size(step: &mut ApplyContext, claim: &Claim, queues: &[Arc<str>]) -> Option<Rank> {
+    step.state.refresh_ready();
+    Search::new(step.state, claim, &Capacity::default()).run(queues)
 }
 
 /// Returns whether an earlier job waits for a limit group or a named resource. A search skips those jobs.
@@ -193,5 +159,5 @@ fn obstacle(step: &ApplyContext, context: &ClaimContext, job: &Job) -> Option<Cl
     if matches!(step.state.place_on_claim(job, context.claim, &context.capacity), None | Some(Fit::TooSmall)) {
         return Some(ClaimCause::Mismatch);
     }
-    step.state.first_full_limit(&job.shape, job.id).map(|limit| ClaimCause::LimitFull { name: (&**limit).into() })
+    step.state.first_full_limit(job).map(|limit| ClaimCause::LimitFull { name: (&**limit).into() })
 }

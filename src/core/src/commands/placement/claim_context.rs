@@ -49,13 +49,13 @@ impl<'a> ClaimContext<'a> {
     fn grant(&mut self, step: &mut ApplyContext, id: JobId) -> ClaimGrant {
         let (lease_id, now) = (step.next_lease_id(), step.now());
         let (claim, holder) = (self.claim, self.holder.clone());
+        fair::end_turn(step, id, claim, &self.capacity, lease_id);
         let job = step.live_job(id).expect("a granted job is live");
         let gpus = self.capacity.take(step.state, job);
         self.granted_bytes += u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes);
         self.granted_bytes += job.workflow().map_or(0, |workflow| workflow.bytes.min(limits::GRANTED_STEP_BYTES_MAX));
         let shape = job.shape.clone();
         limit::record_claim(step, &shape);
-        fair::end_turn(step, &shape, lease_id);
         step.grant(AuthorizedJob::system(id), |job, writer| {
             let starts = claim.start || (claim.start_rerunnable && job.survives_loss());
             if !writer.rules.lasting_exclusions {

@@ -1,130 +1,34 @@
-//! Reserves capacity for a job that lower-priority jobs would otherwise starve (docs/reference/scheduling.md, Order).
-//!
-//! A job with large needs or several limit groups could wait forever while other jobs use all capacity that becomes
-//! free. After the job has waited for a minute, one worker stops claiming lower-priority jobs until the job fits, and a
-//! slot is reserved in each of the job's limit groups.
-//!
-//! The blocking jobs might never finish. A running job is therefore considered only if it has run for less than half of
-//! the waiting job's wait time. Either the blocking jobs finish soon, or the worker resumes claiming other jobs. A
-//! reservation lasts a few minutes, and is renewed as long as claims match the job.
+//! Stores and releases reservations. [`crate::scheduler::reservation`] decides when a job gets one.
 
-use std::sync::Arc;
+use raftq_types::{ids::JobId, job::CapacityReservation};
 
-use raftq_types::{
-    ids::JobId,
-    job::{CapacityReservation, Job},
-};
+use crate::step::{ApplyContext, authorized_job::AuthorizedJob};
 
-use crate::{
-    commands::placement::claim_context::ClaimContext,
-    scheduler::{
-        placement::claim_accepts,
-        search::{Search, Tentative},
-        starvation::{CANDIDATES_MAX, RESERVATION_MS},
-    },
-    state::{indexes::JobClass, ready::Rank},
-    step::{ApplyContext, authorized_job::AuthorizedJob},
-};
-
-/// The state of a worker's reservation.
-pub enum ReservationStatus {
-    /// The worker has no reservation that applies to this claim.
-    None,
-    /// The reserved job fits now.
-    Fits(JobId),
-    /// The reserved job does not fit yet, so the worker must not claim lower-priority jobs.
-    Waiting(Rank),
-}
-
-/// Checks the worker's reservation if the claim matches the reserved job, and renews or releases the reservation as
-/// needed.
-pub fn check_reservation(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) -> ReservationStatus {
-    let Some(id) = step.state.indexes.reservation_on(&context.claim.worker) else { return ReservationStatus::None };
-    let job = step.live_job(id).expect("a job in the index is live");
-    let is_requested = queues.contains(&job.shape.queue)
-        && !step.state.is_paused(&job.shape.queue)
-        && claim_accepts(context.claim, &job.current_op().kind, &job.shape);
-    if !is_requested || step.state.faults.is_job_suspended(id) {
-        return ReservationStatus::None;
-    }
-    let is_free = step.state.first_full_limit(&job.shape, id).is_none();
-    if is_free && context.capacity.fits(step.state, job) && !step.state.must_avoid_neighbors(job, &context.claim.worker)
-    {
-        return ReservationStatus::Fits(id);
-    }
-    if is_starved_on_worker(step, context, job) {
-        let rank = step.state.rank(job);
-        reserve(step, id, Some(&context.claim.worker));
-        return ReservationStatus::Waiting(rank);
-    }
-    release(step, id);
-    ReservationStatus::None
-}
-
-/// Returns the first job that would fit this worker if lower-priority jobs were not using its capacity.
-pub fn find_starved_job(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) -> Option<Rank> {
-    if context.claim.free.is_none() && context.claim.named_resources.is_empty() {
-        return None;
-    }
-    let (mut idle, mut last_held) = (context.capacity.clone(), None);
-    for held in step.state.indexes.held_by(&context.claim.worker).filter_map(|id| step.live_job(id)) {
-        idle.give(step.state, held);
-        last_held = last_held.max(Some(step.state.rank(held)));
-    }
-    let last_held = last_held.filter(|_| idle != context.capacity)?;
-    let mut examined = Tentative::default();
-    for _ in 0..CANDIDATES_MAX {
-        step.state.refresh_ready();
-        let result = Search { tentative: &examined, ..Search::new(step.state, context.claim, &idle) }.run(queues);
-        step.state.repark(&result.misparked);
-        let next = result.best.filter(|next| next.rank < last_held)?;
-        let job = step.moment().candidate(&JobClass::of(&step.state.live[&next.head]));
-        let is_starved =
-            |job: &&Job| !context.capacity.fits(step.state, job) && is_starved_on_worker(step, context, job);
-        if let Some(job) = job.filter(is_starved) {
-            return Some(step.state.rank(job));
-        }
-        examined.skip_class(next);
-    }
-    None
-}
-
-/// Reserves limit group slots for a starved job that this claim could otherwise take.
-pub fn reserve_limit_slots(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) {
-    step.state.refresh_ready();
-    let classes = step.moment().waiting_for_limits(context.claim, &context.capacity, queues);
-    reserve_limit_slots_among(step, &classes);
-}
-
-/// Reserves a slot in each limit group of the first job that lower-priority jobs block from those groups.
-pub fn reserve_limit_slots_among(step: &mut ApplyContext, classes: &[JobClass]) {
-    if let Some(first) = step.moment().first_starved_in_limit_groups(classes) {
-        reserve(step, first.id, None);
-    }
-}
-
-/// Creates or renews a reservation for the job. Without a `worker`, the reservation covers only the job's limit groups.
-pub fn reserve(step: &mut ApplyContext, id: JobId, worker: Option<&str>) {
-    let job = step.live_job(id).expect("a job in the index is live");
-    if !job.reservation().is_some_and(|next| step.moment().is_fresh(next)) {
-        let next = CapacityReservation { worker: worker.map(Into::into), until: step.now().after(RESERVATION_MS) };
-        set_reservation(step, id, Some(next));
+/// Creates or replaces a job's reservation.
+pub fn reserve(step: &mut ApplyContext, id: JobId, reservation: CapacityReservation) {
+    let job = step.live_job(id).expect("a ready job is live");
+    let (queue, is_replaced) = (job.shape.queue.clone(), job.reservation().is_some());
+    store(step, id, Some(reservation));
+    step.wake(&queue);
+    if is_replaced {
+        step.wake_all();
     }
 }
 
 /// Releases a job's reservation, so that other jobs can use the capacity.
 pub fn release(step: &mut ApplyContext, id: JobId) {
-    set_reservation(step, id, None);
+    store(step, id, None);
     step.wake_all();
 }
 
-fn set_reservation(step: &mut ApplyContext, id: JobId, reservation: Option<CapacityReservation>) {
+/// Releases the reservations on a worker that has left.
+pub fn release_worker(step: &mut ApplyContext, worker: &str) {
+    let ids: Vec<JobId> = step.state.indexes.reservations_on(worker).collect();
+    ids.into_iter().for_each(|id| release(step, id));
+}
+
+pub fn store(step: &mut ApplyContext, id: JobId, reservation: Option<CapacityReservation>) {
     step.change_silently(AuthorizedJob::system(id), |job, _| {
         job.wait.update_placement(|facts| facts.reservation = reservation);
     });
-}
-
-/// Returns whether the job could run without the lower-priority jobs that the claim's worker holds.
-pub fn is_starved_on_worker(step: &ApplyContext, context: &ClaimContext, job: &Job) -> bool {
-    step.moment().is_starved_on_worker(&context.claim.worker, &context.capacity, job)
 }

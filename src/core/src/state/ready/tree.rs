@@ -1,11 +1,11 @@
 //! An ordered map that can skip entries by size.
 //!
-//! This is an AVL tree in which each node records the range of sizes in its subtree. The standard maps cannot store
-//! such a summary.
+//! This is an AVL tree in which each node summarizes its subtree. The standard maps cannot store
+//! summaries.
 
 use std::{cmp::Ordering, ops::ControlFlow};
 
-use crate::state::ready::size::SizeRange;
+use crate::state::ready::summary::Summary;
 
 #[derive(Clone, Debug)]
 pub struct SizeTree<K, V>(Option<Box<Node<K, V>>>);
@@ -14,8 +14,8 @@ pub struct SizeTree<K, V>(Option<Box<Node<K, V>>>);
 struct Node<K, V> {
     key: K,
     value: V,
-    sizes: SizeRange,
-    subtree_sizes: SizeRange,
+    summary: Summary,
+    subtree_summary: Summary,
     height: u8,
     children: [SizeTree<K, V>; 2],
 }
@@ -31,14 +31,14 @@ impl<K, V> Default for SizeTree<K, V> {
 
 impl<K: Ord + Copy, V> SizeTree<K, V> {
     /// Inserts an entry. Panics if the key is present.
-    pub fn insert(&mut self, key: K, sizes: SizeRange, value: V) {
+    pub fn insert(&mut self, key: K, summary: Summary, value: V) {
         let Some(node) = &mut self.0 else {
             let children = Default::default();
-            self.0 = Some(Box::new(Node { key, value, sizes, subtree_sizes: sizes, height: 1, children }));
+            self.0 = Some(Box::new(Node { key, value, summary, subtree_summary: summary, height: 1, children }));
             return;
         };
         assert!(key != node.key, "each key is inserted once");
-        node.children[usize::from(key > node.key)].insert(key, sizes, value);
+        node.children[usize::from(key > node.key)].insert(key, summary, value);
         self.rebalance();
     }
 
@@ -49,7 +49,7 @@ impl<K: Ord + Copy, V> SizeTree<K, V> {
             Ordering::Less => node.children[LEFT].remove(key),
             Ordering::Greater => node.children[RIGHT].remove(key),
             Ordering::Equal => match node.children[RIGHT].pop_first() {
-                Some(next) => (node.key, node.sizes, node.value) = (next.key, next.sizes, next.value),
+                Some(next) => (node.key, node.summary, node.value) = (next.key, next.summary, next.value),
                 None => *self = std::mem::take(&mut node.children[LEFT]),
             },
         }
@@ -61,26 +61,41 @@ impl<K: Ord + Copy, V> SizeTree<K, V> {
         node.children[LEFT].first().or(Some(node.key))
     }
 
-    /// Returns the range of all sizes, or `None` if the tree is empty.
-    pub fn sizes(&self) -> Option<SizeRange> {
-        self.0.as_ref().map(|node| node.subtree_sizes)
+    /// Returns the summary of all entries, or `None` if the tree is empty.
+    pub fn summary(&self) -> Option<Summary> {
+        self.0.as_ref().map(|node| node.subtree_summary)
     }
 
-    /// Visits the entries whose sizes `accepts`, in key order. `accepts` must hold for any range that contains an
-    /// accepted range.
+    /// Visits the entries whose summaries `accepts`, in key order. `accepts` must hold for any summary that includes
+    /// an accepted entry.
     pub fn visit(
         &self,
-        accepts: &impl Fn(&SizeRange) -> bool,
+        accepts: &dyn Fn(&Summary) -> bool,
         each: &mut impl FnMut(K, &V) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        let Some(node) = self.0.as_ref().filter(|node| accepts(&node.subtree_sizes)) else {
+        let Some(node) = self.0.as_ref().filter(|node| accepts(&node.subtree_summary)) else {
             return ControlFlow::Continue(());
         };
         node.children[LEFT].visit(accepts, each)?;
-        if accepts(&node.sizes) {
+        if accepts(&node.summary) {
             each(node.key, &node.value)?;
         }
         node.children[RIGHT].visit(accepts, each)
+    }
+
+    /// Like [`Self::visit`], but begins with the subtrees that have the oldest jobs. A caller that looks for the oldest
+    /// suitable job can therefore reject most other subtrees.
+    pub fn visit_oldest_first(&self, accepts: &dyn Fn(&Summary) -> bool, each: &impl Fn(K, &V)) {
+        let Some(node) = self.0.as_ref().filter(|node| accepts(&node.subtree_summary)) else { return };
+        let mut parts = [Some(&node.children[LEFT]), None, Some(&node.children[RIGHT])];
+        parts.sort_by_key(|part| part.map_or(Some(node.summary), Self::summary).map(|summary| summary.oldest));
+        for part in parts {
+            match part {
+                Some(child) => child.visit_oldest_first(accepts, each),
+                None if accepts(&node.summary) => each(node.key, &node.value),
+                None => {}
+            }
+        }
     }
 
     fn pop_first(&mut self) -> Option<Box<Node<K, V>>> {
@@ -127,8 +142,8 @@ impl<K: Ord + Copy, V> SizeTree<K, V> {
 impl<K: Ord + Copy, V> Node<K, V> {
     fn update(&mut self) {
         self.height = 1 + self.children[LEFT].height().max(self.children[RIGHT].height());
-        let below = self.children.iter().filter_map(SizeTree::sizes);
-        self.subtree_sizes = below.fold(self.sizes, |sizes, child| sizes.union(&child));
+        let below = self.children.iter().filter_map(SizeTree::summary);
+        self.subtree_summary = below.fold(self.summary, |summary, child| summary.union(&child));
     }
 }
 
@@ -141,14 +156,15 @@ mod tests {
 
     use super::*;
 
-    fn sizes(ram_mb: u64) -> SizeRange {
-        SizeRange::of_shape(&JobShape { needs: Needs { ram_mb, ..Needs::default() }, ..JobShape::default() })
+    fn sizes(ram_mb: u64) -> Summary {
+        let shape = JobShape { needs: Needs { ram_mb, ..Needs::default() }, ..JobShape::default() };
+        Summary::of_class(&shape, Default::default())
     }
 
     /// Returns the keys whose size is at most `ram_mb`, and the number of size comparisons.
     fn fitting(tree: &SizeTree<u64, ()>, ram_mb: u64) -> (Vec<u64>, usize) {
         let (mut keys, comparisons) = (Vec::new(), Cell::new(0));
-        let accepts = |sizes: &SizeRange| {
+        let accepts = |sizes: &Summary| {
             comparisons.set(comparisons.get() + 1);
             sizes.min.ram_mb <= ram_mb
         };

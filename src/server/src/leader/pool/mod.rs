@@ -63,6 +63,7 @@ use super::{
     queue_handle::{ProposalOutcome, QueueHandle},
     term::ActiveTerm,
 };
+use crate::waiters::Waiters;
 
 pub use calls::{ResultSerializer, SpecParser};
 pub use live_output::LiveOutputTable;
@@ -155,6 +156,8 @@ pub struct Pool<Q> {
     pub queue: Q,
     pub runner: Runner,
     pub live: LiveOutputTable,
+    /// The offers of the other workers, with which the pool shares limit groups.
+    pub waiters: Arc<Waiters>,
     pub options: PoolOptions,
     pub mode: watch::Receiver<PoolMode>,
     pub condition: watch::Sender<DrainProgress>,

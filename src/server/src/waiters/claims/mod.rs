@@ -2,6 +2,7 @@
 //!
 //! The leader checks its own state, and proposes a claim only if a runnable job fits. Idle workers and jobs that cannot
 //! run therefore cost no log entries. A submission can also take a claim along in its own entry ([`sharing`]).
+//! Each claim that is proposed carries the offers that compete with it for limit groups ([`rivals`]).
 //!
 //! ```text
 //!   register ─► FirstAttempt ─ empty ─► Idle ─ a job fits ─► Woken ─ granted or disconnected ─► dropped
@@ -19,13 +20,14 @@
 //! the same idempotency key get the same response, so when one of them may have taken jobs, the others are woken to
 //! fetch that response.
 
+mod rivals;
 mod sharing;
 #[cfg(test)]
 mod tests;
 
 use std::{
     collections::{BTreeSet, HashMap},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -43,6 +45,7 @@ pub struct ClaimQueue {
     // Never held across an await, or while acquiring the state lock.
     inner: Mutex<WaitingClaims>,
     dispatch_due: Notify,
+    has_limited_jobs: AtomicBool,
 }
 
 /// A claim that waits, and what is needed to propose it.
@@ -98,6 +101,8 @@ struct WaitingClaims {
     woken: BTreeSet<u64>,
     /// The queues that the next dispatch examines.
     due: BTreeSet<Arc<str>>,
+    /// The workers that have free slots but no waiting claim, by name.
+    recent: HashMap<Box<str>, rivals::RecentOffer>,
 }
 
 #[derive(Default)]
@@ -195,6 +200,7 @@ impl ClaimQueue {
 
     /// Wakes the claims that would be granted jobs. `state` must include every change that was recorded.
     pub fn dispatch(&self, state: &State) {
+        self.observe(state);
         let mut waiting = self.lock();
         for queue in std::mem::take(&mut waiting.due) {
             for number in waiting.claims_to_wake(&queue, state) {
@@ -221,6 +227,7 @@ impl ClaimQueue {
     pub fn close_all(&self) {
         let mut waiting = self.lock();
         waiting.woken.clear();
+        waiting.recent.clear();
         for entry in waiting.claims.values_mut() {
             entry.phase = Phase::Closed;
             entry.notify.notify_one();

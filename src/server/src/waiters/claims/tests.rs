@@ -277,3 +277,40 @@ fn withdrawn_claim_responds_and_leaves_its_job_to_the_next_claim() {
     assert_eq!(leader.woken([&first, &second]), [false, true]);
     assert_eq!(first.woken().now_or_never(), Some(WakeReason::Withdrawn));
 }
+
+/// Returns the names of the rivals of a claim on `lo`, whose job shares a limit group with a job in `hi`.
+fn rivals_after(prepare: impl for<'a> FnOnce(&'a ClaimQueue) -> Vec<QueuedClaim<'a>>) -> Vec<Box<str>> {
+    let claims = ClaimQueue::default();
+    let mut leader = Leader::new(&claims);
+    for (queue, limit) in [("lo", "db"), ("hi", "db"), ("unrelated", "smtp")] {
+        let mut spec = Spec::of_ops(vec![OpSpec::new("work", Payload::Text("".into()))]);
+        (spec.queue, spec.limits) = (queue.into(), vec![(limit.into(), Some(1))]);
+        leader.apply(Command::Submit { jobs: vec![Ok(spec.into())], atomic: false });
+    }
+    let _waiting = prepare(&claims);
+    let rivals = claims.rivals_of(&leader.replica.state, &claim_on("me", &["lo"]), &[]);
+    rivals.into_iter().map(|rival| rival.worker).collect()
+}
+
+#[test]
+fn rivals_are_the_offers_that_can_take_other_jobs_of_the_same_limit_group() {
+    let offers =
+        [("twin", "lo"), ("urgent", "hi"), ("other", "unrelated")].map(|(name, queue)| claim_on(name, &[queue]));
+    let rivals =
+        rivals_after(|claims| offers.iter().map(|claim| claims.register(offer(claim, None)).unwrap()).collect());
+    assert_eq!(rivals, ["urgent".into()]);
+}
+
+#[test]
+fn rivals_include_a_worker_without_a_poll_only_while_it_has_free_slots() {
+    let rivals = rivals_after(|claims| {
+        // A pool's offer does not expire, so the result does not depend on the time.
+        let pool = |name| Claim { max: 2, pool: true, ..claim_on(name, &["hi"]) };
+        for (name, granted) in [("free", 1), ("filled", 0), ("filled", 2), ("stopped", 0)] {
+            claims.record_response(&pool(name), granted);
+        }
+        claims.forget_offer("stopped");
+        Vec::new()
+    });
+    assert_eq!(rivals, ["free".into()]);
+}

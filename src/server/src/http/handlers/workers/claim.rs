@@ -9,7 +9,7 @@ use raftq_api::{Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, endpoints::
 use raftq_raft::{CommittedResponse, Consistency, ProposeError, StateView};
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse},
-    command::{ClaimTarget, Command, CommandRequest},
+    command::{Claim, ClaimTarget, Command, CommandRequest},
     ids::{JobId, WallMs},
     refusal::Refusal,
 };
@@ -50,15 +50,17 @@ pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     let (named_ids, command) = (claim.wanted.ids().to_vec(), Command::Claim(claim.clone()));
     call.check_level(&command)?;
     let request = call.proposal(call.context.idempotency_key(&call.body), command);
-    let (attempt, waited_ms) = if !wait.is_zero() && matches!(claim.wanted, ClaimTarget::Queues(_)) {
+    let offer = Arc::new(Offer { claim, request, timeout: call.context.timeout });
+    let (attempt, waited_ms) = if !wait.is_zero() && matches!(offer.claim.wanted, ClaimTarget::Queues(_)) {
         call.release_read_buffer();
         call.context.wait = wait;
-        let offer = Arc::new(Offer { claim, request, timeout: call.context.timeout });
-        let attempt = wait_for_work(&call, offer, arrived_at + wait).await?;
+        let attempt = wait_for_work(&call, &offer, arrived_at + wait).await?;
         let waited_ms = waited_ms(&call, &attempt, arrived_at).await?;
         (attempt, waited_ms)
     } else {
-        (claim_now(&call, &request).await?, None)
+        let attempt = claim_now(&call, &offer).await?;
+        record_response(&call, &offer.claim, &attempt.grants);
+        (attempt, None)
     };
     let capabilities = Capabilities::at(call.http.node.feature_level());
     let answer = move |jobs| ClaimAnswer { jobs, waited_ms, capabilities };
@@ -76,34 +78,53 @@ pub async fn withdraw(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<Wi
     Ok(JsonResponse::json(&WithdrawResponse { withdrawn }))
 }
 
-async fn claim_now(call: &ApiRequest, request: &CommandRequest) -> Result<Attempt, ApiError> {
+async fn claim_now(call: &ApiRequest, offer: &Offer) -> Result<Attempt, ApiError> {
+    let request = &offer.request;
     if skip_if_idle(call, request, &open_view(call, Consistency::Local).await?).is_some()
         && let Some(empty) = skip_if_idle(call, request, &open_view(call, Consistency::Linearizable).await?)
     {
         return Ok(empty);
     }
-    propose(call, request).await
+    propose(call, offer).await
 }
 
-async fn wait_for_work(call: &ApiRequest, offer: Arc<Offer>, until: Instant) -> Result<Attempt, ApiError> {
+async fn wait_for_work(call: &ApiRequest, offer: &Arc<Offer>, until: Instant) -> Result<Attempt, ApiError> {
     // Register before the first attempt, so that jobs that become ready in between are noticed.
-    let queued = call.http.waiters.claims.register(Arc::clone(&offer)).ok_or_else(ApiError::busy)?;
+    let queued = call.http.waiters.claims.register(Arc::clone(offer)).ok_or_else(ApiError::busy)?;
     let request = &offer.request;
     let mut attempt = match skip_if_idle(call, request, &open_view(call, Consistency::Local).await?) {
         Some(empty) => empty,
-        None => propose(call, request).await?,
+        None => propose(call, offer).await?,
     };
     while attempt.grants.is_empty() {
         queued.report_empty(attempt.index);
         if call.http.waiters.is_shut_down() || !wait_until_ready(call, &queued, until).await? {
-            return Box::pin(end_wait(call, request, &queued)).await;
+            attempt = Box::pin(end_wait(call, offer, &queued)).await?;
+            break;
         }
         attempt = match queued.take_shared_attempt() {
             Some(shared) => join(call, shared).await?,
-            None => propose(call, request).await?,
+            None => propose(call, offer).await?,
         };
     }
+    // The claim is still registered, so the worker counts as available without a gap.
+    record_response(call, &offer.claim, &attempt.grants);
     Ok(attempt)
+}
+
+pub(super) fn record_response(call: &ApiRequest, claim: &Claim, grants: &Grants) {
+    if call.http.waiters.claims.may_have_rivals() && grants.iter().all(Result::is_ok) {
+        call.http.waiters.claims.record_response(claim, grants.len());
+    }
+}
+
+/// Returns the offers that compete with a claim. `ending` are the jobs whose leases end in the same request.
+pub(super) fn rivals_of(call: &ApiRequest, claim: &Claim, ending: &[JobId]) -> Vec<Claim> {
+    let claims = &call.http.waiters.claims;
+    match claims.may_have_rivals() {
+        true => call.http.node.with_state(|reading| claims.rivals_of(reading.state(), claim, ending)),
+        false => Vec::new(),
+    }
 }
 
 /// Waits until jobs may be ready. Returns false if the wait times out, the claim is withdrawn or the client stops
@@ -121,15 +142,15 @@ async fn wait_until_ready(call: &ApiRequest, queued: &QueuedClaim<'_>, until: In
 }
 
 /// Takes no new job, but returns any jobs that were already granted to this request or to an earlier try of it.
-async fn end_wait(call: &ApiRequest, request: &CommandRequest, queued: &QueuedClaim<'_>) -> Result<Attempt, ApiError> {
+async fn end_wait(call: &ApiRequest, offer: &Offer, queued: &QueuedClaim<'_>) -> Result<Attempt, ApiError> {
     if let Some(shared) = queued.stop_waiting()
         && let Some(attempt) = Some(join(call, shared).await?).filter(|attempt| !attempt.grants.is_empty())
     {
         return Ok(attempt);
     }
     let view = open_view(call, Consistency::Linearizable).await?;
-    match view.with_state(|reading| reading.state().may_have_response(reading, request)) {
-        true => propose(call, request).await,
+    match view.with_state(|reading| reading.state().may_have_response(reading, &offer.request)) {
+        true => propose(call, offer).await,
         false => Ok(Attempt::empty(view.min_index())),
     }
 }
@@ -143,6 +164,7 @@ async fn open_view(call: &ApiRequest, consistency: Consistency) -> Result<StateV
 fn skip_if_idle(call: &ApiRequest, request: &CommandRequest, view: &StateView) -> Option<Attempt> {
     let (term, wall) = (call.http.leadership().borrow().term, WallMs(call.http.node.clock().wall_ms()));
     view.with_state(|reading| {
+        call.http.waiters.claims.observe(reading.state());
         let is_current = call.http.is_leader() && reading.state().position().leader_term.term == term;
         (is_current && reading.state().is_idle_claim(reading, request, wall)).then(|| Attempt::empty(reading.index()))
     })
@@ -150,9 +172,11 @@ fn skip_if_idle(call: &ApiRequest, request: &CommandRequest, view: &StateView) -
 
 /// Proposes one attempt. All attempts use the same idempotency key, because empty results are not stored and the first
 /// result with jobs is. Each attempt has the normal request timeout.
-async fn propose(call: &ApiRequest, request: &CommandRequest) -> Result<Attempt, ApiError> {
+async fn propose(call: &ApiRequest, offer: &Offer) -> Result<Attempt, ApiError> {
     let began_at = Instant::now();
-    let committed = call.send_proposal(request.clone(), Vec::new(), began_at + call.context.timeout).await?;
+    let claim = Claim { rivals: rivals_of(call, &offer.claim, &[]), ..offer.claim.clone() };
+    let request = call.proposal(offer.request.key.clone(), Command::Claim(claim));
+    let committed = call.send_proposal(request, Vec::new(), began_at + call.context.timeout).await?;
     Attempt::from_response(began_at, committed)
 }
 

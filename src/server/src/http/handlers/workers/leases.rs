@@ -12,7 +12,7 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::claim::reply_with;
+use super::claim::{record_response, reply_with, rivals_of};
 use crate::http::{
     LiveOutput, LiveText,
     error::ApiError,
@@ -29,13 +29,19 @@ use crate::waiters::Offer;
 pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
     params::reject_any(&call.context.path)?;
     let totals = parse_totals(&call.headers);
-    let DecodedLeaseCalls { mut items, mut refused, claim, outputs, finished } =
+    let DecodedLeaseCalls { mut items, mut refused, mut claim, outputs, finished } =
         call.decode_with(move |body| DecodedLeaseCalls::decode(body, &totals)).await?;
     if keeps_jobs(&call) {
         items.iter_mut().for_each(|item| item.keep_jobs());
     }
     let named_ids = claim.as_ref().map(|claim| claim.wanted.ids().to_vec()).unwrap_or_default();
     let relieved = workers_that_free_resources(&call, &items);
+    let offered = claim.as_mut().filter(|_| call.http.waiters.claims.may_have_rivals()).map(|claim| {
+        let offered = claim.clone();
+        let ending = items.iter().filter(|item| item.action.ends_lease().is_some());
+        claim.rivals = rivals_of(&call, claim, &ending.map(|item| item.job).collect::<Vec<_>>());
+        offered
+    });
     let command = Command::Leases { items, claim };
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
@@ -46,6 +52,9 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
     let CommandResponse::Leases { results: done, claimed } = committed.answer else {
         return Err(ApiError::unexpected_result());
     };
+    if let Some(offered) = offered {
+        record_response(&call, &offered, &claimed);
+    }
     let (count, mut done) = (done.len() + refused.len(), done.into_iter());
     let results: Vec<_> = (0..count).filter_map(|at| refused.remove(&at).map(Err).or_else(|| done.next())).collect();
     for (at, job, lease, output) in outputs {

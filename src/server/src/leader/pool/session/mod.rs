@@ -13,7 +13,8 @@ use raftq_core::{State, rows::RowReader};
 use raftq_raft::AppliedBatch;
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse, Effect},
-    command::{Claim, ClaimTarget, Command},
+    command::{Claim, ClaimTarget, Command, LeaseItem},
+    ids::JobId,
     job::{Job, LeaderTerm, Lease, Needs, OpStatus},
     refusal::Refusal,
     settings,
@@ -28,7 +29,10 @@ use super::{
     DrainProgress, LiveOutputTable, Pool, PoolMode, PoolOptions, calls, task_input::TaskInput,
     work_available::WorkAvailability,
 };
-use crate::leader::queue_handle::{ProposalOutcome, QueueHandle};
+use crate::{
+    leader::queue_handle::{ProposalOutcome, QueueHandle},
+    waiters::Waiters,
+};
 
 /// The delay before a failed request is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -50,6 +54,9 @@ pub struct PoolSession<'a, Q> {
     /// The identity of this process in its leases.
     process: LeaderTerm,
     live: LiveOutputTable,
+    waiters: Arc<Waiters>,
+    /// The last claim, if other workers may compete with it for limit groups.
+    offered: Option<Claim>,
     settings: settings::Pool,
     kinds: Vec<Arc<str>>,
     effects: broadcast::Receiver<Arc<AppliedBatch>>,
@@ -99,6 +106,8 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             holder,
             process,
             live: pool.live.clone(),
+            waiters: Arc::clone(&pool.waiters),
+            offered: None,
             settings,
             kinds,
             effects,
@@ -138,6 +147,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     /// Stops every command and waits for the process trees.
     pub async fn shut_down(mut self) -> PendingHandback {
         self.holder.release_prefetched();
+        self.waiters.claims.forget_offer(&self.options.worker);
         let unanswered = self.sending.take().is_some() || self.must_compare;
         if let Err(error) = self.runner.kill_all(super::LEADERSHIP_LOSS_GRACE).await {
             tracing::error!(%error, "cannot stop the commands of the previous leader term");
@@ -162,6 +172,10 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         if self.sending.is_some() || now < self.next_request_at() {
             return;
         }
+        if self.offered.is_some() && self.free_slots() == 0 {
+            self.offered = None;
+            self.waiters.claims.forget_offer(&self.options.worker);
+        }
         let has_mail = self.holder.collect_touches();
         // A claim whose response was lost might have filled the slots.
         let may_claim = !self.must_compare;
@@ -175,11 +189,24 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         let claims_ahead = may_prefetch && (slots > 0 || self.prefetch_supply.should_claim());
         let ahead = if claims_ahead { self.holder.prefetch_capacity(self.settings.size) } else { 0 };
         let size = ClaimSize { slots, all: slots.saturating_add(ahead).min(CLAIM_MAX) };
-        let claim = (size.all > 0).then(|| self.claim(size));
+        let mut claim = (size.all > 0).then(|| self.claim(size));
+        if let Some(claim) = &mut claim {
+            self.add_rivals(claim, &items);
+        }
         let command = Command::Leases { items, claim };
         let queue = self.queue.clone();
         self.sent_at = Some(now);
         self.sending = Some((Box::pin(async move { queue.propose(command).await }), size));
+    }
+
+    fn add_rivals(&mut self, claim: &mut Claim, items: &[LeaseItem]) {
+        let claims = &self.waiters.claims;
+        let ending = items.iter().filter(|item| item.action.ends_lease().is_some());
+        let ending: Vec<JobId> = ending.map(|item| item.job).collect();
+        claim.rivals = self.queue.with_state(|state, _| claims.rivals_of(state, claim, &ending));
+        if claim.free_slots() > 0 && (claims.may_have_rivals() || self.offered.is_some()) {
+            self.offered = Some(claim.clone());
+        }
     }
 
     fn accepts_jobs(&self) -> bool {
@@ -223,6 +250,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             steps: false,
             gpu_ids: self.holder.gpu_ids(),
             gpu_jobs_only: false,
+            rivals: Vec::new(),
             instance: 0,
             largest_first: false,
         }
@@ -233,6 +261,9 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         match proposed {
             ProposalOutcome::Applied { index, answer: CommandResponse::Leases { results, claimed } } => {
                 let claimed: Vec<ClaimGrant> = claimed.into_iter().filter_map(accepted_claim).collect();
+                if let Some(offered) = self.offered.as_ref().filter(|_| size.slots > 0) {
+                    self.waiters.claims.record_response(offered, claimed.len());
+                }
                 if claimed.len() < size.slots as usize {
                     self.supply.record_short_claim(index);
                 }

@@ -1,4 +1,4 @@
-//! Decides which jobs have waited so long that capacity must be reserved for them.
+//! Decides which jobs have waited so long that capacity must be reserved for them, before feature level 12.
 
 use std::sync::Arc;
 
@@ -43,8 +43,8 @@ impl<'a> Moment<'a> {
         let (state, free) = (self.state, Capacity::of_claim(claim));
         let mut idle = free.clone();
         state.indexes.held_by(&claim.worker).for_each(|held| idle.give(state, &state.live[&held]));
-        state.indexes.reservation_on(&claim.worker).is_some()
-            || (idle != free && Search::new(state, claim, &idle).run(queues).best.is_some())
+        state.indexes.reservations_on(&claim.worker).next().is_some()
+            || (idle != free && Search::new(state, claim, &idle).run(queues).is_some())
             || self.first_starved_in_limit_groups(&self.waiting_for_limits(claim, &free, queues)).is_some()
     }
 
@@ -96,7 +96,7 @@ impl<'a> Moment<'a> {
         let mut capacity = free.clone();
         let held = self.state.indexes.held_by(worker).filter_map(|id| self.state.job(id));
         held.filter(|held| self.is_starving(held, job)).for_each(|held| capacity.give(self.state, held));
-        self.state.first_full_limit(&job.shape, job.id).is_none() && capacity.fits(self.state, job)
+        self.state.first_full_limit(job).is_none() && capacity.fits(self.state, job)
     }
 
     fn is_starved_in_limit_groups(self, job: &Job) -> bool {
@@ -109,7 +109,7 @@ impl<'a> Moment<'a> {
         let is_possible = |limit: &Arc<str>| {
             self.state.limit(limit).max != Some(0) && indexes.reserved_for(limit).all(|other| other == job.id)
         };
-        self.state.first_full_limit(&job.shape, job.id).is_some()
+        self.state.first_full_limit(job).is_some()
             && job.limits().iter().all(is_possible)
             && job.limits().iter().any(takes_place)
     }
@@ -130,4 +130,20 @@ impl<'a> Moment<'a> {
             && (&held.shape.queue, held.priority()) == (&job.shape.queue, job.priority())
             && job.limits().iter().all(|limit| held.limits().contains(limit) || !self.state.is_limit_closed(limit))
     }
+}
+
+/// A slot that is reserved for another job is unavailable regardless of priorities, unless that job's queue is paused.
+pub fn is_limit_full(state: &State, limit: &str, id: JobId) -> bool {
+    let Some(free) = state.free_limit_slots(limit) else { return false };
+    let others = state.indexes.reserved_for(limit).filter(|other| *other != id);
+    let reserved = others.filter(|other| !state.is_paused(&state.live[other].shape.queue)).count();
+    reserved as u64 >= u64::from(free)
+}
+
+/// Returns the first job of a class, unless the last slot of a limit group is reserved for a later job of the class.
+pub fn offered_job<'a>(state: &'a State, first: &'a Job) -> Option<&'a Job> {
+    let Some(full) = state.first_full_limit(first) else { return Some(first) };
+    let reserved = state.indexes.reserved_for(full).filter(|id| !state.faults.is_job_suspended(*id));
+    let class = JobClass::of(first);
+    reserved.map(|id| &*state.live[&id]).find(|job| JobClass::of(job) == class && state.first_full_limit(job).is_none())
 }

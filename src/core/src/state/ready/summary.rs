@@ -1,7 +1,8 @@
-//! Bounds on the resource requests of job classes.
+//! What a search needs to know about a set of job classes in order to skip it.
 
 use raftq_types::{
     command::Free,
+    ids::{JobId, Priority},
     job::{JobShape, Needs, needs_override},
 };
 
@@ -10,16 +11,18 @@ pub struct Size {
     pub cores_milli: u64,
     pub ram_mb: u64,
     disk_mb: u64,
-    time_s: u64,
-    /// The sum of all named resources. The classes of one lane request the same names.
-    named_milli: u64,
+    pub time_s: u64,
+    /// The amount of the first named resource, which all classes below one root lot have in common.
+    pub named_milli: u64,
 }
 
-/// The smallest and largest request in each dimension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SizeRange {
+pub struct Summary {
+    /// The smallest request in each dimension.
     pub min: Size,
     pub max: Size,
+    /// The oldest job of the highest priority.
+    pub oldest: (Priority, JobId),
 }
 
 impl Size {
@@ -49,12 +52,12 @@ impl Size {
     }
 }
 
-impl SizeRange {
+impl Summary {
     /// Returns bounds that hold regardless of what the shape's resource group learns and which workers exist.
-    pub fn of_shape(shape: &JobShape) -> Self {
-        let own = Size::of_needs(&shape.needs, shape.resources.values().sum());
+    pub fn of_class(shape: &JobShape, head: (Priority, JobId)) -> Self {
+        let own = Size::of_needs(&shape.needs, shape.resources.values().next().copied().unwrap_or(0));
         let floors = Size { ram_mb: shape.ram_floor_mb, time_s: shape.time_floor_s, ..own };
-        let mut range = Self { min: own, max: own.combine(&floors, u64::max) };
+        let mut range = Self { min: own, max: own.combine(&floors, u64::max), oldest: head };
         if shape.resource_group.is_some() {
             range.max = Size { ram_mb: u64::MAX, time_s: u64::MAX, ..own };
             if shape.needs_override == needs_override::LEARNED {
@@ -65,6 +68,7 @@ impl SizeRange {
     }
 
     pub fn union(&self, other: &Self) -> Self {
-        Self { min: self.min.combine(&other.min, u64::min), max: self.max.combine(&other.max, u64::max) }
+        let (min, max) = (self.min.combine(&other.min, u64::min), self.max.combine(&other.max, u64::max));
+        Self { min, max, oldest: self.oldest.min(other.oldest) }
     }
 }

@@ -1,0 +1,168 @@
+//! Reservations before feature level 12, and the claims of feature level 11.
+//!
+//! A job with large needs or several limit groups could wait forever while other jobs use all capacity that becomes
+//! free. After the job has waited for a minute, one worker stops claiming lower-priority jobs until the job fits, and a
+//! slot is reserved in each of the job's limit groups.
+//!
+//! The blocking jobs might never finish. A running job is therefore considered only if it has run for less than half of
+//! the waiting job's wait time. Either the blocking jobs finish soon, or the worker resumes claiming other jobs. A
+//! reservation lasts a few minutes, and is renewed as long as claims match the job.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    applied::ClaimGrant,
+    ids::JobId,
+    job::{CapacityReservation, Job},
+};
+
+use crate::{
+    commands::placement::{
+        claim_context::ClaimContext,
+        reservation::{release, store},
+    },
+    scheduler::{
+        legacy::starvation::{CANDIDATES_MAX, RESERVATION_MS},
+        placement::claim_accepts,
+        search::{Search, Tentative},
+        selection::size_preferences,
+    },
+    state::{indexes::JobClass, ready::Rank},
+    step::ApplyContext,
+};
+
+/// The state of a worker's reservation.
+pub enum ReservationStatus {
+    /// The worker has no reservation that applies to this claim.
+    None,
+    /// The reserved job fits now.
+    Fits(JobId),
+    /// The reserved job does not fit yet, so the worker must not claim lower-priority jobs.
+    Waiting(Rank),
+}
+
+pub fn claim_for_slots(
+    step: &mut ApplyContext,
+    context: &mut ClaimContext,
+    queues: &[Arc<str>],
+    max: u32,
+) -> Vec<ClaimGrant> {
+    let (max, mut claimed) = (max as usize, Vec::new());
+    if max == 0 {
+        return claimed;
+    }
+    let mut starved = None;
+    match check_reservation(step, context, queues) {
+        ReservationStatus::None => {}
+        ReservationStatus::Waiting(rank) => starved = Some(rank),
+        ReservationStatus::Fits(id) => claimed.extend(context.try_grant(step, id)),
+    }
+    reserve_limit_slots(step, context, queues);
+    let starved = starved.or_else(|| find_starved_job(step, context, queues));
+    while claimed.len() < max
+        && !context.is_full(step)
+        && let Some(next) = next_job(step, context, queues, starved)
+    {
+        claimed.extend(context.try_grant(step, next.id));
+    }
+    if let Some(starved) = starved.filter(|_| claimed.len() < max && !context.is_full(step)) {
+        reserve(step, starved.id, Some(&context.claim.worker));
+    }
+    claimed
+}
+
+/// Finds the next job to grant. Only the jobs ahead of a starved job are eligible.
+fn next_job(
+    step: &mut ApplyContext,
+    context: &ClaimContext,
+    queues: &[Arc<str>],
+    starved: Option<Rank>,
+) -> Option<Rank> {
+    step.state.refresh_ready();
+    let search = Search::new(step.state, context.claim, &context.capacity);
+    let is_eligible = |next: &Rank| starved.is_none_or(|starved| *next < starved);
+    size_preferences(step.state, context.claim)
+        .find_map(|larger_than_share| Search { larger_than_share, ..search }.run(queues).filter(is_eligible))
+}
+
+/// Checks the worker's reservation if the claim matches the reserved job, and renews or releases the reservation as
+/// needed.
+pub fn check_reservation(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) -> ReservationStatus {
+    let Some(id) = step.state.indexes.reservations_on(&context.claim.worker).next() else {
+        return ReservationStatus::None;
+    };
+    let job = step.live_job(id).expect("a job in the index is live");
+    let is_requested = queues.contains(&job.shape.queue)
+        && !step.state.is_paused(&job.shape.queue)
+        && claim_accepts(context.claim, &job.current_op().kind, &job.shape);
+    if !is_requested || step.state.faults.is_job_suspended(id) {
+        return ReservationStatus::None;
+    }
+    let is_free = step.state.first_full_limit(job).is_none();
+    if is_free && context.capacity.fits(step.state, job) && !step.state.must_avoid_neighbors(job, &context.claim.worker)
+    {
+        return ReservationStatus::Fits(id);
+    }
+    if is_starved_on_worker(step, context, job) {
+        let rank = step.state.rank(job);
+        reserve(step, id, Some(&context.claim.worker));
+        return ReservationStatus::Waiting(rank);
+    }
+    release(step, id);
+    ReservationStatus::None
+}
+
+/// Returns the first job that would fit this worker if lower-priority jobs were not using its capacity.
+fn find_starved_job(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) -> Option<Rank> {
+    if context.claim.free.is_none() && context.claim.named_resources.is_empty() {
+        return None;
+    }
+    let (mut idle, mut last_held) = (context.capacity.clone(), None);
+    for held in step.state.indexes.held_by(&context.claim.worker).filter_map(|id| step.live_job(id)) {
+        idle.give(step.state, held);
+        last_held = last_held.max(Some(step.state.rank(held)));
+    }
+    let last_held = last_held.filter(|_| idle != context.capacity)?;
+    let mut examined = Tentative::default();
+    for _ in 0..CANDIDATES_MAX {
+        step.state.refresh_ready();
+        let next = Search { tentative: &examined, ..Search::new(step.state, context.claim, &idle) }.run(queues);
+        let next = &*step.state.live[&next.filter(|next| *next < last_held)?.id];
+        let job = step.moment().candidate(&JobClass::of(next));
+        let is_starved =
+            |job: &&Job| !context.capacity.fits(step.state, job) && is_starved_on_worker(step, context, job);
+        if let Some(job) = job.filter(is_starved) {
+            return Some(step.state.rank(job));
+        }
+        examined.skip_class(step.state, next);
+    }
+    None
+}
+
+/// Reserves limit group slots for a starved job that this claim could otherwise take.
+fn reserve_limit_slots(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) {
+    step.state.refresh_ready();
+    let classes = step.moment().waiting_for_limits(context.claim, &context.capacity, queues);
+    reserve_limit_slots_among(step, &classes);
+}
+
+/// Reserves a slot in each limit group of the first job that lower-priority jobs block from those groups.
+pub fn reserve_limit_slots_among(step: &mut ApplyContext, classes: &[JobClass]) {
+    if let Some(first) = step.moment().first_starved_in_limit_groups(classes) {
+        reserve(step, first.id, None);
+    }
+}
+
+/// Creates or renews a reservation for the job. Without a `worker`, the reservation covers only the job's limit groups.
+pub fn reserve(step: &mut ApplyContext, id: JobId, worker: Option<&str>) {
+    let job = step.live_job(id).expect("a job in the index is live");
+    if !job.reservation().is_some_and(|next| step.moment().is_fresh(next)) {
+        let (worker, until) = (worker.map(Into::into), step.now().after(RESERVATION_MS));
+        store(step, id, Some(CapacityReservation { worker, until, ..CapacityReservation::default() }));
+    }
+}
+
+/// Returns whether the job could run without the lower-priority jobs that the claim's worker holds.
+pub fn is_starved_on_worker(step: &ApplyContext, context: &ClaimContext, job: &Job) -> bool {
+    step.moment().is_starved_on_worker(&context.claim.worker, &context.capacity, job)
+}

@@ -1,0 +1,236 @@
+//! Decides whether a claim must reserve capacity for a waiting job before it takes a later job.
+//!
+//! A reservation is made at the moment at which the waiting job would be overtaken, so jobs that nothing overtakes cost
+//! no writes. For the same reason, a reservation needs no renewal. It expires, and the next claim that would overtake
+//! the job makes it again if its reasons still hold. A worker that has died therefore blocks nothing for long.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    command::Claim,
+    ids::{JobId, WallMs},
+    job::{CapacityReservation, Job, Needs, Status},
+};
+
+use crate::{
+    scheduler::{
+        backfill::WorkerReservation,
+        placement::{Capacity, Fit},
+        search::{Search, Tentative},
+        selection::idle_capacity,
+    },
+    state::{State, ready::LimitSet},
+};
+
+/// How long a job waits before it is protected from later jobs of its own priority. Until then, filling the workers
+/// matters more than the exact order.
+const PATIENCE_MS: u64 = 60_000;
+const RESERVATION_MS: u64 = 60_000;
+/// How long a slot waits for a worker that was available a moment ago.
+const HANDOVER_MS: u64 = 2_000;
+/// The maximum number of jobs that one claim leaves to each rival.
+const RIVAL_JOBS_MAX: u32 = 64;
+/// The maximum number of limit sets that one decision examines. Most of them are rejected without looking at a job.
+const LIMIT_SETS_MAX: usize = 512;
+/// The maximum number of classes or running jobs that one decision examines.
+const EXAMINED_MAX: usize = 32;
+
+/// The decisions of one claim.
+pub struct ReservationPlanner<'a> {
+    claim: &'a Claim,
+    idle: Capacity,
+    rivals: Vec<Rival<'a>>,
+    /// The jobs that the rivals would take.
+    promised: Tentative,
+}
+
+/// Another worker's offer, and what is left of it after the promised jobs.
+struct Rival<'a> {
+    claim: &'a Claim,
+    capacity: Capacity,
+    slots: u32,
+}
+
+pub type NewReservation = (JobId, CapacityReservation);
+
+impl<'a> ReservationPlanner<'a> {
+    pub fn new(state: &State, claim: &'a Claim) -> Self {
+        let rivals = claim.rivals.iter().filter(|rival| !state.is_worker_paused(&rival.worker)).map(|claim| Rival {
+            claim,
+            capacity: Capacity::of_claim(claim),
+            slots: claim.free_slots().min(RIVAL_JOBS_MAX),
+        });
+        let idle = idle_capacity(state, claim);
+        Self { claim, idle, rivals: rivals.collect(), promised: Tentative::default() }
+    }
+
+    /// Returns a reservation to store before `next` is granted. The claim must then choose its next job again.
+    pub fn before_grant(&mut self, state: &State, capacity: &Capacity, next: &Job) -> Option<NewReservation> {
+        self.reserve_worker(state, capacity, next)
+            .or_else(|| self.leave_slot_to_rival(state, next))
+            .or_else(|| self.reserve_limit_set(state, next))
+    }
+
+    /// Reserves this worker for the first job that would fit the idle worker and has no other worker. The first job of
+    /// all also moves here if it can start sooner than on its current worker.
+    fn reserve_worker(&self, state: &State, capacity: &Capacity, next: &Job) -> Option<NewReservation> {
+        if self.idle == *capacity {
+            return None;
+        }
+        let (claim, queues) = (self.claim, self.claim.wanted.queues());
+        let current = Search::new(state, claim, capacity).worker_reservation();
+        let is_due = |job: &&Job| {
+            precedes(state, job, next) && current.as_ref().is_none_or(|it| job.priority() < it.backfill.priority)
+        };
+        let plan = |job: &Job| {
+            let plan = WorkerReservation::plan(state, claim, capacity, job).filter(|plan| plan.blockers > 0)?;
+            let reservation = for_duration(state, RESERVATION_MS);
+            let (worker, ready_at, blockers) = (Some(claim.worker.clone()), plan.ready_at, plan.blockers);
+            Some((job.id, CapacityReservation { worker, ready_at, blockers, ..reservation }))
+        };
+        let outlook = |it: &CapacityReservation| (it.ready_at.unwrap_or(WallMs(u64::MAX)), it.blockers);
+        let (mut skipped, mut skips_reserved_jobs) = (Tentative::default(), false);
+        for _ in 0..EXAMINED_MAX {
+            let search = Search { tentative: &skipped, skips_reserved_jobs, ..Search::new(state, claim, &self.idle) };
+            let job = Some(&*state.live[&search.run(queues)?.id]).filter(is_due)?;
+            // A turn is one job, so a tenant must not reserve several workers with one turn.
+            let is_first_of_class = state.indexes.class_of(job)?.first() == Some((job.priority(), job.id));
+            let awaits_turn =
+                !is_first_of_class && job.priority() == next.priority() && state.is_fair(&job.shape.queue);
+            // With `largest_first`, a job can be overtaken although it fits.
+            if awaits_turn || capacity.fits(state, job) {
+                skipped.skip_class(state, job);
+                continue;
+            }
+            let Some(other) = state.active_reservation(job).filter(|it| it.worker.is_some()) else { return plan(job) };
+            let moved = plan(job).filter(|(_, here)| here.worker != other.worker && outlook(here) < outlook(other));
+            if moved.is_some() {
+                return moved;
+            }
+            skips_reserved_jobs = true;
+        }
+        None
+    }
+
+    /// Lets the waiting offers of other workers take their jobs that precede `next`, and reserves the slots of those
+    /// that compete with `next`.
+    fn leave_slot_to_rival(&mut self, state: &State, next: &Job) -> Option<NewReservation> {
+        let demand: u32 = self.rivals.iter().map(|rival| rival.slots).sum();
+        let is_scarce = |limit: &Arc<str>| state.unreserved_slots(limit).is_some_and(|slots| slots <= demand);
+        if demand == 0 || !next.limits().iter().any(is_scarce) {
+            return None;
+        }
+        for rival in &mut self.rivals {
+            while rival.slots > 0 {
+                let search = Search { tentative: &self.promised, ..Search::new(state, rival.claim, &rival.capacity) };
+                let job = search.next_job().map(|id| &*state.live[&id]);
+                let Some(job) = job.filter(|job| precedes(state, job, next)) else { break };
+                self.promised.take(job);
+                rival.capacity.take(state, job);
+                rival.slots -= 1;
+                if state.active_reservation(job).is_none() && job.limits().intersection(next.limits()).any(is_scarce) {
+                    return Some((job.id, for_duration(state, HANDOVER_MS)));
+                }
+            }
+        }
+        None
+    }
+
+    /// Reserves the last slot of a group for a job that also needs something else that other jobs keep taking.
+    fn reserve_limit_set(&self, state: &State, next: &Job) -> Option<NewReservation> {
+        let sets = &state.ready.limit_sets;
+        let needs_more = |set: &&Arc<LimitSet>| {
+            set.needs_several_units || set.limits.iter().any(|limit| !next.limits().contains(limit))
+        };
+        let mut last_slots = next.limits().iter().filter(|limit| state.unreserved_slots(limit) == Some(1));
+        last_slots.find_map(|limit| {
+            let contests = sets.contests(limit).take_while(|(priority, _)| *priority <= next.priority());
+            let parts = contests.take(LIMIT_SETS_MAX).map(|(_, part)| part).filter(needs_more);
+            let parts = parts.filter(|part| is_worth_waiting(state, part, limit));
+            let contenders = parts.flat_map(|part| sets.contenders(part).take(EXAMINED_MAX));
+            let heads = contenders
+                .filter(|set| is_worth_waiting(state, set, limit))
+                .flat_map(|set| sets.heads(set).take(EXAMINED_MAX));
+            let job = heads.take(LIMIT_SETS_MAX).map(|(_, id)| &*state.live[&id]).find(|job| {
+                precedes(state, job, next) && can_reserve_slots(state, job) && self.has_worker(state, job)
+            })?;
+            let reopenings = job.limits().iter().filter(|it| state.is_limit_closed(it)).map(|it| reopens_at(state, it));
+            let ready_at = reopenings.max().flatten();
+            Some((job.id, CapacityReservation { ready_at, ..for_duration(state, RESERVATION_MS) }))
+        })
+    }
+
+    /// Returns whether some worker would take the job if the job had its slots: a worker that is claiming, or a busy
+    /// worker that has taken a later job of the same queue instead.
+    fn has_worker(&self, state: &State, job: &Job) -> bool {
+        let would_fit = |claim: &Claim| {
+            claim.wanted.queues().contains(&job.shape.queue)
+                && state.place_on_claim(job, claim, &idle_capacity(state, claim)) == Some(Fit::Fits)
+        };
+        let has_passed_over = |held: &Job| {
+            let worker = &held.lease().expect("these statuses have a lease").holder.worker;
+            let fits = match state.workers.all().contains_key(&**worker) {
+                true => state.worker_placement(job, worker).is_some_and(|placement| placement.can_run_now()),
+                false => job.shape.resources.is_empty() && state.needs(job) == Needs::default(),
+            };
+            fits && held.current_op().kind == job.current_op().kind
+                && (job.priority(), job.id) < (held.priority(), held.id)
+                && !state.is_worker_paused(worker)
+        };
+        let queue = state.indexes.queue_index(&job.shape.queue).expect("the queue of a live job has an index");
+        let newest = |status| queue.ids_before(status, JobId(u64::MAX)).take(EXAMINED_MAX);
+        would_fit(self.claim)
+            || self.rivals.iter().any(|rival| would_fit(rival.claim))
+            || newest(Status::Running).chain(newest(Status::Reserved)).any(|id| has_passed_over(&state.live[&id]))
+    }
+}
+
+/// Returns whether `job` is protected from being overtaken by `next`.
+fn precedes(state: &State, job: &Job, next: &Job) -> bool {
+    let has_waited = || state.position().clocks.wall.0.saturating_sub(job.changed_at.0) >= PATIENCE_MS;
+    let is_earlier = || match job.shape.queue == next.shape.queue {
+        true => state.rank(job) < state.rank(next),
+        false => job.id < next.id,
+    };
+    job.priority() < next.priority() || (job.priority() == next.priority() && has_waited() && is_earlier())
+}
+
+/// Returns whether holding a slot of the open group `held` helps the jobs of a set. Each of their full groups must reopen
+/// soon, and must be full because of competitors instead of jobs like them.
+fn is_worth_waiting(state: &State, set: &LimitSet, held: &str) -> bool {
+    let period_ms = state.limits.get(held).and_then(|group| group.rate).map_or(0, |rate| rate.per_ms);
+    let soon = state.position().clocks.cluster.after(period_ms.max(RESERVATION_MS));
+    let is_competitor = |holder: &Job| set.limits.iter().any(|limit| !holder.limits().contains(limit));
+    set.limits.iter().all(|limit| {
+        let Some(group) = state.limits.get(limit).filter(|_| state.is_limit_closed(limit)) else { return true };
+        let is_at_max = group.max.is_some_and(|max| state.indexes.running(limit) >= max);
+        group.blocked_until().is_none_or(|until| until <= soon)
+            && (!is_at_max || holders(state, limit).any(is_competitor))
+            && state.ready.limit_sets.is_in_several_sets(limit)
+    })
+}
+
+/// A group holds one slot per priority for jobs that wait for other groups.
+fn can_reserve_slots(state: &State, job: &Job) -> bool {
+    let is_first =
+        |limit: &Arc<str>| state.slot_reservations(limit).all(|(other, _)| job.priority() < other.priority());
+    !state.is_paused(&job.shape.queue) && !state.faults.is_job_suspended(job.id) && job.limits().iter().all(is_first)
+}
+
+/// Returns when a full group is expected to have a slot, if that is known.
+fn reopens_at(state: &State, limit: &str) -> Option<WallMs> {
+    let (group, now) = (state.limits.get(limit)?, state.position().clocks);
+    let unblocked =
+        group.blocked_until().map(|at| WallMs(now.wall.0.saturating_add(at.0.saturating_sub(now.cluster.0))));
+    let is_at_max = group.max.is_some_and(|max| state.indexes.running(limit) >= max);
+    unblocked.max(holders(state, limit).filter(|_| is_at_max).filter_map(|holder| state.expected_end(holder)).min())
+}
+
+fn holders<'a>(state: &'a State, limit: &'a str) -> impl Iterator<Item = &'a Job> {
+    state.indexes.limit_holders(limit).take(EXAMINED_MAX).map(|id| &*state.live[&id])
+}
+
+/// Returns a reservation of only a job's limit groups.
+fn for_duration(state: &State, duration_ms: u64) -> CapacityReservation {
+    CapacityReservation { until: state.position().clocks.cluster.after(duration_ms), ..CapacityReservation::default() }
+}

@@ -1,0 +1,52 @@
+//! The cost of a claim does not grow with the number of tenants, kinds or resource names.
+//!
+//! The tests compare the fastest of many runs, which other processes on the machine do not affect.
+
+use std::time::{Duration, Instant};
+
+use raftq_types::{feature_level::FeatureLevel, job::Spec};
+
+use super::cluster::{Cluster, Task, Worker};
+use crate::log::success;
+
+const JOBS: usize = 4_000;
+
+/// Returns the time that one claim and its finish take among these jobs. Two groups close alternately.
+fn cost(spec: impl Fn(usize) -> Spec) -> Duration {
+    let mut cluster = Cluster::new(FeatureLevel::NEWEST, [Worker::new(&["q"], 1).kinds(&["exec"])]);
+    cluster.make_fair("q");
+    [("conn", "1"), ("api", "2/s")].iter().for_each(|(name, limit)| cluster.define_limit(name, limit));
+    cluster.replica.submit_all((0..JOBS).map(spec));
+    let (claim, mut replica) = (cluster.offer(0).expect("the worker is idle"), cluster.replica);
+    let round = |_| {
+        let began = Instant::now();
+        for _ in 0..2 {
+            let job = replica.claim(claim.clone())[0].job;
+            assert_eq!(replica.claim(claim.clone()), []);
+            replica.call(job, success(None));
+        }
+        assert_eq!(replica.claim(claim.clone()), []);
+        replica.advance(1_000);
+        began.elapsed()
+    };
+    (0..20).map(round).min().expect("there are rounds")
+}
+
+#[test]
+fn claim_among_many_tenants_kinds_or_resources_costs_as_much_as_with_one() {
+    let task = || Task::new("q", 1).limit("conn").limit("api");
+    let is_wanted = |number: usize| number >= JOBS - 100;
+    let one = cost(|_| task().spec);
+    let many = [
+        cost(|number| task().tenant(&number.to_string()).spec),
+        cost(|number| task().tenant(&number.to_string()).limit(&format!("own-{number}")).spec),
+        cost(|number| if is_wanted(number) { task() } else { Task::new("q", 1).kind(&number.to_string()).tenant("b") }.spec),
+        cost(|number| match is_wanted(number) {
+            true => task().spec,
+            false => Spec { resources: [(number.to_string().into(), 1_000)].into(), ..Task::new("q", 1).tenant("b").spec },
+        }),
+    ];
+    eprintln!("one: {one:?}, many: {many:?}");
+    // A scan of all classes would cost more than a hundred times as much.
+    assert!(many.iter().all(|many| *many < one * 5), "{one:?} grew to {many:?}");
+}
