@@ -63,7 +63,7 @@ const COMMON_FLAGS: [&str; 25] = [
     "set",
     "dry-run",
 ];
-/// The headings whose flags `-h` always shows.
+/// The headings that `-h` shows with all of their flags. The other common flags form one list.
 const COMMON_HEADINGS: [&str; 2] = ["Schedule", "Job selection"];
 /// The number of examples that an abridged help keeps.
 const ABRIDGED_EXAMPLES_MAX: usize = 3;
@@ -73,7 +73,7 @@ pub const NOTES: &str = "\
 Examples:
   raftq node
   raftq submit --follow -- echo hello
-  raftq list --status failed
+  raftq list --state failed
   raftq retry 17
 
 Run `raftq help COMMAND` for the flags and examples of a command. You can list jobs, queues, workers, schedules, \
@@ -122,12 +122,13 @@ fn abridge(command: Command) -> Command {
 
 /// Hides an uncommon flag, and cuts the description of a common flag to its first sentence.
 fn abridge_flag(flag: Arg) -> Arg {
-    let is_common = flag.is_positional()
-        || flag.get_long().is_some_and(|name| COMMON_FLAGS.contains(&name))
-        || flag.get_help_heading().is_some_and(|heading| COMMON_HEADINGS.contains(&heading));
-    if !is_common {
+    let flag = if flag.get_help_heading().is_some_and(|heading| COMMON_HEADINGS.contains(&heading)) {
+        flag
+    } else if flag.is_positional() || flag.get_long().is_some_and(|name| COMMON_FLAGS.contains(&name)) {
+        flag.help_heading(None::<&str>)
+    } else {
         return flag.hide(true);
-    }
+    };
     let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
     let end = [". ", " [default: "].iter().filter_map(|mark| help.find(mark)).min().unwrap_or(help.len());
     // The full syntax of these values would push each description onto a line of its own.

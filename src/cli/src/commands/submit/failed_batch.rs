@@ -34,8 +34,8 @@ pub async fn warn_if_joined(context: &CliContext, groups: &SubmittedGroups, firs
     }
 }
 
-/// Counts the failures that the group's batch had before the submission. Returns `None` if they cannot be counted, or if
-/// the earlier jobs are still running, in which case the user is adding to their run.
+/// Counts the failures that the group's batch had before the submission. Returns `None` if they cannot be counted, or
+/// if the earlier jobs are still running, in which case the user is adding to their run.
 async fn earlier_failures(context: &CliContext, group: &str, first: u64, count: u64) -> Option<u64> {
     let counts = context.request(ShowGroup(group.to_owned())).send().await.ok()?.counts;
     if counts.failed == 0 || counts.waiting + counts.running > count {

@@ -81,7 +81,7 @@ impl Header {
     fn parse_row(&self, Record { line, fields }: &Record) -> Result<Row, SyntaxError> {
         if fields.iter().skip(self.columns.len()).any(|field| !field.is_blank()) {
             let what = format!(
-                "the row has {} values, but the header has {}; put a value that contains the delimiter in double quotes",
+                "the row has {} values, but the header has {}; quote a value that contains the delimiter",
                 fields.len(),
                 self.columns.len()
             );

@@ -217,7 +217,7 @@ fn variables(columns: &[String]) -> Result<Vec<String>, CliError> {
     for (variable, column) in variables.iter().zip(columns) {
         if let Some(other) = owners.insert(variable, column) {
             return Err(CliError::usage(format!(
-                "cannot use the table: the columns `{other}` and `{column}` would both set {variable}; rename one of them"
+                "cannot use the table: the columns `{other}` and `{column}` both set {variable}; rename one of them"
             )));
         }
     }
