@@ -133,7 +133,9 @@ function record(status, isConnected) {
 function observeMembers(status) {
   const isFollowing = status.leader && status.leader.id !== status.id;
   const reported = isFollowing && leaderReport?.term === status.term ? leaderReport.members : [];
-  const members = status.members.map((member) => withKnownPosition(reported.find(({ id }) => id === member.id) ?? member));
+  const members = status.members.map((member) =>
+    withKnownPosition(reported.find(({ id }) => id === member.id) ?? member),
+  );
   const logEnd = members.find(({ id }) => id === status.leader?.id)?.applied ?? null;
   return members.map((member) => {
     const state = stateOf(member, status);

@@ -1,6 +1,6 @@
 // The page of one schedule: its runs, its next occurrences and its definition.
 
-import { ask, jsonText, now, Refusal } from "./api.js";
+import { ask, jsonText, now, OWN_ZONE, Refusal } from "./api.js";
 import { capitalize, card, emptyState, pageHeader } from "./controls.js";
 import { date, digits, duration, h, sentence, when } from "./dom.js";
 import { jobBadge } from "./job-state.js";
@@ -92,13 +92,17 @@ function runsCard(schedule, runs) {
     h("span.dim", {}, runSummary(runs)),
     h("div.card-text", {}, runs.length > 0 ? runBars(runs) : h("p.dim", {}, "No recent runs."), skipNotice(schedule)),
     h("ul.rows.run-list", {}, rows),
-    h("footer.dim", {}, `Scheduled runs: ${digits(schedule.submitted)} submitted · ${digits(schedule.skipped)} skipped`),
+    h(
+      "footer.dim",
+      {},
+      `Scheduled runs: ${digits(schedule.submitted)} submitted · ${digits(schedule.skipped)} skipped`,
+    ),
   );
 }
 
 /** @param {Schedule} schedule */
 function upcomingCard(schedule) {
-  const { next = [], notes = [], paused } = schedule;
+  const { next = [], notes = [], paused, time_zone: zone = OWN_ZONE } = schedule;
   const times = paused ? [] : next;
   const hasSeconds = times.some((at) => at % 60_000 >= 1000);
   const rows = times.map((at) =>
@@ -125,6 +129,7 @@ function upcomingCard(schedule) {
           {},
           paused ? "No jobs are submitted while the schedule is paused." : "No runs are planned.",
         ),
+    rows.length > 0 && zone !== OWN_ZONE && h("footer.dim", {}, `Shown in your time zone, ${OWN_ZONE}.`),
   );
 }
 

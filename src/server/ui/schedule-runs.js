@@ -26,6 +26,7 @@ const SKIP_REASONS = {
  * @param {Schedule[]} schedules
  */
 export async function loadRuns(schedules) {
+  const runIds = (/** @type {Schedule} */ schedule) => schedule.recent_jobs ?? [];
   const jobs = await fetchJobs([...new Set(schedules.flatMap(runIds))], RUN_FIELDS);
   const byId = new Map(jobs.map((job) => [job.id, job]));
   return (/** @type {Schedule} */ schedule) => runIds(schedule).flatMap((id) => byId.get(id) ?? []);
@@ -79,12 +80,4 @@ export function skipNotice({ last }) {
   if (!last || last.outcome === "submitted") return null;
   const reason = last.error?.message ?? SKIP_REASONS[last.outcome];
   return h(last.error ? "p.error-text" : "p.warning-text", {}, "Skipped ", when(last.slot_at), `: ${reason}`);
-}
-
-/**
- * A node that has just restarted remembers only the last job.
- * @param {Schedule} schedule
- */
-function runIds({ recent_jobs: recent = [], last_job: last }) {
-  return recent.length > 0 || last === null ? recent : [last];
 }

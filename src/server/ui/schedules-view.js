@@ -15,7 +15,7 @@ const PAGE_SIZE = 50;
 
 /** @returns {View} */
 export function schedulesView() {
-  const node = h("div.page");
+  const node = h("div.page.schedules-view");
   /** @type {Schedule[]} */
   let schedules = [];
   /** @type {(schedule: Schedule) => Job[] | null} */
