@@ -44,10 +44,16 @@ pub fn problem_messages(health: &HealthResponse) -> Vec<&str> {
     health.problems.iter().map(|problem| problem.text.as_str()).collect()
 }
 
-/// Returns all problem messages, or the summary if there are no problems.
-pub fn health_messages(health: &HealthResponse) -> String {
+/// Returns all problem messages as paragraphs, or the summary if there are no problems.
+///
+/// A message that ends with a job's error instead of a period ends its paragraph, so that the next message is not
+/// mistaken for a part of the error.
+pub fn health_paragraphs(health: &HealthResponse) -> Vec<String> {
     let texts = problem_messages(health);
-    if texts.is_empty() { health.text.clone() } else { texts.join(" ") }
+    if texts.is_empty() {
+        return vec![health.text.clone()];
+    }
+    texts.split_inclusive(|text| !text.ends_with('.')).map(|paragraph| paragraph.join(" ")).collect()
 }
 
 #[cfg(test)]
@@ -62,6 +68,14 @@ mod tests {
         assert_eq!(health.level, HealthLevel::Warning);
         let expected =
             "The health is unknown, because the nodes run a version that does not report it. node 2 is 9 s ahead.";
-        assert_eq!(health_messages(&health), expected);
+        assert_eq!(health_paragraphs(&health), [expected]);
+    }
+
+    #[test]
+    fn join_problems_after_an_error_line_starts_a_paragraph() {
+        let problems = ["The most common error is: 503", "1 job failed.", "Queue etl is paused."];
+        let problems = problems.map(|text| HealthProblemView::warning("test", text.to_owned())).into();
+        let health = HealthResponse { text: "All is well.".to_owned(), problems, ..HealthResponse::default() };
+        assert_eq!(health_paragraphs(&health), ["The most common error is: 503", "1 job failed. Queue etl is paused."]);
     }
 }

@@ -26,9 +26,10 @@ pub fn render(
         HealthLevel::Warning => Style::Held,
         HealthLevel::Critical | HealthLevel::Unknown => Style::Bad,
     };
-    let mut rendered = wrap_words(&sanitize_line(&health::health_messages(&snapshot.health)), context.width)
+    let mut rendered = health::health_paragraphs(&snapshot.health)
         .iter()
-        .map(|line| style.paint(line, context.color) + "\n")
+        .flat_map(|paragraph| wrap_words(&sanitize_line(paragraph), context.width))
+        .map(|line| style.paint(&line, context.color) + "\n")
         .collect::<String>();
     rendered.push('\n');
     for (name, text) in summary {
