@@ -51,6 +51,8 @@ pub struct HttpConfig {
     /// The admin socket, for users who can open the data directory.
     pub administrators: Option<UnixListener>,
     pub beginning: BootstrapConfig,
+    /// Shared with the pool, which competes with the waiting claims for limit groups.
+    pub waiters: Arc<Waiters>,
 }
 
 /// Shared by all handlers and connections. Fields and variables of this type are called `http`.
@@ -100,7 +102,7 @@ impl HttpState {
             node: deps.node,
             pool: deps.pool,
             names: deps.names,
-            waiters: Arc::default(),
+            waiters: deps.waiters,
             live_output: LiveOutputCache::default(),
             output_watchers: OutputWatchers::default(),
             metrics: HttpMetrics::default(),

@@ -137,6 +137,7 @@ impl NodeComponents {
             beginning: bootstrap_config(config, &tls),
             tls,
             administrators,
+            waiters: duties.waiters(),
         };
         let clients = http::run(api.with_local_users(local_users), deps, clients_stop.clone());
         let clients = tokio::spawn(node.supervise("the client listener", clients));

@@ -143,6 +143,7 @@ impl TestCluster {
                 tls: TlsPorts::default(),
                 administrators: None,
                 beginning: beginning.clone(),
+                waiters: Arc::default(),
             };
             let middleware = tokio::spawn(run(api, deps, stop.clone()));
             nodes.push(TestNode { api: founder.api.clone(), node: Some(node), stop, middleware });
