@@ -64,6 +64,7 @@ OTHERS = {
     ("ScheduleEntry", "cron"),
     ("ScheduleEntry", "time_zone"),
     ("listJobs", "filter"),
+    ("listFailures", "filter"),
     ("LeaseItem", "do"),
     ("LeaseItem", "job"),
     ("LeaseItem", "lease"),
