@@ -146,7 +146,7 @@ export class Attention {
     const context = () => h("p", {}, h("b", {}, cause), line && [": ", h("code", {}, line)]);
     // A job that finished as `error` cannot be canceled, but archiving also removes the job from this list.
     const dismiss = group.status === "error" ? ACTIONS.archive : ACTIONS.cancel;
-    const example = group.job && (group.job.name ? plain(group.job.name) : shorten(group.job.title, 44));
+    const example = group.job && (group.job.name ? plain(group.job.name) : shorten(group.job.title ?? "", 44));
     const listHref = href("jobs", {
       ...this.#scope,
       state,

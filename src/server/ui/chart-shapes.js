@@ -29,9 +29,9 @@ export function countScale(maximum) {
   const magnitude = 10 ** Math.floor(Math.log10(needed));
   const steps = [1, 1.5, 2, 2.5, 3, 4, 5, 6, 8].map((factor) => factor * magnitude);
   const step = steps.find((size) => Number.isInteger(size) && size >= needed) ?? 10 * magnitude;
-  const ticks = Array.from({ length: GRID_LINES + 1 }, (_, line) => ({
-    value: line * step,
-    label: (line * step).toLocaleString("en", { notation: "compact", maximumFractionDigits: 1 }),
+  const ticks = Array.from({ length: GRID_LINES + 1 }, (_, index) => ({
+    value: index * step,
+    label: (index * step).toLocaleString("en", { notation: "compact", maximumFractionDigits: 1 }),
   }));
   return { ticks, heightOf: (value) => (100 * value) / (step * GRID_LINES) };
 }

@@ -57,7 +57,7 @@ export function stepsSection(job, { steps, omitted }) {
 function stepItem(job, step) {
   const [state, label] = STEP_STATUSES[step.status];
   const { signal, until, counts } = step;
-  const total = counts ? CHILD_STATES.reduce((sum, state) => sum + counts[state], 0) : 0;
+  const total = counts ? CHILD_STATES.reduce((sum, name) => sum + counts[name], 0) : 0;
   const facts = [
     job.ops.length > 1 && `op ${step.op}`,
     step.type === "sleep" && "sleep",

@@ -66,6 +66,7 @@ export function queuePage(name) {
       // The server does not list a queue that has neither jobs nor settings.
       const queues = list.queues.filter((queue) => queue.name === name);
       const backlogs = await backlogCache.get("", () => estimateBacklogs({ ...list, queues }));
+      /** @type {Partial<Queue> & Pick<Queue, "name" | "paused">} */
       const queue = queues.at(0) ?? { name, paused: false };
       const counts = totalCounts(queues);
       const [wait, backlog, rate] = [longestWait(queue), roughly(backlogs.get(name)), recentRate(queue)];
