@@ -66,7 +66,11 @@ impl Packer<'_> {
     pub fn pack(&self, demand: &[DemandView]) -> Vec<SizeDemand> {
         let mut groups = job_groups(demand);
         // The longest jobs determine the time limits, and shorter jobs fill the gaps. An unknown duration is longest.
-        groups.sort_by_key(|group| (group.needs.time_s > 0, Reverse(group.needs.time_s)));
+        // Among equally long jobs, the largest come first, as they do in the workers' claims.
+        groups.sort_by_key(|JobGroup { needs, resources, .. }| {
+            let amounts = (resources.get(GPU).copied(), needs.cores.milli, needs.ram_mb);
+            (needs.time_s > 0, Reverse(needs.time_s), Reverse(amounts))
+        });
         let mut workers: Vec<PackedWorkers> = Vec::new();
         for group in &groups {
             let mut left = group.jobs;
