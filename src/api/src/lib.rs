@@ -34,7 +34,6 @@ mod plain_text;
 pub mod spec;
 #[cfg(test)]
 mod tests;
-mod title;
 
 pub use crate::json::explain as explain_json;
 pub use crate::spec::exec_args::{ExecArgs, SleepArgs};

@@ -12,6 +12,7 @@
 
 mod cron;
 pub mod definition;
+pub mod duration;
 mod expression;
 mod human_time;
 

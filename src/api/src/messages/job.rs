@@ -15,11 +15,10 @@ use serde::{
     ser::{SerializeMap, SerializeSeq},
 };
 
-use super::{job_actions::StatusName, job_fields::Field, job_record::BackoffRecord, op::OpDoc};
+use super::{job_actions::StatusName, job_fields::Field, job_record::BackoffRecord, op::OpDoc, title::title};
 use crate::{
     NeedsSpec, WaitReasonView, attempt_error_line, attempt_process_started, attempt_signal,
     json::{number::to_seconds, raw::RawJson},
-    title::title,
     to_amounts,
 };
 

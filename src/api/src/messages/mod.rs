@@ -34,6 +34,7 @@ pub mod stats;
 pub mod steps;
 pub mod stops;
 pub mod submit;
+mod title;
 pub mod wait_reason;
 pub mod workers;
 pub mod workflow_summary;

@@ -11,9 +11,10 @@ use std::{
 use clap::builder::{PathBufValueParser, StringValueParser, TypedValueParser};
 use jiff::{Timestamp, civil, tz::TimeZone};
 use raftq_api::{Cores, WallMs};
+use raftq_calendar::duration::{self, InvalidDuration};
 use raftq_calendar::{Direction, ReferenceTime};
 use raftq_common::{clock::Clock, home};
-use raftq_types::units::{self, InvalidDuration};
+use raftq_types::units;
 
 const MEGABYTE: u64 = 1 << 20;
 
@@ -42,12 +43,14 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     }
     let duration = match text.trim().parse() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| InvalidDuration::OutOfRange),
-        Err(_) => units::parse_duration(text),
+        Err(_) => duration::parse_duration(text),
     };
     duration.map_err(|error| match error {
         InvalidDuration::Syntax => format!("invalid duration '{text}': expected a value such as 1h, 90m or 3600"),
-        InvalidDuration::Unit(_) => error.to_string(),
-        InvalidDuration::OutOfRange => format!("invalid duration '{text}': {error}"),
+        InvalidDuration::Unit(unit) => {
+            format!("invalid time unit '{unit}': expected ms, s, m, h, d or w, or a name such as min or hours")
+        }
+        InvalidDuration::OutOfRange => format!("invalid duration '{text}': the value is out of range"),
     })
 }
 
