@@ -12,8 +12,8 @@
 //! case-sensitive, but `and`, `or`, `not` and `in` are not. A comparison that no job can satisfy is rejected
 //! (`field_types`).
 //!
-//! `args`, `body` and `result` are short for `ops.args` and so on. User-supplied text is compared as a number with a
-//! number, because all parameters from a CSV file are text.
+//! `args`, `body` and `result` are short for `ops.args` and so on. Text in `params` is also compared as a number,
+//! because all parameters from a CSV file are text.
 //!
 //! A timestamp can be compared with `yesterday`, `06:10` or `2h`, each of which is a span ([`Times`]). `=` matches
 //! within the span, `>` matches starting at its beginning, and `<=` matches up to its end.
@@ -228,22 +228,22 @@ impl Comparison {
             }
             path => (job, path),
         };
+        let any = |test: &dyn Fn(&Value) -> bool| match path {
+            [field, name @ ..] if field == Field::Params.name() => any_parameter(&job[field], name, test),
+            _ => any_at_path(job, path, test),
+        };
         match &self.test {
-            Predicate::Is(value) => any_at_path(job, path, &|found| values_equal(found, value)),
-            Predicate::IsNot(value) => !any_at_path(job, path, &|found| values_equal(found, value)),
-            Predicate::In(values) => {
-                any_at_path(job, path, &|found| values.iter().any(|value| values_equal(found, value)))
+            Predicate::Is(value) => any(&|found| values_equal(found, value)),
+            Predicate::IsNot(value) => !any(&|found| values_equal(found, value)),
+            Predicate::In(values) => any(&|found| values.iter().any(|value| values_equal(found, value))),
+            Predicate::NotIn(values) => !any(&|found| values.iter().any(|value| values_equal(found, value))),
+            Predicate::Within(spans) => any(&|found| is_within(found, spans)),
+            Predicate::Outside(spans) => !any(&|found| is_within(found, spans)),
+            Predicate::Order(orders, value) => {
+                any(&|found| compare_values(found, value).is_some_and(|order| orders.contains(&order)))
             }
-            Predicate::NotIn(values) => {
-                !any_at_path(job, path, &|found| values.iter().any(|value| values_equal(found, value)))
-            }
-            Predicate::Within(spans) => any_at_path(job, path, &|found| is_within(found, spans)),
-            Predicate::Outside(spans) => !any_at_path(job, path, &|found| is_within(found, spans)),
-            Predicate::Order(orders, value) => any_at_path(job, path, &|found| {
-                compare_values(found, value).is_some_and(|order| orders.contains(&order))
-            }),
-            Predicate::Matches(regex) => any_at_path(job, path, &|found| matches(found, regex)),
-            Predicate::NotMatches(regex) => !any_at_path(job, path, &|found| matches(found, regex)),
+            Predicate::Matches(regex) => any(&|found| matches(found, regex)),
+            Predicate::NotMatches(regex) => !any(&|found| matches(found, regex)),
         }
     }
 }
@@ -252,10 +252,20 @@ impl Comparison {
 fn any_at_path(value: &Value, path: &[String], test: &dyn Fn(&Value) -> bool) -> bool {
     match (value, path) {
         (Value::Array(members), _) => members.iter().any(|member| any_at_path(member, path, test)),
-        // A parameter's name can contain dots, as in `model.depth`.
-        (value, [name, _, ..]) if value.get(name).is_none() => any_at_path(&value[path.join(".")], &[], test),
         (value, [name, inner @ ..]) => any_at_path(&value[name.as_str()], inner, test),
         (value, []) => test(value),
+    }
+}
+
+/// Like [`any_at_path`], for the parameters of a table's row. A column's name can contain dots, as in `model.depth`, and
+/// a cell of text also stands for the number or the truth value that it spells.
+fn any_parameter(params: &Value, path: &[String], test: &dyn Fn(&Value) -> bool) -> bool {
+    let spelled = |text: &str| parse_number(text).or_else(|| text.to_ascii_lowercase().parse().ok().map(Value::Bool));
+    let test =
+        |found: &Value| test(found) || found.as_str().and_then(|text| spelled(text.trim())).is_some_and(|it| test(&it));
+    match params.get(path.join(".")) {
+        Some(cell) => any_at_path(cell, &[], &test),
+        None => any_at_path(params, path, &test),
     }
 }
 
@@ -265,8 +275,8 @@ fn is_within(found: &Value, spans: &[Range<u64>]) -> bool {
 
 fn values_equal(found: &Value, value: &Value) -> bool {
     match (found, value) {
-        // Spreadsheets write `TRUE`.
-        (Value::String(found), Value::Bool(value)) => found.eq_ignore_ascii_case(&value.to_string()),
+        // Users may have stored numbers in `meta` as strings.
+        (Value::String(found), Value::Number(number)) => *found == number.to_string(),
         (found, value) => found == value || compare_values(found, value) == Some(Ordering::Equal),
     }
 }
@@ -277,7 +287,6 @@ fn compare_values(found: &Value, value: &Value) -> Option<Ordering> {
             (Some(found), Some(value)) => Some(found.cmp(&value)),
             _ => found.as_f64()?.partial_cmp(&value.as_f64()?),
         },
-        (Value::String(found), Value::Number(_)) => compare_values(&parse_number(found.trim())?, value),
         (Value::String(found), Value::String(value)) => Some(found.cmp(value)),
         _ => None,
     }
@@ -423,7 +432,8 @@ mod tests {
             "seed": "18446744073709551615", "name": "inf",
         });
         let job = json!({
-            "state": "on_hold", "index": 3, "title": "mail(to=1)", "params": params, "ops": [{ "args": { "order": 7 } }],
+            "state": "on_hold", "index": 3, "title": "mail(to=1)", "params": params, "meta": { "id": "007" },
+            "ops": [{ "args": { "order": 7 } }],
         });
         let fits = |text: &str| Filter::parse(text).unwrap_or_else(|error| panic!("{text}: {error}")).fits(&job);
         for text in [
@@ -435,7 +445,13 @@ mod tests {
         ] {
             assert!(fits(text), "{text}");
         }
-        for text in ["state = failed", "params.id = '7'", "params.name > 1", "params.seed = 18446744073709551614"] {
+        for text in [
+            "state = failed",
+            "params.id = '7'",
+            "meta.id = 7",
+            "params.name > 1",
+            "params.seed = 18446744073709551614",
+        ] {
             assert!(!fits(text), "{text}");
         }
     }
