@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn parse_invalid_or_conflicting_rate_fails() {
-        for texts in [&["a:0/s"][..], &["a:5/week"], &["a:x"], &["a:5/s", "a:6/s"]] {
+        for texts in [&["a:0/s"][..], &["a:5/year"], &["a:x"], &["a:5/s", "a:6/s"]] {
             assert!(parsed(texts).is_err(), "{texts:?}");
         }
     }

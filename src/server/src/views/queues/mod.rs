@@ -36,9 +36,6 @@ pub fn queue_list(state: &State, history: &History, now: u64, scope: Option<&Rea
         queue.waiting_since = oldest_wait_start_in(state, name, JOBS_SCANNED_MAX);
     }
     let states = state.state_counts();
-    for name in states.keys() {
-        entry(&mut queues, name);
-    }
     for (name, ends) in state.totals().queues() {
         entry(&mut queues, name).totals = ends;
     }
