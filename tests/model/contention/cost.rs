@@ -9,14 +9,19 @@ use raftq_types::{feature_level::FeatureLevel, job::Spec};
 use super::cluster::{Cluster, Task, Worker};
 use crate::log::success;
 
-const JOBS: usize = 4_000;
+/// `RAFTQ_JOBS=100000` measures a larger queue. The number must be a multiple of 1,000.
+fn jobs() -> usize {
+    std::env::var("RAFTQ_JOBS").map_or(4_000, |jobs| jobs.parse().expect("RAFTQ_JOBS is a number"))
+}
 
 /// Returns the time that one claim and its finish take among these jobs. Two groups close alternately.
 fn cost(spec: impl Fn(usize) -> Spec) -> Duration {
     let mut cluster = Cluster::new(FeatureLevel::NEWEST, [Worker::new(&["q"], 1).kinds(&["exec"])]);
     cluster.make_fair("q");
     [("conn", "1"), ("api", "2/s")].iter().for_each(|(name, limit)| cluster.define_limit(name, limit));
-    cluster.replica.submit_all((0..JOBS).map(spec));
+    for first in (0..jobs()).step_by(1_000) {
+        cluster.replica.submit_all((first..first + 1_000).map(&spec));
+    }
     let (claim, mut replica) = (cluster.offer(0).expect("the worker is idle"), cluster.replica);
     let round = |_| {
         let began = Instant::now();
@@ -35,7 +40,7 @@ fn cost(spec: impl Fn(usize) -> Spec) -> Duration {
 #[test]
 fn claim_among_many_tenants_kinds_or_resources_costs_as_much_as_with_one() {
     let task = || Task::new("q", 1).limit("conn").limit("api");
-    let is_wanted = |number: usize| number >= JOBS - 100;
+    let is_wanted = |number: usize| number >= jobs() - 100;
     let one = cost(|_| task().spec);
     let many = [
         cost(|number| task().tenant(&number.to_string()).spec),

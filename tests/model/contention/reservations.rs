@@ -161,3 +161,14 @@ fn largest_first_prefers_the_job_with_most_gpus() {
         require(cluster.wait_s(large, 0) == Some(0), || "smaller jobs run first".into())
     });
 }
+
+#[test]
+fn fraction_of_a_gpu_runs_beside_a_reservation_that_leaves_a_whole_gpu() {
+    let mut cluster = Cluster::new(FeatureLevel::NEWEST, [Worker::new(&["g"], 8).cores(2).gpus(2)]);
+    cluster.submit(1, &Task::new("g", 100).cores(1));
+    cluster.run_for_s(1);
+    let urgent = cluster.submit(1, &Task::new("g", 10).priority(-1).cores(2).gpus(1));
+    cluster.submit(3, &Task::new("g", 1_000).gpus_milli(500).tenant("half"));
+    assert_eq!(cluster.wait_s(urgent, 200), Some(99));
+    assert_eq!(cluster.count("half", |_| true), 2);
+}

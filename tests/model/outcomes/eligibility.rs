@@ -93,7 +93,8 @@ impl Cluster {
     /// worker is never reserved against a higher priority.
     fn may_yield(&self, job: &Job, worker: &Worker, ready: &[&Job]) -> bool {
         let has_waited = |other: &Job| self.replica.clocks.wall.0 - other.changed_at.0 >= RESERVATION_AFTER_MS;
-        let is_protected = |other: &Job| has_waited(other) || other.priority() < job.priority();
+        let is_protected =
+            |other: &Job| has_waited(other) || other.priority() < job.priority() || other.reservation().is_some();
         ready.iter().filter(|other| other.id != job.id && is_protected(other)).any(|other| {
             let has_reserved = other.reservation().is_some_and(|it| it.worker.as_deref() == Some(worker.machine.name));
             let is_earlier = (other.priority(), other.id) < (job.priority(), job.id)

@@ -86,7 +86,7 @@ impl Model {
     pub(super) fn drain_admits(&self, drain: &Drain, capacity: &Capacity, job: &Job) -> bool {
         let shares = capacity.named.clone().take(&job.spec.resources).unwrap_or_default();
         let has_spare_shares = shares.iter().all(|(name, shares)| match &drain.spare.named.0[name] {
-            Supply::Devices(spare) => shares.iter().all(|it| it.milli == 1_000 || it.milli <= spare[it.device]),
+            Supply::Devices(spare) => spare.contains(&1_000) || shares.iter().all(|it| it.milli <= spare[it.device]),
             Supply::Label | Supply::Amount(_) => true,
         });
         job.priority() < self.jobs[&drain.job].priority()

@@ -86,15 +86,17 @@ impl WorkerReservation {
         self.backfill.admits(state, job) || (self.spare.fits(state, job) && self.has_spare_shares(state, capacity, job))
     }
 
-    /// Whole devices are interchangeable, but a fraction must not land on a device that is being emptied.
+    /// Whole devices are interchangeable, but a fraction must not land on a device that the reserved job needs, unless
+    /// that job has another device to use instead.
     fn has_spare_shares(&self, state: &State, capacity: &Capacity, job: &Job) -> bool {
         if job.shape.resources.values().all(|milli| milli.is_multiple_of(UNIT_MILLI)) {
             return true;
         }
         let assignment = capacity.named_for(state, job).into_owned().take(&job.shape.resources).unwrap_or_default();
-        assignment.iter().all(|(name, shares)| match self.spare.named.0.get(name) {
-            Some(Supply::Devices(spare)) => {
-                shares.iter().all(|it| it.milli == UNIT_MILLI || it.milli <= spare[it.device])
+        let usable = self.spare.named_for(state, job);
+        assignment.iter().all(|(name, shares)| match usable.0.get(name) {
+            Some(Supply::Devices(spare)) if !spare.contains(&UNIT_MILLI) => {
+                shares.iter().all(|it| it.milli <= spare[it.device])
             }
             _ => true,
         })

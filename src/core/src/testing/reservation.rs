@@ -5,6 +5,7 @@ use std::sync::Arc;
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse},
     command::{Command, LeaseAction, LeaseItem},
+    feature_level::FeatureLevel,
     ids::JobId,
 };
 
@@ -111,9 +112,11 @@ fn large_job_starts_although_others_run_over_an_hour() {
     }
 }
 
+/// Since feature level 12, a reservation waits for running jobs however long they take.
 #[test]
-fn worker_continues_if_blocking_job_never_finishes() {
+fn worker_continues_if_blocking_job_never_finishes_before_level_12() {
     let mut day = WorkerSimulation::new();
+    day.bench.state.set_level(FeatureLevel(11));
     day.submit("ram=1000");
     day.work(|_| RUN_S);
     let large = day.submit("ram=24000");
