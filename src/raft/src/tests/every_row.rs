@@ -487,7 +487,7 @@ async fn tokens(leader: &Node) {
         make("bbbbbbbb"),
         Command::Token(TokenChange::Edit {
             id: "aaaaaaaa".into(),
-            edit: Box::new(TokenEdit { tenant: Some(Some("t".into())), ..TokenEdit::default() }),
+            edit: Box::new(TokenEdit { tenant: Some(Some("t".into())), run_as: Some(None), ..TokenEdit::default() }),
         }),
         Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() }),
         Command::AuthMode(AuthMode::Require),
