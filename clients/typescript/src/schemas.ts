@@ -1,5 +1,28 @@
 // Generated from src/api/openapi.json by scripts/dev/generate-typescript. Do not edit.
 
+export type Activity = {
+  at: number[];
+  names: ActivitySeries[];
+  step_ms: number;
+  total: ActivitySeries;
+};
+
+export type ActivitySeries = {
+  summary: ActivitySummary;
+  name: string | null;
+  failed_attempts: number[];
+  run_ms: PercentileSeries;
+  succeeded: number[];
+  wait_ms: PercentileSeries;
+};
+
+export type ActivitySummary = {
+  failed_attempts: number;
+  run_ms: Percentiles;
+  succeeded: number;
+  wait_ms: Percentiles;
+};
+
 export type Alive = {
   ok: boolean;
 };
@@ -24,6 +47,7 @@ export type Attempt = {
   error: string | null;
   exit_code: number | null;
   fail_reason: string | null;
+  gpus?: string[];
   host: string | null;
   lease: number | null;
   peak_ram_mb: number | null;
@@ -92,6 +116,7 @@ export type Bulk = {
   priority?: Priority;
   reason?: Text;
   select: Selection;
+  set?: Edit;
 };
 
 export type BulkAnswer = {
@@ -106,7 +131,7 @@ export type BulkAnswer = {
   unchanged: number;
 };
 
-export type BulkVerb = "cancel" | "kick" | "bury" | "priority" | "archive" | "delete" | "retry" | "hold" | "unhold";
+export type BulkVerb = "cancel" | "kick" | "bury" | "priority" | "archive" | "delete" | "retry" | "hold" | "unhold" | "edit";
 
 export type Bury = {
   reason?: Text;
@@ -120,6 +145,7 @@ export type Cancel = {
 
 export type Capabilities = {
   attempt_facts: boolean;
+  devices: boolean;
   instances: boolean;
   offers: boolean;
   prefetch: boolean;
@@ -136,6 +162,7 @@ export type ChangedPolicy = {
   archive_after_ms?: number | null;
   bury_impossible?: boolean;
   delete_after_ms?: number | null;
+  limit_delay_max_ms?: number;
   live_jobs_max?: number;
   notice?: {
     code: string;
@@ -152,6 +179,7 @@ export type ChildSummary = {
   fail_reason: string | null;
   result_preview: string | null;
   run_ms: number | null;
+  state?: JobState;
   status: Status | null;
   suspended: Suspension | null;
 };
@@ -159,6 +187,8 @@ export type ChildSummary = {
 export type Claim = {
   any_state?: boolean;
   free?: Free;
+  gpu_ids?: string[];
+  gpu_jobs_only?: boolean;
   ids?: number[];
   kinds?: string[];
   largest_first?: boolean;
@@ -243,6 +273,7 @@ export type Demand = {
 export type DemandList = {
   busy_workers?: string[];
   demand: Demand[];
+  next?: string;
 };
 
 export type Depends = [number | string, ("success" | "error" | "canceled")[]?];
@@ -268,6 +299,7 @@ export type Edit = {
   env_file?: string | null;
   grace_s?: number | null;
   groups?: Name[] | null;
+  index?: number | null;
   keep_output?: boolean | null;
   kind?: Name | null;
   lease_ms?: number | null;
@@ -282,6 +314,7 @@ export type Edit = {
   on_failure?: OnFailure | null;
   on_failure_run?: Text | null;
   ops?: Op[] | null;
+  params?: Record<string, unknown> | null;
   priority?: Priority | null;
   queue?: QueueName | null;
   reason?: Text | null;
@@ -319,6 +352,7 @@ export type EditToken = {
   queues?: string[];
   roles?: Role[];
   run_as?: string | null;
+  tenant?: string | null;
 };
 
 export type EnteredWorker = {
@@ -376,6 +410,7 @@ export type Event = {
   job?: number;
   schedule?: string;
   slot?: Slot;
+  state?: JobState;
   status?: Status;
   was?: Status;
 };
@@ -402,12 +437,20 @@ export type FailureGroup = {
   last_at: number;
   queues: string[];
   select: {
+    name?: string;
     filter: string;
+    group?: string;
+    index?: string;
+    queue?: string;
+    state?: string;
     status: string;
+    tenant?: string;
+    words?: string;
   };
   signal?: string;
   signal_number?: number;
-  status: "buried" | "error";
+  state?: JobState;
+  status: "buried" | "error" | "delayed";
 };
 
 export type Failures = {
@@ -450,6 +493,13 @@ export type FullDisk = {
   disk_low_mb: number;
 };
 
+export type Gpu = {
+  id: string;
+  jobs: number[];
+  paused: boolean;
+  suspected_failures: number;
+};
+
 export type Grant = {
   error?: ErrorBody;
   job: GrantedJob;
@@ -466,6 +516,7 @@ export type GrantedJob = {
   checkpoint: unknown;
   environment?: Record<string, string>;
   failures?: number;
+  gpus?: string[];
   grace_ms?: number;
   groups: string[];
   keep_output?: boolean;
@@ -490,6 +541,21 @@ export type GrantedOp = {
   timeout_ms?: number;
 };
 
+export type GraphEdge = {
+  accept: Status[];
+  from: number;
+  to: number;
+};
+
+export type GraphJob = {
+  id: number;
+  name: string | null;
+  queue: string;
+  state: JobState;
+  status: Status;
+  title: string;
+};
+
 export type Group = {
   name: string;
   counts: GroupCounts;
@@ -499,6 +565,7 @@ export type Group = {
   progress: number;
   settled: boolean;
   started_at: number | null;
+  states?: Counts;
   total: number;
 };
 
@@ -561,9 +628,11 @@ export type Job = {
   exit_code?: number | null;
   fail_reason?: string | null;
   failed_at?: number | null;
+  gpus?: string[];
   grace_s?: number | null;
   groups?: string[];
   held_by?: string[];
+  index?: number | null;
   keep_output?: boolean;
   kicks?: number;
   kind?: string;
@@ -575,6 +644,7 @@ export type Job = {
   lost?: number;
   lost_limit?: number;
   max_fails?: number | null;
+  max_ram_mb?: number | null;
   meta?: Record<string, unknown> | null;
   missing?: boolean;
   needs?: Needs | null;
@@ -583,6 +653,7 @@ export type Job = {
   on_failure?: OnFailure;
   on_failure_run?: string | null;
   ops?: JobOp[];
+  params?: unknown;
   parent?: number | null;
   peak_ram_mb?: number | null;
   priority?: number;
@@ -604,11 +675,14 @@ export type Job = {
   signal?: number | null;
   similar?: number;
   started_at?: number | null;
+  state?: JobState;
   status?: Status;
   step_count?: number;
   submitted_by?: string | null;
   suspended?: Suspension | null;
   tenant?: string | null;
+  timeout_s?: number | null;
+  title?: string | null;
   unique?: string | null;
   version?: number;
   wait_reasons?: WaitReason[];
@@ -625,6 +699,12 @@ export type JobBrief = {
   id: number;
   status: Status;
   version: number;
+};
+
+export type JobGraph = {
+  edges: GraphEdge[];
+  jobs: GraphJob[];
+  truncated: boolean;
 };
 
 export type JobList = {
@@ -665,8 +745,11 @@ export type JobResult = {
   fail_reason?: string;
   group?: string;
   result?: unknown;
+  state?: JobState;
   status: Status | null;
 };
+
+export type JobState = "waiting" | "scheduled" | "retrying" | "running" | "succeeded" | "failed" | "on_hold" | "canceled";
 
 export type Kept = {
   next: number;
@@ -768,6 +851,7 @@ export type LimitDifference = {
 
 export type LimitList = {
   limits: Limit[];
+  next?: string;
 };
 
 export type Log = {
@@ -893,10 +977,27 @@ export type Output = {
 
 export type Overlap = "allow" | "skip";
 
+export type PauseWorker = {
+  gpus?: string[];
+};
+
+export type PercentileSeries = {
+  p50: (number | null)[];
+  p95: (number | null)[];
+  p99: (number | null)[];
+};
+
+export type Percentiles = {
+  p50: number | null;
+  p95: number | null;
+  p99: number | null;
+};
+
 export type Policy = {
   archive_after_ms?: number | null;
   bury_impossible?: boolean;
   delete_after_ms?: number | null;
+  limit_delay_max_ms?: number;
   live_jobs_max?: number;
   on_failure_run?: string | null;
   pool_timeout_ms?: number;
@@ -933,6 +1034,7 @@ export type Queue = {
   ended_per_hour?: number;
   fair?: boolean;
   paused: boolean;
+  states?: Counts;
   totals: Totals;
   until?: number;
   waiting_since?: number;
@@ -1024,6 +1126,7 @@ export type RemovedWorker = {
 
 export type Rerun = {
   depends?: Depends[];
+  set?: Edit;
 };
 
 export type RerunJobs = {
@@ -1134,8 +1237,11 @@ export type Selection = {
   filter?: string;
   group?: string;
   ids?: string | number | (number | string)[];
+  index?: string | number | (number | string)[];
   queue?: string;
+  state?: string | JobState[];
   status?: string | Status[];
+  tenant?: string;
   unclaimed?: boolean;
   unique?: string;
   words?: string;
@@ -1212,6 +1318,7 @@ export type Spec = {
   environment?: Record<string, string>;
   grace_s?: number;
   groups?: Name[];
+  index?: number;
   keep_output?: boolean;
   kind?: Name;
   lease_ms?: number;
@@ -1227,6 +1334,7 @@ export type Spec = {
   on_failure?: OnFailure;
   on_failure_run?: Text;
   ops?: Op[];
+  params?: Record<string, unknown>;
   priority?: Priority;
   queue?: QueueName;
   reason?: Text;
@@ -1264,6 +1372,7 @@ export type Stats = {
     ended_per_s: number;
     submitted_per_s: number;
   };
+  states?: Counts;
   totals: {
     archived: number;
     canceled: number;
@@ -1405,6 +1514,7 @@ export type Token = {
   roles: Role[];
   run_as?: string;
   speaks_for_others: boolean;
+  tenant?: string;
   user: string;
 };
 
@@ -1459,6 +1569,7 @@ export type Verb = {
   kill?: boolean;
   priority?: Priority;
   reason?: Text;
+  set?: Edit;
   verb: BulkVerb;
 };
 
@@ -1512,6 +1623,7 @@ export type Worker = {
   id: string;
   type?: "pool" | "remote";
   expires_in_ms: number | null;
+  gpus?: Gpu[];
   held: number;
   host?: string;
   kind?: string;
@@ -1528,6 +1640,7 @@ export type Worker = {
 };
 
 export type WorkerEntry = {
+  gpu_ids?: string[];
   host?: string;
   instance?: string | number;
   kind?: string;
@@ -1541,6 +1654,7 @@ export type WorkerEntry = {
 };
 
 export type WorkerList = {
+  paused_workers?: string[];
   workers: Worker[];
 };
 
