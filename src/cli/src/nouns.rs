@@ -42,7 +42,7 @@ pub enum JobVerb {
     List(Box<ListArgs>),
     /// Show the details of jobs, like `raftq show`
     #[command(after_help = "Examples:\n  raftq job show 17")]
-    Show(ShowArgs),
+    Show(Box<ShowArgs>),
 }
 
 #[derive(Debug, Subcommand)]
@@ -85,7 +85,7 @@ pub fn resolve(command: Command) -> Command {
         Command::Jobs(noun) => match noun.verb {
             None => Command::List(noun.args),
             Some(JobVerb::List(args)) => Command::List(*args),
-            Some(JobVerb::Show(args)) => Command::Show(args),
+            Some(JobVerb::Show(args)) => Command::Show(*args),
         },
         Command::Nodes => Command::Cluster(ClusterArgs::default()),
         Command::Node(noun) if noun.verb.is_some() => Command::Cluster(ClusterArgs::default()),

@@ -37,7 +37,7 @@ fn submit_table_with_shell_syntax_in_values_passes_them_as_text() {
     let cluster = newest_cluster();
     write(&cluster, "rows.jsonl", r#"{"PATH": "/none", "v": "$(touch ran) '50%j'", "seed": 12345678901234567890123}"#);
     let shell =
-        typed(&cluster, r#"raftq submit --follow --table rows.jsonl --shell 'printenv RAFTQ_PARAM_v; echo {seed}'"#);
+        typed(&cluster, "raftq submit --follow --table rows.jsonl --shell 'printenv RAFTQ_PARAM_v; echo {seed}'");
     assert_eq!(shell.stdout, "$(touch ran) '50%j'\n{seed}\n", "{}", shell.stderr);
     assert!(shell.stderr.contains("$RAFTQ_PARAM_seed"), "{}", shell.stderr);
 

@@ -103,7 +103,7 @@ impl GpuLocks {
                 return false;
             }
             Err(error) => {
-                self.warn_once(position, &format!("cannot be locked, so other workers can use it too: {error}"))
+                self.warn_once(position, &format!("cannot be locked, so other workers can use it too: {error}"));
             }
         }
         true

@@ -225,7 +225,7 @@ impl DeviceTable {
                 && !value.split(',').map_while(parse_id).any(|listed| listed == *id)
                 && !devices.iter().all(|one| self.inherited(value).iter().any(|allowed| allowed.1 == one.1))
             {
-                return Err(GpuError::NotInherited { id: id.clone(), list: *list, value: value.clone() });
+                return Err(GpuError::NotInherited { id: id.clone(), list, value: value.clone() });
             }
             if overlaps(&selected) {
                 return Err(GpuError::Repeated(id.clone()));
