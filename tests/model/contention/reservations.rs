@@ -92,6 +92,18 @@ fn job_that_ends_in_time_backfills_reserved_gpus() {
 }
 
 #[test]
+fn job_that_shares_a_limit_with_the_urgent_job_cannot_end_its_reservation() {
+    let mut cluster = Cluster::new(FeatureLevel::NEWEST, [Worker::new(&["g"], 8).gpus(4)]);
+    cluster.define_limit("nfs", "2");
+    cluster.submit(1, &Task::new("g", 400).declares_s(400).priority(1).gpus(1).limit("nfs"));
+    cluster.run_for_s(1);
+    let urgent = cluster.submit(1, &Task::new("g", 10).priority(-1).gpus(4).limit("nfs"));
+    cluster.submit(3, &Task::new("g", 100).declares_s(100).priority(1).limit("nfs"));
+    cluster.submit(3, &Task::new("g", 3_600).declares_s(3_600).priority(1).gpus(1));
+    assert_eq!(cluster.wait_s(urgent, 1_000), Some(399));
+}
+
+#[test]
 fn backfilled_job_that_overruns_is_not_stopped_and_ends_backfilling() {
     let mut cluster = busy_cluster(FeatureLevel::NEWEST, 1, &Task::new("g", 400).declares_s(400));
     let urgent = submit_urgent(&mut cluster);

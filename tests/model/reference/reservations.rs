@@ -61,7 +61,7 @@ impl Model {
         let Some(free) = self.free_slots(name) else { return true };
         let group = &self.limits[name];
         let holds_back = |other: &&Job| {
-            let ready_at = other.reservation().and_then(|it| it.ready_at);
+            let ready_at = other.reservation().filter(|it| it.worker.is_none()).and_then(|it| it.ready_at);
             let is_returned = group.rate.is_none_or(|rate| rate.per_ms <= self.ms_until(ready_at))
                 && (group.max.is_none() || self.ends_by(job, ready_at));
             let is_ahead = match self.active_reservation(job) {

@@ -177,8 +177,9 @@ impl State {
     }
 
     /// Returns which jobs can use a reserved slot, or `None` if all can. A slot of a rate returns after one period.
+    /// A job that has reserved a worker lends no slot, because that reservation lapses while one of its groups is full.
     fn slot_backfill(&self, group: &LimitGroup, job: &Job, reservation: &CapacityReservation) -> Option<Backfill> {
-        let unused_ms = self.ms_until(reservation.ready_at);
+        let unused_ms = self.ms_until(reservation.ready_at.filter(|_| reservation.worker.is_none()));
         let time_s = match group.rate {
             Some(rate) if rate.per_ms > unused_ms => 0,
             _ => group.max.map(|_| unused_ms / 1000)?,
