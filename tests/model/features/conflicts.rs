@@ -82,6 +82,16 @@ fn replace_started_job_never_runs_the_old_payload_last() {
 }
 
 #[test]
+fn retry_failed_job_after_its_replacement_succeeded_is_rejected() {
+    let (mut replica, old) = with_holder(Holder::Failed);
+    let new = replica.submit(Spec { when: StartTime::Now, ..resubmission(OnConflict::Replace) });
+    replica.run_to_success(new);
+    let response = replica.run(Command::Kick { ids: vec![old] });
+    assert!(matches!(&response, CommandResponse::Jobs(results) if results[0].is_err()), "{response:?}");
+    assert!(replica.job(old).has_failed());
+}
+
+#[test]
 fn atomic_submission_with_impossible_replacement_creates_nothing() {
     let (mut replica, mut longer) = (Replica::new(), resubmission(OnConflict::Replace));
     longer.ops.push(longer.ops[0].clone());

@@ -60,7 +60,8 @@ impl Model {
         };
         // A job that has not failed already shares its key with any newer job.
         let has_lost_key = self.holder_of(job.spec.unique.as_ref()).is_some_and(|holder| holder != id);
-        if job.replaced_by.is_some() || (has_lost_key && (was_final || job.has_failed())) {
+        let is_superseded = job.superseded_by.is_some() && !was_final && job.has_failed();
+        if job.replaced_by.is_some() || is_superseded || (has_lost_key && (was_final || job.has_failed())) {
             return Err(conflict());
         }
         // The job finished in this request, and its dependents have not been woken yet.

@@ -55,7 +55,7 @@ pub struct JobView {
     /// Why the status is `buried`.
     pub suspended: Option<Suspension>,
     pub failed_at: Option<u64>,
-    /// The job that took over this job's work when its list was resubmitted.
+    /// The job that took over this job's work.
     pub replaced_by: Option<u64>,
     pub lease_phase: Option<LeasePhase>,
     /// The signal that terminated the last attempt.

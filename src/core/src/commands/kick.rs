@@ -145,6 +145,9 @@ fn is_future(step: &ApplyContext, time: NotBefore) -> bool {
 fn kick_live(step: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Refusal> {
     let id = named.id();
     let job = step.live_job(id).expect("the caller has found it");
+    if let Some(id) = job.extras().superseded_by.filter(|_| job.awaits_retry() && !job.has_steps()) {
+        return Err(StateCause::Replaced { id }.into());
+    }
     // A job that has not failed already shares its key with any newer job, for example after `unique_until_start`.
     if job.awaits_retry() || !step.state.rules().conflict_policies {
         check_key(step, job)?;

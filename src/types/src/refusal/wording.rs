@@ -206,7 +206,7 @@ fn describe_state(cause: &StateCause) -> String {
             format!("cannot replace job {id}: its number of ops or its dependencies differ")
         }
         StateCause::Replaced { id } => {
-            format!("its list was resubmitted, and job {id} replaces it; retry or rerun that job instead")
+            format!("job {id} has replaced this job; retry or rerun that job instead")
         }
         StateCause::DependencyFailed { id, status, required } => {
             describe_failed_dependency(&format!("job {id}"), *status, &required.names())
