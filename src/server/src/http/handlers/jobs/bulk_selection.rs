@@ -9,7 +9,7 @@ use raftq_types::{
     applied::JobBrief,
     command::Command,
     ids::{Index, JobId},
-    job::{Job, Status},
+    job::{Job, JobState, Status},
     limits::JOBS_PER_REQUEST_MAX,
     refusal::Refusal,
 };
@@ -49,7 +49,7 @@ pub enum Targets {
     NotFailed,
     /// A retry with explicit states or statuses.
     NotOnHold,
-    /// Any other retry. Delayed jobs that have never run keep waiting.
+    /// Any other retry. Scheduled jobs keep waiting.
     NotOnHoldOrPlanned,
     /// An unhold.
     OnHold,
@@ -82,7 +82,7 @@ impl Targets {
             Self::NotOnHold | Self::NotOnHoldOrPlanned if read::is_superseded(rows, job) => Treatment::Ignore,
             Self::NotFailed if job.awaits_retry() => Treatment::ReportUnchanged,
             Self::NotOnHold | Self::NotOnHoldOrPlanned if job.is_on_hold() => Treatment::ReportOnHold,
-            Self::NotOnHoldOrPlanned if job.status() == Status::Delayed && !job.had_leases() => Treatment::Ignore,
+            Self::NotOnHoldOrPlanned if job.state() == JobState::Scheduled => Treatment::Ignore,
             Self::OnHold if !job.is_on_hold() => Treatment::Ignore,
             _ => Treatment::Apply,
         }
