@@ -9,7 +9,7 @@ use std::sync::Arc;
 use raftq_types::{
     command::Claim,
     ids::{JobId, Priority, WallMs},
-    job::{CapacityReservation, Job},
+    job::{CapacityReservation, Job, Needs},
     resources::{Supply, UNIT_MILLI},
 };
 
@@ -127,6 +127,15 @@ impl State {
 
     pub fn reserving_worker<'a>(&self, job: &'a Job) -> Option<&'a str> {
         self.active_reservation(job)?.worker.as_deref()
+    }
+
+    /// Returns whether the worker reserves capacity for another job that `job` must not delay.
+    pub fn is_reserved_ahead_of(&self, worker: &str, job: &Job) -> bool {
+        let needs_capacity = !job.shape.resources.is_empty() || self.needs(job) != Needs::default();
+        let mut reserved = self.indexes.reservations_on(worker).map(|id| &*self.live[&id]);
+        needs_capacity
+            && self.reserving_worker(job).is_none()
+            && reserved.any(|other| other.priority() <= job.priority() && self.active_reservation(other).is_some())
     }
 
     /// Returns the jobs for which a slot in this limit group is reserved.

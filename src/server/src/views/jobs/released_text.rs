@@ -65,7 +65,11 @@ fn describe_obstacle(obstacle: &Obstacle) -> String {
             }
         }
         Obstacle::BatchSystem(status) => format!("runners: {status}"),
-        Obstacle::ExecDisabled | Obstacle::TenantTurn(_) | Obstacle::ResourcesBusy(_) => obstacle.to_view().message,
+        Obstacle::ExecDisabled
+        | Obstacle::TenantTurn(_)
+        | Obstacle::ResourcesBusy(_)
+        | Obstacle::ReservedForOthers(_)
+        | Obstacle::GpusPaused => obstacle.to_view().message,
     }
 }
 

@@ -26,6 +26,10 @@ pub enum Obstacle {
     SlotsBusy(BusySlots),
     /// Running jobs use these named resources on every worker that could run the job.
     ResourcesBusy(Vec<String>),
+    /// Every worker that could run the job reserves capacity for another job. Lists the job's named resources.
+    ReservedForOthers(Vec<String>),
+    /// Every worker that could run the job has too few GPUs in service.
+    GpusPaused,
     /// The status that an autoscaler (`raftq runners`) reports.
     BatchSystem(String),
 }
@@ -69,6 +73,14 @@ impl Obstacle {
             }
             Self::SlotsBusy(busy) => WaitCause::SlotsBusy { slots: busy.slots }.into(),
             Self::ResourcesBusy(resources) => WaitCause::ResourcesBusy { resources: resources.clone() }.into(),
+            Self::ReservedForOthers(resources) => WaitReasonView {
+                cause: WaitCause::ResourcesBusy { resources: resources.clone() },
+                message: "the workers that can run the job are reserving capacity for an earlier job".to_owned(),
+            },
+            Self::GpusPaused => WaitReasonView {
+                cause: WaitCause::WorkerPaused,
+                message: "too many GPUs are paused; list them with `raftq workers --gpus`".to_owned(),
+            },
             Self::BatchSystem(status) => WaitCause::BatchSystem { status: status.clone() }.into(),
         }
     }
@@ -79,6 +91,12 @@ pub fn collect(state: &State, job: &Job) -> Vec<Obstacle> {
     // If no worker is large enough, the job's position in the queue does not matter.
     if job.status() != Status::Queued || !obstacles.is_empty() {
         return obstacles;
+    }
+    if holds_for_all_workers(state, job, |name, worker| lacks_gpus_in_service(state, name, worker, job)) {
+        return vec![Obstacle::GpusPaused];
+    }
+    if holds_for_all_workers(state, job, |name, _| state.is_reserved_ahead_of(name, job)) {
+        obstacles.push(Obstacle::ReservedForOthers(job.shape.resources.keys().map(ToString::to_string).collect()));
     }
     obstacles.extend(exec_disabled::applies_to(state, job).then_some(Obstacle::ExecDisabled));
     let position = state.queue_position(job);
@@ -132,6 +150,17 @@ fn free_resources(state: &State, name: &str, worker: &WorkerRecord, wanted_by: &
     }
     let is_usable = state.usable_gpus(wanted_by, name, ids);
     free.with_gpus_at(|at| is_usable.get(at).copied().unwrap_or(true))
+}
+
+/// Returns whether some worker could run the job, and the condition holds for every such worker.
+fn holds_for_all_workers(state: &State, job: &Job, condition: impl Fn(&str, &WorkerRecord) -> bool) -> bool {
+    let mut workers = eligible_workers(state, job).peekable();
+    workers.peek().is_some() && workers.all(|(name, worker)| condition(name, worker))
+}
+
+fn lacks_gpus_in_service(state: &State, name: &str, worker: &WorkerRecord, job: &Job) -> bool {
+    let is_in_service = |at: usize| worker.more.gpu_ids.get(at).is_none_or(|id| !state.is_device_paused(name, id));
+    !worker.capabilities.named_resources.with_gpus_at(is_in_service).fits(&job.shape.resources)
 }
 
 fn eligible_workers<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = (&'a Arc<str>, &'a WorkerRecord)> {

@@ -284,6 +284,22 @@ fn why_with_used_rate_reports_rate_limit() {
 }
 
 #[test]
+fn why_names_a_reservation_for_another_job_and_paused_gpus() {
+    let mut queue = TestQueue::default();
+    let offer =
+        |free: [u32; 2]| json!({ "worker": { "id": "w" }, "queues": ["default"], "named_resources": { "gpu": free } });
+    queue.register("w", &json!({ "ttl_ms": 60_000, "named_resources": { "gpu": [1, 1] }, "gpu_ids": ["0", "1"] }));
+    let job = |gpus: u32, priority: i32| json!({ "kind": "x", "resources": { "gpu": gpus }, "priority": priority });
+    queue.submit(job(1, 0));
+    assert_eq!(queue.claim(&offer([1, 1])).len(), 1);
+    let (urgent, small) = (queue.submit(job(2, -1)), queue.submit(job(1, 0)));
+    assert_eq!(queue.claim(&offer([0, 1])).len(), 0);
+    assert!(causes(&queue, small).contains(&WaitCause::ResourcesBusy { resources: vec!["gpu".into()] }));
+    queue.apply(Command::PauseDevices { worker: "w".into(), gpus: vec!["1".into()], paused: true });
+    assert!(causes(&queue, urgent).contains(&WaitCause::WorkerPaused));
+}
+
+#[test]
 fn why_with_gpu_in_use_differs_from_missing_gpu() {
     let mut queue = TestQueue::default();
     queue.register("w", &json!({ "ttl_ms": 60_000, "named_resources": { "gpu": [1] } }));
