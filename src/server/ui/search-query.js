@@ -53,7 +53,9 @@ export function searchHref(text, { path, query }) {
         params[name] = bare ?? quoted.replace(/\\(.)/g, "$1");
         return "";
       });
-  return href("jobs", { ...params, q: words.trim(), after: null, ids: null });
+  // A number in quotes is text to search for, such as an order number.
+  const q = words.trim().replace(/^"(\d+)"$/, "$1");
+  return href("jobs", { ...params, q, after: null, ids: null });
 }
 
 /**

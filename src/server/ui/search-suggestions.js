@@ -61,7 +61,12 @@ export function loadKnownValues() {
  */
 export function suggest(text, knownValues) {
   const id = jobIdIn(text);
-  if (id) return [{ label: `Job ${id}`, hint: "Open the job", text: id, isComplete: true }];
+  if (id) {
+    return [
+      { label: `Job ${id}`, hint: "Open the job", text: id, isComplete: true },
+      { label: `"${id}"`, hint: "Search for this number", text: `"${id}"`, isComplete: true },
+    ];
+  }
   const [, before = "", word = ""] = /^(.*?)(\S*)$/s.exec(text) ?? [];
   if (isFilter(text)) return /\b(and|or|not)\s+$/i.test(before) ? fieldSuggestions(before, word) : [];
 
