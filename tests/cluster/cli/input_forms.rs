@@ -20,9 +20,11 @@ fn user_json_numbers_preserve_all_digits() {
     let meta = format!(r#"{{"build":{DIGITS}}}"#);
     let id = printed(&cluster, &["submit", "-q", "hold", "--kind", "x", "--args", "{}", "--meta", &meta]);
     printed(&cluster, &["edit", &id, "--set", &format!(r#"args={{"b":{DIGITS},"c":0.10}}"#)]);
-    for arguments in [&["show", &id, "--json"][..], &["show", &id], &["list", &id, "--json", "-o", "meta,ops"]] {
+    // A complete job repeats its arguments in the title.
+    let (complete, list) = (["show", &id, "--json"], ["list", &id, "--json", "-o", "meta,ops"]);
+    for (arguments, count) in [(&complete[..], 3), (&["show", &id], 2), (&list, 2)] {
         let shown = printed(&cluster, arguments);
-        assert_eq!(shown.matches(DIGITS).count(), 2, "{arguments:?}: {shown}");
+        assert_eq!(shown.matches(DIGITS).count(), count, "{arguments:?}: {shown}");
         assert!(shown.contains(r#""c":0.10"#), "{arguments:?}: {shown}");
     }
     let args = format!(r#"{{"b":{DIGITS}}}"#);

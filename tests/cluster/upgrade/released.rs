@@ -85,6 +85,8 @@ fn compare(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
             }
         }
         _ if then == now => {}
+        // Releases reported a run time only for commands.
+        (Value::Null, Value::Number(_)) if place.ends_with(".run_ms") => {}
         _ => found.push(format!("{place}: was {then}, is {now}")),
     }
 }

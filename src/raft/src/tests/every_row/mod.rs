@@ -1,12 +1,9 @@
 //! Sends a state with every kind of row, and a value in every field, as a snapshot. The receiver must have the same
 //! rows, also after a restart.
 
-use std::collections::BTreeMap;
+mod inventory;
 
-use raftq_core::{
-    State,
-    rows::{Row, RowKey},
-};
+use raftq_core::State;
 use raftq_types::{
     access::{AuthMode, Role, Roles},
     codec::{self, Format},
@@ -23,11 +20,10 @@ use raftq_types::{
     refusal::Refusal,
     resources::{GPU, Supplies, Supply},
     schedule::{Missed, NextSlot, Overlap, Timing},
-    template::SubmittedAt,
     workflow::{NewStep, NewSteps, Signal, StepAction},
 };
-use serde_json::Value;
 
+use self::inventory::{fields, kind, kinds};
 use super::*;
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
@@ -62,10 +58,6 @@ const UNSET_FIELDS: [&str; 23] = [
 /// level.
 const UNWRITTEN_KINDS: [&str; 7] =
     ["Waking", "Orphan", "Halting", "DueBatches", "HaltingBatches", "GroupTotals", "Turn"];
-
-fn kind(key: &RowKey) -> String {
-    format!("{key:?}").split('(').next().unwrap_or_default().to_owned()
-}
 
 fn json() -> Json {
     Json("{}".into())
@@ -505,62 +497,6 @@ async fn tokens(leader: &Node) {
     propose_ok(leader, with_token(Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None }))
         .await;
     propose_ok(leader, with_token(claim())).await;
-}
-
-/// The paths of all fields that row types have, and whether a row of this node has a value there.
-fn fields(node: &Node) -> BTreeMap<String, bool> {
-    let mut fields = BTreeMap::new();
-    for row in rows(node).into_iter().flat_map(|(_, row)| by_type(row)) {
-        collect_fields(String::new(), &serde_json::to_value(row).expect("a row is plain data"), &mut fields);
-    }
-    fields
-}
-
-/// Splits rows of different kinds into parts of the same types.
-fn by_type(row: Row) -> Vec<Row> {
-    match row {
-        Row::Spec(spec) => vec![Row::Born(spec, SubmittedAt::default())],
-        Row::DeferredChildren(jobs) => jobs.into_iter().map(|spec| Row::Born(spec, SubmittedAt::default())).collect(),
-        Row::ScheduleSpans(schedule, _) => vec![Row::Schedule(schedule)],
-        Row::Done(job, attempt) => vec![Row::Job(job), Row::Attempt(attempt)],
-        Row::LearnedOf(learned, _) => vec![Row::Learned(learned)],
-        Row::WorkerAndMore(worker, owner, more) => {
-            vec![Row::Worker(worker.clone()), Row::WorkerAndMore(worker, owner, more)]
-        }
-        other => vec![other],
-    }
-}
-
-fn collect_fields(path: String, value: &Value, fields: &mut BTreeMap<String, bool>) {
-    let has_value = match value {
-        Value::Null => false,
-        Value::Bool(is_so) => *is_so,
-        Value::Number(number) => number.as_f64() != Some(0.0),
-        Value::String(text) => !text.is_empty(),
-        Value::Array(all) => {
-            all.iter().for_each(|value| collect_fields(format!("{path}[]"), value, fields));
-            !all.is_empty()
-        }
-        Value::Object(all) => {
-            all.iter().for_each(|(name, value)| collect_fields(format!("{path}.{name}"), value, fields));
-            !all.is_empty()
-        }
-    };
-    *fields.entry(path).or_default() |= has_value;
-}
-
-/// All rows of the state, by key.
-fn rows(node: &Node) -> Vec<(RowKey, Row)> {
-    let typed = |(family, key, bytes): (&str, Vec<u8>, Vec<u8>)| {
-        let family = rows::FAMILIES.iter().find(|known| known.name == family).copied()?;
-        let key = rows::decode_key(family, &key)?;
-        Some((key, codec::decode(Format::ROW, &bytes).expect("a row can be read")))
-    };
-    node.local_rows().into_iter().filter_map(typed).collect()
-}
-
-fn kinds(node: &Node) -> BTreeSet<String> {
-    rows(node).iter().map(|(key, _)| kind(key)).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
