@@ -51,7 +51,7 @@ const UNSET_FIELDS: [&str; 23] = [
     ".Upgrade.last_job",
     ".Upgrade.next",
     ".Upgrade.next_to_index",
-    ".WorkerAndMore[].failure_streak.rests_until",
+    ".WorkerAndMore[].failure_streak.Some.rests_until",
 ];
 
 /// These kinds of rows exist only while more than 10,000 jobs are being woken, put on hold or canceled, or at an older
