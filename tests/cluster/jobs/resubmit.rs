@@ -212,7 +212,7 @@ fn resubmit_fixed_line_makes_dependents_wait_for_new_job() {
     }
     // Simulate a user who retries every unsuccessful job.
     let kicked = typed(&cluster, "raftq kick 1-6 2>&1");
-    assert!(kicked.code == 1 && kicked.stdout.contains("job 5 replaces it"), "{}", kicked.stdout);
+    assert!(kicked.code == 1 && kicked.stdout.contains("job 5 has replaced this job"), "{}", kicked.stdout);
     assert_eq!(typed(&cluster, "raftq list 2-3 -o status").stdout, "canceled\ncanceled\n");
 }
 
@@ -569,7 +569,7 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
         "{printed}"
     );
     let live = typed(&cluster, "raftq kick 2 2>&1");
-    assert!(live.code != 0 && live.stdout.contains("job 4 replaces it"), "{}", live.stdout);
+    assert!(live.code != 0 && live.stdout.contains("job 4 has replaced this job"), "{}", live.stdout);
     assert_eq!(
         typed(&cluster, &format!("raftq bury 1 >&2; {}", list("echo part >> ran"))).stdout,
         "3\n4\n",

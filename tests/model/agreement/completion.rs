@@ -31,7 +31,10 @@ impl Pair {
             if round >= ROUNDS_OF_DELAYS {
                 ids.extend(self.ids(Status::Delayed));
             }
-            let (hopeless, ids) = ids.into_iter().partition(|id| self.model.would_end_again(*id));
+            // A failed job that was superseded cannot be retried.
+            let is_superseded =
+                |id: &JobId| self.model.jobs[id].superseded_by.is_some() && self.model.jobs[id].has_failed();
+            let (hopeless, ids) = ids.into_iter().partition(|id| self.model.would_end_again(*id) || is_superseded(id));
             let cancel = Command::Cancel { ids: hopeless, how: CancelHow::Waiting, reason: None };
             self.apply(&self.entry(vec![cancel, Command::Kick { ids }, Command::Claim(claim_everything())]))?;
             self.apply(&self.entry(vec![self.finish_all()]))?;
