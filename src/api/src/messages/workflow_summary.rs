@@ -1,4 +1,4 @@
-//! An overview of a job's steps for people. Its size is bounded, however large the workflow is.
+//! A human-readable summary of a job's steps. The summary has a bounded size, regardless of the workflow's size.
 
 use raftq_types::{
     ids::{JobId, WallMs},

@@ -15,7 +15,7 @@ use super::{
 
 /// Submissions of a size back off after this many attempts without a worker being observed running.
 const FAILED_SUBMISSIONS_MAX: u32 = 3;
-/// How long to respect a limit that a refused worker has revealed. Finding a time limit again takes several rounds.
+/// How long to remember a limit that was learned from a rejection. Relearning a time limit takes several rounds.
 const LEARNED_TIME_LIMIT_TTL: Duration = Duration::from_secs(3600);
 const CLOSED_PARTITION_TTL: Duration = Duration::from_secs(600);
 /// The shortest time limit to try for jobs of unknown duration.
@@ -94,7 +94,7 @@ impl ControllerState {
         self.restrictions.remove(&size);
     }
 
-    /// Describes the limits that workers of this size have met.
+    /// Describes the limits that workers of this size have hit.
     pub fn restrictions(&self, size: WorkerSize) -> impl Iterator<Item = String> {
         let all = self.restrictions.get(&size).into_iter().flatten();
         all.map(|(partition, Restriction { time_s, reason, .. })| match time_s {

@@ -18,7 +18,7 @@ use raftq_types::feature_level::{FeatureLevel, Rules};
 
 use crate::{context::CliContext, error::CliError};
 
-/// The job fields that releases added, newest release first, each with the older fields that stand in for it.
+/// The job fields that releases added, newest release first, each with the older fields to request instead.
 const ADDED_FIELDS: [&[(&str, &[&str])]; 3] = [
     &[
         ("state", &["status", "suspended"]),
@@ -44,7 +44,7 @@ pub async fn cluster_rules(context: &CliContext) -> Result<&'static Rules, CliEr
 
 /// Returns whether every node can select and count jobs by state.
 pub async fn has_states(context: &CliContext) -> Result<bool, CliError> {
-    // States need no rule of their own, but every node at the level of this rule has them.
+    // Job states have no feature flag, so check a feature that was introduced at the same level.
     Ok(cluster_rules(context).await?.sweeps)
 }
 

@@ -1,7 +1,7 @@
 //! Cumulative counters of attempts by queue and job name, for Prometheus.
 //!
-//! A collector retains each series for weeks, so series are scarce and stable: a series is only dropped after it has
-//! been idle, and only if there is no room for another.
+//! A collector retains each series for weeks, so the number of series is limited. A series is evicted only if it is
+//! idle and a new series needs the space.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ pub const BOUNDS_MS: [u64; 14] =
     [10, 50, 100, 250, 500, 1_000, 2_500, 10_000, 30_000, 120_000, 600_000, 3_600_000, 21_600_000, 86_400_000];
 const QUEUES_MAX: usize = 100;
 const NAMES_MAX: usize = 100;
-/// Any name gets a series while there are fewer than this. The rest are reserved for names in regular use.
+/// Below this number of series, any name gets a series. The remaining series are reserved for names in regular use.
 const UNPROVEN_NAMES_MAX: usize = NAMES_MAX / 2;
 /// A name is in regular use after this many recent samples, which is five attempts.
 const REGULAR_SAMPLES_MIN: u64 = 10;

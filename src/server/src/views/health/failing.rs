@@ -16,18 +16,18 @@ use crate::{
     views::{jobs::read, read_scope::ReadScope},
 };
 
-/// One job is never an outage, however often it fails.
+/// Repeated failures of a single job do not count as an outage.
 const JOBS_MIN: u64 = 2;
-/// The failed attempts that a warning needs if the jobs will be retried, and if they have failed for good.
+/// The minimum number of failed attempts for a warning, for retrying jobs and for permanently failed jobs.
 const RETRIED_ATTEMPTS_MIN: u64 = 3;
 const FINAL_ATTEMPTS_MIN: u64 = 10;
-/// How long a job that has failed for good counts as a current failure.
+/// How long a permanently failed job counts as a current failure.
 const FINAL_FAILURE_MS: u64 = 5 * 60_000;
 const QUEUES_MAX: usize = 100;
 /// How many jobs per queue are read to find the error.
 const ERRORS_READ_MAX: usize = 7;
 const ERROR_CHARS_MAX: usize = 160;
-/// Longer numbers are IDs, times or ports.
+/// Numbers with more digits are assumed to be IDs, times or ports.
 const STABLE_DIGITS_MAX: usize = 3;
 
 #[derive(Clone, Debug)]

@@ -16,14 +16,14 @@ use raftq_types::{
 
 use super::ClaimQueue;
 
-/// How long a worker with free slots counts as available after a response. Its next long poll is on its way.
+/// How long a worker with free slots counts as available after a response. This covers the gap between long polls.
 const BETWEEN_POLLS: Duration = Duration::from_secs(2);
 const RECENT_MAX: usize = 1_024;
 /// How many of a queue's oldest claims are examined, and how many of them become rivals.
 const CANDIDATES_MAX: usize = 64;
 const RIVALS_PER_QUEUE_MAX: usize = 8;
 const RIVALS_MAX: usize = 32;
-/// An offer that lists more queues, kinds and resource groups would inflate the claims of other workers.
+/// Limits the queues, kinds and resource groups in a rival's offer, which is copied into other workers' claims.
 const NAMES_MAX: usize = 256;
 
 /// The free slots of a worker whose claim has been answered.

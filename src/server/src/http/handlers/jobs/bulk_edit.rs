@@ -2,7 +2,7 @@
 //!
 //! Each job gets the command of a single edit, so the same rules and permissions apply. The commands are proposed
 //! together and therefore share log entries. A retried request must neither edit other jobs nor edit a job twice, so
-//! the chunk's IDs are stored under the request's idempotency key first, and each edit has a key of its own.
+//! the chunk's IDs are stored under the request's idempotency key first, and each edit has a separate key.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -29,7 +29,7 @@ use crate::{
     views::jobs::{read, select::JobSelector},
 };
 
-/// The size of the specs after which the edits are proposed, before more are built.
+/// Bounds memory use: once the edited specs reach this size, they are proposed before more are built.
 const PROPOSED_BYTES_MAX: usize = 4 << 20;
 
 /// The result of each job, and the log index of the last edit.
@@ -51,7 +51,7 @@ pub fn placeholder() -> Command {
     Command::Priority { ids: Vec::new(), priority: Priority::default() }
 }
 
-/// Edits those of the jobs that the selection still matches, and reports the others as unchanged.
+/// Edits the jobs that still match the selection, and reports the others as unchanged.
 pub async fn edit_jobs(
     call: &ApiRequest,
     selection: &JobSelector,
@@ -93,7 +93,7 @@ fn build_commands(
         let mut found = read::read_job(view, next.id, &selection.with_filter_fields(&[]));
         let edit = match found.value.as_mut().is_some_and(|parts| selection.matches(&*found.rows, parts)) {
             true => build_edit(&found, next.id, patch, level),
-            // This job may be one that an earlier attempt of the request edited. Its key then returns that result.
+            // If an earlier attempt of the request edited this job, the idempotency key returns that result.
             false => JobEdit { spec: Ok(None), read_at: None },
         };
         bytes += edit.spec.iter().flatten().map(|spec| spec.bytes()).sum::<usize>();
