@@ -105,3 +105,18 @@ fn graceful_stop_cancellation_and_retention_complete_under_overload() {
         });
     });
 }
+
+#[test]
+fn second_user_submits_and_runs_a_job_during_a_flood() {
+    let cluster = Cluster::failing();
+    let world = World::new(&cluster, "q");
+    under_overload(&cluster, |_| {
+        cluster.client().call(Call::post("/v1/jobs", &world.task(1)).header("raftq-user", "bystander")).ok();
+        world.succeed(&world.take(), json!(null));
+    });
+    let jobs = world.get("/v1/jobs?queue=q&fields=status,submitted_by").ok();
+    assert_eq!(
+        (&jobs["jobs"][0]["status"], &jobs["jobs"][0]["submitted_by"]),
+        (&json!("success"), &json!("bystander"))
+    );
+}

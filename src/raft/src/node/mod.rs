@@ -458,9 +458,9 @@ impl Node {
         self.core.has_lost_quorum()
     }
 
-    /// Whether the backlog of submissions is so long that another one would get [`ProposeError::Busy`].
-    pub fn is_overloaded(&self) -> bool {
-        self.core.proposals.get().is_some_and(|proposals| proposals.queue.is_overloaded())
+    /// Whether the backlog of submissions is so long that another one from this user would get [`ProposeError::Busy`].
+    pub fn is_overloaded_for(&self, user: &str) -> bool {
+        self.core.proposals.get().is_some_and(|proposals| proposals.queue.is_overloaded_for(user))
     }
 
     /// Whether actions triggered by wall time must wait. They wait if this node is not the leader, if its clock differs

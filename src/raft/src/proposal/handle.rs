@@ -96,7 +96,7 @@ pub struct Proposal {
     pub companions: Vec<Companion>,
 }
 
-/// A request that enters the log only together with another request, at the end of the same entry. If the other request
+/// A request that enters the log only together with another request, and after it in the same entry. If the other request
 /// is never proposed, the companion fails with [`ProposeError::Deadline`].
 pub struct Companion(pub(crate) Proposal);
 

@@ -5,8 +5,8 @@
 //! arrival, so a tick never overtakes a renewal.
 
 use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard},
+    collections::{HashMap, VecDeque},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -27,6 +27,8 @@ const SUBMISSION_SHARE: Size = Size { requests: ENTRY_MAX.requests / 4, bytes: E
 const ENTRY_BYTES_LIMIT: usize = 56 << 20;
 /// Submissions are rejected while the backlog would take longer than this to commit.
 const DELAY_MAX: Duration = Duration::from_secs(1);
+/// The same limit for a user who has no submission in the backlog, so that one user's flood does not lock out the others.
+const BYSTANDER_DELAY_MAX: Duration = Duration::from_secs(3);
 /// How long a backlog must last before its rate means anything.
 const MEASUREMENT_MIN: Duration = Duration::from_millis(250);
 /// The rate of a backlog that lasts longer than this forgets its older half.
@@ -50,6 +52,7 @@ struct Lanes {
 #[derive(Default)]
 struct LaneQueue {
     proposals: VecDeque<Proposal>,
+    counts_by_user: HashMap<Arc<str>, usize>,
     bytes: usize,
 }
 
@@ -74,7 +77,7 @@ impl ProposalQueue {
         match lane {
             _ if lanes.is_closed => return Err(ProposeError::NotLeader { leader: None }),
             Lane::Control => lanes.control.push(proposal)?,
-            Lane::Submission if lanes.is_overloaded() => return Err(ProposeError::Busy),
+            Lane::Submission if lanes.is_overloaded_for(&proposal.request.principal) => return Err(ProposeError::Busy),
             Lane::Submission => {
                 lanes.submissions.push(proposal)?;
                 lanes.drain.get_or_insert_with(|| DrainRate { since: Instant::now(), bytes: 0 });
@@ -85,9 +88,9 @@ impl ProposalQueue {
         Ok(())
     }
 
-    /// Whether a submission would be rejected now.
-    pub fn is_overloaded(&self) -> bool {
-        self.lock().is_overloaded()
+    /// Whether a submission of this user would be rejected now.
+    pub fn is_overloaded_for(&self, user: &str) -> bool {
+        self.lock().is_overloaded_for(user)
     }
 
     /// Whether the waiting submissions need more than one entry.
@@ -103,6 +106,9 @@ impl ProposalQueue {
     }
 
     /// Takes the requests for the next entry. Abandoned requests are dropped, and no request is taken twice.
+    ///
+    /// All requests of an entry are answered together, so their order delays none of them. Submissions come first, so
+    /// that every claim in the entry can take their jobs, starting with the claims that were already waiting.
     pub fn take_entry(&self) -> Vec<Proposal> {
         let (mut lanes, mut entry) = (self.lock(), Vec::new());
         let control = lanes.control.take(ENTRY_MAX, &mut entry);
@@ -117,6 +123,7 @@ impl ProposalQueue {
         let companions = entry.iter_mut().flat_map(|proposal| std::mem::take(&mut proposal.companions));
         let companions: Vec<_> = companions.map(|companion| companion.0).filter(Proposal::try_mark_proposed).collect();
         entry.extend(companions);
+        entry.rotate_left(control.requests);
         entry
     }
 
@@ -146,13 +153,15 @@ impl ProposalQueue {
 
 impl Lanes {
     fn has_backlog(&self) -> bool {
-        let LaneQueue { proposals, bytes } = &self.submissions;
+        let LaneQueue { proposals, bytes, .. } = &self.submissions;
         proposals.len() > 1 && (proposals.len() > ENTRY_MAX.requests || *bytes > ENTRY_MAX.bytes)
     }
 
     /// Submissions that fit into one entry are never an overload, however slow the cluster is.
-    fn is_overloaded(&self) -> bool {
-        self.has_backlog() && self.drain.is_some_and(|drain| drain.is_too_slow_for(self.submissions.bytes))
+    fn is_overloaded_for(&self, user: &str) -> bool {
+        let Some(drain) = self.drain.filter(|_| self.has_backlog()) else { return false };
+        let limit = if self.submissions.counts_by_user.contains_key(user) { DELAY_MAX } else { BYSTANDER_DELAY_MAX };
+        drain.takes_longer_than(limit, self.submissions.bytes)
     }
 }
 
@@ -162,8 +171,19 @@ impl LaneQueue {
             return Err(ProposeError::Busy);
         }
         self.bytes += proposal.bytes();
+        *self.counts_by_user.entry(Arc::clone(&proposal.request.principal)).or_default() += 1;
         self.proposals.push_back(proposal);
         Ok(())
+    }
+
+    fn pop(&mut self) -> Option<Proposal> {
+        let proposal = self.proposals.pop_front()?;
+        self.bytes -= proposal.bytes();
+        match self.counts_by_user.get_mut(&proposal.request.principal) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = self.counts_by_user.remove(&proposal.request.principal),
+        }
+        Some(proposal)
     }
 
     /// Moves requests to `entry` until they have reached `share`, and returns their size.
@@ -176,9 +196,8 @@ impl LaneQueue {
         while taken.requests < share.requests
             && taken.bytes < share.bytes
             && self.proposals.front().is_some_and(|next| entry.is_empty() || !must_wait(next))
-            && let Some(proposal) = self.proposals.pop_front()
+            && let Some(proposal) = self.pop()
         {
-            self.bytes -= proposal.bytes();
             if proposal.try_mark_proposed() {
                 taken = Size { requests: taken.requests + 1, bytes: taken.bytes + proposal.bytes() };
                 entry.push(proposal);
@@ -198,10 +217,10 @@ impl DrainRate {
         }
     }
 
-    fn is_too_slow_for(self, backlog_bytes: usize) -> bool {
+    fn takes_longer_than(self, limit: Duration, backlog_bytes: usize) -> bool {
         let elapsed = self.since.elapsed();
         elapsed >= MEASUREMENT_MIN
-            && backlog_bytes as u128 * elapsed.as_millis() > self.bytes as u128 * DELAY_MAX.as_millis()
+            && backlog_bytes as u128 * elapsed.as_millis() > self.bytes as u128 * limit.as_millis()
     }
 }
 

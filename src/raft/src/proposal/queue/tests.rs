@@ -26,7 +26,7 @@ impl Callers {
 }
 
 #[test]
-fn companions_follow_all_submissions_of_their_entry() {
+fn claims_follow_all_submissions_of_their_entry() {
     let mut callers = Callers::default();
     let mut proposal = |name: &str| {
         let request = CommandRequest { principal: name.into(), key: None, command: Command::Tick { hold_wall: false } };
@@ -35,10 +35,11 @@ fn companions_follow_all_submissions_of_their_entry() {
         proposal
     };
     let mut first = proposal("first");
-    first.companions.push(Companion(proposal("claim")));
+    first.companions.push(Companion(proposal("waiting claim")));
+    callers.push(Lane::Control, "result and claim", 10).unwrap();
     callers.queue.push(Lane::Submission, first).unwrap();
     callers.push(Lane::Submission, "second", 10).unwrap();
-    assert_eq!(callers.next_entry(), ["first", "second", "claim"]);
+    assert_eq!(callers.next_entry(), ["first", "second", "waiting claim", "result and claim"]);
 }
 
 #[test]
@@ -49,7 +50,7 @@ fn control_requests_pass_submissions_in_their_own_order() {
     }
     callers.push(Lane::Control, "renewal", 100).unwrap();
     callers.push(Lane::Control, "tick", 10).unwrap();
-    assert_eq!(callers.next_entry(), ["renewal", "tick", "first"]);
+    assert_eq!(callers.next_entry(), ["first", "renewal", "tick"]);
     assert_eq!(callers.next_entry(), ["second"]);
 }
 
@@ -60,7 +61,7 @@ fn submissions_keep_their_share_behind_a_backlog_of_results() {
         callers.push(Lane::Control, "result", ENTRY_MAX.bytes).unwrap();
         callers.push(Lane::Submission, "submission", SUBMISSION_SHARE.bytes / 2).unwrap();
     }
-    assert_eq!(callers.next_entry(), ["result", "submission", "submission"]);
+    assert_eq!(callers.next_entry(), ["submission", "submission", "result"]);
 }
 
 #[test]
@@ -92,7 +93,7 @@ async fn overload_keeps_the_cluster_busy_and_the_delay_bounded() {
             }
             callers.push(Lane::Control, "renewal", 100).unwrap();
             longest_backlog = longest_backlog.max(callers.queue.lock().submissions.proposals.len());
-            assert_eq!(callers.next_entry(), ["renewal", "submission"]);
+            assert_eq!(callers.next_entry(), ["submission", "renewal"]);
             advance(Duration::from_millis(100)).await;
         }
         assert!(
@@ -110,4 +111,34 @@ async fn small_backlog_is_accepted_while_the_cluster_stalls() {
         advance(Duration::from_secs(1)).await;
     }
     assert_eq!(callers.next_entry().len(), 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn flood_of_one_user_leaves_a_place_for_another_user() {
+    let mut callers = Callers::default();
+    for step in 1..=100 {
+        let flood = [(); 3].map(|()| callers.push(Lane::Submission, "flooder", ENTRY_MAX.bytes));
+        if step % 20 == 0 {
+            assert_eq!(flood[2], Err(ProposeError::Busy));
+            assert_eq!(callers.push(Lane::Submission, "bystander", 100), Ok(()));
+            assert_eq!(callers.push(Lane::Submission, "bystander", 100), Err(ProposeError::Busy));
+        }
+        callers.next_entry();
+        advance(Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn flood_under_many_user_names_keeps_the_delay_bounded() {
+    let mut callers = Callers::default();
+    for number in 1..=300 {
+        _ = callers.push(Lane::Submission, &format!("user-{number}"), ENTRY_MAX.bytes);
+        if number % 3 == 0 {
+            callers.next_entry();
+            advance(Duration::from_millis(100)).await;
+        }
+    }
+    let lane = &callers.queue.lock().submissions;
+    assert!((25..=35).contains(&lane.proposals.len()), "{} submissions wait", lane.proposals.len());
+    assert_eq!(lane.counts_by_user.len(), lane.proposals.len());
 }

@@ -256,7 +256,7 @@ impl ApiRequest {
             if is_announced_too_large(&headers) {
                 return Err(body_too_large_error());
             }
-            if is_submission && http.node.is_overloaded() {
+            if is_submission && http.node.is_overloaded_for(&context.principal) {
                 // A client that expects `100 Continue` has not sent its body.
                 if !headers.contains_key(header::EXPECT) {
                     let _ = tokio::time::timeout_at(context.deadline, discard(body)).await;
