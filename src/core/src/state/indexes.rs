@@ -174,7 +174,7 @@ impl JobIndexes {
 
     fn insert_held(&mut self, job: &Job) {
         let lease = job.lease().expect("these statuses have a lease");
-        entry(&mut self.held, &lease.holder).insert(job.id);
+        self.held.entry(Arc::clone(&lease.holder)).or_default().insert(job.id);
         if lease.deadline.is_none() {
             self.pool.insert(job.id);
         }
@@ -309,6 +309,11 @@ impl JobIndexes {
     /// Jobs under leases without a deadline.
     pub fn pool_jobs(&self) -> &BTreeSet<JobId> {
         &self.pool
+    }
+
+    /// Returns the copy of this holder that its other leases share, which makes comparisons cheap.
+    pub fn shared_holder(&self, holder: LeaseOwner) -> Arc<LeaseOwner> {
+        self.held.get_key_value(&holder).map_or_else(|| Arc::new(holder), |(shared, _)| Arc::clone(shared))
     }
 
     /// Returns the jobs that a worker holds, across all hosts and process IDs.

@@ -9,7 +9,8 @@ use crate::step::ApplyContext;
 impl ApplyContext<'_> {
     /// Adds a job that is live, or is about to become live, to these groups.
     pub fn join_groups<'n>(&mut self, id: JobId, groups: impl IntoIterator<Item = &'n Arc<str>>) {
-        if self.state.rules().group_dependencies {
+        let mut groups = groups.into_iter().peekable();
+        if self.state.rules().group_dependencies && groups.peek().is_some() {
             self.regroup(id, |step| step.state.dependencies.groups.join(id, groups));
         }
     }

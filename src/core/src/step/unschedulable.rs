@@ -14,6 +14,9 @@ const DEPARTED_GRACE_MS: u64 = 300_000;
 impl ApplyContext<'_> {
     /// Requests a recheck for a job that has just become ready, if its other workers left while the job was not ready.
     pub(super) fn recheck_if_stranded(&mut self, id: JobId) {
+        if !self.state.indexes.has_exclusions() {
+            return;
+        }
         let job = self.live_job(id).expect("a job that became ready is live");
         if self.state.is_stranded(job) && !job.wait.placement().awaits_peer {
             request_recheck(self);

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     codec::extension::extended_layout,
     ids::{ClusterMs, LeaseId},
+    order::order_by,
     resources::DeviceIds,
 };
 
@@ -74,7 +75,7 @@ pub enum LeasePhase {
 }
 
 /// The process that holds a lease.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseOwner {
     /// The worker's name.
     pub worker: Box<str>,
@@ -89,6 +90,8 @@ pub struct LeaseOwner {
 }
 
 extended_layout!(LeaseOwner { worker, host, pid, [leader_term] } adds { prefetched, instance });
+
+order_by!(LeaseOwner: worker, host, pid, leader_term, prefetched, instance);
 
 /// One node's period as leader. A pool lease has no deadline until another process becomes the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

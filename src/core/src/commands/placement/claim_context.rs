@@ -33,7 +33,8 @@ impl<'a> ClaimContext<'a> {
         let (worker, host) = (claim.worker.clone(), claim.host.clone());
         let holder =
             LeaseOwner { worker, host, pid: claim.pid, leader_term, prefetched: false, instance: claim.instance };
-        Self { claim, holder: Arc::new(holder), capacity: Capacity::of_claim(claim), granted_bytes: 0 }
+        let holder = step.state.indexes.shared_holder(holder);
+        Self { claim, holder, capacity: Capacity::of_claim(claim), granted_bytes: 0 }
     }
 
     /// Whether the response is so large that the remaining jobs are left for the next claim.

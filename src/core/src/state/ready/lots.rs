@@ -109,6 +109,14 @@ impl LotTree {
         self.relist(id);
     }
 
+    /// Gives a class a new rank within its lot.
+    pub fn rerank(&mut self, id: LotId, before: Rank, (rank, summary): (Rank, Summary)) {
+        let lot = self.get_mut(id);
+        lot.entries.remove(before);
+        lot.entries.insert(rank, summary, LotEntry::Class);
+        self.relist(id);
+    }
+
     pub fn set_status(&mut self, id: LotId, status: LotStatus) {
         self.get_mut(id).status = status;
         self.relist(id);

@@ -108,7 +108,10 @@ impl State {
 
     /// Brings the ready index up to date with the jobs and limit groups.
     pub(crate) fn refresh_ready(&mut self) {
-        let (classes, limits) = self.indexes.take_changed();
+        let (mut classes, limits) = self.indexes.take_changed();
+        if classes.len() == 1 && classes.first().is_some_and(|class| self.try_rerank(class)) {
+            classes.clear();
+        }
         // Remove all classes first, because an edit can move a job, and thus its key, from one class to another.
         classes.iter().for_each(|class| self.ready.unpark(class));
         for change in self.shared.shapes.take_limited_changes() {
@@ -122,6 +125,19 @@ impl State {
             self.refresh_lots(label.clone(), |other| *other == label);
         }
         classes.into_iter().for_each(|class| self.park(class));
+    }
+
+    /// Updates the rank of a class whose labels cannot have changed, as after most grants. Parking the class again
+    /// would delete and recreate its lots.
+    fn try_rerank(&mut self, class: &JobClass) -> bool {
+        if is_constrained(class) || self.turns.is_fair(&class.shape.queue) {
+            return false;
+        }
+        let Some(head) = self.indexes.first_ready(class, |_| true) else { return false };
+        let Some((lot, rank)) = self.ready.parked.get_mut(class) else { return false };
+        let before = std::mem::replace(rank, Rank::by_age(head));
+        self.ready.lots.rerank(*lot, before, (*rank, Summary::of_class(&class.shape, head)));
+        true
     }
 
     /// Updates the lots of a tenant that has been served at this priority, or at all priorities.

@@ -93,11 +93,12 @@ impl ApplyContext<'_> {
 
     /// Replaces the memberships of a job that is live or about to become live.
     pub(super) fn set_memberships(&mut self, id: JobId, new: &[Membership]) {
-        let (job, index) = (self.state.live.get(&id), &mut self.state.dependencies.batches);
+        let index = &mut self.state.dependencies.batches;
         let old = index.memberships(id);
         if old == new {
             return;
         }
+        let job = self.state.live.get(&id);
         job.inspect(|job| index.uncount(job));
         old.iter().for_each(|membership| index.remove(id, *membership));
         new.iter().for_each(|membership| index.add(id, *membership));
