@@ -252,7 +252,8 @@ rules! {
         recalls,
         /// A job that one more loss would fail does not share a worker with other jobs that were lost.
         lost_jobs_are_isolated,
-        /// A tick sizes its retention step by the backlog, and deletes due jobs without archiving them first.
+        /// A tick sizes its retention step by the backlog, and deletes due jobs without archiving them first. Plain
+        /// jobs are deleted by span.
         retention_follows_backlog,
         /// A lease records the process that claimed it, so that the leases of a dead process can be expired together.
         instances,

@@ -110,7 +110,7 @@ impl Model {
             if total_bytes >= 32 << 20 {
                 return;
             }
-            total_bytes += bytes;
+            total_bytes += if bytes > 4 << 10 { bytes } else { 0 };
             match action {
                 Retention::Archive => assert!(self.archive(id).is_ok(), "the job has ended"),
                 Retention::DeleteArchived | Retention::DeleteDirectly => self.remove(id),

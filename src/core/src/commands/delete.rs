@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     applied::{CommandResponse, Effect, JobBrief},
-    ids::JobId,
+    ids::{JobId, WallMs},
     job::{Job, Status},
     refusal::Refusal,
 };
@@ -98,15 +98,7 @@ fn remove_loaded(step: &mut ApplyContext, named: AuthorizedJob, ended: Option<Bo
 /// Deletes finished jobs. The caller must have access to all of them.
 pub fn remove_finished(step: &mut ApplyContext, jobs: &[&Job]) {
     for (job, ids) in JobSpan::of_finished(jobs) {
-        step.unindex_finished(job, ids);
-        let (state, end) = (&mut *step.state, job.ended_at.time().expect("an ended job has the time of its end"));
-        if job.archived {
-            state.ended_index.remove_archived(&mut state.changes, step.rows, end, ids);
-            state.counters.archived = state.counters.archived.saturating_sub(ids.count());
-        } else {
-            state.ended_index.remove_finished(&mut state.changes, step.rows, end, ids);
-        }
-        state.counters.ended = state.counters.ended.saturating_sub(ids.count());
+        unindex(step, job, job.ended_at.time().expect("an ended job has the time of its end"), ids);
     }
     for job in jobs {
         let Some(unique) = &job.extras().unique else { continue };
@@ -118,12 +110,29 @@ pub fn remove_finished(step: &mut ApplyContext, jobs: &[&Job]) {
     remove_rows(step, jobs);
 }
 
-/// Deletes what live and finished jobs have in common: their own rows, and the references that their specs create.
-fn remove_rows(step: &mut ApplyContext, jobs: &[&Job]) {
-    for job in jobs {
-        deferred_children::record_deletion(step, job);
-        step.emit(Effect::Removed { job: job.id, queue: job.shape.queue.clone() });
+/// Removes jobs that finished at `end`, with the same queue and status as `like`, from the indexes and counters.
+pub fn unindex(step: &mut ApplyContext, like: &Job, end: WallMs, ids: JobSpan) {
+    step.unindex_finished(like, ids);
+    let state = &mut *step.state;
+    if like.archived {
+        state.ended_index.remove_archived(&mut state.changes, step.rows, end, ids);
+        state.counters.archived = state.counters.archived.saturating_sub(ids.count());
+    } else {
+        state.ended_index.remove_finished(&mut state.changes, step.rows, end, ids);
     }
+    state.counters.ended = state.counters.ended.saturating_sub(ids.count());
+}
+
+/// Reports the deletion of a job with the same queue and status as `like`.
+pub fn announce(step: &mut ApplyContext, like: &Job, id: JobId) {
+    deferred_children::record_deletion(step, id, like.status());
+    step.emit(Effect::Removed { job: id, queue: like.shape.queue.clone() });
+}
+
+/// Deletes what live and finished jobs have in common: their own rows, and the references that their specs create.
+/// Any fact that this reads from a job or its spec must also keep the job from being [plain](crate::step::plain_jobs).
+fn remove_rows(step: &mut ApplyContext, jobs: &[&Job]) {
+    jobs.iter().for_each(|job| announce(step, job, job.id));
     let mut jobs = jobs.to_vec();
     jobs.sort_unstable_by_key(|job| job.id);
     let ids: Vec<JobId> = jobs.iter().map(|job| job.id).collect();
@@ -146,7 +155,8 @@ fn remove_rows(step: &mut ApplyContext, jobs: &[&Job]) {
         step.uncount_finished(&group, &members);
         members.iter().for_each(|job| step.state.changes.delete(RowKey::Group(group.clone(), job.id)));
     }
-    step.delete_from_batches(&jobs);
+    step.delete_from_batches(&ids, jobs.iter().filter(|job| job.extras().waits).map(|job| job.id));
+    step.unlist_not_plain(&ids);
     step.state.changes.drop_jobs(&ids);
 }
 

@@ -45,7 +45,7 @@ pub fn restart_delay(step: &mut ApplyContext, id: JobId) {
     let (spec, _) = step.spec(id).expect("a live job has a spec");
     let (not_before, submitted_at) = (step.not_before(spec.when), step.submitted_at());
     step.change(AuthorizedJob::system(id), |job, _| job.wait.set_not_before(not_before));
-    step.state.changes.put(RowKey::Spec(id), Row::Born(spec, submitted_at));
+    step.put_spec(id, spec, submitted_at);
 }
 
 /// Checks that the job is still at the version that the client read.
@@ -157,7 +157,7 @@ fn replace(
     old.environment.inspect(|digest| step.state.environments.remove_use(changes, *digest));
     cardinality::create_groups(step, &spec);
     let (before, draft) = (submitted_at.build_job(id, old), submitted_at.build_job(id, &spec));
-    step.state.changes.put(RowKey::Spec(id), Row::Born(spec, submitted_at));
+    step.put_spec(id, spec, submitted_at);
     let asks_anew =
         (&old.needs, old.policy.needs_override, &old.ops) != (&new.needs, new.policy.needs_override, &new.ops);
     // An edit that changes nothing is treated as restating the needs.

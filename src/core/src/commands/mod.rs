@@ -11,6 +11,7 @@ pub mod bulk;
 pub mod bury;
 pub mod cancel;
 pub mod delete;
+mod delete_plain;
 pub mod edit;
 pub mod evict;
 pub mod kick;

@@ -11,10 +11,10 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::{archive, delete, legacy},
-    rows::{FinishedJob, RowKey},
+    commands::{archive, delete, delete_plain, legacy},
+    rows::FinishedJob,
     state::ended_index::FinishedPlace,
-    step::ApplyContext,
+    step::{ApplyContext, plain_jobs::counted_bytes},
 };
 
 /// The bounds of one tick's step. Later entries, including renewals, wait for that step.
@@ -33,6 +33,15 @@ pub enum RetentionAction {
     Delete(FinishedPlace),
 }
 
+impl RetentionAction {
+    fn place(self) -> FinishedPlace {
+        match self {
+            Self::Archive => FinishedPlace::Unarchived,
+            Self::Delete(place) => place,
+        }
+    }
+}
+
 /// How much more work a command can do. The job that exhausts `bytes` is still processed.
 pub struct RetentionBudget {
     jobs: usize,
@@ -48,8 +57,7 @@ impl RetentionBudget {
         if self.bytes == 0 {
             return false;
         }
-        let sizes = [job.spec_bytes, job.extras().output_bytes, job.extras().log_bytes];
-        self.bytes = self.bytes.saturating_sub(sizes.map(u64::from).iter().sum());
+        self.bytes = self.bytes.saturating_sub(counted_bytes(job));
         self.jobs -= 1;
         true
     }
@@ -70,9 +78,26 @@ pub fn apply_policy(step: &mut ApplyContext, tick_chunk: usize) {
     let jobs =
         (step.state.ended_index.recent_count(now) / RECENT_JOBS_PER_STEP_JOB).clamp(STEP_JOBS_MIN, STEP_JOBS_MAX);
     let budget = &mut RetentionBudget { jobs: jobs as usize, bytes: STEP_BYTES_MAX };
-    process(step, RetentionAction::Delete(FinishedPlace::Archived), None, delete_before, budget);
-    process(step, RetentionAction::Delete(FinishedPlace::Unarchived), None, delete_before.min(archive_before), budget);
+    delete_due(step, FinishedPlace::Archived, delete_before, budget);
+    delete_due(step, FinishedPlace::Unarchived, delete_before.min(archive_before), budget);
     process(step, RetentionAction::Archive, None, archive_before, budget);
+}
+
+/// Like [`process`], but avoids reading the plain jobs.
+fn delete_due(step: &mut ApplyContext, place: FinishedPlace, cutoff: WallMs, budget: &mut RetentionBudget) {
+    let (state, action, limit) = (&*step.state, RetentionAction::Delete(place), budget.jobs);
+    let due = state.ended_index.oldest_jobs((&state.changes, step.rows), place, None, cutoff, limit);
+    let mut is_plain = step.plain_job_filter();
+    let (mut plain, others): (Vec<_>, Vec<_>) = due.into_iter().partition(move |(_, id)| is_plain(*id));
+    read_and_process(step, action, &others, budget);
+    if budget.bytes == 0 {
+        let last_deleted = others[..limit - budget.jobs].last();
+        plain.retain(|job| Some(job) < last_deleted);
+    }
+    budget.jobs -= plain.len();
+    let deleted = delete_plain::delete_among(step, place, &plain);
+    plain.retain(|(_, id)| deleted.binary_search(id).is_err());
+    read_and_process(step, action, &plain, &mut RetentionBudget::of_jobs(plain.len()));
 }
 
 /// Applies the action to the oldest jobs that finished before `cutoff` and sort after `after`, and returns those jobs.
@@ -83,18 +108,25 @@ pub fn process(
     cutoff: WallMs,
     budget: &mut RetentionBudget,
 ) -> Vec<(WallMs, JobId)> {
-    let place = match action {
-        RetentionAction::Archive => FinishedPlace::Unarchived,
-        RetentionAction::Delete(place) => place,
-    };
     let (state, limit) = (&*step.state, budget.jobs);
-    let mut due = state.ended_index.oldest_jobs((&state.changes, step.rows), place, after, cutoff, limit);
+    let mut due = state.ended_index.oldest_jobs((&state.changes, step.rows), action.place(), after, cutoff, limit);
+    read_and_process(step, action, &due, budget);
+    due.truncate(limit - budget.jobs);
+    due
+}
+
+fn read_and_process(
+    step: &mut ApplyContext,
+    action: RetentionAction,
+    due: &[(WallMs, JobId)],
+    budget: &mut RetentionBudget,
+) {
     for batch in due.chunks(BATCH_JOBS) {
         if budget.bytes == 0 {
             break;
         }
         let finished: Vec<FinishedJob> =
-            load(step, place, batch).take_while(|ended| budget.admit(&ended.job)).collect();
+            load(step, action.place(), batch).take_while(|ended| budget.admit(&ended.job)).collect();
         match action {
             RetentionAction::Archive => archive::move_all_to_archive(step, finished),
             RetentionAction::Delete(_) => {
@@ -102,16 +134,11 @@ pub fn process(
             }
         }
     }
-    due.truncate(limit - budget.jobs);
-    due
 }
 
 /// Reads the rows of these jobs, and returns them in the same order.
 fn load(step: &ApplyContext, place: FinishedPlace, jobs: &[(WallMs, JobId)]) -> impl Iterator<Item = FinishedJob> {
-    let key_of = match place {
-        FinishedPlace::Unarchived => RowKey::Ended,
-        FinishedPlace::Archived => RowKey::Archived,
-    };
+    let key_of = |id| place.key_of(id);
     let mut ids: Vec<JobId> = jobs.iter().map(|(_, id)| *id).collect();
     ids.sort_unstable();
     let mut found = BTreeMap::new();

@@ -1,8 +1,15 @@
 //! Computes when the next tick is due.
 
-use raftq_types::{applied::NextDeadline, ids::ClusterMs};
+use raftq_types::{
+    applied::NextDeadline,
+    ids::{ClusterMs, WallMs},
+};
 
 use crate::{query::deferred_children, rows::UpgradeProgress, state::State};
+
+/// Retention's deadline is rounded up to a multiple of this interval. Otherwise, every entry that finishes jobs would
+/// cause a tick later, and each tick would delete too few jobs to form a range.
+const RETENTION_INTERVAL_MS: u64 = 250;
 
 impl State {
     /// Returns when the state needs the next tick. A deadline in the past means immediately.
@@ -34,8 +41,13 @@ impl State {
         ];
         let cluster = others.into_iter().chain([due]).flatten().min();
         let run_at = self.indexes.first_run_at().map(|(at, _)| at);
-        let wall = [run_at, self.ended_index.next_deadline(&self.settings)].into_iter().flatten().min();
+        let wall = [run_at, self.retention_deadline()].into_iter().flatten().min();
         NextDeadline { cluster, wall }
+    }
+
+    fn retention_deadline(&self) -> Option<WallMs> {
+        let due = self.ended_index.next_deadline(&self.settings)?;
+        Some(due.0.checked_next_multiple_of(RETENTION_INTERVAL_MS).map_or(due, WallMs))
     }
 
     /// Returns whether ticks still have to examine jobs that predate feature level 11.

@@ -27,6 +27,18 @@ impl JobSpan {
         })
     }
 
+    /// Groups sorted IDs by span.
+    pub(crate) fn of_sorted(ids: &[JobId]) -> impl Iterator<Item = Self> {
+        ids.chunk_by(|id, next| Self::from(*id).span == Self::from(*next).span).map(|group| {
+            let bits = group.iter().fold(0, |bits, id| bits | Self::from(*id).bits);
+            Self { bits, ..group[0].into() }
+        })
+    }
+
+    pub(crate) fn ids(self) -> impl Iterator<Item = JobId> {
+        id_bitmap::ids(self.span, self.bits)
+    }
+
     pub fn count(self) -> u64 {
         self.bits.count_ones().into()
     }

@@ -148,6 +148,10 @@ macro_rules! row_keys {
             Turns(queue: Arc<str>, tenant: Arc<str>) = SETTINGS 33 Independent;
             /// A limit group that several tenants of a fair queue use.
             SharedLimit(queue: Arc<str>, limit: Arc<str>) = SETTINGS 34 Independent;
+            /// The jobs of this span that retention must read before it deletes them.
+            NotPlain(span: u64) = INDEX 24 Independent;
+            /// The first job that `NotPlain` covers.
+            PlainJobsFrom = SETTINGS 35 Independent;
         }
     };
 }

@@ -29,6 +29,14 @@ impl RowChanges {
         }
     }
 
+    /// Reads a row of a bitmap index. Empty rows are not stored.
+    pub(crate) fn read_bits(&self, rows: &dyn RowReader, key: &RowKey) -> u64 {
+        match self.read(rows, key) {
+            Some(Row::Count(bits)) => bits,
+            _ => 0,
+        }
+    }
+
     /// Reads one row for each of the sorted IDs, in no particular order. Adjacent IDs share a scan, which costs much
     /// less per row than a point read. The keys must sort like the IDs.
     pub fn read_each(

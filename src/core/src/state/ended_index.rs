@@ -35,6 +35,15 @@ pub enum FinishedPlace {
     Archived,
 }
 
+impl FinishedPlace {
+    pub fn key_of(self, id: JobId) -> RowKey {
+        match self {
+            Self::Unarchived => RowKey::Ended(id),
+            Self::Archived => RowKey::Archived(id),
+        }
+    }
+}
+
 impl FinishedIndex {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut ended_index = FinishedIndex::default();
@@ -183,26 +192,19 @@ type IndexKeyFn = fn(WallMs, u64) -> RowKey;
 
 fn add(changes: &mut RowChanges, rows: &dyn RowReader, index: IndexKeyFn, end: WallMs, ids: JobSpan) {
     let key = index(end, ids.span);
-    let bits = bits(changes, rows, &key) | ids.bits;
+    let bits = changes.read_bits(rows, &key) | ids.bits;
     changes.put(key, Row::Count(bits));
 }
 
 fn remove(changes: &mut RowChanges, rows: &dyn RowReader, index: IndexKeyFn, end: WallMs, ids: JobSpan) {
     let key = index(end, ids.span);
-    let stored = bits(changes, rows, &key);
+    let stored = changes.read_bits(rows, &key);
     // The jobs that the bitmap lacks have legacy rows.
     id_bitmap::ids(ids.span, ids.bits & !stored).for_each(|id| changes.delete(index(end, id.0)));
     match stored & !ids.bits {
         left if left == stored => {}
         0 => changes.delete(key),
         left => changes.put(key, Row::Count(left)),
-    }
-}
-
-fn bits(changes: &RowChanges, rows: &dyn RowReader, key: &RowKey) -> u64 {
-    match changes.read(rows, key) {
-        Some(Row::Count(bits)) => bits,
-        _ => 0,
     }
 }
 

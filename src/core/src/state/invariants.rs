@@ -95,6 +95,7 @@ impl State {
             single_keys,
             ended_index,
             finished_counts,
+            plain_jobs_from,
             drain,
             pool,
             settings,
@@ -129,7 +130,7 @@ impl State {
             && (paused, learned) == (&other.paused, &other.learned)
             && (limits, turns, paused_workers) == (&other.limits, &other.turns, &other.paused_workers)
             && (finished_counts, paused_devices) == (&other.finished_counts, &other.paused_devices)
-            && (halting, upgrade) == (&other.halting, &other.upgrade)
+            && (halting, upgrade, plain_jobs_from) == (&other.halting, &other.upgrade, &other.plain_jobs_from)
             && (deferred_children, failure_command, notices)
                 == (&other.deferred_children, &other.failure_command, &other.notices)
             && (workers, feasibility_scan) == (&other.workers, &other.feasibility_scan)

@@ -74,6 +74,8 @@ pub struct State {
     pub(crate) single_keys: SingleUseKeys,
     pub(crate) ended_index: FinishedIndex,
     pub(crate) finished_counts: FinishedCounts,
+    /// The first job that was submitted at feature level 12 ([`crate::step::plain_jobs`]).
+    pub(crate) plain_jobs_from: Option<JobId>,
     pub(crate) drain: Drain,
     pub(crate) pool: Pool,
     pub(crate) settings: ClusterPolicy,
@@ -202,6 +204,7 @@ impl State {
                 | RowKey::GroupTotals(_)
                 | RowKey::Unique(..)
                 | RowKey::Search(..)
+                | RowKey::NotPlain(_)
                 | RowKey::KeySlot(..)
                 | RowKey::WasHeldBy(..)
                 | RowKey::Workflow(..)
@@ -229,6 +232,9 @@ impl State {
         }
         if let Some(Row::Faults(faults)) = rows.get(&RowKey::Faults) {
             self.faults = *faults;
+        }
+        if let Some(Row::Count(id)) = rows.get(&RowKey::PlainJobsFrom) {
+            self.plain_jobs_from = Some(JobId(id));
         }
         self.paused = Pauses::load(rows);
         self.limits = LimitTable::load(rows);

@@ -254,8 +254,11 @@ impl ApplyContext<'_> {
         state.dependencies.count(&job);
         mark_ready(&mut self.ready, &job, status);
         let (queue, job_state) = (job.shape.queue.clone(), job.state_with(status));
+        let has_failure_limit = job.policy.max_fails.is_some();
         state.live.insert(id, job);
-        self.note_arrival(id);
+        if has_failure_limit {
+            self.note_arrival(id);
+        }
         self.announce(id, queue, was, (status, job_state));
     }
 
@@ -295,6 +298,7 @@ impl ApplyContext<'_> {
         groups.iter().for_each(|group| self.count_finished(group, &job));
         self.finish_in_batches(&job, job.status());
         self.index_finished(&job);
+        self.classify_finished(&job);
         let (state, status) = (&mut *self.state, job.status());
         state.shared.release(&job);
         state.live_rows.remove(&mut state.changes, job.id);

@@ -19,6 +19,7 @@ mod observe;
 mod old_pool;
 pub mod panic_isolation;
 mod permissions;
+pub mod plain_jobs;
 mod resolve_dependencies;
 mod search_index;
 mod submitter;
@@ -175,6 +176,10 @@ impl<'a> ApplyContext<'a> {
     pub fn finished_row(&self, id: JobId) -> Option<FinishedJob> {
         let row = self.read(&RowKey::Ended(id)).or_else(|| self.read(&RowKey::Archived(id)))?;
         Some(row.into_finished().expect("the row of an ended job holds a job"))
+    }
+
+    pub fn read_bits(&self, key: &RowKey) -> u64 {
+        self.state.changes.read_bits(self.rows, key)
     }
 
     /// Reads a job's spec and submission time.

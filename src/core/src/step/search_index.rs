@@ -4,7 +4,7 @@ use raftq_types::{ids::JobId, job::Job};
 
 use crate::{
     rows::{
-        JobSpan,
+        JobSpan, RowKey,
         search::{self, SearchTerm},
     },
     step::ApplyContext,
@@ -29,6 +29,13 @@ impl ApplyContext<'_> {
         if !job.archived {
             self.state.finished_counts.add(&job.shape.queue, job.state(), added);
         }
+    }
+
+    /// Returns those of the finished jobs that have the same terms as `job`.
+    pub fn jobs_indexed_like(&self, job: &Job, jobs: JobSpan) -> JobSpan {
+        let [queue, status] =
+            SearchTerm::for_finished_job(job).map(|term| self.read_bits(&RowKey::Search(term, jobs.span)));
+        JobSpan { bits: jobs.bits & queue & status, ..jobs }
     }
 
     /// Removes finished jobs that have the same terms as `job`.

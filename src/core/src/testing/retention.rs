@@ -3,9 +3,10 @@
 use std::{cell::Cell, sync::Arc};
 
 use raftq_types::{
-    applied::CommandResponse,
-    command::{Claim, ClaimTarget, Command, CommandRequest, LeaseAction, LeaseItem, PolicyChange, QueueEntry},
+    applied::{CommandResponse, Effect},
+    command::{Claim, ClaimTarget, Command, CommandRequest, JobEdit, LeaseAction, LeaseItem, PolicyChange, QueueEntry},
     feature_level::FeatureLevel,
+    ids::JobId,
     job::{Json, OpSpec, Payload, Spec},
 };
 
@@ -68,10 +69,77 @@ fn delete_due_jobs_reads_spans_and_skips_archive() {
         replica.run_jobs(&spec, 1_000);
         let cost = replica.apply_retention_after(11);
         assert_eq!(replica.replica.state.ended_count(), 0);
-        assert!(cost.seeks < 100 && cost.writes < 100 + 2_000 * spec.groups.len(), "{cost:?}");
+        assert!(cost.seeks < 150 && cost.writes < 100 + 2_000 * spec.groups.len(), "{cost:?}");
         assert!(cost.decoded_rows < 2_200 + 2_000 * spec.groups.len(), "{cost:?}");
-        assert!(!replica.replica.rows.rows.keys().any(|key| key.job().is_some() || matches!(key, RowKey::Search(..))));
+        replica.assert_no_job_rows();
     }
+}
+
+#[test]
+fn delete_plain_jobs_reads_one_job_per_span() {
+    let mut replica = MeteredReplica::new(FeatureLevel::NEWEST, 10, Some(10));
+    replica.run_jobs(&spec(), 1_000);
+    let cost = replica.apply_retention_after(11);
+    assert!(cost.decoded_rows < 150, "{cost:?}");
+    replica.assert_no_job_rows();
+}
+
+#[test]
+fn delete_mixed_span_reports_each_job_in_its_own_queue() {
+    for archive_after_ms in [100, 1_000] {
+        let mut replica = MeteredReplica::new(FeatureLevel::NEWEST, archive_after_ms, Some(1_000));
+        let plain = (0..6).map(|number| Spec { queue: format!("queue-{number}").into(), ..spec() });
+        let others = [Spec { name: Some("report".into()), ..spec() }, Spec { unique: Some("key".into()), ..spec() }];
+        let specs: Vec<Spec> = plain.chain(others).cycle().take(80).collect();
+        for spec in &specs {
+            replica.run_jobs(spec, 1);
+            replica.replica.advance(1);
+        }
+        replica.apply_retention_after(101);
+        replica.replica.advance(1_000);
+        let effects = replica.replica.apply("", None, Command::Tick { hold_wall: false }).effects;
+        assert_eq!(effects.len(), specs.len());
+        for (id, spec) in (1..).zip(specs) {
+            assert!(effects.contains(&Effect::Removed { job: JobId(id), queue: spec.queue }), "job {id}");
+        }
+        replica.assert_no_job_rows();
+    }
+}
+
+#[test]
+fn delete_jobs_from_before_upgrade_removes_their_names() {
+    let mut replica = MeteredReplica::new(FeatureLevel(11), 10, Some(10));
+    replica.run_jobs(&Spec { name: Some("report".into()), ..spec() }, 100);
+    replica.replica.state.set_level(FeatureLevel::NEWEST);
+    replica.run_jobs(&spec(), 100);
+    replica.apply_retention_after(11);
+    replica.assert_no_job_rows();
+}
+
+#[test]
+fn delete_job_that_an_edit_named_removes_its_name() {
+    let mut replica = MeteredReplica::new(FeatureLevel::NEWEST, 10, Some(10));
+    replica.apply(Command::Submit { jobs: vec![Ok(Arc::new(spec()))], atomic: false });
+    let edit = JobEdit { spec: Ok(Some(Arc::new(Spec { name: Some("report".into()), ..spec() }))), read_at: None };
+    replica.apply(Command::Edit { id: JobId(1), edit: Box::new(edit) });
+    assert!(replica.replica.rows.get(&RowKey::NotPlain(0)).is_some());
+    replica.run_jobs(&spec(), 1);
+    replica.apply_retention_after(11);
+    replica.assert_no_job_rows();
+}
+
+#[test]
+fn jobs_that_finish_every_millisecond_share_their_ticks() {
+    let (mut replica, mut ticks) = (MeteredReplica::new(FeatureLevel::NEWEST, 0, Some(0)), 0);
+    for _ in 0..1_000 {
+        replica.run_jobs(&spec(), 1);
+        replica.replica.advance(1);
+        if replica.is_tick_due() {
+            replica.tick_after(0);
+            ticks += 1;
+        }
+    }
+    assert_eq!((ticks, replica.replica.state.ended_count()), (4, 0));
 }
 
 #[test]
@@ -82,15 +150,17 @@ fn archive_and_later_delete_jobs_reads_spans() {
     assert_eq!(replica.replica.state.counters().archived, 1_000);
     let deleting = replica.apply_retention_after(1_000);
     assert_eq!(replica.replica.state.ended_count(), 0);
-    assert!(archiving.seeks < 100 && deleting.seeks < 100, "{archiving:?} {deleting:?}");
+    assert!(archiving.seeks < 100 && deleting.seeks < 150, "{archiving:?} {deleting:?}");
 }
 
 #[test]
 fn tick_with_large_jobs_stops_at_byte_limit() {
     let mut replica = MeteredReplica::new(FeatureLevel::NEWEST, 0, Some(0));
+    replica.run_jobs(&spec(), 10);
     replica.run_jobs(&Spec::of_ops(vec![OpSpec::new("task", Payload::Text("x".repeat(1_000_000).into()))]), 40);
+    replica.run_jobs(&spec(), 100);
     replica.tick_after(1);
-    assert_eq!(replica.replica.state.ended_count(), 6);
+    assert_eq!(replica.replica.state.ended_count(), 6 + 100);
 }
 
 fn spec() -> Spec {
@@ -145,11 +215,26 @@ impl MeteredReplica {
         self.apply(Command::Tick { hold_wall: false });
     }
 
+    fn is_tick_due(&self) -> bool {
+        self.replica.state.next_deadline().wall.is_some_and(|at| at <= self.replica.clocks.wall)
+    }
+
+    fn assert_no_job_rows(&self) {
+        use RowKey::{ArchivedAt, EndedAt, Group, NotPlain, Search, Succeeded, Unique};
+        for key in self.replica.rows.rows.keys() {
+            let is_index = matches!(
+                key,
+                ArchivedAt(..) | EndedAt(..) | Group(..) | NotPlain(_) | Search(..) | Succeeded(..) | Unique(..)
+            );
+            assert!(key.job().is_none() && !is_index, "{key:?} remains");
+        }
+    }
+
     /// Ticks until no job is due, and returns the cost of those ticks.
     fn apply_retention_after(&mut self, ms: u64) -> Cost {
         self.cost = Cost::default();
         self.tick_after(ms);
-        while self.replica.state.next_deadline().wall.is_some_and(|at| at <= self.replica.clocks.wall) {
+        while self.is_tick_due() {
             self.tick_after(0);
         }
         self.replica.store();

@@ -22,7 +22,7 @@ use raftq_types::{
     batch::{self, DependencyTarget},
     command::BatchItem,
     ids::JobId,
-    job::{ChildResult, Depends, FinalStatuses, Job, JobRef, Spec},
+    job::{ChildResult, Depends, FinalStatuses, Job, JobRef, Spec, Status},
     refusal::{FieldCause, Refusal, StateCause},
 };
 
@@ -60,15 +60,12 @@ const UNMET_DEPENDENCY: JobId = JobId(0);
 
 /// Marks unsatisfied dependencies on a job that is being deleted. Without the mark, a deferred job would drop the
 /// dependency and run. Applies since feature level 10.
-pub fn record_deletion(step: &mut ApplyContext, job: &Job) {
-    let is_unmet = |accept: FinalStatuses| !(job.status().is_final() && accept.allows(job.status()));
-    let waiting = step
-        .state
-        .deferred_children
-        .waiting_for(job.id)
-        .filter(|_| step.state.rules().deferred_dependencies_are_protected);
+pub fn record_deletion(step: &mut ApplyContext, id: JobId, status: Status) {
+    let is_unmet = |accept: FinalStatuses| !(status.is_final() && accept.allows(status));
+    let waiting =
+        step.state.deferred_children.waiting_for(id).filter(|_| step.state.rules().deferred_dependencies_are_protected);
     let unmet: Vec<_> = waiting.filter(|(accept, _)| is_unmet(*accept)).collect();
-    let is_meant = |depends: &Depends| depends.on == JobRef::Id(job.id) && is_unmet(depends.accept);
+    let is_meant = |depends: &Depends| depends.on == JobRef::Id(id) && is_unmet(depends.accept);
     for (accept, (parent, op)) in unmet {
         let row = RowKey::DeferredChildren(parent, op);
         let Some(Row::DeferredChildren(mut jobs)) = step.read(&row) else { panic!("what is kept has its row") };
@@ -76,7 +73,7 @@ pub fn record_deletion(step: &mut ApplyContext, job: &Job) {
             let depends = Arc::make_mut(spec).ops.iter_mut().flat_map(|op| &mut op.depends);
             depends.filter(|depends| is_meant(depends)).for_each(|depends| depends.on = JobRef::Id(UNMET_DEPENDENCY));
         }
-        step.state.deferred_children.replace_dependency((job.id, UNMET_DEPENDENCY), accept, (parent, op));
+        step.state.deferred_children.replace_dependency((id, UNMET_DEPENDENCY), accept, (parent, op));
         step.state.changes.put(row, Row::DeferredChildren(jobs));
     }
 }

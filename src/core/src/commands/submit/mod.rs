@@ -447,7 +447,7 @@ fn extend_groups(step: &mut ApplyContext, spec: &Spec, id: JobId) {
     } else if let Some(job) = step.finished_job(id) {
         added.iter().for_each(|group| step.count_finished(group, &job));
     }
-    step.state.changes.put(RowKey::Spec(id), Row::Born(stored, submitted_at));
+    step.put_spec(id, stored, submitted_at);
     // The job now needs a separate row, because the stored spec differs from the spec that the job was created from.
     set_spec_size(step, id, bytes);
 }
@@ -489,7 +489,7 @@ fn create(step: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, 
     if !deps.is_empty() {
         job.extras_mut().waits = true;
     }
-    step.state.changes.put(RowKey::Spec(id), Row::Born(spec, submitted_at));
+    step.put_first_spec(id, spec, submitted_at);
     step.admit(Box::new(job), deps);
     id
 }

@@ -112,19 +112,20 @@ impl ApplyContext<'_> {
     }
 
     /// Removes what refers to jobs that are being deleted, which must be sorted by ID. Their outcomes remain.
-    pub fn delete_from_batches(&mut self, jobs: &[&Job]) {
+    /// `dependents` are those of them that have dependencies.
+    pub fn delete_from_batches(&mut self, ids: &[JobId], dependents: impl IntoIterator<Item = JobId>) {
         if self.state.dependencies.batches.last_id == 0 {
             return;
         }
-        let (ids, mut found): (Vec<JobId>, _) = (jobs.iter().map(|job| job.id).collect(), Vec::new());
-        self.state.changes.read_each(self.rows, &ids, RowKey::Memberships, |id, row| found.push((id, row)));
+        let mut found = Vec::new();
+        self.state.changes.read_each(self.rows, ids, RowKey::Memberships, |id, row| found.push((id, row)));
         found.sort_unstable_by_key(|(id, _)| *id);
         for (id, row) in found {
             let Row::Memberships(memberships) = row else { panic!("the row of job {id} holds something else") };
             self.state.changes.delete(RowKey::Memberships(id));
             self.release_memberships(id, &memberships);
         }
-        jobs.iter().filter(|job| job.extras().waits).for_each(|job| self.unbind_batches(job.id));
+        dependents.into_iter().for_each(|id| self.unbind_batches(id));
     }
 
     /// Records that the result of a finished job is no longer available to these batches.
