@@ -16,7 +16,10 @@ use nix::{
     unistd::Pid,
 };
 
-use super::{wait::eventually, wires::Wires};
+use super::{
+    wait::{await_stopped, eventually},
+    wires::Wires,
+};
 
 /// These ports are below the kernel's ephemeral range. A port from `bind(0)` would be in that range, so an outgoing
 /// connection could take the port while its node restarts.
@@ -171,6 +174,7 @@ impl Node {
     /// Stops the process with SIGSTOP, as if its host froze.
     pub fn pause(&self) {
         self.signal(Signal::SIGSTOP);
+        await_stopped(self.running_pid());
     }
 
     pub fn resume(&self) {
@@ -201,8 +205,11 @@ impl Node {
     }
 
     fn signal(&self, signal: Signal) {
-        let pid = self.pid().unwrap_or_else(|| panic!("node {} is not running", self.id));
-        kill(Pid::from_raw(pid as i32), signal).expect("a child that was not reaped can be signalled");
+        kill(self.running_pid(), signal).expect("a child that was not reaped can be signalled");
+    }
+
+    fn running_pid(&self) -> Pid {
+        Pid::from_raw(self.pid().unwrap_or_else(|| panic!("node {} is not running", self.id)) as i32)
     }
 
     /// Deletes the data directory, as if the disk were lost.

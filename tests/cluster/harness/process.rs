@@ -12,7 +12,10 @@ use nix::{
     unistd::Pid,
 };
 
-use super::{cluster::Cluster, wait::eventually};
+use super::{
+    cluster::Cluster,
+    wait::{await_stopped, eventually},
+};
 
 /// A running `raftq` command, which is killed on drop.
 pub struct Process(Child);
@@ -99,6 +102,7 @@ impl Process {
 
     pub fn pause(&self) {
         self.signal(Signal::SIGSTOP);
+        await_stopped(Pid::from_raw(self.pid() as i32));
     }
 
     pub fn resume(&self) {

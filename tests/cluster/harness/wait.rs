@@ -2,6 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use nix::{
+    sys::wait::{Id, WaitPidFlag, WaitStatus, waitid},
+    unistd::Pid,
+};
+
 /// The polling interval of [`stays`].
 const POLL: Duration = Duration::from_millis(20);
 /// The polling interval is one eighth of the elapsed time, within these bounds. Quick events are detected quickly, and
@@ -36,4 +41,14 @@ pub fn stays(what: &str, span: Duration, mut holds: impl FnMut() -> bool) {
         assert!(holds(), "did not stay so for {span:?}: {what}");
         std::thread::sleep(POLL);
     }
+}
+
+/// Waits until every thread of a child has stopped. `kill` only queues SIGSTOP for one thread, and the others keep
+/// serving requests until that thread is scheduled.
+pub(super) fn await_stopped(child: Pid) {
+    let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    eventually("the process stops", Duration::from_secs(30), || {
+        let status = waitid(Id::Pid(child), flags).expect("a child that was not reaped has a status");
+        (status != WaitStatus::StillAlive).then_some(())
+    });
 }
