@@ -14,16 +14,16 @@ use serde::{Deserialize, Serialize};
 pub struct FeatureLevel(pub u32);
 
 macro_rules! rules {
-    ($($level:literal => { $($(#[$doc:meta])* $rule:ident,)+ })+) => {
+    ($($level:literal => { $($(#[$doc:meta])* $rule:ident,)* })+) => {
         /// The rules that are active at one feature level.
         #[derive(Debug, PartialEq, Eq)]
         pub struct Rules {
-            $($($(#[$doc])* pub $rule: bool,)+)+
+            $($($(#[$doc])* pub $rule: bool,)*)+
         }
 
         impl Rules {
             const fn at(level: u32) -> Self {
-                Self { $($($rule: level >= $level,)+)+ }
+                Self { $($($rule: level >= $level,)*)+ }
             }
         }
 
@@ -286,13 +286,14 @@ rules! {
         /// A claim with `largest_first` compares GPUs before cores and memory.
         largest_first_counts_gpus,
     }
+    13 => {}
 }
 
 impl FeatureLevel {
     /// The level of a new cluster.
     pub const FIRST: Self = Self(1);
     /// The newest level that this version supports.
-    pub const NEWEST: Self = Self(12);
+    pub const NEWEST: Self = Self(13);
 
     /// Returns the rules of this level. An unknown level, which a newer member can report, has all known rules.
     pub fn rules(self) -> &'static Rules {
