@@ -1,0 +1,1 @@
+"""The node, workloads and fixture format of scripts/dev/record-logs."""
