@@ -41,8 +41,9 @@ def resolves(module: object, name: str) -> bool:
 
 @pytest.mark.parametrize(("path", "names"), released_names().items(), ids=released_names())
 def test_import_of_released_name_succeeds(path: str, names: list[str]) -> None:
-    if "taskflow" in path:
-        pytest.importorskip("taskflow")
+    for integration in ("taskflow", "django"):
+        if integration in path:
+            pytest.importorskip(integration)
     module = importlib.import_module(path)
     assert [name for name in names if not resolves(module, name)] == []
 
