@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use raftq_common::{clock::Clock, net::Listener, os::runtime_thread::RuntimeThread};
 use raftq_types::{command::CommandRequest, feature_level::FeatureLevel};
@@ -139,7 +140,12 @@ impl Node {
     ///
     /// # Errors
     /// Fails without changing anything if the data directory belongs to another node, is incomplete, or is unreadable.
-    pub async fn open(options: NodeOptions) -> Result<Self, OpenError> {
+    pub fn open(options: NodeOptions) -> BoxFuture<'static, Result<Self, OpenError>> {
+        // An `async fn` is compiled in each crate that awaits it, and this one instantiates all of openraft.
+        Box::pin(Self::open_components(options))
+    }
+
+    async fn open_components(options: NodeOptions) -> Result<Self, OpenError> {
         let data = DataDir::new(&options.data_dir);
         let (opening, id, knows) = (data.clone(), options.id, options.raft.feature_level);
         let program = options.raft.program.clone();

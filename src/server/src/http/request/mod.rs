@@ -6,7 +6,7 @@ pub mod params;
 pub mod response;
 pub mod signature;
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{any::Any, ops::Range, sync::Arc, time::Duration};
 
 use axum::{
     body::Bytes,
@@ -100,13 +100,21 @@ static BLOCKING_REQUESTS: Semaphore = Semaphore::const_new(32);
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
+    let result = run_blocking_erased(Box::new(move || Box::new(work()))).await?;
+    *result.downcast().expect("the result has the type that `work` returns")
+}
+
+type ErasedResult = Box<dyn Any + Send>;
+
+/// This function is not generic, because tokio would generate its task machinery again for each of the many callers.
+async fn run_blocking_erased(work: Box<dyn FnOnce() -> ErasedResult + Send>) -> Result<ErasedResult, ApiError> {
     let permit = BLOCKING_REQUESTS.acquire().await.map_err(|_| ApiError::internal())?;
     let work = move || {
         let _permit = permit;
         work()
     };
     match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
-        Ok(done) => done,
+        Ok(result) => Ok(result),
         // The middleware converts the panic into a response and logs the route.
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         Err(Err(_)) => Err(ApiError::internal()),
