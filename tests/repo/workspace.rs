@@ -10,9 +10,9 @@ use crate::source::{crates, read, root};
 fn workspace_has_one_binary() {
     assert_eq!(read("Cargo.toml").matches("[[bin]]").count(), 1);
     assert!(!root().join("src/bin").exists(), "Cargo builds each file in src/bin as a binary");
-    for name in crates().iter().map(String::as_str).chain(["raft/no_histograms"]) {
+    for name in crates() {
         let has_binary = read(&format!("src/{name}/Cargo.toml")).contains("[[bin]]")
-            || ["src/main.rs", "src/bin"].iter().any(|path| root().join("src").join(name).join(path).exists());
+            || ["src/main.rs", "src/bin"].iter().any(|path| root().join("src").join(&name).join(path).exists());
         assert!(!has_binary, "src/{name} has a binary");
     }
     // Cargo also finds packages outside the workspace.

@@ -12,7 +12,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use openraft::{ChangeMembers, Instant as _};
+use openraft::Instant as _;
 use raftq_types::command::CommandRequest;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
@@ -22,7 +22,7 @@ use crate::{
     node_core::NodeCore,
     options::KILL_BUDGET_MS,
     proposal::handle::{CommittedResponse, ProposalSender, ProposeError},
-    types::Member,
+    types::ChangeMembers,
 };
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -85,7 +85,7 @@ impl NodeCore {
     /// Waits until the pool no longer relies on being the sole voter, if `change` can add voters.
     pub(crate) async fn wait_before_adding_voters(
         &self,
-        change: &ChangeMembers<u64, Member>,
+        change: &ChangeMembers,
         deadline: Instant,
     ) -> MembershipResult<()> {
         let adds_voters = matches!(change, ChangeMembers::AddVoterIds(_) | ChangeMembers::ReplaceAllVoters(_));

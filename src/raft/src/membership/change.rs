@@ -2,6 +2,9 @@
 //!
 //! Changes run one at a time, and each is committed before the next begins. A node ID belongs to one disk and is never
 //! reused, because a member's Raft votes and acknowledged entries are stored on that disk.
+//!
+//! A change takes one entry if every majority of the old voters overlaps every majority of the new voters, as when one
+//! voter is added or removed. Any other change takes two entries, the first of which is a joint configuration.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +13,7 @@ use std::{
 };
 
 use openraft::{
-    ChangeMembers, LogIdOptionExt,
+    LogIdOptionExt,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
     raft::ClientWriteResponse,
 };
@@ -26,7 +29,7 @@ use crate::{
     },
     status::{ExpectedMember, KnownLeader},
     storage::ClusterId,
-    types::{Member, TypeConfig},
+    types::{ChangeMembers, Member, TypeConfig},
 };
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -154,7 +157,7 @@ impl NodeCore {
         Ok(left_behind)
     }
 
-    /// Replaces a member with a new node in one joint consensus change. The old member does not have to be running. A
+    /// Replaces a member with a new node in one change. The old member does not have to be running. A
     /// retry resumes where the previous call stopped. Returns the new node's ID and the same warning as
     /// [`Self::remove_member`].
     pub async fn replace_member(
@@ -392,15 +395,28 @@ impl NodeCore {
         metrics.replication.as_ref()?.get(&id)?.index()
     }
 
-    async fn change_membership(&self, change: ChangeMembers<u64, Member>, deadline: Instant) -> MembershipResult<()> {
+    async fn change_membership(&self, change: ChangeMembers, deadline: Instant) -> MembershipResult<()> {
         // A leader that has replaced itself remains the leader briefly, but Raft does not expect it to propose a
         // change.
         if self.membership().membership().get_node(&self.options.id).is_none() {
             return Err(MembershipError::NotLeader { leader: None });
         }
         self.wait_before_adding_voters(&change, deadline).await?;
-        let changing = timeout_at(deadline, self.raft.change_membership(change, false)).await;
+        let changing = timeout_at(deadline, self.write_membership(change)).await;
         self.map_write_result(changing.map_err(|_| MembershipError::Deadline("the change was not confirmed"))?)
+    }
+
+    /// Passes a change to Raft, and waits until it is applied. The caller is responsible for the timeout.
+    pub(super) async fn write_membership(&self, change: ChangeMembers) -> RaftWriteResult {
+        loop {
+            match self.raft.change_membership(change.clone(), false).await {
+                // A new leader must first commit an entry, which rules out any change that its predecessor had begun.
+                Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                    ChangeMembershipError::UncommittedLeaderLog(_),
+                ))) => tokio::time::sleep(POLL_INTERVAL).await,
+                outcome => return outcome,
+            }
+        }
     }
 
     fn map_write_result(&self, outcome: RaftWriteResult) -> MembershipResult<()> {

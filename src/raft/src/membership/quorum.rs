@@ -1,19 +1,19 @@
 //! Checks that a majority of the voters is reachable, and finishes interrupted voter changes.
 //!
 //! ```text
-//!   {1,2,3} ──► {1,2,3} and {1,3} ──► {1,3}
+//!   {1,2,3} ──► {1,3}
+//!   {1,2,3} ──► {1,2,3} and {1,3,4} ──► {1,3,4}
 //!               an entry needs a majority of both lists
 //! ```
 //!
 //! Raft uses a new voter set as soon as it is in the log, whether or not it is committed. Without a reachable majority
 //! of that set, the change could not even be undone, so it is rejected before it begins. Voters can still fail during a
-//! change. Both sets then stay active until a majority of each is reachable, and the leader at that time finishes the
-//! change.
+//! change. In a change of two steps, both sets then stay active until a majority of each is reachable, and the leader at
+//! that time finishes the change.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
-use openraft::ChangeMembers;
 use tokio::time::timeout;
 
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
     },
     node_core::NodeCore,
     rpc::message::{RpcKind, StatusReply, StatusRequest},
-    types::Member,
+    types::{ChangeMembers, Member},
 };
 
 /// A healthy voter responds within this time. A slower voter cannot currently help to form a majority.
@@ -130,7 +130,7 @@ impl NodeCore {
         }
         let removed_voters: Vec<(u64, Member)> = self.removed_voters(to);
         // An empty change makes Raft leave the joint configuration for the new voter set.
-        let change = self.raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), false);
+        let change = self.write_membership(ChangeMembers::AddVoterIds(BTreeSet::new()));
         match timeout(FINISH_TIMEOUT, change).await {
             Ok(Ok(_)) => tracing::info!(voters = ?to, "completed an interrupted membership change"),
             Ok(Err(error)) => return tracing::debug!(%error, "a membership change is still incomplete"),

@@ -87,37 +87,49 @@ impl From<AppendRequest> for raft::AppendEntriesRequest<TypeConfig> {
     }
 }
 
-impl From<raft::AppendEntriesResponse<TypeConfig>> for AppendResponse {
-    fn from(response: raft::AppendEntriesResponse<TypeConfig>) -> Self {
-        match response {
-            raft::AppendEntriesResponse::Success => Self::Success,
-            raft::AppendEntriesResponse::PartialSuccess(last) => Self::PartialSuccess(last),
-            raft::AppendEntriesResponse::Conflict => Self::Conflict,
-            raft::AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote),
+impl AppendResponse {
+    /// Encodes openraft's result for a request that ends at `last`. The wire format has no room for a conflict's hint,
+    /// so the leader finds the matching entry with a binary search.
+    pub fn from_result(result: raft::AppendResult<TypeConfig>, last: Option<LogId>) -> Self {
+        match result {
+            Ok(matching) if matching == last => Self::Success,
+            Ok(matching) => Self::PartialSuccess(matching),
+            Err(raft::AppendError::Conflict { .. }) => Self::Conflict,
+            Err(raft::AppendError::HigherVote(vote)) => Self::HigherVote(vote),
         }
     }
-}
 
-impl From<AppendResponse> for raft::AppendEntriesResponse<TypeConfig> {
-    fn from(response: AppendResponse) -> Self {
-        match response {
-            AppendResponse::Success => Self::Success,
-            AppendResponse::PartialSuccess(last) => Self::PartialSuccess(last),
-            AppendResponse::Conflict => Self::Conflict,
-            AppendResponse::HigherVote(vote) => Self::HigherVote(vote),
+    /// Decodes the response to a request whose entries follow `previous` and end at `last`.
+    pub fn into_result(self, previous: Option<LogId>, last: Option<LogId>) -> raft::AppendResult<TypeConfig> {
+        match self {
+            Self::Success => Ok(last),
+            Self::PartialSuccess(matching) => Ok(matching),
+            Self::Conflict => {
+                let log_id = previous.expect("a request that starts the log cannot conflict");
+                Err(raft::AppendError::Conflict { log_id, hint: None })
+            }
+            Self::HigherVote(vote) => Err(raft::AppendError::HigherVote(vote)),
         }
     }
 }
 
 impl From<raft::VoteRequest<TypeConfig>> for VoteRequest {
     fn from(request: raft::VoteRequest<TypeConfig>) -> Self {
-        Self { vote: request.vote, last_log_id: request.last_log_id, is_transfer: request.leadership_transfer }
+        let is_transfer = request.leadership_transfer_from.is_some();
+        Self { vote: request.vote, last_log_id: request.last_log_id, is_transfer }
     }
 }
 
-impl From<VoteRequest> for raft::VoteRequest<TypeConfig> {
-    fn from(VoteRequest { vote, last_log_id, is_transfer }: VoteRequest) -> Self {
-        Self { vote, last_log_id, leadership_transfer: is_transfer }
+impl VoteRequest {
+    /// Converts the request for a voter whose current vote is `own_vote`.
+    ///
+    /// openraft ignores a leader's lease only if that leader authorized the transfer, but the wire format does not name
+    /// the leader. The target of a transfer campaigns in the term after its leader's, which identifies the leader well
+    /// enough to keep a delayed request from overriding the lease of a later term.
+    pub fn for_voter(self, own_vote: Vote) -> raft::VoteRequest<TypeConfig> {
+        let is_next_term = own_vote.leader_id.term + 1 == self.vote.leader_id.term;
+        let leadership_transfer_from = (self.is_transfer && is_next_term).then_some(own_vote);
+        raft::VoteRequest { vote: self.vote, last_log_id: self.last_log_id, leadership_transfer_from }
     }
 }
 
@@ -196,15 +208,20 @@ mod tests {
     where
         M: Serialize + DeserializeOwned + From<R> + Into<R>,
     {
+        assert_released_through(message, released, |decoded| M::from(Into::<R>::into(decoded)));
+    }
+
+    /// Like [`assert_released`], for a message whose conversion needs context.
+    #[track_caller]
+    fn assert_released_through<M: Serialize + DeserializeOwned>(message: M, released: &str, convert: impl Fn(M) -> M) {
         let bytes = codec::encode(Format::PEER, &message);
         assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), released);
-        let converted: R = codec::decode::<M>(Format::PEER, &bytes).expect("decodes").into();
-        assert_eq!(codec::encode(Format::PEER, &M::from(converted)), bytes);
+        let converted = convert(codec::decode(Format::PEER, &bytes).expect("decodes"));
+        assert_eq!(codec::encode(Format::PEER, &converted), bytes);
     }
 
     #[test]
     fn append_keeps_the_released_bytes() {
-        type Response = raft::AppendEntriesResponse<TypeConfig>;
         let vote = Vote::new_committed(7, 2);
         let entries = vec![
             LogEntry { log_id: log_id(5), payload: EntryPayload::Blank },
@@ -215,19 +232,32 @@ mod tests {
             request,
             "010702010107020402070205000702060102010101070203",
         );
-        assert_released::<Response, _>(AppendResponse::Success, "0100");
-        assert_released::<Response, _>(AppendResponse::PartialSuccess(Some(log_id(5))), "010101070205");
-        assert_released::<Response, _>(AppendResponse::Conflict, "0102");
-        assert_released::<Response, _>(AppendResponse::HigherVote(vote), "0103070201");
+        let (previous, last) = (Some(log_id(4)), Some(log_id(6)));
+        let convert =
+            |response: AppendResponse| AppendResponse::from_result(response.into_result(previous, last), last);
+        assert_released_through(AppendResponse::Success, "0100", convert);
+        assert_released_through(AppendResponse::PartialSuccess(Some(log_id(5))), "010101070205", convert);
+        assert_released_through(AppendResponse::Conflict, "0102", convert);
+        assert_released_through(AppendResponse::HigherVote(vote), "0103070201", convert);
     }
 
     #[test]
     fn vote_keeps_the_released_bytes() {
         let (vote, last_log_id) = (Vote::new(8, 3), Some(log_id(6)));
         let request = VoteRequest { vote, last_log_id, is_transfer: true };
-        assert_released::<raft::VoteRequest<TypeConfig>, _>(request, "010803000107020601");
+        let convert = |request: VoteRequest| request.for_voter(Vote::new_committed(7, 2)).into();
+        assert_released_through(request, "010803000107020601", convert);
+        assert_released_through(VoteRequest { is_transfer: false, ..request }, "010803000107020600", convert);
         let response = VoteResponse { vote, is_granted: true, last_log_id };
         assert_released::<raft::VoteResponse<TypeConfig>, _>(response, "010803000101070206");
+    }
+
+    #[test]
+    fn transfer_overrides_only_the_lease_of_the_previous_term() {
+        let request = VoteRequest { vote: Vote::new(8, 3), last_log_id: Some(log_id(6)), is_transfer: true };
+        let (authorizing, later) = (Vote::new_committed(7, 2), Vote::new_committed(8, 1));
+        assert_eq!(request.for_voter(authorizing).leadership_transfer_from, Some(authorizing));
+        assert_eq!(request.for_voter(later).leadership_transfer_from, None);
     }
 
     #[test]

@@ -287,7 +287,7 @@ async fn replace_retried_after_interruption_completes() {
     assert_eq!(leader.add_member(None, &peer).await, Ok(4));
     let voters: BTreeSet<_> = (1..=4).filter(|&id| id != old).collect();
     let raft = &leader.core().raft;
-    let change = raft.change_membership(openraft::ChangeMembers::ReplaceAllVoters(voters.clone()), false);
+    let change = raft.change_membership(crate::types::ChangeMembers::ReplaceAllVoters(voters.clone()), false);
     assert!(change.now_or_never().is_none(), "it was done at once");
     let is_half_done = || {
         let metrics = leader.core().metrics();
@@ -331,7 +331,11 @@ async fn change_blocked_by_a_dead_voter_is_reported_and_completes_when_it_is_bac
     let refused = leader.remove_member(removed, test_deadline()).await;
     assert!(matches!(refused, Err(MembershipError::NoMajority(_))), "{refused:?}");
     let raft = &leader.core().raft;
-    let change = raft.change_membership(openraft::ChangeMembers::RemoveVoters(BTreeSet::from([removed])), false);
+    let members: std::collections::BTreeMap<_, _> =
+        leader.core().membership().nodes().map(|(&id, member)| (id, member.clone())).collect();
+    let voter_sets = vec![leader.core().voters(), BTreeSet::from([leader.id(), down])];
+    let joint = crate::types::Membership::new(voter_sets, members).expect("every voter is a member");
+    let change = raft.append_membership(joint, openraft::EntryPayload::Blank, []);
     assert!(change.now_or_never().is_none(), "it was done without a majority");
     leader.start_cluster_discovery(false);
     for id in [leader.id(), removed] {

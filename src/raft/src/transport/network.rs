@@ -17,8 +17,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption, RPCTypes, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+        VoteRequest, VoteResponse,
     },
     type_config::alias::WatchReceiverOf,
 };
@@ -70,7 +70,7 @@ pub struct RaftClientFactory {
 pub type Metrics = Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>;
 
 /// The outcome of one request in a stream of appends.
-type AppendOutcome = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendOutcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// openraft's client for one node and purpose.
 pub struct RaftClient {
@@ -170,10 +170,7 @@ impl RaftClient {
             Ok((sent, response)) => {
                 self.check_for_lost_entries(sent, &response);
                 let continues = response == wire::AppendResponse::Success;
-                Some((
-                    Ok(AppendEntriesResponse::from(response).into_stream_result(sent.previous, sent.last)),
-                    continues,
-                ))
+                Some((Ok(response.into_result(sent.previous, sent.last)), continues))
             }
             Err(error) => {
                 let error = self.rpc_error(error, RpcKind::Append);
@@ -304,22 +301,21 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
     type SnapshotData = SnapshotSource;
 
     /// Sends a heartbeat. Entries are sent by [`Self::stream_append`].
-    async fn append_entries(
-        &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ///
+    /// openraft sends no other heartbeat to the node until this call returns, so the call must have a timeout.
+    async fn append_entries(&mut self, rpc: AppendEntriesRequest<TypeConfig>, option: RPCOption) -> AppendOutcome {
         if self.remaining_silence().is_some() {
             return Err(RPCError::Timeout(self.timed_out(RpcKind::Append, option.hard_ttl())));
         }
         let (request, sent_at) = (wire::AppendRequest::from(rpc), Instant::now());
-        let response = self.call(&self.line, RpcKind::Append, &request, option.hard_ttl()).await?;
+        let response: wire::AppendResponse =
+            self.call(&self.line, RpcKind::Append, &request, option.hard_ttl()).await?;
         if sent_at.elapsed() < self.fastest_heartbeat {
             self.fastest_heartbeat = sent_at.elapsed();
             self.followers.set_round_trip(self.envelope.to, self.fastest_heartbeat);
         }
         self.check_for_lost_entries((&request).into(), &response);
-        Ok(response.into())
+        Ok(response.into_result(request.prev_log_id, request.last_log_id()))
     }
 
     fn stream_append<S>(

@@ -32,7 +32,7 @@ impl NodeCore {
         let response = tokio::select! {
             // The append must reach openraft first, because it renews the lease that this node grants to the leader.
             biased;
-            response = self.raft.append_entries(request.into()) => response.map_err(failure_rejection)?.into(),
+            response = self.raft.append_entries(request.into()) => AppendResponse::from_result(response.map_err(failure_rejection)?, last),
             true = self.is_current_vote(vote), if is_durable => AppendResponse::Success,
         };
         if response == AppendResponse::Success {
@@ -53,12 +53,15 @@ impl NodeCore {
 
     pub(super) async fn handle_vote(&self, from: u64, request: VoteRequest) -> Result<VoteResponse, PeerRejection> {
         self.admit_candidate(from, &request)?;
-        Ok(self.raft.vote(request.into()).await.map_err(failure_rejection)?.into())
+        let own_vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(failure_rejection)?;
+        Ok(self.raft.vote(request.for_voter(own_vote)).await.map_err(failure_rejection)?.into())
     }
 
     pub(super) async fn handle_pre_vote(&self, from: u64, request: VoteRequest) -> Result<VoteResponse, PeerRejection> {
         self.admit_candidate(from, &request)?;
-        let response = self.raft.pre_vote(request.into()).await.map_err(failure_rejection)?;
+        // The target of a transfer skips the pre-vote.
+        let request = openraft::raft::VoteRequest::new(request.vote, request.last_log_id);
+        let response = self.raft.pre_vote(request).await.map_err(failure_rejection)?;
         if response.vote_granted {
             self.promised_ms.store(self.options.clock.monotonic_ms(), Ordering::Relaxed);
         }
