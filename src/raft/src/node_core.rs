@@ -25,7 +25,6 @@ use crate::{
     backup::last_backup::LastBackup,
     fatal::{FatalError, FatalErrorSlot},
     leadership::{
-        last_ack::LastAck,
         leader_lease::LeaderLeaseClock,
         permit::{PermitConditions, sets_pool_timeout},
         reachability::Reachability,
@@ -111,7 +110,6 @@ pub struct NodeCore {
     pub deposed_term: AtomicU64,
 
     // Follower state.
-    pub acknowledged: LastAck,
     pub snapshot_receiver: SnapshotReceiver,
     /// The leader whose process this node is connected to (see [`crate::leadership::fast_failover`]).
     pub line_to: watch::Sender<Option<u64>>,

@@ -3,7 +3,6 @@
 
 pub mod command_permit;
 pub mod fast_failover;
-pub mod last_ack;
 pub mod leader_lease;
 pub mod permit;
 pub mod pool_timeout;

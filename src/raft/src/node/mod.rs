@@ -29,7 +29,6 @@ use crate::{
     fatal::{FatalError, FatalErrorSlot},
     leadership::{
         fast_failover,
-        last_ack::LastAck,
         leader_lease::LeaderLeaseClock,
         permit::CommandPermit,
         read_index::{self, Consistency, ReadError, ReadIndexClient},
@@ -227,7 +226,6 @@ impl Node {
             lease: LeaderLeaseClock::default(),
             permit_terms: Arc::default(),
             rows: watch::Sender::default(),
-            acknowledged: LastAck::default(),
             line_to: watch::Sender::new(None),
             heard_leader_ms: AtomicU64::new(0),
             leader_at: Mutex::default(),

@@ -3,8 +3,6 @@
 
 use std::{net::IpAddr, sync::atomic::Ordering};
 
-use tokio::sync::oneshot;
-
 use crate::{
     node_core::NodeCore,
     rpc::{
@@ -12,43 +10,25 @@ use crate::{
         raft_message::{AppendRequest, AppendResponse, TransferRequest, TransferResponse, VoteRequest, VoteResponse},
     },
     transport::reply::failure_rejection,
-    types::Vote,
 };
 
 impl NodeCore {
     /// Passes an append or a heartbeat to openraft.
     ///
-    /// openraft responds only after every accepted entry is synced, even to a heartbeat that refers to an older entry.
-    /// One slow sync on a majority would then cost the leader its lease. A success response states only that the vote
-    /// is current and that the log is durable up to the request's last entry. If this node has already acknowledged
-    /// that entry to the same leader, the response therefore does not need to wait for the disk.
+    /// The response waits only until the request's own last entry is synced. A heartbeat refers to an entry that this
+    /// node has already acknowledged, so a slow sync of later entries does not cost the leader its lease.
     pub(super) async fn handle_append(
         &self,
         request: AppendRequest,
         from: IpAddr,
     ) -> Result<AppendResponse, PeerRejection> {
-        let (vote, last) = (request.vote, request.last_log_id());
-        let is_durable = self.acknowledged.covers(vote, last);
-        let response = tokio::select! {
-            // The append must reach openraft first, because it renews the lease that this node grants to the leader.
-            biased;
-            response = self.raft.append_entries(request.into()) => AppendResponse::from_result(response.map_err(failure_rejection)?, last),
-            true = self.is_current_vote(vote), if is_durable => AppendResponse::Success,
-        };
-        if response == AppendResponse::Success {
-            self.acknowledged.record(vote, last);
-        }
+        let last = request.last_log_id();
+        let result = self.raft.append_entries(request.into()).await.map_err(failure_rejection)?;
+        let response = AppendResponse::from_result(result, last);
         if !matches!(response, AppendResponse::HigherVote(_)) {
             self.record_leader_contact(from);
         }
         Ok(response)
-    }
-
-    /// Whether `vote` is still this node's vote after openraft has processed all earlier requests.
-    async fn is_current_vote(&self, vote: Vote) -> bool {
-        let (sender, is_current) = oneshot::channel();
-        let checking = self.raft.external_request(move |state| _ = sender.send(*state.vote_ref() == vote));
-        checking.await.is_ok() && is_current.await.unwrap_or(false)
     }
 
     pub(super) async fn handle_vote(&self, from: u64, request: VoteRequest) -> Result<VoteResponse, PeerRejection> {
