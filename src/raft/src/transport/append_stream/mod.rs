@@ -4,11 +4,8 @@
 //! Requests have no individual timeouts. The connection is closed only when replication stalls, so a follower can catch
 //! up over a slow link.
 //!
-//! Commit notifications are append requests without entries, and need care to keep the leader lease safe. When a
-//! follower acknowledges an index, openraft extends the lease from the send time of the newest request that ends at
-//! that index. A notification ends at the same index as the previous request, so openraft would count the notification
-//! as acknowledged even if it was lost. To prevent this, notifications are requested only while the window is empty. If
-//! openraft creates one anyway, the response to the previous request is not reported.
+//! Commit notifications are append requests without entries. While the window is not empty, the next request is created
+//! only once there is a new entry, so that one request carries all commits that happened in the meantime.
 
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
@@ -206,7 +203,7 @@ impl Window {
         self.connection.queue_request(self.head.clone(), body);
     }
 
-    /// Matches a response to the oldest request. Returns `None` if openraft must not see the response.
+    /// Matches a response to the oldest request. Returns `None` if that request belongs to an earlier session.
     fn accept(&mut self, response: AppendResponse) -> Option<(SentAppend, AppendResponse)> {
         let (sent, _) = self.pending.pop_front()?;
         self.progress_at = Instant::now();
@@ -214,8 +211,7 @@ impl Window {
             self.obsolete -= 1;
             return None;
         }
-        let precedes_empty_request = self.pending.front().is_some_and(|(next, _)| next.last == sent.last);
-        (response != AppendResponse::Success || !precedes_empty_request).then_some((sent, response))
+        Some((sent, response))
     }
 
     /// Whether the follower's machine has received more bytes since the last check, and still has some to receive.
