@@ -101,11 +101,6 @@ impl Timers {
 /// A leader that has made no progress for this many leader leases should transfer leadership.
 const STALL_LEASES: u64 = 5;
 
-/// The capacity of openraft's queue of apply commands. A node that was killed replays its log at startup, which takes
-/// seconds for a long log. While the queue is full, openraft's core blocks and responds to neither append nor vote
-/// requests. Each queued command takes about 100 bytes.
-const APPLY_BACKLOG_MAX: u64 = 1 << 18;
-
 /// Timers and limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftOptions {
@@ -194,7 +189,9 @@ impl RaftOptions {
             // Entries carry many requests each.
             max_payload_entries: 64,
             max_append_entries: Some(1024),
-            state_machine_channel_size: Some(APPLY_BACKLOG_MAX),
+            // A node whose state lags its log must still respond to appends and votes. Each buffered command is only a
+            // range of log IDs.
+            enable_unbounded_state_machine_buffer: Some(true),
             // openraft counts entries, but these limits are in bytes, so `maintenance` triggers snapshots and
             // purges.
             snapshot_policy: SnapshotPolicy::Never,
