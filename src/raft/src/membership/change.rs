@@ -353,7 +353,8 @@ impl NodeCore {
     /// address.
     async fn move_member(&self, id: u64, from: &str, member: Member) -> MembershipResult<u64> {
         tracing::info!(node = id, from, to = %member.peer, api = %member.api, "a member's address changed");
-        self.peers.update_address(from, &member.peer);
+        // Raft reconnects once it has accepted the change, but the majority for that can depend on this member.
+        self.peers.override_address(member.disk, &member.peer);
         let change = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
         self.change_membership(change, Instant::now() + ENTRY_TIMEOUT).await?;
         Ok(id)

@@ -91,8 +91,7 @@ type LinkMap = BTreeMap<(String, ConnectionKind), Arc<PeerLink>>;
 
 /// The connections to one peer for one purpose.
 pub struct PeerLink {
-    /// Changes when the peer moves to another address.
-    address: Mutex<String>,
+    address: String,
     purpose: ConnectionKind,
     round_trip_max: Option<Duration>,
     port: Arc<TlsPort>,
@@ -136,7 +135,7 @@ impl PeerPool {
         let spare = borrows.then(|| self.link(address, ConnectionKind::Service));
         let mut lines = self.lines.lock().expect("no holder of this lock panics");
         let new = || PeerLink {
-            address: Mutex::new(address.to_owned()),
+            address: address.to_owned(),
             purpose,
             round_trip_max: self.round_trip_max,
             port: Arc::clone(&self.port),
@@ -147,17 +146,6 @@ impl PeerPool {
             spare,
         };
         Arc::clone(lines.entry((address.to_owned(), purpose)).or_insert_with(|| Arc::new(new())))
-    }
-
-    /// Changes the address of a peer, including in all existing [`PeerLink`]s.
-    pub fn update_address(&self, from: &str, to: &str) {
-        let mut lines = self.lines.lock().expect("no holder of this lock panics");
-        let of_peer: Vec<_> = lines.keys().filter(|(address, _)| address == from).cloned().collect();
-        for key in of_peer.into_iter().filter(|_| from != to) {
-            let Some(line) = lines.remove(&key) else { continue };
-            line.set_address(to);
-            lines.insert((to.to_owned(), key.1), line);
-        }
     }
 
     /// Sends requests for this disk to another address, until connecting to that address fails.
@@ -298,13 +286,8 @@ impl PeerLink {
         self.clear_idle();
     }
 
-    fn set_address(&self, address: &str) {
-        *self.address.lock().expect("no holder of this lock panics") = address.to_owned();
-        self.close_unused();
-    }
-
     pub fn address(&self) -> String {
-        self.address.lock().expect("no holder of this lock panics").clone()
+        self.address.clone()
     }
 
     /// Returns the error for a transfer that the caller aborted because it stalled.
@@ -350,7 +333,7 @@ impl PeerLink {
     async fn connect(&self, disk: Option<DiskId>) -> io::Result<PeerStream> {
         let moved = |disk| self.moved.lock().expect("no holder of this lock panics").get(&disk).cloned();
         let Some((disk, address)) = disk.and_then(|disk| Some((disk, moved(disk)?))) else {
-            return self.port.connect_peer(&self.address()).await;
+            return self.port.connect_peer(&self.address).await;
         };
         let connected = self.port.connect_peer(&address).await;
         if connected.is_err() {
@@ -365,7 +348,7 @@ impl PeerLink {
         let Some(round_trip) = round_trip else { return };
         if round_trip > most && !self.is_far.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                peer = %self.address(),
+                peer = %self.address,
                 ?round_trip,
                 "the latency to this member is too high for the Raft timeouts, which causes unnecessary elections; \
                  set `profile = \"wan\"` in [raft] on every node, or set heartbeat_ms to more than twice the \
