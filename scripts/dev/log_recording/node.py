@@ -122,9 +122,10 @@ class Node:
         self.last_job = max(self.last_job, *ids)
         return [job or 999_999 for job in ids]
 
-    def claim(self, worker: str = "large", **options: object) -> list[Json]:
+    def claim(self, worker: str = "large", instance: int | None = None, **options: Any) -> list[Json]:
         """Returns the job and lease of each claimed job."""
-        body = {"worker": {"id": worker, "host": worker, "pid": 1}, "start": True, "lease_ms": DAY_MS, "max": 100, **options}
+        claimer = {"id": worker, "host": worker, "pid": 1, **({"instance": instance} if instance else {})}
+        body = {"worker": claimer, "start": True, "lease_ms": DAY_MS, "max": 100, **options}
         claimed = self.call("POST", "/v1/claim", body).get("jobs", [])
         return [{"job": item["job"]["id"], "lease": item["lease"]} for item in claimed if "lease" in item]
 
@@ -138,6 +139,14 @@ class Node:
     def fail(self, leases: list[Json], reason: str = "exit_nonzero", **details: object) -> None:
         self.report(leases, "finish", outcome="failure", fail_reason=reason, **details)
 
+    def signal(self, job: int, name: str, **body: object) -> None:
+        self.act(job, "signals", name=name, **body)
+
+    def finish_all(self, *queues: str) -> None:
+        """Runs the jobs of these queues until none is ready. The grants expose the state to the hash."""
+        while leases := self.claim(queues=queues, steps=True):
+            self.succeed(leases)
+
     def register(self, worker: str, queues: list[str], kinds: list[str] | None = None, ttl_ms: int = DAY_MS) -> None:
         metadata = {"queues": queues, "kinds": kinds or ["task", "exec"]}
         entry = {"kind": "runner", "host": worker, "slots": 8, "resources": WORKERS[worker], "metadata": metadata}
@@ -145,7 +154,11 @@ class Node:
 
     def wait_for_tick(self) -> None:
         """Waits until the leader has processed everything that is due now."""
-        (job,) = self.submit(task("clock", delay_ms=20))
+        self.pass_time(20)
+
+    def pass_time(self, duration_ms: int) -> None:
+        """Waits until the cluster's clock has advanced, and everything that is due by then has been processed."""
+        (job,) = self.submit(task("clock", delay_ms=duration_ms))
         wait_until("the leader ticks", lambda: self.get(f"/v1/jobs/{job}").get("status") != "delayed")
 
     def create_token(self, name: str, *flags: str) -> str:
