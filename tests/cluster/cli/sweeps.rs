@@ -8,7 +8,7 @@ use super::{
     hold::{statuses, succeed},
 };
 use crate::{
-    harness::{Cluster, LATEST_RELEASE, released_program},
+    harness::{Cluster, RELEASE_0_11, released_program},
     jobs::holders::await_newest_level,
 };
 
@@ -127,7 +127,7 @@ fn edit_large_group_uses_few_log_entries() {
 
 #[test]
 fn submit_table_and_edit_on_released_node_succeed() {
-    let Some(released) = released_program(LATEST_RELEASE) else { return };
+    let Some(released) = released_program(RELEASE_0_11) else { return };
     let cluster = Cluster::builder().nodes(1).lay_out();
     cluster.node(1).runs(Some(&released));
     cluster.node(1).start();

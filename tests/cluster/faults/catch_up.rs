@@ -9,7 +9,7 @@ use std::{
 use serde_json::json;
 
 use crate::harness::{
-    Call, Cluster, LATEST_RELEASE, Node, Process, SETTLE, SmallDisk, World, eventually, released_program, stays,
+    Call, Cluster, Node, Process, RELEASE_0_11, SETTLE, SmallDisk, World, eventually, released_program, stays,
 };
 
 const THIS_VERSION: &str = env!("CARGO_BIN_EXE_raftq");
@@ -193,7 +193,7 @@ fn add_node_with_small_disk_reports_cause_until_jobs_are_deleted() {
 
 #[test]
 fn catch_up_from_released_leader_pauses_between_attempts() {
-    let Some(released) = released_program(LATEST_RELEASE).filter(|_| SmallDisk::is_supported()) else { return };
+    let Some(released) = released_program(RELEASE_0_11).filter(|_| SmallDisk::is_supported()) else { return };
     let (cluster, disk) = with_node_3_behind(&released, THIS_VERSION.as_ref());
     let node = cluster.node(3);
     disk.set_free(TOO_LITTLE);
@@ -211,7 +211,7 @@ fn catch_up_from_released_leader_pauses_between_attempts() {
 
 #[test]
 fn catch_up_of_released_follower_waits_for_space_for_two_copies() {
-    let Some(released) = released_program(LATEST_RELEASE).filter(|_| SmallDisk::is_supported()) else { return };
+    let Some(released) = released_program(RELEASE_0_11).filter(|_| SmallDisk::is_supported()) else { return };
     let (cluster, disk) = with_node_3_behind(THIS_VERSION.as_ref(), &released);
     let node = cluster.node(3);
     disk.set_free(ENOUGH);

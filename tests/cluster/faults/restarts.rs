@@ -6,7 +6,10 @@ use std::{
     path::PathBuf,
 };
 
-use crate::harness::{Call, Cluster, LATEST_RELEASE, Node, Process, SETTLE, World, eventually, released_program};
+use crate::harness::{
+    Call, Cluster, LATEST_RELEASE, LATEST_RELEASE_LEVEL, Node, Process, RELEASE_0_11, SETTLE, World, eventually,
+    released_program,
+};
 
 /// The log is written in blocks of this size. A record starts with `rqlg`, and the marker after it with `rqmk`.
 const BLOCK: usize = 4096;
@@ -116,12 +119,22 @@ fn start_with_torn_write_elects_a_leader_while_another_node_is_down() {
 
 #[test]
 fn rollback_after_kill_at_the_released_level_opens_the_log() {
-    let Some(released) = released_program(LATEST_RELEASE) else { return };
+    alternate_with_release(LATEST_RELEASE, LATEST_RELEASE_LEVEL);
+}
+
+/// This release predates the journal's commit marker.
+#[test]
+fn rollback_after_kill_to_0_11_opens_the_log() {
+    alternate_with_release(RELEASE_0_11, 11);
+}
+
+fn alternate_with_release(release: &str, level: u32) {
+    let Some(released) = released_program(release) else { return };
     let cluster = Cluster::builder().nodes(1).lay_out();
     let (node, world) = (cluster.node(1), World::new(&cluster, "q"));
     for (job, program) in (1..).zip([Some(&released), None, Some(&released), None]) {
         node.runs(program.map(PathBuf::as_path));
-        node.start_with(&["--init-if-new", "--feature-level-max", "11"]);
+        node.start_with(&["--init-if-new", "--feature-level-max", &level.to_string()]);
         cluster.settle();
         assert_eq!(world.submit(&world.task(1)), job);
         node.kill();

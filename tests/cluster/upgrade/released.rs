@@ -18,7 +18,7 @@ use crate::harness::{Cluster, Process, World, eventually};
 /// The member address in the stored data.
 const HOST: &str = "127.0.0.31";
 /// Fields that are relative to the time of the request.
-const TIMES: [&str; 5] = ["heard_at", "expires_in_ms", "last_seen_at", "ready_at", "until"];
+const TIMES: [&str; 6] = ["eta_ms", "heard_at", "expires_in_ms", "last_seen_at", "ready_at", "until"];
 /// A stored cluster starts with its clock set this long after its last response.
 const PAUSE_MS: u64 = 1_000;
 
@@ -48,6 +48,16 @@ impl Release {
         i64::try_from(then).expect("a time") - i64::try_from(now).expect("a time")
     }
 
+    fn feature_level(&self) -> u64 {
+        self.answers["cluster"]["feature_level"].as_u64().expect("each release reports its level")
+    }
+
+    /// Returns the ID of the stored job with this name.
+    fn job_named(&self, name: &str) -> u64 {
+        let mut jobs = self.answers["jobs"].as_object().expect("by id").values();
+        jobs.find(|job| job["name"] == name).and_then(|job| job["id"].as_u64()).expect("the fixture has the job")
+    }
+
     /// Returns the response fields that were removed or changed since the recording.
     fn differences(&self, world: &World) -> Vec<String> {
         let answers = self.answers.as_object().expect("by name");
@@ -72,7 +82,7 @@ impl Release {
 }
 
 /// Compares two responses, ignoring new fields.
-fn compare(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
+pub(super) fn compare(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => {
             for (field, then) in then.iter().filter(|(field, _)| !TIMES.contains(&field.as_str())) {
@@ -129,8 +139,13 @@ fn open_data_of_each_release_preserves_state() {
             release.differences(&world).into_iter().filter(|what| !is_of_another_leader(what)).collect();
         assert!(differences.is_empty(), "{}:\n{}", release.name, differences.join("\n"));
 
-        // The cluster must run a new job and survive a failover.
+        // The cluster must continue the stored work, run a new job and survive a failover.
         world.put("/v1/drain", &json!({"drained": false})).ok();
+        if release.feature_level() >= 12 {
+            assert_same_gpus(&release, &world);
+            resume_workflow(&release, &world);
+            finish_open_batch(&release, &world);
+        }
         let next = world.submit(&json!({"shell": "echo 1"}));
         world.wait_status(next, "success");
         assert!(next > last_job(&release), "{next} was given before");
@@ -144,6 +159,78 @@ fn open_data_of_each_release_preserves_state() {
 /// The worker registry lists the current leader's pool, which depends on the election.
 fn is_of_another_leader(difference: &str) -> bool {
     difference.starts_with("workers.workers")
+}
+
+/// Compares the one registration that has GPUs, which [`is_of_another_leader`] would excuse.
+fn assert_same_gpus(release: &Release, world: &World) {
+    let gpus = |list: &Value| {
+        let mut workers = list["workers"].as_array().expect("a list").iter();
+        workers.find(|worker| worker["id"] == "gpus").expect("the worker is registered")["gpus"].clone()
+    };
+    let mut differences = Vec::new();
+    compare("gpus", &gpus(&release.answers["workers"]), &gpus(&world.get("/v1/workers").ok()), &mut differences);
+    assert!(differences.is_empty(), "{}: {differences:#?}", release.name);
+}
+
+/// Runs the suspended workflow of `scripts/dev/store-release` to its end.
+fn resume_workflow(release: &Release, world: &World) {
+    let id = release.job_named("order");
+    let signal = |body: Value| world.post(&format!("/v1/jobs/{id}/signals"), &body).ok();
+    // The stored signal has this key, so the job must ignore the new value.
+    signal(json!({"name": "address", "key": "first", "value": "duplicate"}));
+    assert_eq!(world.status(id), "blocked");
+    report(world, &claim(world, "parts"), json!({"do": "finish", "outcome": "success", "result": "second"}));
+    world.wait_status(id, "queued");
+    signal(json!({"name": "approval", "value": true}));
+
+    let waits =
+        json!([{"name": "address", "type": "signal"}, {"name": "again", "type": "signal", "signal": "address"}]);
+    report(world, &claim(world, "flow"), json!({"do": "suspend", "steps": waits}));
+    let grant = claim(world, "flow");
+    let expected = json!({
+        "steps": [
+            {"name": "list", "status": "success", "result": ["a", "b"]},
+            {"name": "pay", "status": "error", "error": "declined"},
+            {"name": "parts", "status": "success"},
+            {"name": "cool-off", "status": "waiting"},
+            {"name": "approval", "status": "success", "result": true},
+            {"name": "address", "status": "success", "result": {"city": "Oslo"}},
+            {"name": "again", "status": "waiting"},
+        ],
+        "children": [{"result": "first"}, {"result": "second"}],
+    });
+    let mut differences = Vec::new();
+    compare("replay", &expected, &grant["job"]["steps"], &mut differences);
+    assert!(differences.is_empty(), "{}: {differences:#?}", release.name);
+    report(world, &grant, json!({"do": "finish", "outcome": "success"}));
+    world.wait_status(id, "success");
+}
+
+/// Finishes the last member of the open batch. The batch must still fail, although its failed member was deleted.
+fn finish_open_batch(release: &Release, world: &World) {
+    report(world, &claim(world, "members"), json!({"do": "finish", "outcome": "success"}));
+    world.wait_status(release.job_named("open-error"), "queued");
+    world.wait_status(release.job_named("open-success"), "canceled");
+    assert_eq!(world.get("/v1/groups/open").ok()["outcome"], "error");
+}
+
+/// Claims the next job of a queue, and returns its grant.
+#[track_caller]
+fn claim(world: &World, queue: &str) -> Value {
+    // A restore pauses all queues.
+    world.put(&format!("/v1/queues/{queue}"), &json!({"paused": false})).ok();
+    let request = json!({"worker": {"id": "tester"}, "queues": [queue], "max": 1, "start": true, "steps": true});
+    let grant = world.post("/v1/claim", &request).ok()["jobs"][0].clone();
+    assert!(grant["lease"].is_u64(), "no job is ready in {queue}");
+    grant
+}
+
+#[track_caller]
+fn report(world: &World, grant: &Value, mut item: Value) {
+    item["job"] = grant["job"]["id"].clone();
+    item["lease"] = grant["lease"].clone();
+    let response = world.post("/v1/leases", &json!({"items": [item]})).ok();
+    assert_eq!(response["results"][0]["ok"], true, "{response}");
 }
 
 fn last_job(release: &Release) -> u64 {
@@ -171,6 +258,10 @@ fn restore_backup_of_each_release_preserves_state() {
         let differences = release.differences(&world);
         let unexplained: Vec<_> = differences.iter().filter(|what| !follows_from_a_restore(&release, what)).collect();
         assert!(unexplained.is_empty(), "{}:\n{unexplained:#?}", release.name);
+        if release.feature_level() >= 12 {
+            resume_workflow(&release, &world);
+            finish_open_batch(&release, &world);
+        }
     }
 }
 
@@ -188,7 +279,8 @@ fn follows_from_a_restore(release: &Release, difference: &str) -> bool {
         }
         None => {
             let changed = ["paused", "totals.canceled", "waiting_since"];
-            let of_queue = place.contains("counts") || changed.iter().any(|field| place.ends_with(field));
+            let is_count = place.contains("counts") || place.contains(".states.");
+            let of_queue = is_count || changed.iter().any(|field| place.ends_with(field));
             place.starts_with("workers") || place == "limits.running" || place.starts_with("queues") && of_queue
         }
     }

@@ -15,7 +15,9 @@ use serde_json::{Value, json};
 
 use crate::{
     faults::network::agree,
-    harness::{Call, Cluster, LATEST_RELEASE, Node, Process, SETTLE, World, eventually, released_program},
+    harness::{
+        Call, Cluster, LATEST_RELEASE, Node, Process, RELEASE_0_11, SETTLE, World, eventually, released_program,
+    },
 };
 
 /// The number of workload rounds between hash comparisons, which is enough to cover every way of finishing a lease.
@@ -26,6 +28,12 @@ const LEASE: Duration = Duration::from_secs(60);
 #[test]
 fn rolling_upgrade_from_latest_release_keeps_replicas_identical() {
     rolling_upgrade(LATEST_RELEASE);
+}
+
+/// Covers the peer protocol without pipelining, and the conversion of the state to level 12.
+#[test]
+fn rolling_upgrade_from_0_11_keeps_replicas_identical() {
+    rolling_upgrade(RELEASE_0_11);
 }
 
 pub(super) fn rolling_upgrade(release: &str) {
