@@ -217,8 +217,6 @@ fn finish_open_batch(release: &Release, world: &World) {
 /// Claims the next job of a queue, and returns its grant.
 #[track_caller]
 fn claim(world: &World, queue: &str) -> Value {
-    // A restore pauses all queues.
-    world.put(&format!("/v1/queues/{queue}"), &json!({"paused": false})).ok();
     let request = json!({"worker": {"id": "tester"}, "queues": [queue], "max": 1, "start": true, "steps": true});
     let grant = world.post("/v1/claim", &request).ok()["jobs"][0].clone();
     assert!(grant["lease"].is_u64(), "no job is ready in {queue}");
@@ -259,6 +257,9 @@ fn restore_backup_of_each_release_preserves_state() {
         let unexplained: Vec<_> = differences.iter().filter(|what| !follows_from_a_restore(&release, what)).collect();
         assert!(unexplained.is_empty(), "{}:\n{unexplained:#?}", release.name);
         if release.feature_level() >= 12 {
+            world.put("/v1/drain", &json!({"drained": false})).ok();
+            let (code, stdout) = Process::output(&cluster, &["resume", "--all"]);
+            assert_eq!(code, Some(0), "{stdout}");
             resume_workflow(&release, &world);
             finish_open_batch(&release, &world);
         }
