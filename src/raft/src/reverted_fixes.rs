@@ -24,18 +24,15 @@ pub enum BugFix {
     ClocksOfSilentMembers,
     /// Entries are stamped with the agreed time, regardless of the leader's clock.
     StampsOfWrongClocks,
-    /// Leadership is transferred only to voters.
-    TransfersToVoters,
 }
 
 impl BugFix {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 5] = [
         Self::LimitOfRequests,
         Self::VotesForNewMembers,
         Self::NumbersOfRestores,
         Self::ClocksOfSilentMembers,
         Self::StampsOfWrongClocks,
-        Self::TransfersToVoters,
     ];
 
     /// The fix that is disabled in this process, if any.

@@ -28,10 +28,6 @@ impl NodeCore {
     /// Transfers leadership to voter `to`, or to the voter with the least lag. Returns the ID of the resulting leader.
     pub async fn transfer_leadership(&self, to: Option<u64>, deadline: Instant) -> MembershipResult<u64> {
         self.ensure_leader()?;
-        #[cfg(test)]
-        if let Some(to) = to.filter(|_| crate::reverted_fixes::BugFix::TransfersToVoters.is_disabled()) {
-            drop(self.raft.trigger().transfer_leader(to).await);
-        }
         // Stop retrying once this node has stepped down, however long it takes to learn of the next leader.
         while self.own_leadership().is_some() && Instant::now() < deadline {
             let next = self.wait_for_successor(to, deadline).await?;

@@ -21,7 +21,7 @@ struct KnownBug {
 
 const HOUR: i64 = 60;
 const THREE_DAYS: i64 = 3 * 24 * HOUR;
-static KNOWN_BUGS: [KnownBug; 6] = [
+static KNOWN_BUGS: [KnownBug; 5] = [
     // A 70 MiB request was written, but no node could read it back, even after a restart.
     KnownBug {
         without: BugFix::LimitOfRequests,
@@ -67,13 +67,6 @@ static KNOWN_BUGS: [KnownBug; 6] = [
             NemesisAction::Rest(3_000),
         ],
         signs: &["is gone"],
-    },
-    // A leader stopped accepting writes after a request to transfer leadership to a learner.
-    KnownBug {
-        without: BugFix::TransfersToVoters,
-        size: 1,
-        acts: &[NemesisAction::Add, NemesisAction::Transfer(1)],
-        signs: &["no write commits", "stopped"],
     },
 ];
 
