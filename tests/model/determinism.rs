@@ -10,7 +10,7 @@ use raftq_types::{
     feature_level::FeatureLevel,
     ids::Index,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     agreement::{LogStep, Pair},

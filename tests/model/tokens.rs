@@ -19,7 +19,7 @@ use raftq_types::{
     ids::{Index, WallMs},
     refusal::Refusal,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use crate::{long_logs::log, store::Store, upgrades::RandomRun};
 

@@ -8,7 +8,7 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{faults::Fault, node::Node};
 

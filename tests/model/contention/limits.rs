@@ -2,7 +2,7 @@
 //! groups does not starve.
 
 use raftq_types::{command::Command, feature_level::FeatureLevel, job::Status};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     assert_holds_only_now, assert_holds_only_now_for_seeds,

@@ -1,7 +1,7 @@
 //! A job that needs several GPUs starts within a bounded time, and reserves only what it needs.
 
 use raftq_types::{command::Command, feature_level::FeatureLevel, ids::JobId};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     assert_holds_only_now, assert_holds_only_now_for_seeds,

@@ -1,7 +1,7 @@
 //! Backlogged tenants of equal priority get equal turns at everything that they compete for.
 
 use raftq_types::{feature_level::FeatureLevel, ids::Priority, job::Spec, resources::GPU};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
     PREVIOUS_LEVEL, Verdict, assert_holds_only_now, assert_holds_only_now_for_seeds,

@@ -10,7 +10,7 @@ use raftq_types::{
     rate::Rate,
     resources::{GPU, Supplies, Supply},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::rates::is_announced;
 use crate::{

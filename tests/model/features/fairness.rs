@@ -10,7 +10,7 @@ use raftq_types::{
     ids::{JobId, Priority},
     job::{Needs, Spec, Status},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     log::{spec, success},

@@ -9,7 +9,7 @@ use raftq_types::{
     job::{FailureRule, JobRef, JobState, OnConflict, Spec, StartTime, Status},
     limits::GROUP_IDLE_MS,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{failure, in_group};
 use crate::{

@@ -8,7 +8,7 @@ use raftq_types::{
     job::Spec,
     rate::Rate,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{failure, in_limit_group};
 use crate::{

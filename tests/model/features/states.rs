@@ -7,7 +7,7 @@ use raftq_types::{
     ids::JobId,
     job::{JobState, Spec, StartTime, StateCounts},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::failure;
 use crate::{

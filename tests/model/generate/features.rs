@@ -13,7 +13,7 @@ use raftq_types::{
     rate::Rate,
     resources::{GPU, ResourceRequests, Supplies, Supply},
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::random::pick;
 

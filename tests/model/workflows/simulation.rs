@@ -12,7 +12,7 @@ use raftq_types::{
     job::{LEASE_MS_DEFAULT, Spec, Status},
     workflow::{NewSteps, Step, StepStatus},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::{all, child, fail_at, failed_run, run, signal, sleep, succeed, wait_for};
 use crate::{

@@ -11,7 +11,7 @@ use raftq_types::{
     ids::JobId,
     job::{FailureRule, Origin, Spec, Status},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     GROUP, callback, delete_after, member, success_with,

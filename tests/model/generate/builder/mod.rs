@@ -36,7 +36,7 @@ const QUEUES: [&str; 3] = ["default", "slow", "q.$3"];
 const JUMP: u64 = 50;
 
 /// Records requests and leases, so that later steps can retry them, send them late, or send them for the wrong job.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct RequestBuilder {
     clocks: EntryClocks,
     leader_term: LeaderTerm,

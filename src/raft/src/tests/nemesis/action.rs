@@ -1,6 +1,6 @@
 //! Operator actions and injected faults.
 
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
 /// A number selects among the nodes (or backups) that exist at that time, so an action remains meaningful when earlier
 /// actions are removed.

@@ -20,7 +20,7 @@ use raftq_types::{
     job::{Depends, FinalStatuses, JobRef, StartTime, Status},
     refusal::Refusal,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::{
     super::*,

@@ -44,7 +44,7 @@ use std::{
 
 use futures::FutureExt;
 use raftq_common::os::rlimit;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{runtime::Handle, task::JoinSet};
 
 use self::{

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use raftq_common::{os::rlimit, token::Secret};
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpSocket, TcpStream},
