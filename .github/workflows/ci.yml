@@ -32,7 +32,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: ~/.cache/raftq
-          key: raftq-ubuntu-24.04-${{ hashFiles('Cargo.lock', 'scripts/build-rocksdb', 'scripts/lib/*', '**/requirements*.txt', '**/package-lock.json') }}
+          key: raftq-ubuntu-24.04-${{ hashFiles('Cargo.lock', 'scripts/lib/*', '**/requirements*.txt', '**/package-lock.json') }}
           restore-keys: raftq-ubuntu-24.04-
 
       - run: scripts/test --all

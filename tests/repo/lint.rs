@@ -9,7 +9,7 @@ const FILE_LINES_MAX: usize = 600;
 
 /// Identifiers that only a part of a crate may use, with the paths of that part. The manifests restrict libraries to crates.
 const OWNERS: &[(&str, &[&str])] = &[
-    ("rocksdb", &["src/raft/src/storage/"]),
+    ("rocksdb", &["src/raft/src/storage/", "src/raft/build.rs"]),
     ("bincode", &["src/types/src/codec/"]),
     ("axum", &["src/server/src/http/"]),
     ("rustls", &["src/common/src/tls/"]),

@@ -78,6 +78,7 @@ pub(super) fn options() -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_paranoid_checks(true);
+    // Values are small, and raftq links no compression library. The default depends on how RocksDB was built.
     options.set_compression_type(DBCompressionType::None);
     options.set_max_background_jobs(2);
     // Each store has a single writer, so its memtables do not need to support concurrent writes.
@@ -108,4 +109,31 @@ pub(super) fn options() -> Options {
     // to drop the data that the snapshot retained. The leader reads for every entry, so without a delay these
     // compactions would run constantly.
     with_raw_option(&options, &format!("bottommost_file_compaction_delay={STALE_DATA_LIFETIME_S}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use crate::storage::{ColumnFamilySpec, Store};
+
+    /// Debug builds can use a prebuilt RocksDB that compresses by default, and release builds could not read its files.
+    #[test]
+    fn open_with_any_library_disables_compression_in_every_family() {
+        const FAMILIES: &[ColumnFamilySpec] =
+            &[ColumnFamilySpec::new("plain"), ColumnFamilySpec::new("history").with_history()];
+        let directory = tempfile::tempdir().expect("a directory can be created");
+        drop(Store::open(directory.path(), FAMILIES).expect("the store opens"));
+
+        let paths = fs::read_dir(directory.path()).expect("readable").map(|entry| entry.expect("readable").path());
+        let newest = paths.filter(|path| path.to_string_lossy().contains("/OPTIONS-")).max();
+        let settings = fs::read_to_string(newest.expect("RocksDB records its options")).expect("readable");
+
+        // RocksDB adds the family `default`.
+        let families = FAMILIES.len() + 1;
+        for expected in ["compression=kNoCompression", "bottommost_compression=kDisableCompressionOption"] {
+            let count = settings.lines().filter(|line| line.trim() == expected).count();
+            assert_eq!(count, families, "{expected} in {settings}");
+        }
+    }
 }

@@ -100,11 +100,11 @@ fn repository(path: &str) -> PathBuf {
 /// Makes the cluster's directory look like a checkout in which the quick start binary is already built.
 fn create_checkout(cluster: &Cluster) {
     let checkout = cluster.directory();
-    for directory in ["bin", "cluster-config", "target/first"] {
+    for directory in ["bin", "cluster-config", "target/debug"] {
         fs::create_dir_all(checkout.join(directory)).expect("a directory can be created");
     }
     symlink(repository("scripts"), checkout.join("scripts")).expect("a link can be created");
-    symlink(BINARY, checkout.join("target/first/raftq")).expect("a link can be created");
+    symlink(BINARY, checkout.join("target/debug/raftq")).expect("a link can be created");
     for node in &cluster.nodes {
         let path = format!("cluster-config/node{}.toml", node.id);
         let config = fs::read_to_string(repository(&path)).expect("the configuration exists");
