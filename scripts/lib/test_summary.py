@@ -1,0 +1,104 @@
+"""Prints the summary of scripts/test from the files that scripts/lib/stages describes.
+
+Usage: test_summary.py DIRECTORY TOTAL_SECONDS
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+from xml.etree import ElementTree
+
+SLOWEST_TESTS = 10
+
+Outcome = Literal["passed", "failed", "skipped"]
+
+
+@dataclass(frozen=True)
+class TestCase:
+    name: str
+    seconds: float
+    outcome: Outcome
+
+
+@dataclass(frozen=True)
+class Stage:
+    name: str
+    result: str
+    started: int
+    seconds: int
+    cpu_seconds: int
+    tests: list[TestCase]
+    skipped_checks: list[str]
+
+
+def main() -> None:
+    directory = Path(sys.argv[1])
+    total_seconds = max(int(sys.argv[2]), 1)
+    stages = sorted(map(read_stage, directory.glob("*.result")), key=lambda stage: stage.started)
+    tests = [test for stage in stages for test in stage.tests]
+    print_slowest(tests)
+    print_stages(stages, total_seconds)
+    outcomes = Counter(test.outcome for test in tests)
+    print(f"\ntests: {outcomes['passed']} passed, {outcomes['failed']} failed, {outcomes['skipped']} skipped")
+
+
+def read_stage(path: Path) -> Stage:
+    result, started, elapsed, user, system, name = path.read_text().rstrip("\n").split("\t")
+    return Stage(
+        name=name,
+        result=result,
+        started=int(started),
+        seconds=int(elapsed),
+        cpu_seconds=int(user) + int(system),
+        tests=read_report(path.with_suffix(".xml")),
+        skipped_checks=path.with_suffix(".skipped").read_text().splitlines(),
+    )
+
+
+def read_report(path: Path) -> list[TestCase]:
+    try:
+        report = ElementTree.parse(path)
+    except (FileNotFoundError, ElementTree.ParseError):
+        # Linters write no report, and a test runner that crashes leaves a partial one. The stage's result covers both.
+        return []
+    return [read_test(element) for element in report.iter("testcase")]
+
+
+def read_test(element: ElementTree.Element) -> TestCase:
+    outcome: Outcome = "passed"
+    if element.find("failure") is not None or element.find("error") is not None:
+        outcome = "failed"
+    elif element.find("skipped") is not None:
+        outcome = "skipped"
+    name = f"{element.get('classname', '')} {element.get('name', '')}"
+    return TestCase(name, float(element.get("time", "0")), outcome)
+
+
+def print_slowest(tests: list[TestCase]) -> None:
+    if not tests:
+        return
+    print("\nSlowest tests:")
+    for test in sorted(tests, key=lambda test: test.seconds, reverse=True)[:SLOWEST_TESTS]:
+        print(f"  {test.seconds:6.1f} s  {test.name}")
+
+
+def print_stages(stages: list[Stage], total_seconds: int) -> None:
+    print("\nStages overlap, so their shares of the run add up to more than 100%:")
+    print(f"  {'Result':10}  {'Time':>7}  {'Share':>5}  {'CPU':>7}  {'Tests':>5}  Stage")
+    for stage in stages:
+        share = stage.seconds / total_seconds
+        count = len(stage.tests) or ""
+        print(f"  {stage.result:10}  {stage.seconds:5} s  {share:5.0%}  {stage.cpu_seconds:5} s  {count:5}  {stage.name}")
+        for check in stage.skipped_checks:
+            print(f"      {check}")
+        for test in stage.tests:
+            if test.outcome == "failed":
+                print(f"      failed: {test.name}")
+
+
+if __name__ == "__main__":
+    main()
