@@ -1,17 +1,27 @@
 """Runs every scenario once for each selected client."""
 
+import os
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from local_cluster import Cluster
 
-from runner.clients import PARTIAL_CLIENTS, Client, driver_command, find_clients
+from runner.clients import BUILDS_VARIABLE, PARTIAL_CLIENTS, Client, driver_command, find_clients
 from runner.scenario import Scenario, create_cluster
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--client", action="append", default=[], metavar="NAME", help="test only this client (repeatable)")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    # The workers of pytest-xdist inherit the directory from the main process.
+    if not hasattr(config, "workerinput"):
+        builds = tempfile.TemporaryDirectory(prefix="raftq-conformance-")
+        config.add_cleanup(builds.cleanup)
+        os.environ[BUILDS_VARIABLE] = builds.name
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

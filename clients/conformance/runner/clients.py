@@ -1,5 +1,6 @@
 """Finds the clients and builds their drivers."""
 
+import fcntl
 import json
 import os
 import subprocess
@@ -19,6 +20,8 @@ PYTHON_DRIVERS = {"python": "driver.py", "asyncio": "asyncio_driver.py", "python
 CLI_DRIVERS = {"cli": "cli_driver.py", "worker": "worker_driver.py"}
 #: These clients implement only part of the driver protocol, so a scenario has to opt in.
 PARTIAL_CLIENTS = ("cli", "asyncio", "worker", "python-process")
+#: This variable names the directory in which the processes of one run record the drivers that they have built.
+BUILDS_VARIABLE = "RAFTQ_CONFORMANCE_BUILDS"
 
 
 @dataclass(frozen=True)
@@ -46,6 +49,19 @@ def find_clients() -> dict[str, Client]:
 
 @cache
 def driver_command(client: Client) -> tuple[str, ...]:
+    """Returns the command line of the client's driver. The first process of a run that needs the driver builds it."""
+    # A second build would rewrite files that the drivers of other processes are reading.
+    with Path(os.environ[BUILDS_VARIABLE], client.name).open("a+") as record:
+        fcntl.flock(record, fcntl.LOCK_EX)
+        record.seek(0)
+        if recorded_command := record.read():
+            return tuple(json.loads(recorded_command))
+        command = build_driver(client)
+        json.dump(command, record)
+        return command
+
+
+def build_driver(client: Client) -> tuple[str, ...]:
     """Builds the client's driver, and returns the driver's command line."""
     if client.name in CLI_DRIVERS:
         return (sys.executable, str(client.directory / CLI_DRIVERS[client.name]), str(binary()))
