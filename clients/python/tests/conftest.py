@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import compileall
 import os
 import pathlib
 import signal
@@ -25,6 +26,12 @@ OUTLIVED_S = 1.5 * LEASE_S
 
 # A shell ignores SIGINT in background commands, and the workers that the tests start would inherit that setting.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    # With PYTHONDONTWRITEBYTECODE, every process that a test starts would otherwise compile the package again.
+    if not hasattr(config, "workerinput"):
+        compileall.compile_dir(PACKAGE / "src", quiet=2)
 
 
 @pytest.fixture(scope="session")
