@@ -3,7 +3,7 @@
 
     python3 benchmarks/empty_jobs.py [JOBS]
 
-All workers and servers run on this machine, on loopback. The benchmark needs a release build of raftq (`cargo build --release`,
+All workers and servers run on this machine, on loopback. The benchmark needs a release build of raftq (`scripts/build --release`,
 or `RAFTQ_BIN`), `redis-server`, and `pip install rq celery redis packaging`. Missing components are reported and skipped.
 """
 
