@@ -270,7 +270,7 @@ def binary() -> Path:
     target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
     path = Path(os.environ.get("RAFTQ_BIN") or target / "debug/raftq").resolve()
     if not path.is_file():
-        raise ClusterError(f"cannot find {path}: run `cargo build`, or set RAFTQ_BIN")
+        raise ClusterError(f"cannot find {path}: run `scripts/build`, or set RAFTQ_BIN")
     return path
 
 
