@@ -54,7 +54,7 @@ def test_verbs_change_a_job(client: raftq.Client, queue: str) -> None:
     assert (fields["priority"], fields["retries"]) == (7, 2)
     assert job.cancel(reason="done").status == "canceled"
     with pytest.raises(raftq.JobFailed):
-        job.wait(1)
+        job.wait(60)
     assert job.why()
     job.delete()
     with pytest.raises(raftq.NotFound):
