@@ -46,7 +46,7 @@
 //!   apply/     start here: applies a log entry and produces a response for each request
 //!   commands/  the rules of each command, one file per command: submit, claim, cancel, pause ...;
 //!              `legacy/` has the rules of earlier feature levels
-//!   step/      the context of one entry: job transitions, their consequences, and authorization
+//!   context/   the context of one entry: job transitions, their consequences, and authorization
 //!   query/     read-only queries: wait reasons, queue positions, worker demand
 //!   scheduler/ which job a claim receives, and which workers can run a job
 //!   state/     in-memory tables, their indexes, loading, and invariants
@@ -79,11 +79,11 @@
 
 mod apply;
 mod commands;
+mod context;
 pub mod query;
 pub mod rows;
 pub mod scheduler;
 pub mod state;
-mod step;
 #[doc(hidden)]
 pub mod testing;
 

@@ -7,10 +7,10 @@ use raftq_types::{
 };
 
 use crate::{
+    context::authorize,
     rows::{Row, RowReader},
     scheduler::legacy::starvation::Moment,
     state::{State, idempotency_keys::response_row_key},
-    step::authorize,
 };
 
 impl State {

@@ -15,9 +15,9 @@ use raftq_types::{
 
 use crate::{
     commands,
+    context::{ApplyContext, authorize, wake},
     rows::RowReader,
     state::State,
-    step::{ApplyContext, authorize, wake},
 };
 
 impl State {
@@ -28,7 +28,7 @@ impl State {
         self.apply_units(rows, index, entry, ApplyUnits::default())
     }
 
-    /// Like `apply`, but can skip units of the entry that caused a panic (`step::panic_isolation`).
+    /// Like `apply`, but can skip units of the entry that caused a panic (`context::panic_isolation`).
     pub fn apply_units(
         &mut self,
         rows: &dyn RowReader,
@@ -38,117 +38,122 @@ impl State {
     ) -> ApplyResult {
         self.units = units;
         let rules = self.rules();
-        let mut step = ApplyContext::begin(self, rows, index, entry);
-        let answers = entry.requests.iter().map(|request| apply_request(&mut step, request).for_level(rules)).collect();
-        let activity = std::mem::take(&mut step.activity);
-        let effects = step.into_effects();
+        let mut context = ApplyContext::begin(self, rows, index, entry);
+        let answers =
+            entry.requests.iter().map(|request| apply_request(&mut context, request).for_level(rules)).collect();
+        let activity = std::mem::take(&mut context.activity);
+        let effects = context.into_effects();
         // The unit tracking is only needed after a panic.
         self.units = ApplyUnits::default();
         ApplyResult { answers, effects, activity }
     }
 }
 
-fn apply_request(step: &mut ApplyContext, request: &CommandRequest) -> CommandResponse {
-    step.principal = request.principal.clone();
-    step.state.units.next_request();
-    if let Some(answer) = step.run_unit(|step| apply_idempotently(step, request)) {
+fn apply_request(context: &mut ApplyContext, request: &CommandRequest) -> CommandResponse {
+    context.principal = request.principal.clone();
+    context.state.units.next_request();
+    if let Some(answer) = context.run_unit(|context| apply_idempotently(context, request)) {
         return answer;
     }
     let refused = CommandResponse::Refused(panic_record::panic_rejection());
     if let Some(key) = &request.key {
-        step.run_unit(|step| idempotency::store_response(step, key, &refused));
+        context.run_unit(|context| idempotency::store_response(context, key, &refused));
     }
     refused
 }
 
 /// Applies one request, unless its idempotency key already has a stored response.
-fn apply_idempotently(step: &mut ApplyContext, request: &CommandRequest) -> CommandResponse {
+fn apply_idempotently(context: &mut ApplyContext, request: &CommandRequest) -> CommandResponse {
     // This comes first, so that an anonymous request neither reads a stored response nor uses up its key.
-    if let Err(refusal) = authorize::check_anonymous(step, &request.command) {
+    if let Err(refusal) = authorize::check_anonymous(context, &request.command) {
         return CommandResponse::Refused(refusal);
     }
-    let Some(key) = &request.key else { return dispatch(step, &request.command) };
-    match idempotency::find_response(step, key) {
+    let Some(key) = &request.key else { return dispatch(context, &request.command) };
+    match idempotency::find_response(context, key) {
         idempotency::KeyLookup::New => {
-            let answer = dispatch(step, &request.command);
-            idempotency::store_response(step, key, &answer);
+            let answer = dispatch(context, &request.command);
+            idempotency::store_response(context, key, &answer);
             answer
         }
         idempotency::KeyLookup::Replay(answer) => {
-            idempotency::record_use(step, key);
+            idempotency::record_use(context, key);
             answer
         }
         idempotency::KeyLookup::Rejected(refusal) => CommandResponse::Refused(refusal),
     }
 }
 
-fn dispatch(step: &mut ApplyContext, command: &Command) -> CommandResponse {
+fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
     let answer = match command {
-        Command::Tick { hold_wall } => commands::lease::expire::tick(step, *hold_wall),
-        Command::Submit { jobs, atomic } => commands::submit::submit(step, jobs, *atomic, OnConflict::Keep),
+        Command::Tick { hold_wall } => commands::lease::expire::tick(context, *hold_wall),
+        Command::Submit { jobs, atomic } => commands::submit::submit(context, jobs, *atomic, OnConflict::Keep),
         Command::SubmitOnce { jobs, atomic } => {
-            commands::submit::submit(step, jobs, *atomic, OnConflict::SkipSucceeded)
+            commands::submit::submit(context, jobs, *atomic, OnConflict::SkipSucceeded)
         }
-        Command::SubmitAgain { jobs, atomic, earlier } => commands::submit::resubmit(step, jobs, *atomic, *earlier),
-        Command::Claim(claim) => commands::placement::claim::claim(step, claim),
-        Command::Leases { items, claim } => commands::lease::batch::apply_lease_calls(step, items, claim.as_ref()),
-        Command::Cancel { ids, how, reason } => commands::cancel::cancel(step, ids, *how, reason.as_deref()),
-        Command::Kick { ids } => commands::kick::kick(step, ids),
-        Command::Bury { ids, reason } => commands::bury::bury(step, ids, reason.as_deref()),
-        Command::Priority { ids, priority } => commands::priority::set_priority(step, ids, *priority),
-        Command::Archive { ids } => commands::archive::archive(step, ids),
-        Command::Autoarchive(wanted) => commands::autoarchive::autoarchive(step, wanted),
-        Command::Delete { ids } => commands::delete::delete(step, ids),
-        Command::Edit { id, edit } => commands::edit::edit(step, *id, edit, false),
-        Command::EditNeeds { id, edit } => commands::edit::edit(step, *id, edit, true),
-        Command::Signal { id, signal } => commands::workflow::signal::send(step, *id, signal),
-        Command::EndBatch { group } => commands::batch::end(step, group),
-        Command::Drain { drained, reason } => commands::admin::drain::drain(step, *drained, reason.as_deref()),
-        Command::Pause { queue, paused } => commands::admin::pause::pause(step, queue.as_ref(), *paused),
-        Command::PauseFor { queue, for_ms } => commands::admin::pause::pause_for(step, queue.as_ref(), *for_ms),
-        Command::Pool(change) => commands::admin::pool::update_pool(step, change),
-        Command::Limit { name, max } => {
-            commands::admin::limit::change_limit(step, name, &LimitChange { max: Some(*max), ..LimitChange::default() })
-        }
-        Command::EditLimit { name, change } => commands::admin::limit::change_limit(step, name, change),
-        Command::Fair { queue, fair } => commands::admin::fair::set_fair(step, queue, *fair),
-        Command::PauseWorker { id, paused } => commands::evict::pause_worker(step, id, *paused),
+        Command::SubmitAgain { jobs, atomic, earlier } => commands::submit::resubmit(context, jobs, *atomic, *earlier),
+        Command::Claim(claim) => commands::placement::claim::claim(context, claim),
+        Command::Leases { items, claim } => commands::lease::batch::apply_lease_calls(context, items, claim.as_ref()),
+        Command::Cancel { ids, how, reason } => commands::cancel::cancel(context, ids, *how, reason.as_deref()),
+        Command::Kick { ids } => commands::kick::kick(context, ids),
+        Command::Bury { ids, reason } => commands::bury::bury(context, ids, reason.as_deref()),
+        Command::Priority { ids, priority } => commands::priority::set_priority(context, ids, *priority),
+        Command::Archive { ids } => commands::archive::archive(context, ids),
+        Command::Autoarchive(wanted) => commands::autoarchive::autoarchive(context, wanted),
+        Command::Delete { ids } => commands::delete::delete(context, ids),
+        Command::Edit { id, edit } => commands::edit::edit(context, *id, edit, false),
+        Command::EditNeeds { id, edit } => commands::edit::edit(context, *id, edit, true),
+        Command::Signal { id, signal } => commands::workflow::signal::send(context, *id, signal),
+        Command::EndBatch { group } => commands::batch::end(context, group),
+        Command::Drain { drained, reason } => commands::admin::drain::drain(context, *drained, reason.as_deref()),
+        Command::Pause { queue, paused } => commands::admin::pause::pause(context, queue.as_ref(), *paused),
+        Command::PauseFor { queue, for_ms } => commands::admin::pause::pause_for(context, queue.as_ref(), *for_ms),
+        Command::Pool(change) => commands::admin::pool::update_pool(context, change),
+        Command::Limit { name, max } => commands::admin::limit::change_limit(
+            context,
+            name,
+            &LimitChange { max: Some(*max), ..LimitChange::default() },
+        ),
+        Command::EditLimit { name, change } => commands::admin::limit::change_limit(context, name, change),
+        Command::Fair { queue, fair } => commands::admin::fair::set_fair(context, queue, *fair),
+        Command::PauseWorker { id, paused } => commands::evict::pause_worker(context, id, *paused),
         Command::PauseDevices { worker, gpus, paused } => {
-            commands::placement::devices::pause(step, worker, gpus, *paused)
+            commands::placement::devices::pause(context, worker, gpus, *paused)
         }
-        Command::Policy(change) => commands::admin::settings::update_settings(step, change),
-        Command::Worker(change) => commands::worker::change_worker(step, change),
+        Command::Policy(change) => commands::admin::settings::update_settings(context, change),
+        Command::Worker(change) => commands::worker::change_worker(context, change),
         Command::Environment { digest, value } => {
-            commands::submit::environment::store_environment(step, *digest, value)
+            commands::submit::environment::store_environment(context, *digest, value)
         }
-        Command::Schedule(change) => commands::schedule::change_schedule(step, change),
-        Command::Forget { resource_group } => commands::placement::learn::remove_resource_group(step, resource_group),
-        Command::ForgetQueue { queue } => commands::totals::remove_queue_totals(step, queue),
+        Command::Schedule(change) => commands::schedule::change_schedule(context, change),
+        Command::Forget { resource_group } => {
+            commands::placement::learn::remove_resource_group(context, resource_group)
+        }
+        Command::ForgetQueue { queue } => commands::totals::remove_queue_totals(context, queue),
         Command::PolicyAndFailureCommand(change, command) => {
-            commands::notices::set_command(step, change, command.as_ref())
+            commands::notices::set_command(context, change, command.as_ref())
         }
-        Command::Tell(notifications) => commands::notices::submit_notifications(step, notifications),
-        Command::Token(change) => commands::admin::access::change_token(step, change),
-        Command::AuthMode(mode) => commands::admin::access::set_auth_mode(step, *mode),
-        Command::As(token, command) => authorize::run_authorized(step, token, command, dispatch),
-        Command::Anonymous(command) => return dispatch(step, command),
+        Command::Tell(notifications) => commands::notices::submit_notifications(context, notifications),
+        Command::Token(change) => commands::admin::access::change_token(context, change),
+        Command::AuthMode(mode) => commands::admin::access::set_auth_mode(context, *mode),
+        Command::As(token, command) => authorize::run_authorized(context, token, command, dispatch),
+        Command::Anonymous(command) => return dispatch(context, command),
         Command::Chunk { command, ids, versions, next } => {
-            let changed = commands::bulk::changed_jobs(step, ids, versions);
+            let changed = commands::bulk::changed_jobs(context, ids, versions);
             let answer = match changed.is_empty() {
-                true => dispatch(step, command),
-                false => dispatch(step, &command.without(&changed)),
+                true => dispatch(context, command),
+                false => dispatch(context, &command.without(&changed)),
             };
             commands::bulk::merge_results(ids, &changed, answer, *next)
         }
-        Command::IfVersion { id, version, command } => match commands::edit::check_version(step, *id, *version) {
-            Ok(()) => dispatch(step, command),
+        Command::IfVersion { id, version, command } => match commands::edit::check_version(context, *id, *version) {
+            Ok(()) => dispatch(context, command),
             Err(refusal) => CommandResponse::Refused(refusal),
         },
     };
-    wake::dependents(step);
-    commands::workflow::cancel_orphans(step);
-    let state = &mut *step.state;
+    wake::dependents(context);
+    commands::workflow::cancel_orphans(context);
+    let state = &mut *context.state;
     state.finish_request();
-    state.ended_index.refresh(&state.changes, step.rows);
+    state.ended_index.refresh(&state.changes, context.rows);
     answer
 }

@@ -10,53 +10,53 @@ use raftq_types::{
 
 use crate::{
     commands::legacy,
-    rows::{FinishedJob, JobSpan, RowKey},
-    step::{
+    context::{
         ApplyContext,
         authorized_job::{AuthorizedJob, FoundJob},
         brief,
     },
+    rows::{FinishedJob, JobSpan, RowKey},
 };
 
-pub fn archive(step: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
-    super::apply_to_each(step, ids, None, archive_one)
+pub fn archive(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
+    super::apply_to_each(context, ids, None, archive_one)
 }
 
-fn archive_one(step: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
-    if !step.state.rules().invisible_jobs_do_not_exist
-        && let Some(answer) = legacy::archive::unauthorized_result(step, id)
+fn archive_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
+    if !context.state.rules().invisible_jobs_do_not_exist
+        && let Some(answer) = legacy::archive::unauthorized_result(context, id)
     {
         return answer;
     }
-    let found = step.find_authorized(id)?;
+    let found = context.find_authorized(id)?;
     let named = found.authorized();
     match found {
         FoundJob::Live(job) => return Err(Refusal::NotFinal { status: job.status() }),
         FoundJob::Ended(job) if job.archived => return Ok(brief(&job, false)),
-        FoundJob::Ended(_) => move_to_archive(step, named),
+        FoundJob::Ended(_) => move_to_archive(context, named),
     }
-    Ok(step.brief(id, true))
+    Ok(context.brief(id, true))
 }
 
-fn move_to_archive(step: &mut ApplyContext, named: AuthorizedJob) {
-    let ended = step.finished_row(named.id()).expect("only jobs that have ended are archived");
-    move_all_to_archive(step, vec![ended]);
+fn move_to_archive(context: &mut ApplyContext, named: AuthorizedJob) {
+    let ended = context.finished_row(named.id()).expect("only jobs that have ended are archived");
+    move_all_to_archive(context, vec![ended]);
 }
 
 /// Moves unarchived jobs to the archive. The caller must have access to all of them.
-pub fn move_all_to_archive(step: &mut ApplyContext, finished: Vec<FinishedJob>) {
+pub fn move_all_to_archive(context: &mut ApplyContext, finished: Vec<FinishedJob>) {
     let jobs: Vec<&Job> = finished.iter().map(|ended| &*ended.job).collect();
     for (job, ids) in JobSpan::of_finished(&jobs) {
-        step.index_as_archived(job, ids);
-        let (state, end) = (&mut *step.state, job.ended_at.time().expect("an ended job has the time of its end"));
-        state.ended_index.remove_finished(&mut state.changes, step.rows, end, ids);
-        state.ended_index.add_archived(&mut state.changes, step.rows, end, ids);
+        context.index_as_archived(job, ids);
+        let (state, end) = (&mut *context.state, job.ended_at.time().expect("an ended job has the time of its end"));
+        state.ended_index.remove_finished(&mut state.changes, context.rows, end, ids);
+        state.ended_index.add_archived(&mut state.changes, context.rows, end, ids);
         state.counters.archived += ids.count();
     }
     for mut ended in finished {
         let (id, job) = (ended.job.id, &mut ended.job);
-        (job.archived, job.version, job.changed_at) = (true, step.index, step.clocks.wall);
-        step.state.changes.delete(RowKey::Ended(id));
-        step.state.changes.put(RowKey::Archived(id), ended.into());
+        (job.archived, job.version, job.changed_at) = (true, context.index, context.clocks.wall);
+        context.state.changes.delete(RowKey::Ended(id));
+        context.state.changes.put(RowKey::Archived(id), ended.into());
     }
 }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use raftq_types::{applied::CommandResponse, limits, refusal::StateCause};
 
-use crate::step::ApplyContext;
+use crate::context::ApplyContext;
 
-pub fn end(step: &mut ApplyContext, group: &Arc<str>) -> CommandResponse {
+pub fn end(context: &mut ApplyContext, group: &Arc<str>) -> CommandResponse {
     if let Err(refusal) = limits::check_name("name", group) {
         return CommandResponse::Refused(refusal);
     }
-    match step.end_batches(group) {
+    match context.end_batches(group) {
         true => CommandResponse::Done,
         false => CommandResponse::Refused(StateCause::NoBatch { group: (&**group).into() }.into()),
     }

@@ -9,11 +9,11 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use crate::step::ApplyContext;
+use crate::context::ApplyContext;
 
 /// Returns the jobs whose versions have changed since they were selected.
-pub fn changed_jobs(step: &ApplyContext, ids: &[JobId], versions: &[Index]) -> BTreeSet<JobId> {
-    let has_changed = |(id, chosen): &(&JobId, &Index)| match step.find_authorized(**id) {
+pub fn changed_jobs(context: &ApplyContext, ids: &[JobId], versions: &[Index]) -> BTreeSet<JobId> {
+    let has_changed = |(id, chosen): &(&JobId, &Index)| match context.find_authorized(**id) {
         Ok(found) => found.job().version != **chosen,
         // The command itself reports that the token cannot change this job.
         Err(Refusal::Denied(_)) => false,

@@ -11,44 +11,44 @@ use raftq_types::{
 
 use crate::{
     commands::{lease::release::is_canceling, recall},
-    step::{
+    context::{
         ApplyContext,
         attempt::{self, append_reason},
         authorized_job::AuthorizedJob,
     },
 };
 
-pub fn bury(step: &mut ApplyContext, ids: &[JobId], reason: Option<&str>) -> CommandResponse {
-    super::apply_to_each(step, ids, reason, |step, id| bury_one(step, id, reason))
+pub fn bury(context: &mut ApplyContext, ids: &[JobId], reason: Option<&str>) -> CommandResponse {
+    super::apply_to_each(context, ids, reason, |context, id| bury_one(context, id, reason))
 }
 
-fn bury_one(step: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
-    let found = step.find_authorized(id)?;
+fn bury_one(context: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
+    let found = context.find_authorized(id)?;
     let named = found.authorized();
-    if recall::can_recall(step, id) {
-        let changed = recall::recall(step, named, |lease| &mut lease.hold_after, reason);
-        return Ok(step.brief(id, changed));
+    if recall::can_recall(context, id) {
+        let changed = recall::recall(context, named, |lease| &mut lease.hold_after, reason);
+        return Ok(context.brief(id, changed));
     }
     let job = found.require_waiting()?;
     // Without a new hold, an unschedulable job would be requeued when a larger worker appears, and a failed job would
     // be kicked along with all other failed jobs.
-    let would_run = job.is_unschedulable() || (job.awaits_retry() && step.state.rules().failed_jobs_can_be_held);
+    let would_run = job.is_unschedulable() || (job.awaits_retry() && context.state.rules().failed_jobs_can_be_held);
     if job.status() == Status::Buried && !would_run {
-        return Ok(step.brief(id, false));
+        return Ok(context.brief(id, false));
     }
-    let suspension = if step.state.rules().holds { Suspension::OnHold } else { Suspension::Failed };
-    let who = step.principal.clone();
-    step.change(named, |job, writer| {
+    let suspension = if context.state.rules().holds { Suspension::OnHold } else { Suspension::Failed };
+    let who = context.principal.clone();
+    context.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         attempt::suspend(job, writer, suspension);
     });
-    Ok(step.brief(id, true))
+    Ok(context.brief(id, true))
 }
 
 /// Buries a job on behalf of its lease holder.
-pub fn bury_leased(step: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
-    let who = step.principal.clone();
-    step.change(named, |job, writer| {
+pub fn bury_leased(context: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
+    let who = context.principal.clone();
+    context.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         if !matches!(job.current_op().status, OpStatus::Reserved(_)) {
             attempt::record(job, writer, Some("buried"), &FinishReport::default());

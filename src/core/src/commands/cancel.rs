@@ -11,72 +11,72 @@ use raftq_types::{
 
 use crate::{
     commands::recall,
-    step::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
+    context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
 };
 
-pub fn cancel(step: &mut ApplyContext, ids: &[JobId], how: CancelHow, reason: Option<&str>) -> CommandResponse {
-    super::apply_to_each(step, ids, reason, |step, id| cancel_one(step, id, how, reason))
+pub fn cancel(context: &mut ApplyContext, ids: &[JobId], how: CancelHow, reason: Option<&str>) -> CommandResponse {
+    super::apply_to_each(context, ids, reason, |context, id| cancel_one(context, id, how, reason))
 }
 
 pub fn cancel_one(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     id: JobId,
     how: CancelHow,
     reason: Option<&str>,
 ) -> Result<JobBrief, Refusal> {
-    let found = step.find_authorized(id)?;
+    let found = context.find_authorized(id)?;
     let named = found.authorized();
     let status = found.require_live()?.status();
-    if how == CancelHow::Kill && step.state.live[&id].has_steps() {
-        step.change_silently(named, |job, _| job.workflow_mut().kills_children = true);
+    if how == CancelHow::Kill && context.state.live[&id].has_steps() {
+        context.change_silently(named, |job, _| job.workflow_mut().kills_children = true);
     }
     let changed = match status {
         Status::Queued | Status::Delayed | Status::Blocked | Status::Buried => {
-            cancel_waiting(step, named, reason);
+            cancel_waiting(context, named, reason);
             true
         }
         Status::Reserved => {
-            cancel_reserved(step, named, reason);
+            cancel_reserved(context, named, reason);
             true
         }
-        Status::Running if how != CancelHow::Kill && recall::can_recall(step, id) => {
-            recall::recall(step, named, |lease| &mut lease.cancel_after, reason)
+        Status::Running if how != CancelHow::Kill && recall::can_recall(context, id) => {
+            recall::recall(context, named, |lease| &mut lease.cancel_after, reason)
         }
-        Status::Running => cancel_running(step, named, how, reason)?,
-        Status::Canceling => escalate(step, named, how),
+        Status::Running => cancel_running(context, named, how, reason)?,
+        Status::Canceling => escalate(context, named, how),
         Status::Success | Status::Error | Status::Canceled => panic!("job {id} is final and not live"),
     };
-    Ok(step.brief(id, changed))
+    Ok(context.brief(id, changed))
 }
 
-fn cancel_waiting(step: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
-    let who = step.principal.clone();
-    let had_failed = step.live_job(named.id()).is_some_and(Job::awaits_retry);
-    let queue = step.change(named, |job, writer| {
+fn cancel_waiting(context: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
+    let who = context.principal.clone();
+    let had_failed = context.live_job(named.id()).is_some_and(Job::awaits_retry);
+    let queue = context.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         job.cancel_rest(writer.clocks.wall);
         job.shape.queue.clone()
     });
     // Discarding a failed job does not remove the failure from the totals.
-    if had_failed && step.state.rules().canceled_failures_stay_counted {
-        step.state.counters.ends.had_failed();
-        step.state.totals.reclassify_as_failed(&queue);
+    if had_failed && context.state.rules().canceled_failures_stay_counted {
+        context.state.counters.ends.had_failed();
+        context.state.totals.reclassify_as_failed(&queue);
     }
 }
 
-fn cancel_reserved(step: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
-    let who = step.principal.clone();
-    let lease = step.change(named, |job, writer| {
+fn cancel_reserved(context: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
+    let who = context.principal.clone();
+    let lease = context.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         let lease = job.end_lease(LeaseEnd::Canceled, writer.clocks.wall);
         job.cancel_rest(writer.clocks.wall);
         lease.id
     });
-    step.emit(Effect::LeaseEnded { job: named.id(), lease, expired: false });
+    context.emit(Effect::LeaseEnded { job: named.id(), lease, expired: false });
 }
 
 fn cancel_running(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     named: AuthorizedJob,
     how: CancelHow,
     reason: Option<&str>,
@@ -84,30 +84,31 @@ fn cancel_running(
     match how {
         CancelHow::Waiting => Err(Refusal::NotCancelable { status: Status::Running }),
         CancelHow::Kill => {
-            request_stop(step, named, CancelSignal::Term, reason);
+            request_stop(context, named, CancelSignal::Term, reason);
             Ok(true)
         }
-        CancelHow::AfterOp => Ok(cancel_after(step, named, reason)),
+        CancelHow::AfterOp => Ok(cancel_after(context, named, reason)),
     }
 }
 
-fn request_stop(step: &mut ApplyContext, named: AuthorizedJob, signal: CancelSignal, reason: Option<&str>) {
-    let who = step.principal.clone();
-    let lease = step.change(named, |job, writer| {
+fn request_stop(context: &mut ApplyContext, named: AuthorizedJob, signal: CancelSignal, reason: Option<&str>) {
+    let who = context.principal.clone();
+    let lease = context.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         job.request_stop(signal);
         job.lease().expect("a running op has a lease").id
     });
-    step.emit(Effect::Stop { job: named.id(), lease, signal });
+    context.emit(Effect::Stop { job: named.id(), lease, signal });
 }
 
-fn cancel_after(step: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) -> bool {
-    let stop_requested = step.live_job(named.id()).and_then(|job| job.lease()).is_some_and(|lease| lease.cancel_after);
+fn cancel_after(context: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) -> bool {
+    let stop_requested =
+        context.live_job(named.id()).and_then(|job| job.lease()).is_some_and(|lease| lease.cancel_after);
     if stop_requested {
         return false;
     }
-    let who = step.principal.clone();
-    step.change(named, |job, writer| {
+    let who = context.principal.clone();
+    context.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         job.current_op_mut().status.lease_mut().expect("a running op has a lease").cancel_after = true;
     });
@@ -115,11 +116,11 @@ fn cancel_after(step: &mut ApplyContext, named: AuthorizedJob, reason: Option<&s
 }
 
 /// Handles a job that is already canceling. A second `kill` escalates to KILL, and any other request has no effect.
-fn escalate(step: &mut ApplyContext, named: AuthorizedJob, how: CancelHow) -> bool {
-    let op_status = &step.live_job(named.id()).expect("its status was read above").current_op().status;
+fn escalate(context: &mut ApplyContext, named: AuthorizedJob, how: CancelHow) -> bool {
+    let op_status = &context.live_job(named.id()).expect("its status was read above").current_op().status;
     let harder = how == CancelHow::Kill && matches!(op_status, OpStatus::Canceling(_, CancelSignal::Term));
     if harder {
-        request_stop(step, named, CancelSignal::Kill, None);
+        request_stop(context, named, CancelSignal::Kill, None);
     }
     harder
 }

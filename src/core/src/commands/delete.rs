@@ -11,19 +11,19 @@ use raftq_types::{
 
 use crate::{
     commands::submit::deferred_children,
-    rows::{JobSpan, RowKey},
-    step::{
+    context::{
         ApplyContext,
         authorized_job::{AuthorizedJob, FoundJob},
         brief,
     },
+    rows::{JobSpan, RowKey},
 };
 
-pub fn delete(step: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
-    let mut verdicts = check_deletions(step, ids);
-    super::apply_to_each(step, ids, None, |step, id| match verdicts.remove(&id) {
+pub fn delete(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
+    let mut verdicts = check_deletions(context, ids);
+    super::apply_to_each(context, ids, None, |context, id| match verdicts.remove(&id) {
         Some(Ok(found)) => {
-            remove_loaded(step, found.named, found.ended);
+            remove_loaded(context, found.named, found.ended);
             Ok(found.brief)
         }
         Some(Err(refusal)) => {
@@ -46,31 +46,31 @@ struct DeletableJob {
 }
 
 /// Decides which jobs can be deleted. A dependency of an unfinished job can only be deleted together with that job.
-fn check_deletions(step: &ApplyContext, ids: &[JobId]) -> DeletionChecks {
-    let mut verdicts: DeletionChecks = ids.iter().map(|id| (*id, check_deletable(step, *id))).collect();
+fn check_deletions(context: &ApplyContext, ids: &[JobId]) -> DeletionChecks {
+    let mut verdicts: DeletionChecks = ids.iter().map(|id| (*id, check_deletable(context, *id))).collect();
     let mut stays: Vec<JobId> = verdicts.keys().copied().collect();
     while let Some(id) = stays.pop() {
         if verdicts.get(&id).is_none_or(Result::is_err) {
             continue;
         }
         let needed = |by: &JobId| !matches!(verdicts.get(by), Some(Ok(_)));
-        if let Some(by) = step.state.dependencies.dependents_of(id).find(needed) {
-            verdicts.insert(id, Err(Refusal::InUse { by: step.visible_id(by) }));
+        if let Some(by) = context.state.dependencies.dependents_of(id).find(needed) {
+            verdicts.insert(id, Err(Refusal::InUse { by: context.visible_id(by) }));
             // This job stays, so the jobs that it depends on stay as well.
-            stays.extend(step.state.dependencies.for_job(id).iter().map(|dep| dep.on));
+            stays.extend(context.state.dependencies.for_job(id).iter().map(|dep| dep.on));
         }
     }
     verdicts
 }
 
-fn check_deletable(step: &ApplyContext, id: JobId) -> Result<DeletableJob, Refusal> {
-    let found = step.find_authorized(id)?;
+fn check_deletable(context: &ApplyContext, id: JobId) -> Result<DeletableJob, Refusal> {
+    let found = context.find_authorized(id)?;
     let job = found.job();
     if job.status() == Status::Canceling {
         return Err(Refusal::Canceling);
     }
     found.check_not_leased()?;
-    deferred_children::check_deletion(step, job)?;
+    deferred_children::check_deletion(context, job)?;
     let (named, brief) = (found.authorized(), brief(job, true));
     let ended = match found {
         FoundJob::Live(_) => None,
@@ -80,65 +80,65 @@ fn check_deletable(step: &ApplyContext, id: JobId) -> Result<DeletableJob, Refus
 }
 
 /// Deletes a job and every row that refers to the job.
-pub fn remove(step: &mut ApplyContext, named: AuthorizedJob) {
-    remove_loaded(step, named, None);
+pub fn remove(context: &mut ApplyContext, named: AuthorizedJob) {
+    remove_loaded(context, named, None);
 }
 
 /// Deletes a job, using `ended` to avoid a second read if the caller has already loaded the finished job.
-fn remove_loaded(step: &mut ApplyContext, named: AuthorizedJob, ended: Option<Box<Job>>) {
+fn remove_loaded(context: &mut ApplyContext, named: AuthorizedJob, ended: Option<Box<Job>>) {
     let id = named.id();
-    if let Some(job) = step.state.live.remove(&id) {
-        remove_live(step, &job);
-        return remove_rows(step, &[&job]);
+    if let Some(job) = context.state.live.remove(&id) {
+        remove_live(context, &job);
+        return remove_rows(context, &[&job]);
     }
-    let job = ended.or_else(|| step.finished_job(id)).expect("a job to be deleted exists");
-    remove_finished(step, &[&job]);
+    let job = ended.or_else(|| context.finished_job(id)).expect("a job to be deleted exists");
+    remove_finished(context, &[&job]);
 }
 
 /// Deletes finished jobs. The caller must have access to all of them.
-pub fn remove_finished(step: &mut ApplyContext, jobs: &[&Job]) {
+pub fn remove_finished(context: &mut ApplyContext, jobs: &[&Job]) {
     for (job, ids) in JobSpan::of_finished(jobs) {
-        unindex(step, job, job.ended_at.time().expect("an ended job has the time of its end"), ids);
+        unindex(context, job, job.ended_at.time().expect("an ended job has the time of its end"), ids);
     }
     for job in jobs {
         let Some(unique) = &job.extras().unique else { continue };
-        step.state.changes.delete(RowKey::Unique(unique.clone(), job.id));
+        context.state.changes.delete(RowKey::Unique(unique.clone(), job.id));
         if job.status() == Status::Success {
-            step.state.changes.delete(RowKey::Succeeded(unique.clone(), job.id));
+            context.state.changes.delete(RowKey::Succeeded(unique.clone(), job.id));
         }
     }
-    remove_rows(step, jobs);
+    remove_rows(context, jobs);
 }
 
 /// Removes jobs that finished at `end`, with the same queue and status as `like`, from the indexes and counters.
-pub fn unindex(step: &mut ApplyContext, like: &Job, end: WallMs, ids: JobSpan) {
-    step.unindex_finished(like, ids);
-    let state = &mut *step.state;
+pub fn unindex(context: &mut ApplyContext, like: &Job, end: WallMs, ids: JobSpan) {
+    context.unindex_finished(like, ids);
+    let state = &mut *context.state;
     if like.archived {
-        state.ended_index.remove_archived(&mut state.changes, step.rows, end, ids);
+        state.ended_index.remove_archived(&mut state.changes, context.rows, end, ids);
         state.counters.archived = state.counters.archived.saturating_sub(ids.count());
     } else {
-        state.ended_index.remove_finished(&mut state.changes, step.rows, end, ids);
+        state.ended_index.remove_finished(&mut state.changes, context.rows, end, ids);
     }
     state.counters.ended = state.counters.ended.saturating_sub(ids.count());
 }
 
 /// Reports the deletion of a job with the same queue and status as `like`.
-pub fn announce(step: &mut ApplyContext, like: &Job, id: JobId) {
-    deferred_children::record_deletion(step, id, like.status());
-    step.emit(Effect::Removed { job: id, queue: like.shape.queue.clone() });
+pub fn announce(context: &mut ApplyContext, like: &Job, id: JobId) {
+    deferred_children::record_deletion(context, id, like.status());
+    context.emit(Effect::Removed { job: id, queue: like.shape.queue.clone() });
 }
 
 /// Deletes what live and finished jobs have in common: their own rows, and the references that their specs create.
-/// Any fact that this reads from a job or its spec must also keep the job from being [plain](crate::step::plain_jobs).
-fn remove_rows(step: &mut ApplyContext, jobs: &[&Job]) {
-    jobs.iter().for_each(|job| announce(step, job, job.id));
+/// Any fact that this reads from a job or its spec must also keep the job from being [plain](crate::context::plain_jobs).
+fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
+    jobs.iter().for_each(|job| announce(context, job, job.id));
     let mut jobs = jobs.to_vec();
     jobs.sort_unstable_by_key(|job| job.id);
     let ids: Vec<JobId> = jobs.iter().map(|job| job.id).collect();
     let (mut names, mut environments) = (Vec::new(), Vec::new());
     let mut groups: BTreeMap<Arc<str>, Vec<&Job>> = BTreeMap::new();
-    step.state.changes.read_each(step.rows, &ids, RowKey::Spec, |id, row| {
+    context.state.changes.read_each(context.rows, &ids, RowKey::Spec, |id, row| {
         let Some((spec, _)) = row.into_spec() else { return };
         names.extend(spec.name.clone().map(|name| (id, name)));
         environments.extend(spec.environment);
@@ -146,31 +146,31 @@ fn remove_rows(step: &mut ApplyContext, jobs: &[&Job]) {
             groups.entry(group.clone()).or_default().push(jobs[ids.partition_point(|other| *other < id)]);
         }
     });
-    names.iter().for_each(|(id, name)| step.unindex_name(*id, Some(name)));
+    names.iter().for_each(|(id, name)| context.unindex_name(*id, Some(name)));
     for digest in environments {
-        step.state.environments.remove_use(&mut step.state.changes, digest);
+        context.state.environments.remove_use(&mut context.state.changes, digest);
     }
     for (group, mut members) in groups {
         members.sort_unstable_by_key(|job| job.id);
-        step.uncount_finished(&group, &members);
-        members.iter().for_each(|job| step.state.changes.delete(RowKey::Group(group.clone(), job.id)));
+        context.uncount_finished(&group, &members);
+        members.iter().for_each(|job| context.state.changes.delete(RowKey::Group(group.clone(), job.id)));
     }
-    step.delete_from_batches(&ids, jobs.iter().filter(|job| job.extras().waits).map(|job| job.id));
-    step.unlist_not_plain(&ids);
-    step.state.changes.drop_jobs(&ids);
+    context.delete_from_batches(&ids, jobs.iter().filter(|job| job.extras().waits).map(|job| job.id));
+    context.unlist_not_plain(&ids);
+    context.state.changes.drop_jobs(&ids);
 }
 
-fn remove_live(step: &mut ApplyContext, job: &Job) {
-    step.state.indexes.remove(job);
-    step.state.dependencies.uncount(job);
-    step.finish_in_batches(job, if job.has_failed() { Status::Error } else { Status::Canceled });
-    step.state.dependencies.remove(job.id);
-    step.state.dependencies.groups.leave(job.id);
-    step.state.shared.release(job);
-    step.state.live_rows.remove(&mut step.state.changes, job.id);
-    step.settle_waits(job.id, false);
+fn remove_live(context: &mut ApplyContext, job: &Job) {
+    context.state.indexes.remove(job);
+    context.state.dependencies.uncount(job);
+    context.finish_in_batches(job, if job.has_failed() { Status::Error } else { Status::Canceled });
+    context.state.dependencies.remove(job.id);
+    context.state.dependencies.groups.leave(job.id);
+    context.state.shared.release(job);
+    context.state.live_rows.remove(&mut context.state.changes, job.id);
+    context.settle_waits(job.id, false);
     // The capacity that was reserved for this job is now available to other jobs.
     if job.reservation().is_some() {
-        step.wake_all();
+        context.wake_all();
     }
 }

@@ -1,4 +1,4 @@
-//! Deletes [plain jobs](crate::step::plain_jobs) by span. One job of the span is read as a sample, and the search index
+//! Deletes [plain jobs](crate::context::plain_jobs) by span. One job of the span is read as a sample, and the search index
 //! reveals which others have the same queue and status.
 
 use std::collections::BTreeMap;
@@ -7,9 +7,9 @@ use raftq_types::ids::{JobId, WallMs};
 
 use crate::{
     commands::delete,
+    context::ApplyContext,
     rows::{JobSpan, Row},
     state::ended_index::FinishedPlace,
-    step::ApplyContext,
 };
 
 /// Each sample is a point read. If a span mixes more queues and statuses than this, a scan reads the rest for less.
@@ -19,31 +19,32 @@ const SAMPLES_MAX: usize = 4;
 type BitsByEnd = BTreeMap<WallMs, u64>;
 
 /// Deletes those of the plain jobs that match a sample, and returns their sorted IDs.
-pub fn delete_among(step: &mut ApplyContext, place: FinishedPlace, plain: &[(WallMs, JobId)]) -> Vec<JobId> {
+pub fn delete_among(context: &mut ApplyContext, place: FinishedPlace, plain: &[(WallMs, JobId)]) -> Vec<JobId> {
     let mut spans: BTreeMap<u64, BitsByEnd> = BTreeMap::new();
     for &(end, id) in plain {
         let job = JobSpan::from(id);
         *spans.entry(job.span).or_default().entry(end).or_default() |= job.bits;
     }
-    let ids: Vec<JobId> = spans.iter().flat_map(|(span, ends)| unindex_span(step, place, *span, ends).ids()).collect();
-    step.delete_from_batches(&ids, []);
-    step.state.changes.drop_jobs(&ids);
+    let ids: Vec<JobId> =
+        spans.iter().flat_map(|(span, ends)| unindex_span(context, place, *span, ends).ids()).collect();
+    context.delete_from_batches(&ids, []);
+    context.state.changes.drop_jobs(&ids);
     ids
 }
 
 /// Returns the jobs that were removed from the indexes.
-fn unindex_span(step: &mut ApplyContext, place: FinishedPlace, span: u64, ends: &BitsByEnd) -> JobSpan {
+fn unindex_span(context: &mut ApplyContext, place: FinishedPlace, span: u64, ends: &BitsByEnd) -> JobSpan {
     let plain = JobSpan { span, bits: ends.values().fold(0, |all, bits| all | bits) };
     let mut left = plain;
     for _ in 0..SAMPLES_MAX {
         let Some(first) = left.ids().next() else { break };
-        let row = step.read(&place.key_of(first));
+        let row = context.read(&place.key_of(first));
         let sample = row.and_then(Row::into_finished).expect("an indexed job has a row").job;
-        let alike = step.jobs_indexed_like(&sample, left);
+        let alike = context.jobs_indexed_like(&sample, left);
         for (end, bits) in ends.iter().filter(|(_, bits)| *bits & alike.bits != 0) {
-            delete::unindex(step, &sample, *end, JobSpan { span, bits: bits & alike.bits });
+            delete::unindex(context, &sample, *end, JobSpan { span, bits: bits & alike.bits });
         }
-        alike.ids().for_each(|id| delete::announce(step, &sample, id));
+        alike.ids().for_each(|id| delete::announce(context, &sample, id));
         left.bits &= !alike.bits;
     }
     JobSpan { span, bits: plain.bits & !left.bits }

@@ -14,22 +14,22 @@ use raftq_types::{
 
 use crate::{
     commands::submit::{cardinality, environment},
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, unschedulable},
     rows::{Row, RowKey},
-    step::{ApplyContext, attempt, authorized_job::AuthorizedJob, unschedulable},
 };
 
 /// Edits a job. If the job has changed since its spec was read, the entire request is rejected. The API then rebuilds
 /// the spec and proposes the edit again.
-pub fn edit(step: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: bool) -> CommandResponse {
+pub fn edit(context: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: bool) -> CommandResponse {
     if let Ok(Some(spec)) = &edit.spec {
-        cardinality::evict_unused_groups(step, &[Ok(Arc::clone(spec))]);
+        cardinality::evict_unused_groups(context, &[Ok(Arc::clone(spec))]);
     }
-    let start_time = |step: &ApplyContext| step.spec(id).map(|(spec, _)| spec.when);
-    let before = start_time(step);
-    match edit_one(step, id, edit, says_needs) {
-        Ok(_) if step.state.rules().start_time_edits && start_time(step) != before => {
-            restart_delay(step, id);
-            CommandResponse::Jobs(vec![Ok(step.brief(id, true))])
+    let start_time = |context: &ApplyContext| context.spec(id).map(|(spec, _)| spec.when);
+    let before = start_time(context);
+    match edit_one(context, id, edit, says_needs) {
+        Ok(_) if context.state.rules().start_time_edits && start_time(context) != before => {
+            restart_delay(context, id);
+            CommandResponse::Jobs(vec![Ok(context.brief(id, true))])
         }
         Err(changed @ Refusal::Changed { .. }) => CommandResponse::Refused(changed),
         result => CommandResponse::Jobs(vec![result]),
@@ -37,28 +37,28 @@ pub fn edit(step: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: bool
 }
 
 /// Applies the start time of a job's spec, measured from now.
-pub fn restart_delay(step: &mut ApplyContext, id: JobId) {
+pub fn restart_delay(context: &mut ApplyContext, id: JobId) {
     // An edit finishes a job whose dependency failed while a delay still protected the job, before feature level 7.
-    if step.live_job(id).is_none() {
+    if context.live_job(id).is_none() {
         return;
     }
-    let (spec, _) = step.spec(id).expect("a live job has a spec");
-    let (not_before, submitted_at) = (step.not_before(spec.when), step.submitted_at());
-    step.change(AuthorizedJob::system(id), |job, _| job.wait.set_not_before(not_before));
-    step.put_spec(id, spec, submitted_at);
+    let (spec, _) = context.spec(id).expect("a live job has a spec");
+    let (not_before, submitted_at) = (context.not_before(spec.when), context.submitted_at());
+    context.change(AuthorizedJob::system(id), |job, _| job.wait.set_not_before(not_before));
+    context.put_spec(id, spec, submitted_at);
 }
 
 /// Checks that the job is still at the version that the client read.
-pub fn check_version(step: &ApplyContext, id: JobId, version: Index) -> Result<(), Refusal> {
-    let now = step.find_authorized(id)?.job().version;
+pub fn check_version(context: &ApplyContext, id: JobId, version: Index) -> Result<(), Refusal> {
+    let now = context.find_authorized(id)?.job().version;
     if now == version {
         return Ok(());
     }
     Err(StateCause::VersionMismatch { id, expected: version.0, version: now.0 }.into())
 }
 
-pub fn edit_one(step: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: bool) -> Result<JobBrief, Refusal> {
-    let found = step.find_authorized(id)?;
+pub fn edit_one(context: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: bool) -> Result<JobBrief, Refusal> {
+    let found = context.find_authorized(id)?;
     let named = found.authorized();
     if edit.read_at.is_some_and(|version| version != found.job().version) {
         return Err(Refusal::Changed { id });
@@ -68,21 +68,21 @@ pub fn edit_one(step: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: 
         return Err(Refusal::Canceling);
     }
     let job = found.require_waiting()?;
-    let Some(spec) = spec else { return Ok(step.brief(id, false)) };
-    check_spec(step, job, spec)?;
-    let (old, submitted_at) = step.spec(id).expect("a live job has a spec");
-    replace(step, named, (&old, submitted_at), spec, says_needs);
-    Ok(step.brief(id, true))
+    let Some(spec) = spec else { return Ok(context.brief(id, false)) };
+    check_spec(context, job, spec)?;
+    let (old, submitted_at) = context.spec(id).expect("a live job has a spec");
+    replace(context, named, (&old, submitted_at), spec, says_needs);
+    Ok(context.brief(id, true))
 }
 
 /// Checks that a waiting job can take this spec.
-pub fn check_spec(step: &ApplyContext, job: &Job, spec: &Spec) -> Result<(), Refusal> {
-    let (old, _) = step.spec(job.id).expect("a live job has a spec");
-    step.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
+pub fn check_spec(context: &ApplyContext, job: &Job, spec: &Spec) -> Result<(), Refusal> {
+    let (old, _) = context.spec(job.id).expect("a live job has a spec");
+    context.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
     if !runs_same_work(&old, spec) {
-        step.check_author(old.submitted_by.as_deref())?;
+        context.check_author(old.submitted_by.as_deref())?;
     }
-    check(step, job, &old, spec)
+    check(context, job, &old, spec)
 }
 
 /// Returns whether both specs run the same work: the same kinds, payloads, environment and failure command.
@@ -92,9 +92,9 @@ fn runs_same_work(old: &Spec, new: &Spec) -> bool {
     old.ops.iter().zip(&new.ops).all(same) && old.environment == new.environment && same_on_failure
 }
 
-fn check(step: &ApplyContext, job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> {
-    new.check_under(step.state.rules())?;
-    environment::check(step, new)?;
+fn check(context: &ApplyContext, job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> {
+    new.check_under(context.state.rules())?;
+    environment::check(context, new)?;
     if !attempt::spec_fits_size_limit(job, new.bytes()) {
         return Err(attempt::too_large());
     }
@@ -113,16 +113,16 @@ fn check(step: &ApplyContext, job: &Job, old: &Spec, new: &Spec) -> Result<(), R
         .unique
         .as_ref()
         .filter(|_| new.unique != old.unique)
-        .and_then(|unique| step.state.indexes.job_with_unique_key(unique));
+        .and_then(|unique| context.state.indexes.job_with_unique_key(unique));
     match taken.filter(|holder| *holder != job.id) {
-        Some(holder) if !step.can_disclose(holder) => Err(StateCause::UniqueKeyTaken.into()),
+        Some(holder) if !context.can_disclose(holder) => Err(StateCause::UniqueKeyTaken.into()),
         Some(holder) => Err(StateCause::NewKeyTaken { id: holder }.into()),
-        None => cardinality::check_cardinality(step, new),
+        None => cardinality::check_cardinality(context, new),
     }
 }
 
 fn replace(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     named: AuthorizedJob,
     (old, submitted_at): (&Spec, SubmittedAt),
     new: &Arc<Spec>,
@@ -130,41 +130,41 @@ fn replace(
 ) {
     let id = named.id();
     for group in old.groups.difference(&new.groups) {
-        step.state.changes.delete(RowKey::Group(group.clone(), id));
+        context.state.changes.delete(RowKey::Group(group.clone(), id));
     }
     for group in new.groups.difference(&old.groups) {
-        step.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark);
+        context.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark);
     }
     if old.name != new.name {
-        step.unindex_name(id, old.name.as_deref());
-        step.index_name(id, new.name.as_deref());
-        step.report_name(id, new.name.as_deref());
+        context.unindex_name(id, old.name.as_deref());
+        context.index_name(id, new.name.as_deref());
+        context.report_name(id, new.name.as_deref());
     }
-    step.restart_idle_groups(new.groups.difference(&old.groups));
-    step.change_batches(id, old, new);
-    step.leave_groups(id);
-    step.join_groups(id, &new.groups);
+    context.restart_idle_groups(new.groups.difference(&old.groups));
+    context.change_batches(id, old, new);
+    context.leave_groups(id);
+    context.join_groups(id, &new.groups);
     let mut spec = new.clone();
     if new.tenant.is_some() && new.tenant != old.tenant {
-        step.apply_token_tenant(&mut spec);
+        context.apply_token_tenant(&mut spec);
     }
     let stored = Arc::make_mut(&mut spec);
     (stored.submitted_by, stored.parent) = (old.submitted_by.clone(), old.parent);
     (stored.on_conflict, stored.unique_until_start, stored.origin) = (None, false, None);
     stored.tenant = stored.tenant.take().or_else(|| old.tenant.clone());
-    let changes = &mut step.state.changes;
-    spec.environment.inspect(|digest| step.state.environments.add_use(changes, *digest));
-    old.environment.inspect(|digest| step.state.environments.remove_use(changes, *digest));
-    cardinality::create_groups(step, &spec);
+    let changes = &mut context.state.changes;
+    spec.environment.inspect(|digest| context.state.environments.add_use(changes, *digest));
+    old.environment.inspect(|digest| context.state.environments.remove_use(changes, *digest));
+    cardinality::create_groups(context, &spec);
     let (before, draft) = (submitted_at.build_job(id, old), submitted_at.build_job(id, &spec));
-    step.put_spec(id, spec, submitted_at);
+    context.put_spec(id, spec, submitted_at);
     let asks_anew =
         (&old.needs, old.policy.needs_override, &old.ops) != (&new.needs, new.policy.needs_override, &new.ops);
     // An edit that changes nothing is treated as restating the needs.
-    let asks_anew = asks_anew || says_needs || (*old == **new && step.state.rules().repeated_needs_reset_floors);
-    let forgets_failures = asks_anew && step.state.rules().raised_needs_have_ceiling;
-    let may_go_anywhere = step.state.rules().edit_clears_exclusions;
-    step.reshape(named, |job, writer| {
+    let asks_anew = asks_anew || says_needs || (*old == **new && context.state.rules().repeated_needs_reset_floors);
+    let forgets_failures = asks_anew && context.state.rules().raised_needs_have_ceiling;
+    let may_go_anywhere = context.state.rules().edit_clears_exclusions;
+    context.reshape(named, |job, writer| {
         let written = before.ops.into_iter().zip(draft.ops);
         for (op, (old, new)) in job.ops.iter_mut().zip(written).filter(|(op, _)| op.status == OpStatus::Queued) {
             op.kind = new.kind;
@@ -190,7 +190,7 @@ fn replace(
             job.ops[at].runs.iter_mut().for_each(|runs| runs.start_failures = 0);
         }
     });
-    if step.live_job(id).is_some_and(Job::is_unschedulable) {
-        unschedulable::request_recheck(step);
+    if context.live_job(id).is_some_and(Job::is_unschedulable) {
+        unschedulable::request_recheck(context);
     }
 }

@@ -12,12 +12,12 @@ use raftq_types::{
 
 use crate::{
     commands::{lease::expire, worker},
+    context::ApplyContext,
     rows::{Row, RowKey},
-    step::ApplyContext,
 };
 
-pub fn pause_worker(step: &mut ApplyContext, id: &Arc<str>, paused: bool) -> CommandResponse {
-    let state = &mut *step.state;
+pub fn pause_worker(context: &mut ApplyContext, id: &Arc<str>, paused: bool) -> CommandResponse {
+    let state = &mut *context.state;
     let is_paused = state.is_worker_paused(id);
     if !is_paused && !state.workers.all().contains_key(id) && state.jobs_leased_by(id).next().is_none() {
         return CommandResponse::Refused(Refusal::NoWorker { name: (&**id).into() });
@@ -32,17 +32,17 @@ pub fn pause_worker(step: &mut ApplyContext, id: &Arc<str>, paused: bool) -> Com
         state.paused_workers.insert(id.clone());
         state.changes.put(RowKey::PausedWorker(id.clone()), Row::Mark);
         if state.rules().devices && state.workers.all().get(id).is_some_and(|worker| !worker.more.gpu_ids.is_empty()) {
-            step.wake_for_workers();
+            context.wake_for_workers();
         }
-        if step.state.indexes.reservations_on(id).next().is_some() {
-            step.wake_all();
+        if context.state.indexes.reservations_on(id).next().is_some() {
+            context.wake_all();
         }
     } else {
         state.paused_workers.remove(id);
         state.changes.delete(RowKey::PausedWorker(id.clone()));
-        step.wake_all();
+        context.wake_all();
     }
-    step.emit(Effect::SettingsChanged);
+    context.emit(Effect::SettingsChanged);
     CommandResponse::Done
 }
 
@@ -51,40 +51,40 @@ pub fn pause_worker(step: &mut ApplyContext, id: &Arc<str>, paused: bool) -> Com
 /// If the worker is still alive, its commands would run concurrently with their retries. The cluster clock therefore
 /// decides whether the worker has been silent for long enough. A pool's leases are never revoked, because its node
 /// knows whether it is the leader.
-pub fn evict(step: &mut ApplyContext, id: &Arc<str>, force: bool) -> Result<CommandResponse, Refusal> {
-    worker::check_owner(step, id)?;
-    let held = step.state.jobs_leased_by(id).filter_map(|job| step.live_job(job));
-    let held: Vec<&Job> = held.filter(|job| step.can_revoke_lease(job)).collect();
-    let registered_until = step.state.workers.all().get(id).map(|record| record.expires);
+pub fn evict(context: &mut ApplyContext, id: &Arc<str>, force: bool) -> Result<CommandResponse, Refusal> {
+    worker::check_owner(context, id)?;
+    let held = context.state.jobs_leased_by(id).filter_map(|job| context.live_job(job));
+    let held: Vec<&Job> = held.filter(|job| context.can_revoke_lease(job)).collect();
+    let registered_until = context.state.workers.all().get(id).map(|record| record.expires);
     let alive_until = held.iter().filter_map(|job| presumed_alive_until(job)).chain(registered_until).max();
-    if let Some(until) = alive_until.filter(|until| !force && !held.is_empty() && *until > step.now()) {
-        let (held, wait_ms) = (held.len() as u64, until.0 - step.now().0);
+    if let Some(until) = alive_until.filter(|until| !force && !held.is_empty() && *until > context.now()) {
+        let (held, wait_ms) = (held.len() as u64, until.0 - context.now().0);
         return Err(Refusal::WorkerAlive { worker: (&**id).into(), held, wait_ms });
     }
     let jobs: Vec<JobId> = held.iter().map(|job| job.id).collect();
     // A worker's own token can evict it, but must not undo an administrator's pause.
     let ends_pause =
-        step.state.rules().eviction_ends_pause && step.state.is_worker_paused(id) && step.is_administrator();
+        context.state.rules().eviction_ends_pause && context.state.is_worker_paused(id) && context.is_administrator();
     if jobs.is_empty() && registered_until.is_none() && !ends_pause {
         return Err(Refusal::NoWorker { name: (&**id).into() });
     }
     if ends_pause {
-        pause_worker(step, id, false);
+        pause_worker(context, id, false);
     }
-    let removed = worker::remove(step, id);
-    jobs.iter().for_each(|job| expire::expire_lease(step, *job));
-    step.wake_for_workers();
+    let removed = worker::remove(context, id);
+    jobs.iter().for_each(|job| expire::expire_lease(context, *job));
+    context.wake_for_workers();
     Ok(CommandResponse::Evicted { removed, jobs })
 }
 
 /// Expires the leases that one process claimed. The registration stays, because a successor may have taken it over.
-pub fn evict_instance(step: &mut ApplyContext, id: &str, instance: u64) -> CommandResponse {
+pub fn evict_instance(context: &mut ApplyContext, id: &str, instance: u64) -> CommandResponse {
     let is_of_instance =
         |job: &Job| instance != 0 && job.lease().is_some_and(|lease| lease.holder.instance == instance);
-    let held = step.state.jobs_leased_by(id).filter_map(|job| step.live_job(job));
+    let held = context.state.jobs_leased_by(id).filter_map(|job| context.live_job(job));
     let jobs: Vec<JobId> =
-        held.filter(|job| is_of_instance(job) && step.can_revoke_lease(job)).map(|job| job.id).collect();
-    jobs.iter().for_each(|job| expire::expire_lease(step, *job));
+        held.filter(|job| is_of_instance(job) && context.can_revoke_lease(job)).map(|job| job.id).collect();
+    jobs.iter().for_each(|job| expire::expire_lease(context, *job));
     CommandResponse::Evicted { removed: false, jobs }
 }
 

@@ -26,30 +26,30 @@ use crate::{
         submit::{cardinality, depend},
         workflow::reopen,
     },
-    query::deferred_children,
-    rows::{Row, RowKey},
-    step::{
+    context::{
         ApplyContext,
         authorized_job::{AuthorizedJob, FoundJob},
         brief, counts,
     },
+    query::deferred_children,
+    rows::{Row, RowKey},
 };
 
-pub fn kick(step: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
-    if !step.state.rules().retry_in_dependency_order {
-        return super::apply_to_each(step, ids, None, kick_one);
+pub fn kick(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
+    if !context.state.rules().retry_in_dependency_order {
+        return super::apply_to_each(context, ids, None, kick_one);
     }
     if let Err(refusal) = limits::check_count("ids", ids.len(), limits::JOBS_PER_REQUEST_MAX) {
         return CommandResponse::Refused(refusal);
     }
-    let kicked = kick_in_order(step, ids);
+    let kicked = kick_in_order(context, ids);
     CommandResponse::Jobs(ids.iter().map(|id| kicked[id].clone()).collect())
 }
 
 type KickResults = BTreeMap<JobId, Result<JobBrief, Refusal>>;
 
 /// Kicks the jobs in dependency order.
-fn kick_in_order(step: &mut ApplyContext, ids: &[JobId]) -> KickResults {
+fn kick_in_order(context: &mut ApplyContext, ids: &[JobId]) -> KickResults {
     let (together, mut seen, mut kicked) =
         (ids.iter().copied().collect::<BTreeSet<_>>(), BTreeSet::new(), KickResults::new());
     for id in &together {
@@ -57,10 +57,13 @@ fn kick_in_order(step: &mut ApplyContext, ids: &[JobId]) -> KickResults {
         while let Some(id) = path.pop() {
             if seen.insert(id) {
                 path.push(id);
-                path.extend(dependency_ids(step, id).rev().filter(|on| together.contains(on) && !seen.contains(on)));
+                path.extend(dependency_ids(context, id).rev().filter(|on| together.contains(on) && !seen.contains(on)));
             } else {
-                let kick =
-                    || step.run_unit(|step| kick_one(step, id)).unwrap_or_else(|| Err(panic_record::panic_rejection()));
+                let kick = || {
+                    context
+                        .run_unit(|context| kick_one(context, id))
+                        .unwrap_or_else(|| Err(panic_record::panic_rejection()))
+                };
                 kicked.entry(id).or_insert_with(kick);
             }
         }
@@ -68,26 +71,26 @@ fn kick_in_order(step: &mut ApplyContext, ids: &[JobId]) -> KickResults {
     kicked
 }
 
-fn dependency_ids(step: &ApplyContext, id: JobId) -> impl DoubleEndedIterator<Item = JobId> + use<> {
-    let deps = match step.read(&RowKey::Dependencies(id)) {
+fn dependency_ids(context: &ApplyContext, id: JobId) -> impl DoubleEndedIterator<Item = JobId> + use<> {
+    let deps = match context.read(&RowKey::Dependencies(id)) {
         Some(Row::Dependencies(deps)) => deps.into_vec(),
         _ => Vec::new(),
     };
     deps.into_iter().filter(|dep| dep.group_position().is_none()).map(|dep| dep.on)
 }
 
-fn kick_one(step: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
-    let is_together = step.state.rules().retry_in_dependency_order;
-    let found = step.find_authorized(id)?;
+fn kick_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
+    let is_together = context.state.rules().retry_in_dependency_order;
+    let found = context.find_authorized(id)?;
     let named = found.authorized();
     let job = match found {
-        FoundJob::Live(job) if is_held_back(step, job) => {
-            kick_live(step, named)?;
-            return Ok(step.brief(id, true));
+        FoundJob::Live(job) if is_held_back(context, job) => {
+            kick_live(context, named)?;
+            return Ok(context.brief(id, true));
         }
         FoundJob::Live(job) if job.lease().is_some_and(|lease| lease.hold_after) => {
-            step.change(named, |job, _| current_lease(job).hold_after = false);
-            return Ok(step.brief(id, true));
+            context.change(named, |job, _| current_lease(job).hold_after = false);
+            return Ok(context.brief(id, true));
         }
         FoundJob::Live(job) => return Ok(brief(job, false)),
         FoundJob::Ended(job) if job.status() == Status::Success || (job.archived && !is_together) => {
@@ -95,93 +98,93 @@ fn kick_one(step: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
         }
         FoundJob::Ended(job) => job,
     };
-    check_revival(step, &job)?;
+    check_revival(context, &job)?;
     let deps = match is_together {
-        true => satisfiable_deps(step, &job)?,
-        false => legacy::kick::refreshed_deps(step, &job),
+        true => satisfiable_deps(context, &job)?,
+        false => legacy::kick::refreshed_deps(context, &job),
     };
-    if step.state.rules().unused_groups_are_evicted {
-        cardinality::recreate_limit_groups(step, &job)?;
+    if context.state.rules().unused_groups_are_evicted {
+        cardinality::recreate_limit_groups(context, &job)?;
     }
-    let not_before = original_start_time(step, &job);
-    step.revive(job, deps, |job| {
+    let not_before = original_start_time(context, &job);
+    context.revive(job, deps, |job| {
         reset(job);
         job.wait = WaitState::until(not_before);
     });
-    reopen::reopen_failed_steps(step, id);
-    counts::update(step, id, |counts| counts.kicks += 1);
-    Ok(step.brief(id, true))
+    reopen::reopen_failed_steps(context, id);
+    counts::update(context, id, |counts| counts.kicks += 1);
+    Ok(context.brief(id, true))
 }
 
 /// Returns whether a kick changes a live job. A ready job can still be held back by its excluded workers.
-fn is_held_back(step: &ApplyContext, job: &Job) -> bool {
+fn is_held_back(context: &ApplyContext, job: &Job) -> bool {
     match job.status() {
         Status::Buried | Status::Delayed => true,
-        Status::Queued => step.state.rules().lasting_exclusions && !job.excluded_workers().is_empty(),
+        Status::Queued => context.state.rules().lasting_exclusions && !job.excluded_workers().is_empty(),
         _ => false,
     }
 }
 
 /// Returns the start time of a revived job. A job that was scheduled for tomorrow and never leased must not run today.
-fn original_start_time(step: &ApplyContext, job: &Job) -> Option<NotBefore> {
-    if !step.state.rules().revival_keeps_start_time || job.had_leases() {
+fn original_start_time(context: &ApplyContext, job: &Job) -> Option<NotBefore> {
+    if !context.state.rules().revival_keeps_start_time || job.had_leases() {
         return None;
     }
-    let (spec, submitted_at) = step.spec(job.id).expect("each job has a spec");
+    let (spec, submitted_at) = context.spec(job.id).expect("each job has a spec");
     let not_before = match spec.when {
         StartTime::RunAt(at) => Some(NotBefore::Wall(at)),
         when => submitted_at.not_before(when),
     };
-    not_before.filter(|time| is_future(step, *time))
+    not_before.filter(|time| is_future(context, *time))
 }
 
-fn is_future(step: &ApplyContext, time: NotBefore) -> bool {
+fn is_future(context: &ApplyContext, time: NotBefore) -> bool {
     match time {
-        NotBefore::Cluster(at) => at > step.now(),
-        NotBefore::Wall(at) => at > step.wall(),
+        NotBefore::Cluster(at) => at > context.now(),
+        NotBefore::Wall(at) => at > context.wall(),
     }
 }
 
-fn kick_live(step: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Refusal> {
+fn kick_live(context: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Refusal> {
     let id = named.id();
-    let job = step.live_job(id).expect("the caller has found it");
+    let job = context.live_job(id).expect("the caller has found it");
     if let Some(id) = job.extras().superseded_by.filter(|_| job.awaits_retry() && !job.has_steps()) {
         return Err(StateCause::Replaced { id }.into());
     }
     // A job that has not failed already shares its key with any newer job, for example after `unique_until_start`.
-    if job.awaits_retry() || !step.state.rules().conflict_policies {
-        check_key(step, job)?;
+    if job.awaits_retry() || !context.state.rules().conflict_policies {
+        check_key(context, job)?;
     }
-    let not_before = job.wait.not_before.filter(|time| job.wait.suspension.is_some() && is_future(step, *time));
-    if step.state.rules().retry_in_dependency_order && job.extras().waits {
-        let deps = satisfiable_deps(step, job)?;
-        step.replace_dependencies(id, deps);
+    let not_before = job.wait.not_before.filter(|time| job.wait.suspension.is_some() && is_future(context, *time));
+    if context.state.rules().retry_in_dependency_order && job.extras().waits {
+        let deps = satisfiable_deps(context, job)?;
+        context.replace_dependencies(id, deps);
     }
-    if step.state.live[&id].awaits_retry() {
-        step.note_arrival(id);
+    if context.state.live[&id].awaits_retry() {
+        context.note_arrival(id);
     }
-    step.rejoin_batches_if_superseded(id);
-    step.change(named, |job, _| {
+    context.rejoin_batches_if_superseded(id);
+    context.change(named, |job, _| {
         reset(job);
         job.wait = WaitState::until(not_before);
     });
-    reopen::reopen_failed_steps(step, id);
-    counts::update(step, id, |counts| counts.kicks += 1);
+    reopen::reopen_failed_steps(context, id);
+    counts::update(context, id, |counts| counts.kicks += 1);
     Ok(())
 }
 
 /// Kicks a buried job and returns whether the job can run. The caller must have authorized the request.
-pub fn kick_buried(step: &mut ApplyContext, id: JobId) -> bool {
-    kick_live(step, AuthorizedJob::system(id)).is_ok()
+pub fn kick_buried(context: &mut ApplyContext, id: JobId) -> bool {
+    kick_live(context, AuthorizedJob::system(id)).is_ok()
 }
 
 /// Returns the refreshed dependencies, or an error if a failed dependency would immediately terminate the job again.
-fn satisfiable_deps(step: &ApplyContext, job: &Job) -> Result<Box<[Dependency]>, Refusal> {
-    let deps = refreshed_deps(step, job);
+fn satisfiable_deps(context: &ApplyContext, job: &Job) -> Result<Box<[Dependency]>, Refusal> {
+    let deps = refreshed_deps(context, job);
     let Some(failed) = dependency::first_failed(&deps, job.current()) else { return Ok(deps) };
     let (status, required) = (failed.outcome.expect("a failed dependency has an outcome"), failed.accept);
     Err(Refusal::State(match failed.group_position() {
-        _ if !step.can_disclose(failed.on) => StateCause::HiddenDependencyFailed,
+        _ if !context.can_disclose(failed.on) => StateCause::HiddenDependencyFailed,
         Some(_) => StateCause::GroupFailed { status, required },
         None => StateCause::DependencyFailed { id: failed.on, status, required },
     }))
@@ -190,17 +193,17 @@ fn satisfiable_deps(step: &ApplyContext, job: &Job) -> Result<Box<[Dependency]>,
 /// Refreshes the dependencies of a kicked job. The job waits again for live dependencies. A finished dependency retains
 /// its recorded outcome if the job accepted that outcome, and otherwise uses its current outcome. A dependency that was
 /// deleted before its outcome was recorded is dropped.
-fn refreshed_deps(step: &ApplyContext, job: &Job) -> Box<[Dependency]> {
-    let (deps, groups) = stored_deps(step, job);
-    let spec = LazyCell::new(|| step.spec(job.id).expect("each job has a spec").0);
+fn refreshed_deps(context: &ApplyContext, job: &Job) -> Box<[Dependency]> {
+    let (deps, groups) = stored_deps(context, job);
+    let spec = LazyCell::new(|| context.spec(job.id).expect("each job has a spec").0);
     let check_dependency = |dep: &Dependency| {
         let outcome = match dep.group_position() {
             _ if (dep.op as usize) < job.current() => return Some(*dep),
-            Some(position) => depend::group_outcome(step, &groups[&position], (job.id, &spec), dep.accept),
-            None if step.live_job(dep.on).is_some() => depend::known_outcome(step, dep.on, dep.accept),
+            Some(position) => depend::group_outcome(context, &groups[&position], (job.id, &spec), dep.accept),
+            None if context.live_job(dep.on).is_some() => depend::known_outcome(context, dep.on, dep.accept),
             None => {
                 let accepted = dep.outcome.filter(|outcome| dep.accepts(*outcome));
-                Some(accepted.or_else(|| depend::outcome(step, dep.on)).or(dep.outcome)?)
+                Some(accepted.or_else(|| depend::outcome(context, dep.on)).or(dep.outcome)?)
             }
         };
         Some(Dependency { outcome, ..*dep })
@@ -209,11 +212,11 @@ fn refreshed_deps(step: &ApplyContext, job: &Job) -> Box<[Dependency]> {
 }
 
 /// Returns a job's stored dependencies and the names of the groups among them.
-pub(super) fn stored_deps(step: &ApplyContext, job: &Job) -> (Box<[Dependency]>, BTreeMap<u32, Arc<str>>) {
-    let Some(Row::Dependencies(deps)) = step.read(&RowKey::Dependencies(job.id)) else {
+pub(super) fn stored_deps(context: &ApplyContext, job: &Job) -> (Box<[Dependency]>, BTreeMap<u32, Arc<str>>) {
+    let Some(Row::Dependencies(deps)) = context.read(&RowKey::Dependencies(job.id)) else {
         return (Box::default(), BTreeMap::new());
     };
-    let groups = match step.spec(job.id) {
+    let groups = match context.spec(job.id) {
         Some((spec, _)) if deps.iter().any(|dep| dep.group_position().is_some()) => {
             dependency::group_dependencies(&spec).collect()
         }
@@ -223,28 +226,28 @@ pub(super) fn stored_deps(step: &ApplyContext, job: &Job) -> (Box<[Dependency]>,
 }
 
 /// Checks that no other job has acquired this job's unique key.
-fn check_key(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
-    let holder = job.extras().unique.as_ref().and_then(|unique| step.state.indexes.job_with_unique_key(unique));
+fn check_key(context: &ApplyContext, job: &Job) -> Result<(), Refusal> {
+    let holder = job.extras().unique.as_ref().and_then(|unique| context.state.indexes.job_with_unique_key(unique));
     match holder.filter(|holder| *holder != job.id) {
         None => Ok(()),
-        Some(other) if !step.can_disclose(other) => Err(StateCause::UniqueKeyTaken.into()),
+        Some(other) if !context.can_disclose(other) => Err(StateCause::UniqueKeyTaken.into()),
         Some(other) => Err(StateCause::OwnKeyTaken { id: other }.into()),
     }
 }
 
-fn check_revival(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
-    step.authorize_new_job(&job.shape.queue, job.extras().unique.as_deref())?;
+fn check_revival(context: &ApplyContext, job: &Job) -> Result<(), Refusal> {
+    context.authorize_new_job(&job.shape.queue, job.extras().unique.as_deref())?;
     // The successor has taken over the work, so a kick would run the work twice.
     if let Some(id) = job.extras().replaced_by {
         return Err(StateCause::Replaced { id }.into());
     }
-    legacy::kick::check_not_replaced(step, job)?;
-    check_key(step, job)?;
-    if step.state.dependencies.is_waking(job.id) {
+    legacy::kick::check_not_replaced(context, job)?;
+    check_key(context, job)?;
+    if context.state.dependencies.is_waking(job.id) {
         return Err(StateCause::DependentsPending.into());
     }
-    let limit = step.state.settings.live_jobs_max;
-    if step.state.live.len() as u64 + deferred_children::reserved_capacity(step.state) >= limit {
+    let limit = context.state.settings.live_jobs_max;
+    if context.state.live.len() as u64 + deferred_children::reserved_capacity(context.state) >= limit {
         return Err(Refusal::QueueFull { limit });
     }
     Ok(())

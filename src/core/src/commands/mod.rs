@@ -1,6 +1,6 @@
 //! The state machine's commands, one per file, and their shared helpers.
 //!
-//! Each command contains only its rule and its checks, in order of precedence. [`crate::step`] does the
+//! Each command contains only its rule and its checks, in order of precedence. [`crate::context`] does the
 //! bookkeeping. docs/reference/jobs.md describes the commands' behavior.
 
 pub mod admin;
@@ -37,11 +37,11 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use crate::step::ApplyContext;
+use crate::context::ApplyContext;
 
 /// Applies a command to each job. The response contains one result per ID, in request order.
 fn apply_to_each(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     ids: &[JobId],
     reason: Option<&str>,
     mut verb: impl FnMut(&mut ApplyContext, JobId) -> Result<JobBrief, Refusal>,
@@ -51,7 +51,7 @@ fn apply_to_each(
     match checked {
         Ok(()) => {
             let one = |id: &JobId| {
-                step.run_unit(|step| verb(step, *id)).unwrap_or_else(|| Err(panic_record::panic_rejection()))
+                context.run_unit(|context| verb(context, *id)).unwrap_or_else(|| Err(panic_record::panic_rejection()))
             };
             CommandResponse::Jobs(ids.iter().map(one).collect())
         }

@@ -10,30 +10,30 @@ use raftq_types::{
     spec::validate::check_priority,
 };
 
-use crate::step::{ApplyContext, authorized_job::FoundJob, brief};
+use crate::context::{ApplyContext, authorized_job::FoundJob, brief};
 
-pub fn set_priority(step: &mut ApplyContext, ids: &[JobId], priority: Priority) -> CommandResponse {
+pub fn set_priority(context: &mut ApplyContext, ids: &[JobId], priority: Priority) -> CommandResponse {
     if let Err(refusal) = check_priority("priority", Some(priority)) {
         return CommandResponse::Refused(refusal);
     }
-    super::apply_to_each(step, ids, None, |step, id| set_one(step, id, priority))
+    super::apply_to_each(context, ids, None, |context, id| set_one(context, id, priority))
 }
 
-pub fn set_one(step: &mut ApplyContext, id: JobId, priority: Priority) -> Result<JobBrief, Refusal> {
-    let level = step.state.level;
-    let found = step.find_authorized(id)?;
+pub fn set_one(context: &mut ApplyContext, id: JobId, priority: Priority) -> Result<JobBrief, Refusal> {
+    let level = context.state.level;
+    let found = context.find_authorized(id)?;
     let named = found.authorized();
     match found {
         FoundJob::Live(job) if job.ops.iter().any(|op| would_change(op, priority, level)) => {}
         FoundJob::Live(job) => return Ok(brief(job, false)),
         FoundJob::Ended(job) => return Ok(brief(&job, false)),
     }
-    step.change(named, |job: &mut Job, _| {
+    context.change(named, |job: &mut Job, _| {
         for op in job.ops.iter_mut().filter(|op| would_change(op, priority, level)) {
             op.priority = priority;
         }
     });
-    Ok(step.brief(id, true))
+    Ok(context.brief(id, true))
 }
 
 fn would_change(op: &Op, priority: Priority, level: FeatureLevel) -> bool {

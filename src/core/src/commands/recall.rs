@@ -11,29 +11,30 @@ use raftq_types::{
 
 use crate::{
     commands::lease::touch::current_lease,
-    step::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
+    context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
 };
 
-pub fn can_recall(step: &ApplyContext, id: JobId) -> bool {
-    step.state.rules().recalls && step.live_job(id).and_then(|job| job.lease_phase()) == Some(LeasePhase::Prefetched)
+pub fn can_recall(context: &ApplyContext, id: JobId) -> bool {
+    context.state.rules().recalls
+        && context.live_job(id).and_then(|job| job.lease_phase()) == Some(LeasePhase::Prefetched)
 }
 
 /// Sets one of the lease's flags and asks its holder to return the job. Returns false if the flag was already set.
 pub fn recall(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     named: AuthorizedJob,
     flag: fn(&mut Lease) -> &mut bool,
     reason: Option<&str>,
 ) -> bool {
-    let mut lease = step.live_job(named.id()).and_then(|job| job.lease()).expect("the job is prefetched").clone();
+    let mut lease = context.live_job(named.id()).and_then(|job| job.lease()).expect("the job is prefetched").clone();
     if *flag(&mut lease) {
         return false;
     }
-    let who = step.principal.clone();
-    step.change(named, |job, writer| {
+    let who = context.principal.clone();
+    context.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         *flag(current_lease(job)) = true;
     });
-    step.emit(Effect::Recall { job: named.id(), lease: lease.id });
+    context.emit(Effect::Recall { job: named.id(), lease: lease.id });
     true
 }

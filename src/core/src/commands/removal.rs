@@ -12,24 +12,24 @@ use raftq_types::{
 
 use crate::{
     commands::delete,
+    context::{ApplyContext, authorized_job::AuthorizedJob},
     rows::{Row, RowKey},
-    step::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
 /// Deletes the job unless it has another op to run. Dependents are woken as for any finished job.
-pub fn remove_if_ended(step: &mut ApplyContext, named: AuthorizedJob, lease: LeaseId) {
+pub fn remove_if_ended(context: &mut ApplyContext, named: AuthorizedJob, lease: LeaseId) {
     let id = named.id();
-    if step.live_job(id).is_some() {
+    if context.live_job(id).is_some() {
         return;
     }
-    delete::remove(step, named);
-    step.state.changes.put(slot(lease), Row::Removal(id, lease));
+    delete::remove(context, named);
+    context.state.changes.put(slot(lease), Row::Removal(id, lease));
 }
 
 /// Returns whether this call is a retry of a call that already finished and deleted the job.
-pub fn is_retry(step: &ApplyContext, item: &LeaseItem) -> bool {
+pub fn is_retry(context: &ApplyContext, item: &LeaseItem) -> bool {
     matches!(item.action, LeaseAction::With(_, LeaseActionModifier::Remove))
-        && step.read(&slot(item.lease)) == Some(Row::Removal(item.job, item.lease))
+        && context.read(&slot(item.lease)) == Some(Row::Removal(item.job, item.lease))
 }
 
 fn slot(lease: LeaseId) -> RowKey {

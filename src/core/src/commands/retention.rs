@@ -12,9 +12,9 @@ use raftq_types::{
 
 use crate::{
     commands::{archive, delete, delete_plain, legacy},
+    context::{ApplyContext, plain_jobs::counted_bytes},
     rows::FinishedJob,
     state::ended_index::FinishedPlace,
-    step::{ApplyContext, plain_jobs::counted_bytes},
 };
 
 /// The bounds of one tick's step. Later entries, including renewals, wait for that step.
@@ -64,59 +64,59 @@ impl RetentionBudget {
 }
 
 /// Deletes and archives the jobs that are due. `tick_chunk` is the part of the tick's budget that is left.
-pub fn apply_policy(step: &mut ApplyContext, tick_chunk: usize) {
-    let (now, settings) = (step.wall(), &step.state.settings);
-    if step.state.ended_index.next_deadline(settings).is_none_or(|due| due > now) {
+pub fn apply_policy(context: &mut ApplyContext, tick_chunk: usize) {
+    let (now, settings) = (context.wall(), &context.state.settings);
+    if context.state.ended_index.next_deadline(settings).is_none_or(|due| due > now) {
         return;
     }
     // No job has finished before a cutoff of 0.
     let cutoff = |age_ms: Option<u64>| WallMs(age_ms.map_or(0, |age_ms| now.0.saturating_sub(age_ms)));
     let (archive_before, delete_before) = (cutoff(settings.archive_after_ms), cutoff(settings.delete_after_ms));
-    if !step.state.rules().retention_follows_backlog {
-        return legacy::retention::apply_policy(step, tick_chunk, archive_before, delete_before);
+    if !context.state.rules().retention_follows_backlog {
+        return legacy::retention::apply_policy(context, tick_chunk, archive_before, delete_before);
     }
     let jobs =
-        (step.state.ended_index.recent_count(now) / RECENT_JOBS_PER_STEP_JOB).clamp(STEP_JOBS_MIN, STEP_JOBS_MAX);
+        (context.state.ended_index.recent_count(now) / RECENT_JOBS_PER_STEP_JOB).clamp(STEP_JOBS_MIN, STEP_JOBS_MAX);
     let budget = &mut RetentionBudget { jobs: jobs as usize, bytes: STEP_BYTES_MAX };
-    delete_due(step, FinishedPlace::Archived, delete_before, budget);
-    delete_due(step, FinishedPlace::Unarchived, delete_before.min(archive_before), budget);
-    process(step, RetentionAction::Archive, None, archive_before, budget);
+    delete_due(context, FinishedPlace::Archived, delete_before, budget);
+    delete_due(context, FinishedPlace::Unarchived, delete_before.min(archive_before), budget);
+    process(context, RetentionAction::Archive, None, archive_before, budget);
 }
 
 /// Like [`process`], but avoids reading the plain jobs.
-fn delete_due(step: &mut ApplyContext, place: FinishedPlace, cutoff: WallMs, budget: &mut RetentionBudget) {
-    let (state, action, limit) = (&*step.state, RetentionAction::Delete(place), budget.jobs);
-    let due = state.ended_index.oldest_jobs((&state.changes, step.rows), place, None, cutoff, limit);
-    let mut is_plain = step.plain_job_filter();
+fn delete_due(context: &mut ApplyContext, place: FinishedPlace, cutoff: WallMs, budget: &mut RetentionBudget) {
+    let (state, action, limit) = (&*context.state, RetentionAction::Delete(place), budget.jobs);
+    let due = state.ended_index.oldest_jobs((&state.changes, context.rows), place, None, cutoff, limit);
+    let mut is_plain = context.plain_job_filter();
     let (mut plain, others): (Vec<_>, Vec<_>) = due.into_iter().partition(move |(_, id)| is_plain(*id));
-    read_and_process(step, action, &others, budget);
+    read_and_process(context, action, &others, budget);
     if budget.bytes == 0 {
         let last_deleted = others[..limit - budget.jobs].last();
         plain.retain(|job| Some(job) < last_deleted);
     }
     budget.jobs -= plain.len();
-    let deleted = delete_plain::delete_among(step, place, &plain);
+    let deleted = delete_plain::delete_among(context, place, &plain);
     plain.retain(|(_, id)| deleted.binary_search(id).is_err());
-    read_and_process(step, action, &plain, &mut RetentionBudget::of_jobs(plain.len()));
+    read_and_process(context, action, &plain, &mut RetentionBudget::of_jobs(plain.len()));
 }
 
 /// Applies the action to the oldest jobs that finished before `cutoff` and sort after `after`, and returns those jobs.
 pub fn process(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     action: RetentionAction,
     after: Option<(WallMs, JobId)>,
     cutoff: WallMs,
     budget: &mut RetentionBudget,
 ) -> Vec<(WallMs, JobId)> {
-    let (state, limit) = (&*step.state, budget.jobs);
-    let mut due = state.ended_index.oldest_jobs((&state.changes, step.rows), action.place(), after, cutoff, limit);
-    read_and_process(step, action, &due, budget);
+    let (state, limit) = (&*context.state, budget.jobs);
+    let mut due = state.ended_index.oldest_jobs((&state.changes, context.rows), action.place(), after, cutoff, limit);
+    read_and_process(context, action, &due, budget);
     due.truncate(limit - budget.jobs);
     due
 }
 
 fn read_and_process(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     action: RetentionAction,
     due: &[(WallMs, JobId)],
     budget: &mut RetentionBudget,
@@ -126,24 +126,25 @@ fn read_and_process(
             break;
         }
         let finished: Vec<FinishedJob> =
-            load(step, action.place(), batch).take_while(|ended| budget.admit(&ended.job)).collect();
+            load(context, action.place(), batch).take_while(|ended| budget.admit(&ended.job)).collect();
         match action {
-            RetentionAction::Archive => archive::move_all_to_archive(step, finished),
+            RetentionAction::Archive => archive::move_all_to_archive(context, finished),
             RetentionAction::Delete(_) => {
-                delete::remove_finished(step, &finished.iter().map(|ended| &*ended.job).collect::<Vec<_>>());
+                delete::remove_finished(context, &finished.iter().map(|ended| &*ended.job).collect::<Vec<_>>());
             }
         }
     }
 }
 
 /// Reads the rows of these jobs, and returns them in the same order.
-fn load(step: &ApplyContext, place: FinishedPlace, jobs: &[(WallMs, JobId)]) -> impl Iterator<Item = FinishedJob> {
+fn load(context: &ApplyContext, place: FinishedPlace, jobs: &[(WallMs, JobId)]) -> impl Iterator<Item = FinishedJob> {
     let key_of = |id| place.key_of(id);
     let mut ids: Vec<JobId> = jobs.iter().map(|(_, id)| *id).collect();
     ids.sort_unstable();
     let mut found = BTreeMap::new();
-    step.state
+    context
+        .state
         .changes
-        .read_each(step.rows, &ids, key_of, |id, row| found.extend(row.into_finished().map(|it| (id, it))));
+        .read_each(context.rows, &ids, key_of, |id, row| found.extend(row.into_finished().map(|it| (id, it))));
     jobs.iter().map(move |(_, id)| found.remove(id).expect("an indexed job has a row"))
 }

@@ -19,19 +19,21 @@ use raftq_types::{
 
 use crate::{
     commands::submit::{self, environment},
+    context::{ApplyContext, notices},
     rows::{Row, RowKey},
     state::schedules::schedule_row,
-    step::{ApplyContext, notices},
 };
 
 /// The source of the reason that a schedule's jobs carry.
 const REASON_SOURCE: &str = "schedule";
 
-pub fn change_schedule(step: &mut ApplyContext, change: &ScheduleChange) -> CommandResponse {
+pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> CommandResponse {
     let named = match change {
-        ScheduleChange::Put { name, .. } => step.check_schedule(name).map_err(|_| StateCause::ScheduleNameTaken.into()),
+        ScheduleChange::Put { name, .. } => {
+            context.check_schedule(name).map_err(|_| StateCause::ScheduleNameTaken.into())
+        }
         ScheduleChange::Remove { name } | ScheduleChange::Pause { name, .. } | ScheduleChange::Run { name } => {
-            step.check_schedule(name)
+            context.check_schedule(name)
         }
         ScheduleChange::Advance(_) => Ok(()),
     };
@@ -39,75 +41,77 @@ pub fn change_schedule(step: &mut ApplyContext, change: &ScheduleChange) -> Comm
         return CommandResponse::Refused(refusal);
     }
     let changed = match change {
-        ScheduleChange::Put { name, definition, if_absent } => put(step, name, definition, *if_absent),
-        ScheduleChange::Remove { name } => remove(step, name),
-        ScheduleChange::Pause { name, paused } => pause(step, name, *paused),
+        ScheduleChange::Put { name, definition, if_absent } => put(context, name, definition, *if_absent),
+        ScheduleChange::Remove { name } => remove(context, name),
+        ScheduleChange::Pause { name, paused } => pause(context, name, *paused),
         ScheduleChange::Advance(to) => {
             let advanced =
-                step.run_background_task(BackgroundTask::Schedule(to.name.clone()), |step| advance(step, to));
+                context.run_background_task(BackgroundTask::Schedule(to.name.clone()), |context| advance(context, to));
             advanced.unwrap_or_else(|| Err(panic_record::panic_rejection()))
         }
-        ScheduleChange::Run { name } => return run(step, name),
+        ScheduleChange::Run { name } => return run(context, name),
     };
     changed.map_or_else(CommandResponse::Refused, |()| CommandResponse::Done)
 }
 
 /// Creates or replaces a schedule. A replaced schedule retains its history. Applications define their schedules at
 /// every start, so the next slot is recalculated only if the timing has changed.
-fn put(step: &mut ApplyContext, name: &Arc<str>, definition: &Definition, if_absent: bool) -> Result<(), Refusal> {
-    let old = step.state.schedules.all().get(name).cloned();
-    check(step, name, definition)?;
+fn put(context: &mut ApplyContext, name: &Arc<str>, definition: &Definition, if_absent: bool) -> Result<(), Refusal> {
+    let old = context.state.schedules.all().get(name).cloned();
+    check(context, name, definition)?;
     if if_absent && old.is_some() {
         return Err(StateCause::ScheduleExists { name: (&**name).into() }.into());
     }
-    if old.is_none() && step.state.schedules.all().len() >= limits::SCHEDULES_MAX {
+    if old.is_none() && context.state.schedules.all().len() >= limits::SCHEDULES_MAX {
         return Err(
             StateCause::LimitReached { kind: ClusterLimit::Schedules, max: limits::SCHEDULES_MAX as u64 }.into()
         );
     }
-    store_spec(step, name, &definition.spec);
-    let old = old.unwrap_or_else(|| new_schedule(step, definition));
+    store_spec(context, name, &definition.spec);
+    let old = old.unwrap_or_else(|| new_schedule(context, definition));
     // Since feature level 8, the caller becomes the owner if its scope is narrower than the owner's. Otherwise the new
     // command could submit jobs to queues outside the token's scope.
-    let takes_over = step.state.rules().authors_must_cover_scope && !step.covers_scope_of(Some(&old.created_by));
-    let keeps_timing = step.state.rules().redefinition_keeps_timing && old.timing == definition.timing;
+    let takes_over = context.state.rules().authors_must_cover_scope && !context.covers_scope_of(Some(&old.created_by));
+    let keeps_timing = context.state.rules().redefinition_keeps_timing && old.timing == definition.timing;
     let keeps_slot = keeps_timing && definition.paused.is_none_or(|paused| paused == old.paused);
     let schedule = Schedule {
-        created_by: if takes_over { (&*step.principal).into() } else { old.created_by },
+        created_by: if takes_over { (&*context.principal).into() } else { old.created_by },
         timing: definition.timing.clone(),
         missed: definition.missed,
         overlap: definition.overlap,
         paused: definition.paused.unwrap_or(old.paused),
-        defined_at: if keeps_timing { old.defined_at } else { step.wall() },
+        defined_at: if keeps_timing { old.defined_at } else { context.wall() },
         next: if keeps_slot { old.next } else { NextSlot::Unplanned },
-        version: step.index,
+        version: context.index,
         ..old
     };
-    store(step, name, schedule);
-    emit_event(step, name, ScheduleEvent::Defined);
+    store(context, name, schedule);
+    emit_event(context, name, ScheduleEvent::Defined);
     Ok(())
 }
 
-fn emit_event(step: &mut ApplyContext, name: &Arc<str>, news: ScheduleEvent) {
-    let queue = spec_of(step, name).queue.clone();
-    step.emit(Effect::Schedule { name: name.clone(), queue, news });
+fn emit_event(context: &mut ApplyContext, name: &Arc<str>, news: ScheduleEvent) {
+    let queue = spec_of(context, name).queue.clone();
+    context.emit(Effect::Schedule { name: name.clone(), queue, news });
 }
 
-fn spec_of(step: &ApplyContext, name: &str) -> Arc<Spec> {
-    let Some(Row::Spec(spec)) = step.read(&RowKey::ScheduleSpec(name.into())) else { panic!("a schedule has a spec") };
+fn spec_of(context: &ApplyContext, name: &str) -> Arc<Spec> {
+    let Some(Row::Spec(spec)) = context.read(&RowKey::ScheduleSpec(name.into())) else {
+        panic!("a schedule has a spec")
+    };
     spec
 }
 
-fn new_schedule(step: &ApplyContext, definition: &Definition) -> Schedule {
+fn new_schedule(context: &ApplyContext, definition: &Definition) -> Schedule {
     Schedule {
         timing: definition.timing.clone(),
         missed: definition.missed,
         overlap: definition.overlap,
         paused: false,
-        created_by: (&*step.principal).into(),
-        created_at: step.wall(),
-        defined_at: step.wall(),
-        version: step.index,
+        created_by: (&*context.principal).into(),
+        created_at: context.wall(),
+        defined_at: context.wall(),
+        version: context.index,
         next: NextSlot::Unplanned,
         last: None,
         last_job: None,
@@ -117,7 +121,7 @@ fn new_schedule(step: &ApplyContext, definition: &Definition) -> Schedule {
     }
 }
 
-fn check(step: &ApplyContext, name: &str, definition: &Definition) -> Result<(), Refusal> {
+fn check(context: &ApplyContext, name: &str, definition: &Definition) -> Result<(), Refusal> {
     limits::check_name("name", name)?;
     match &definition.timing {
         Timing::Cron { expression, time_zone } => {
@@ -128,11 +132,11 @@ fn check(step: &ApplyContext, name: &str, definition: &Definition) -> Result<(),
             limits::check_range("every_ms", *ms, limits::SCHEDULE_EVERY_MS_MIN, limits::DELAY_MS_MAX)?;
         }
     }
-    check_spec(step, &definition.spec).map_err(|refusal| refusal.within("spec"))
+    check_spec(context, &definition.spec).map_err(|refusal| refusal.within("spec"))
 }
 
-fn check_spec(step: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
-    spec.check_under(step.state.rules())?;
+fn check_spec(context: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
+    spec.check_under(context.state.rules())?;
     if let StartTime::RunAt(_) = spec.when {
         return Err(Constraint::ScheduleWithStartTime.at("run_at_ms"));
     }
@@ -142,58 +146,58 @@ fn check_spec(step: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
     if spec.batch_name.is_some() {
         return Err(Constraint::ScheduleWithBatchName.at("as"));
     }
-    environment::check(step, spec)
+    environment::check(context, spec)
 }
 
 /// Stores the schedule's spec. Acquires the new environment before releasing the old environment, because they may be
 /// the same.
-fn store_spec(step: &mut ApplyContext, name: &Arc<str>, spec: &Arc<Spec>) {
+fn store_spec(context: &mut ApplyContext, name: &Arc<str>, spec: &Arc<Spec>) {
     if let Some(digest) = spec.environment {
-        step.state.environments.add_use(&mut step.state.changes, digest);
+        context.state.environments.add_use(&mut context.state.changes, digest);
     }
-    delete_spec(step, name);
+    delete_spec(context, name);
     let mut spec = spec.clone();
-    step.apply_token_tenant(&mut spec);
-    step.state.changes.put(RowKey::ScheduleSpec(name.clone()), Row::Spec(spec));
+    context.apply_token_tenant(&mut spec);
+    context.state.changes.put(RowKey::ScheduleSpec(name.clone()), Row::Spec(spec));
 }
 
-fn delete_spec(step: &mut ApplyContext, name: &Arc<str>) {
+fn delete_spec(context: &mut ApplyContext, name: &Arc<str>) {
     let key = RowKey::ScheduleSpec(name.clone());
-    if let Some(Row::Spec(spec)) = step.read(&key) {
+    if let Some(Row::Spec(spec)) = context.read(&key) {
         if let Some(digest) = spec.environment {
-            step.state.environments.remove_use(&mut step.state.changes, digest);
+            context.state.environments.remove_use(&mut context.state.changes, digest);
         }
-        step.state.changes.delete(key);
+        context.state.changes.delete(key);
     }
 }
 
-fn store(step: &mut ApplyContext, name: &Arc<str>, schedule: Schedule) {
-    step.state.changes.put(RowKey::Schedule(name.clone()), schedule_row(&schedule));
-    step.state.schedules.put(name.clone(), schedule);
+fn store(context: &mut ApplyContext, name: &Arc<str>, schedule: Schedule) {
+    context.state.changes.put(RowKey::Schedule(name.clone()), schedule_row(&schedule));
+    context.state.schedules.put(name.clone(), schedule);
 }
 
 /// Removes a schedule. Jobs that the schedule submitted are not affected.
-fn remove(step: &mut ApplyContext, name: &Arc<str>) -> Result<(), Refusal> {
-    step.state.schedules.remove(name).ok_or_else(|| unknown(name))?;
-    emit_event(step, name, ScheduleEvent::Removed);
-    delete_spec(step, name);
-    step.state.changes.delete(RowKey::Schedule(name.clone()));
+fn remove(context: &mut ApplyContext, name: &Arc<str>) -> Result<(), Refusal> {
+    context.state.schedules.remove(name).ok_or_else(|| unknown(name))?;
+    emit_event(context, name, ScheduleEvent::Removed);
+    delete_spec(context, name);
+    context.state.changes.delete(RowKey::Schedule(name.clone()));
     Ok(())
 }
 
 /// Pauses or resumes a schedule. Slots that pass during the pause are skipped, because the next slot is calculated from
 /// the time of the resume.
-fn pause(step: &mut ApplyContext, name: &Arc<str>, paused: bool) -> Result<(), Refusal> {
-    let schedule = find_schedule(step, name)?;
+fn pause(context: &mut ApplyContext, name: &Arc<str>, paused: bool) -> Result<(), Refusal> {
+    let schedule = find_schedule(context, name)?;
     if schedule.paused != paused {
-        store(step, name, Schedule { paused, version: step.index, next: NextSlot::Unplanned, ..schedule });
-        emit_event(step, name, if paused { ScheduleEvent::Paused } else { ScheduleEvent::Resumed });
+        store(context, name, Schedule { paused, version: context.index, next: NextSlot::Unplanned, ..schedule });
+        emit_event(context, name, if paused { ScheduleEvent::Paused } else { ScheduleEvent::Resumed });
     }
     Ok(())
 }
 
-fn find_schedule(step: &ApplyContext, name: &str) -> Result<Schedule, Refusal> {
-    step.state.schedules.all().get(name).cloned().ok_or_else(|| unknown(name))
+fn find_schedule(context: &ApplyContext, name: &str) -> Result<Schedule, Refusal> {
+    context.state.schedules.all().get(name).cloned().ok_or_else(|| unknown(name))
 }
 
 fn unknown(name: &str) -> Refusal {
@@ -202,44 +206,44 @@ fn unknown(name: &str) -> Refusal {
 
 /// Applies the leader's transition from one slot to the next. Does nothing if the schedule is no longer at the starting
 /// slot.
-fn advance(step: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refusal> {
-    let schedule = find_schedule(step, &to.name)?;
+fn advance(context: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refusal> {
+    let schedule = find_schedule(context, &to.name)?;
     if schedule.paused || (schedule.version, schedule.next) != (to.version, to.from) {
         return Ok(());
     }
     let mut moved = Schedule { next: to.to, ..schedule };
     if let Some(slot) = &to.slot {
-        check_slot(step, &moved, slot)?;
-        let outcome = fire_slot(step, &to.name, &moved, slot);
+        check_slot(context, &moved, slot)?;
+        let outcome = fire_slot(context, &to.name, &moved, slot);
         match &outcome {
             SlotOutcome::Missed => {
                 let why = format!("slot {} was missed", slot.text).into();
                 let notice = FailureNotice::Slot { schedule: to.name.clone(), at: slot.at, why };
-                notices::record_skipped_slot(step, &to.name, notice);
+                notices::record_skipped_slot(context, &to.name, notice);
             }
             SlotOutcome::Refused(refusal) => {
-                let (schedule, rules) = (to.name.clone(), step.state.rules());
+                let (schedule, rules) = (to.name.clone(), context.state.rules());
                 let notice = FailureNotice::rejected_slot(schedule, slot.at, &slot.text, refusal.clone(), rules);
-                notices::record_skipped_slot(step, &to.name, notice);
+                notices::record_skipped_slot(context, &to.name, notice);
             }
             SlotOutcome::Submitted(_) | SlotOutcome::Existed(_) | SlotOutcome::Overlapped(_) => {}
         }
         record_outcome(&mut moved, &outcome);
-        let taken = Taken { slot: slot.at, at: step.wall(), outcome };
-        emit_event(step, &to.name, ScheduleEvent::Taken(Box::new(taken.clone())));
-        if step.state.rules().schedule_spans {
+        let taken = Taken { slot: slot.at, at: context.wall(), outcome };
+        emit_event(context, &to.name, ScheduleEvent::Taken(Box::new(taken.clone())));
+        if context.state.rules().schedule_spans {
             moved.remember(to.from, slot.at);
         }
         moved.last = Some(taken);
     }
-    store(step, &to.name, moved);
+    store(context, &to.name, moved);
     Ok(())
 }
 
 /// Rejects a slot that is not due or was already processed, regardless of the leader's clock or calendar. A valid slot
 /// can precede the last processed slot if a clock ran ahead and was then corrected.
-fn check_slot(step: &ApplyContext, moved: &Schedule, slot: &DueSlot) -> Result<(), Refusal> {
-    let is_new = if step.state.rules().schedule_spans {
+fn check_slot(context: &ApplyContext, moved: &Schedule, slot: &DueSlot) -> Result<(), Refusal> {
+    let is_new = if context.state.rules().schedule_spans {
         moved.span_with(slot.at).is_none()
     } else {
         moved.last.as_ref().is_none_or(|last| last.slot < slot.at)
@@ -249,43 +253,45 @@ fn check_slot(step: &ApplyContext, moved: &Schedule, slot: &DueSlot) -> Result<(
         NextSlot::Never => true,
         NextSlot::Unplanned => false,
     };
-    match slot.at <= step.wall() && is_new && before_next {
+    match slot.at <= context.wall() && is_new && before_next {
         true => Ok(()),
         false => Err(Constraint::SlotNotDue.at("slot")),
     }
 }
 
-fn fire_slot(step: &mut ApplyContext, name: &str, schedule: &Schedule, slot: &DueSlot) -> SlotOutcome {
+fn fire_slot(context: &mut ApplyContext, name: &str, schedule: &Schedule, slot: &DueSlot) -> SlotOutcome {
     if slot.missed {
         return SlotOutcome::Missed;
     }
-    if let (Overlap::Skip, Some(job)) = (schedule.overlap, schedule.last_job.filter(|job| is_in_progress(step, *job))) {
+    if let (Overlap::Skip, Some(job)) =
+        (schedule.overlap, schedule.last_job.filter(|job| is_in_progress(context, *job)))
+    {
         return SlotOutcome::Overlapped(job);
     }
-    match submit(step, name, schedule, Some(slot.at), &format!("schedule {name}, slot {}", slot.text)) {
+    match submit(context, name, schedule, Some(slot.at), &format!("schedule {name}, slot {}", slot.text)) {
         Ok(Submitted { id, outcome: SubmitOutcome::Created }) => SlotOutcome::Submitted(id),
         Ok(Submitted { id, .. }) => SlotOutcome::Existed(id),
-        Err(refusal) => SlotOutcome::Refused(refusal.for_level(step.state.rules())),
+        Err(refusal) => SlotOutcome::Refused(refusal.for_level(context.state.rules())),
     }
 }
 
 /// Returns whether a job is still in progress. A failed job is not, because one failure must not stop a schedule. A job
 /// that waits for a larger worker is.
-fn is_in_progress(step: &ApplyContext, job: JobId) -> bool {
-    step.live_job(job).is_some_and(|job| job.status() != Status::Buried || job.is_unschedulable())
+fn is_in_progress(context: &ApplyContext, job: JobId) -> bool {
+    context.live_job(job).is_some_and(|job| job.status() != Status::Buried || job.is_unschedulable())
 }
 
 /// Submits a job immediately, even if the schedule is paused or its last job is still running.
-fn run(step: &mut ApplyContext, name: &Arc<str>) -> CommandResponse {
-    let schedule = match find_schedule(step, name) {
+fn run(context: &mut ApplyContext, name: &Arc<str>) -> CommandResponse {
+    let schedule = match find_schedule(context, name) {
         Ok(schedule) => schedule,
         Err(refusal) => return CommandResponse::Refused(refusal),
     };
-    let why = format!("schedule {name}, asked for by {}", step.principal);
-    match submit(step, name, &schedule, None, &why) {
+    let why = format!("schedule {name}, asked for by {}", context.principal);
+    match submit(context, name, &schedule, None, &why) {
         Ok(submitted) => {
             let last_job = Some(submitted.id);
-            store(step, name, Schedule { last_job, ..schedule });
+            store(context, name, Schedule { last_job, ..schedule });
             CommandResponse::Submitted(vec![Ok(submitted)])
         }
         Err(refusal) => CommandResponse::Refused(refusal),
@@ -293,24 +299,24 @@ fn run(step: &mut ApplyContext, name: &Arc<str>) -> CommandResponse {
 }
 
 fn submit(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     name: &str,
     schedule: &Schedule,
     slot: Option<WallMs>,
     why: &str,
 ) -> Result<Submitted, Refusal> {
-    if let Some(refusal) = step.state.drain.refusal() {
+    if let Some(refusal) = context.state.drain.refusal() {
         return Err(refusal);
     }
-    let mut spec = spec_of(step, name);
+    let mut spec = spec_of(context, name);
     let job = Arc::make_mut(&mut spec);
     job.name.get_or_insert_with(|| name.into());
     job.comment.get_or_insert_with(|| format!("submitted by schedule {name}").into());
     job.submitted_by = Some(schedule.created_by.clone());
-    job.slot = slot.filter(|_| step.state.rules().jobs_store_slot);
+    job.slot = slot.filter(|_| context.state.rules().jobs_store_slot);
     job.reasons.truncate(limits::REASONS_KEPT as usize - 1);
-    job.reasons.push(Reason { source: REASON_SOURCE.into(), text: why.into(), at: step.wall() });
-    submit::submit_scheduled(step, spec)
+    job.reasons.push(Reason { source: REASON_SOURCE.into(), text: why.into(), at: context.wall() });
+    submit::submit_scheduled(context, spec)
 }
 
 fn record_outcome(schedule: &mut Schedule, outcome: &SlotOutcome) {

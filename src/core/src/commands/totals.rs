@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use raftq_types::{applied::CommandResponse, refusal::Refusal};
 
-use crate::step::ApplyContext;
+use crate::context::ApplyContext;
 
-pub fn remove_queue_totals(step: &mut ApplyContext, queue: &Arc<str>) -> CommandResponse {
-    if step.state.totals.forget(queue) {
+pub fn remove_queue_totals(context: &mut ApplyContext, queue: &Arc<str>) -> CommandResponse {
+    if context.state.totals.forget(queue) {
         return CommandResponse::Done;
     }
     CommandResponse::Refused(Refusal::NoQueue { name: (&**queue).into() })

@@ -74,7 +74,7 @@ pub struct State {
     pub(crate) single_keys: SingleUseKeys,
     pub(crate) ended_index: FinishedIndex,
     pub(crate) finished_counts: FinishedCounts,
-    /// The first job that was submitted at feature level 12 ([`crate::step::plain_jobs`]).
+    /// The first job that was submitted at feature level 12 ([`crate::context::plain_jobs`]).
     pub(crate) plain_jobs_from: Option<JobId>,
     pub(crate) drain: Drain,
     pub(crate) pool: Pool,

@@ -12,38 +12,38 @@ use raftq_types::{
 };
 
 use crate::{
+    context::ApplyContext,
     rows::{Row, RowKey},
-    step::ApplyContext,
 };
 
-pub fn change_token(step: &mut ApplyContext, change: &TokenChange) -> CommandResponse {
+pub fn change_token(context: &mut ApplyContext, change: &TokenChange) -> CommandResponse {
     let changed = match change {
-        TokenChange::Create { id, token } => create(step, id, token),
-        TokenChange::Revoke { id } => revoke(step, id),
-        TokenChange::Expire { id, at } => edit(step, id, |token| {
+        TokenChange::Create { id, token } => create(context, id, token),
+        TokenChange::Revoke { id } => revoke(context, id),
+        TokenChange::Expire { id, at } => edit(context, id, |token| {
             token.expires_at = Some(token.expires_at.map_or(*at, |end| end.min(*at)));
         }),
-        TokenChange::Forget { id } => forget(step, id),
-        TokenChange::Edit { id, edit } => edit_rights(step, id, edit),
+        TokenChange::Forget { id } => forget(context, id),
+        TokenChange::Edit { id, edit } => edit_rights(context, id, edit),
     };
     match changed {
         Ok(()) => {
-            step.emit(Effect::AccessChanged);
+            context.emit(Effect::AccessChanged);
             CommandResponse::Done
         }
         Err(refusal) => CommandResponse::Refused(refusal),
     }
 }
 
-fn create(step: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<(), Refusal> {
+fn create(context: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<(), Refusal> {
     check(id, new)?;
-    let tokens = &step.state.access.tokens;
+    let tokens = &context.state.access.tokens;
     if tokens.contains_key(id) {
         return Err(StateCause::TokenExists { name: (&**id).into() }.into());
     }
     check_count("tokens", tokens.len() + 1, limits::TOKENS_MAX)?;
     let NewToken { name, user, roles, queues, speaks_for_others, run_as, digest, expires_at } = new.clone();
-    let (created_at, created_by) = (step.wall(), Arc::clone(&step.principal));
+    let (created_at, created_by) = (context.wall(), Arc::clone(&context.principal));
     let token = Token {
         name,
         user,
@@ -58,7 +58,7 @@ fn create(step: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<(), R
         created_by,
         tenant: None,
     };
-    store(step, id, token);
+    store(context, id, token);
     Ok(())
 }
 
@@ -84,21 +84,21 @@ fn check_fields(roles: Roles, queues: &[Arc<str>]) -> Result<(), Refusal> {
     })
 }
 
-fn revoke(step: &mut ApplyContext, id: &TokenId) -> Result<(), Refusal> {
-    let now = step.wall();
-    edit(step, id, |token| token.revoked_at = token.revoked_at.or(Some(now)))
+fn revoke(context: &mut ApplyContext, id: &TokenId) -> Result<(), Refusal> {
+    let now = context.wall();
+    edit(context, id, |token| token.revoked_at = token.revoked_at.or(Some(now)))
 }
 
-fn edit(step: &mut ApplyContext, id: &TokenId, edit: impl FnOnce(&mut Token)) -> Result<(), Refusal> {
-    let mut token = Token::clone(step.state.access.tokens.get(id).ok_or_else(|| unknown(id))?);
+fn edit(context: &mut ApplyContext, id: &TokenId, edit: impl FnOnce(&mut Token)) -> Result<(), Refusal> {
+    let mut token = Token::clone(context.state.access.tokens.get(id).ok_or_else(|| unknown(id))?);
     edit(&mut token);
-    store(step, id, token);
+    store(context, id, token);
     Ok(())
 }
 
 /// Changes a token's permissions. The token's secret stays valid.
-fn edit_rights(step: &mut ApplyContext, id: &TokenId, edit: &TokenEdit) -> Result<(), Refusal> {
-    let mut token = Token::clone(step.state.access.tokens.get(id).ok_or_else(|| unknown(id))?);
+fn edit_rights(context: &mut ApplyContext, id: &TokenId, edit: &TokenEdit) -> Result<(), Refusal> {
+    let mut token = Token::clone(context.state.access.tokens.get(id).ok_or_else(|| unknown(id))?);
     if token.revoked_at.is_some() {
         return Err(StateCause::TokenRevoked { name: (&**id).into() }.into());
     }
@@ -113,19 +113,19 @@ fn edit_rights(step: &mut ApplyContext, id: &TokenId, edit: &TokenEdit) -> Resul
     check_text("run_as", token.run_as.as_deref(), limits::NAME_BYTES_MAX)?;
     check_fields(token.roles, &token.queues)?;
     check_token_permissions(token.roles, &token.queues, token.run_as.as_deref())?;
-    store(step, id, token);
+    store(context, id, token);
     Ok(())
 }
 
 /// Removes an expired or revoked token. Removing a valid token is rejected, because the revocation would not be
 /// recorded.
-fn forget(step: &mut ApplyContext, id: &TokenId) -> Result<(), Refusal> {
-    let token = step.state.access.tokens.get(id).ok_or_else(|| unknown(id))?;
-    if token.state_at(step.wall()) == TokenValidity::Valid {
+fn forget(context: &mut ApplyContext, id: &TokenId) -> Result<(), Refusal> {
+    let token = context.state.access.tokens.get(id).ok_or_else(|| unknown(id))?;
+    if token.state_at(context.wall()) == TokenValidity::Valid {
         return Err(StateCause::TokenStillValid { name: (&**id).into() }.into());
     }
-    step.state.access.tokens.remove(id);
-    step.state.changes.delete(RowKey::Token(id.clone()));
+    context.state.access.tokens.remove(id);
+    context.state.changes.delete(RowKey::Token(id.clone()));
     Ok(())
 }
 
@@ -133,18 +133,18 @@ fn unknown(id: &TokenId) -> Refusal {
     Refusal::NoToken { id: (&**id).into() }
 }
 
-fn store(step: &mut ApplyContext, id: &TokenId, token: Token) {
-    step.state.changes.put(RowKey::Token(id.clone()), Row::Token(Box::new(token.clone())));
-    step.state.access.tokens.insert(id.clone(), Arc::new(token));
+fn store(context: &mut ApplyContext, id: &TokenId, token: Token) {
+    context.state.changes.put(RowKey::Token(id.clone()), Row::Token(Box::new(token.clone())));
+    context.state.access.tokens.insert(id.clone(), Arc::new(token));
 }
 
-pub fn set_auth_mode(step: &mut ApplyContext, mode: AuthMode) -> CommandResponse {
+pub fn set_auth_mode(context: &mut ApplyContext, mode: AuthMode) -> CommandResponse {
     // Write the row even if the mode is unchanged, to record that the mode was set explicitly.
-    step.state.changes.put(RowKey::AuthMode, Row::AuthMode(mode));
-    let (now, access) = (mode.parts(), &mut step.state.access);
+    context.state.changes.put(RowKey::AuthMode, Row::AuthMode(mode));
+    let (now, access) = (mode.parts(), &mut context.state.access);
     if (access.mode, access.same_user) != now {
         (access.mode, access.same_user) = now;
-        step.emit(Effect::AccessChanged);
+        context.emit(Effect::AccessChanged);
     }
     CommandResponse::Done
 }

@@ -10,14 +10,14 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use crate::{rows::Turn, scheduler::placement::Capacity, state::turns::tenant_of, step::ApplyContext};
+use crate::{context::ApplyContext, rows::Turn, scheduler::placement::Capacity, state::turns::tenant_of};
 
 /// Changes the setting, which also applies to the jobs that are already waiting.
-pub fn set_fair(step: &mut ApplyContext, queue: &Arc<str>, fair: bool) -> CommandResponse {
-    if let Err(refusal) = check(step, queue, fair) {
+pub fn set_fair(context: &mut ApplyContext, queue: &Arc<str>, fair: bool) -> CommandResponse {
+    if let Err(refusal) = check(context, queue, fair) {
         return CommandResponse::Refused(refusal);
     }
-    let state = &mut *step.state;
+    let state = &mut *context.state;
     if state.turns.is_fair(queue) == fair {
         return CommandResponse::Done;
     }
@@ -28,19 +28,19 @@ pub fn set_fair(step: &mut ApplyContext, queue: &Arc<str>, fair: bool) -> Comman
     let heads: Vec<JobId> = state.indexes.ready(queue).filter_map(|(_, jobs)| Some(jobs.first()?.1)).collect();
     state.repark(heads);
     state.shared.shapes.check_sharing_in(queue);
-    step.emit(Effect::SettingsChanged);
+    context.emit(Effect::SettingsChanged);
     CommandResponse::Done
 }
 
-fn check(step: &ApplyContext, queue: &str, fair: bool) -> Result<(), Refusal> {
+fn check(context: &ApplyContext, queue: &str, fair: bool) -> Result<(), Refusal> {
     limits::check_queue("queue", queue)?;
-    let added = usize::from(fair && !step.state.turns.is_fair(queue));
-    limits::check_count("queue", step.state.turns.fair_queues().len() + added, limits::QUEUES_MAX)
+    let added = usize::from(fair && !context.state.turns.is_fair(queue));
+    limits::check_count("queue", context.state.turns.fair_queues().len() + added, limits::QUEUES_MAX)
 }
 
 /// Ends the turn of a job's tenant. The claim must still have the capacity that it had for the job.
-pub fn end_turn(step: &mut ApplyContext, id: JobId, claim: &Claim, capacity: &Capacity, lease: LeaseId) {
-    let state = &mut *step.state;
+pub fn end_turn(context: &mut ApplyContext, id: JobId, claim: &Claim, capacity: &Capacity, lease: LeaseId) {
+    let state = &mut *context.state;
     if !state.turns.is_fair(&state.live[&id].shape.queue) {
         return;
     }

@@ -17,17 +17,17 @@ use raftq_types::{
     refusal::{Constraint, Refusal},
 };
 
-use crate::{commands::legacy, rows::LimitGroup, state::State, step::ApplyContext};
+use crate::{commands::legacy, context::ApplyContext, rows::LimitGroup, state::State};
 
-pub fn change_limit(step: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) -> CommandResponse {
-    if !step.state.rules().unbounded_classes && change.max.flatten().is_some() {
-        legacy::cardinality::evict_limit_groups(step.state, &BTreeSet::from([name]));
+pub fn change_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) -> CommandResponse {
+    if !context.state.rules().unbounded_classes && change.max.flatten().is_some() {
+        legacy::cardinality::evict_limit_groups(context.state, &BTreeSet::from([name]));
     }
-    if let Err(refusal) = check(step.state, name, change) {
+    if let Err(refusal) = check(context.state, name, change) {
         return CommandResponse::Refused(refusal);
     }
-    let (before, now) = (step.state.limit(name), step.now());
-    step.state.edit_limit(name, |group| {
+    let (before, now) = (context.state.limit(name), context.now());
+    context.state.edit_limit(name, |group| {
         group.max = change.max.unwrap_or(group.max);
         group.rate = change.rate.unwrap_or(group.rate);
         if group.rate.is_none() {
@@ -41,9 +41,9 @@ pub fn change_limit(step: &mut ApplyContext, name: &Arc<str>, change: &LimitChan
         // A group that exists only for a delay is removed automatically, because a delay does not pin a group.
         group.is_implicit = !group.is_defined() || (group.is_implicit && (change.max, change.rate) == (None, None));
     });
-    if step.state.limit(name) != before {
-        step.wake_limit(name);
-        step.emit(Effect::SettingsChanged);
+    if context.state.limit(name) != before {
+        context.wake_limit(name);
+        context.emit(Effect::SettingsChanged);
     }
     CommandResponse::Done
 }
@@ -84,12 +84,12 @@ pub fn create_for_spec(state: &mut State, spec: &Spec) {
 }
 
 /// Counts a claim against the rates of the job's groups.
-pub fn record_claim(step: &mut ApplyContext, shape: &JobShape) {
-    let now = step.now();
+pub fn record_claim(context: &mut ApplyContext, shape: &JobShape) {
+    let now = context.now();
     for name in &shape.limits {
-        if let Some(rate) = step.state.limits.get(name).and_then(|group| group.rate) {
+        if let Some(rate) = context.state.limits.get(name).and_then(|group| group.rate) {
             let mut has_freed_slots = false;
-            step.state.edit_limit(name, |group| {
+            context.state.edit_limit(name, |group| {
                 let remaining = group.window.remaining(rate);
                 group.window.expire(rate, now);
                 has_freed_slots = group.window.remaining(rate) > remaining;
@@ -97,7 +97,7 @@ pub fn record_claim(step: &mut ApplyContext, shape: &JobShape) {
             });
             // Ticks do not expire claims while the group is open, so the leader's forecast did not count these slots.
             if has_freed_slots {
-                step.wake_limit(name);
+                context.wake_limit(name);
             }
         }
     }
@@ -115,24 +115,26 @@ pub fn groups_to_delay(shape: &JobShape, name: Option<&Arc<str>>) -> Result<Vec<
 
 /// Blocks a group for a lease holder, within the policy's cap. Several workers report the same overload, so the longest
 /// delay applies.
-pub fn delay(step: &mut ApplyContext, name: &Arc<str>, mut delay_ms: u64) {
-    if step.state.rules().limit_delays_are_capped {
-        delay_ms = delay_ms.min(step.state.settings.longest_limit_delay_ms());
+pub fn delay(context: &mut ApplyContext, name: &Arc<str>, mut delay_ms: u64) {
+    if context.state.rules().limit_delays_are_capped {
+        delay_ms = delay_ms.min(context.state.settings.longest_limit_delay_ms());
     }
-    let until = (delay_ms > 0).then(|| step.now().after(delay_ms));
-    step.state.edit_limit(name, |group| {
+    let until = (delay_ms > 0).then(|| context.now().after(delay_ms));
+    context.state.edit_limit(name, |group| {
         group.is_implicit |= !group.is_defined();
         group.delayed_until = group.delayed_until.max(until);
     });
 }
 
 /// Expires the delays and the old claims of at most `chunk` groups.
-pub fn expire(step: &mut ApplyContext, chunk: usize) {
-    let now = step.now();
+pub fn expire(context: &mut ApplyContext, chunk: usize) {
+    let now = context.now();
     for _ in 0..chunk {
-        let Some((_, name)) = step.state.limits.first_deadline().filter(|(at, _)| *at <= now).cloned() else { return };
-        step.state.edit_limit(&name, |group: &mut LimitGroup| group.expire(now));
-        step.state.evict_limit_if_unused(&name);
-        step.wake_limit(&name);
+        let Some((_, name)) = context.state.limits.first_deadline().filter(|(at, _)| *at <= now).cloned() else {
+            return;
+        };
+        context.state.edit_limit(&name, |group: &mut LimitGroup| group.expire(now));
+        context.state.evict_limit_if_unused(&name);
+        context.wake_limit(&name);
     }
 }

@@ -12,71 +12,72 @@ use raftq_types::{
 };
 
 use crate::{
+    context::ApplyContext,
     rows::{Row, RowKey},
     state::pauses::ALL_QUEUES_KEY,
-    step::ApplyContext,
 };
 
-pub fn pause(step: &mut ApplyContext, queue: Option<&Arc<str>>, paused: bool) -> CommandResponse {
-    if let Err(refusal) = check(step, queue, paused) {
+pub fn pause(context: &mut ApplyContext, queue: Option<&Arc<str>>, paused: bool) -> CommandResponse {
+    if let Err(refusal) = check(context, queue, paused) {
         return CommandResponse::Refused(refusal);
     }
     let name = queue.cloned().unwrap_or_else(|| ALL_QUEUES_KEY.into());
     if paused {
-        set(step, name, None);
+        set(context, name, None);
     } else {
-        resume(step, &name);
+        resume(context, &name);
     }
     CommandResponse::Done
 }
 
 /// Pauses for at least `for_ms` milliseconds.
-pub fn pause_for(step: &mut ApplyContext, queue: Option<&Arc<str>>, for_ms: u64) -> CommandResponse {
+pub fn pause_for(context: &mut ApplyContext, queue: Option<&Arc<str>>, for_ms: u64) -> CommandResponse {
     let checked = limits::check_range("for_ms", for_ms, 1, limits::DELAY_MS_MAX);
-    if let Err(refusal) = checked.and_then(|()| check(step, queue, true)) {
+    if let Err(refusal) = checked.and_then(|()| check(context, queue, true)) {
         return CommandResponse::Refused(refusal);
     }
-    let end = step.now().after(for_ms);
-    let before = step.state.paused.all().get(queue.map_or(ALL_QUEUES_KEY, |queue| &**queue)).copied();
+    let end = context.now().after(for_ms);
+    let before = context.state.paused.all().get(queue.map_or(ALL_QUEUES_KEY, |queue| &**queue)).copied();
     // Since feature level 7, the longer pause takes precedence, regardless of who set it.
-    if step.state.rules().longer_pause_wins && before.is_some_and(|before| before.is_none_or(|before| before >= end)) {
+    if context.state.rules().longer_pause_wins && before.is_some_and(|before| before.is_none_or(|before| before >= end))
+    {
         return CommandResponse::Done;
     }
-    set(step, queue.cloned().unwrap_or_else(|| ALL_QUEUES_KEY.into()), Some(end));
+    set(context, queue.cloned().unwrap_or_else(|| ALL_QUEUES_KEY.into()), Some(end));
     CommandResponse::Done
 }
 
-fn set(step: &mut ApplyContext, name: Arc<str>, end: Option<ClusterMs>) {
-    if step.state.paused.insert(name.clone(), end) {
-        step.state.changes.put(RowKey::Paused(name), end.map_or(Row::Mark, Row::PausedUntil));
-        step.emit(Effect::SettingsChanged);
+fn set(context: &mut ApplyContext, name: Arc<str>, end: Option<ClusterMs>) {
+    if context.state.paused.insert(name.clone(), end) {
+        context.state.changes.put(RowKey::Paused(name), end.map_or(Row::Mark, Row::PausedUntil));
+        context.emit(Effect::SettingsChanged);
     }
 }
 
-fn resume(step: &mut ApplyContext, name: &Arc<str>) {
-    if step.state.paused.remove(name) {
-        step.state.changes.delete(RowKey::Paused(name.clone()));
+fn resume(context: &mut ApplyContext, name: &Arc<str>) {
+    if context.state.paused.remove(name) {
+        context.state.changes.delete(RowKey::Paused(name.clone()));
         if name.is_empty() {
-            step.wake_all();
+            context.wake_all();
         } else {
-            step.wake(name);
+            context.wake(name);
         }
-        step.emit(Effect::SettingsChanged);
+        context.emit(Effect::SettingsChanged);
     }
 }
 
 /// Resumes at most `chunk` queues whose timed pause has expired.
-pub fn expire(step: &mut ApplyContext, chunk: usize) {
+pub fn expire(context: &mut ApplyContext, chunk: usize) {
     for _ in 0..chunk {
-        let Some(name) = step.state.paused.next_expired(step.now()).cloned() else { return };
-        resume(step, &name);
+        let Some(name) = context.state.paused.next_expired(context.now()).cloned() else { return };
+        resume(context, &name);
     }
 }
 
-fn check(step: &ApplyContext, queue: Option<&Arc<str>>, paused: bool) -> Result<(), Refusal> {
+fn check(context: &ApplyContext, queue: Option<&Arc<str>>, paused: bool) -> Result<(), Refusal> {
     queue.map_or(Ok(()), |queue| limits::check_queue("queue", queue))?;
-    if paused && queue.is_some_and(|queue| !step.state.paused.contains(queue)) {
-        limits::check_count("queue", step.state.paused.all().len() + 1, limits::QUEUES_MAX)?;
+    if paused && queue.is_some_and(|queue| !context.state.paused.contains(queue)) {
+        limits::check_count("queue", context.state.paused.all().len() + 1, limits::QUEUES_MAX)?;
     }
     Ok(())
 }

@@ -8,28 +8,28 @@ use raftq_types::{
 };
 
 use crate::{
+    context::{ApplyContext, unschedulable},
     rows::{Row, RowKey},
-    step::{ApplyContext, unschedulable},
 };
 
-pub fn update_pool(step: &mut ApplyContext, change: &PoolChange) -> CommandResponse {
+pub fn update_pool(context: &mut ApplyContext, change: &PoolChange) -> CommandResponse {
     if let Err(refusal) = check(change) {
         return CommandResponse::Refused(refusal);
     }
-    let before = step.state.pool.clone();
-    let pool = &mut step.state.pool;
+    let before = context.state.pool.clone();
+    let pool = &mut context.state.pool;
     pool.active = change.active.unwrap_or(pool.active);
     pool.size = change.size.unwrap_or(pool.size);
     if let Some(queues) = &change.queues {
         pool.queues.clone_from(queues);
     }
     if *pool != before {
-        step.state.changes.put(RowKey::Pool, Row::Pool(step.state.pool.clone()));
-        step.emit(Effect::SettingsChanged);
-        unschedulable::request_recheck(step);
-        step.wake_for_workers();
+        context.state.changes.put(RowKey::Pool, Row::Pool(context.state.pool.clone()));
+        context.emit(Effect::SettingsChanged);
+        unschedulable::request_recheck(context);
+        context.wake_for_workers();
     }
-    CommandResponse::Pool(step.state.pool.clone())
+    CommandResponse::Pool(context.state.pool.clone())
 }
 
 fn check(change: &PoolChange) -> Result<(), Refusal> {

@@ -17,9 +17,9 @@ use crate::{
         admin::pause,
         lease::{expire, touch},
     },
+    context::{ApplyContext, authorized_job::AuthorizedJob, wake},
     rows::{RowKey, RowReader},
     state::State,
-    step::{ApplyContext, authorized_job::AuthorizedJob, wake},
 };
 
 /// The starting point of the new cluster's log. This is not a command, so clients cannot propose it.
@@ -55,20 +55,20 @@ impl State {
         // The cluster clock has not advanced since the backup, as in any period without a leader.
         let clocks = EntryClocks { cluster: self.position().clocks.cluster, wall };
         let entry = QueueEntry { clocks, leader_term: LeaderTerm::default(), requests: Vec::new() };
-        let mut step = ApplyContext::begin(self, rows, index, &entry);
-        let counters = &mut step.state.counters;
+        let mut context = ApplyContext::begin(self, rows, index, &entry);
+        let counters = &mut context.state.counters;
         counters.last_job = counters.last_job.max(last_job);
         counters.last_lease = counters.last_lease.max(last_lease);
         if paused {
-            pause::pause(&mut step, None, true);
+            pause::pause(&mut context, None, true);
         }
-        if step.state.faults().version.is_some() {
+        if context.state.faults().version.is_some() {
             // The new cluster may run a different version.
-            step.state.set_version(None);
+            context.state.set_version(None);
         }
-        let outcome = handle_leases(&mut step);
-        wake::dependents(&mut step);
-        step.into_effects();
+        let outcome = handle_leases(&mut context);
+        wake::dependents(&mut context);
+        context.into_effects();
         self.ended_index.refresh(&self.changes, rows);
         outcome
     }
@@ -81,25 +81,25 @@ impl State {
     }
 }
 
-fn expire_all_leases(step: &mut ApplyContext) -> u64 {
-    let held = leased_jobs(step);
+fn expire_all_leases(context: &mut ApplyContext) -> u64 {
+    let held = leased_jobs(context);
     let ended = held.len() as u64;
     for id in held {
-        expire::expire_lease(step, id);
+        expire::expire_lease(context, id);
     }
     ended
 }
 
 /// Gives each remote lease its full length again, because the old cluster may have granted a renewal that this state
 /// does not contain. The leases of the old pool already have the pool timeout as their deadline, as after a failover.
-fn renew_remote_leases(step: &mut ApplyContext) {
-    for id in leased_jobs(step) {
-        step.change_silently(AuthorizedJob::system(id), |job, writer| {
+fn renew_remote_leases(context: &mut ApplyContext) {
+    for id in leased_jobs(context) {
+        context.change_silently(AuthorizedJob::system(id), |job, writer| {
             touch::renew(touch::current_lease(job), writer.clocks.cluster);
         });
     }
 }
 
-fn leased_jobs(step: &ApplyContext) -> Vec<JobId> {
-    step.state.live.values().filter(|job| job.lease().is_some()).map(|job| job.id).collect()
+fn leased_jobs(context: &ApplyContext) -> Vec<JobId> {
+    context.state.live.values().filter(|job| job.lease().is_some()).map(|job| job.id).collect()
 }

@@ -8,27 +8,27 @@ use raftq_types::{
 };
 
 use crate::{
+    context::{ApplyContext, unschedulable},
     rows::{Row, RowKey},
-    step::{ApplyContext, unschedulable},
 };
 
-pub fn update_settings(step: &mut ApplyContext, change: &PolicyChange) -> CommandResponse {
+pub fn update_settings(context: &mut ApplyContext, change: &PolicyChange) -> CommandResponse {
     if let Err(refusal) = check(change) {
         return CommandResponse::Refused(refusal);
     }
-    let settings = &mut step.state.settings;
+    let settings = &mut context.state.settings;
     settings.live_jobs_max = change.live_jobs_max.unwrap_or(settings.live_jobs_max);
     settings.archive_after_ms = change.archive_after_ms.unwrap_or(settings.archive_after_ms);
     settings.delete_after_ms = change.delete_after_ms.unwrap_or(settings.delete_after_ms);
     settings.bury_impossible = change.bury_impossible.unwrap_or(settings.bury_impossible);
     settings.limit_delay_max_ms = change.limit_delay_max_ms.or(settings.limit_delay_max_ms);
-    step.state.changes.put(RowKey::Policy, Row::Policy(step.state.settings.clone()));
+    context.state.changes.put(RowKey::Policy, Row::Policy(context.state.settings.clone()));
     if let Some(timeout_ms) = change.pool_timeout_ms {
-        step.state.pool.timeout_ms = timeout_ms;
-        step.state.changes.put(RowKey::Pool, Row::Pool(step.state.pool.clone()));
+        context.state.pool.timeout_ms = timeout_ms;
+        context.state.changes.put(RowKey::Pool, Row::Pool(context.state.pool.clone()));
     }
-    unschedulable::request_recheck(step);
-    step.emit(Effect::SettingsChanged);
+    unschedulable::request_recheck(context);
+    context.emit(Effect::SettingsChanged);
     CommandResponse::Done
 }
 

@@ -28,43 +28,45 @@ use crate::{
         submit::children::ChildRejectionPolicy,
         workflow::{record, reopen},
     },
-    step::{ApplyContext, authorized_job::AuthorizedJob, wake},
+    context::{ApplyContext, authorized_job::AuthorizedJob, wake},
 };
 
-pub fn apply_lease_calls(step: &mut ApplyContext, items: &[LeaseItem], wanted: Option<&Claim>) -> CommandResponse {
+pub fn apply_lease_calls(context: &mut ApplyContext, items: &[LeaseItem], wanted: Option<&Claim>) -> CommandResponse {
     if let Err(refusal) = limits::check_count("items", items.len(), limits::JOBS_PER_REQUEST_MAX) {
         return CommandResponse::Refused(refusal);
     }
     let one = |item| {
-        step.run_unit(|step| apply_lease_call(step, item)).unwrap_or_else(|| Err(panic_record::panic_rejection()))
+        context
+            .run_unit(|context| apply_lease_call(context, item))
+            .unwrap_or_else(|| Err(panic_record::panic_rejection()))
     };
     let results = items.iter().map(one).collect();
     // Wake dependents first, so that the claim below can receive jobs that these calls unblocked.
-    wake::dependents(step);
-    let claimed = wanted.map_or(Ok(Vec::new()), |wanted| claim::claim_jobs(step, wanted));
+    wake::dependents(context);
+    let claimed = wanted.map_or(Ok(Vec::new()), |wanted| claim::claim_jobs(context, wanted));
     CommandResponse::Leases { results, claimed: claimed.unwrap_or_else(|refusal| vec![Err(refusal)]) }
 }
 
-fn apply_lease_call(step: &mut ApplyContext, item: &LeaseItem) -> Result<LeaseState, Refusal> {
-    if removal::is_retry(step, item) {
+fn apply_lease_call(context: &mut ApplyContext, item: &LeaseItem) -> Result<LeaseState, Refusal> {
+    if removal::is_retry(context, item) {
         return Ok(LeaseState::default());
     }
-    let found = step.find_authorized(item.job)?;
-    step.check_holder(found.job(), item.lease)?;
+    let found = context.find_authorized(item.job)?;
+    context.check_holder(found.job(), item.lease)?;
     let caller = classify_caller(found.job(), item.lease, &item.action)
-        .map_err(|refusal| step.redact_holder(found.job(), refusal))?;
+        .map_err(|refusal| context.redact_holder(found.job(), refusal))?;
     let named = found.authorized();
     drop(found);
     item.action.check()?;
-    item.action.check_checkpoint(step.state.level())?;
+    item.action.check_checkpoint(context.state.level())?;
     match caller {
         LeaseCaller::Retry => Ok(LeaseState::default()),
         LeaseCaller::Holder => {
             if item.action.renews_lease() {
-                stop::check_renewal(step, named)?;
+                stop::check_renewal(context, named)?;
             }
-            let state = lease_state(step.live_job(item.job).expect("a job under a lease is live"));
-            apply_action(step, named, &item.action).map(|()| state)
+            let state = lease_state(context.live_job(item.job).expect("a job under a lease is live"));
+            apply_action(context, named, &item.action).map(|()| state)
         }
     }
 }
@@ -78,51 +80,53 @@ fn lease_state(job: &Job) -> LeaseState {
     }
 }
 
-fn apply_action(step: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAction) -> Result<(), Refusal> {
+fn apply_action(context: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAction) -> Result<(), Refusal> {
     match action {
-        LeaseAction::Start { host, pid } => touch::start(step, named, host.as_deref(), *pid),
+        LeaseAction::Start { host, pid } => touch::start(context, named, host.as_deref(), *pid),
         LeaseAction::Touch { .. } => {
-            start_failure::record_renewal(step, named.id());
-            touch::touch(step, named, action);
+            start_failure::record_renewal(context, named.id());
+            touch::touch(context, named, action);
         }
         LeaseAction::Success { result, jobs, atomic_children, report } => {
             let on_refusal =
                 if *atomic_children { ChildRejectionPolicy::RejectFinish } else { ChildRejectionPolicy::Report };
-            return success::finish_with_success(step, named, &SuccessReport { result, jobs, on_refusal, report });
+            return success::finish_with_success(context, named, &SuccessReport { result, jobs, on_refusal, report });
         }
         LeaseAction::SuccessKeepingJobs { result, jobs, report } => {
             let on_refusal = ChildRejectionPolicy::Defer;
-            return success::finish_with_success(step, named, &SuccessReport { result, jobs, on_refusal, report });
+            return success::finish_with_success(context, named, &SuccessReport { result, jobs, on_refusal, report });
         }
         LeaseAction::Failure { fail_reason, retryable, delay_ms, report } => {
             let failed = FailureDetails { reason: fail_reason, retryable: *retryable, delay_ms: *delay_ms, report };
-            failure::finish_with_failure(step, named, &failed, LeaseEnd::FinishedFailure);
+            failure::finish_with_failure(context, named, &failed, LeaseEnd::FinishedFailure);
         }
-        LeaseAction::Release { delay_ms, reason } => release::release(step, named, None, *delay_ms, reason.as_deref()),
+        LeaseAction::Release { delay_ms, reason } => {
+            release::release(context, named, None, *delay_ms, reason.as_deref());
+        }
         LeaseAction::ReleaseWithCause { cause, delay_ms, reason } => {
-            release::release(step, named, Some(*cause), *delay_ms, reason.as_deref());
+            release::release(context, named, Some(*cause), *delay_ms, reason.as_deref());
         }
-        LeaseAction::Bury { reason } => bury::bury_leased(step, named, reason.as_deref()),
-        LeaseAction::Record(new) => return record::record(step, named, new),
-        LeaseAction::Suspend(new) => return record::suspend(step, named, new),
+        LeaseAction::Bury { reason } => bury::bury_leased(context, named, reason.as_deref()),
+        LeaseAction::Record(new) => return record::record(context, named, new),
+        LeaseAction::Suspend(new) => return record::suspend(context, named, new),
         LeaseAction::With(action, LeaseActionModifier::FailedSteps(names)) => {
-            reopen::mark_failed_steps(step, named, names);
-            apply_action(step, named, action)?;
+            reopen::mark_failed_steps(context, named, names);
+            apply_action(context, named, action)?;
         }
         LeaseAction::With(action, LeaseActionModifier::Remove) => {
-            let lease = step.live_job(named.id()).and_then(Job::lease).expect("a job under a lease is live").id;
-            apply_action(step, named, action)?;
-            removal::remove_if_ended(step, named, lease);
+            let lease = context.live_job(named.id()).and_then(Job::lease).expect("a job under a lease is live").id;
+            apply_action(context, named, action)?;
+            removal::remove_if_ended(context, named, lease);
         }
         LeaseAction::With(action, LeaseActionModifier::DelayLimit { name, delay_ms }) => {
-            let shape = &step.live_job(named.id()).expect("a job under a lease is live").shape;
+            let shape = &context.live_job(named.id()).expect("a job under a lease is live").shape;
             let groups = limit::groups_to_delay(shape, name.as_ref())?;
-            apply_action(step, named, action)?;
-            groups.iter().for_each(|group| limit::delay(step, group, *delay_ms));
+            apply_action(context, named, action)?;
+            groups.iter().for_each(|group| limit::delay(context, group, *delay_ms));
         }
         LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
-            apply_action(step, named, action)?;
-            priority::set_one(step, named.id(), *priority)?;
+            apply_action(context, named, action)?;
+            priority::set_one(context, named.id(), *priority)?;
         }
     }
     Ok(())

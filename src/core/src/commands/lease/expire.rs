@@ -23,82 +23,82 @@ use crate::{
         submit::deferred_children,
         worker, workflow,
     },
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, panic_isolation},
     rows::RowKey,
     state::idempotency_keys::response_row_key,
-    step::{ApplyContext, attempt, authorized_job::AuthorizedJob, panic_isolation},
 };
 
-pub fn tick(step: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
-    panic_isolation::resume_expired_tasks(step);
+pub fn tick(context: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
+    panic_isolation::resume_expired_tasks(context);
     let mut chunk = limits::TICK_CHUNK;
     while chunk > 0 {
-        let Some(id) = next_due(step) else { break };
-        step.run_background_task(BackgroundTask::Job(id), |step| expire(step, id));
+        let Some(id) = next_due(context) else { break };
+        context.run_background_task(BackgroundTask::Job(id), |context| expire(context, id));
         chunk -= 1;
     }
-    chunk -= workflow::expire_waits(step, chunk);
-    step.run_background_task(BackgroundTask::DropNames, |step| {
-        evict_single_use_keys(step, limits::KEY_SINGLES_CHUNK);
-        evict_key_names(step, limits::KEY_NAMES_CHUNK)
+    chunk -= workflow::expire_waits(context, chunk);
+    context.run_background_task(BackgroundTask::DropNames, |context| {
+        evict_single_use_keys(context, limits::KEY_SINGLES_CHUNK);
+        evict_key_names(context, limits::KEY_NAMES_CHUNK)
     });
-    step.run_background_task(BackgroundTask::DropWorkers, |step| worker::expire(step, limits::TICK_CHUNK));
-    step.run_background_task(BackgroundTask::EndRests, |step| {
-        legacy::start_failure::expire_cooldowns(step, limits::TICK_CHUNK);
+    context.run_background_task(BackgroundTask::DropWorkers, |context| worker::expire(context, limits::TICK_CHUNK));
+    context.run_background_task(BackgroundTask::EndRests, |context| {
+        legacy::start_failure::expire_cooldowns(context, limits::TICK_CHUNK);
     });
-    step.run_background_task(BackgroundTask::EndPauses, |step| pause::expire(step, limits::TICK_CHUNK));
-    chunk -= step
-        .run_background_task(BackgroundTask::BuryImpossible, |step| unschedulable::recheck_jobs(step, chunk))
+    context.run_background_task(BackgroundTask::EndPauses, |context| pause::expire(context, limits::TICK_CHUNK));
+    chunk -= context
+        .run_background_task(BackgroundTask::BuryImpossible, |context| unschedulable::recheck_jobs(context, chunk))
         .unwrap_or(0);
     if !hold_wall {
-        chunk -= queue_due_jobs(step, chunk);
-        step.run_background_task(BackgroundTask::ArchiveAndDelete, |step| {
-            retention::apply_policy(step, chunk);
-            step.expire_batches();
+        chunk -= queue_due_jobs(context, chunk);
+        context.run_background_task(BackgroundTask::ArchiveAndDelete, |context| {
+            retention::apply_policy(context, chunk);
+            context.expire_batches();
         });
     }
-    step.run_background_task(BackgroundTask::SubmitDeferredChildren, deferred_children::submit_next);
+    context.run_background_task(BackgroundTask::SubmitDeferredChildren, deferred_children::submit_next);
     // Units are numbered for panic isolation, so older levels must not see additional units.
-    if step.state.rules().rate_limits {
-        step.run_background_task(BackgroundTask::ReopenLimits, |step| limit::expire(step, limits::TICK_CHUNK));
-        step.run_background_task(BackgroundTask::CountOldGroupMembers, legacy::upgrade::count_old_group_members);
+    if context.state.rules().rate_limits {
+        context.run_background_task(BackgroundTask::ReopenLimits, |context| limit::expire(context, limits::TICK_CHUNK));
+        context.run_background_task(BackgroundTask::CountOldGroupMembers, legacy::upgrade::count_old_group_members);
     }
-    if step.state.rules().search_index {
-        step.run_background_task(BackgroundTask::IndexOldJobs, legacy::search_backfill::index_old_jobs);
+    if context.state.rules().search_index {
+        context.run_background_task(BackgroundTask::IndexOldJobs, legacy::search_backfill::index_old_jobs);
     }
     CommandResponse::Done
 }
 
 /// Returns the first job whose lease, delay or reservation has expired.
-fn next_due(step: &ApplyContext) -> Option<JobId> {
-    let mut due = step.state.indexes.due().take_while(|(at, _)| *at <= step.now()).map(|(_, id)| *id);
-    due.find(|id| !step.state.faults.is_job_suspended(*id))
+fn next_due(context: &ApplyContext) -> Option<JobId> {
+    let mut due = context.state.indexes.due().take_while(|(at, _)| *at <= context.now()).map(|(_, id)| *id);
+    due.find(|id| !context.state.faults.is_job_suspended(*id))
 }
 
 /// Returns the first job whose `run_at` time has been reached.
-fn next_to_run(step: &ApplyContext) -> Option<JobId> {
-    let mut due = step.state.indexes.run_at().take_while(|(at, _)| *at <= step.wall()).map(|(_, id)| *id);
-    due.find(|id| !step.state.faults.is_job_suspended(*id))
+fn next_to_run(context: &ApplyContext) -> Option<JobId> {
+    let mut due = context.state.indexes.run_at().take_while(|(at, _)| *at <= context.wall()).map(|(_, id)| *id);
+    due.find(|id| !context.state.faults.is_job_suspended(*id))
 }
 
 /// Expires the lease, reservation or delay of a job that is due.
-fn expire(step: &mut ApplyContext, id: JobId) {
-    let job = step.live_job(id).expect("a due job is live");
+fn expire(context: &mut ApplyContext, id: JobId) {
+    let job = context.live_job(id).expect("a due job is live");
     if job.lease().is_some() {
-        expire_lease(step, id);
-    } else if job.reservation().is_some_and(|reservation| reservation.until <= step.now()) {
-        reservation::release(step, id);
+        expire_lease(context, id);
+    } else if job.reservation().is_some_and(|reservation| reservation.until <= context.now()) {
+        reservation::release(context, id);
     } else {
-        step.change(AuthorizedJob::system(id), |job, writer| job.wait.expire(writer.clocks.cluster));
+        context.change(AuthorizedJob::system(id), |job, writer| job.wait.expire(writer.clocks.cluster));
     }
 }
 
 /// Queues jobs whose `run_at` time has been reached, and returns their number.
-fn queue_due_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
+fn queue_due_jobs(context: &mut ApplyContext, chunk: usize) -> usize {
     let mut ready = 0;
     while ready < chunk {
-        let Some(id) = next_to_run(step) else { break };
-        step.run_background_task(BackgroundTask::Job(id), |step| {
-            step.change(AuthorizedJob::system(id), |job, _| job.wait.not_before = None);
+        let Some(id) = next_to_run(context) else { break };
+        context.run_background_task(BackgroundTask::Job(id), |context| {
+            context.change(AuthorizedJob::system(id), |job, _| job.wait.not_before = None);
         });
         ready += 1;
     }
@@ -110,17 +110,17 @@ fn queue_due_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
 ///
 /// A prefetched job may or may not have started, so its loss is recorded but not counted. If that job crashes its worker
 /// every time, it soon reaches the front of its queue and starts directly in a slot, where the loss is counted.
-pub fn expire_lease(step: &mut ApplyContext, id: JobId) {
-    let lease = step.live_job(id).and_then(Job::lease).expect("only a leased job expires").id;
-    match stop::has_timed_out(step, id) {
-        true => stop::fail_as_timed_out(step, AuthorizedJob::system(id), LeaseEnd::Expired),
-        false => end_without_report(step, id),
+pub fn expire_lease(context: &mut ApplyContext, id: JobId) {
+    let lease = context.live_job(id).and_then(Job::lease).expect("only a leased job expires").id;
+    match stop::has_timed_out(context, id) {
+        true => stop::fail_as_timed_out(context, AuthorizedJob::system(id), LeaseEnd::Expired),
+        false => end_without_report(context, id),
     }
-    step.emit(Effect::LeaseEnded { job: id, lease, expired: true });
+    context.emit(Effect::LeaseEnded { job: id, lease, expired: true });
 }
 
-fn end_without_report(step: &mut ApplyContext, id: JobId) {
-    step.change(AuthorizedJob::system(id), |job, writer| {
+fn end_without_report(context: &mut ApplyContext, id: JobId) {
+    context.change(AuthorizedJob::system(id), |job, writer| {
         let is_ahead = writer.rules.prefetch && job.lease().is_some_and(Lease::is_prefetched);
         if is_ahead && matches!(job.current_op().status, OpStatus::Running(_)) {
             job.take_back_start();
@@ -145,22 +145,22 @@ fn end_without_report(step: &mut ApplyContext, id: JobId) {
     });
 }
 
-fn evict_single_use_keys(step: &mut ApplyContext, chunk: usize) {
+fn evict_single_use_keys(context: &mut ApplyContext, chunk: usize) {
     for _ in 0..chunk {
-        let Some(place) = step.state.single_keys.next_expired(step.now()) else { break };
-        step.state.single_keys.remove(place);
-        step.state.changes.delete(place.row_key());
+        let Some(place) = context.state.single_keys.next_expired(context.now()) else { break };
+        context.state.single_keys.remove(place);
+        context.state.changes.delete(place.row_key());
     }
 }
 
 /// Evicts at most `chunk` idempotency names that have been unused for too long, and returns their number.
-fn evict_key_names(step: &mut ApplyContext, chunk: usize) -> usize {
+fn evict_key_names(context: &mut ApplyContext, chunk: usize) -> usize {
     let mut dropped = 0;
     while dropped < chunk {
-        let Some((used, principal, name)) = step.state.keys.next_expired(step.now()) else { break };
-        let is_used_once = step.state.keys.get(&principal, &name).is_some_and(|known| known.highest == 0);
-        step.state.keys.remove(used, &principal, &name);
-        let changes = &mut step.state.changes;
+        let Some((used, principal, name)) = context.state.keys.next_expired(context.now()) else { break };
+        let is_used_once = context.state.keys.get(&principal, &name).is_some_and(|known| known.highest == 0);
+        context.state.keys.remove(used, &principal, &name);
+        let changes = &mut context.state.changes;
         match is_used_once {
             // The name has only one stored response, so no scan is needed.
             true => {

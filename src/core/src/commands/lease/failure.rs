@@ -17,7 +17,7 @@ use crate::{
         },
         placement::{devices, learn, start_failure},
     },
-    step::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
 };
 
 /// How a failure reason is handled.
@@ -66,20 +66,25 @@ impl RetryRule {
     }
 }
 
-pub fn finish_with_failure(step: &mut ApplyContext, named: AuthorizedJob, failed: &FailureDetails, ended_by: LeaseEnd) {
+pub fn finish_with_failure(
+    context: &mut ApplyContext,
+    named: AuthorizedJob,
+    failed: &FailureDetails,
+    ended_by: LeaseEnd,
+) {
     // A holder that was told to stop reports whatever error the interruption caused.
-    let reason = if stop::has_timed_out(step, named.id()) { fail_reason::TIME } else { failed.reason };
+    let reason = if stop::has_timed_out(context, named.id()) { fail_reason::TIME } else { failed.reason };
     let failed = &FailureDetails { reason, ..*failed };
-    let mut rule = RetryRule::of(effective_reason(step, failed), failed.retryable);
+    let mut rule = RetryRule::of(effective_reason(context, failed), failed.retryable);
     if matches!(failed.reason, fail_reason::RAM | fail_reason::TIME) {
-        learn::record_usage(step, named.id(), failed.report);
+        learn::record_usage(context, named.id(), failed.report);
     }
-    let raised = learn::raised_needs(step, named.id(), failed);
+    let raised = learn::raised_needs(context, named.id(), failed);
     if raised.is_hopeless {
         rule = RetryRule { attempt: true, then: RetryAction::Lost };
     }
-    let relocation = start_failure::plan_relocation(step, named.id(), failed);
-    step.change(named, |job, writer| {
+    let relocation = start_failure::plan_relocation(context, named.id(), failed);
+    context.change(named, |job, writer| {
         count_attempt(job, writer, rule);
         touch::add_log(job, writer, &failed.report.log, failed.report.log_seq);
         raised.apply(job);
@@ -110,9 +115,9 @@ pub fn finish_with_failure(step: &mut ApplyContext, named: AuthorizedJob, failed
 
 /// Returns the reason that selects the retry rule. Since feature level 7, exit code 128 is retried like any other exit
 /// code, because some commands use 128 for every error.
-fn effective_reason<'a>(step: &ApplyContext, failed: &FailureDetails<'a>) -> &'a str {
+fn effective_reason<'a>(context: &ApplyContext, failed: &FailureDetails<'a>) -> &'a str {
     let is_128 = failed.reason == fail_reason::INVALID_EXIT && failed.report.exit_code == Some(128);
-    let counts = is_128 && failed.retryable != Some(false) && step.state.rules().exit_128_is_retried;
+    let counts = is_128 && failed.retryable != Some(false) && context.state.rules().exit_128_is_retried;
     if counts { fail_reason::EXIT_NONZERO } else { failed.reason }
 }
 

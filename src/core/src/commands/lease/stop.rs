@@ -14,7 +14,7 @@ use raftq_types::{
 
 use crate::{
     commands::lease::{failure, touch::current_lease},
-    step::{ApplyContext, authorized_job::AuthorizedJob},
+    context::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
 /// Starts the clock of the op's time limit, unless the job still waits for a slot. The pool enforces its limits itself,
@@ -28,10 +28,10 @@ pub fn start_time_limit(job: &mut Job, now: ClusterMs) {
 }
 
 /// Rejects a renewal after the grace period. The first renewal whose result says to stop begins that period.
-pub fn check_renewal(step: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Refusal> {
-    let (now, job) = (step.now(), step.live_job(named.id()).expect("a job under a lease is live"));
+pub fn check_renewal(context: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Refusal> {
+    let (now, job) = (context.now(), context.live_job(named.id()).expect("a job under a lease is live"));
     let lease = job.lease().expect("the caller holds the lease");
-    if !step.state.rules().enforced_stops || lease.holder.leader_term.is_some() {
+    if !context.state.rules().enforced_stops || lease.holder.leader_term.is_some() {
         return Ok(());
     }
     if lease.renewable_until.is_some_and(|until| until < now) {
@@ -45,7 +45,7 @@ pub fn check_renewal(step: &mut ApplyContext, named: AuthorizedJob) -> Result<()
         _ => return Ok(()),
     };
     let until = lease.renewable_until.unwrap_or(ClusterMs::NEVER).min(now.after(grace_ms));
-    step.change_silently(named, |job, _| {
+    context.change_silently(named, |job, _| {
         let lease = current_lease(job);
         lease.renewable_until = Some(until);
         if is_overdue {
@@ -56,16 +56,16 @@ pub fn check_renewal(step: &mut ApplyContext, named: AuthorizedJob) -> Result<()
 }
 
 /// Returns whether the holder was told that the op has exceeded its time limit, and the job is not being canceled.
-pub fn has_timed_out(step: &ApplyContext, id: JobId) -> bool {
-    step.live_job(id).and_then(Job::stop_request) == Some(StopRequest::Timeout)
+pub fn has_timed_out(context: &ApplyContext, id: JobId) -> bool {
+    context.live_job(id).and_then(Job::stop_request) == Some(StopRequest::Timeout)
 }
 
 /// Fails an attempt that has timed out and whose holder reported no failure of its own. After an expiry, the outcome is
 /// unknown, so a job that must not run twice is not retried.
-pub fn fail_as_timed_out(step: &mut ApplyContext, named: AuthorizedJob, ended_by: LeaseEnd) {
+pub fn fail_as_timed_out(context: &mut ApplyContext, named: AuthorizedJob, ended_by: LeaseEnd) {
     let report = FinishReport { error: Some("the job exceeded its time limit".into()), ..FinishReport::default() };
-    let can_rerun = step.live_job(named.id()).is_some_and(|job| job.policy.rerun_on_loss);
+    let can_rerun = context.live_job(named.id()).is_some_and(|job| job.policy.rerun_on_loss);
     let retryable = (ended_by == LeaseEnd::Expired && !can_rerun).then_some(false);
     let failed = FailureDetails { reason: fail_reason::TIME, retryable, delay_ms: None, report: &report };
-    failure::finish_with_failure(step, named, &failed, ended_by);
+    failure::finish_with_failure(context, named, &failed, ended_by);
 }

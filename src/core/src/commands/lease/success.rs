@@ -15,8 +15,8 @@ use crate::{
         placement::{devices, learn, start_failure},
         submit::children::{self, ChildRejectionPolicy},
     },
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
     rows::{Row, RowKey},
-    step::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
 };
 
 pub struct SuccessReport<'a> {
@@ -26,15 +26,19 @@ pub struct SuccessReport<'a> {
     pub report: &'a FinishReport,
 }
 
-pub fn finish_with_success(step: &mut ApplyContext, named: AuthorizedJob, done: &SuccessReport) -> Result<(), Refusal> {
+pub fn finish_with_success(
+    context: &mut ApplyContext,
+    named: AuthorizedJob,
+    done: &SuccessReport,
+) -> Result<(), Refusal> {
     let id = named.id();
-    let job = step.live_job(id).expect("a job under a lease is live");
+    let job = context.live_job(id).expect("a job under a lease is live");
     let canceling = is_canceling(job);
-    let jobs = if canceling { Vec::new() } else { submit_children(step, id, done)? };
-    learn::record_usage(step, id, done.report);
-    start_failure::record_success(step, id);
-    devices::record_success(step, id);
-    step.change(named, |job, writer| {
+    let jobs = if canceling { Vec::new() } else { submit_children(context, id, done)? };
+    learn::record_usage(context, id, done.report);
+    start_failure::record_success(context, id);
+    devices::record_success(context, id);
+    context.change(named, |job, writer| {
         if matches!(job.current_op().status, OpStatus::Reserved(_)) {
             job.start(writer.clocks.wall);
         }
@@ -64,13 +68,13 @@ pub fn finish_with_success(step: &mut ApplyContext, named: AuthorizedJob, done: 
         }
     });
     // The steps belong to the op, so its open waits end even if another op follows.
-    step.cancel_waits(id, false);
+    context.cancel_waits(id, false);
     Ok(())
 }
 
-fn submit_children(step: &mut ApplyContext, id: JobId, done: &SuccessReport) -> Result<Vec<ChildResult>, Refusal> {
-    check_size(step.live_job(id).expect("a job under a lease is live"), done)?;
-    children::submit(step, id, done.jobs, done.on_refusal)
+fn submit_children(context: &mut ApplyContext, id: JobId, done: &SuccessReport) -> Result<Vec<ChildResult>, Refusal> {
+    check_size(context.live_job(id).expect("a job under a lease is live"), done)?;
+    children::submit(context, id, done.jobs, done.on_refusal)
 }
 
 fn check_size(job: &Job, done: &SuccessReport) -> Result<(), Refusal> {

@@ -11,23 +11,23 @@ use raftq_types::{
 
 use crate::{
     commands::lease::stop,
+    context::{ApplyContext, attempt::append_log, authorized_job::AuthorizedJob, writer::JobRowWriter},
     rows::{Row, RowKey},
-    step::{ApplyContext, attempt::append_log, authorized_job::AuthorizedJob, writer::JobRowWriter},
 };
 
 /// Moves a reserved op to running. For a running op, the call reports the start of a prefetched job, or updates the
 /// host and process ID. Below feature level 12, it then does not renew the lease.
-pub fn start(step: &mut ApplyContext, named: AuthorizedJob, host: Option<&str>, pid: Option<u32>) {
-    let job = step.live_job(named.id()).expect("a job under a lease is live");
+pub fn start(context: &mut ApplyContext, named: AuthorizedJob, host: Option<&str>, pid: Option<u32>) {
+    let job = context.live_job(named.id()).expect("a job under a lease is live");
     if matches!(job.current_op().status, OpStatus::Reserved(_)) {
-        step.change(named, |job, writer| {
+        context.change(named, |job, writer| {
             job.start(writer.clocks.wall);
             set_holder(job, host, pid);
             renew(current_lease(job), writer.clocks.cluster);
             stop::start_time_limit(job, writer.clocks.cluster);
         });
-    } else if step.state.rules().offers {
-        step.change_silently(named, |job, writer| {
+    } else if context.state.rules().offers {
+        context.change_silently(named, |job, writer| {
             let was_prefetched = current_lease(job).is_prefetched();
             set_holder(job, host, pid);
             renew(current_lease(job), writer.clocks.cluster);
@@ -36,7 +36,7 @@ pub fn start(step: &mut ApplyContext, named: AuthorizedJob, host: Option<&str>, 
             }
         });
     } else if host.is_some() || pid.is_some() || job.lease().is_some_and(|lease| lease.holder.prefetched) {
-        step.change_silently(named, |job, _| set_holder(job, host, pid));
+        context.change_silently(named, |job, _| set_holder(job, host, pid));
     }
 }
 
@@ -56,23 +56,23 @@ fn set_holder(job: &mut Job, host: Option<&str>, pid: Option<u32>) {
 }
 
 /// Renews the lease. The new deadline is measured from now, not from the old deadline.
-pub fn touch(step: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAction) {
+pub fn touch(context: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAction) {
     let id = named.id();
     let LeaseAction::Touch { log, log_seq, progress, checkpoint } = action else { panic!("only touches come here") };
-    let news = step.change_silently(named, |job, writer| {
+    let news = context.change_silently(named, |job, writer| {
         renew(current_lease(job), writer.clocks.cluster);
         add_log(job, writer, log, *log_seq)
     });
     if let Some(progress) = progress {
-        step.state.changes.put(RowKey::Progress(id), Row::Json(progress.clone()));
+        context.state.changes.put(RowKey::Progress(id), Row::Json(progress.clone()));
     }
     if let Some(checkpoint) = checkpoint {
-        step.state.changes.put(RowKey::Checkpoint(id), Row::Json(checkpoint.clone()));
+        context.state.changes.put(RowKey::Checkpoint(id), Row::Json(checkpoint.clone()));
     }
     if news || progress.is_some() {
-        let job = step.live_job(id).expect("a job under a lease is live");
+        let job = context.live_job(id).expect("a job under a lease is live");
         let (queue, status, state) = (job.shape.queue.clone(), job.status(), job.state());
-        step.emit(Effect::Changed { job: id, queue, was: status, status, state });
+        context.emit(Effect::Changed { job: id, queue, was: status, status, state });
     }
 }
 

@@ -2,12 +2,12 @@
 
 use raftq_types::{applied::JobBrief, ids::JobId, refusal::Refusal};
 
-use crate::step::{ApplyContext, brief};
+use crate::context::{ApplyContext, brief};
 
 /// Returns the result for a live or already archived job without checking the token's scope.
-pub fn unauthorized_result(step: &ApplyContext, id: JobId) -> Option<Result<JobBrief, Refusal>> {
-    if let Some(job) = step.live_job(id) {
+pub fn unauthorized_result(context: &ApplyContext, id: JobId) -> Option<Result<JobBrief, Refusal>> {
+    if let Some(job) = context.live_job(id) {
         return Some(Err(Refusal::NotFinal { status: job.status() }));
     }
-    step.finished_job(id).filter(|job| job.archived).map(|job| Ok(brief(&job, false)))
+    context.finished_job(id).filter(|job| job.archived).map(|job| Ok(brief(&job, false)))
 }

@@ -20,49 +20,54 @@ use crate::{
         },
         placement::claim_context::{ClaimContext, can_prefetch},
     },
+    context::ApplyContext,
     scheduler::{legacy::needs, placement::claim_accepts},
     state::{indexes::JobClass, ready::Rank},
-    step::ApplyContext,
 };
 
 /// The first job of each class with the position of the class, ordered by priority and then by ID.
 type ClassHeads = BinaryHeap<Reverse<(Priority, JobId, usize)>>;
 
 pub fn claim_for_slots(
-    step: &mut ApplyContext,
-    context: &mut ClaimContext,
+    context: &mut ApplyContext,
+    claim_context: &mut ClaimContext,
     queues: &[Arc<str>],
     max: u32,
 ) -> Vec<ClaimGrant> {
-    let worker = &context.claim.worker;
-    let max = start_failure::claim_allowance(step, worker).min(max);
-    let claimed = claim_by_priority(step, context, queues, max as usize);
+    let worker = &claim_context.claim.worker;
+    let max = start_failure::claim_allowance(context, worker).min(max);
+    let claimed = claim_by_priority(context, claim_context, queues, max as usize);
     if !claimed.is_empty() {
-        start_failure::start_cooldown(step, worker);
+        start_failure::start_cooldown(context, worker);
     }
     claimed
 }
 
-pub fn prefetch(step: &mut ApplyContext, context: &mut ClaimContext, queues: &[Arc<str>], max: u32) -> Vec<ClaimGrant> {
+pub fn prefetch(
+    context: &mut ApplyContext,
+    claim_context: &mut ClaimContext,
+    queues: &[Arc<str>],
+    max: u32,
+) -> Vec<ClaimGrant> {
     let mut claimed = Vec::new();
-    if start_failure::claim_allowance(step, &context.claim.worker) < u32::MAX {
+    if start_failure::claim_allowance(context, &claim_context.claim.worker) < u32::MAX {
         return claimed;
     }
-    let classes: Vec<JobClass> = matching_classes(step, context, queues).cloned().collect();
-    let mut heads: ClassHeads = (0..classes.len()).filter_map(|at| head(step, &classes, at)).collect();
+    let classes: Vec<JobClass> = matching_classes(context, claim_context, queues).cloned().collect();
+    let mut heads: ClassHeads = (0..classes.len()).filter_map(|at| head(context, &classes, at)).collect();
     while claimed.len() < max as usize {
-        let Some(Reverse((_, id, at))) = heads.pop().filter(|Reverse((_, id, _))| can_prefetch(step, *id)) else {
+        let Some(Reverse((_, id, at))) = heads.pop().filter(|Reverse((_, id, _))| can_prefetch(context, *id)) else {
             break;
         };
-        claimed.extend(context.try_grant(step, id));
-        heads.extend(head(step, &classes, at));
+        claimed.extend(claim_context.try_grant(context, id));
+        heads.extend(head(context, &classes, at));
     }
     claimed
 }
 
 fn claim_by_priority(
-    step: &mut ApplyContext,
-    context: &mut ClaimContext,
+    context: &mut ApplyContext,
+    claim_context: &mut ClaimContext,
     queues: &[Arc<str>],
     max: usize,
 ) -> Vec<ClaimGrant> {
@@ -71,62 +76,67 @@ fn claim_by_priority(
         return claimed;
     }
     let mut reserved = None;
-    match reservation::check_reservation(step, context, queues) {
+    match reservation::check_reservation(context, claim_context, queues) {
         ReservationStatus::None => {}
         ReservationStatus::Waiting(rank) => reserved = Some(rank),
-        ReservationStatus::Fits(id) => claimed.extend(context.try_grant(step, id)),
+        ReservationStatus::Fits(id) => claimed.extend(claim_context.try_grant(context, id)),
     }
-    let fitting = matching_classes(step, context, queues).filter(|class| fits(step, context, class));
+    let fitting = matching_classes(context, claim_context, queues).filter(|class| fits(context, claim_context, class));
     let classes: Vec<JobClass> = fitting.cloned().collect();
-    if step.state.rules().reservations {
-        reservation::reserve_limit_slots_among(step, &classes);
+    if context.state.rules().reservations {
+        reservation::reserve_limit_slots_among(context, &classes);
     }
-    let starved = reserved.or_else(|| find_starved_job(step, context, queues));
-    let mut heads: ClassHeads = (0..classes.len()).filter_map(|at| head(step, &classes, at)).collect();
+    let starved = reserved.or_else(|| find_starved_job(context, claim_context, queues));
+    let mut heads: ClassHeads = (0..classes.len()).filter_map(|at| head(context, &classes, at)).collect();
     while claimed.len() < max {
         let Some(Reverse((priority, id, at))) = heads.pop() else { break };
         if starved.is_some_and(|starved| (starved.priority, starved.id) < (priority, id)) {
             break;
         }
-        if step.state.first_full_limit(&step.state.live[&id]).is_some() || !fits(step, context, &classes[at]) {
+        if context.state.first_full_limit(&context.state.live[&id]).is_some()
+            || !fits(context, claim_context, &classes[at])
+        {
             continue;
         }
-        claimed.extend(context.try_grant(step, id));
-        heads.extend(head(step, &classes, at));
+        claimed.extend(claim_context.try_grant(context, id));
+        heads.extend(head(context, &classes, at));
     }
     if let Some(starved) = starved.filter(|_| claimed.len() < max) {
-        reservation::reserve(step, starved.id, Some(&context.claim.worker));
+        reservation::reserve(context, starved.id, Some(&claim_context.claim.worker));
     }
     claimed
 }
 
-fn find_starved_job(step: &ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) -> Option<Rank> {
-    if !step.state.rules().reservations || context.claim.free.is_none() {
+fn find_starved_job(context: &ApplyContext, claim_context: &ClaimContext, queues: &[Arc<str>]) -> Option<Rank> {
+    if !context.state.rules().reservations || claim_context.claim.free.is_none() {
         return None;
     }
-    let too_large = matching_classes(step, context, queues).filter(|class| !fits(step, context, class));
-    let candidates = too_large.filter_map(|class| step.moment().candidate(class));
-    let is_starved = |job: &&Job| reservation::is_starved_on_worker(step, context, job);
-    candidates.filter(is_starved).map(|job| step.state.rank(job)).min()
+    let too_large =
+        matching_classes(context, claim_context, queues).filter(|class| !fits(context, claim_context, class));
+    let candidates = too_large.filter_map(|class| context.moment().candidate(class));
+    let is_starved = |job: &&Job| reservation::is_starved_on_worker(context, claim_context, job);
+    candidates.filter(is_starved).map(|job| context.state.rank(job)).min()
 }
 
 fn matching_classes<'s>(
-    step: &'s ApplyContext,
-    context: &ClaimContext,
+    context: &'s ApplyContext,
+    claim_context: &ClaimContext,
     queues: &[Arc<str>],
 ) -> impl Iterator<Item = &'s JobClass> {
-    let queues: BTreeSet<&Arc<str>> = queues.iter().filter(|queue| !step.state.is_paused(queue)).collect();
-    let classes = queues.into_iter().flat_map(|queue| step.state.indexes.ready(queue)).map(|(class, _)| class);
+    let queues: BTreeSet<&Arc<str>> = queues.iter().filter(|queue| !context.state.is_paused(queue)).collect();
+    let classes = queues.into_iter().flat_map(|queue| context.state.indexes.ready(queue)).map(|(class, _)| class);
     classes.filter(|class| {
-        !class.excluded.contains_key(&context.claim.worker) && claim_accepts(context.claim, &class.kind, &class.shape)
+        !class.excluded.contains_key(&claim_context.claim.worker)
+            && claim_accepts(claim_context.claim, &class.kind, &class.shape)
     })
 }
 
-fn fits(step: &ApplyContext, context: &ClaimContext, class: &JobClass) -> bool {
-    context.capacity.free.fits(&needs(step.state, &class.shape))
+fn fits(context: &ApplyContext, claim_context: &ClaimContext, class: &JobClass) -> bool {
+    claim_context.capacity.free.fits(&needs(context.state, &class.shape))
 }
 
-fn head(step: &ApplyContext, classes: &[JobClass], at: usize) -> Option<Reverse<(Priority, JobId, usize)>> {
-    let (priority, id) = step.state.indexes.first_ready(&classes[at], |id| !step.state.faults.is_job_suspended(id))?;
+fn head(context: &ApplyContext, classes: &[JobClass], at: usize) -> Option<Reverse<(Priority, JobId, usize)>> {
+    let (priority, id) =
+        context.state.indexes.first_ready(&classes[at], |id| !context.state.faults.is_job_suspended(id))?;
     Some(Reverse((priority, id, at)))
 }

@@ -21,6 +21,7 @@ use crate::{
         claim_context::ClaimContext,
         reservation::{release, store},
     },
+    context::ApplyContext,
     scheduler::{
         legacy::starvation::{CANDIDATES_MAX, RESERVATION_MS},
         placement::claim_accepts,
@@ -28,7 +29,6 @@ use crate::{
         selection::size_preferences,
     },
     state::{indexes::JobClass, ready::Rank},
-    step::ApplyContext,
 };
 
 /// The state of a worker's reservation.
@@ -42,8 +42,8 @@ pub enum ReservationStatus {
 }
 
 pub fn claim_for_slots(
-    step: &mut ApplyContext,
-    context: &mut ClaimContext,
+    context: &mut ApplyContext,
+    claim_context: &mut ClaimContext,
     queues: &[Arc<str>],
     max: u32,
 ) -> Vec<ClaimGrant> {
@@ -52,117 +52,125 @@ pub fn claim_for_slots(
         return claimed;
     }
     let mut starved = None;
-    match check_reservation(step, context, queues) {
+    match check_reservation(context, claim_context, queues) {
         ReservationStatus::None => {}
         ReservationStatus::Waiting(rank) => starved = Some(rank),
-        ReservationStatus::Fits(id) => claimed.extend(context.try_grant(step, id)),
+        ReservationStatus::Fits(id) => claimed.extend(claim_context.try_grant(context, id)),
     }
-    reserve_limit_slots(step, context, queues);
-    let starved = starved.or_else(|| find_starved_job(step, context, queues));
+    reserve_limit_slots(context, claim_context, queues);
+    let starved = starved.or_else(|| find_starved_job(context, claim_context, queues));
     while claimed.len() < max
-        && !context.is_full(step)
-        && let Some(next) = next_job(step, context, queues, starved)
+        && !claim_context.is_full(context)
+        && let Some(next) = next_job(context, claim_context, queues, starved)
     {
-        claimed.extend(context.try_grant(step, next.id));
+        claimed.extend(claim_context.try_grant(context, next.id));
     }
-    if let Some(starved) = starved.filter(|_| claimed.len() < max && !context.is_full(step)) {
-        reserve(step, starved.id, Some(&context.claim.worker));
+    if let Some(starved) = starved.filter(|_| claimed.len() < max && !claim_context.is_full(context)) {
+        reserve(context, starved.id, Some(&claim_context.claim.worker));
     }
     claimed
 }
 
 /// Finds the next job to grant. Only the jobs ahead of a starved job are eligible.
 fn next_job(
-    step: &mut ApplyContext,
-    context: &ClaimContext,
+    context: &mut ApplyContext,
+    claim_context: &ClaimContext,
     queues: &[Arc<str>],
     starved: Option<Rank>,
 ) -> Option<Rank> {
-    step.state.refresh_ready();
-    let search = Search::new(step.state, context.claim, &context.capacity);
+    context.state.refresh_ready();
+    let search = Search::new(context.state, claim_context.claim, &claim_context.capacity);
     let is_eligible = |next: &Rank| starved.is_none_or(|starved| *next < starved);
-    size_preferences(step.state, context.claim)
+    size_preferences(context.state, claim_context.claim)
         .find_map(|larger_than_share| Search { larger_than_share, ..search }.run(queues).filter(is_eligible))
 }
 
 /// Checks the worker's reservation if the claim matches the reserved job, and renews or releases the reservation as
 /// needed.
-pub fn check_reservation(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) -> ReservationStatus {
-    let Some(id) = step.state.indexes.reservations_on(&context.claim.worker).next() else {
+pub fn check_reservation(
+    context: &mut ApplyContext,
+    claim_context: &ClaimContext,
+    queues: &[Arc<str>],
+) -> ReservationStatus {
+    let Some(id) = context.state.indexes.reservations_on(&claim_context.claim.worker).next() else {
         return ReservationStatus::None;
     };
-    let job = step.live_job(id).expect("a job in the index is live");
+    let job = context.live_job(id).expect("a job in the index is live");
     let is_requested = queues.contains(&job.shape.queue)
-        && !step.state.is_paused(&job.shape.queue)
-        && claim_accepts(context.claim, &job.current_op().kind, &job.shape);
-    if !is_requested || step.state.faults.is_job_suspended(id) {
+        && !context.state.is_paused(&job.shape.queue)
+        && claim_accepts(claim_context.claim, &job.current_op().kind, &job.shape);
+    if !is_requested || context.state.faults.is_job_suspended(id) {
         return ReservationStatus::None;
     }
-    let is_free = step.state.first_full_limit(job).is_none();
-    if is_free && context.capacity.fits(step.state, job) && !step.state.must_avoid_neighbors(job, &context.claim.worker)
+    let is_free = context.state.first_full_limit(job).is_none();
+    if is_free
+        && claim_context.capacity.fits(context.state, job)
+        && !context.state.must_avoid_neighbors(job, &claim_context.claim.worker)
     {
         return ReservationStatus::Fits(id);
     }
-    if is_starved_on_worker(step, context, job) {
-        let rank = step.state.rank(job);
-        reserve(step, id, Some(&context.claim.worker));
+    if is_starved_on_worker(context, claim_context, job) {
+        let rank = context.state.rank(job);
+        reserve(context, id, Some(&claim_context.claim.worker));
         return ReservationStatus::Waiting(rank);
     }
-    release(step, id);
+    release(context, id);
     ReservationStatus::None
 }
 
 /// Returns the first job that would fit this worker if lower-priority jobs were not using its capacity.
-fn find_starved_job(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) -> Option<Rank> {
-    if context.claim.free.is_none() && context.claim.named_resources.is_empty() {
+fn find_starved_job(context: &mut ApplyContext, claim_context: &ClaimContext, queues: &[Arc<str>]) -> Option<Rank> {
+    if claim_context.claim.free.is_none() && claim_context.claim.named_resources.is_empty() {
         return None;
     }
-    let (mut idle, mut last_held) = (context.capacity.clone(), None);
-    for held in step.state.indexes.held_by(&context.claim.worker).filter_map(|id| step.live_job(id)) {
-        idle.give(step.state, held);
-        last_held = last_held.max(Some(step.state.rank(held)));
+    let (mut idle, mut last_held) = (claim_context.capacity.clone(), None);
+    for held in context.state.indexes.held_by(&claim_context.claim.worker).filter_map(|id| context.live_job(id)) {
+        idle.give(context.state, held);
+        last_held = last_held.max(Some(context.state.rank(held)));
     }
-    let last_held = last_held.filter(|_| idle != context.capacity)?;
+    let last_held = last_held.filter(|_| idle != claim_context.capacity)?;
     let mut examined = Tentative::default();
     for _ in 0..CANDIDATES_MAX {
-        step.state.refresh_ready();
-        let next = Search { tentative: &examined, ..Search::new(step.state, context.claim, &idle) }.run(queues);
-        let next = &*step.state.live[&next.filter(|next| *next < last_held)?.id];
-        let job = step.moment().candidate(&JobClass::of(next));
-        let is_starved =
-            |job: &&Job| !context.capacity.fits(step.state, job) && is_starved_on_worker(step, context, job);
+        context.state.refresh_ready();
+        let next =
+            Search { tentative: &examined, ..Search::new(context.state, claim_context.claim, &idle) }.run(queues);
+        let next = &*context.state.live[&next.filter(|next| *next < last_held)?.id];
+        let job = context.moment().candidate(&JobClass::of(next));
+        let is_starved = |job: &&Job| {
+            !claim_context.capacity.fits(context.state, job) && is_starved_on_worker(context, claim_context, job)
+        };
         if let Some(job) = job.filter(is_starved) {
-            return Some(step.state.rank(job));
+            return Some(context.state.rank(job));
         }
-        examined.skip_class(step.state, next);
+        examined.skip_class(context.state, next);
     }
     None
 }
 
 /// Reserves limit group slots for a starved job that this claim could otherwise take.
-fn reserve_limit_slots(step: &mut ApplyContext, context: &ClaimContext, queues: &[Arc<str>]) {
-    step.state.refresh_ready();
-    let classes = step.moment().waiting_for_limits(context.claim, &context.capacity, queues);
-    reserve_limit_slots_among(step, &classes);
+fn reserve_limit_slots(context: &mut ApplyContext, claim_context: &ClaimContext, queues: &[Arc<str>]) {
+    context.state.refresh_ready();
+    let classes = context.moment().waiting_for_limits(claim_context.claim, &claim_context.capacity, queues);
+    reserve_limit_slots_among(context, &classes);
 }
 
 /// Reserves a slot in each limit group of the first job that lower-priority jobs block from those groups.
-pub fn reserve_limit_slots_among(step: &mut ApplyContext, classes: &[JobClass]) {
-    if let Some(first) = step.moment().first_starved_in_limit_groups(classes) {
-        reserve(step, first.id, None);
+pub fn reserve_limit_slots_among(context: &mut ApplyContext, classes: &[JobClass]) {
+    if let Some(first) = context.moment().first_starved_in_limit_groups(classes) {
+        reserve(context, first.id, None);
     }
 }
 
 /// Creates or renews a reservation for the job. Without a `worker`, the reservation covers only the job's limit groups.
-pub fn reserve(step: &mut ApplyContext, id: JobId, worker: Option<&str>) {
-    let job = step.live_job(id).expect("a job in the index is live");
-    if !job.reservation().is_some_and(|next| step.moment().is_fresh(next)) {
-        let (worker, until) = (worker.map(Into::into), step.now().after(RESERVATION_MS));
-        store(step, id, Some(CapacityReservation { worker, until, ..CapacityReservation::default() }));
+pub fn reserve(context: &mut ApplyContext, id: JobId, worker: Option<&str>) {
+    let job = context.live_job(id).expect("a job in the index is live");
+    if !job.reservation().is_some_and(|next| context.moment().is_fresh(next)) {
+        let (worker, until) = (worker.map(Into::into), context.now().after(RESERVATION_MS));
+        store(context, id, Some(CapacityReservation { worker, until, ..CapacityReservation::default() }));
     }
 }
 
 /// Returns whether the job could run without the lower-priority jobs that the claim's worker holds.
-pub fn is_starved_on_worker(step: &ApplyContext, context: &ClaimContext, job: &Job) -> bool {
-    step.moment().is_starved_on_worker(&context.claim.worker, &context.capacity, job)
+pub fn is_starved_on_worker(context: &ApplyContext, claim_context: &ClaimContext, job: &Job) -> bool {
+    context.moment().is_starved_on_worker(&claim_context.claim.worker, &claim_context.capacity, job)
 }

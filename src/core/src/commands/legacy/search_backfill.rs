@@ -6,27 +6,27 @@
 use raftq_types::{ids::JobId, limits};
 
 use crate::{
+    context::ApplyContext,
     rows::{RowKey, UpgradeProgress},
-    step::ApplyContext,
 };
 
 /// Indexes the next chunk of jobs. The scan reads specs, because live, finished and archived jobs all have a spec.
-pub fn index_old_jobs(step: &mut ApplyContext) {
-    let Some(progress @ UpgradeProgress { next_to_index: Some(next), .. }) = step.state.upgrade else { return };
+pub fn index_old_jobs(context: &mut ApplyContext) {
+    let Some(progress @ UpgradeProgress { next_to_index: Some(next), .. }) = context.state.upgrade else { return };
     let mut names: Vec<(JobId, Option<Box<str>>)> = Vec::new();
-    step.state.changes.scan(step.rows, &RowKey::Spec(next), &mut |key, row| {
+    context.state.changes.scan(context.rows, &RowKey::Spec(next), &mut |key, row| {
         names.extend(key.job().zip(row.clone().into_spec().map(|(spec, _)| spec.name.clone())));
         names.len() < limits::RETENTION_CHUNK
     });
     for (id, name) in &names {
-        step.index_name(*id, name.as_deref());
-        if step.live_job(*id).is_none()
-            && let Some(job) = step.finished_job(*id)
+        context.index_name(*id, name.as_deref());
+        if context.live_job(*id).is_none()
+            && let Some(job) = context.finished_job(*id)
         {
-            step.index_finished(&job);
+            context.index_finished(&job);
         }
     }
     let next = names.get(limits::RETENTION_CHUNK - 1).map(|(last, _)| JobId(last.0 + 1));
     let next_to_index = next.filter(|next| *next <= progress.last_job);
-    step.set_upgrade(UpgradeProgress { next_to_index, ..progress });
+    context.set_upgrade(UpgradeProgress { next_to_index, ..progress });
 }

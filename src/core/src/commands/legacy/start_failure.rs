@@ -15,10 +15,10 @@ use raftq_types::{
 
 use crate::{
     commands::placement::start_failure::{EXCLUDED_WORKERS_MAX, Relocation, STARTUP_WINDOW_MS},
+    context::{ApplyContext, attempt},
     rows::{EXPOSES_THE_NODE, Row, RowKey, StartFailureStreak, WorkerRecord},
     scheduler::legacy::UNHEALTHY_STREAK_MIN,
     state::State,
-    step::{ApplyContext, attempt},
 };
 
 /// The maximum number of retries for a job that another member could run after becoming the leader.
@@ -29,33 +29,33 @@ const EXCLUSION_MS: u64 = 60_000;
 
 /// Returns the exclusion of the failed workers, if the job should be retried on another worker. Also updates the
 /// workers' start failure streaks.
-pub fn exclude_failed_workers(step: &mut ApplyContext, id: JobId, failed: &FailureDetails) -> Option<Relocation> {
-    let job = step.live_job(id).expect("a job under a lease is live");
+pub fn exclude_failed_workers(context: &mut ApplyContext, id: JobId, failed: &FailureDetails) -> Option<Relocation> {
+    let job = context.live_job(id).expect("a job under a lease is live");
     // A holder that sets an explicit delay has already decided how to retry.
-    if !step.state.rules().start_failures_try_other_workers
+    if !context.state.rules().start_failures_try_other_workers
         || failed.delay_ms.is_some()
-        || !may_be_machine_fault(step, job, failed)
+        || !may_be_machine_fault(context, job, failed)
     {
         return None;
     }
-    let unable = excluded_workers(step, job);
-    let (has_another, is_had) = (has_eligible_worker(step, job, &unable), available_on_peer(job, failed));
+    let unable = excluded_workers(context, job);
+    let (has_another, is_had) = (has_eligible_worker(context, job, &unable), available_on_peer(job, failed));
     if (has_another || is_had) && unable.len() < EXCLUDED_WORKERS_MAX {
-        if has_another || step.state.rules().lone_pool_can_be_unhealthy {
-            record_start_failure(step, id, failed);
+        if has_another || context.state.rules().lone_pool_can_be_unhealthy {
+            record_start_failure(context, id, failed);
         }
         let excluded = unable.into_iter().map(|worker| (worker, Exclusion::Backoff)).collect();
-        let backoff_until = Some(step.now().after(EXCLUSION_MS));
+        let backoff_until = Some(context.now().after(EXCLUSION_MS));
         let facts = PlacementFacts { excluded, backoff_until, ..PlacementFacts::default() };
         return Some(Relocation { facts, is_counted: true });
     }
     if ![fail_reason::START_FAILED, fail_reason::EXIT_NONZERO].contains(&failed.reason) {
-        unable.iter().for_each(|worker| reset_failure_streak(step, worker));
+        unable.iter().for_each(|worker| reset_failure_streak(context, worker));
     }
     None
 }
 
-fn may_be_machine_fault(step: &ApplyContext, job: &Job, failed: &FailureDetails) -> bool {
+fn may_be_machine_fault(context: &ApplyContext, job: &Job, failed: &FailureDetails) -> bool {
     // A shell may have run part of the command before it failed to find a program.
     let may_have_run = [fail_reason::NOT_FOUND, fail_reason::NOT_EXECUTABLE].contains(&failed.reason);
     // Every process uses time and memory, so zero usage means that no process was spawned. This applies since feature
@@ -63,19 +63,19 @@ fn may_be_machine_fault(step: &ApplyContext, job: &Job, failed: &FailureDetails)
     let FinishReport { wall_ms, peak_ram_mb, error, stdout, stderr, .. } = failed.report;
     let had_no_process =
         matches!((wall_ms, peak_ram_mb, error, stdout, stderr), (Some(0), Some(0), Some(_), None, None));
-    let may_have_run = may_have_run && !(had_no_process && step.state.rules().machine_faults_are_inferred);
+    let may_have_run = may_have_run && !(had_no_process && context.state.rules().machine_faults_are_inferred);
     let may_have_run = may_have_run || failed.reason == fail_reason::EXIT_NONZERO;
-    let ran_ms = attempt::duration_ms(job, failed.report, step.wall());
+    let ran_ms = attempt::duration_ms(job, failed.report, context.wall());
     let most_ms = job.policy.no_retry_after_ms.map_or(STARTUP_WINDOW_MS, |most_ms| most_ms.min(STARTUP_WINDOW_MS));
-    is_machine_fault_reason(step, failed.reason, failed.report.error.as_deref())
+    is_machine_fault_reason(context, failed.reason, failed.report.error.as_deref())
         && (!may_have_run || (job.policy.rerun_on_loss && ran_ms <= most_ms))
 }
 
 /// Returns whether the failure reason points to the machine. A full disk qualifies since feature level 10.
-fn is_machine_fault_reason(step: &ApplyContext, reason: &str, error: Option<&str>) -> bool {
+fn is_machine_fault_reason(context: &ApplyContext, reason: &str, error: Option<&str>) -> bool {
     let lacked_space =
         reason == fail_reason::EXIT_NONZERO && error.is_some_and(|error| error.starts_with(fail_reason::NO_SPACE));
-    MACHINE_FAULT_REASONS.contains(&reason) || (lacked_space && step.state.rules().machine_faults_are_inferred)
+    MACHINE_FAULT_REASONS.contains(&reason) || (lacked_space && context.state.rules().machine_faults_are_inferred)
 }
 
 const MACHINE_FAULT_REASONS: [&str; 5] = [
@@ -97,17 +97,17 @@ fn available_on_peer(job: &Job, failed: &FailureDetails) -> bool {
 }
 
 /// Returns the lease holder and the workers whose immediately preceding attempts were also start failures.
-fn excluded_workers(step: &ApplyContext, job: &Job) -> BTreeSet<Box<str>> {
+fn excluded_workers(context: &ApplyContext, job: &Job) -> BTreeSet<Box<str>> {
     let (op, runs) = (job.current(), job.current_op().runs());
     let holder = job.lease().expect("a job under a lease has one").holder.worker.clone();
     let before = runs.start_failures.min(runs.recorded).min(limits::ATTEMPTS_KEPT);
     let slots = (1..=before).map(|back| (runs.recorded - back) % limits::ATTEMPTS_KEPT);
-    let attempts = slots.filter_map(|slot| match step.read(&RowKey::Attempt(job.id, op as u32, slot)) {
+    let attempts = slots.filter_map(|slot| match context.read(&RowKey::Attempt(job.id, op as u32, slot)) {
         Some(Row::Attempt(attempt))
             if attempt
                 .fail_reason
                 .as_deref()
-                .is_some_and(|reason| is_machine_fault_reason(step, reason, attempt.error.as_deref())) =>
+                .is_some_and(|reason| is_machine_fault_reason(context, reason, attempt.error.as_deref())) =>
         {
             Some(attempt.worker)
         }
@@ -118,35 +118,35 @@ fn excluded_workers(step: &ApplyContext, job: &Job) -> BTreeSet<Box<str>> {
 
 /// Returns whether a known worker runs commands from the job's queue, satisfies the job's needs, and has not failed to
 /// start the job.
-fn has_eligible_worker(step: &ApplyContext, job: &Job, unable: &BTreeSet<Box<str>>) -> bool {
+fn has_eligible_worker(context: &ApplyContext, job: &Job, unable: &BTreeSet<Box<str>>) -> bool {
     if !is_command(&job.current_op().kind) {
         return false;
     }
-    let State { workers, pool, .. } = &*step.state;
-    let needs = step.state.needs(job);
+    let State { workers, pool, .. } = &*context.state;
+    let needs = context.state.needs(job);
     let serving = workers.all().iter().filter(|(_, worker)| worker.more.queues.contains(&job.shape.queue));
     let mut able = serving.filter(|(name, _)| !unable.contains(&***name));
     if able.any(|(_, worker)| worker.resources.is_none_or(|free| free.fits(&needs))) {
         return true;
     }
-    let leading = format!("pool-{}", step.leader_term.node);
-    let works = pool.active && pool.size > 0 && step.state.pool_accepts(&job.current_op().kind, &job.shape);
+    let leading = format!("pool-{}", context.leader_term.node);
+    let works = pool.active && pool.size > 0 && context.state.pool_accepts(&job.current_op().kind, &job.shape);
     let runs_it = |pool: &WorkerRecord| {
         // When tokens are required, a pool does not run commands if they could read the node's keys.
-        let runs_none = step.state.access.requires_command_isolation() && pool.info.0.contains(EXPOSES_THE_NODE);
+        let runs_none = context.state.access.requires_command_isolation() && pool.info.0.contains(EXPOSES_THE_NODE);
         !runs_none && pool.resources.is_none_or(|free| free.fits(&needs))
     };
     works && !unable.contains(&*leading) && workers.all().get(&*leading).is_some_and(runs_it)
 }
 
 /// Records that the lease holder failed to start the job.
-fn record_start_failure(step: &mut ApplyContext, id: JobId, failed: &FailureDetails) {
-    let holder = step.live_job(id).and_then(Job::lease).expect("a job under a lease has one").holder.clone();
-    if step.is_foreign_worker(&holder.worker) {
+fn record_start_failure(context: &mut ApplyContext, id: JobId, failed: &FailureDetails) {
+    let holder = context.live_job(id).and_then(Job::lease).expect("a job under a lease has one").holder.clone();
+    if context.is_foreign_worker(&holder.worker) {
         return;
     }
-    let (rests_until, wall) = (cooldown_deadline(step, &holder.worker), step.wall());
-    step.state.workers.update_details(&holder.worker, &mut step.state.changes, |more| {
+    let (rests_until, wall) = (cooldown_deadline(context, &holder.worker), context.wall());
+    context.state.workers.update_details(&holder.worker, &mut context.state.changes, |more| {
         let before = more.failure_streak.take();
         let jobs = before.as_ref().map_or(0, |failure_streak| failure_streak.jobs).saturating_add(1);
         more.failure_streak = Some(Box::new(StartFailureStreak {
@@ -160,30 +160,31 @@ fn record_start_failure(step: &mut ApplyContext, id: JobId, failed: &FailureDeta
     });
 }
 
-pub fn reset_failure_streak(step: &mut ApplyContext, worker: &str) {
-    if step.state.workers.failure_streak(worker).is_some() {
-        if suspect_streak(step, worker).is_some() {
-            step.wake_all();
+pub fn reset_failure_streak(context: &mut ApplyContext, worker: &str) {
+    if context.state.workers.failure_streak(worker).is_some() {
+        if suspect_streak(context, worker).is_some() {
+            context.wake_all();
         }
-        step.state.workers.update_details(worker, &mut step.state.changes, |more| more.failure_streak = None);
+        context.state.workers.update_details(worker, &mut context.state.changes, |more| more.failure_streak = None);
     }
 }
 
 /// Returns how many jobs a worker can claim now.
-pub fn claim_allowance(step: &ApplyContext, worker: &str) -> u32 {
-    suspect_streak(step, worker).map_or(u32::MAX, |failure_streak| u32::from(failure_streak.rests_until <= step.now()))
+pub fn claim_allowance(context: &ApplyContext, worker: &str) -> u32 {
+    suspect_streak(context, worker)
+        .map_or(u32::MAX, |failure_streak| u32::from(failure_streak.rests_until <= context.now()))
 }
 
 /// Starts the cooldown of a suspect worker that has just claimed a job.
-pub fn start_cooldown(step: &mut ApplyContext, worker: &str) {
-    if suspect_streak(step, worker).is_some() {
-        let until = cooldown_deadline(step, worker);
-        step.state.workers.update_details(worker, &mut step.state.changes, |more| {
+pub fn start_cooldown(context: &mut ApplyContext, worker: &str) {
+    if suspect_streak(context, worker).is_some() {
+        let until = cooldown_deadline(context, worker);
+        context.state.workers.update_details(worker, &mut context.state.changes, |more| {
             more.failure_streak.iter_mut().for_each(|failure_streak| failure_streak.rests_until = until);
         });
         // The worker received fewer jobs than it requested, and no cooldown will expire to wake it for the rest.
         if until == ClusterMs(0) {
-            step.state.pool.queues.clone().iter().for_each(|queue| step.wake(queue));
+            context.state.pool.queues.clone().iter().for_each(|queue| context.wake(queue));
         }
     }
 }
@@ -191,33 +192,33 @@ pub fn start_cooldown(step: &mut ApplyContext, worker: &str) {
 /// Returns when the worker's next cooldown expires, or 0 for no cooldown. Since feature level 10, a pool has no
 /// cooldown if no other worker serves its queues. Otherwise runnable jobs would wait for hours behind the jobs that
 /// fail.
-fn cooldown_deadline(step: &ApplyContext, worker: &str) -> ClusterMs {
-    let State { workers, pool, level, .. } = &*step.state;
+fn cooldown_deadline(context: &ApplyContext, worker: &str) -> ClusterMs {
+    let State { workers, pool, level, .. } = &*context.state;
     let shares_a_queue = |other: &WorkerRecord| other.more.queues.iter().any(|queue| pool.queues.contains(queue));
     let is_alone = level.rules().lone_pool_can_be_unhealthy
         && workers.all().get(worker).is_some_and(WorkerRecord::is_pool)
         && !workers.all().values().any(|other| !other.is_pool() && shares_a_queue(other));
-    if is_alone { ClusterMs(0) } else { step.now().after(COOLDOWN_MS) }
+    if is_alone { ClusterMs(0) } else { context.now().after(COOLDOWN_MS) }
 }
 
-fn suspect_streak<'a>(step: &'a ApplyContext, worker: &str) -> Option<&'a StartFailureStreak> {
-    let failure_streak = step
+fn suspect_streak<'a>(context: &'a ApplyContext, worker: &str) -> Option<&'a StartFailureStreak> {
+    let failure_streak = context
         .state
         .workers
         .failure_streak(worker)
         .filter(|failure_streak| failure_streak.jobs >= UNHEALTHY_STREAK_MIN)?;
-    (!step.is_foreign_worker(worker)).then_some(failure_streak)
+    (!context.is_foreign_worker(worker)).then_some(failure_streak)
 }
 
 /// Clears expired cooldowns, so that the affected workers can claim jobs again.
-pub fn expire_cooldowns(step: &mut ApplyContext, chunk: usize) {
-    let over = step.state.workers.expired_cooldowns(step.now(), chunk);
+pub fn expire_cooldowns(context: &mut ApplyContext, chunk: usize) {
+    let over = context.state.workers.expired_cooldowns(context.now(), chunk);
     for worker in &over {
-        step.state.workers.update_details(worker, &mut step.state.changes, |more| {
+        context.state.workers.update_details(worker, &mut context.state.changes, |more| {
             more.failure_streak.iter_mut().for_each(|failure_streak| failure_streak.rests_until = ClusterMs(0));
         });
     }
     if !over.is_empty() {
-        step.wake_all();
+        context.wake_all();
     }
 }

@@ -26,6 +26,7 @@ use crate::{
             reservation,
         },
     },
+    context::ApplyContext,
     query::wait_reasons::WaitReason,
     scheduler::{
         placement::{Capacity, Fit},
@@ -33,131 +34,142 @@ use crate::{
         search::Search,
     },
     state::ready::Rank,
-    step::ApplyContext,
 };
 
-pub fn claim(step: &mut ApplyContext, claim: &Claim) -> CommandResponse {
-    match claim_jobs(step, claim) {
+pub fn claim(context: &mut ApplyContext, claim: &Claim) -> CommandResponse {
+    match claim_jobs(context, claim) {
         Ok(claimed) => CommandResponse::Claimed(claimed),
         Err(refusal) => CommandResponse::Refused(refusal),
     }
 }
 
-pub fn claim_jobs(step: &mut ApplyContext, claim: &Claim) -> Result<Vec<Result<ClaimGrant, Refusal>>, Refusal> {
+pub fn claim_jobs(context: &mut ApplyContext, claim: &Claim) -> Result<Vec<Result<ClaimGrant, Refusal>>, Refusal> {
     claim.check()?;
-    let mut context = ClaimContext::new(step, claim);
+    let mut claim_context = ClaimContext::new(context, claim);
     let claimed: Vec<_> = match &claim.wanted {
         ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => {
-            ids.iter().map(|id| claim_by_id(step, &mut context, *id)).collect()
+            ids.iter().map(|id| claim_by_id(context, &mut claim_context, *id)).collect()
         }
-        _ if step.state.is_worker_paused(&claim.worker) => Vec::new(),
+        _ if context.state.is_worker_paused(&claim.worker) => Vec::new(),
         ClaimTarget::Queues(queues) => {
-            claim_for_slots(step, &mut context, queues, claim.max).into_iter().map(Ok).collect()
+            claim_for_slots(context, &mut claim_context, queues, claim.max).into_iter().map(Ok).collect()
         }
         ClaimTarget::Ahead { queues, slots } => {
-            let mut claimed = claim_for_slots(step, &mut context, queues, claim.max.min(*slots));
+            let mut claimed = claim_for_slots(context, &mut claim_context, queues, claim.max.min(*slots));
             if claimed.len() == *slots as usize {
-                claimed.extend(prefetch(step, &mut context, queues, claim.max - slots));
+                claimed.extend(prefetch(context, &mut claim_context, queues, claim.max - slots));
             }
             claimed.into_iter().map(Ok).collect()
         }
     };
-    claimed.iter().flatten().for_each(|claimed| step.record_holder(claimed.job));
+    claimed.iter().flatten().for_each(|claimed| context.record_holder(claimed.job));
     Ok(claimed)
 }
 
 fn claim_for_slots(
-    step: &mut ApplyContext,
-    context: &mut ClaimContext,
+    context: &mut ApplyContext,
+    claim_context: &mut ClaimContext,
     queues: &[Arc<str>],
     max: u32,
 ) -> Vec<ClaimGrant> {
-    if !step.state.rules().unified_placement {
-        return legacy::claim::claim_for_slots(step, context, queues, max);
+    if !context.state.rules().unified_placement {
+        return legacy::claim::claim_for_slots(context, claim_context, queues, max);
     }
-    if !step.state.rules().backfilling {
-        return legacy::reservation::claim_for_slots(step, context, queues, max);
+    if !context.state.rules().backfilling {
+        return legacy::reservation::claim_for_slots(context, claim_context, queues, max);
     }
-    let (mut planner, mut claimed) = (ReservationPlanner::new(step.state, context.claim), Vec::new());
-    while claimed.len() < max as usize && !context.is_full(step) {
-        step.state.refresh_ready();
-        let Some(next) = Search::new(step.state, context.claim, &context.capacity).next_job() else { break };
-        match planner.before_grant(step.state, &context.capacity, &step.state.live[&next]) {
-            Some((id, new)) => reservation::reserve(step, id, new),
-            None => claimed.extend(context.try_grant(step, next)),
+    let (mut planner, mut claimed) = (ReservationPlanner::new(context.state, claim_context.claim), Vec::new());
+    while claimed.len() < max as usize && !claim_context.is_full(context) {
+        context.state.refresh_ready();
+        let Some(next) = Search::new(context.state, claim_context.claim, &claim_context.capacity).next_job() else {
+            break;
+        };
+        match planner.before_grant(context.state, &claim_context.capacity, &context.state.live[&next]) {
+            Some((id, new)) => reservation::reserve(context, id, new),
+            None => claimed.extend(claim_context.try_grant(context, next)),
         }
     }
     claimed
 }
 
 /// Prefetches jobs. Stops at the first job that cannot be prefetched, whether or not that job fits.
-fn prefetch(step: &mut ApplyContext, context: &mut ClaimContext, queues: &[Arc<str>], max: u32) -> Vec<ClaimGrant> {
-    let prefetched = step.state.rules().worker_prefetch;
-    context.holder = Arc::new(LeaseOwner { pid: 0, prefetched, ..(*context.holder).clone() });
-    if !step.state.rules().unified_placement {
-        return legacy::claim::prefetch(step, context, queues, max);
+fn prefetch(
+    context: &mut ApplyContext,
+    claim_context: &mut ClaimContext,
+    queues: &[Arc<str>],
+    max: u32,
+) -> Vec<ClaimGrant> {
+    let prefetched = context.state.rules().worker_prefetch;
+    claim_context.holder = Arc::new(LeaseOwner { pid: 0, prefetched, ..(*claim_context.holder).clone() });
+    if !context.state.rules().unified_placement {
+        return legacy::claim::prefetch(context, claim_context, queues, max);
     }
     let mut claimed = Vec::new();
     while claimed.len() < max as usize
-        && !context.is_full(step)
-        && let Some(next) = first_of_any_size(step, context.claim, queues)
-        && can_prefetch(step, next.id)
-        && !follows_constrained_job(step, queues, next)
+        && !claim_context.is_full(context)
+        && let Some(next) = first_of_any_size(context, claim_context.claim, queues)
+        && can_prefetch(context, next.id)
+        && !follows_constrained_job(context, queues, next)
     {
-        claimed.extend(context.try_grant(step, next.id));
+        claimed.extend(claim_context.try_grant(context, next.id));
     }
     claimed
 }
 
-fn first_of_any_size(step: &mut ApplyContext, claim: &Claim, queues: &[Arc<str>]) -> Option<Rank> {
-    step.state.refresh_ready();
-    Search::new(step.state, claim, &Capacity::default()).run(queues)
+fn first_of_any_size(context: &mut ApplyContext, claim: &Claim, queues: &[Arc<str>]) -> Option<Rank> {
+    context.state.refresh_ready();
+    Search::new(context.state, claim, &Capacity::default()).run(queues)
 }
 
 /// Returns whether an earlier job waits for a limit group or a named resource. A search skips those jobs.
-fn follows_constrained_job(step: &ApplyContext, queues: &[Arc<str>], next: Rank) -> bool {
-    let open = queues.iter().filter(|queue| !step.state.is_paused(queue));
-    open.filter_map(|queue| step.state.ready.constrained(queue).next()).any(|first| first < (next.priority, next.id))
+fn follows_constrained_job(context: &ApplyContext, queues: &[Arc<str>], next: Rank) -> bool {
+    let open = queues.iter().filter(|queue| !context.state.is_paused(queue));
+    open.filter_map(|queue| context.state.ready.constrained(queue).next()).any(|first| first < (next.priority, next.id))
 }
 
 /// Claims a job that the request specifies by ID.
-fn claim_by_id(step: &mut ApplyContext, context: &mut ClaimContext, id: JobId) -> Result<ClaimGrant, Refusal> {
-    let job = step.find_authorized(id)?.require_waiting()?;
-    match obstacle(step, context, job).or_else(|| context.is_full(step).then_some(ClaimCause::ResponseFull)) {
+fn claim_by_id(context: &mut ApplyContext, claim_context: &mut ClaimContext, id: JobId) -> Result<ClaimGrant, Refusal> {
+    let job = context.find_authorized(id)?.require_waiting()?;
+    match obstacle(context, claim_context, job)
+        .or_else(|| claim_context.is_full(context).then_some(ClaimCause::ResponseFull))
+    {
         Some(cause) => Err(Refusal::Claim { status: job.status(), cause }),
-        None => context.try_grant(step, id).ok_or_else(panic_record::panic_rejection),
+        None => claim_context.try_grant(context, id).ok_or_else(panic_record::panic_rejection),
     }
 }
 
-fn obstacle(step: &ApplyContext, context: &ClaimContext, job: &Job) -> Option<ClaimCause> {
-    let takes_any = matches!(context.claim.wanted, ClaimTarget::AnyState(_));
+fn obstacle(context: &ApplyContext, claim_context: &ClaimContext, job: &Job) -> Option<ClaimCause> {
+    let takes_any = matches!(claim_context.claim.wanted, ClaimTarget::AnyState(_));
     let is_held_back = matches!(job.status(), Status::Delayed | Status::Buried);
     if job.status() != Status::Queued && !(takes_any && is_held_back) {
-        return step.state.wait_reasons(job.id).first().map(|reason| match reason {
+        return context.state.wait_reasons(job.id).first().map(|reason| match reason {
             WaitReason::Buried => ClaimCause::Failed,
             WaitReason::Held => ClaimCause::OnHold,
             WaitReason::Unschedulable => ClaimCause::Unschedulable,
             WaitReason::Delay => ClaimCause::Delay,
             WaitReason::RunAt => ClaimCause::StartTime,
-            WaitReason::Job(id) if step.can_disclose(*id) => ClaimCause::Dependency { id: *id },
+            WaitReason::Job(id) if context.can_disclose(*id) => ClaimCause::Dependency { id: *id },
             WaitReason::Job(_) => ClaimCause::HiddenDependency,
             WaitReason::Group(name) => ClaimCause::Group { name: (&**name).into() },
             WaitReason::Step(_) => ClaimCause::AwaitsSteps,
             reason => panic!("{reason:?} applies only to ready or leased jobs"),
         });
     }
-    if is_held_back && !dependency::are_met(step.state.dependencies.for_job(job.id), job.current()) {
+    if is_held_back && !dependency::are_met(context.state.dependencies.for_job(job.id), job.current()) {
         return Some(ClaimCause::PendingDependencies);
     }
-    if !takes_any && step.state.is_paused(&job.shape.queue) {
+    if !takes_any && context.state.is_paused(&job.shape.queue) {
         return Some(ClaimCause::QueuePaused { name: (&*job.shape.queue).into() });
     }
-    if step.state.is_worker_paused(&context.claim.worker) {
-        return Some(ClaimCause::WorkerPaused { name: (&*context.claim.worker).into() });
+    if context.state.is_worker_paused(&claim_context.claim.worker) {
+        return Some(ClaimCause::WorkerPaused { name: (&*claim_context.claim.worker).into() });
     }
     // An excluded worker can still ask for the job explicitly.
-    if matches!(step.state.place_on_claim(job, context.claim, &context.capacity), None | Some(Fit::TooSmall)) {
+    if matches!(
+        context.state.place_on_claim(job, claim_context.claim, &claim_context.capacity),
+        None | Some(Fit::TooSmall)
+    ) {
         return Some(ClaimCause::Mismatch);
     }
-    step.state.first_full_limit(job).map(|limit| ClaimCause::LimitFull { name: (&**limit).into() })
+    context.state.first_full_limit(job).map(|limit| ClaimCause::LimitFull { name: (&**limit).into() })
 }

@@ -15,8 +15,8 @@ use crate::{
         admin::{fair, limit},
         lease::stop,
     },
+    context::{ApplyContext, authorized_job::AuthorizedJob},
     scheduler::placement::Capacity,
-    step::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
 /// A claim that is being processed.
@@ -28,36 +28,36 @@ pub struct ClaimContext<'a> {
 }
 
 impl<'a> ClaimContext<'a> {
-    pub fn new(step: &ApplyContext, claim: &'a Claim) -> Self {
-        let leader_term = claim.pool.then_some(step.leader_term);
+    pub fn new(context: &ApplyContext, claim: &'a Claim) -> Self {
+        let leader_term = claim.pool.then_some(context.leader_term);
         let (worker, host) = (claim.worker.clone(), claim.host.clone());
         let holder =
             LeaseOwner { worker, host, pid: claim.pid, leader_term, prefetched: false, instance: claim.instance };
-        let holder = step.state.indexes.shared_holder(holder);
+        let holder = context.state.indexes.shared_holder(holder);
         Self { claim, holder, capacity: Capacity::of_claim(claim), granted_bytes: 0 }
     }
 
     /// Whether the response is so large that the remaining jobs are left for the next claim.
-    pub fn is_full(&self, step: &ApplyContext) -> bool {
-        step.state.rules().claims_are_bounded_in_bytes && self.granted_bytes >= limits::CLAIM_BYTES_MAX
+    pub fn is_full(&self, context: &ApplyContext) -> bool {
+        context.state.rules().claims_are_bounded_in_bytes && self.granted_bytes >= limits::CLAIM_BYTES_MAX
     }
 
     /// Grants a job, unless doing so has caused a panic.
-    pub fn try_grant(&mut self, step: &mut ApplyContext, id: JobId) -> Option<ClaimGrant> {
-        step.run_background_task(BackgroundTask::Job(id), |step| self.grant(step, id))
+    pub fn try_grant(&mut self, context: &mut ApplyContext, id: JobId) -> Option<ClaimGrant> {
+        context.run_background_task(BackgroundTask::Job(id), |context| self.grant(context, id))
     }
 
-    fn grant(&mut self, step: &mut ApplyContext, id: JobId) -> ClaimGrant {
-        let (lease_id, now) = (step.next_lease_id(), step.now());
+    fn grant(&mut self, context: &mut ApplyContext, id: JobId) -> ClaimGrant {
+        let (lease_id, now) = (context.next_lease_id(), context.now());
         let (claim, holder) = (self.claim, self.holder.clone());
-        fair::end_turn(step, id, claim, &self.capacity, lease_id);
-        let job = step.live_job(id).expect("a granted job is live");
-        let gpus = self.capacity.take(step.state, job);
+        fair::end_turn(context, id, claim, &self.capacity, lease_id);
+        let job = context.live_job(id).expect("a granted job is live");
+        let gpus = self.capacity.take(context.state, job);
         self.granted_bytes += u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes);
         self.granted_bytes += job.workflow().map_or(0, |workflow| workflow.bytes.min(limits::GRANTED_STEP_BYTES_MAX));
         let shape = job.shape.clone();
-        limit::record_claim(step, &shape);
-        step.grant(AuthorizedJob::system(id), |job, writer| {
+        limit::record_claim(context, &shape);
+        context.grant(AuthorizedJob::system(id), |job, writer| {
             let starts = claim.start || (claim.start_rerunnable && job.survives_loss());
             if !writer.rules.lasting_exclusions {
                 job.wait = WaitState::default();
@@ -77,10 +77,10 @@ impl<'a> ClaimContext<'a> {
 /// Returns whether a job can be prefetched. The job must need nothing but a slot. It must also be safe to rerun,
 /// because it is unknown whether the job ran if the worker is lost. A failure limit could not put a prefetched job on
 /// hold.
-pub fn can_prefetch(step: &ApplyContext, id: JobId) -> bool {
-    let job = step.live_job(id).expect("a ready job is live");
+pub fn can_prefetch(context: &ApplyContext, id: JobId) -> bool {
+    let job = context.live_job(id).expect("a ready job is live");
     let needs_only_a_slot =
-        job.limits().is_empty() && job.shape.resources.is_empty() && step.state.needs(job) == Needs::default();
-    let can_rerun = if step.state.rules().recalls { job.survives_loss() } else { job.policy.rerun_on_loss };
+        job.limits().is_empty() && job.shape.resources.is_empty() && context.state.needs(job) == Needs::default();
+    let can_rerun = if context.state.rules().recalls { job.survives_loss() } else { job.policy.rerun_on_loss };
     needs_only_a_slot && can_rerun && job.policy.max_fails.is_none()
 }

@@ -12,14 +12,14 @@ use raftq_types::{
 };
 
 use crate::{
+    context::ApplyContext,
     rows::{Row, RowKey},
     state::State,
-    step::ApplyContext,
 };
 
 /// Pauses or resumes GPUs. Their running jobs continue, and a pause outlasts the worker's registration.
-pub fn pause(step: &mut ApplyContext, worker: &Arc<str>, gpus: &[Arc<str>], paused: bool) -> CommandResponse {
-    let state = &mut *step.state;
+pub fn pause(context: &mut ApplyContext, worker: &Arc<str>, gpus: &[Arc<str>], paused: bool) -> CommandResponse {
+    let state = &mut *context.state;
     if let Err(refusal) = check(state, worker, gpus, paused) {
         return CommandResponse::Refused(refusal);
     }
@@ -40,8 +40,8 @@ pub fn pause(step: &mut ApplyContext, worker: &Arc<str>, gpus: &[Arc<str>], paus
         clear_suspicion(state, worker, gpus);
     }
     // A pause can remove the alternative for which a retry was waiting.
-    step.wake_all();
-    step.emit(Effect::SettingsChanged);
+    context.wake_all();
+    context.emit(Effect::SettingsChanged);
     CommandResponse::Done
 }
 
@@ -69,10 +69,10 @@ pub fn record_failure(job: &mut Job) {
 
 /// Clears the GPUs on which an op succeeds, and suspects the other GPUs on which it had failed. The job must still have
 /// its lease.
-pub fn record_success(step: &mut ApplyContext, id: JobId) {
-    let job = step.live_job(id).expect("a job under a lease is live");
+pub fn record_success(context: &mut ApplyContext, id: JobId) {
+    let job = context.live_job(id).expect("a job under a lease is live");
     let Some(working) = job.lease().filter(|lease| !lease.gpus.is_empty()).map(devices_of) else { return };
-    let (failed_on, state) = (job.shape.failed_on.clone(), &mut *step.state);
+    let (failed_on, state) = (job.shape.failed_on.clone(), &mut *context.state);
     if let Some(failed) = failed_on {
         state.workers.update_details(&failed.worker, &mut state.changes, |details| {
             let registered: BTreeSet<_> = details.gpu_ids.iter().collect();

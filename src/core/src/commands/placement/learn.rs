@@ -14,20 +14,20 @@ use raftq_types::{
 };
 
 use crate::{
+    context::{ApplyContext, attempt, unschedulable},
     rows::RowKey,
     state::{State, learned::learned_row},
-    step::{ApplyContext, attempt, unschedulable},
 };
 
 /// Adds a run's resource usage to the statistics of the job's resource group.
-pub fn record_usage(step: &mut ApplyContext, id: JobId, report: &FinishReport) {
-    let job = step.live_job(id).expect("a job under a lease is live");
+pub fn record_usage(context: &mut ApplyContext, id: JobId, report: &FinishReport) {
+    let job = context.live_job(id).expect("a job under a lease is live");
     let Some(group) = job.shape.resource_group.clone() else { return };
     if report.peak_ram_mb.is_none() && report.wall_ms.is_none() {
         return;
     }
     let requested = job.shape.needs;
-    let state = &mut *step.state;
+    let state = &mut *context.state;
     // The group was removed while the job waited, and other groups have since filled the table.
     if state.learned.len() >= limits::RESOURCE_GROUPS_MAX && !state.learned.contains_key(&group) {
         return;
@@ -45,20 +45,20 @@ pub fn record_usage(step: &mut ApplyContext, id: JobId, report: &FinishReport) {
     let has_changed = before != (learned.ram_mb(), learned.time_s());
     state.changes.put(RowKey::Learned(group.clone()), learned_row(learned));
     if has_changed {
-        step.wake_group(&group);
-        unschedulable::request_recheck(step);
+        context.wake_group(&group);
+        unschedulable::request_recheck(context);
     }
 }
 
 /// Removes a resource group and its learned needs. Its jobs fall back to the needs in their specs. The group's next
 /// submission or run recreates the group.
-pub fn remove_resource_group(step: &mut ApplyContext, group: &Arc<str>) -> CommandResponse {
-    if step.state.learned.remove(group).is_none() {
+pub fn remove_resource_group(context: &mut ApplyContext, group: &Arc<str>) -> CommandResponse {
+    if context.state.learned.remove(group).is_none() {
         return CommandResponse::Refused(Refusal::NoResourceGroup { name: (&**group).into() });
     }
-    step.state.changes.delete(RowKey::Learned(group.clone()));
-    step.wake_all();
-    unschedulable::request_recheck(step);
+    context.state.changes.delete(RowKey::Learned(group.clone()));
+    context.wake_all();
+    unschedulable::request_recheck(context);
     CommandResponse::Done
 }
 
@@ -109,17 +109,17 @@ impl RaisedNeeds {
 
 /// Decides how a failure raises the job's needs. The needs are capped at the largest worker, because no worker would
 /// claim the job otherwise.
-pub fn raised_needs(step: &ApplyContext, id: JobId, failed: &FailureDetails) -> RaisedNeeds {
-    let (state, job) = (&*step.state, step.live_job(id).expect("a job under a lease is live"));
+pub fn raised_needs(context: &ApplyContext, id: JobId, failed: &FailureDetails) -> RaisedNeeds {
+    let (state, job) = (&*context.state, context.live_job(id).expect("a job under a lease is live"));
     let is_fixed = state.rules().own_needs_are_never_raised && job.shape.needs_override == needs_override::OWN;
     // A job that stores checkpoints makes progress on each worker.
     let outlived_worker = failed.reason == fail_reason::INTERRUPTED
         && failed.report.facts.worker_expired
-        && step.read(&RowKey::Checkpoint(id)).is_none();
+        && context.read(&RowKey::Checkpoint(id)).is_none();
     let requested = state.needs(job);
     match failed.reason {
         _ if is_fixed => RaisedNeeds { is_hopeless: outlived_worker, ..RaisedNeeds::default() },
-        _ if outlived_worker => after_outliving_worker(step, job, failed.report),
+        _ if outlived_worker => after_outliving_worker(context, job, failed.report),
         fail_reason::RAM => {
             let peak_mb = failed.report.peak_ram_mb.unwrap_or(requested.ram_mb);
             let most_mb =
@@ -139,11 +139,11 @@ pub fn raised_needs(step: &ApplyContext, id: JobId, failed: &FailureDetails) -> 
 }
 
 /// Doubles the time that a job requests, so that it next runs on a worker with more time left.
-fn after_outliving_worker(step: &ApplyContext, job: &Job, report: &FinishReport) -> RaisedNeeds {
-    let ran_s = attempt::duration_ms(job, report, step.wall()).div_ceil(1000);
+fn after_outliving_worker(context: &ApplyContext, job: &Job, report: &FinishReport) -> RaisedNeeds {
+    let ran_s = attempt::duration_ms(job, report, context.wall()).div_ceil(1000);
     let wanted_s = ran_s.max(job.shape.time_floor_s).max(1).saturating_mul(2);
     // A worker has used part of its lifetime by the time it claims the job.
-    let lifetime_s = step.state.resource_ceiling(job, |free| free.time_s);
+    let lifetime_s = context.state.resource_ceiling(job, |free| free.time_s);
     let most_s = lifetime_s.map_or(limits::TIME_S_MAX, |lifetime_s| lifetime_s / 4 * 3);
     RaisedNeeds { ram_mb: None, time_s: Some(wanted_s.min(most_s)), is_hopeless: wanted_s > most_s }
 }

@@ -19,9 +19,9 @@ use raftq_types::{
 
 use crate::{
     commands::legacy,
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob},
     rows::{Row, RowKey, StartFailureStreak},
     scheduler::placement::Availability,
-    step::{ApplyContext, attempt, authorized_job::AuthorizedJob},
 };
 
 /// The number of workers that can fail to start a job before the job fails, even if other workers remain.
@@ -52,19 +52,19 @@ impl Relocation {
 }
 
 /// Decides whether another worker should try a job whose attempt has failed.
-pub fn plan_relocation(step: &mut ApplyContext, id: JobId, failed: &FailureDetails) -> Option<Relocation> {
-    if !step.state.rules().lasting_exclusions {
-        return legacy::start_failure::exclude_failed_workers(step, id, failed);
+pub fn plan_relocation(context: &mut ApplyContext, id: JobId, failed: &FailureDetails) -> Option<Relocation> {
+    if !context.state.rules().lasting_exclusions {
+        return legacy::start_failure::exclude_failed_workers(context, id, failed);
     }
-    let job = step.live_job(id).expect("a job under a lease is live");
+    let job = context.live_job(id).expect("a job under a lease is live");
     match machine_fault(failed) {
         // A holder that sets an explicit delay has already decided how to retry.
-        Some(_) if failed.delay_ms.is_some() || !is_safe_to_repeat(step, job, failed) => None,
-        Some(MachineFault::Missing) => exclude_instance(step, job, failed),
-        Some(MachineFault::Transient) => exclude_for_backoff(step, job),
+        Some(_) if failed.delay_ms.is_some() || !is_safe_to_repeat(context, job, failed) => None,
+        Some(MachineFault::Missing) => exclude_instance(context, job, failed),
+        Some(MachineFault::Transient) => exclude_for_backoff(context, job),
         None => {
             if ![fail_reason::INTERRUPTED, fail_reason::LOST_CONTACT].contains(&failed.reason) {
-                blame_suspects(step, id);
+                blame_suspects(context, id);
             }
             None
         }
@@ -84,45 +84,45 @@ fn machine_fault(failed: &FailureDetails) -> Option<MachineFault> {
 
 /// Returns whether another attempt cannot repeat any work, or the job allows that. A shell may have run part of the
 /// command before it failed to find a program.
-fn is_safe_to_repeat(step: &ApplyContext, job: &Job, failed: &FailureDetails) -> bool {
+fn is_safe_to_repeat(context: &ApplyContext, job: &Job, failed: &FailureDetails) -> bool {
     let never_ran = [fail_reason::CWD_MISSING, fail_reason::ENV_INVALID, fail_reason::START_FAILED];
     if never_ran.contains(&failed.reason) || failed.report.facts.process_started == Some(false) {
         return true;
     }
     let window_ms = job.policy.no_retry_after_ms.map_or(STARTUP_WINDOW_MS, |max_ms| max_ms.min(STARTUP_WINDOW_MS));
-    job.policy.rerun_on_loss && attempt::duration_ms(job, failed.report, step.wall()) <= window_ms
+    job.policy.rerun_on_loss && attempt::duration_ms(job, failed.report, context.wall()) <= window_ms
 }
 
-fn exclude_instance(step: &ApplyContext, job: &Job, failed: &FailureDetails) -> Option<Relocation> {
+fn exclude_instance(context: &ApplyContext, job: &Job, failed: &FailureDetails) -> Option<Relocation> {
     let is_pool = holder(job).leader_term.is_some();
-    let instance = step.state.worker_instance(&holder(job).worker, is_pool);
-    let mut facts = with_holder_excluded(step, job, Exclusion::Instance(instance));
+    let instance = context.state.worker_instance(&holder(job).worker, is_pool);
+    let mut facts = with_holder_excluded(context, job, Exclusion::Instance(instance));
     facts.awaits_peer = is_pool && failed.report.facts.available_on_peer;
     let mut lasting = facts.excluded.clone();
     lasting.retain(|_, exclusion| *exclusion != Exclusion::Backoff);
-    let can_move = facts.awaits_peer || has_other_worker(step, job, &lasting);
+    let can_move = facts.awaits_peer || has_other_worker(context, job, &lasting);
     (can_move && lasting.len() < EXCLUDED_WORKERS_MAX).then_some(Relocation { facts, is_counted: false })
 }
 
-fn exclude_for_backoff(step: &ApplyContext, job: &Job) -> Option<Relocation> {
+fn exclude_for_backoff(context: &ApplyContext, job: &Job) -> Option<Relocation> {
     let failures = job.current_op().runs().start_failures.saturating_add(1);
-    let mut facts = with_holder_excluded(step, job, Exclusion::Backoff);
-    facts.backoff_until = Some(step.now().after(attempt::backoff_ms(job, failures)));
-    let can_move = failures <= limits::START_FAILURES_MAX && has_other_worker(step, job, &facts.excluded);
+    let mut facts = with_holder_excluded(context, job, Exclusion::Backoff);
+    facts.backoff_until = Some(context.now().after(attempt::backoff_ms(job, failures)));
+    let can_move = failures <= limits::START_FAILURES_MAX && has_other_worker(context, job, &facts.excluded);
     can_move.then_some(Relocation { facts, is_counted: true })
 }
 
-fn with_holder_excluded(step: &ApplyContext, job: &Job, exclusion: Exclusion) -> PlacementFacts {
+fn with_holder_excluded(context: &ApplyContext, job: &Job, exclusion: Exclusion) -> PlacementFacts {
     let (mut facts, worker) = (job.wait.placement().clone(), &holder(job).worker);
     facts.excluded.insert(worker.clone(), exclusion);
-    if !step.is_foreign_worker(worker) {
+    if !context.is_foreign_worker(worker) {
         facts.suspects.insert(worker.clone());
     }
     facts
 }
 
-fn has_other_worker(step: &ApplyContext, job: &Job, excluded: &ExcludedWorkers) -> bool {
-    let mut placements = step.state.placements_excluding(job, excluded);
+fn has_other_worker(context: &ApplyContext, job: &Job, excluded: &ExcludedWorkers) -> bool {
+    let mut placements = context.state.placements_excluding(job, excluded);
     is_command(&job.current_op().kind)
         && placements.any(|placement| placement.can_take_over() && placement.availability != Availability::Departed)
 }
@@ -132,52 +132,53 @@ fn holder(job: &Job) -> &LeaseOwner {
 }
 
 /// Records that the lease holder has run a job successfully.
-pub fn record_success(step: &mut ApplyContext, id: JobId) {
-    blame_suspects(step, id);
-    let worker = holder(step.live_job(id).expect("a job under a lease is live")).worker.clone();
-    if !step.is_foreign_worker(&worker) {
-        legacy::start_failure::reset_failure_streak(step, &worker);
+pub fn record_success(context: &mut ApplyContext, id: JobId) {
+    blame_suspects(context, id);
+    let worker = holder(context.live_job(id).expect("a job under a lease is live")).worker.clone();
+    if !context.is_foreign_worker(&worker) {
+        legacy::start_failure::reset_failure_streak(context, &worker);
     }
 }
 
 /// Records a lease renewal, which proves that the job has started once the job has run for long enough.
-pub fn record_renewal(step: &mut ApplyContext, id: JobId) {
-    let started_at = step.live_job(id).and_then(|job| job.current_op().run_started_at());
-    if started_at.is_some_and(|at| step.wall().0.saturating_sub(at.0) > STARTUP_WINDOW_MS) {
-        blame_suspects(step, id);
+pub fn record_renewal(context: &mut ApplyContext, id: JobId) {
+    let started_at = context.live_job(id).and_then(|job| job.current_op().run_started_at());
+    if started_at.is_some_and(|at| context.wall().0.saturating_sub(at.0) > STARTUP_WINDOW_MS) {
+        blame_suspects(context, id);
     }
 }
 
 /// Marks the workers that failed to start this job as unhealthy, because the lease holder has started the job.
-fn blame_suspects(step: &mut ApplyContext, id: JobId) {
-    let job = step.live_job(id).expect("a job under a lease is live");
+fn blame_suspects(context: &mut ApplyContext, id: JobId) {
+    let job = context.live_job(id).expect("a job under a lease is live");
     let facts = job.wait.placement();
     if facts.suspects.is_empty() {
         return;
     }
     let has_restarted = |worker: &str| {
-        let is_remote = step.state.workers.all().get(worker).is_some_and(|record| !record.is_pool());
-        is_remote && facts.excluded.contains_key(worker) && !step.state.is_excluded(&facts.excluded, worker, false)
+        let is_remote = context.state.workers.all().get(worker).is_some_and(|record| !record.is_pool());
+        is_remote && facts.excluded.contains_key(worker) && !context.state.is_excluded(&facts.excluded, worker, false)
     };
     let suspects = facts.suspects.iter().filter(|worker| **worker != holder(job).worker && !has_restarted(worker));
-    let failures: Vec<Box<Attempt>> = suspects.filter_map(|worker| last_attempt_on(step, job, worker)).collect();
-    failures.into_iter().for_each(|failure| extend_streak(step, id, *failure));
-    step.change_silently(AuthorizedJob::system(id), |job, _| job.wait.update_placement(|facts| facts.suspects.clear()));
+    let failures: Vec<Box<Attempt>> = suspects.filter_map(|worker| last_attempt_on(context, job, worker)).collect();
+    failures.into_iter().for_each(|failure| extend_streak(context, id, *failure));
+    context
+        .change_silently(AuthorizedJob::system(id), |job, _| job.wait.update_placement(|facts| facts.suspects.clear()));
 }
 
-fn last_attempt_on(step: &ApplyContext, job: &Job, worker: &str) -> Option<Box<Attempt>> {
+fn last_attempt_on(context: &ApplyContext, job: &Job, worker: &str) -> Option<Box<Attempt>> {
     let recorded = job.current_op().runs().recorded;
     (recorded.saturating_sub(limits::ATTEMPTS_KEPT)..recorded).rev().find_map(|number| {
-        match step.read(&RowKey::Attempt(job.id, job.current() as u32, number % limits::ATTEMPTS_KEPT)) {
+        match context.read(&RowKey::Attempt(job.id, job.current() as u32, number % limits::ATTEMPTS_KEPT)) {
             Some(Row::Attempt(attempt)) if *attempt.worker == *worker => Some(attempt),
             _ => None,
         }
     })
 }
 
-fn extend_streak(step: &mut ApplyContext, job: JobId, failure: Attempt) {
+fn extend_streak(context: &mut ApplyContext, job: JobId, failure: Attempt) {
     let Attempt { worker, fail_reason, error, ended_at, .. } = failure;
-    step.state.workers.update_details(&worker, &mut step.state.changes, |details| {
+    context.state.workers.update_details(&worker, &mut context.state.changes, |details| {
         let before = details.failure_streak.take();
         details.failure_streak = Some(Box::new(StartFailureStreak {
             jobs: before.as_ref().map_or(0, |streak| streak.jobs).saturating_add(1),

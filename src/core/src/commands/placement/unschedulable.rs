@@ -12,39 +12,40 @@
 use raftq_types::{id_bitmap::PriorityJobSet, ids::JobId, job::Job};
 
 use crate::{
-    state::State,
-    step::{
+    context::{
         ApplyContext,
         authorized_job::AuthorizedJob,
         unschedulable::{bury_unschedulable, request_recheck},
     },
+    state::State,
 };
 
 /// Removes the offers of departed workers whose grace period has expired.
-fn expire_departed_offers(step: &mut ApplyContext) {
-    let now = step.now();
-    if step.state.feasibility_scan.expire_departed(&mut step.state.changes, now) {
-        request_recheck(step);
-        step.wake_for_workers();
+fn expire_departed_offers(context: &mut ApplyContext) {
+    let now = context.now();
+    if context.state.feasibility_scan.expire_departed(&mut context.state.changes, now) {
+        request_recheck(context);
+        context.wake_for_workers();
     }
 }
 
 /// Requeues jobs that have become schedulable and buries ready jobs that no worker can run. Changes at most `chunk`
 /// jobs, and returns their number.
-pub fn recheck_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
-    expire_departed_offers(step);
-    if !step.state.feasibility_scan.due || chunk == 0 {
+pub fn recheck_jobs(context: &mut ApplyContext, chunk: usize) -> usize {
+    expire_departed_offers(context);
+    if !context.state.feasibility_scan.due || chunk == 0 {
         return 0;
     }
-    let back = schedulable_buried_jobs(step.state, chunk);
-    back.iter().for_each(|id| step.change(AuthorizedJob::system(*id), |job, _| job.wait.suspension = None));
-    let stranded = stranded_jobs(step.state, chunk - back.len());
-    stranded.iter().for_each(|id| step.change(AuthorizedJob::system(*id), |job, _| job.wait.clear_exclusions()));
+    let back = schedulable_buried_jobs(context.state, chunk);
+    back.iter().for_each(|id| context.change(AuthorizedJob::system(*id), |job, _| job.wait.suspension = None));
+    let stranded = stranded_jobs(context.state, chunk - back.len());
+    stranded.iter().for_each(|id| context.change(AuthorizedJob::system(*id), |job, _| job.wait.clear_exclusions()));
     let left = chunk - back.len() - stranded.len();
-    let found = if step.state.settings.bury_impossible { unschedulable_jobs(step.state, left) } else { Vec::new() };
-    found.iter().for_each(|id| bury_unschedulable(step, *id));
+    let found =
+        if context.state.settings.bury_impossible { unschedulable_jobs(context.state, left) } else { Vec::new() };
+    found.iter().for_each(|id| bury_unschedulable(context, *id));
     if found.len() < left {
-        step.state.feasibility_scan.set_due(&mut step.state.changes, false);
+        context.state.feasibility_scan.set_due(&mut context.state.changes, false);
     }
     chunk - left + found.len()
 }

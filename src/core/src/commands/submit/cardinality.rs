@@ -13,9 +13,9 @@ use raftq_types::{
 
 use crate::{
     commands::{admin::limit, legacy},
+    context::ApplyContext,
     rows::{Row, RowKey},
     state::State,
-    step::ApplyContext,
 };
 
 /// The queues, shapes and groups that one batch would create.
@@ -74,8 +74,8 @@ impl NewNames {
 }
 
 /// Checks that the queue, shape and groups of the spec fit within the limits.
-pub fn check_cardinality(step: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
-    NewNames::default().add(step.state, spec, &step.state.shared.template(spec).shape)
+pub fn check_cardinality(context: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
+    NewNames::default().add(context.state, spec, &context.state.shared.template(spec).shape)
 }
 
 /// The current and maximum number of names of one kind.
@@ -112,41 +112,42 @@ fn check_limits(state: &State, so_far: &BTreeSet<Arc<str>>, more: &BTreeSet<Arc<
 
 /// Evicts unused groups if the groups of these jobs would not fit. If all groups have live jobs, every submission with
 /// a new group would repeat an unsuccessful search, so the number of searches per entry is limited.
-pub fn evict_unused_groups(step: &mut ApplyContext, jobs: &[BatchItem]) {
-    let state = &mut *step.state;
+pub fn evict_unused_groups(context: &mut ApplyContext, jobs: &[BatchItem]) {
+    let state = &mut *context.state;
     let may_fill = state.limits.all().len() + jobs.len() * limits::LIMITS_PER_JOB_MAX > limits::LIMIT_GROUPS_MAX;
-    if !state.rules().unbounded_classes && step.searches_left > 0 && may_fill {
+    if !state.rules().unbounded_classes && context.searches_left > 0 && may_fill {
         let named = jobs.iter().flatten().flat_map(|spec| &spec.limits);
         let has_searched =
             legacy::cardinality::evict_limit_groups(state, &named.map(|(name, _)| name).collect::<BTreeSet<_>>());
-        step.searches_left -= usize::from(has_searched);
+        context.searches_left -= usize::from(has_searched);
     }
-    if step.searches_left > 0 && state.learned.len() + jobs.len() > limits::RESOURCE_GROUPS_MAX {
+    if context.searches_left > 0 && state.learned.len() + jobs.len() > limits::RESOURCE_GROUPS_MAX {
         let named = jobs.iter().flatten().filter_map(|spec| spec.policy.resource_group.as_ref());
         let has_searched = state.evict_resource_groups(&named.collect::<BTreeSet<_>>());
-        step.searches_left -= usize::from(has_searched);
+        context.searches_left -= usize::from(has_searched);
     }
 }
 
 /// Recreates the limit groups of a finished job that is revived. The groups may have been evicted since the job
 /// finished.
-pub fn recreate_limit_groups(step: &mut ApplyContext, job: &Job) -> Result<(), Refusal> {
+pub fn recreate_limit_groups(context: &mut ApplyContext, job: &Job) -> Result<(), Refusal> {
     if job.limits().is_empty() {
         return Ok(());
     }
-    let Some((spec, _)) = step.spec(job.id) else { return Ok(()) };
-    evict_unused_groups(step, &[Ok(Arc::clone(&spec))]);
-    check_limits(step.state, &BTreeSet::new(), &new_limits(step.state, &spec))?;
-    limit::create_for_spec(step.state, &spec);
+    let Some((spec, _)) = context.spec(job.id) else { return Ok(()) };
+    evict_unused_groups(context, &[Ok(Arc::clone(&spec))]);
+    check_limits(context.state, &BTreeSet::new(), &new_limits(context.state, &spec))?;
+    limit::create_for_spec(context.state, &spec);
     Ok(())
 }
 
 /// Creates the limit groups (`"etl:5"`) and the resource group that a spec refers to. Creating them with the first job
 /// ensures that they cannot be rejected later, when there is something to count or learn.
-pub fn create_groups(step: &mut ApplyContext, spec: &Spec) {
-    limit::create_for_spec(step.state, spec);
-    if let Some(group) = spec.policy.resource_group.as_ref().filter(|group| !step.state.learned.contains_key(*group)) {
-        step.state.learned.insert(group.clone(), LearnedUsage::default());
-        step.state.changes.put(RowKey::Learned(group.clone()), Row::Learned(Box::default()));
+pub fn create_groups(context: &mut ApplyContext, spec: &Spec) {
+    limit::create_for_spec(context.state, spec);
+    if let Some(group) = spec.policy.resource_group.as_ref().filter(|group| !context.state.learned.contains_key(*group))
+    {
+        context.state.learned.insert(group.clone(), LearnedUsage::default());
+        context.state.changes.put(RowKey::Learned(group.clone()), Row::Learned(Box::default()));
     }
 }

@@ -15,8 +15,8 @@ use raftq_types::{
 
 use crate::{
     commands::submit::{self, deferred_children},
+    context::{ApplyContext, batches::Parent},
     rows::{Row, RowKey},
-    step::{ApplyContext, batches::Parent},
 };
 
 /// How a finish call handles rejected child jobs.
@@ -35,7 +35,7 @@ const REASONS_BYTES_MAX: usize = 1 << 10;
 
 /// Submits the jobs that came with the finish of `parent`.
 pub fn submit(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     parent: JobId,
     jobs: &[BatchItem],
     on_refusal: ChildRejectionPolicy,
@@ -43,69 +43,75 @@ pub fn submit(
     if jobs.is_empty() {
         return Ok(Vec::new());
     }
-    let jobs = with_inherited_defaults(step, parent, jobs);
-    let submitter = step.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
-    step.with_parent(Parent::Finishing(parent), |step| {
-        step.with_permissions_of(submitter.as_deref(), |step| submit_authorized(step, parent, jobs, on_refusal))
+    let jobs = with_inherited_defaults(context, parent, jobs);
+    let submitter = context.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
+    context.with_parent(Parent::Finishing(parent), |context| {
+        context
+            .with_permissions_of(submitter.as_deref(), |context| submit_authorized(context, parent, jobs, on_refusal))
     })
 }
 
 fn submit_authorized(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     parent: JobId,
     jobs: Vec<BatchItem>,
     on_refusal: ChildRejectionPolicy,
 ) -> Result<Vec<ChildResult>, Refusal> {
     if on_refusal == ChildRejectionPolicy::Defer {
-        return submit_or_defer(step, parent, jobs);
+        return submit_or_defer(context, parent, jobs);
     }
     let atomic = on_refusal == ChildRejectionPolicy::RejectFinish;
-    let results = match step.state.drain.refusal() {
+    let results = match context.state.drain.refusal() {
         Some(refusal) => vec![Err(refusal); jobs.len()],
-        None => submit::submit_batch(step, &jobs, atomic),
+        None => submit::submit_batch(context, &jobs, atomic),
     };
     let faults = results.iter().filter_map(|result| result.as_ref().err());
     match faults.into_iter().find(|fault| **fault != Refusal::Aborted) {
         Some(fault) if atomic => Err(fault.clone()),
-        _ => Ok(to_child_results(results, step.state.rules())),
+        _ => Ok(to_child_results(results, context.state.rules())),
     }
 }
 
-pub fn with_inherited_defaults(step: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Vec<BatchItem> {
-    let parent = InheritedDefaults::of(step, parent);
+pub fn with_inherited_defaults(context: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Vec<BatchItem> {
+    let parent = InheritedDefaults::of(context, parent);
     jobs.iter().map(|job| job.clone().map(|spec| parent.inherit(spec))).collect()
 }
 
-fn submit_or_defer(step: &mut ApplyContext, parent: JobId, jobs: Vec<BatchItem>) -> Result<Vec<ChildResult>, Refusal> {
+fn submit_or_defer(
+    context: &mut ApplyContext,
+    parent: JobId,
+    jobs: Vec<BatchItem>,
+) -> Result<Vec<ChildResult>, Refusal> {
     // Check permissions now, because deferred jobs are submitted later without the token.
     for (at, spec) in jobs.iter().enumerate().filter_map(|(at, job)| Some((at, job.as_ref().ok()?))) {
-        step.authorize_new_job(&spec.queue, spec.unique.as_deref())
-            .map_err(|fault| child_error(at, scope_denial_to_invalid(step, fault)))?;
+        context
+            .authorize_new_job(&spec.queue, spec.unique.as_deref())
+            .map_err(|fault| child_error(at, scope_denial_to_invalid(context, fault)))?;
     }
-    let faults = submit::find_rejections(step, &jobs);
+    let faults = submit::find_rejections(context, &jobs);
     let full = faults.iter().map(|(_, fault)| fault).find(|fault| matches!(fault, Refusal::QueueFull { .. })).cloned();
-    if let Some(closed) = full.or_else(|| step.state.drain.refusal().filter(|_| faults.is_empty())) {
+    if let Some(closed) = full.or_else(|| context.state.drain.refusal().filter(|_| faults.is_empty())) {
         // Only valid specs can be deferred, so a child that is already rejected fails the finish.
         if let Some((at, fault)) = jobs.iter().enumerate().find_map(|(at, job)| Some((at, job.as_ref().err()?))) {
             return Err(child_error(at, fault.clone()));
         }
         let jobs = jobs.into_iter().flatten().collect();
-        return Ok(deferred_children::defer(step, parent, jobs, &closed));
+        return Ok(deferred_children::defer(context, parent, jobs, &closed));
     }
     match faults.into_iter().next() {
         Some((at, fault)) => Err(child_error(at, fault)),
         None => {
-            let results = submit::submit_batch(step, &jobs, false);
-            Ok(to_child_results(results, step.state.rules()))
+            let results = submit::submit_batch(context, &jobs, false);
+            Ok(to_child_results(results, context.state.rules()))
         }
     }
 }
 
 /// Reports a queue outside the submitter's scope as an invalid job. The error is permanent, and a lease holder would
 /// keep retrying a call that is merely forbidden.
-fn scope_denial_to_invalid(step: &ApplyContext, fault: Refusal) -> Refusal {
+fn scope_denial_to_invalid(context: &ApplyContext, fault: Refusal) -> Refusal {
     match fault {
-        Refusal::Denied(Denial::Queue { queue, reach }) if step.state.rules().children_belong_to_submitter => {
+        Refusal::Denied(Denial::Queue { queue, reach }) if context.state.rules().children_belong_to_submitter => {
             FieldCause::QueueOutOfScope { queue, allowed: reach }.at("queue")
         }
         fault => fault,
@@ -157,14 +163,14 @@ struct InheritedDefaults {
 }
 
 impl InheritedDefaults {
-    fn of(step: &ApplyContext, id: JobId) -> Self {
-        let job = step.live_job(id).expect("a job under a lease is live");
-        let (spec, _) = step.spec(id).expect("a live job has a spec");
-        let mut reasons = recent_reasons(&spec, job, |key| step.read(key));
-        if step.state.rules().bounded_job_texts {
+    fn of(context: &ApplyContext, id: JobId) -> Self {
+        let job = context.live_job(id).expect("a job under a lease is live");
+        let (spec, _) = context.spec(id).expect("a live job has a spec");
+        let mut reasons = recent_reasons(&spec, job, |key| context.read(key));
+        if context.state.rules().bounded_job_texts {
             truncate_reasons(&mut reasons);
         }
-        let submitted_by = spec.submitted_by.clone().filter(|_| step.state.rules().children_belong_to_submitter);
+        let submitted_by = spec.submitted_by.clone().filter(|_| context.state.rules().children_belong_to_submitter);
         Self { id, priority: job.current_op().priority, reasons, submitted_by, tenant: spec.tenant.clone() }
     }
 

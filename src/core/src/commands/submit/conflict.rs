@@ -12,21 +12,21 @@ use raftq_types::{
 
 use crate::{
     commands::{edit, kick},
+    context::{ApplyContext, authorized_job::AuthorizedJob},
     query::resubmitted_list,
-    step::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
 /// Returns whether a live job keeps this spec from creating a new job.
-pub fn holds_key(step: &ApplyContext, holder: &Job, spec: &Spec, policy: OnConflict) -> bool {
+pub fn holds_key(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnConflict) -> bool {
     let until_start = spec.unique_until_start || policy == OnConflict::Replace;
     let is_released = until_start && (holder.has_started() || holder.awaits_retry());
-    !(is_released || (policy == OnConflict::AddIfFailed && is_retryable(step, holder)))
+    !(is_released || (policy == OnConflict::AddIfFailed && is_retryable(context, holder)))
 }
 
 /// Checks that [`resolve`] would succeed, so that an atomic batch can be rejected before anything changes.
-pub fn check(step: &ApplyContext, holder: &Job, spec: &Spec, policy: OnConflict) -> Result<(), Refusal> {
+pub fn check(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnConflict) -> Result<(), Refusal> {
     match policy {
-        OnConflict::Replace => edit::check_spec(step, holder, &replacement(step, holder, spec)?),
+        OnConflict::Replace => edit::check_spec(context, holder, &replacement(context, holder, spec)?),
         OnConflict::Keep | OnConflict::RetryFailed | OnConflict::SkipSucceeded | OnConflict::AddIfFailed => Ok(()),
     }
 }
@@ -45,29 +45,29 @@ pub fn check_duplicate(first: &Spec, new: &Spec) -> Result<(), Refusal> {
 }
 
 /// Returns whether a new job with this spec supersedes the started job that had its key.
-pub fn supersedes(step: &ApplyContext, holder: &Job, spec: &Spec) -> bool {
-    step.state.rules().superseded_jobs_stop
+pub fn supersedes(context: &ApplyContext, holder: &Job, spec: &Spec) -> bool {
+    context.state.rules().superseded_jobs_stop
         && spec.on_conflict == Some(OnConflict::Replace)
         && !spec.awaited().any(|on| *on == JobRef::Id(holder.id))
-        && step.can_change(holder.id)
+        && context.can_change(holder.id)
 }
 
 /// Lets a job finish its attempt, but keeps it from running again after its successor.
-pub fn supersede(step: &mut ApplyContext, id: JobId, successor: JobId) {
-    if step.live_job(id).is_some() {
-        step.change(AuthorizedJob::system(id), |job, _| job.extras_mut().superseded_by = Some(successor));
+pub fn supersede(context: &mut ApplyContext, id: JobId, successor: JobId) {
+    if context.live_job(id).is_some() {
+        context.change(AuthorizedJob::system(id), |job, _| job.extras_mut().superseded_by = Some(successor));
     }
 }
 
 /// Applies the policy to the job that holds the key.
-pub fn resolve(step: &mut ApplyContext, id: JobId, spec: &Spec, policy: OnConflict) -> Result<Submitted, Refusal> {
-    let outcome = match (policy, step.live_job(id)) {
+pub fn resolve(context: &mut ApplyContext, id: JobId, spec: &Spec, policy: OnConflict) -> Result<Submitted, Refusal> {
+    let outcome = match (policy, context.live_job(id)) {
         (OnConflict::Replace, Some(holder)) => {
-            let replacement = replacement(step, holder, spec)?;
-            update(step, id, replacement)?;
+            let replacement = replacement(context, holder, spec)?;
+            update(context, id, replacement)?;
             SubmitOutcome::Replaced
         }
-        (_, Some(holder)) if would_retry(step, holder, policy) => retry(step, id, spec),
+        (_, Some(holder)) if would_retry(context, holder, policy) => retry(context, id, spec),
         _ => SubmitOutcome::Existing,
     };
     Ok(Submitted { id, outcome })
@@ -75,38 +75,39 @@ pub fn resolve(step: &mut ApplyContext, id: JobId, spec: &Spec, policy: OnConfli
 
 /// Returns whether the policy retries this job. A recurring submission does not repeat a job that must not run twice,
 /// whereas resubmitting a list is an explicit request to finish that list.
-pub fn would_retry(step: &ApplyContext, holder: &Job, policy: OnConflict) -> bool {
+pub fn would_retry(context: &ApplyContext, holder: &Job, policy: OnConflict) -> bool {
     let applies = match policy {
         OnConflict::RetryFailed => holder.policy.rerun_on_loss,
         OnConflict::SkipSucceeded => true,
         OnConflict::Keep | OnConflict::AddIfFailed | OnConflict::Replace => false,
     };
-    applies && is_retryable(step, holder) && step.can_change(holder.id)
+    applies && is_retryable(context, holder) && context.can_change(holder.id)
 }
 
 /// Returns whether a job has failed and can run again without a user's decision. A job that must not run twice and
 /// whose outcome is unknown cannot.
-fn is_retryable(step: &ApplyContext, job: &Job) -> bool {
-    job.awaits_retry() && !(step.state.rules().resubmission_skips_lost_jobs && job.is_in_doubt())
+fn is_retryable(context: &ApplyContext, job: &Job) -> bool {
+    job.awaits_retry() && !(context.state.rules().resubmission_skips_lost_jobs && job.is_in_doubt())
 }
 
 /// Retries a failed job with the new spec. If the job cannot take that spec, it is retried at the new start time with
 /// its old settings, and the API reports the differences.
-fn retry(step: &mut ApplyContext, id: JobId, new: &Spec) -> SubmitOutcome {
-    if !step.state.rules().conflict_policies {
-        kick::kick_buried(step, id);
+fn retry(context: &mut ApplyContext, id: JobId, new: &Spec) -> SubmitOutcome {
+    if !context.state.rules().conflict_policies {
+        kick::kick_buried(context, id);
         return SubmitOutcome::Existing;
     }
-    let (job, (old, _)) = (&step.state.live[&id], step.spec(id).expect("a live job has a spec"));
-    let merged = resubmitted_list::merged_spec(job, &old, new).filter(|spec| edit::check_spec(step, job, spec).is_ok());
+    let (job, (old, _)) = (&context.state.live[&id], context.spec(id).expect("a live job has a spec"));
+    let merged =
+        resubmitted_list::merged_spec(job, &old, new).filter(|spec| edit::check_spec(context, job, spec).is_ok());
     let spec = merged.unwrap_or_else(|| Spec::clone(&old));
-    update(step, id, Spec { when: new.when, ..spec }).ok();
-    if kick::kick_buried(step, id) { SubmitOutcome::Retried } else { SubmitOutcome::Existing }
+    update(context, id, Spec { when: new.when, ..spec }).ok();
+    if kick::kick_buried(context, id) { SubmitOutcome::Retried } else { SubmitOutcome::Existing }
 }
 
-fn replacement(step: &ApplyContext, holder: &Job, new: &Spec) -> Result<Spec, Refusal> {
-    step.check_change(holder.id)?;
-    let (old, _) = step.spec(holder.id).expect("a live job has a spec");
+fn replacement(context: &ApplyContext, holder: &Job, new: &Spec) -> Result<Spec, Refusal> {
+    context.check_change(holder.id)?;
+    let (old, _) = context.spec(holder.id).expect("a live job has a spec");
     let keeps_dependencies = new.awaited().next().is_none() || new.awaited().eq(old.awaited());
     let Some(merged) = resubmitted_list::merged_spec(holder, &old, new).filter(|_| keeps_dependencies) else {
         return Err(StateCause::NotReplaceable { id: holder.id }.into());
@@ -115,11 +116,11 @@ fn replacement(step: &ApplyContext, holder: &Job, new: &Spec) -> Result<Spec, Re
 }
 
 /// Gives a waiting job a new spec whose start time is measured from now.
-fn update(step: &mut ApplyContext, id: JobId, spec: Spec) -> Result<(), Refusal> {
-    let (old, _) = step.spec(id).expect("a live job has a spec");
+fn update(context: &mut ApplyContext, id: JobId, spec: Spec) -> Result<(), Refusal> {
+    let (old, _) = context.spec(id).expect("a live job has a spec");
     if *old != spec {
-        edit::edit_one(step, id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false)?;
+        edit::edit_one(context, id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false)?;
     }
-    edit::restart_delay(step, id);
+    edit::restart_delay(context, id);
     Ok(())
 }

@@ -28,27 +28,27 @@ use raftq_types::{
 
 use crate::{
     commands::submit::{self, environment},
+    context::{ApplyContext, batches::Parent},
     query::deferred_children::next_parent,
     rows::{Row, RowKey},
-    step::{ApplyContext, batches::Parent},
 };
 
 /// Defers the children of a finish call. Returns the entries for the parent's result, which explain why each child has
 /// not been submitted yet.
-pub fn defer(step: &mut ApplyContext, parent: JobId, jobs: Vec<Arc<Spec>>, closed: &Refusal) -> Vec<ChildResult> {
-    let op = step.live_job(parent).expect("a job under a lease is live").current() as u32;
-    let children = vec![ChildResult::deferred(closed, step.state.rules()); jobs.len()];
-    let jobs: Vec<_> = jobs.into_iter().map(|spec| submit::with_submitter(spec, &step.principal)).collect();
-    step.state.deferred_children.insert(parent, op, &jobs);
-    step.reserve_for_deferred_children(parent);
-    step.state.changes.put(RowKey::DeferredChildren(parent, op), Row::DeferredChildren(jobs));
+pub fn defer(context: &mut ApplyContext, parent: JobId, jobs: Vec<Arc<Spec>>, closed: &Refusal) -> Vec<ChildResult> {
+    let op = context.live_job(parent).expect("a job under a lease is live").current() as u32;
+    let children = vec![ChildResult::deferred(closed, context.state.rules()); jobs.len()];
+    let jobs: Vec<_> = jobs.into_iter().map(|spec| submit::with_submitter(spec, &context.principal)).collect();
+    context.state.deferred_children.insert(parent, op, &jobs);
+    context.reserve_for_deferred_children(parent);
+    context.state.changes.put(RowKey::DeferredChildren(parent, op), Row::DeferredChildren(jobs));
     children
 }
 
 /// Rejects the deletion of a live job that a deferred job depends on. Applies since feature level 10.
-pub fn check_deletion(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
-    let is_awaited = !job.status().is_final() && step.state.deferred_children.waiting_for(job.id).next().is_some();
-    if !is_awaited || !step.state.rules().deferred_dependencies_are_protected {
+pub fn check_deletion(context: &ApplyContext, job: &Job) -> Result<(), Refusal> {
+    let is_awaited = !job.status().is_final() && context.state.deferred_children.waiting_for(job.id).next().is_some();
+    if !is_awaited || !context.state.rules().deferred_dependencies_are_protected {
         return Ok(());
     }
     Err(StateCause::DeferredDependent.into())
@@ -60,73 +60,76 @@ const UNMET_DEPENDENCY: JobId = JobId(0);
 
 /// Marks unsatisfied dependencies on a job that is being deleted. Without the mark, a deferred job would drop the
 /// dependency and run. Applies since feature level 10.
-pub fn record_deletion(step: &mut ApplyContext, id: JobId, status: Status) {
+pub fn record_deletion(context: &mut ApplyContext, id: JobId, status: Status) {
     let is_unmet = |accept: FinalStatuses| !(status.is_final() && accept.allows(status));
-    let waiting =
-        step.state.deferred_children.waiting_for(id).filter(|_| step.state.rules().deferred_dependencies_are_protected);
+    let waiting = context
+        .state
+        .deferred_children
+        .waiting_for(id)
+        .filter(|_| context.state.rules().deferred_dependencies_are_protected);
     let unmet: Vec<_> = waiting.filter(|(accept, _)| is_unmet(*accept)).collect();
     let is_meant = |depends: &Depends| depends.on == JobRef::Id(id) && is_unmet(depends.accept);
     for (accept, (parent, op)) in unmet {
         let row = RowKey::DeferredChildren(parent, op);
-        let Some(Row::DeferredChildren(mut jobs)) = step.read(&row) else { panic!("what is kept has its row") };
+        let Some(Row::DeferredChildren(mut jobs)) = context.read(&row) else { panic!("what is kept has its row") };
         for spec in jobs.iter_mut().filter(|spec| spec.ops.iter().flat_map(|op| &op.depends).any(is_meant)) {
             let depends = Arc::make_mut(spec).ops.iter_mut().flat_map(|op| &mut op.depends);
             depends.filter(|depends| is_meant(depends)).for_each(|depends| depends.on = JobRef::Id(UNMET_DEPENDENCY));
         }
-        step.state.deferred_children.replace_dependency((id, UNMET_DEPENDENCY), accept, (parent, op));
-        step.state.changes.put(row, Row::DeferredChildren(jobs));
+        context.state.deferred_children.replace_dependency((id, UNMET_DEPENDENCY), accept, (parent, op));
+        context.state.changes.put(row, Row::DeferredChildren(jobs));
     }
 }
 
 /// Submits the deferred jobs of the oldest parent, if the queue accepts them. The next tick continues with the rest.
-pub fn submit_next(step: &mut ApplyContext) {
-    let Some((parent, op)) = next_parent(step.state) else { return };
+pub fn submit_next(context: &mut ApplyContext) {
+    let Some((parent, op)) = next_parent(context.state) else { return };
     let row = RowKey::DeferredChildren(parent, op);
-    let Some(Row::DeferredChildren(jobs)) = step.read(&row) else { panic!("what is kept has its row") };
-    step.state.deferred_children.remove(parent, op, &jobs);
-    step.state.changes.delete(row);
-    if step.state.rules().deferred_children_are_reauthorized {
+    let Some(Row::DeferredChildren(jobs)) = context.read(&row) else { panic!("what is kept has its row") };
+    context.state.deferred_children.remove(parent, op, &jobs);
+    context.state.changes.delete(row);
+    if context.state.rules().deferred_children_are_reauthorized {
         let user = jobs.first().and_then(|job| job.submitted_by.clone());
-        step.with_parent(Parent::Deferred(parent), |step| {
-            step.with_permissions_of(user.as_deref(), |step| submit_part(step, parent, op, &jobs));
+        context.with_parent(Parent::Deferred(parent), |context| {
+            context.with_permissions_of(user.as_deref(), |context| submit_part(context, parent, op, &jobs));
         });
-        return step.release_deferred_children(parent);
+        return context.release_deferred_children(parent);
     }
-    if step.state.rules().deferred_children_submit_in_parts {
-        return submit_part(step, parent, op, &jobs);
+    if context.state.rules().deferred_children_submit_in_parts {
+        return submit_part(context, parent, op, &jobs);
     }
     let jobs: Vec<BatchItem> = jobs.into_iter().map(Ok).collect();
-    let results = submit::submit_deferred(step, &jobs);
-    let children = applied::to_child_results(results, step.state.rules());
-    store_child_results(step, parent, op, children);
+    let results = submit::submit_deferred(context, &jobs);
+    let children = applied::to_child_results(results, context.state.rules());
+    store_child_results(context, parent, op, children);
 }
 
 /// Submits as many of the jobs as fit, and defers the rest again.
-fn submit_part(step: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
-    let capacity = step.state.settings.live_jobs_max.saturating_sub(step.state.live.len() as u64);
+fn submit_part(context: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
+    let capacity = context.state.settings.live_jobs_max.saturating_sub(context.state.live.len() as u64);
     let awaited = list_dependencies(jobs);
     let mut now = select_in_dependency_order(&awaited, capacity);
-    if now.is_empty() && step.state.rules().deferred_cycles_are_rejected {
+    if now.is_empty() && context.state.rules().deferred_cycles_are_rejected {
         // Jobs in a cycle have no dependency order. Submit them all, so that they are rejected as in a regular request.
         now = (0..jobs.len()).collect();
     }
     let part = now
         .iter()
-        .map(|at| drop_deleted_references(step, rewrite_references(&jobs[*at], *at, &awaited, &now, |_| None)));
+        .map(|at| drop_deleted_references(context, rewrite_references(&jobs[*at], *at, &awaited, &now, |_| None)));
     let part: Vec<BatchItem> = part.collect();
-    let results = submit::submit_deferred(step, &part);
+    let results = submit::submit_deferred(context, &part);
     let mut children: BTreeMap<usize, ChildResult> =
-        now.iter().copied().zip(applied::to_child_results(results, step.state.rules())).collect();
-    reject_dependents(step, &awaited, &mut children);
+        now.iter().copied().zip(applied::to_child_results(results, context.state.rules())).collect();
+    reject_dependents(context, &awaited, &mut children);
     let left: BTreeSet<usize> = (0..jobs.len()).filter(|at| !children.contains_key(at)).collect();
     let submitted = |on: usize| children.get(&on).and_then(ChildResult::id);
     let deferred: Vec<_> =
         left.iter().map(|at| rewrite_references(&jobs[*at], *at, &awaited, &left, submitted)).collect();
     if !deferred.is_empty() {
-        step.state.deferred_children.insert(parent, op, &deferred);
-        step.state.changes.put(RowKey::DeferredChildren(parent, op), Row::DeferredChildren(deferred));
+        context.state.deferred_children.insert(parent, op, &deferred);
+        context.state.changes.put(RowKey::DeferredChildren(parent, op), Row::DeferredChildren(deferred));
     }
-    update_deferred_results(step, parent, op, children);
+    update_deferred_results(context, parent, op, children);
 }
 
 /// Returns, for each dependency of each job, the position of its target if the target is in the same list.
@@ -195,26 +198,30 @@ fn rewrite_references(
 
 /// Drops references to jobs and environments that were deleted while the job was deferred, so that the job is not lost.
 /// Rejects the job if a deleted dependency could never have been satisfied.
-fn drop_deleted_references(step: &ApplyContext, mut spec: Arc<Spec>) -> BatchItem {
-    if step.state.rules().deferred_dependencies_are_protected
+fn drop_deleted_references(context: &ApplyContext, mut spec: Arc<Spec>) -> BatchItem {
+    if context.state.rules().deferred_dependencies_are_protected
         && spec.awaited().any(|on| *on == JobRef::Id(UNMET_DEPENDENCY))
     {
         return Err(FieldCause::DependencyDeleted.at("depends"));
     }
-    let is_gone = |on: &JobRef| matches!(on, JobRef::Id(id) if step.find_unchecked(*id).is_none());
+    let is_gone = |on: &JobRef| matches!(on, JobRef::Id(id) if context.find_unchecked(*id).is_none());
     if spec.ops.iter().flat_map(|op| &op.depends).any(|depends| is_gone(&depends.on)) {
         for op in &mut Arc::make_mut(&mut spec).ops {
             op.depends.retain(|depends| !is_gone(&depends.on));
         }
     }
-    if environment::check(step, &spec).is_err() {
+    if environment::check(context, &spec).is_err() {
         Arc::make_mut(&mut spec).environment = None;
     }
     Ok(spec)
 }
 
 /// Rejects the remaining jobs that depend on a rejected job, as a regular request does.
-fn reject_dependents(step: &ApplyContext, awaited: &[Vec<Option<usize>>], children: &mut BTreeMap<usize, ChildResult>) {
+fn reject_dependents(
+    context: &ApplyContext,
+    awaited: &[Vec<Option<usize>>],
+    children: &mut BTreeMap<usize, ChildResult>,
+) {
     let mut refused = children.values().filter(|child| child.id().is_none()).count();
     while refused > 0 {
         refused = 0;
@@ -223,7 +230,8 @@ fn reject_dependents(step: &ApplyContext, awaited: &[Vec<Option<usize>>], childr
             if !children.contains_key(&at)
                 && let Some(on) = on.iter().flatten().find(is_refused)
             {
-                children.insert(at, ChildResult::rejected(batch::rejected_dependency_error(*on), step.state.rules()));
+                children
+                    .insert(at, ChildResult::rejected(batch::rejected_dependency_error(*on), context.state.rules()));
                 refused += 1;
             }
         }
@@ -232,8 +240,8 @@ fn reject_dependents(step: &ApplyContext, awaited: &[Vec<Option<usize>>], childr
 
 /// Updates the parent's result for some of its deferred jobs. The keys of `children` are positions among the jobs that were
 /// still deferred.
-fn update_deferred_results(step: &mut ApplyContext, parent: JobId, op: u32, children: BTreeMap<usize, ChildResult>) {
-    let Some(Row::Result(result)) = step.read(&RowKey::Result(parent, op)) else { return };
+fn update_deferred_results(context: &mut ApplyContext, parent: JobId, op: u32, children: BTreeMap<usize, ChildResult>) {
+    let Some(Row::Result(result)) = context.read(&RowKey::Result(parent, op)) else { return };
     let mut jobs = result.jobs;
     let deferred = jobs.iter_mut().filter(|job| job.is_deferred());
     for (at, job) in deferred.enumerate() {
@@ -241,14 +249,14 @@ fn update_deferred_results(step: &mut ApplyContext, parent: JobId, op: u32, chil
             job.clone_from(child);
         }
     }
-    store_child_results(step, parent, op, jobs);
+    store_child_results(context, parent, op, jobs);
 }
 
 /// Replaces the children's outcomes in the parent's result. Does nothing if the parent was deleted.
-fn store_child_results(step: &mut ApplyContext, parent: JobId, op: u32, jobs: Vec<ChildResult>) {
+fn store_child_results(context: &mut ApplyContext, parent: JobId, op: u32, jobs: Vec<ChildResult>) {
     let row = RowKey::Result(parent, op);
-    if let Some(Row::Result(mut result)) = step.read(&row) {
+    if let Some(Row::Result(mut result)) = context.read(&row) {
         result.jobs = jobs;
-        step.state.changes.put(row, Row::Result(result));
+        context.state.changes.put(row, Row::Result(result));
     }
 }

@@ -12,25 +12,25 @@ use raftq_types::{
     refusal::{Constraint, FieldCause, Refusal},
 };
 
-use crate::{commands::submit::environment, step::ApplyContext};
+use crate::{commands::submit::environment, context::ApplyContext};
 
 /// Resolves every dependency in a batch. Rejects jobs with unknown or out-of-range references, self-references or
 /// cyclic dependencies.
-pub fn resolve(step: &ApplyContext, jobs: &[BatchItem]) -> BatchDependencies {
+pub fn resolve(context: &ApplyContext, jobs: &[BatchItem]) -> BatchDependencies {
     let names = index_names(jobs);
     let mut links: BatchDependencies = jobs
         .iter()
         .enumerate()
         .map(|(at, job)| {
             let spec = job.as_ref().map_err(Refusal::clone)?;
-            spec.check_under(step.state.rules())?;
-            environment::check(step, spec)?;
+            spec.check_under(context.state.rules())?;
+            environment::check(context, spec)?;
             check_name(spec, at, &names)?;
-            targets(step, spec, at, &names)
+            targets(context, spec, at, &names)
         })
         .collect();
     reject_groups_with_forward_references(&mut links);
-    cycles::reject_cycles(jobs, &mut links, step.state.level);
+    cycles::reject_cycles(jobs, &mut links, context.state.level);
     links
 }
 
@@ -52,11 +52,16 @@ fn check_name(spec: &Spec, at: usize, names: &BatchNames) -> Result<(), Refusal>
     }
 }
 
-fn targets(step: &ApplyContext, spec: &Spec, at: usize, names: &BatchNames) -> Result<Vec<DependencyTarget>, Refusal> {
+fn targets(
+    context: &ApplyContext,
+    spec: &Spec,
+    at: usize,
+    names: &BatchNames,
+) -> Result<Vec<DependencyTarget>, Refusal> {
     let mut targets = Vec::new();
     for (op, depends) in spec.ops.iter().enumerate() {
         for (position, depend) in depends.depends.iter().enumerate() {
-            let target = target(step, &depend.on, at, names);
+            let target = target(context, &depend.on, at, names);
             let field = || format!("ops[{op}].depends[{position}]");
             targets.push(target.map_err(|cause| cause.at(field()))?);
         }
@@ -64,9 +69,9 @@ fn targets(step: &ApplyContext, spec: &Spec, at: usize, names: &BatchNames) -> R
     Ok(targets)
 }
 
-fn target(step: &ApplyContext, on: &JobRef, at: usize, names: &BatchNames) -> Result<DependencyTarget, FieldCause> {
+fn target(context: &ApplyContext, on: &JobRef, at: usize, names: &BatchNames) -> Result<DependencyTarget, FieldCause> {
     match resolve_reference(on, at, names)? {
-        DependencyTarget::Job(id) if !step.is_visible(id) => Err(FieldCause::UnknownJob { id }),
+        DependencyTarget::Job(id) if !context.is_visible(id) => Err(FieldCause::UnknownJob { id }),
         target => Ok(target),
     }
 }
@@ -85,41 +90,43 @@ pub fn with_ids(mut spec: Arc<Spec>, ids: &[JobId]) -> Arc<Spec> {
 
 /// Returns the group's outcome for job `id`, if all jobs that the dependency waits for have finished.
 pub fn group_outcome(
-    step: &ApplyContext,
+    context: &ApplyContext,
     group: &Arc<str>,
     (id, spec): (JobId, &Spec),
     accept: FinalStatuses,
 ) -> Option<Status> {
-    if step.state.rules().batches && !accept.is_empty() {
-        let batches = step.state.awaited_batches(step.rows, group, id, spec.submitted_by.as_deref());
+    if context.state.rules().batches && !accept.is_empty() {
+        let batches = context.state.awaited_batches(context.rows, group, id, spec.submitted_by.as_deref());
         let batches: Vec<_> = batches.iter().map(|batch| batch.id).collect();
         if !batches.is_empty() {
-            return step.state.batch_outcome(step.rows, &batches, id);
+            return context.state.batch_outcome(context.rows, &batches, id);
         }
-        let totals = step.state.legacy_group(step.rows, group, |_| true);
+        let totals = context.state.legacy_group(context.rows, group, |_| true);
         return Some(totals.counts.worst_status());
     }
-    let actual = || step.state.group_counts(step.rows, group).worst_status();
-    (!step.state.dependencies.groups.blocks(group, id)).then(|| accept.group_outcome(actual))
+    let actual = || context.state.group_counts(context.rows, group).worst_status();
+    (!context.state.dependencies.groups.blocks(group, id)).then(|| accept.group_outcome(actual))
 }
 
 /// Returns the outcome of job `on` as a dependent sees it. Since feature level 7, a job that was buried after a failure
 /// satisfies a dependent that waits for a failure.
-pub fn known_outcome(step: &ApplyContext, on: JobId, accept: FinalStatuses) -> Option<Status> {
-    match step.live_job(on) {
+pub fn known_outcome(context: &ApplyContext, on: JobId, accept: FinalStatuses) -> Option<Status> {
+    match context.live_job(on) {
         Some(job)
-            if accept.wants_failure() && job.awaits_retry() && step.state.rules().burial_meets_failure_dependencies =>
+            if accept.wants_failure()
+                && job.awaits_retry()
+                && context.state.rules().burial_meets_failure_dependencies =>
         {
             Some(Status::Error)
         }
-        _ => outcome(step, on),
+        _ => outcome(context, on),
     }
 }
 
 /// Returns the job's final status. Returns `None` for a live job, and for a job of this batch that does not exist yet.
-pub fn outcome(step: &ApplyContext, on: JobId) -> Option<Status> {
-    match step.live_job(on) {
+pub fn outcome(context: &ApplyContext, on: JobId) -> Option<Status> {
+    match context.live_job(on) {
         Some(_) => None,
-        None => step.finished_job(on).map(|job| job.status()),
+        None => context.finished_job(on).map(|job| job.status()),
     }
 }

@@ -8,16 +8,16 @@ use raftq_types::{
 };
 
 use crate::{
+    context::ApplyContext,
     rows::{Row, RowKey},
-    step::ApplyContext,
 };
 
 /// Stores an environment, so that subsequently submitted jobs can refer to its digest.
-pub fn store_environment(step: &mut ApplyContext, digest: u128, value: &Json) -> CommandResponse {
+pub fn store_environment(context: &mut ApplyContext, digest: u128, value: &Json) -> CommandResponse {
     if let Err(refusal) = limits::check_text("environment", Some(&value.0), limits::ENVIRONMENT_BYTES_MAX) {
         return CommandResponse::Refused(refusal);
     }
-    let state = &mut *step.state;
+    let state = &mut *context.state;
     if state.environments.contains(digest) {
         return CommandResponse::Done;
     }
@@ -31,9 +31,9 @@ pub fn store_environment(step: &mut ApplyContext, digest: u128, value: &Json) ->
 }
 
 /// Rejects a spec whose environment is not stored.
-pub fn check(step: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
+pub fn check(context: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
     match spec.environment {
-        Some(digest) if !step.state.environments.contains(digest) => {
+        Some(digest) if !context.state.environments.contains(digest) => {
             Err(FieldCause::UnknownEnvironment.at("environment"))
         }
         _ => Ok(()),

@@ -39,77 +39,86 @@ use raftq_types::{
 use crate::query::deferred_children::reserved_capacity;
 use crate::{
     commands::submit::cardinality::NewNames,
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob},
     query::{
         once,
         resubmitted_list::{self, LineOutcome},
     },
     rows::{Row, RowKey},
-    step::{ApplyContext, attempt, authorized_job::AuthorizedJob},
 };
 
 /// Submits a batch. `default_policy` applies to the jobs that do not specify `on_conflict`.
 pub fn submit(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     jobs: &[BatchItem],
     atomic: bool,
     default_policy: OnConflict,
 ) -> CommandResponse {
-    if let Err(refusal) = check_request(step, jobs) {
+    if let Err(refusal) = check_request(context, jobs) {
         return CommandResponse::Refused(refusal);
     }
-    cardinality::evict_unused_groups(step, jobs);
-    let mut plans = plan(step, jobs, reserved_capacity(step.state), default_policy);
-    let retried: BTreeSet<JobId> = plans.iter().flatten().filter_map(|plan| retried_job(step, plan)).collect();
+    cardinality::evict_unused_groups(context, jobs);
+    let mut plans = plan(context, jobs, reserved_capacity(context.state), default_policy);
+    let retried: BTreeSet<JobId> = plans.iter().flatten().filter_map(|plan| retried_job(context, plan)).collect();
     if !retried.is_empty() {
         // A failed job cannot take new dependencies, so a new job replaces it.
         let lines: Vec<LineOutcome> = plans.iter().map(line).collect();
-        let outdated = resubmitted_list::outdated_jobs(step.state, jobs, &lines, JobId(0), |id| retried.contains(&id));
-        plans = plan_without(step, jobs, reserved_capacity(step.state), default_policy, &outdated);
+        let outdated =
+            resubmitted_list::outdated_jobs(context.state, jobs, &lines, JobId(0), |id| retried.contains(&id));
+        plans = plan_without(context, jobs, reserved_capacity(context.state), default_policy, &outdated);
         if !is_aborted(&plans, atomic) {
-            replace_outdated(step, &plans, &lines, outdated);
+            replace_outdated(context, &plans, &lines, outdated);
         }
     }
-    CommandResponse::Submitted(execute_unless_aborted(step, plans, atomic, default_policy))
+    CommandResponse::Submitted(execute_unless_aborted(context, plans, atomic, default_policy))
 }
 
 /// Submits a list that may have been submitted before. Only accepted lines change the existing jobs with their keys.
-pub fn resubmit(step: &mut ApplyContext, jobs: &[BatchItem], atomic: bool, earlier: JobId) -> CommandResponse {
-    if let Err(refusal) = check_request(step, jobs) {
+pub fn resubmit(context: &mut ApplyContext, jobs: &[BatchItem], atomic: bool, earlier: JobId) -> CommandResponse {
+    if let Err(refusal) = check_request(context, jobs) {
         return CommandResponse::Refused(refusal);
     }
-    cardinality::evict_unused_groups(step, jobs);
-    let (reserved, default_policy) = (reserved_capacity(step.state), OnConflict::SkipSucceeded);
-    let mut plans = plan(step, jobs, reserved, default_policy);
+    cardinality::evict_unused_groups(context, jobs);
+    let (reserved, default_policy) = (reserved_capacity(context.state), OnConflict::SkipSucceeded);
+    let mut plans = plan(context, jobs, reserved, default_policy);
     let lines: Vec<LineOutcome> = plans.iter().map(line).collect();
-    let mut outdated = resubmitted_list::outdated_jobs(step.state, jobs, &lines, earlier, |id| step.can_change(id));
+    let mut outdated =
+        resubmitted_list::outdated_jobs(context.state, jobs, &lines, earlier, |id| context.can_change(id));
     if !outdated.is_empty() {
-        plans = plan_without(step, jobs, reserved, default_policy, &outdated);
+        plans = plan_without(context, jobs, reserved, default_policy, &outdated);
     }
     let is_accepted = !is_aborted(&plans, atomic);
     let mut renewed = BTreeSet::new();
-    for ((plan, line), new) in plans.iter().zip(lines).zip(assign_ids(step, &plans)).filter(|_| is_accepted) {
+    for ((plan, line), new) in plans.iter().zip(lines).zip(assign_ids(context, &plans)).filter(|_| is_accepted) {
         match (plan, line, new) {
-            (Ok(JobPlan::Existing(spec, id)), ..) if renewed.insert(*id) => resubmit::update_settings(step, *id, spec),
-            (Ok(_), LineOutcome::Job(id), Some(new)) if outdated.remove(&id) => resubmit::replace(step, id, new),
+            (Ok(JobPlan::Existing(spec, id)), ..) if renewed.insert(*id) => {
+                resubmit::update_settings(context, *id, spec);
+            }
+            (Ok(_), LineOutcome::Job(id), Some(new)) if outdated.remove(&id) => resubmit::replace(context, id, new),
             _ => {}
         }
     }
-    CommandResponse::Submitted(execute_unless_aborted(step, plans, atomic, default_policy))
+    CommandResponse::Submitted(execute_unless_aborted(context, plans, atomic, default_policy))
 }
 
 /// Returns the failed job that a plan with `retry_failed` would retry.
-fn retried_job(step: &ApplyContext, plan: &JobPlan) -> Option<JobId> {
+fn retried_job(context: &ApplyContext, plan: &JobPlan) -> Option<JobId> {
     let JobPlan::Existing(spec, id) = plan else { return None };
     let policy = spec.on_conflict.filter(|policy| *policy == OnConflict::RetryFailed)?;
-    conflict::would_retry(step, step.live_job(*id)?, policy).then_some(*id)
+    conflict::would_retry(context, context.live_job(*id)?, policy).then_some(*id)
 }
 
-fn replace_outdated(step: &mut ApplyContext, plans: &JobPlans, lines: &[LineOutcome], mut outdated: BTreeSet<JobId>) {
-    for (line, new) in lines.iter().zip(assign_ids(step, plans)) {
+fn replace_outdated(
+    context: &mut ApplyContext,
+    plans: &JobPlans,
+    lines: &[LineOutcome],
+    mut outdated: BTreeSet<JobId>,
+) {
+    for (line, new) in lines.iter().zip(assign_ids(context, plans)) {
         if let (LineOutcome::Job(id), Some(new)) = (*line, new)
             && outdated.remove(&id)
         {
-            resubmit::replace(step, id, new);
+            resubmit::replace(context, id, new);
         }
     }
 }
@@ -118,13 +127,13 @@ fn is_aborted(plans: &JobPlans, atomic: bool) -> bool {
     atomic && plans.iter().any(Result::is_err)
 }
 
-fn check_request(step: &ApplyContext, jobs: &[BatchItem]) -> Result<(), Refusal> {
-    if let Some(refusal) = step.state.drain.refusal() {
+fn check_request(context: &ApplyContext, jobs: &[BatchItem]) -> Result<(), Refusal> {
+    if let Some(refusal) = context.state.drain.refusal() {
         return Err(refusal);
     }
     limits::check_count("jobs", jobs.len(), limits::JOBS_PER_REQUEST_MAX)?;
-    let lacks_environment = |job: &Arc<Spec>| environment::check(step, job).is_err();
-    if step.state.rules().missing_environment_rejects_request && jobs.iter().flatten().any(lacks_environment) {
+    let lacks_environment = |job: &Arc<Spec>| environment::check(context, job).is_err();
+    if context.state.rules().missing_environment_rejects_request && jobs.iter().flatten().any(lacks_environment) {
         return Err(Refusal::EnvironmentGone);
     }
     Ok(())
@@ -155,14 +164,14 @@ fn line(plan: &Result<JobPlan, Refusal>) -> LineOutcome {
 
 /// Submits a batch. All jobs are planned before anything changes, so that an atomic batch can still be rejected
 /// entirely.
-pub fn submit_batch(step: &mut ApplyContext, jobs: &[BatchItem], atomic: bool) -> Vec<Result<Submitted, Refusal>> {
-    cardinality::evict_unused_groups(step, jobs);
-    let plans = plan(step, jobs, reserved_capacity(step.state), OnConflict::Keep);
-    execute_unless_aborted(step, plans, atomic, OnConflict::Keep)
+pub fn submit_batch(context: &mut ApplyContext, jobs: &[BatchItem], atomic: bool) -> Vec<Result<Submitted, Refusal>> {
+    cardinality::evict_unused_groups(context, jobs);
+    let plans = plan(context, jobs, reserved_capacity(context.state), OnConflict::Keep);
+    execute_unless_aborted(context, plans, atomic, OnConflict::Keep)
 }
 
 fn execute_unless_aborted(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     plans: JobPlans,
     atomic: bool,
     default_policy: OnConflict,
@@ -170,58 +179,58 @@ fn execute_unless_aborted(
     if is_aborted(&plans, atomic) {
         return plans.into_iter().map(|plan| Err(plan.err().unwrap_or(Refusal::Aborted))).collect();
     }
-    execute_plans(step, plans, default_policy)
+    execute_plans(context, plans, default_policy)
 }
 
 /// Submits a schedule's job. One failure must not stop a schedule, so a failed job does not hold its unique key here.
-pub fn submit_scheduled(step: &mut ApplyContext, job: Arc<Spec>) -> Result<Submitted, Refusal> {
+pub fn submit_scheduled(context: &mut ApplyContext, job: Arc<Spec>) -> Result<Submitted, Refusal> {
     let default_policy =
-        if step.state.rules().schedules_ignore_failed_jobs { OnConflict::AddIfFailed } else { OnConflict::Keep };
+        if context.state.rules().schedules_ignore_failed_jobs { OnConflict::AddIfFailed } else { OnConflict::Keep };
     let jobs = [Ok(job)];
-    cardinality::evict_unused_groups(step, &jobs);
-    let plans = plan(step, &jobs, reserved_capacity(step.state), default_policy);
-    execute_plans(step, plans, default_policy).remove(0)
+    cardinality::evict_unused_groups(context, &jobs);
+    let plans = plan(context, &jobs, reserved_capacity(context.state), default_policy);
+    execute_plans(context, plans, default_policy).remove(0)
 }
 
 /// Submits deferred jobs, which can use the capacity that is reserved for them.
-pub fn submit_deferred(step: &mut ApplyContext, jobs: &[BatchItem]) -> Vec<Result<Submitted, Refusal>> {
-    cardinality::evict_unused_groups(step, jobs);
-    let plans = plan(step, jobs, 0, OnConflict::Keep);
-    execute_plans(step, plans, OnConflict::Keep)
+pub fn submit_deferred(context: &mut ApplyContext, jobs: &[BatchItem]) -> Vec<Result<Submitted, Refusal>> {
+    cardinality::evict_unused_groups(context, jobs);
+    let plans = plan(context, jobs, 0, OnConflict::Keep);
+    execute_plans(context, plans, OnConflict::Keep)
 }
 
 /// Returns the positions and errors of the jobs in a batch that would be rejected now.
-pub fn find_rejections(step: &mut ApplyContext, jobs: &[BatchItem]) -> Vec<(usize, Refusal)> {
-    cardinality::evict_unused_groups(step, jobs);
-    plan(step, jobs, reserved_capacity(step.state), OnConflict::Keep)
+pub fn find_rejections(context: &mut ApplyContext, jobs: &[BatchItem]) -> Vec<(usize, Refusal)> {
+    cardinality::evict_unused_groups(context, jobs);
+    plan(context, jobs, reserved_capacity(context.state), OnConflict::Keep)
         .into_iter()
         .enumerate()
         .filter_map(|(at, plan)| Some((at, plan.err()?)))
         .collect()
 }
 
-fn plan(step: &ApplyContext, jobs: &[BatchItem], reserved: u64, default_policy: OnConflict) -> JobPlans {
-    plan_without(step, jobs, reserved, default_policy, &BTreeSet::new())
+fn plan(context: &ApplyContext, jobs: &[BatchItem], reserved: u64, default_policy: OnConflict) -> JobPlans {
+    plan_without(context, jobs, reserved, default_policy, &BTreeSet::new())
 }
 
 /// Plans the batch as if the `replaced` jobs had finished.
 fn plan_without(
-    step: &ApplyContext,
+    context: &ApplyContext,
     jobs: &[BatchItem],
     reserved: u64,
     default_policy: OnConflict,
     replaced: &BTreeSet<JobId>,
 ) -> JobPlans {
-    let links = depend::resolve(step, jobs);
-    let last = step.last.clone();
+    let links = depend::resolve(context, jobs);
+    let last = context.last.clone();
     let (unique, kinds) = (BTreeMap::new(), NewNames::default());
-    let mut planner = BatchPlanner { step, reserved, default_policy, replaced, new: 0, unique, kinds, last };
+    let mut planner = BatchPlanner { context, reserved, default_policy, replaced, new: 0, unique, kinds, last };
     let mut plans = JobPlans::with_capacity(jobs.len());
     for (at, (job, link)) in jobs.iter().zip(links).enumerate() {
         let plan = link.and_then(|targets| planner.plan(at, job.as_ref().map_err(Refusal::clone)?, targets));
         plans.push(plan);
     }
-    reject_unique_key_cycles(jobs, &mut plans, step.state.level);
+    reject_unique_key_cycles(jobs, &mut plans, context.state.level);
     reject_dependents(&mut plans);
     plans
 }
@@ -274,7 +283,7 @@ fn reject_dependents(plans: &mut JobPlans) {
 }
 
 struct BatchPlanner<'a, 's> {
-    step: &'a ApplyContext<'s>,
+    context: &'a ApplyContext<'s>,
     /// The capacity that is reserved for deferred jobs.
     reserved: u64,
     default_policy: OnConflict,
@@ -292,15 +301,15 @@ struct BatchPlanner<'a, 's> {
 impl<'a> BatchPlanner<'a, '_> {
     /// Checks the unique key and then the capacity. The fields are already validated.
     fn plan(&mut self, at: usize, spec: &'a Arc<Spec>, targets: Vec<DependencyTarget>) -> Result<JobPlan, Refusal> {
-        self.step.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
-        let holder = spec.unique.as_ref().and_then(|unique| self.step.state.indexes.job_with_unique_key(unique));
+        self.context.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
+        let holder = spec.unique.as_ref().and_then(|unique| self.context.state.indexes.job_with_unique_key(unique));
         let replaces = holder.is_some_and(|id| self.replaced.contains(&id));
         let mut superseded = None;
         if let Some(unique) = &spec.unique {
             let policy = spec.on_conflict.unwrap_or(self.default_policy);
-            let holder = holder.filter(|_| !replaces).and_then(|id| self.step.live_job(id));
-            if let Some(holder) = holder.filter(|holder| conflict::holds_key(self.step, holder, spec, policy)) {
-                conflict::check(self.step, holder, spec, policy)?;
+            let holder = holder.filter(|_| !replaces).and_then(|id| self.context.live_job(id));
+            if let Some(holder) = holder.filter(|holder| conflict::holds_key(self.context, holder, spec, policy)) {
+                conflict::check(self.context, holder, spec, policy)?;
                 self.plan_replacement(spec, None)?;
                 return Ok(JobPlan::Existing(spec.clone(), holder.id));
             }
@@ -308,21 +317,23 @@ impl<'a> BatchPlanner<'a, '_> {
                 self.plan_replacement(spec, Some(first))?;
                 return Ok(JobPlan::Duplicate(spec.clone(), earlier));
             }
-            superseded = holder.filter(|holder| conflict::supersedes(self.step, holder, spec)).map(|holder| holder.id);
-            let done = || once::find_completed(&self.step.state.changes, self.step.rows, self.step.state.level, spec);
+            superseded =
+                holder.filter(|holder| conflict::supersedes(self.context, holder, spec)).map(|holder| holder.id);
+            let done =
+                || once::find_completed(&self.context.state.changes, self.context.rows, self.context.state.level, spec);
             if policy == OnConflict::SkipSucceeded
                 && let Some(id) = done()
             {
-                self.step.check_key_holder(self.step.finished_job(id).as_deref())?;
+                self.context.check_key_holder(self.context.finished_job(id).as_deref())?;
                 return Ok(JobPlan::Done(spec.clone(), id));
             }
         }
-        let stored = stored_form(self.step, spec.clone());
+        let stored = stored_form(self.context, spec.clone());
         let template = self.template(&stored);
         if !replaces {
             self.check_capacity()?;
         }
-        self.kinds.add(self.step.state, spec, &template.shape)?;
+        self.kinds.add(self.context.state, spec, &template.shape)?;
         self.new += u64::from(!replaces);
         if let Some(unique) = &spec.unique {
             self.unique.insert(unique, (at, spec));
@@ -333,22 +344,22 @@ impl<'a> BatchPlanner<'a, '_> {
     /// Checks what the other jobs of the batch add to a replacement, so that executing it cannot fail. `first` is the
     /// earlier spec that it replaces, if the batch also creates the job.
     fn plan_replacement(&mut self, spec: &Spec, first: Option<&Spec>) -> Result<(), Refusal> {
-        if spec.on_conflict != Some(OnConflict::Replace) || !self.step.state.rules().replacements_are_planned {
+        if spec.on_conflict != Some(OnConflict::Replace) || !self.context.state.rules().replacements_are_planned {
             return Ok(());
         }
         first.map_or(Ok(()), |first| conflict::check_duplicate(first, spec))?;
-        self.kinds.add(self.step.state, spec, &self.step.state.shared.template(spec).shape)
+        self.kinds.add(self.context.state, spec, &self.context.state.shared.template(spec).shape)
     }
 
     fn template(&mut self, spec: &Spec) -> Arc<JobTemplate> {
         let last = self.last.take().filter(|last| last.matches(spec));
-        let template = last.unwrap_or_else(|| Arc::new(self.step.state.shared.template(spec)));
+        let template = last.unwrap_or_else(|| Arc::new(self.context.state.shared.template(spec)));
         self.last = Some(Arc::clone(&template));
         template
     }
 
     fn check_capacity(&self) -> Result<(), Refusal> {
-        let state = &self.step.state;
+        let state = &self.context.state;
         let max = state.settings.live_jobs_max;
         if state.live.len() as u64 + self.reserved + self.new >= max {
             return Err(Refusal::QueueFull { limit: max });
@@ -358,11 +369,11 @@ impl<'a> BatchPlanner<'a, '_> {
 }
 
 fn execute_plans(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     plans: JobPlans,
     default_policy: OnConflict,
 ) -> Vec<Result<Submitted, Refusal>> {
-    let ids = assign_ids(step, &plans);
+    let ids = assign_ids(context, &plans);
     let mut results: Vec<Result<Submitted, Refusal>> = Vec::with_capacity(plans.len());
     let mut skipped = Vec::new();
     for plan in plans {
@@ -370,37 +381,37 @@ fn execute_plans(
             Err(refusal) => Err(refusal),
             Ok(JobPlan::New(spec, targets, template, superseded)) => {
                 let id = ids[results.len()].expect("a new job has an ID");
-                superseded.into_iter().for_each(|old| conflict::supersede(step, old, id));
+                superseded.into_iter().for_each(|old| conflict::supersede(context, old, id));
                 let on: Vec<JobId> = targets.iter().map(|target| target.id(&ids)).collect();
-                Ok(Submitted { id: create(step, spec, template, &on), outcome: SubmitOutcome::Created })
+                Ok(Submitted { id: create(context, spec, template, &on), outcome: SubmitOutcome::Created })
             }
             Ok(JobPlan::Existing(spec, id)) => {
-                merge_groups(step, &spec, id);
-                conflict::resolve(step, id, &spec, spec.on_conflict.unwrap_or(default_policy))
+                merge_groups(context, &spec, id);
+                conflict::resolve(context, id, &spec, spec.on_conflict.unwrap_or(default_policy))
             }
             Ok(JobPlan::Done(spec, id)) => {
-                if step.state.rules().skipped_jobs_merge_groups {
-                    merge_groups(step, &spec, id);
+                if context.state.rules().skipped_jobs_merge_groups {
+                    merge_groups(context, &spec, id);
                 }
                 skipped.push((id, spec));
                 Ok(Submitted { id, outcome: SubmitOutcome::Existing })
             }
             Ok(JobPlan::Duplicate(spec, earlier)) => results[earlier].clone().and_then(|first| {
-                merge_groups(step, &spec, first.id);
+                merge_groups(context, &spec, first.id);
                 let policy = spec.on_conflict.filter(|policy| *policy == OnConflict::Replace);
-                conflict::resolve(step, first.id, &spec, policy.unwrap_or(OnConflict::Keep))
+                conflict::resolve(context, first.id, &spec, policy.unwrap_or(OnConflict::Keep))
             }),
         };
         results.push(result);
     }
     // A later job of the list may have started a new batch, which must include the results of the entire list.
-    skipped.iter().for_each(|(id, spec)| step.join_batches_by_key(*id, spec));
+    skipped.iter().for_each(|(id, spec)| context.join_batches_by_key(*id, spec));
     results
 }
 
 /// Computes each job's ID in advance, because a job can depend on a later job in the batch.
-fn assign_ids(step: &ApplyContext, plans: &JobPlans) -> Vec<Option<JobId>> {
-    let mut last = step.state.counters.last_job.0;
+fn assign_ids(context: &ApplyContext, plans: &JobPlans) -> Vec<Option<JobId>> {
+    let mut last = context.state.counters.last_job.0;
     let mut ids: Vec<Option<JobId>> = Vec::with_capacity(plans.len());
     for plan in plans {
         ids.push(match plan {
@@ -417,93 +428,94 @@ fn assign_ids(step: &ApplyContext, plans: &JobPlans) -> Vec<Option<JobId>> {
 }
 
 /// Adds the job that has the unique key of a duplicate submission to the groups of that submission.
-fn merge_groups(step: &mut ApplyContext, spec: &Spec, id: JobId) {
-    if !step.state.rules().batches || step.can_change(id) {
-        extend_groups(step, spec, id);
+fn merge_groups(context: &mut ApplyContext, spec: &Spec, id: JobId) {
+    if !context.state.rules().batches || context.can_change(id) {
+        extend_groups(context, spec, id);
     }
-    step.join_batches_by_key(id, spec);
+    context.join_batches_by_key(id, spec);
 }
 
 /// Adds the groups to the job's spec, if they fit the size limits.
-fn extend_groups(step: &mut ApplyContext, spec: &Spec, id: JobId) {
-    let (mut stored, submitted_at) = step.spec(id).expect("each job has a spec");
+fn extend_groups(context: &mut ApplyContext, spec: &Spec, id: JobId) {
+    let (mut stored, submitted_at) = context.spec(id).expect("each job has a spec");
     let added: Vec<Arc<str>> = spec.groups.difference(&stored.groups).cloned().collect();
     if added.is_empty() {
         return;
     }
     Arc::make_mut(&mut stored).groups.extend(added.iter().cloned());
     let (bytes, groups) = (stored.bytes(), stored.groups.len());
-    let has_capacity = match step.live_job(id) {
+    let has_capacity = match context.live_job(id) {
         Some(job) => attempt::spec_fits_size_limit(job, bytes),
-        None => step.finished_job(id).is_some_and(|job| attempt::spec_fits_size_limit(&job, bytes)),
+        None => context.finished_job(id).is_some_and(|job| attempt::spec_fits_size_limit(&job, bytes)),
     };
     if groups > limits::GROUPS_MAX || bytes > limits::JOB_BYTES_MAX || !has_capacity {
         return;
     }
-    step.restart_idle_groups(&added);
-    added.iter().for_each(|group| step.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark));
-    if step.live_job(id).is_some() {
-        step.join_groups(id, &added);
-    } else if let Some(job) = step.finished_job(id) {
-        added.iter().for_each(|group| step.count_finished(group, &job));
+    context.restart_idle_groups(&added);
+    added.iter().for_each(|group| context.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark));
+    if context.live_job(id).is_some() {
+        context.join_groups(id, &added);
+    } else if let Some(job) = context.finished_job(id) {
+        added.iter().for_each(|group| context.count_finished(group, &job));
     }
-    step.put_spec(id, stored, submitted_at);
+    context.put_spec(id, stored, submitted_at);
     // The job now needs a separate row, because the stored spec differs from the spec that the job was created from.
-    set_spec_size(step, id, bytes);
+    set_spec_size(context, id, bytes);
 }
 
 /// Updates the size of a job's spec. The job may be finished, possibly since its submission because of a failed
 /// dependency.
-fn set_spec_size(step: &mut ApplyContext, id: JobId, spec_bytes: usize) {
-    if step.live_job(id).is_some() {
-        return step.change(AuthorizedJob::system(id), |job, writer| attempt::set_spec_bytes(job, writer, spec_bytes));
+fn set_spec_size(context: &mut ApplyContext, id: JobId, spec_bytes: usize) {
+    if context.live_job(id).is_some() {
+        return context
+            .change(AuthorizedJob::system(id), |job, writer| attempt::set_spec_bytes(job, writer, spec_bytes));
     }
-    let mut ended = step.finished_row(id).expect("a job that is not live has ended");
+    let mut ended = context.finished_row(id).expect("a job that is not live has ended");
     ended.job.spec_bytes = u32::try_from(spec_bytes).expect("the size of a spec was checked");
     let key = if ended.job.archived { RowKey::Archived(id) } else { RowKey::Ended(id) };
-    step.state.changes.put(key, ended.into());
+    context.state.changes.put(key, ended.into());
 }
 
-fn create(step: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[JobId]) -> JobId {
-    let id = step.next_job_id();
+fn create(context: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[JobId]) -> JobId {
+    let id = context.next_job_id();
     let mut spec = depend::with_ids(spec, on);
     let origin = spec.origin.and_then(|_| Arc::make_mut(&mut spec).origin.take());
-    cardinality::create_groups(step, &spec);
+    cardinality::create_groups(context, &spec);
     if let Some(digest) = spec.environment {
-        step.state.environments.add_use(&mut step.state.changes, digest);
+        context.state.environments.add_use(&mut context.state.changes, digest);
     }
     for group in &spec.groups {
-        step.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark);
+        context.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark);
     }
-    step.index_name(id, spec.name.as_deref());
-    step.report_name(id, spec.name.as_deref());
-    let submitted_at = step.submitted_at();
+    context.index_name(id, spec.name.as_deref());
+    context.report_name(id, spec.name.as_deref());
+    let submitted_at = context.submitted_at();
     let mut job = submitted_at.build_job_from_template(id, &spec, &template);
-    job.wait.not_before = step.not_before(spec.when);
-    step.last = Some(template);
-    let deps = deps(step, id, &spec);
-    step.restart_idle_groups(&spec.groups);
-    step.bind_batches(id, &spec, &deps);
-    step.join_batches(id, &spec, origin);
-    step.join_groups(id, &spec.groups);
+    job.wait.not_before = context.not_before(spec.when);
+    context.last = Some(template);
+    let deps = deps(context, id, &spec);
+    context.restart_idle_groups(&spec.groups);
+    context.bind_batches(id, &spec, &deps);
+    context.join_batches(id, &spec, origin);
+    context.join_groups(id, &spec.groups);
     if !deps.is_empty() {
         job.extras_mut().waits = true;
     }
-    step.put_first_spec(id, spec, submitted_at);
-    step.admit(Box::new(job), deps);
+    context.put_first_spec(id, spec, submitted_at);
+    context.admit(Box::new(job), deps);
     id
 }
 
 /// Returns the dependencies of all ops, with the outcomes that are already known.
-fn deps(step: &ApplyContext, id: JobId, spec: &Spec) -> Box<[Dependency]> {
+fn deps(context: &ApplyContext, id: JobId, spec: &Spec) -> Box<[Dependency]> {
     let mut deps: Vec<Dependency> = Vec::new();
     for (op, depends) in spec.ops.iter().enumerate() {
         for depend in &depends.depends {
             let (on, outcome) = match &depend.on {
-                JobRef::Id(on) => (*on, depend::known_outcome(step, *on, depend.accept)),
+                JobRef::Id(on) => (*on, depend::known_outcome(context, *on, depend.accept)),
                 JobRef::Group(group) => (
                     Dependency::group_marker(deps.len()),
-                    depend::group_outcome(step, group, (id, spec), depend.accept),
+                    depend::group_outcome(context, group, (id, spec), depend.accept),
                 ),
                 JobRef::Back(_) | JobRef::Named(_) => panic!("a stored spec names jobs by their ids"),
             };
@@ -514,10 +526,10 @@ fn deps(step: &ApplyContext, id: JobId, spec: &Spec) -> Box<[Dependency]> {
 }
 
 /// Returns the spec as a new job stores it: with its submitter and tenant, and without the options of the submission.
-fn stored_form(step: &ApplyContext, spec: Arc<Spec>) -> Arc<Spec> {
-    let mut spec = with_submitter(spec, &step.principal);
-    step.apply_token_tenant(&mut spec);
-    let lacks_tenant = step.state.rules().tenants && spec.tenant.is_none() && spec.submitted_by.is_some();
+fn stored_form(context: &ApplyContext, spec: Arc<Spec>) -> Arc<Spec> {
+    let mut spec = with_submitter(spec, &context.principal);
+    context.apply_token_tenant(&mut spec);
+    let lacks_tenant = context.state.rules().tenants && spec.tenant.is_none() && spec.submitted_by.is_some();
     if lacks_tenant || spec.on_conflict.is_some() || spec.unique_until_start {
         let stored = Arc::make_mut(&mut spec);
         let submitter = stored.submitted_by.as_deref().filter(|user| limits::check_name("tenant", user).is_ok());

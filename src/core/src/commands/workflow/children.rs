@@ -13,8 +13,8 @@ use raftq_types::{
 use super::{cycles, record::PlannedStep};
 use crate::{
     commands::{kick, submit},
+    context::{ApplyContext, batches::Parent},
     rows::{Row, workflow::StepId},
-    step::{ApplyContext, batches::Parent},
 };
 
 /// The children that one step must wait for.
@@ -36,7 +36,7 @@ enum ChildPlan {
 
 /// Submits the jobs of all planned steps, or none of them. Returns the children of each step.
 pub fn submit(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     parent: JobId,
     planned: &[PlannedStep],
 ) -> Result<Vec<AwaitedChildren>, Refusal> {
@@ -47,7 +47,7 @@ pub fn submit(
     let (mut jobs, mut places, mut retried) = (Vec::new(), Vec::new(), Vec::new());
     for (number, planned) in planned.iter().enumerate() {
         for (index, job) in (0..).zip(planned.jobs) {
-            match plan_child(step, planned, index, job) {
+            match plan_child(context, planned, index, job) {
                 ChildPlan::Submit => {
                     jobs.push(job.clone());
                     places.push((number, index));
@@ -61,11 +61,11 @@ pub fn submit(
             }
         }
     }
-    let jobs = submit::children::with_inherited_defaults(step, parent, &jobs);
-    let submitter = step.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
-    let children = step.with_permissions_of(submitter.as_deref(), |step| {
-        let children = submit_all(step, parent, &jobs)?;
-        retry(step, &retried);
+    let jobs = submit::children::with_inherited_defaults(context, parent, &jobs);
+    let submitter = context.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
+    let children = context.with_permissions_of(submitter.as_deref(), |context| {
+        let children = submit_all(context, parent, &jobs)?;
+        retry(context, &retried);
         Ok(children)
     });
     let children = children.map_err(|(at, refusal): (usize, Refusal)| {
@@ -78,14 +78,14 @@ pub fn submit(
     Ok(awaited)
 }
 
-fn plan_child(step: &ApplyContext, planned: &PlannedStep, index: u32, job: &BatchItem) -> ChildPlan {
-    let stored = planned.old.as_ref().and_then(|_| step.read(&planned.id.child_key(index)));
+fn plan_child(context: &ApplyContext, planned: &PlannedStep, index: u32, job: &BatchItem) -> ChildPlan {
+    let stored = planned.old.as_ref().and_then(|_| context.read(&planned.id.child_key(index)));
     let Some(Row::Child(child, outcome)) = stored else { return ChildPlan::Submit };
     // The positions and names of a batch mean nothing once only a part of it is submitted.
     let refers_to_siblings = |on: &JobRef| matches!(on, JobRef::Back(_) | JobRef::Named(_));
     match outcome.map(|outcome| outcome.status) {
         Some(Status::Success) => ChildPlan::KeepSuccess,
-        status if (child.is_owned || status.is_none()) && step.find_unchecked(child.id).is_some() => {
+        status if (child.is_owned || status.is_none()) && context.find_unchecked(child.id).is_some() => {
             ChildPlan::Await(child)
         }
         _ if job.as_ref().is_ok_and(|spec| spec.awaited().any(refers_to_siblings)) => ChildPlan::KeepFailure,
@@ -94,9 +94,9 @@ fn plan_child(step: &ApplyContext, planned: &PlannedStep, index: u32, job: &Batc
 }
 
 /// Submits an atomic batch. An error includes the position of the rejected job.
-fn submit_all(step: &mut ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Result<Vec<Child>, (usize, Refusal)> {
-    cycles::check(step, parent, jobs)?;
-    let results = step.with_parent(Parent::Step(parent), |step| submit::submit_batch(step, jobs, true));
+fn submit_all(context: &mut ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Result<Vec<Child>, (usize, Refusal)> {
+    cycles::check(context, parent, jobs)?;
+    let results = context.with_parent(Parent::Step(parent), |context| submit::submit_batch(context, jobs, true));
     let is_cause =
         |(_, result): &(usize, &Result<_, Refusal>)| matches!(result, Err(refusal) if *refusal != Refusal::Aborted);
     if let Some((at, Err(refusal))) = results.iter().enumerate().find(is_cause) {
@@ -106,23 +106,23 @@ fn submit_all(step: &mut ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Res
 }
 
 /// Retries the children that have failed or were canceled. A child that cannot be retried reports its outcome again.
-fn retry(step: &mut ApplyContext, ids: &[JobId]) {
+fn retry(context: &mut ApplyContext, ids: &[JobId]) {
     for id in ids {
-        step.state.waits.remove_orphan(&mut step.state.changes, *id);
+        context.state.waits.remove_orphan(&mut context.state.changes, *id);
     }
-    let has_ended = |id: &JobId| step.live_job(*id).is_none_or(|job| job.awaits_retry());
+    let has_ended = |id: &JobId| context.live_job(*id).is_none_or(|job| job.awaits_retry());
     let ended: Vec<JobId> = ids.iter().copied().filter(has_ended).collect();
-    kick::kick(step, &ended);
+    kick::kick(context, &ended);
 }
 
 /// Makes an open wait follow its children, and delivers the outcomes that they already have.
-pub fn begin_waiting(step: &mut ApplyContext, id: StepId, awaited: &AwaitedChildren) {
+pub fn begin_waiting(context: &mut ApplyContext, id: StepId, awaited: &AwaitedChildren) {
     if awaited.pending.is_empty() {
-        return step.end_wait(id, if awaited.failed == 0 { StepStatus::Success } else { StepStatus::Error }, None);
+        return context.end_wait(id, if awaited.failed == 0 { StepStatus::Success } else { StepStatus::Error }, None);
     }
     for (index, child) in &awaited.pending {
-        step.state.changes.put(id.child_key(*index), Row::Child(*child, None));
-        step.state.waits.add_child(&mut step.state.changes, (id, *index), *child);
+        context.state.changes.put(id.child_key(*index), Row::Child(*child, None));
+        context.state.waits.add_child(&mut context.state.changes, (id, *index), *child);
     }
-    awaited.pending.iter().for_each(|(_, child)| step.report_to_parents(child.id));
+    awaited.pending.iter().for_each(|(_, child)| context.report_to_parents(child.id));
 }

@@ -11,16 +11,16 @@ use raftq_types::{
 };
 
 use crate::{
+    context::ApplyContext,
     query::{once, waiters::Waiters},
-    step::ApplyContext,
 };
 
 /// An error includes the position of the rejected job.
-pub fn check(step: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Result<(), (usize, Refusal)> {
-    let waiters = LazyCell::new(|| Waiters::of(step.state, parent));
+pub fn check(context: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Result<(), (usize, Refusal)> {
+    let waiters = LazyCell::new(|| Waiters::of(context.state, parent));
     for (at, spec) in jobs.iter().enumerate().filter_map(|(at, job)| Some((at, job.as_ref().ok()?))) {
-        let holder = key_holder(step, spec);
-        if holder.is_some_and(|id| !step.is_visible(id)) {
+        let holder = key_holder(context, spec);
+        if holder.is_some_and(|id| !context.is_visible(id)) {
             return Err((at, StateCause::UniqueKeyTaken.into()));
         }
         if holder.is_some_and(|id| waiters.jobs.contains(&id)) {
@@ -30,7 +30,7 @@ pub fn check(step: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Result<(
             JobRef::Id(id) => waiters.jobs.contains(id),
             JobRef::Group(name) if depends.accept.is_empty() => waiters.groups.contains_key(name),
             JobRef::Group(name) => {
-                let batches = step.state.batches_for(step.rows, name, spec.submitted_by.as_deref());
+                let batches = context.state.batches_for(context.rows, name, spec.submitted_by.as_deref());
                 batches.iter().any(|batch| waiters.batches.contains_key(&batch.id))
             }
             JobRef::Back(_) | JobRef::Named(_) => false,
@@ -43,9 +43,9 @@ pub fn check(step: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Result<(
 }
 
 /// Returns the existing job that a submission of this spec can find.
-fn key_holder(step: &ApplyContext, spec: &Spec) -> Option<JobId> {
-    let state = &*step.state;
-    let succeeded = || once::find_completed(&state.changes, step.rows, state.level, spec);
+fn key_holder(context: &ApplyContext, spec: &Spec) -> Option<JobId> {
+    let state = &*context.state;
+    let succeeded = || once::find_completed(&state.changes, context.rows, state.level, spec);
     let live = state.indexes.job_with_unique_key(spec.unique.as_ref()?);
     live.or_else(|| (spec.on_conflict == Some(OnConflict::SkipSucceeded)).then(succeeded)?)
 }

@@ -13,11 +13,11 @@ use raftq_types::{
 use super::{children, find_step, signal};
 use crate::{
     commands::lease::touch,
+    context::{ApplyContext, authorized_job::AuthorizedJob},
     rows::{
         Row,
         workflow::{OpenWait, StepId, step_name_key},
     },
-    step::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
 /// A step that the job does not have yet, or whose stored outcome is void.
@@ -30,23 +30,23 @@ pub(super) struct PlannedStep<'a> {
     pub old: Option<Box<Step>>,
 }
 
-pub fn record(step: &mut ApplyContext, named: AuthorizedJob, new: &NewSteps) -> Result<(), Refusal> {
-    let planned = plan(step, named.id(), new)?;
-    if is_ending(&step.state.live[&named.id()]) && planned.iter().any(|planned| !planned.jobs.is_empty()) {
+pub fn record(context: &mut ApplyContext, named: AuthorizedJob, new: &NewSteps) -> Result<(), Refusal> {
+    let planned = plan(context, named.id(), new)?;
+    if is_ending(&context.state.live[&named.id()]) && planned.iter().any(|planned| !planned.jobs.is_empty()) {
         return Err(Refusal::Canceling);
     }
-    store(step, named, &planned)
+    store(context, named, &planned)
 }
 
 /// Ends the lease without a failure or a loss. No attempt is stored, so that suspensions do not evict failures from the
 /// job's history.
-pub fn suspend(step: &mut ApplyContext, named: AuthorizedJob, new: &NewSteps) -> Result<(), Refusal> {
-    let mut planned = plan(step, named.id(), new)?;
-    let is_ending = is_ending(&step.state.live[&named.id()]);
+pub fn suspend(context: &mut ApplyContext, named: AuthorizedJob, new: &NewSteps) -> Result<(), Refusal> {
+    let mut planned = plan(context, named.id(), new)?;
+    let is_ending = is_ending(&context.state.live[&named.id()]);
     planned.retain(|planned| !is_ending || planned.new.action.step_type() == StepType::Run);
-    store(step, named, &planned)?;
-    let has_waits = step.state.waits.of_job(named.id()).next().is_some();
-    step.change(named, |job, writer| {
+    store(context, named, &planned)?;
+    let has_waits = context.state.waits.of_job(named.id()).next().is_some();
+    context.change(named, |job, writer| {
         job.end_lease(LeaseEnd::Suspended, writer.clocks.wall);
         match is_ending {
             true => job.cancel_rest(writer.clocks.wall),
@@ -62,18 +62,18 @@ fn is_ending(job: &Job) -> bool {
 }
 
 /// Selects the steps that must be stored, and checks the job's limits.
-fn plan<'a>(step: &ApplyContext, job: JobId, new: &'a NewSteps) -> Result<Vec<PlannedStep<'a>>, Refusal> {
-    let workflow = step.state.live[&job].workflow().cloned().unwrap_or_default();
+fn plan<'a>(context: &ApplyContext, job: JobId, new: &'a NewSteps) -> Result<Vec<PlannedStep<'a>>, Refusal> {
+    let workflow = context.state.live[&job].workflow().cloned().unwrap_or_default();
     let (mut planned, mut count, mut rest) = (Vec::new(), workflow.steps, &*new.jobs);
     for (at, new) in new.steps.iter().enumerate() {
         let jobs;
         (jobs, rest) = rest.split_at(new.action.children() as usize);
-        let Some(id) = find_step(step, job, &new.name) else {
+        let Some(id) = find_step(context, job, &new.name) else {
             planned.push(PlannedStep { id: StepId { job, position: count }, at, new, jobs, old: None });
             count += 1;
             continue;
         };
-        let old = step.read_step(id);
+        let old = context.read_step(id);
         if (old.step_type, old.children) != (new.action.step_type(), new.action.children()) {
             return Err(StateCause::StepChanged { name: (&*new.name).into() }.into());
         }
@@ -90,16 +90,16 @@ fn plan<'a>(step: &ApplyContext, job: JobId, new: &'a NewSteps) -> Result<Vec<Pl
     }
 }
 
-fn store(step: &mut ApplyContext, named: AuthorizedJob, planned: &[PlannedStep]) -> Result<(), Refusal> {
+fn store(context: &mut ApplyContext, named: AuthorizedJob, planned: &[PlannedStep]) -> Result<(), Refusal> {
     // Only this can still fail, so it comes before any other change.
-    let awaited = children::submit(step, named.id(), planned)?;
-    if step.state.live[&named.id()].lease_phase() == Some(LeasePhase::Reserved) {
-        touch::start(step, named, None, None);
+    let awaited = children::submit(context, named.id(), planned)?;
+    if context.state.live[&named.id()].lease_phase() == Some(LeasePhase::Reserved) {
+        touch::start(context, named, None, None);
     }
     if planned.is_empty() {
         return Ok(());
     }
-    step.change(named, |job, writer| {
+    context.change(named, |job, writer| {
         // Progress resets these counts, so that a long workflow survives occasional errors and crashes.
         let runs = job.current_op_mut().runs_mut();
         (runs.retries_used, runs.lost) = (0, 0);
@@ -116,24 +116,24 @@ fn store(step: &mut ApplyContext, named: AuthorizedJob, planned: &[PlannedStep])
         }
     });
     for (planned, awaited) in planned.iter().zip(awaited) {
-        open_wait(step, planned, &awaited);
+        open_wait(context, planned, &awaited);
     }
     Ok(())
 }
 
 /// Opens the wait of a stored step. A signal that arrived early, or children that have already ended, end the wait.
-fn open_wait(step: &mut ApplyContext, planned: &PlannedStep, awaited: &children::AwaitedChildren) {
+fn open_wait(context: &mut ApplyContext, planned: &PlannedStep, awaited: &children::AwaitedChildren) {
     if planned.new.action.step_type() == StepType::Run {
         return;
     }
-    let Step { name, step_type, deadline, signal, .. } = *step.read_step(planned.id);
+    let Step { name, step_type, deadline, signal, .. } = *context.read_step(planned.id);
     let (pending, failed) = (awaited.pending.len() as u32, awaited.failed);
     let wait = OpenWait { name, step_type, deadline, signal: signal.clone(), pending, failed };
-    step.state.waits.put(&mut step.state.changes, planned.id, wait);
+    context.state.waits.put(&mut context.state.changes, planned.id, wait);
     if let Some(signal) = signal {
-        signal::deliver_stored(step, planned.id, &signal);
+        signal::deliver_stored(context, planned.id, &signal);
     } else if step_type == StepType::Children {
-        children::begin_waiting(step, planned.id, awaited);
+        children::begin_waiting(context, planned.id, awaited);
     }
 }
 

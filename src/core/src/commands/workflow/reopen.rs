@@ -9,24 +9,25 @@ use raftq_types::{ids::JobId, workflow::StepStatus};
 
 use super::find_step;
 use crate::{
+    context::{ApplyContext, authorized_job::AuthorizedJob},
     rows::{Row, workflow::StepId},
-    step::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
 /// Remembers the failed steps among these names until the job's next grant.
-pub fn mark_failed_steps(step: &mut ApplyContext, named: AuthorizedJob, names: &[Arc<str>]) {
-    let found = names.iter().filter_map(|name| find_step(step, named.id(), name));
-    let failed: Vec<u32> = found.filter(|id| step.read_step(*id).status.is_failure()).map(|id| id.position).collect();
-    step.change_silently(named, |job, _| job.update_workflow(|workflow| workflow.failed_steps = failed));
+pub fn mark_failed_steps(context: &mut ApplyContext, named: AuthorizedJob, names: &[Arc<str>]) {
+    let found = names.iter().filter_map(|name| find_step(context, named.id(), name));
+    let failed: Vec<u32> =
+        found.filter(|id| context.read_step(*id).status.is_failure()).map(|id| id.position).collect();
+    context.change_silently(named, |job, _| job.update_workflow(|workflow| workflow.failed_steps = failed));
 }
 
 /// Makes the outcomes of the marked steps void, so that the next run sends those steps again.
-pub fn reopen_failed_steps(step: &mut ApplyContext, job: JobId) {
-    let workflow = step.live_job(job).and_then(|job| job.workflow());
+pub fn reopen_failed_steps(context: &mut ApplyContext, job: JobId) {
+    let workflow = context.live_job(job).and_then(|job| job.workflow());
     for position in workflow.map(|workflow| workflow.failed_steps.clone()).unwrap_or_default() {
         let id = StepId { job, position };
-        let mut stored = step.read_step(id);
+        let mut stored = context.read_step(id);
         (stored.status, stored.order) = (StepStatus::Reopened, None);
-        step.state.changes.put(id.key(), Row::Step(stored));
+        context.state.changes.put(id.key(), Row::Step(stored));
     }
 }

@@ -9,23 +9,23 @@ use raftq_types::{
 };
 
 use crate::{
+    context::{ApplyContext, brief},
     rows::{
         Row,
         workflow::{StepId, received_key, signal_key, signal_queue_key},
     },
-    step::{ApplyContext, brief},
 };
 
-pub fn send(step: &mut ApplyContext, id: JobId, signal: &Signal) -> CommandResponse {
-    CommandResponse::Jobs(vec![send_to_job(step, id, signal)])
+pub fn send(context: &mut ApplyContext, id: JobId, signal: &Signal) -> CommandResponse {
+    CommandResponse::Jobs(vec![send_to_job(context, id, signal)])
 }
 
-fn send_to_job(step: &mut ApplyContext, id: JobId, signal: &Signal) -> Result<JobBrief, Refusal> {
+fn send_to_job(context: &mut ApplyContext, id: JobId, signal: &Signal) -> Result<JobBrief, Refusal> {
     signal.check()?;
-    let found = step.find_authorized(id)?;
+    let found = context.find_authorized(id)?;
     let received = signal.key.as_ref().map(|key| received_key(id, key));
     // This comes first, because the original signal may have let the job finish.
-    if received.as_ref().is_some_and(|key| step.read(key).is_some()) {
+    if received.as_ref().is_some_and(|key| context.read(key).is_some()) {
         return Ok(brief(found.job(), false));
     }
     let named = found.authorized();
@@ -36,39 +36,39 @@ fn send_to_job(step: &mut ApplyContext, id: JobId, signal: &Signal) -> Result<Jo
     if !workflow.has_room_for(signal.bytes()) {
         return Err(StateCause::WorkflowTooLarge { max: limits::WORKFLOW_BYTES_MAX }.into());
     }
-    step.change_silently(named, |job, _| {
+    context.change_silently(named, |job, _| {
         let workflow = job.workflow_mut();
         workflow.signals += 1;
         workflow.bytes += signal.bytes();
     });
     if let Some(key) = received {
-        step.state.changes.put(key, Row::Mark);
+        context.state.changes.put(key, Row::Mark);
     }
-    match step.state.waits.listener(id, &signal.name) {
-        Some(wait) => step.end_wait(wait, StepStatus::Success, signal.value.clone()),
-        None => store(step, id, signal),
+    match context.state.waits.listener(id, &signal.name) {
+        Some(wait) => context.end_wait(wait, StepStatus::Success, signal.value.clone()),
+        None => store(context, id, signal),
     }
-    Ok(step.brief(id, true))
+    Ok(context.brief(id, true))
 }
 
-fn store(step: &mut ApplyContext, id: JobId, signal: &Signal) {
-    let (oldest, next) = read_queue(step, id, &signal.name);
-    step.state.changes.put(signal_key(id, &signal.name, next), Row::Signal(signal.value.clone()));
-    step.state.changes.put(signal_queue_key(id, &signal.name), Row::SignalQueue(oldest, next + 1));
+fn store(context: &mut ApplyContext, id: JobId, signal: &Signal) {
+    let (oldest, next) = read_queue(context, id, &signal.name);
+    context.state.changes.put(signal_key(id, &signal.name, next), Row::Signal(signal.value.clone()));
+    context.state.changes.put(signal_queue_key(id, &signal.name), Row::SignalQueue(oldest, next + 1));
 }
 
 /// Ends a new wait with the oldest stored signal of this name, if there is one.
-pub(super) fn deliver_stored(step: &mut ApplyContext, wait: StepId, name: &str) {
-    let (oldest, next) = read_queue(step, wait.job, name);
+pub(super) fn deliver_stored(context: &mut ApplyContext, wait: StepId, name: &str) {
+    let (oldest, next) = read_queue(context, wait.job, name);
     let key = signal_key(wait.job, name, oldest);
-    let Some(Row::Signal(value)) = step.read(&key) else { return };
-    step.state.changes.delete(key);
-    step.state.changes.put(signal_queue_key(wait.job, name), Row::SignalQueue(oldest + 1, next));
-    step.end_wait(wait, StepStatus::Success, value);
+    let Some(Row::Signal(value)) = context.read(&key) else { return };
+    context.state.changes.delete(key);
+    context.state.changes.put(signal_queue_key(wait.job, name), Row::SignalQueue(oldest + 1, next));
+    context.end_wait(wait, StepStatus::Success, value);
 }
 
-fn read_queue(step: &ApplyContext, id: JobId, name: &str) -> (u32, u32) {
-    match step.read(&signal_queue_key(id, name)) {
+fn read_queue(context: &ApplyContext, id: JobId, name: &str) -> (u32, u32) {
+    match context.read(&signal_queue_key(id, name)) {
         Some(Row::SignalQueue(oldest, next)) => (oldest, next),
         _ => (0, 0),
     }

@@ -18,9 +18,9 @@ use raftq_types::{
 };
 
 use crate::{
+    context::ApplyContext,
     rows::{Row, RowChanges, RowKey},
     state::State,
-    step::ApplyContext,
 };
 
 /// How long a background task is suspended after a panic. Each retry can cost every member a minute to reload its
@@ -109,17 +109,17 @@ impl ApplyContext<'_> {
 
 /// Resumes background tasks whose suspension has expired. Does nothing while the members run different versions,
 /// because the members that still panic would stop.
-pub fn resume_expired_tasks(step: &mut ApplyContext) {
-    let now = step.now();
-    let faults = &mut step.state.faults;
+pub fn resume_expired_tasks(context: &mut ApplyContext) {
+    let now = context.now();
+    let faults = &mut context.state.faults;
     if faults.version.is_none() {
         return;
     }
     let held = faults.held.len();
     faults.held.retain(|(_, until)| *until > now);
     if faults.held.len() < held {
-        store_faults(faults, &mut step.state.changes);
-        step.wake_all();
+        store_faults(faults, &mut context.state.changes);
+        context.wake_all();
     }
 }
 

@@ -22,15 +22,15 @@ use raftq_types::{
 };
 
 use crate::{
+    context::{ApplyContext, observe, permissions::RequestPermissions},
     rows::{Row, RowKey, WorkerRecord},
     state::State,
-    step::{ApplyContext, observe, permissions::RequestPermissions},
 };
 
 /// Rejects an API request without a token while tokens are required. The node that admitted the request may not have
 /// applied the change of the mode yet.
-pub fn check_anonymous(step: &ApplyContext, command: &Command) -> Result<(), Refusal> {
-    match matches!(command, Command::Anonymous(_)) && step.state.access.mode == AuthMode::Require {
+pub fn check_anonymous(context: &ApplyContext, command: &Command) -> Result<(), Refusal> {
+    match matches!(command, Command::Anonymous(_)) && context.state.access.mode == AuthMode::Require {
         true => Err(Refusal::Denied(Denial::Anonymous)),
         false => Ok(()),
     }
@@ -38,28 +38,28 @@ pub fn check_anonymous(step: &ApplyContext, command: &Command) -> Result<(), Ref
 
 /// Runs a command with the permissions of the request's token.
 pub fn run_authorized(
-    step: &mut ApplyContext,
+    context: &mut ApplyContext,
     id: &TokenId,
     command: &Command,
     act: impl FnOnce(&mut ApplyContext, &Command) -> CommandResponse,
 ) -> CommandResponse {
-    let is_observed = match step.state.access.mode {
-        AuthMode::Off => return act(step, command),
+    let is_observed = match context.state.access.mode {
+        AuthMode::Off => return act(context, command),
         AuthMode::Observe => true,
         AuthMode::Require | AuthMode::RequireApart | AuthMode::RequireSameUser => false,
     };
-    match token_permissions(step.state, step.wall(), id, command) {
+    match token_permissions(context.state, context.wall(), id, command) {
         Ok(rights) => {
-            step.rights = Some(if is_observed { rights.observe_only() } else { rights });
-            let answer = act(step, command);
-            if let Some(reason) = step.rights.take().and_then(|rights| rights.observed_denial()) {
-                observe::report_denial(step, id, command, reason);
+            context.rights = Some(if is_observed { rights.observe_only() } else { rights });
+            let answer = act(context, command);
+            if let Some(reason) = context.rights.take().and_then(|rights| rights.observed_denial()) {
+                observe::report_denial(context, id, command, reason);
             }
             answer
         }
         Err(denial) if is_observed => {
-            observe::report_denial(step, id, command, denial.reason());
-            act(step, command)
+            observe::report_denial(context, id, command, denial.reason());
+            act(context, command)
         }
         Err(denial) => CommandResponse::Refused(Refusal::Denied(denial)),
     }
@@ -106,17 +106,17 @@ fn enforces_cluster_scope(state: &State, command: &Command) -> bool {
 
 impl RequestPermissions {
     /// Checks access to a job that the request specifies.
-    pub fn check_job(&self, step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
-        self.enforce(self.check_job_scope(step, job, self.only_own))
+    pub fn check_job(&self, context: &ApplyContext, job: &Job) -> Result<(), Refusal> {
+        self.enforce(self.check_job_scope(context, job, self.only_own))
     }
 
-    fn check_job_scope(&self, step: &ApplyContext, job: &Job, only_own: bool) -> Result<(), Refusal> {
+    fn check_job_scope(&self, context: &ApplyContext, job: &Job, only_own: bool) -> Result<(), Refusal> {
         let id = job.id;
         if !self.token.reaches(&job.shape.queue) {
             return Err(Refusal::NotFound { id });
         }
-        match only_own && !self.is_own(step, id) {
-            true if step.state.rules().invisible_jobs_do_not_exist && !self.token.roles.allows(Role::Read) => {
+        match only_own && !self.is_own(context, id) {
+            true if context.state.rules().invisible_jobs_do_not_exist && !self.token.roles.allows(Role::Read) => {
                 Err(Refusal::NotFound { id })
             }
             true => Err(Refusal::Denied(Denial::OtherSubmitter { id })),
@@ -124,19 +124,19 @@ impl RequestPermissions {
         }
     }
 
-    fn is_own(&self, step: &ApplyContext, id: JobId) -> bool {
+    fn is_own(&self, context: &ApplyContext, id: JobId) -> bool {
         // A gateway submits jobs as the user that it acts for.
-        let speaks = self.token.speaks_for_others && step.state.rules().gateway_acts_as_user;
-        let user = if speaks { &step.principal } else { &self.token.user };
-        step.spec(id).is_some_and(|(spec, _)| spec.submitted_by.as_deref() == Some(&**user))
+        let speaks = self.token.speaks_for_others && context.state.rules().gateway_acts_as_user;
+        let user = if speaks { &context.principal } else { &self.token.user };
+        context.spec(id).is_some_and(|(spec, _)| spec.submitted_by.as_deref() == Some(&**user))
     }
 
     /// See [`ApplyContext::authorize_new_job`].
-    fn check_new(&self, step: &ApplyContext, queue: &str, unique: Option<&str>) -> Result<(), Refusal> {
-        let denied = |denial: Denial| Refusal::Denied(denial.abbreviate(step.state.level));
+    fn check_new(&self, context: &ApplyContext, queue: &str, unique: Option<&str>) -> Result<(), Refusal> {
+        let denied = |denial: Denial| Refusal::Denied(denial.abbreviate(context.state.level));
         self.enforce(check_queue_scope(&self.token, queue).map_err(denied))?;
-        let holder = unique.and_then(|unique| step.state.indexes.job_with_unique_key(unique));
-        self.check_key_holder(holder.and_then(|id| step.live_job(id)))
+        let holder = unique.and_then(|unique| context.state.indexes.job_with_unique_key(unique));
+        self.check_key_holder(holder.and_then(|id| context.live_job(id)))
     }
 
     fn check_key_holder(&self, holder: Option<&Job>) -> Result<(), Refusal> {
@@ -147,8 +147,8 @@ impl RequestPermissions {
     }
 
     /// See [`ApplyContext::check_schedule`].
-    fn check_schedule(&self, step: &ApplyContext, name: &Arc<str>) -> Result<(), Refusal> {
-        self.enforce(match step.read(&RowKey::ScheduleSpec(name.clone())) {
+    fn check_schedule(&self, context: &ApplyContext, name: &Arc<str>) -> Result<(), Refusal> {
+        self.enforce(match context.read(&RowKey::ScheduleSpec(name.clone())) {
             Some(Row::Spec(spec)) if !self.token.reaches(&spec.queue) => {
                 Err(Refusal::NoSchedule { name: (&**name).into() })
             }
@@ -158,8 +158,8 @@ impl RequestPermissions {
 
     /// Returns whether to record which user owns a lease or a worker. Since feature level 6, observe mode also records
     /// owners, because it could not report ownership denials otherwise.
-    fn records_owners(&self, step: &ApplyContext) -> bool {
-        self.observed.is_none() || step.state.rules().observe_mode_records_owners
+    fn records_owners(&self, context: &ApplyContext) -> bool {
+        self.observed.is_none() || context.state.rules().observe_mode_records_owners
     }
 }
 

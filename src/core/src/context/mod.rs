@@ -41,10 +41,10 @@ use raftq_types::{
 };
 
 use crate::{
+    context::{authorized_job::FoundJob, batches::BatchContext, permissions::RequestPermissions},
     rows::{Counters, FinishedJob, Row, RowKey, RowReader, UpgradeProgress},
     scheduler::legacy::starvation::Moment,
     state::{State, indexes::JobClass},
-    step::{authorized_job::FoundJob, batches::BatchContext, permissions::RequestPermissions},
 };
 
 pub struct ApplyContext<'a> {
@@ -78,7 +78,7 @@ impl<'a> ApplyContext<'a> {
         let cluster = entry.clocks.cluster.max(before.clocks.cluster);
         let clocks = EntryClocks { cluster, wall: entry.clocks.wall };
         state.counters.position = EntryPosition { index, clocks, leader_term: entry.leader_term };
-        let mut step = Self {
+        let mut context = Self {
             state,
             rows,
             index,
@@ -97,22 +97,22 @@ impl<'a> ApplyContext<'a> {
         if (before.leader_term.node, before.leader_term.incarnation)
             != (entry.leader_term.node, entry.leader_term.incarnation)
         {
-            step.set_old_pool_deadlines();
-            if step.state.rules().leader_change_rechecks_jobs {
-                unschedulable::request_recheck(&mut step);
+            context.set_old_pool_deadlines();
+            if context.state.rules().leader_change_rechecks_jobs {
+                unschedulable::request_recheck(&mut context);
             }
         }
-        if step.state.rules().group_outcomes && step.state.upgrade.is_none() {
-            let Counters { last_job, ended, .. } = step.state.counters;
-            step.set_upgrade(UpgradeProgress {
-                started_at: step.wall(),
+        if context.state.rules().group_outcomes && context.state.upgrade.is_none() {
+            let Counters { last_job, ended, .. } = context.state.counters;
+            context.set_upgrade(UpgradeProgress {
+                started_at: context.wall(),
                 last_job,
                 next: (ended > 0).then_some(JobId(0)),
-                next_to_index: (ended > 0 || !step.state.live.is_empty()).then_some(JobId(0)),
+                next_to_index: (ended > 0 || !context.state.live.is_empty()).then_some(JobId(0)),
             });
         }
-        step.adopt_live_groups();
-        step
+        context.adopt_live_groups();
+        context
     }
 
     pub fn set_upgrade(&mut self, progress: UpgradeProgress) {

@@ -8,10 +8,10 @@ use raftq_types::{
 };
 
 use crate::{
+    context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
     query::groups::MAX_FAILS_SOURCE,
     rows::batches::Batch,
     state::batches::failure_limit,
-    step::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
 };
 
 impl ApplyContext<'_> {
@@ -25,17 +25,17 @@ impl ApplyContext<'_> {
     }
 
     /// Holds the jobs whose limits are reached. If the entry's budget runs out, the next tick does the rest.
-    pub(in crate::step) fn halt_batches(&mut self) {
+    pub(in crate::context) fn halt_batches(&mut self) {
         while let Some(id) = self.batches.arrivals.pop_first() {
             if let Some(batch) = self.halted_batch(id) {
-                self.run_unit(|step| step.hold(id, &batch));
+                self.run_unit(|context| context.hold(id, &batch));
             }
         }
         while self.wakes_left > 0
             && let Some(batch) = self.state.dependencies.batches.halting.pending.first()
         {
             let batch = self.batch(*batch);
-            if self.run_background_task(BackgroundTask::HoldFailedGroups, |step| step.halt(&batch)).is_none() {
+            if self.run_background_task(BackgroundTask::HoldFailedGroups, |context| context.halt(&batch)).is_none() {
                 return;
             }
         }

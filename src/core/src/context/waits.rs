@@ -9,9 +9,9 @@ use raftq_types::{
 };
 
 use crate::{
+    context::{ApplyContext, authorized_job::AuthorizedJob},
     rows::{Row, RowKey, workflow::StepId},
     state::workflows::ChildSlot,
-    step::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
 /// The maximum size of a child's error in its parent's rows. The limit is small because a step can have 10,000 children.

@@ -22,15 +22,15 @@ use raftq_types::{
 };
 
 use crate::{
-    rows::{FinishedJob, Row, RowKey, submitted_only},
-    state::State,
-    step::{
+    context::{
         ApplyContext, activity,
         authorized_job::AuthorizedJob,
         counts, notices,
         resolve_dependencies::apply_dependency_outcomes,
         writer::{JobRowWriter, PendingAttempt},
     },
+    rows::{FinishedJob, Row, RowKey, submitted_only},
+    state::State,
 };
 
 impl ApplyContext<'_> {

@@ -23,11 +23,11 @@ use raftq_types::{access::Role, ids::JobId};
 
 pub(super) use self::join::{Arrival, role};
 use crate::{
+    context::ApplyContext,
     rows::{
         Row, RowKey,
         batches::{Batch, BatchId, Membership},
     },
-    step::ApplyContext,
 };
 
 /// The job whose children are being submitted.

@@ -8,11 +8,11 @@ use raftq_types::{
 };
 
 use crate::{
+    context::ApplyContext,
     rows::{
         Row, RowKey,
         batches::{Batch, BatchId, failure_key},
     },
-    step::ApplyContext,
 };
 
 impl ApplyContext<'_> {

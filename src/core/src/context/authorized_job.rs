@@ -2,7 +2,7 @@
 
 use raftq_types::{ids::JobId, job::Job, refusal::Refusal};
 
-/// The ID of a job that the request is authorized to change. [`crate::step::ApplyContext::change`] and similar methods
+/// The ID of a job that the request is authorized to change. [`crate::context::ApplyContext::change`] and similar methods
 /// require this type, so a command that forgets to look up the client's job does not compile.
 #[derive(Clone, Copy, Debug)]
 pub struct AuthorizedJob(JobId);
@@ -33,7 +33,7 @@ impl<'a> FoundJob<'a> {
         }
     }
 
-    /// Returns the proof of authorization. The job must come from [`crate::step::ApplyContext::find_authorized`], which
+    /// Returns the proof of authorization. The job must come from [`crate::context::ApplyContext::find_authorized`], which
     /// checks the request's permissions.
     pub fn authorized(&self) -> AuthorizedJob {
         AuthorizedJob(self.job().id)

@@ -16,9 +16,9 @@ use raftq_types::{
 };
 
 use crate::{
+    context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
     query::groups::MAX_FAILS_SOURCE,
     rows::{GroupTotals, Row, RowKey, batches::BatchRole},
-    step::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
 };
 
 impl ApplyContext<'_> {
@@ -91,7 +91,7 @@ impl ApplyContext<'_> {
     }
 
     /// Starts putting the rest of a group on hold if this job's failure reached its failure limit.
-    pub(in crate::step) fn check_failure_limit(&mut self, id: JobId, max_fails: u32) {
+    pub(in crate::context) fn check_failure_limit(&mut self, id: JobId, max_fails: u32) {
         if self.state.rules().batches {
             return;
         }
@@ -105,12 +105,12 @@ impl ApplyContext<'_> {
     }
 
     /// Continues putting groups on hold, up to the entry's remaining budget. The next tick does the rest.
-    pub(in crate::step) fn hold_failed_groups(&mut self) {
+    pub(in crate::context) fn hold_failed_groups(&mut self) {
         while self.wakes_left > 0
             && let Some((group, after)) = self.state.halting.first_key_value()
         {
             let (group, after) = (group.clone(), *after);
-            let task = |step: &mut Self| step.hold_members(&group, after);
+            let task = |context: &mut Self| context.hold_members(&group, after);
             if self.run_background_task(BackgroundTask::HoldFailedGroups, task).is_none() {
                 return;
             }

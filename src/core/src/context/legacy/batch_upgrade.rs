@@ -12,19 +12,19 @@ use raftq_types::{
 };
 
 use crate::{
+    context::{
+        ApplyContext,
+        batches::{Arrival, role},
+    },
     rows::{
         Row, RowKey,
         batches::{BatchId, BatchRole, LegacyMembers, Membership, SHARED_OWNER},
-    },
-    step::{
-        ApplyContext,
-        batches::{Arrival, role},
     },
 };
 
 impl ApplyContext<'_> {
     /// Does nothing once any batch exists, because all later members and callbacks have their batches.
-    pub(in crate::step) fn adopt_live_groups(&mut self) {
+    pub(in crate::context) fn adopt_live_groups(&mut self) {
         if !self.state.rules().batches || self.state.dependencies.batches.last_id > 0 {
             return;
         }
@@ -50,7 +50,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    pub(in crate::step) fn adopt_legacy_totals(&mut self, group: &Arc<str>) {
+    pub(in crate::context) fn adopt_legacy_totals(&mut self, group: &Arc<str>) {
         if self.state.group_totals(self.rows, group).is_some() {
             self.adopt_group(group);
         }
@@ -72,7 +72,7 @@ impl ApplyContext<'_> {
     }
 
     /// Gives a job that finished at level 11 a membership in each batch whose counts include the job.
-    pub(in crate::step) fn adopt_legacy_member(&mut self, job: &Job, spec: &Spec) {
+    pub(in crate::context) fn adopt_legacy_member(&mut self, job: &Job, spec: &Spec) {
         for group in &spec.groups {
             if let Some(Row::CountedIn(counted_in)) = self.read(&RowKey::Group(group.clone(), job.id)) {
                 self.adopt_counted_member(job, group, counted_in, role(spec, group));

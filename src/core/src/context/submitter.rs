@@ -4,7 +4,7 @@
 
 use raftq_types::access::AuthMode;
 
-use crate::step::{ApplyContext, observe, permissions::RequestPermissions};
+use crate::context::{ApplyContext, observe, permissions::RequestPermissions};
 
 impl ApplyContext<'_> {
     /// Runs `act` with the permissions of `user` instead of the request's permissions.

@@ -6,18 +6,18 @@
 use raftq_types::{ids::JobId, job::JobCounts};
 
 use crate::{
+    context::ApplyContext,
     rows::{Row, RowKey},
-    step::ApplyContext,
 };
 
-pub fn update(step: &mut ApplyContext, id: JobId, add: impl FnOnce(&mut JobCounts)) {
-    if !step.state.rules().job_counts {
+pub fn update(context: &mut ApplyContext, id: JobId, add: impl FnOnce(&mut JobCounts)) {
+    if !context.state.rules().job_counts {
         return;
     }
-    let mut counts = match step.read(&RowKey::Counts(id)) {
+    let mut counts = match context.read(&RowKey::Counts(id)) {
         Some(Row::Counts(counts)) => counts,
         _ => JobCounts::default(),
     };
     add(&mut counts);
-    step.state.changes.put(RowKey::Counts(id), Row::Counts(counts));
+    context.state.changes.put(RowKey::Counts(id), Row::Counts(counts));
 }

@@ -9,7 +9,7 @@ use raftq_types::{
     },
 };
 
-use crate::step::{attempt, writer::JobRowWriter};
+use crate::context::{attempt, writer::JobRowWriter};
 
 /// Blocks or unblocks a job by the dependencies of its next op, or terminates the job if a dependency has failed.
 pub fn apply_dependency_outcomes(job: &mut Job, deps: &[Dependency], writer: &mut JobRowWriter) {

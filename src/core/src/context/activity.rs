@@ -7,7 +7,7 @@ use raftq_types::{
     job::{Attempt, Job, LeaseEnd, Op, Status},
 };
 
-use crate::step::ApplyContext;
+use crate::context::ApplyContext;
 
 impl ApplyContext<'_> {
     pub fn report_name(&mut self, job: JobId, name: Option<&str>) {

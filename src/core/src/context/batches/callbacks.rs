@@ -8,11 +8,11 @@ use raftq_types::{
 };
 
 use crate::{
+    context::ApplyContext,
     rows::{
         Row, RowKey,
         batches::{Batch, BatchId, SHARED_OWNER},
     },
-    step::ApplyContext,
 };
 
 impl ApplyContext<'_> {
@@ -51,7 +51,7 @@ impl ApplyContext<'_> {
     }
 
     /// Delivers the outcome of one callback's batches, and returns the callback.
-    pub(in crate::step) fn resolve_next_callback(&mut self) -> Option<JobId> {
+    pub(in crate::context) fn resolve_next_callback(&mut self) -> Option<JobId> {
         loop {
             let batch = *self.state.dependencies.batches.due.pending.first()?;
             let Some(due) = self.state.next_due_callback(self.rows, batch) else {

@@ -10,16 +10,16 @@ use raftq_types::{
 
 use super::Parent;
 use crate::{
+    context::ApplyContext,
     rows::{
         Row, RowKey,
         batches::{Batch, BatchId, BatchRole, Membership, Standing},
     },
-    step::ApplyContext,
 };
 
 /// How a job that rejoins no batch arrives in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::step) enum Arrival {
+pub(in crate::context) enum Arrival {
     Work,
     /// The job belongs to the work before it, so it does not start a batch merely because that work has ended.
     Continuation,
@@ -53,7 +53,7 @@ impl ApplyContext<'_> {
     }
 
     /// Counts a retried job in the batches in which it failed.
-    pub(in crate::step) fn rejoin_batches(&mut self, id: JobId, spec: &Spec, mut memberships: Vec<Membership>) {
+    pub(in crate::context) fn rejoin_batches(&mut self, id: JobId, spec: &Spec, mut memberships: Vec<Membership>) {
         for membership in memberships.iter_mut().filter(|it| it.standing == Standing::Dropped) {
             membership.standing = Standing::Counted;
         }
@@ -86,7 +86,14 @@ impl ApplyContext<'_> {
     }
 
     /// Adds an existing job to the owner's batch, unless it is in that batch.
-    pub(in crate::step) fn enroll(&mut self, id: JobId, spec: &Spec, group: &Arc<str>, owner: &Arc<str>, how: Arrival) {
+    pub(in crate::context) fn enroll(
+        &mut self,
+        id: JobId,
+        spec: &Spec,
+        group: &Arc<str>,
+        owner: &Arc<str>,
+        how: Arrival,
+    ) {
         let finished = self.live_job(id).is_none().then(|| self.finished_job(id)).flatten();
         let mut memberships = match &finished {
             Some(job) => self.finished_memberships(job, spec),
@@ -232,7 +239,7 @@ impl ApplyContext<'_> {
     }
 
     /// Makes a new batch the owner's current batch. The caller saves it.
-    pub(in crate::step) fn start_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
+    pub(in crate::context) fn start_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
         for batch in self.state.current_batches(self.rows, group) {
             let (id, is_replaced) = (batch.id, batch.owner == *owner);
             if is_replaced || (!batch.is_outdated && self.is_over(&batch, Arrival::Work)) {
@@ -248,7 +255,7 @@ impl ApplyContext<'_> {
     }
 }
 
-pub(in crate::step) fn role(spec: &Spec, group: &Arc<str>) -> BatchRole {
+pub(in crate::context) fn role(spec: &Spec, group: &Arc<str>) -> BatchRole {
     if !spec.groups.contains(group) {
         return BatchRole::Outsider;
     }

@@ -3,11 +3,11 @@
 use raftq_types::{ids::JobId, job::Job};
 
 use crate::{
+    context::ApplyContext,
     rows::{
         JobSpan, RowKey,
         search::{self, SearchTerm},
     },
-    step::ApplyContext,
 };
 
 impl ApplyContext<'_> {

@@ -6,10 +6,10 @@ use raftq_types::{
     command::Command,
 };
 
-use crate::step::ApplyContext;
+use crate::context::ApplyContext;
 
-pub fn report_denial(step: &mut ApplyContext, token: &TokenId, command: &Command, reason: &'static str) {
-    step.emit(Effect::Observed(Box::new(ObservedDenial {
+pub fn report_denial(context: &mut ApplyContext, token: &TokenId, command: &Command, reason: &'static str) {
+    context.emit(Effect::Observed(Box::new(ObservedDenial {
         token: token.clone(),
         verb: permissions::command_name(command),
         reason,
@@ -17,6 +17,6 @@ pub fn report_denial(step: &mut ApplyContext, token: &TokenId, command: &Command
 }
 
 /// Reports a denial for child jobs. The denial applies to the submitter's token, not to the worker's token.
-pub fn report_child_denial(step: &mut ApplyContext, token: TokenId, reason: &'static str) {
-    step.emit(Effect::Observed(Box::new(ObservedDenial { token, verb: "submit", reason })));
+pub fn report_child_denial(context: &mut ApplyContext, token: TokenId, reason: &'static str) {
+    context.emit(Effect::Observed(Box::new(ObservedDenial { token, verb: "submit", reason })));
 }

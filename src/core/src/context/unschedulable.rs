@@ -4,8 +4,8 @@
 use raftq_types::{fail_reason::RESOURCES_IMPOSSIBLE, ids::JobId, job::Suspension};
 
 use crate::{
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob},
     rows::WorkerOffer,
-    step::{ApplyContext, attempt, authorized_job::AuthorizedJob},
 };
 
 /// How long a departed worker's offer is still considered. This is long enough for a machine to restart.
@@ -36,10 +36,10 @@ impl ApplyContext<'_> {
 }
 
 /// Buries a job as unschedulable.
-pub fn bury_unschedulable(step: &mut ApplyContext, id: JobId) {
-    let can_recover = step.state.rules().workers_declare_queues;
+pub fn bury_unschedulable(context: &mut ApplyContext, id: JobId) {
+    let can_recover = context.state.rules().workers_declare_queues;
     let suspension = if can_recover { Suspension::Unschedulable } else { Suspension::Failed };
-    step.change(AuthorizedJob::system(id), |job, writer| {
+    context.change(AuthorizedJob::system(id), |job, writer| {
         let current = job.current();
         attempt::record_without_lease(job, writer, current, RESOURCES_IMPOSSIBLE, None);
         writer.give_up();
@@ -48,24 +48,24 @@ pub fn bury_unschedulable(step: &mut ApplyContext, id: JobId) {
 }
 
 /// Makes the next tick recheck all ready jobs and all jobs that were buried as unschedulable.
-pub fn request_recheck(step: &mut ApplyContext) {
-    let state = &*step.state;
+pub fn request_recheck(context: &mut ApplyContext) {
+    let state = &*context.state;
     let matters = state.settings.bury_impossible
         || state.indexes.unschedulable().next().is_some()
         || (state.rules().lasting_exclusions && state.indexes.has_exclusions());
-    if matters && !step.state.feasibility_scan.due {
-        step.state.feasibility_scan.set_due(&mut step.state.changes, true);
+    if matters && !context.state.feasibility_scan.due {
+        context.state.feasibility_scan.set_due(&mut context.state.changes, true);
     }
 }
 
 /// Remembers the previous offer of a worker that has left or now offers fewer resources.
-pub fn record_departed_offer(step: &mut ApplyContext, offer: WorkerOffer) {
-    let rules = step.state.rules();
-    let is_redundant = !rules.identical_workers_depart && step.state.workers.offers().any(|known| *known == offer);
+pub fn record_departed_offer(context: &mut ApplyContext, offer: WorkerOffer) {
+    let rules = context.state.rules();
+    let is_redundant = !rules.identical_workers_depart && context.state.workers.offers().any(|known| *known == offer);
     // A pool leaves only together with its member, so it needs no grace period.
     if !rules.workers_declare_queues || offer.is_pool || is_redundant {
         return;
     }
-    let until = step.now().after(DEPARTED_GRACE_MS);
-    step.state.feasibility_scan.record_departed(&mut step.state.changes, offer, until);
+    let until = context.now().after(DEPARTED_GRACE_MS);
+    context.state.feasibility_scan.record_departed(&mut context.state.changes, offer, until);
 }

@@ -2,7 +2,7 @@
 
 use raftq_types::{ids::JobId, job::Job};
 
-use crate::step::{ApplyContext, authorized_job::AuthorizedJob};
+use crate::context::{ApplyContext, authorized_job::AuthorizedJob};
 
 impl ApplyContext<'_> {
     /// Sets a deadline on the leases of the previous leader's pool. Runs on the first entry from a new leader
@@ -21,7 +21,7 @@ impl ApplyContext<'_> {
                 let lease = job.current_op_mut().status.lease_mut().expect("a job in the pool's index has a lease");
                 lease.deadline = Some(deadline);
             };
-            self.run_unit(|step| step.change_silently(AuthorizedJob::system(id), |job, _| renew(job)));
+            self.run_unit(|context| context.change_silently(AuthorizedJob::system(id), |job, _| renew(job)));
         }
     }
 }

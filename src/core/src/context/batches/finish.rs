@@ -9,11 +9,11 @@ use raftq_types::{
 };
 
 use crate::{
+    context::ApplyContext,
     rows::{
         Row, RowKey,
         batches::{BatchFailure, BatchRole, Membership, Standing},
     },
-    step::ApplyContext,
 };
 
 /// How many jobs are examined to find the callbacks that a job was waiting for. Beyond that, its cancellation counts
@@ -50,7 +50,7 @@ impl ApplyContext<'_> {
     }
 
     /// Adds a finished job to the batches of `new`. `recorded` lists its other memberships.
-    pub(in crate::step) fn record_outcome(
+    pub(in crate::context) fn record_outcome(
         &mut self,
         job: &Job,
         status: Status,
@@ -80,7 +80,7 @@ impl ApplyContext<'_> {
         self.state.changes.put(RowKey::Memberships(job.id), Row::Memberships(recorded));
     }
 
-    pub(in crate::step) fn store_failure(
+    pub(in crate::context) fn store_failure(
         &mut self,
         job: &Job,
         status: Status,
@@ -147,7 +147,7 @@ impl ApplyContext<'_> {
         self.stored_memberships(job.id)
     }
 
-    pub(in crate::step) fn stored_memberships(&self, id: JobId) -> Vec<Membership> {
+    pub(in crate::context) fn stored_memberships(&self, id: JobId) -> Vec<Membership> {
         match self.read(&RowKey::Memberships(id)) {
             Some(Row::Memberships(memberships)) => memberships,
             _ => Vec::new(),

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use raftq_types::ids::JobId;
 
-use crate::step::ApplyContext;
+use crate::context::ApplyContext;
 
 impl ApplyContext<'_> {
     /// Adds a job that is live, or is about to become live, to these groups.
     pub fn join_groups<'n>(&mut self, id: JobId, groups: impl IntoIterator<Item = &'n Arc<str>>) {
         let mut groups = groups.into_iter().peekable();
         if self.state.rules().group_dependencies && groups.peek().is_some() {
-            self.regroup(id, |step| step.state.dependencies.groups.join(id, groups));
+            self.regroup(id, |context| context.state.dependencies.groups.join(id, groups));
         }
     }
 
     pub fn leave_groups(&mut self, id: JobId) {
-        self.regroup(id, |step| step.state.dependencies.groups.leave(id));
+        self.regroup(id, |context| context.state.dependencies.groups.leave(id));
     }
 
     fn regroup(&mut self, id: JobId, change: impl FnOnce(&mut Self)) {

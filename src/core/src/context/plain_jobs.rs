@@ -13,8 +13,8 @@ use raftq_types::{
 };
 
 use crate::{
+    context::ApplyContext,
     rows::{JobSpan, Row, RowKey},
-    step::ApplyContext,
 };
 
 const SMALL_JOB_BYTES_MAX: u64 = 4 << 10;

@@ -9,8 +9,8 @@ use raftq_types::{
 };
 
 use crate::{
+    context::writer::JobRowWriter,
     rows::{Row, RowKey},
-    step::writer::JobRowWriter,
 };
 
 /// Records the current op's attempt. Must be called while the op still has its lease.

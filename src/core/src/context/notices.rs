@@ -1,0 +1,42 @@
+//! Stores a notice for each failure that has a failure command ([`raftq_types::notice`]).
+
+use std::sync::Arc;
+
+use raftq_types::{
+    ids::JobId,
+    job::{FailureRule, RunPolicy, Status},
+    notice::{FailureNotice, NoticeId},
+};
+
+use crate::{
+    context::ApplyContext,
+    rows::{Row, RowKey},
+};
+
+/// Stores a notice if the job's new status is a failure. A kicked job can fail again immediately.
+pub fn record_job_failure(context: &mut ApplyContext, id: JobId, policy: &RunPolicy, status: Status) {
+    if matches!(status, Status::Buried | Status::Error) && has_failure_command(context, &policy.on_failure) {
+        store(context, FailureNotice::Job(id));
+    }
+}
+
+/// Stores a notice that a schedule did not submit a job for a slot.
+pub fn record_skipped_slot(context: &mut ApplyContext, schedule: &Arc<str>, notice: FailureNotice) {
+    let Some(Row::Spec(spec)) = context.read(&RowKey::ScheduleSpec(schedule.clone())) else { return };
+    if has_failure_command(context, &spec.policy.on_failure) {
+        store(context, notice);
+    }
+}
+
+fn has_failure_command(context: &ApplyContext, rule: &FailureRule) -> bool {
+    let has_hook =
+        || rule.command().map_or(context.state.failure_command.is_some(), |command| !command.trim().is_empty());
+    context.state.rules().failure_hooks && has_hook()
+}
+
+fn store(context: &mut ApplyContext, notice: FailureNotice) {
+    let last = context.state.notices.last_key_value().map(|(id, _)| *id).filter(|id| id.index == context.index);
+    let id = NoticeId { index: context.index, number: last.map_or(0, |id| id.number + 1) };
+    context.state.changes.put(RowKey::Notice(id), Row::Notice(notice.clone()));
+    context.state.notices.insert(id, notice);
+}
