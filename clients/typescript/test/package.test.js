@@ -1,4 +1,4 @@
-/** Installs the packed client outside the checkout, and runs the README's examples and common project setups. */
+/** Installs the packed client outside the checkout, and runs the manual's examples and common project setups. */
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
@@ -11,7 +11,7 @@ import { promisify } from "node:util";
 import { startCluster } from "./support/cluster.js";
 
 const PACKAGE = fileURLToPath(new URL("..", import.meta.url));
-const README = readFileSync(join(PACKAGE, "README.md"), "utf8");
+const MANUAL = readFileSync(join(PACKAGE, "../../docs/clients/typescript.md"), "utf8");
 const TSC = "tsc --noEmit --strict --target es2022 --module nodenext";
 
 let cluster;
@@ -60,7 +60,7 @@ async function pack() {
 }
 
 function codeBlock(heading, language, level = "##") {
-  return README.slice(README.indexOf(`\n${level} ${heading}\n`)).match(
+  return MANUAL.slice(MANUAL.indexOf(`\n${level} ${heading}\n`)).match(
     new RegExp(`\`\`\`${language}\n([^]*?)\`\`\``),
   )[1];
 }
