@@ -1,7 +1,7 @@
 //! Verifies that this version starts from data directories that a release could not restart from after a valid request.
 //!
-//! Each `tests/fixtures/stopped/NUMBER-LETTER.tar.gz.gz` contains a single node's data. The next job must get the ID
-//! NUMBER, which shows that no job was lost. The logs mostly repeat one letter, so compressing twice makes the files
+//! Each `tests/fixtures/stopped/CONTENTS.next-id-NUMBER.tar.gz.gz` contains a single node's data. The next job must get
+//! the ID NUMBER, which shows that no job was lost. The data is very repetitive, so compressing twice makes the files
 //! much smaller.
 
 use std::{fs, path::Path, process::Command};
@@ -30,7 +30,7 @@ fn start_with_data_that_crashed_a_release_succeeds() {
         let world = World::new(&cluster, "later");
         let next = world.submit(&world.task(1));
         let name = archive.file_name().to_string_lossy().into_owned();
-        assert_eq!(name.split('-').next(), Some(&*next.to_string()), "{name}");
+        assert_eq!(name.split('.').nth(1), Some(&*format!("next-id-{next}")), "{name}");
         let (code, stdout) = Process::output(&cluster, &["cluster", "verify"]);
         assert_eq!(code, Some(0), "{stdout}");
         node.kill();
