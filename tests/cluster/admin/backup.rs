@@ -5,7 +5,6 @@ use std::{
     io::Write,
     net::TcpStream,
     path::{Path, PathBuf},
-    process::{Command, Output, Stdio},
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
@@ -13,7 +12,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Node, Process, World, eventually};
+use crate::harness::{Call, CliOutput, Cluster, Node, Process, World, eventually, raftq, raftq_ok};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -21,13 +20,13 @@ const SOON: Duration = Duration::from_secs(20);
 fn restore_with_configuration_files_from_after_a_replacement_succeeds() {
     let old = Cluster::of_one();
     let file = old.directory().join("queue.raftq");
-    succeeds(&old, &["cluster", "backup", "--out", text(&file)]);
+    raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]);
 
     let mut new = Cluster::builder().lay_out();
     new.recruit(4, 3);
     new.nodes.iter().for_each(|node| node.start_with(&[]));
     new.nodes.iter().for_each(|node| drop(new.status(node)));
-    succeeds(&new, &["cluster", "restore", text(&file)]);
+    raftq_ok(&new, &["cluster", "restore", text(&file)]);
     new.settle();
     let members = new.status(new.node(4))["members"].clone();
     let ids: Vec<&Value> = members.as_array().expect("a list").iter().map(|member| &member["id"]).collect();
@@ -42,15 +41,15 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
     let held = world.claim_with(json!({"start": true, "lease_ms": 60_000, "queues": ["held"]})).remove(0);
     let before: Vec<Value> = jobs.iter().map(|id| seen(&world, *id)).collect();
     let file = old.directory().join("queue.raftq");
-    under_load(&old, || succeeds(&old, &["cluster", "backup", "--out", text(&file)]));
+    under_load(&old, || raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]));
     let holds = verified(&old, &file);
     let totals = world.get("/v1/stats").ok()["totals"].clone();
     let token = world.get("/v1/drain").index.expect("every answer says its index");
     old.kill_all();
 
-    let new = pristine();
+    let new = start_uninitialized_nodes();
     damaged_files_are_refused(&new, &file);
-    let restored: Value = answer(&succeeds(&new, &["--json", "cluster", "restore", text(&file)]));
+    let restored: Value = raftq_ok(&new, &["--json", "cluster", "restore", text(&file)]).json();
     new.settle();
     let world = World::new(&new, "q");
     assert_eq!((&restored["leases_ended"], &restored["paused"]), (&json!(1), &json!(true)), "{restored}");
@@ -76,7 +75,7 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
 
     // No job runs until the operator resumes the queues.
     assert!(world.claim_with(json!({"queues": ["held"]})).is_empty(), "all queues are paused");
-    succeeds(&new, &["resume", "--all"]);
+    raftq_ok(&new, &["resume", "--all"]);
     let again =
         world.claim_with(json!({"queues": ["held"], "start": true})).pop().expect("the lost job is queued again");
     assert_eq!(again.job, held.job);
@@ -89,9 +88,9 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
     new.kill_leader();
     assert_eq!(world.submit(&world.task(1)), next + 1);
     new.heal();
-    succeeds(&new, &["cluster", "verify"]);
+    raftq_ok(&new, &["cluster", "verify"]);
     let refused = raftq(&new, &["cluster", "restore", text(&file)]);
-    assert_eq!(refused.status.code(), Some(1));
+    assert_eq!(refused.code, 1);
     assert_says(&refused, &["already belongs to a cluster", "empty data directories"]);
 }
 
@@ -104,16 +103,16 @@ fn promise_05_and_07_hold_from_the_index_of_the_backup() {
     let first = world.call(keyed.clone()).ok();
     world.put("/v1/drain", &json!({"drained": true, "reason": "moving"})).ok();
     let file = old.directory().join("queue.raftq");
-    succeeds(&old, &["cluster", "backup", "--out", text(&file)]);
+    raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]);
     let twice = raftq(&old, &["cluster", "backup", "--out", text(&file)]);
-    assert_eq!(twice.status.code(), Some(2), "a backup does not overwrite another");
+    assert_eq!(twice.code, 2, "a backup does not overwrite another");
     old.kill_all();
 
-    let new = pristine();
+    let new = start_uninitialized_nodes();
     let below = raftq(&new, &["cluster", "restore", text(&file), "--after-job", "2"]);
-    assert_eq!(below.status.code(), Some(2));
+    assert_eq!(below.code, 2);
     assert_says(&below, &["after_job 2", "3"]);
-    succeeds(&new, &["cluster", "restore", text(&file), "--after-job", "40", "--resume"]);
+    raftq_ok(&new, &["cluster", "restore", text(&file), "--after-job", "40", "--resume"]);
     new.settle();
     let world = World::new(&new, "q");
     let drained = world.get("/v1/drain").ok();
@@ -129,11 +128,11 @@ fn promise_05_and_07_hold_from_the_index_of_the_backup() {
 fn restore_with_unreachable_or_initialized_member_is_rejected() {
     let old = Cluster::of_one();
     let file = old.directory().join("queue.raftq");
-    succeeds(&old, &["cluster", "backup", "--out", text(&file)]);
-    let new = pristine();
+    raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]);
+    let new = start_uninitialized_nodes();
     new.node(3).kill();
     let missing = raftq(&new, &["cluster", "restore", text(&file)]);
-    assert_eq!(missing.status.code(), Some(3));
+    assert_eq!(missing.code, 3);
     assert_says(&missing, &["cannot reach", &new.node(3).peer]);
     new.node(3).start_with(&[]);
     reachable(new.node(3));
@@ -153,17 +152,17 @@ fn backup_from_minority_requires_local_flag() {
     let cluster = Cluster::start();
     let world = World::new(&cluster, "q");
     world.submit(&world.task(1));
-    succeeds(&cluster, &["cluster", "verify"]);
+    raftq_ok(&cluster, &["cluster", "verify"]);
     let alone = cluster.followers()[0];
     cluster.nodes.iter().filter(|node| node.id != alone.id).for_each(Node::kill);
     let file = cluster.directory().join("queue.raftq");
     let strict = raftq(&cluster, &["cluster", "backup", "--out", text(&file), "--timeout", "2s"]);
-    assert!(!strict.status.success() && !file.exists(), "a minority cannot know what was acknowledged");
+    assert!(strict.code != 0 && !file.exists(), "a minority cannot know what was acknowledged");
     assert!(!file.with_extension("raftq.partial").exists(), "nothing half-written is left");
-    succeeds(&cluster, &["--local", "cluster", "backup", "--out", text(&file)]);
+    raftq_ok(&cluster, &["--local", "cluster", "backup", "--out", text(&file)]);
     assert_eq!(verified(&cluster, &file)["live_jobs"], 1);
     let unequal = raftq(&cluster, &["cluster", "verify", "--timeout", "3s"]);
-    assert_eq!(unequal.status.code(), Some(6), "members that do not answer are not compared");
+    assert_eq!(unequal.code, 6, "members that do not answer are not compared");
 }
 
 #[test]
@@ -174,7 +173,7 @@ fn crash_during_restore_leaves_node_uninitialized_or_restored() {
         world.submit_each(&vec![world.task(1); 1000]);
     }
     let file = old.directory().join("queue.raftq");
-    succeeds(&old, &["cluster", "backup", "--out", text(&file)]);
+    raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]);
     old.kill_all();
     // The stages of a restore are: the file is received, the rows are being copied, and the new state is active.
     let received =
@@ -188,7 +187,7 @@ fn crash_during_restore_leaves_node_uninitialized_or_restored() {
 }
 
 fn killed_when(file: &Path, far_enough: impl Fn(&Node) -> bool) {
-    let cluster = pristine();
+    let cluster = start_uninitialized_nodes();
     let node = cluster.node(1);
     let _restore = Process::start(&cluster, "restore", &["cluster", "restore", text(file), "--resume"]);
     eventually("the restore has come so far", SOON, || far_enough(node).then_some(()));
@@ -196,7 +195,7 @@ fn killed_when(file: &Path, far_enough: impl Fn(&Node) -> bool) {
     node.start_with(&[]);
     reachable(node);
     if cluster.status(node)["role"] == "pristine" {
-        succeeds(&cluster, &["cluster", "restore", text(file), "--resume"]);
+        raftq_ok(&cluster, &["cluster", "restore", text(file), "--resume"]);
     }
     cluster.settle();
     let world = World::new(&cluster, "q");
@@ -231,10 +230,10 @@ fn backup_is_recorded_only_after_copy_succeeds() {
         let text = cluster.client_of(node).call(Call::get("/metrics")).text;
         text.lines().find_map(|line| line.strip_prefix("raftq_last_backup_seconds ").map(str::to_owned))
     };
-    succeeds(&cluster, &["cluster", "backup", "--out", "-"]);
+    raftq_ok(&cluster, &["cluster", "backup", "--out", "-"]);
     let into = ["cluster", "backup", "--into", "kept", "--keep-hourly", "1", "--keep-daily", "1", "--then"];
     let failed = raftq(&cluster, &[&into[..], &["echo no vault; exit 3"]].concat());
-    assert_eq!(failed.status.code(), Some(1));
+    assert_eq!(failed.code, 1);
     assert_says(&failed, &["no vault", "the backup is in kept/raftq-", "exit status: 3"]);
     assert_eq!(progress(), None, "it was sent, but nobody has a copy where it should be");
 
@@ -242,8 +241,8 @@ fn backup_is_recorded_only_after_copy_succeeds() {
     fs::write(&old, "old").expect("writable");
     fs::write(old.with_extension("raftq.partial"), "cut short").expect("writable");
     fs::write(old.with_file_name("mine.raftq"), "mine").expect("writable");
-    let made = succeeds(&cluster, &[&["--json"], &into[..], &["cp \"$RAFTQ_BACKUP\" copy.raftq"]].concat());
-    assert_eq!(answer(&made)["deleted"].as_array().map(Vec::len), Some(2), "{made:?}");
+    let made = raftq_ok(&cluster, &[&["--json"], &into[..], &["cp \"$RAFTQ_BACKUP\" copy.raftq"]].concat());
+    assert_eq!(made.json()["deleted"].as_array().map(Vec::len), Some(2), "{made:?}");
     assert_eq!(fs::read_dir(old.parent().expect("kept")).expect("there").count(), 2, "the new one, and mine");
     verified(&cluster, &cluster.directory().join("copy.raftq"));
     let confirmed = progress();
@@ -307,7 +306,7 @@ fn under_load<T>(cluster: &Cluster, mut act: impl FnMut() -> T) -> T {
 
 /// Returns the output of `cluster verify` for an intact file.
 fn verified(cluster: &Cluster, file: &Path) -> Value {
-    answer(&succeeds(cluster, &["--json", "cluster", "verify", text(file)]))
+    raftq_ok(cluster, &["--json", "cluster", "verify", text(file)]).json()
 }
 
 /// Checks that `verify` and `restore` reject corrupt files, and that the nodes remain uninitialized.
@@ -320,7 +319,7 @@ fn damaged_files_are_refused(cluster: &Cluster, file: &Path) {
         fs::write(&damaged, &bytes).expect("writable");
         for command in ["verify", "restore"] {
             let refused = raftq(cluster, &["cluster", command, text(&damaged)]);
-            assert_eq!(refused.status.code(), Some(1), "{command} {name}");
+            assert_eq!(refused.code, 1, "{command} {name}");
             assert_says(&refused, &[name, "invalid snapshot"]);
         }
         // The API also rejects the file, because other clients may not verify it first.
@@ -334,7 +333,7 @@ fn damaged_files_are_refused(cluster: &Cluster, file: &Path) {
 }
 
 /// Starts three uninitialized nodes.
-fn pristine() -> Cluster {
+fn start_uninitialized_nodes() -> Cluster {
     let cluster = Cluster::builder().lay_out();
     for node in &cluster.nodes {
         node.start_with(&[]);
@@ -350,28 +349,8 @@ fn reachable(node: &Node) {
     });
 }
 
-fn succeeds(cluster: &Cluster, arguments: &[&str]) -> Output {
-    let output = raftq(cluster, arguments);
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    output
-}
-
-fn raftq(cluster: &Cluster, arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_raftq"))
-        .args(arguments)
-        .current_dir(cluster.directory())
-        .env("RAFTQ_SERVER", cluster.servers().join(","))
-        .stdin(Stdio::null())
-        .output()
-        .expect("the binary can be started")
-}
-
-fn answer(output: &Output) -> Value {
-    serde_json::from_slice(&output.stdout).expect("one JSON document")
-}
-
-fn assert_says(output: &Output, words: &[&str]) {
-    let stderr = String::from_utf8_lossy(&output.stderr);
+fn assert_says(output: &CliOutput, words: &[&str]) {
+    let stderr = &output.stderr;
     for word in words {
         assert!(stderr.contains(word), "`{word}` is not in: {stderr}");
     }

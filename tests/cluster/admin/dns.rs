@@ -3,10 +3,7 @@
 
 use std::{fmt::Write, fs, net::Ipv4Addr, time::Duration};
 
-use crate::{
-    faults::network::agree,
-    harness::{Call, Cluster, Node, SETTLE, World, eventually, stays},
-};
+use crate::harness::{Call, Cluster, Node, SETTLE, World, eventually, stays};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -76,7 +73,7 @@ fn members_with_swapped_addresses_reconnect_after_dns_update() {
     cluster.nodes.iter().for_each(|node| node.knows_hosts(NAMES.into_iter().zip(new)));
     cluster.settle();
     assert_eq!(World::new(&cluster, "q").status(id), "queued");
-    agree(&cluster, SETTLE);
+    cluster.wait_for_equal_hashes(SETTLE);
 }
 
 /// Installers commonly map the machine's hostname to a loopback address in /etc/hosts.

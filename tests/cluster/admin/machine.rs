@@ -20,10 +20,7 @@ use nix::{
 };
 use serde_json::json;
 
-use crate::{
-    faults::network::{agree, metric},
-    harness::{Call, Cluster, Node, Process, SETTLE, World, eventually},
-};
+use crate::harness::{Call, Cluster, Node, Process, SETTLE, World, eventually, metrics::metric_or_zero};
 
 /// One node logs to a full disk. The other nodes log to pipes whose readers close after the first few bytes.
 #[test]
@@ -117,7 +114,7 @@ fn idle_connections_do_not_exhaust_file_descriptors() {
     let large = json!({"queue": world.queue, "kind": "task", "body": "x".repeat(900_000)});
     let ids: Vec<u64> = (0..40).map(|_| world.submit(&large)).collect();
     assert!(ids.is_sorted() && cluster.nodes.iter().all(|node| node.exited().is_none()));
-    agree(&cluster, SETTLE);
+    cluster.wait_for_equal_hashes(SETTLE);
     drop(idle);
 }
 
@@ -163,7 +160,7 @@ fn forward_with_low_file_limit_caps_concurrent_requests() {
     thread::scope(|scope| {
         let claims: Vec<_> = (0..FORWARDED_MAX).map(|_| scope.spawn(|| send(claim.clone()))).collect();
         eventually("all claims wait at the leader", SETTLE, || {
-            (metric(&cluster, leader, "raftq_waiting_claims") == FORWARDED_MAX).then_some(())
+            (metric_or_zero(&cluster, leader, "raftq_waiting_claims") == FORWARDED_MAX).then_some(())
         });
         let refused = send(submit.clone().header("raftq-timeout-ms", "500"));
         assert!(refused.text.contains(&format!("send the request to {}", leader.api)), "{}", refused.text);

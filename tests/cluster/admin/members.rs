@@ -4,22 +4,15 @@ use std::{fs, path::Path, thread, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::{
-    docs::readme::run,
-    harness::{Call, Cluster, Fault, Node, Process, World, eventually, stays},
-};
+use crate::harness::{Call, Cli, Cluster, Fault, Node, Process, World, docs::examples::run_example, eventually, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 
 /// Runs `raftq cluster status` against `nodes` in the given order. Returns the exit code, the JSON and standard error.
 fn status_of(nodes: &[&Node]) -> (Option<i32>, Value, String) {
     let servers: Vec<&str> = nodes.iter().map(|node| node.api.as_str()).collect();
-    let output = std::process::Command::new(env!("CARGO_BIN_EXE_raftq"))
-        .args(["--json", "--server", &servers.join(","), "cluster", "status"])
-        .output()
-        .expect("the binary can be started");
-    let message = String::from_utf8_lossy(&output.stderr).into_owned();
-    (output.status.code(), serde_json::from_slice(&output.stdout).unwrap_or(Value::Null), message)
+    let output = Cli::new(&["--json", "--server", &servers.join(","), "cluster", "status"]).run();
+    (Some(output.code), serde_json::from_str(&output.stdout).unwrap_or(Value::Null), output.stderr)
 }
 
 fn add(cluster: &Cluster, node: &Node, more: &[&str]) -> (Option<i32>, String) {
@@ -69,7 +62,7 @@ fn start_without_config_file_serves_and_accepts_members() {
         let line = log.lines().map(str::trim).find(|line| line.starts_with("raftq cluster add 2 "))?;
         line.ends_with("--promote").then(|| line.to_owned())
     });
-    run(&cluster, &hint);
+    run_example(&cluster, &hint);
     let members = cluster.status(cluster.node(1))["members"].clone();
     assert_eq!(members.as_array().map(Vec::len), Some(2), "{members}");
 }

@@ -8,7 +8,7 @@ use nix::{
 };
 use serde_json::json;
 
-use crate::harness::{Cluster, Node, Process, SETTLE, World, eventually};
+use crate::harness::{BINARY, Cluster, Node, Process, SETTLE, World, eventually};
 
 /// A notification socket like the one that systemd passes to a `Type=notify` service.
 struct Manager {
@@ -88,8 +88,8 @@ fn worker_notifies_systemd_of_readiness_and_outages() {
 fn sighup_reloads_config_unless_terminal_is_closed() {
     let cluster = Cluster::builder().nodes(1).lay_out();
     let (node, pid) = (&cluster.nodes[0], cluster.directory().join("pid"));
-    let (program, config) = (env!("CARGO_BIN_EXE_raftq"), node.config_path());
-    let command = format!("echo $$ > '{}'; exec '{program}' node --config '{}'", pid.display(), config.display());
+    let config = node.config_path();
+    let command = format!("echo $$ > '{}'; exec '{BINARY}' node --config '{}'", pid.display(), config.display());
     let terminal = Process::start_version(Path::new("script"), &cluster, "terminal", &["-qfc", &command, "/dev/null"]);
     let log = cluster.directory().join("terminal.log");
     let says = |what: &str| {

@@ -4,14 +4,13 @@ use std::{
     fs,
     net::TcpListener,
     path::{Path, PathBuf},
-    process::{Command, Output, Stdio},
     time::Duration,
 };
 
 use serde_json::{Value, json};
 use ureq::http::Method;
 
-use crate::harness::{Call, Cluster, Node, World, eventually};
+use crate::harness::{Call, Cli, CliOutput, Cluster, Node, World, eventually};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -39,9 +38,9 @@ fn bootstrap_with_missing_member_fails_and_reports_it() {
         let ready = cluster.client_of(first).once(&first.api, &Call::get("/readyz")).ok()?;
         (ready.status == 503 && ready.body["problem"].as_str()?.contains(&missing.peer)).then_some(())
     });
-    let init = raftq(&["cluster", "init", "--server", &cluster.node(2).api]);
-    assert_ne!(init.status.code(), Some(0), "{}", stderr_of(&init));
-    assert_says(&stderr_of(&init), &["cannot reach", &missing.peer]);
+    let init = Cli::new(&["cluster", "init", "--server", &cluster.node(2).api]).run();
+    assert_ne!(init.code, 0, "{}", init.combined());
+    assert_says(&init.combined(), &["cannot reach", &missing.peer]);
     assert!(cluster.status(first)["cluster"].is_null(), "something was formed");
     missing.start();
     cluster.settle();
@@ -58,9 +57,9 @@ fn request_to_uninitialized_cluster_suggests_init() {
         });
     }
     for arguments in [&["submit", "--", "true"][..], &["list"]] {
-        let output = raftq_at(&cluster.servers().join(","), &[&["--timeout", "2"], arguments].concat());
-        assert_eq!(output.status.code(), Some(3), "{}", stderr_of(&output));
-        assert_says(&stderr_of(&output), &["no leader", "raftq cluster init"]);
+        let output = Cli::new(&[&["--timeout", "2"], arguments].concat()).client_of(&cluster).run();
+        assert_eq!(output.code, 3, "{}", output.combined());
+        assert_says(&output.combined(), &["no leader", "raftq cluster init"]);
     }
 }
 
@@ -132,9 +131,9 @@ fn foreign_node_stops_no_member_and_is_reported_without_leader() {
         let ready = cluster.client_of(first).once(&first.api, &Call::get("/readyz")).ok()?;
         (ready.status == 503 && ready.body["problem"].as_str()?.contains(&third.peer)).then_some(())
     });
-    let status_output = raftq(&["cluster", "status", "--server", &first.api]);
-    assert_eq!(status_output.status.code(), Some(3), "{}", stderr_of(&status_output));
-    assert_says(&stderr_of(&status_output), &[&third.peer, "belongs to cluster", "data_dir"]);
+    let status_output = Cli::new(&["cluster", "status", "--server", &first.api]).run();
+    assert_eq!(status_output.code, 3, "{}", status_output.combined());
+    assert_says(&status_output.combined(), &[&third.peer, "belongs to cluster", "data_dir"]);
     // The foreign node has not stopped any member, and is harmless once there is a leader.
     second.start();
     cluster.wait_ready(second);
@@ -242,18 +241,18 @@ fn invalid_requests_get_specific_errors_and_change_nothing() {
 
 #[test]
 fn usage_error_and_unreachable_server_have_distinct_exit_codes() {
-    let unknown = raftq(&["frobnicate"]);
-    assert_eq!(unknown.status.code(), Some(2), "{}", stderr_of(&unknown));
-    assert_says(&stderr_of(&unknown), &["frobnicate"]);
+    let unknown = Cli::new(&["frobnicate"]).run();
+    assert_eq!(unknown.code, 2, "{}", unknown.combined());
+    assert_says(&unknown.combined(), &["frobnicate"]);
 
     let nothing = format!("127.0.0.1:{}", unused_port());
-    let unreachable = raftq(&["list", "--server", &nothing]);
-    assert_eq!(unreachable.status.code(), Some(3), "{}", stderr_of(&unreachable));
-    assert_says(&stderr_of(&unreachable), &[&nothing]);
+    let unreachable = Cli::new(&["list", "--server", &nothing]).run();
+    assert_eq!(unreachable.code, 3, "{}", unreachable.combined());
+    assert_says(&unreachable.combined(), &[&nothing]);
 
-    let missing = raftq(&["node", "--config", "no-such-file.toml"]);
-    assert!(!missing.status.success());
-    assert_says(&stderr_of(&missing), &["no-such-file.toml"]);
+    let missing = Cli::new(&["node", "--config", "no-such-file.toml"]).run();
+    assert_ne!(missing.code, 0);
+    assert_says(&missing.combined(), &["no-such-file.toml"]);
 }
 
 #[test]
@@ -273,31 +272,24 @@ fn errors_with_json_flag_are_json() {
         (&["frobnicate"], 2, "usage", "frobnicate"),
         (&["node", "--config", "no-such-file.toml"], 2, "usage", "no-such-file.toml"),
     ] {
-        let output = raftq_at(&servers, &[&["--json"], arguments].concat());
-        assert_eq!(
-            (output.status.code(), output.stdout.len()),
-            (Some(exit), 0),
-            "{arguments:?}: {}",
-            stderr_of(&output)
-        );
-        let [line] = &json_lines(&output)[..] else { panic!("{arguments:?}: not one line: {}", stderr_of(&output)) };
+        let output = Cli::new(&[&["--json"], arguments].concat()).servers(&servers).run();
+        assert_eq!((output.code, output.stdout.len()), (exit, 0), "{arguments:?}: {}", output.combined());
+        let [line] = &json_lines(&output)[..] else { panic!("{arguments:?}: not one line: {}", output.combined()) };
         let error = &line["error"];
         assert!(error["code"] == code && error["details"].is_object(), "{arguments:?}: {line}");
         assert!(error["message"].as_str().is_some_and(|message| message.contains(says)), "{arguments:?}: {line}");
     }
-    let several = raftq_at(&servers, &["--json", "show", "98", "99"]);
+    let several = Cli::new(&["--json", "show", "98", "99"]).servers(&servers).run();
     let jobs: Vec<Value> = json_lines(&several).into_iter().map(|line| line["job"].clone()).collect();
-    assert_eq!((several.status.code(), jobs), (Some(1), vec![json!(98), json!(99)]));
-    let text = raftq_at(&servers, &["show", "99"]);
-    assert!(stderr_of(&text).starts_with("raftq: "), "{}", stderr_of(&text));
+    assert_eq!((several.code, jobs), (1, vec![json!(98), json!(99)]));
+    let text = Cli::new(&["show", "99"]).servers(&servers).run();
+    assert!(text.combined().starts_with("raftq: "), "{}", text.combined());
 }
 
 /// Parses each line of standard error as JSON.
-fn json_lines(output: &Output) -> Vec<Value> {
-    let lines = output.stderr.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    lines
-        .map(|line| serde_json::from_slice(line).unwrap_or_else(|_| panic!("no JSON: {}", stderr_of(output))))
-        .collect()
+fn json_lines(output: &CliOutput) -> Vec<Value> {
+    let lines = output.stderr.lines().filter(|line| !line.is_empty());
+    lines.map(|line| serde_json::from_str(line).unwrap_or_else(|_| panic!("no JSON: {}", output.combined()))).collect()
 }
 
 /// Modifies node 1's configuration, and checks that the node reports the error and creates no data.
@@ -383,23 +375,4 @@ fn assert_says(text: &str, words: &[&str]) {
 
 fn unused_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("an address").port()
-}
-
-/// Runs the CLI without a configured server.
-fn raftq(arguments: &[&str]) -> Output {
-    command(arguments).env_remove("RAFTQ_SERVER").output().expect("the binary can be started")
-}
-
-fn raftq_at(servers: &str, arguments: &[&str]) -> Output {
-    command(arguments).env("RAFTQ_SERVER", servers).output().expect("the binary can be started")
-}
-
-fn command(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raftq"));
-    command.args(arguments).stdin(Stdio::null());
-    command
-}
-
-fn stderr_of(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }

@@ -5,7 +5,7 @@ use std::{
     io::{BufRead, BufReader, Read, Write},
     os::unix::net::UnixStream,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::Child,
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     thread,
     time::{Duration, Instant},
@@ -16,9 +16,9 @@ use nix::{
     unistd::Pid,
 };
 
-use crate::{
-    harness::{Cluster, Process, SETTLE, eventually},
-    security::tokens::{administrator_by, make},
+use crate::harness::{
+    Cli, Cluster, Process, SETTLE, eventually,
+    tokens::{create_admin_token, save_token},
 };
 
 /// A `raftq beanstalkd` process with an embedded cluster. The process is killed on drop.
@@ -36,13 +36,11 @@ impl Server {
     }
 
     fn spawn(directory: &Path, socket: &Path) -> Child {
-        Command::new(env!("CARGO_BIN_EXE_raftq"))
-            .args(["beanstalkd", "-z", "1000", "-b"])
+        Cli::new(&["beanstalkd", "-z", "1000", "-b"])
+            .into_command()
             .arg(directory)
             .arg("-l")
             .arg(format!("unix:{}", socket.display()))
-            .env_remove("RAFTQ_SERVER")
-            .stdin(Stdio::null())
             .spawn()
             .expect("the binary can be started")
     }
@@ -341,11 +339,11 @@ fn jobs_survive_failover_under_load() {
 #[test]
 fn server_token_applies_to_its_clients() {
     let cluster = Cluster::of_one();
-    let ops = administrator_by(&cluster, cluster.node(1));
+    let ops = create_admin_token(&cluster, cluster.node(1));
     let ops = [("RAFTQ_TOKEN_FILE", ops.to_str().expect("text"))];
     let create =
         ["token", "create", "clients", "--queue", "default", "--role", "read", "--role", "submit", "--role", "work"];
-    let token = make(&cluster, "clients", Process::output_with(&cluster, &ops, &create));
+    let token = save_token(&cluster, "clients", Process::output_with(&cluster, &ops, &create));
     let required = Process::output_with(&cluster, &ops, &["auth", "require", "--same-user"]);
     assert_eq!(required.0, Some(0), "{required:?}");
 

@@ -1,58 +1,28 @@
 //! Tests of the CLI's messages for waiting, inspecting jobs and mistyped names.
 
-use std::{
-    process::{Command, Stdio},
-    time::Duration,
-};
+use std::{process::Command, time::Duration};
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::{
-    harness::{Cluster, Process, World, eventually},
-    jobs::holders::await_newest_level,
-};
+use crate::harness::{CliOutput, Cluster, Process, World, eventually, raftq};
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// The exit code and output of a command.
-struct Ran {
-    exit: Option<i32>,
-    out: String,
-    printed: String,
-}
-
-fn raftq(cluster: &Cluster, arguments: &[&str]) -> Ran {
-    let output = Command::new(env!("CARGO_BIN_EXE_raftq"))
-        .args(arguments)
-        .current_dir(cluster.directory())
-        .env("RAFTQ_SERVER", cluster.servers().join(","))
-        .stdin(Stdio::null())
-        .output()
-        .expect("the binary can be started");
-    let text = |bytes| String::from_utf8(bytes).expect("text");
-    Ran { exit: output.status.code(), out: text(output.stdout), printed: text(output.stderr) }
-}
-
-/// Starts a single-node cluster, which is sufficient for testing messages.
-fn small() -> Cluster {
-    Cluster::of_one()
-}
-
 #[track_caller]
-fn assert_says(ran: &Ran, words: &str) {
+fn assert_says(output: &CliOutput, words: &str) {
     assert!(
-        ran.printed.contains(words),
+        output.stderr.contains(words),
         "{:?}, standard output: {}, standard error: {}",
-        ran.exit,
-        ran.out,
-        ran.printed
+        output.code,
+        output.stdout,
+        output.stderr
     );
 }
 
 #[test]
 fn interrupt_wait_reports_that_job_is_still_active() {
-    let cluster = small();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     for (name, arguments) in [
         ("wait", &["submit", "--wait", "--", "sleep", "600"][..]),
@@ -85,7 +55,7 @@ fn interrupt_wait_reports_that_job_is_still_active() {
 
 #[test]
 fn wait_for_command_that_cannot_start_prints_the_cause() {
-    let cluster = small();
+    let cluster = Cluster::of_one();
     std::fs::write(cluster.directory().join("dos.sh"), "#!/bin/sh\r\ntrue\r\n").expect("writable");
     let executable = Command::new("chmod").arg("+x").arg(cluster.directory().join("dos.sh")).status();
     assert!(executable.expect("chmod is there").success());
@@ -96,25 +66,24 @@ fn wait_for_command_that_cannot_start_prints_the_cause() {
         (&["--stdout", "no/such/place", "--", "true"], "no/such/place"),
     ] {
         for command in [&["submit", "--wait"][..], &["run"]] {
-            let ran = raftq(&cluster, &[command, arguments].concat());
-            assert!(ran.exit.is_some_and(|code| code > 0), "{:?}", ran.exit);
-            assert_says(&ran, why);
+            let output = raftq(&cluster, &[command, arguments].concat());
+            assert!(output.code > 0, "{:?}", output.code);
+            assert_says(&output, why);
         }
     }
 }
 
 #[test]
 fn wait_with_selection_covers_matching_jobs() {
-    let cluster = small();
-    await_newest_level(&cluster);
-    let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit"], arguments].concat()).out.trim().to_owned();
+    let cluster = Cluster::of_one();
+    let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit"], arguments].concat()).stdout.trim().to_owned();
     submit(&["--wait", "-g", "evening", "--on-failure", "error", "--", "false"]);
     let ids = [(); 2].map(|()| submit(&["-g", "night", "-q", "later", "--", "true"]));
     submit(&["-g", "day", "--sleep", "600"]);
     // The jobs must not finish before they are selected.
     let waiting = Process::start(&cluster, "waiting", &["wait", "-g", "night"]);
     waiting.await_handler(Signal::SIGINT);
-    assert_eq!(raftq(&cluster, &["worker", "-q", "later", "--exit-when-idle"]).exit, Some(0));
+    assert_eq!(raftq(&cluster, &["worker", "-q", "later", "--exit-when-idle"]).code, 0);
     let exit = waiting.ended(SOON);
     let printed = std::fs::read_to_string(cluster.directory().join("waiting.log")).expect("a log");
     let mut rows: Vec<&str> = printed.lines().filter(|line| !line.starts_with("raftq: ")).collect();
@@ -124,43 +93,43 @@ fn wait_with_selection_covers_matching_jobs() {
         (Some(0), ids.each_ref().map(|id| format!("{id}\tsuccess\t0")).iter().map(String::as_str).collect())
     );
     let named = raftq(&cluster, &["wait", "1-2", "-g", "evening"]);
-    assert_eq!((named.exit, named.out.lines().count()), (Some(1), 1), "{}{}", named.out, named.printed);
+    assert_eq!((named.code, named.stdout.lines().count()), (1, 1), "{}{}", named.stdout, named.stderr);
     // Jobs that have already failed are included, so that the exit code does not depend on when the wait starts.
     let failed = raftq(&cluster, &["wait", "-g", "evening"]);
-    assert_eq!((failed.exit, &*failed.out), (Some(1), "1\terror\t1\n"), "{}", failed.printed);
+    assert_eq!((failed.code, &*failed.stdout), (1, "1\terror\t1\n"), "{}", failed.stderr);
     let none = raftq(&cluster, &["wait", "-g", "nihgt"]);
-    assert_eq!((none.exit, &*none.out), (Some(0), ""));
+    assert_eq!((none.code, &*none.stdout), (0, ""));
     assert_says(&none, "nothing to wait for");
 }
 
 #[test]
 fn failed_command_with_output_file_reports_its_path() {
-    let cluster = small();
-    let ran = raftq(&cluster, &["submit", "--wait", "--stderr", "e-%j.txt", "--", "ls", "/no such place"]);
+    let cluster = Cluster::of_one();
+    let output = raftq(&cluster, &["submit", "--wait", "--stderr", "e-%j.txt", "--", "ls", "/no such place"]);
     let file = cluster.directory().join("e-1.txt");
-    assert_says(&ran, &format!("job 1 writes stderr to {}, on ", file.display()));
+    assert_says(&output, &format!("job 1 writes stderr to {}, on ", file.display()));
     for command in [&["why", "1"][..], &["show", "1"], &["show", "1", "--output"], &["watch", "1"]] {
-        let ran = raftq(&cluster, command);
+        let output = raftq(&cluster, command);
         assert!(
-            (ran.out.clone() + &ran.printed).contains(file.to_str().expect("text")),
+            (output.stdout.clone() + &output.stderr).contains(file.to_str().expect("text")),
             "{command:?}: {}{}",
-            ran.out,
-            ran.printed
+            output.stdout,
+            output.stderr
         );
     }
-    assert_eq!(raftq(&cluster, &["list", "-o", "command"]).out, "ls '/no such place'\n");
+    assert_eq!(raftq(&cluster, &["list", "-o", "command"]).stdout, "ls '/no such place'\n");
 }
 
 #[test]
 fn submit_with_ineffective_limit_or_dependency_prints_warning() {
-    let cluster = small();
+    let cluster = Cluster::of_one();
     raftq(&cluster, &["limit", "db", "2"]);
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit"], arguments, &["--", "false"]].concat());
     assert_says(
         &submit(&["--limit", "dbb", "--on-failure", "error", "--wait"]),
         "the limit group `dbb` does not exist",
     );
-    assert_eq!(submit(&["--limit", "db", "--limit", "new:3", "--wait"]).printed.lines().count(), 1);
+    assert_eq!(submit(&["--limit", "db", "--limit", "new:3", "--wait"]).stderr.lines().count(), 1);
     assert_says(&submit(&["-d", "1"]), "use -d 1:success");
     assert_says(
         &submit(&["-d", "2"]),
@@ -172,56 +141,54 @@ fn submit_with_ineffective_limit_or_dependency_prints_warning() {
 
 #[test]
 fn idle_worker_on_exit_reports_delayed_jobs() {
-    let cluster = small();
+    let cluster = Cluster::of_one();
     raftq(&cluster, &["submit", "-q", "burst", "-r", "2", "--", "false"]);
-    let ran = raftq(&cluster, &["worker", "-q", "burst", "--exit-when-idle"]);
-    assert_eq!(ran.exit, Some(0));
-    assert_says(&ran, "queue burst still has 1 delayed job");
+    let output = raftq(&cluster, &["worker", "-q", "burst", "--exit-when-idle"]);
+    assert_eq!(output.code, 0);
+    assert_says(&output, "queue burst still has 1 delayed job");
 }
 
 #[test]
 fn why_reports_buried_dependency() {
-    let cluster = small();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let blocker = world.submit(&world.task(1));
     let id = world.submit(&world.task_with(1, json!({"depends": [[blocker, ["success"]]]})));
     world.verb(blocker, "bury", json!({}));
-    let ran = raftq(&cluster, &["why", &id.to_string()]);
-    assert_eq!(ran.out, format!("blocked: waits for job {blocker}\n"));
-    assert_says(&ran, &format!("job {blocker}, which has failed or is on hold: `raftq retry {blocker}` runs it"));
+    let output = raftq(&cluster, &["why", &id.to_string()]);
+    assert_eq!(output.stdout, format!("blocked: waits for job {blocker}\n"));
+    assert_says(&output, &format!("job {blocker}, which has failed or is on hold: `raftq retry {blocker}` runs it"));
 }
 
 #[test]
 fn kick_reports_skipped_jobs() {
-    let cluster = small();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let ids = [(); 3].map(|()| world.submit(&world.task_with(1, json!({"groups": ["night"]}))));
     world.fail(&world.take(), "invalid_exit");
     world.verb(ids[1], "cancel", json!({}));
     world.verb(ids[2], "cancel", json!({}));
-    let ran = raftq(&cluster, &["kick", "-g", "night"]);
-    assert!(ran.exit == Some(0) && ran.out.starts_with("matched\t1\n"), "{}", ran.out);
+    let output = raftq(&cluster, &["kick", "-g", "night"]);
+    assert!(output.code == 0 && output.stdout.starts_with("matched\t1\n"), "{}", output.stdout);
     assert_says(
-        &ran,
+        &output,
         "skipped 2 jobs that finished as failed or canceled; to retry them too, add --state failed,canceled",
     );
     let kicked = raftq(&cluster, &["kick", "-g", "night", "--status", "error,canceled"]);
-    assert_eq!((kicked.out.lines().next(), &*kicked.printed), (Some("matched\t2"), ""));
+    assert_eq!((kicked.stdout.lines().next(), &*kicked.stderr), (Some("matched\t2"), ""));
 }
 
 #[test]
 fn unknown_group_or_queue_prints_warning() {
-    let cluster = small();
-    // Older feature levels do not support dependencies on groups.
-    await_newest_level(&cluster);
+    let cluster = Cluster::of_one();
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit", "--sleep", "600"], arguments].concat());
     assert_says(&submit(&["-d", "group:nihgt"]), "group `nihgt` has no unfinished job");
     submit(&["-g", "night"]);
-    assert_eq!(submit(&["-d", "group:night"]).printed, "");
+    assert_eq!(submit(&["-d", "group:night"]).stderr, "");
     let paused = raftq(&cluster, &["pause", "defaul"]);
-    assert_eq!(paused.exit, Some(0));
+    assert_eq!(paused.code, 0);
     assert_says(&paused, "queue `defaul` has had no jobs yet");
-    assert_eq!(raftq(&cluster, &["pause", "default"]).printed, "");
+    assert_eq!(raftq(&cluster, &["pause", "default"]).stderr, "");
 }
 
 #[test]
@@ -230,30 +197,30 @@ fn follow_truncated_output_prints_hint() {
     cluster.node(1).runs_after("export RAFTQ_OUTPUT_STREAM_MB=2");
     cluster.start_all();
     cluster.settle();
-    let ran = raftq(&cluster, &["submit", "--follow", "--shell", "head -c 30000000 /dev/zero | tr '\\0' x"]);
-    assert!(ran.exit == Some(0) && ran.out.contains("... omitting "), "{}", ran.out.len());
-    assert_says(&ran, "with --stdout FILE");
+    let output = raftq(&cluster, &["submit", "--follow", "--shell", "head -c 30000000 /dev/zero | tr '\\0' x"]);
+    assert!(output.code == 0 && output.stdout.contains("... omitting "), "{}", output.stdout.len());
+    assert_says(&output, "with --stdout FILE");
 }
 
 #[test]
 fn command_field_works_in_output_but_not_in_filter() {
-    let cluster = small();
+    let cluster = Cluster::of_one();
     raftq(&cluster, &["submit", "--wait", "--shell", "sort /dev/null | uniq"]);
-    let ran = raftq(&cluster, &["list", "-o", "id,command"]);
-    assert_eq!(ran.out, "1\tsort /dev/null | uniq\n", "{}", ran.printed);
+    let output = raftq(&cluster, &["list", "-o", "id,command"]);
+    assert_eq!(output.stdout, "1\tsort /dev/null | uniq\n", "{}", output.stderr);
     let refused = raftq(&cluster, &["list", "--filter", "command =~ sort"]);
     assert_says(&refused, "ops.args.shell, as in title =~");
     let found = raftq(&cluster, &["list", "--filter", "ops.args.shell =~ \"sort\"", "-o", "id"]);
-    assert_eq!(found.out, "1\n", "{}", found.printed);
+    assert_eq!(found.stdout, "1\n", "{}", found.stderr);
 }
 
 #[test]
 fn submit_with_timeout_without_wait_suggests_time_limit() {
-    let cluster = small();
-    let ran = raftq(&cluster, &["submit", "--timeout", "5m", "--", "true"]);
-    assert_eq!((ran.exit, ran.out.as_str()), (Some(0), "1\n"));
-    assert_says(&ran, "--time-limit");
-    let job: Value = serde_json::from_str(&raftq(&cluster, &["show", "1", "--json"]).out).expect("JSON");
+    let cluster = Cluster::of_one();
+    let output = raftq(&cluster, &["submit", "--timeout", "5m", "--", "true"]);
+    assert_eq!((output.code, output.stdout.as_str()), (0, "1\n"));
+    assert_says(&output, "--time-limit");
+    let job: Value = serde_json::from_str(&raftq(&cluster, &["show", "1", "--json"]).stdout).expect("JSON");
     assert_eq!(job["id"], 1);
-    assert_eq!(raftq(&cluster, &["submit", "--wait", "--timeout", "5m", "--", "true"]).printed, "");
+    assert_eq!(raftq(&cluster, &["submit", "--wait", "--timeout", "5m", "--", "true"]).stderr, "");
 }

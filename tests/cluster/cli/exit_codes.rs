@@ -1,42 +1,10 @@
 //! Tests of the CLI in terminals and scripts: exit codes, followed output and closed pipes.
 
-use std::{
-    path::Path,
-    process::{Command, Stdio},
-    time::Duration,
-};
+use std::{process::Command, time::Duration};
 
 use serde_json::json;
 
-use crate::harness::{Cluster, Process};
-
-pub struct ShellOutput {
-    pub code: i32,
-    pub stdout: String,
-    pub stderr: String,
-}
-
-/// Runs `line` in bash. If the line ends with a pipeline, the exit code comes from the pipeline's first command.
-pub fn typed(cluster: &Cluster, line: &str) -> ShellOutput {
-    let binary = Path::new(env!("CARGO_BIN_EXE_raftq")).parent().expect("the binary lies in a directory");
-    let path = format!("{}:{}", binary.display(), std::env::var("PATH").expect("PATH is set"));
-    let output = Command::new("bash")
-        .args(["-c", &format!("{line}; exit ${{PIPESTATUS[0]}}")])
-        .current_dir(cluster.directory())
-        .env("PATH", &path)
-        .env("RAFTQ_SERVER", cluster.servers().join(","))
-        .stdin(Stdio::null())
-        .output()
-        .expect("bash is installed");
-    let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    let result = ShellOutput {
-        code: output.status.code().expect("bash is not killed"),
-        stdout: text(output.stdout),
-        stderr: text(output.stderr),
-    };
-    assert!(!result.stderr.contains("panicked") && !result.stdout.contains("panicked"), "{line}: {}", result.stderr);
-    result
-}
+use crate::harness::{Cli, Cluster, Process, bash};
 
 #[test]
 fn submit_with_wait_returns_exit_code_of_command() {
@@ -49,7 +17,7 @@ fn submit_with_wait_returns_exit_code_of_command() {
         ("-- true", 0),
     ] {
         for how in ["--wait", "--follow"] {
-            let result = typed(&cluster, &format!("raftq submit {how} {command}"));
+            let result = bash(&cluster, &format!("raftq submit {how} {command}"));
             assert_eq!(result.code, code, "{how} {command}: {}", result.stderr);
         }
     }
@@ -59,21 +27,21 @@ fn submit_with_wait_returns_exit_code_of_command() {
 #[test]
 fn empty_list_on_terminal_mentions_archived_jobs() {
     let cluster = Cluster::of_one();
-    assert_eq!(typed(&cluster, "raftq submit --wait --name nightly -- true").code, 0);
+    assert_eq!(bash(&cluster, "raftq submit --wait --name nightly -- true").code, 0);
     let hint = "older jobs match: add --archived to see them";
     let tells = |flags: &str| {
-        let result = typed(&cluster, &format!("script -qec 'raftq list {flags}' /dev/null"));
+        let result = bash(&cluster, &format!("script -qec 'raftq list {flags}' /dev/null"));
         assert_eq!(result.code, 0, "{flags}: {}", result.stdout);
         result.stdout.contains(hint)
     };
     assert!(!tells("--name nightly"), "it is in the current list");
-    assert_eq!(typed(&cluster, "raftq archive --status success").code, 0);
+    assert_eq!(bash(&cluster, "raftq archive --status success").code, 0);
     for (flags, expected) in
         [("", true), ("--name nightly", true), ("--error", false), ("-o id", true), ("--archived", false)]
     {
         assert_eq!(tells(flags), expected, "{flags}");
     }
-    let piped = typed(&cluster, "raftq list --name nightly");
+    let piped = bash(&cluster, "raftq list --name nightly");
     assert_eq!((piped.code, piped.stdout.is_empty(), piped.stderr.contains(hint)), (0, true, false));
 }
 
@@ -81,9 +49,9 @@ fn empty_list_on_terminal_mentions_archived_jobs() {
 fn note_on_terminal_starts_on_new_line() {
     let cluster = Cluster::of_one();
     let follow = r#"raftq submit --follow --shell "printf abc""#;
-    let on_terminal = typed(&cluster, &format!("script -qec '{follow}' /dev/null")).stdout;
+    let on_terminal = bash(&cluster, &format!("script -qec '{follow}' /dev/null")).stdout;
     assert!(on_terminal.contains("abc\r\nraftq: job 1: succeeded"), "{on_terminal}");
-    let piped = typed(&cluster, &format!("{follow} 2>&1")).stdout;
+    let piped = bash(&cluster, &format!("{follow} 2>&1")).stdout;
     assert!(piped.contains("abcraftq: job 2: success"), "not a byte is added to what programs read: {piped}");
 }
 
@@ -97,23 +65,23 @@ fn status_reports_queue_without_free_slot() {
         client.post("/v1/jobs", &json!({"queue": "mail", "body": "x"})).ok();
     }
     let busy = "the only slot of the workers of its queue is busy";
-    assert!(!typed(&cluster, "raftq status --json").stdout.contains(busy));
+    assert!(!bash(&cluster, "raftq status --json").stdout.contains(busy));
     let claim = json!({"worker": {"id": "w"}, "queues": ["mail"], "start": true});
     assert_eq!(client.post("/v1/claim", &claim).ok()["jobs"].as_array().map(Vec::len), Some(1));
-    let status_json = typed(&cluster, "raftq status --json").stdout;
+    let status_json = bash(&cluster, "raftq status --json").stdout;
     assert!(status_json.contains(busy), "{status_json}");
 }
 
 #[test]
 fn shell_completion_offers_job_ids_and_queue_names() {
     let cluster = Cluster::of_one();
-    assert_eq!(typed(&cluster, "raftq submit -q nightly-load --delay 1h -- ./extract").code, 0);
+    assert_eq!(bash(&cluster, "raftq submit -q nightly-load --delay 1h -- ./extract").code, 0);
     let completed = |words: &str| {
         let line = format!(
             "true; . <(raftq completions bash); COMP_WORDS=({words}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1)); \
              _clap_complete_raftq raftq \"${{COMP_WORDS[$COMP_CWORD]}}\"; printf '%s\\n' \"${{COMPREPLY[@]}}\""
         );
-        typed(&cluster, &line).stdout
+        bash(&cluster, &line).stdout
     };
     assert_eq!(completed("raftq show ''").lines().next(), Some("1"));
     assert_eq!(completed("raftq list -q nig").trim(), "nightly-load");
@@ -125,10 +93,9 @@ fn unread(cluster: &Cluster, arguments: &str) -> Option<i32> {
     // The first write to a pipe without a reader fails.
     let (reader, writer) = std::io::pipe().expect("a pipe");
     drop(reader);
-    let status = Command::new(env!("CARGO_BIN_EXE_raftq"))
-        .args(arguments.split(' '))
-        .env("RAFTQ_SERVER", cluster.servers().join(","))
-        .stdin(Stdio::null())
+    let status = Cli::new(&arguments.split(' ').collect::<Vec<_>>())
+        .client_of(cluster)
+        .into_command()
         .stderr(writer.try_clone().expect("a second end"))
         .stdout(writer)
         .status();
@@ -139,7 +106,7 @@ fn unread(cluster: &Cluster, arguments: &str) -> Option<i32> {
 #[test]
 fn closed_output_preserves_exit_code() {
     let cluster = Cluster::of_one();
-    assert_eq!(typed(&cluster, "raftq submit --wait --shell 'echo a; echo b >&2; exit 3'").code, 3);
+    assert_eq!(bash(&cluster, "raftq submit --wait --shell 'echo a; echo b >&2; exit 3'").code, 3);
     for (arguments, code) in [
         ("wait 1", 1),
         ("wait 1 1", 1),
@@ -163,7 +130,7 @@ fn closed_output_preserves_exit_code() {
         assert_eq!(unread(&cluster, arguments), Some(code), "{arguments}");
     }
     for command in ["list", "wait 1", "--help", "completions fish"] {
-        let full = typed(&cluster, &format!("raftq {command} > /dev/full"));
+        let full = bash(&cluster, &format!("raftq {command} > /dev/full"));
         assert_eq!((full.code, full.stderr.lines().count()), (1, 1), "{}", full.stderr);
         assert!(full.stderr.contains("cannot write to standard output"), "{}", full.stderr);
     }
@@ -173,10 +140,10 @@ fn closed_output_preserves_exit_code() {
 #[test]
 fn closed_output_does_not_interrupt_bulk_command() {
     let cluster = Cluster::of_one();
-    typed(&cluster, "for i in $(seq 300); do echo '{\"queue\": \"q\", \"kind\": \"x\"}'; done > jobs.jsonl");
-    assert_eq!(typed(&cluster, "raftq submit --batch 10 --file jobs.jsonl | head -1").code, 0);
-    assert_eq!(typed(&cluster, "raftq cancel 1-300 | head -1").code, 0);
-    assert_eq!(typed(&cluster, "raftq --json list --status canceled | grep -o '\"id\":' | wc -l").stdout.trim(), "300");
+    bash(&cluster, "for i in $(seq 300); do echo '{\"queue\": \"q\", \"kind\": \"x\"}'; done > jobs.jsonl");
+    assert_eq!(bash(&cluster, "raftq submit --batch 10 --file jobs.jsonl | head -1").code, 0);
+    assert_eq!(bash(&cluster, "raftq cancel 1-300 | head -1").code, 0);
+    assert_eq!(bash(&cluster, "raftq --json list --status canceled | grep -o '\"id\":' | wc -l").stdout.trim(), "300");
 }
 
 #[test]
@@ -204,7 +171,7 @@ fn check_commands(cluster: &Cluster, queue: &str) {
         "printf 'caf\\351\\n%.0s' $(seq 3000)",
     ] {
         let line = format!("raftq submit -q {queue} --follow --shell \"{}\"", command.replace('$', "\\$"));
-        let result = typed(cluster, &line);
+        let result = bash(cluster, &line);
         let expected = Command::new("bash").args(["-c", command]).output().expect("bash is installed").stdout;
         check_followed(command, &result.stdout, &expected);
     }
@@ -253,8 +220,8 @@ fn after_unclear(what: &str, part: &str, written: &[u8], mut position: usize) ->
 #[test]
 fn list_unknown_job_prints_error_and_no_row() {
     let cluster = Cluster::of_one();
-    typed(&cluster, "raftq submit -q idle --kind x --args 1");
-    let result = typed(&cluster, "raftq list -o id,status 1 1000");
+    bash(&cluster, "raftq submit -q idle --kind x --args 1");
+    let result = bash(&cluster, "raftq list -o id,status 1 1000");
     assert_eq!((result.code, result.stdout.as_str()), (1, "1\tqueued\n"));
     assert_eq!(result.stderr, "raftq: job 1000: there is no job 1000\n");
 }
@@ -262,17 +229,17 @@ fn list_unknown_job_prints_error_and_no_row() {
 #[test]
 fn priority_command_confirms_job_and_value() {
     let cluster = Cluster::of_one();
-    typed(&cluster, "for i in 1 2 3 4 5 6; do raftq submit -q idle --kind x --args 1; done");
-    let swapped = typed(&cluster, "raftq priority 6 5");
+    bash(&cluster, "for i in 1 2 3 4 5 6; do raftq submit -q idle --kind x --args 1; done");
+    let swapped = bash(&cluster, "raftq priority 6 5");
     assert_eq!((swapped.code, swapped.stdout.as_str()), (0, "5\tqueued\n"));
     assert_eq!(swapped.stderr, "raftq: job 5 has priority 6\n");
-    let plain = typed(&cluster, "raftq priority 6 --to 5");
+    let plain = bash(&cluster, "raftq priority 6 --to 5");
     assert_eq!((plain.stdout.as_str(), plain.stderr.as_str()), ("6\tqueued\n", "raftq: job 6 has priority 5\n"));
-    assert_eq!(typed(&cluster, "raftq list -o id,priority 5 6").stdout, "5\t6\n6\t5\n");
-    let behind = typed(&cluster, "raftq priority 6 high");
+    assert_eq!(bash(&cluster, "raftq list -o id,priority 5 6").stdout, "5\t6\n6\t5\n");
+    let behind = bash(&cluster, "raftq priority 6 high");
     assert!(behind.code == 2 && behind.stderr.contains("raftq priority ID... --to high"), "{}", behind.stderr);
-    typed(&cluster, "raftq cancel 4");
-    let ended = typed(&cluster, "raftq priority 6 4");
+    bash(&cluster, "raftq cancel 4");
+    let ended = bash(&cluster, "raftq priority 6 4");
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "4\tcanceled (unchanged)\n"), "as it was released");
     assert!(
         ended.stderr.starts_with("raftq: job 4 has already finished (canceled) and was not changed\n"),
@@ -285,23 +252,23 @@ fn priority_command_confirms_job_and_value() {
 #[test]
 fn errors_are_printed_once_with_hint() {
     let cluster = Cluster::of_one();
-    let result = typed(&cluster, "raftq worker -q 'a b'");
+    let result = bash(&cluster, "raftq worker -q 'a b'");
     assert_eq!((result.code, result.stderr.lines().count()), (2, 1), "{}", result.stderr);
-    typed(&cluster, "raftq drain on");
-    let result = typed(&cluster, "raftq submit -- true");
+    bash(&cluster, "raftq drain on");
+    let result = bash(&cluster, "raftq submit -- true");
     assert!(result.code == 4 && result.stderr.ends_with("reopen them with `raftq drain off`\n"), "{}", result.stderr);
 }
 
 #[test]
 fn events_missing_on_one_node_are_read_from_another() {
     let cluster = Cluster::start();
-    typed(&cluster, "raftq submit -q idle --kind x --args 1");
+    bash(&cluster, "raftq submit -q idle --kind x --args 1");
     let first = &cluster.nodes[0];
     first.terminate(Duration::from_secs(30));
     first.start();
     cluster.wait_ready(first);
-    let alone = typed(&cluster, "raftq events --server ${RAFTQ_SERVER%%,*} --from 0.0 --count 1 --timeout 5s");
+    let alone = bash(&cluster, "raftq events --server ${RAFTQ_SERVER%%,*} --from 0.0 --count 1 --timeout 5s");
     assert!(alone.code == 1 && alone.stderr.contains("no longer kept here"), "{}{}", alone.stdout, alone.stderr);
-    let all = typed(&cluster, "raftq events --from 0.0 --kind posted --count 1 --timeout 5s");
+    let all = bash(&cluster, "raftq events --from 0.0 --kind posted --count 1 --timeout 5s");
     assert!(all.code == 0 && all.stdout.contains("\"job\":1"), "{}{}", all.stdout, all.stderr);
 }

@@ -1,10 +1,10 @@
 //! Tests of submitting jobs from files, pipes and flags in a shell. Each table row is one case.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, World};
+use crate::harness::{Cli, CliOutput, Cluster, World};
 
 struct Typed {
     line: &'static str,
@@ -94,20 +94,6 @@ fn lay_out(directory: &Path) {
     fs::write(directory.join("utf16.jsonl"), utf16).expect("written");
 }
 
-/// Runs `line` in bash, and returns the exit code and standard error.
-fn run(cluster: &Cluster, directory: &Path, line: &str) -> (Option<i32>, String) {
-    let binary = Path::new(env!("CARGO_BIN_EXE_raftq")).parent().expect("the binary lies in a directory");
-    let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap_or_default());
-    let output = Command::new("bash")
-        .args(["-c", line])
-        .current_dir(directory)
-        .env("PATH", path)
-        .env("RAFTQ_SERVER", cluster.servers().join(","))
-        .output()
-        .expect("bash is installed");
-    (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
-}
-
 fn ids(world: &World) -> Vec<Value> {
     let answer = world.get("/v1/jobs?fields=id&limit=1000").ok();
     answer["jobs"].as_array().cloned().unwrap_or_default()
@@ -122,10 +108,10 @@ fn submit_handles_files_pipes_and_flags() {
     let mut wrong = Vec::new();
     let mut before = ids(&world).len();
     for Typed { line, code, jobs, says } in TABLE {
-        let (ended, printed) = run(&cluster, directory.path(), line);
+        let CliOutput { code: ended, stderr: printed, .. } = run(&cluster, directory.path(), line);
         let after = ids(&world).len();
-        if ended != Some(*code) || after - before != *jobs || !printed.contains(says) {
-            wrong.push(format!("{line}\n  exit {ended:?}, {} jobs: {printed}", after - before));
+        if ended != *code || after - before != *jobs || !printed.contains(says) {
+            wrong.push(format!("{line}\n  exit {ended}, {} jobs: {printed}", after - before));
         }
         before = after;
     }
@@ -142,7 +128,7 @@ fn submit_records_working_directory() {
     std::os::unix::fs::symlink(&release, &current).expect("made");
     fs::write(release.join("jobs.json"), r#"{"queue": "hold", "argv": ["./work"]}"#).expect("written");
     let line = "cd current && raftq submit --file jobs.json && raftq submit -q hold --unique-command -- ./work";
-    assert_eq!(run(&cluster, directory.path(), line).0, Some(0));
+    assert_eq!(run(&cluster, directory.path(), line).code, 0);
     let args = |id: u64| world.job(id)["ops"][0]["args"].clone();
     // The job stores the path of the symlink and not its target.
     let place = current.to_str().expect("text");
@@ -150,5 +136,9 @@ fn submit_records_working_directory() {
     assert_eq!(args(2), json!({"argv": ["./work"], "cwd": place}));
     // The unique key is derived from the symlink's target.
     let again = "cd release-1 && raftq submit -q hold --unique-command -- ./work";
-    assert!(run(&cluster, directory.path(), again).1.contains("job 2 already has this unique key"));
+    assert!(run(&cluster, directory.path(), again).stderr.contains("job 2 already has this unique key"));
+}
+
+fn run(cluster: &Cluster, directory: &Path, line: &str) -> CliOutput {
+    Cli::in_shell("bash", line).client_of(cluster).current_dir(directory).run()
 }

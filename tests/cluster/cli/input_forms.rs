@@ -4,14 +4,12 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Process, World};
+use crate::harness::{Call, Cluster, Process, World, raftq_ok};
 
 const DIGITS: &str = "123456789012345678901234567890";
 
 fn printed(cluster: &Cluster, arguments: &[&str]) -> String {
-    let (code, printed) = Process::output(cluster, arguments);
-    assert_eq!(code, Some(0), "{arguments:?}: {printed}");
-    printed.trim().to_owned()
+    raftq_ok(cluster, arguments).stdout.trim().to_owned()
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::fs;
 
 use nix::sys::signal::Signal;
 
-use crate::harness::{Cluster, Process, SETTLE, World, eventually};
+use crate::harness::{Cluster, Process, SETTLE, World, eventually, raftq_ok};
 
 /// Starts a node at the addresses that `cluster` reserved for it. Its output goes to `NAME.log`.
 fn start(cluster: &Cluster, id: u64, name: &str) -> Process {
@@ -22,23 +22,18 @@ fn printed(cluster: &Cluster, name: &str, text: &str) -> String {
     })
 }
 
-fn succeeds(cluster: &Cluster, arguments: &[&str]) {
-    let (code, stderr) = Process::stderr(cluster, arguments);
-    assert_eq!(code, Some(0), "{stderr}");
-}
-
 #[test]
 fn restore_into_new_local_node_succeeds() {
     let old = Cluster::of_one();
     let world = World::new(&old, "q");
     let job = world.submit(&world.task(1));
     let file = old.directory().join("queue.raftq").display().to_string();
-    succeeds(&old, &["cluster", "backup", "--out", &file]);
+    raftq_ok(&old, &["cluster", "backup", "--out", &file]);
 
     let new = Cluster::builder().nodes(1).lay_out();
     let node = start(&new, 1, "first");
     printed(&new, "first", "The queue is ready");
-    succeeds(&new, &["cluster", "restore", &file]);
+    raftq_ok(&new, &["cluster", "restore", &file]);
     assert_eq!(node.end_with(Signal::SIGTERM, SETTLE), Some(0));
     let _node = start(&new, 1, "second");
     printed(&new, "second", "All queues are paused");
@@ -52,7 +47,7 @@ fn greeting_after_each_start_matches_the_state() {
     printed(&cluster, "founder", "The queue is ready");
     printed(&cluster, "joiner", "Node 2 is waiting to be added");
     let node = cluster.node(2);
-    succeeds(&cluster, &["cluster", "add", "2", "--api", &node.api, "--peer", &node.peer, "--promote"]);
+    raftq_ok(&cluster, &["cluster", "add", "2", "--api", &node.api, "--peer", &node.peer, "--promote"]);
     printed(&cluster, "joiner", "Node 2 is one of 2 members");
 
     drop((first, second));

@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-use super::{batches::newest_cluster, exit_codes::typed, hold::succeed};
+use crate::harness::{Cluster, bash, bash_ok};
 
 /// Starts a proxy to `node` that forwards nothing until the client has sent requests for `jobs` different jobs.
 fn start_barrier_proxy(node: String, jobs: usize) -> SocketAddr {
@@ -43,13 +43,13 @@ fn relay(client: &TcpStream, node: &str) {
 
 #[test]
 fn logs_of_many_jobs_reads_concurrently_and_prints_in_order() {
-    let cluster = newest_cluster();
-    succeed(&cluster, "raftq submit --array 1-40 --wait --shell 'echo noise; echo index $RAFTQ_INDEX'");
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, "raftq submit --array 1-40 --wait --shell 'echo noise; echo index $RAFTQ_INDEX'");
     let expected: String = (1..=40).map(|index| format!("index {index}\n")).collect();
 
     for filter in ["--grep index", "--tail 1"] {
         let proxy = start_barrier_proxy(cluster.node(1).api.clone(), 8);
-        let output = typed(&cluster, &format!("raftq logs 1-5 99 6-40 {filter} --server http://{proxy} --timeout 60s"));
+        let output = bash(&cluster, &format!("raftq logs 1-5 99 6-40 {filter} --server http://{proxy} --timeout 60s"));
         assert_eq!(output.stdout, expected, "{filter}: {}", output.stderr);
         assert!(output.code == 1 && output.stderr.contains("99"), "{filter}: {}", output.stderr);
     }

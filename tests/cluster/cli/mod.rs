@@ -5,7 +5,7 @@ mod batches;
 mod beanstalkd;
 mod bench;
 mod command_line;
-pub mod exit_codes;
+mod exit_codes;
 mod files;
 mod help;
 mod hold;

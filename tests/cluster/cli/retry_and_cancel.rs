@@ -1,53 +1,52 @@
 //! Tests of `raftq retry`, and of the dependents that `raftq cancel` lists.
 
-use super::{
-    batches::newest_cluster,
-    exit_codes::typed,
-    hold::{cluster_with_held_job, statuses, succeed},
+use crate::harness::{
+    Cluster, bash, bash_ok,
+    jobs::{cluster_with_held_job, listed_statuses},
 };
 
 #[test]
 fn retry_by_selection_repeatedly_never_lifts_a_hold() {
     let cluster = cluster_with_held_job();
-    succeed(&cluster, "raftq pause default");
+    bash_ok(&cluster, "raftq pause default");
     for _ in 0..2 {
-        let retry = typed(&cluster, "raftq retry -g night");
+        let retry = bash(&cluster, "raftq retry -g night");
         assert!(retry.code == 0 && retry.stderr.contains("skipped 1 job on hold"), "{}", retry.stderr);
-        assert_eq!(statuses(&cluster), "queued delayed buried");
+        assert_eq!(listed_statuses(&cluster), "queued delayed buried");
     }
-    assert_eq!(succeed(&cluster, "raftq retry 3"), "3\tqueued\n");
+    assert_eq!(bash_ok(&cluster, "raftq retry 3"), "3\tqueued\n");
 }
 
 #[test]
 fn requeue_by_selection_with_only_holds_lifts_them_as_released() {
     let cluster = cluster_with_held_job();
-    succeed(&cluster, "raftq requeue -q unserved");
-    assert_eq!(statuses(&cluster), "buried delayed queued");
+    bash_ok(&cluster, "raftq requeue -q unserved");
+    assert_eq!(listed_statuses(&cluster), "buried delayed queued");
 }
 
 #[test]
 fn retry_since_selects_only_failures_in_the_period() {
     let cluster = cluster_with_held_job();
-    assert_eq!(typed(&cluster, "raftq submit --on-failure error --wait -- false").code, 1);
-    succeed(&cluster, "raftq pause default");
+    assert_eq!(bash(&cluster, "raftq submit --on-failure error --wait -- false").code, 1);
+    bash_ok(&cluster, "raftq pause default");
 
-    assert!(succeed(&cluster, "raftq retry --until 2h").starts_with("matched\t0\n"));
-    succeed(&cluster, "raftq retry --since 2h");
-    assert_eq!(statuses(&cluster), "queued delayed buried queued");
+    assert!(bash_ok(&cluster, "raftq retry --until 2h").starts_with("matched\t0\n"));
+    bash_ok(&cluster, "raftq retry --since 2h");
+    assert_eq!(listed_statuses(&cluster), "queued delayed buried queued");
 }
 
 #[test]
 fn cancel_with_dependents_lists_them_also_in_a_dry_run() {
-    let cluster = newest_cluster();
+    let cluster = Cluster::of_one();
     for depends in ["", "-d 1:success", "-d 2:success", "-d 1:canceled"] {
-        succeed(&cluster, &format!("raftq submit -q idle {depends} -- true"));
+        bash_ok(&cluster, &format!("raftq submit -q idle {depends} -- true"));
     }
-    let dry_run = typed(&cluster, "raftq cancel 1 --dry-run");
+    let dry_run = bash(&cluster, "raftq cancel 1 --dry-run");
     assert!(dry_run.stderr.contains("would also cancel 2 dependent jobs: 2-3"), "{}", dry_run.stderr);
-    assert_eq!(statuses(&cluster), "queued blocked blocked blocked");
+    assert_eq!(listed_statuses(&cluster), "queued blocked blocked blocked");
 
-    let cancel = typed(&cluster, "raftq cancel 1");
+    let cancel = bash(&cluster, "raftq cancel 1");
     assert_eq!(cancel.stdout, "1\tcanceled\n");
     assert!(cancel.stderr.contains("2 dependent jobs: 2-3"), "{}", cancel.stderr);
-    assert_eq!(statuses(&cluster), "canceled canceled canceled queued");
+    assert_eq!(listed_statuses(&cluster), "canceled canceled canceled queued");
 }

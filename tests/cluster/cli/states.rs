@@ -2,13 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    exit_codes::typed,
-    terminal_views::{assert_view, on_terminal, on_terminal_of_width, piped, start_cluster},
-};
-use crate::{
-    harness::{Cluster, SETTLE, World, eventually},
-    jobs::workflows::{suspend, take},
+use crate::harness::{
+    Cluster, SETTLE, World, bash, eventually,
+    views::{assert_view, on_terminal, on_terminal_of_width, piped},
+    workflows::{claim_workflow, suspend_workflow},
 };
 
 /// Polls until the view contains `fragment`, and returns the view.
@@ -41,7 +38,7 @@ fn submit_one_job_per_state(cluster: &Cluster) -> World<'_> {
 
 #[test]
 fn inspect_jobs_in_each_state_shows_counts_and_selects_the_same_jobs() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     submit_one_job_per_state(&cluster);
 
     let states = ["1 failed", "2 retrying", "ValueError: try later\n", "3 scheduled", "4 on hold", "5 waiting"];
@@ -59,13 +56,13 @@ fn inspect_jobs_in_each_state_shows_counts_and_selects_the_same_jobs() {
     assert_eq!(piped(&cluster, "list --status failed -o id,status"), "1\tburied\n4\tburied\n");
     assert_eq!(piped(&cluster, "list --status waiting -o id"), "2\n3\n5\n");
     assert!(!piped(&cluster, "show 2").contains("retrying"));
-    let misplaced = typed(&cluster, "raftq list --status retrying");
+    let misplaced = bash(&cluster, "raftq list --status retrying");
     assert!(misplaced.code == 2 && misplaced.stderr.contains("use --state retrying"), "{}", misplaced.stderr);
 }
 
 #[test]
 fn change_jobs_by_status_spares_held_and_scheduled_jobs() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     submit_one_job_per_state(&cluster);
 
     on_terminal(&cluster, "retry --status waiting --yes 2>/dev/null");
@@ -82,7 +79,7 @@ fn change_jobs_by_status_spares_held_and_scheduled_jobs() {
 
 #[test]
 fn failures_of_pipeline_list_the_cause_before_its_dependents() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     piped(&cluster, "submit --on-failure error -- false");
     piped(&cluster, "submit --on-failure error -d 1:success -- true");
     piped(&cluster, "wait 1-2 || true");
@@ -91,7 +88,7 @@ fn failures_of_pipeline_list_the_cause_before_its_dependents() {
 
 #[test]
 fn check_status_while_every_attempt_fails_reports_the_error() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "hooks");
     world.submit_each(&vec![world.task_with(1, retried_in_an_hour()); 40]);
     (0..40).for_each(|_| fail_with(&world, "503 Service Unavailable"));
@@ -114,7 +111,7 @@ fn check_status_while_every_attempt_fails_reports_the_error() {
 
 #[test]
 fn inspect_application_job_shows_title_arguments_log_and_error() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "mail");
     let args = json!({ "function": "tasks:send_mail", "args": ["ann", "x".repeat(500)] });
     let spec = json!({ "queue": "mail", "name": "tasks:send_mail", "kind": "python", "args": args, "tenant": "acme" });
@@ -130,17 +127,17 @@ fn inspect_application_job_shows_title_arguments_log_and_error() {
     assert_view(&cluster, "show 1", &["\nRun time ", "Arguments {\n\"args\": [\n\"ann\",\n"]);
     assert_view(&cluster, "show 2", &["Result {\n\"sent\": [\n1\n]\n}\n"]);
     assert_view(&cluster, "logs 1", &[" connecting\nTraceback:\nValueError: no address\n"]);
-    let logs = typed(&cluster, "raftq logs 1 --tail 1");
+    let logs = bash(&cluster, "raftq logs 1 --tail 1");
     assert_eq!((logs.stdout.as_str(), logs.stderr.as_str()), ("", "ValueError: no address\n"));
 
     assert_eq!(piped(&cluster, "list --search ann -o id"), "1\n");
     assert!(piped(&cluster, "cancel --tenant acme --search ann --dry-run").starts_with("matched\t1\n"));
-    assert_eq!(typed(&cluster, "raftq delete --search ' '").code, 2);
+    assert_eq!(bash(&cluster, "raftq delete --search ' '").code, 2);
 }
 
 #[test]
 fn work_with_sweep_needs_no_job_ids() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let row = |index: u64, lr: &str| json!({ "groups": ["sweep"], "index": index, "params": { "lr": lr } });
     world.submit_each(&[row(10, "-0.5"), row(20, "=A1"), row(30, "9")].map(|row| world.task_with(1, row)));
@@ -167,7 +164,7 @@ fn work_with_sweep_needs_no_job_ids() {
 
 #[test]
 fn pause_gpu_or_host_is_shown_among_the_workers() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let gpus = json!({ "named_resources": { "gpu": [1, 1] }, "gpu_ids": ["a", "b"] });
     let mut entry = gpus.clone();
@@ -176,7 +173,7 @@ fn pause_gpu_or_host_is_shown_among_the_workers() {
     world.put("/v1/workers/second", &json!({ "host": "rack7", "ttl_ms": 600_000 })).ok();
 
     assert_view(&cluster, "pause --worker rack7 --gpus a --wait", &["Paused GPU a of worker tester."]);
-    assert_eq!(typed(&cluster, "raftq pause --worker rack7 --gpus c").code, 2);
+    assert_eq!(bash(&cluster, "raftq pause --worker rack7 --gpus c").code, 2);
     world.submit(&world.task_with(1, json!({ "resources": { "gpu": 1 } })));
     let held = world.claim_with(gpus).pop().expect("one GPU is in service");
     assert_view(&cluster, "workers", &["1/2 busy, 1 paused", "tester a paused -\ntester b busy 1\n"]);
@@ -193,7 +190,7 @@ fn pause_gpu_or_host_is_shown_among_the_workers() {
 
 #[test]
 fn add_queue_to_pool_runs_its_jobs_and_tables_keep_values_whole() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
 
     assert_view(&cluster, "pool queues --add etl,mail", &["Queues default,etl,mail\n"]);
     piped(&cluster, "submit -q etl --wait -- true");
@@ -207,10 +204,14 @@ fn add_queue_to_pool_runs_its_jobs_and_tables_keep_values_whole() {
 
 #[test]
 fn cancel_workflow_without_kill_names_the_running_child() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     world.submit(&world.task(1));
-    suspend(&world, &take(&world), &json!([{ "name": "parts", "type": "children", "jobs": [world.task(1)] }]));
+    suspend_workflow(
+        &world,
+        &claim_workflow(&world),
+        &json!([{ "name": "parts", "type": "children", "jobs": [world.task(1)] }]),
+    );
     world.take();
 
     // The progress counter uses escape sequences if standard error is the terminal.
@@ -221,35 +222,35 @@ fn cancel_workflow_without_kill_names_the_running_child() {
 
 #[test]
 fn drain_with_callback_behind_failed_member_names_both() {
-    let cluster = start_cluster();
-    assert_eq!(typed(&cluster, "raftq submit -g night --wait -- false").code, 1);
+    let cluster = Cluster::of_one();
+    assert_eq!(bash(&cluster, "raftq submit -g night --wait -- false").code, 1);
     piped(&cluster, "submit -d group:night:success -- true");
 
     let until_noted = "until grep -q 'job 1' notes || ! kill -0 $!; do sleep 0.1; done; kill $!; cat notes";
-    let notes = typed(&cluster, &format!("raftq drain on --wait --timeout 30s 2> notes & {until_noted}")).stdout;
+    let notes = bash(&cluster, &format!("raftq drain on --wait --timeout 30s 2> notes & {until_noted}")).stdout;
     assert!(notes.contains("job 2 waits for job 1, which has failed"), "{notes}");
 }
 
 #[test]
 fn wait_and_why_name_an_indirect_failed_dependency() {
-    let cluster = start_cluster();
-    assert_eq!(typed(&cluster, "raftq submit -g night --wait -- false").code, 1);
+    let cluster = Cluster::of_one();
+    assert_eq!(bash(&cluster, "raftq submit -g night --wait -- false").code, 1);
     piped(&cluster, "submit -d group:night:success -- true");
     piped(&cluster, "submit -d 2:success -- true");
 
     let until_noted = "until grep -q 'job 1' notes || ! kill -0 $!; do sleep 0.1; done; kill $!; cat notes";
-    let waited = typed(&cluster, &format!("raftq wait 3 --timeout 30s 2> notes & {until_noted}")).stdout;
-    for notes in [waited, typed(&cluster, "raftq why 3 2>&1 | cat").stdout] {
+    let waited = bash(&cluster, &format!("raftq wait 3 --timeout 30s 2> notes & {until_noted}")).stdout;
+    for notes in [waited, bash(&cluster, "raftq why 3 2>&1 | cat").stdout] {
         assert!(notes.contains("job 3 waits for job 1, which has failed"), "{notes}");
     }
 }
 
 #[test]
 fn pool_that_stays_off_after_a_change_names_the_missing_command() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     piped(&cluster, "pool deactivate");
-    assert!(typed(&cluster, "raftq pool resize 2 2>&1").stdout.contains("run `raftq pool activate`"));
+    assert!(bash(&cluster, "raftq pool resize 2 2>&1").stdout.contains("run `raftq pool activate`"));
     piped(&cluster, "pool resize 0");
-    assert!(typed(&cluster, "raftq pool activate 2>&1").stdout.contains("run `raftq pool resize N`"));
-    assert!(!typed(&cluster, "raftq pool resize 2 2>&1").stdout.contains("still off"));
+    assert!(bash(&cluster, "raftq pool activate 2>&1").stdout.contains("run `raftq pool resize N`"));
+    assert!(!bash(&cluster, "raftq pool resize 2 2>&1").stdout.contains("still off"));
 }

@@ -2,72 +2,67 @@
 
 use serde_json::json;
 
-use super::{
-    batches::newest_cluster,
-    exit_codes::typed,
-    hold::{statuses, succeed},
-};
-use crate::harness::World;
+use crate::harness::{Cluster, World, bash, bash_ok, jobs::listed_statuses};
 
 #[test]
 fn submit_with_debounce_replaces_the_waiting_job() {
-    let cluster = newest_cluster();
+    let cluster = Cluster::of_one();
     for word in ["first", "second"] {
-        assert_eq!(succeed(&cluster, &format!("raftq submit --unique index --debounce 1d -- echo {word}")), "1\n");
+        assert_eq!(bash_ok(&cluster, &format!("raftq submit --unique index --debounce 1d -- echo {word}")), "1\n");
     }
-    assert_eq!(succeed(&cluster, "raftq list -o status,command"), "delayed\techo second\n");
+    assert_eq!(bash_ok(&cluster, "raftq list -o status,command"), "delayed\techo second\n");
 }
 
 #[test]
 fn submit_with_key_of_failed_job_applies_the_policy() {
-    let cluster = newest_cluster();
-    assert_eq!(typed(&cluster, "raftq submit --unique nightly --wait -- false").code, 1);
+    let cluster = Cluster::of_one();
+    assert_eq!(bash(&cluster, "raftq submit --unique nightly --wait -- false").code, 1);
 
-    assert_eq!(succeed(&cluster, "raftq submit --unique nightly --on-conflict keep -- true"), "1\n");
-    assert_eq!(statuses(&cluster), "buried");
+    assert_eq!(bash_ok(&cluster, "raftq submit --unique nightly --on-conflict keep -- true"), "1\n");
+    assert_eq!(listed_statuses(&cluster), "buried");
 
-    assert_eq!(succeed(&cluster, "raftq submit --unique nightly --delay 8h -- true"), "1\n");
-    assert_eq!(statuses(&cluster), "delayed");
+    assert_eq!(bash_ok(&cluster, "raftq submit --unique nightly --delay 8h -- true"), "1\n");
+    assert_eq!(listed_statuses(&cluster), "delayed");
 }
 
 #[test]
 fn submit_with_different_limit_warns_once() {
-    let cluster = newest_cluster();
-    succeed(&cluster, "raftq submit -q idle --limit smtp:100/m -- true");
-    assert_eq!(typed(&cluster, "raftq submit -q idle --limit smtp -- true").stderr, "");
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, "raftq submit -q idle --limit smtp:100/m -- true");
+    assert_eq!(bash(&cluster, "raftq submit -q idle --limit smtp -- true").stderr, "");
     for flags in ["", "--array 1-3"] {
-        let stderr = typed(&cluster, &format!("raftq submit -q idle --limit smtp:5/s {flags} -- true")).stderr;
+        let stderr = bash(&cluster, &format!("raftq submit -q idle --limit smtp:5/s {flags} -- true")).stderr;
         assert_eq!(stderr.matches("100/m").count(), 1, "{stderr}");
     }
 }
 
 #[test]
 fn submit_changed_script_warns_about_the_waiting_job() {
-    let cluster = newest_cluster();
-    succeed(&cluster, r"printf 'true\n' > job.sh && touch -d '1 hour ago' job.sh");
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, r"printf 'true\n' > job.sh && touch -d '1 hour ago' job.sh");
     for _ in 0..2 {
-        assert_eq!(typed(&cluster, "raftq submit -q idle job.sh").stderr, "");
+        assert_eq!(bash(&cluster, "raftq submit -q idle job.sh").stderr, "");
     }
 
     // An explicit time keeps the test independent of the file system's clock resolution.
-    succeed(&cluster, r"printf '#SBATCH --gres=gpu:1\ntrue\n' > job.sh && touch -d '1 minute' job.sh");
-    let stderr = typed(&cluster, "raftq submit -q idle job.sh").stderr;
+    bash_ok(&cluster, r"printf '#SBATCH --gres=gpu:1\ntrue\n' > job.sh && touch -d '1 minute' job.sh");
+    let stderr = bash(&cluster, "raftq submit -q idle job.sh").stderr;
     assert!(stderr.contains("has changed since job 2") && stderr.contains("(--gres)"), "{stderr}");
 }
 
 #[test]
 fn pause_worker_with_wait_lets_only_its_running_job_finish() {
-    let cluster = newest_cluster();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     world.put("/v1/workers/tester", &json!({ "kind": "runner", "ttl_ms": 3_600_000 })).ok();
     let ids = [(); 2].map(|()| world.submit(&world.task(1)));
     let running = world.take();
 
-    assert_eq!(typed(&cluster, "raftq pause --worker tester --wait --timeout 2s").code, 6);
+    assert_eq!(bash(&cluster, "raftq pause --worker tester --wait --timeout 2s").code, 6);
     world.succeed(&running, json!({}));
-    succeed(&cluster, "raftq pause --worker tester --wait");
+    bash_ok(&cluster, "raftq pause --worker tester --wait");
     assert!(world.claim_with(json!({})).is_empty());
 
-    succeed(&cluster, "raftq resume --worker tester");
+    bash_ok(&cluster, "raftq resume --worker tester");
     assert_eq!(world.take().job, ids[1]);
 }

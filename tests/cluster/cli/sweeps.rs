@@ -2,15 +2,7 @@
 
 use std::fs;
 
-use super::{
-    batches::newest_cluster,
-    exit_codes::typed,
-    hold::{statuses, succeed},
-};
-use crate::{
-    harness::{Cluster, RELEASE_0_11, released_program},
-    jobs::holders::await_newest_level,
-};
+use crate::harness::{Cluster, RELEASE_0_11, bash, bash_ok, jobs::listed_statuses, released_program};
 
 fn write(cluster: &Cluster, name: &str, content: impl AsRef<[u8]>) {
     fs::write(cluster.directory().join(name), content).expect("the directory is writable");
@@ -18,110 +10,110 @@ fn write(cluster: &Cluster, name: &str, content: impl AsRef<[u8]>) {
 
 #[test]
 fn sweep_from_spreadsheet_is_repaired_and_exported_without_ids() {
-    let cluster = newest_cluster();
+    let cluster = Cluster::of_one();
     let table = "\u{feff}sep=;\r\nlr;model;\r\n1e-3;small;\r\n0.10;\"big; slow\";\r\n;;\r\n";
     write(&cluster, "params.csv", table.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>());
     write(&cluster, "train.sh", "cat \"$1\" && echo \"{\\\"loss\\\": $RAFTQ_INDEX}\" > $RAFTQ_RESULT_FILE\n");
     let submit = "touch small && raftq submit -g sweep --wait --table params.csv -- sh train.sh {model}";
-    assert_eq!(typed(&cluster, submit).code, 1);
+    assert_eq!(bash(&cluster, submit).code, 1);
 
-    let failed = succeed(&cluster, "raftq list -g sweep --state failed --format tsv -o index,params");
+    let failed = bash_ok(&cluster, "raftq list -g sweep --state failed --format tsv -o index,params");
     assert_eq!(failed.lines().collect::<Vec<_>>(), ["index\tlr\tmodel", "2\t0.10\tbig; slow"]);
-    succeed(&cluster, "touch 'big; slow' && raftq rerun -g sweep --state failed && raftq wait -g sweep");
-    let results = succeed(&cluster, "raftq list -g sweep --state succeeded --format csv -o index,params,result");
+    bash_ok(&cluster, "touch 'big; slow' && raftq rerun -g sweep --state failed && raftq wait -g sweep");
+    let results = bash_ok(&cluster, "raftq list -g sweep --state succeeded --format csv -o index,params,result");
     assert_eq!(results.lines().collect::<Vec<_>>(), ["index,lr,model,loss", "1,1e-3,small,1", "2,0.10,big; slow,2"]);
 }
 
 #[test]
 fn submit_table_with_shell_syntax_in_values_passes_them_as_text() {
-    let cluster = newest_cluster();
+    let cluster = Cluster::of_one();
     write(&cluster, "rows.jsonl", r#"{"PATH": "/none", "v": "$(touch ran) '50%j'", "seed": 12345678901234567890123}"#);
     let shell =
-        typed(&cluster, "raftq submit --follow --table rows.jsonl --shell 'printenv RAFTQ_PARAM_v; echo {seed}'");
+        bash(&cluster, "raftq submit --follow --table rows.jsonl --shell 'printenv RAFTQ_PARAM_v; echo {seed}'");
     assert_eq!(shell.stdout, "$(touch ran) '50%j'\n{seed}\n", "{}", shell.stderr);
     assert!(shell.stderr.contains("$RAFTQ_PARAM_seed"), "{}", shell.stderr);
 
-    succeed(&cluster, "cat rows.jsonl | raftq submit --wait --table - --stdout '%a {v}' -- echo {seed} {PATH}");
+    bash_ok(&cluster, "cat rows.jsonl | raftq submit --wait --table - --stdout '%a {v}' -- echo {seed} {PATH}");
     let output = fs::read_to_string(cluster.directory().join("1 $(touch ran) '50%j'")).expect("the output file");
     assert_eq!(output, "12345678901234567890123 /none\n");
     assert!(!cluster.directory().join("ran").exists());
-    assert_eq!(succeed(&cluster, "raftq submit --follow --array 7 -- echo {seed}"), "{seed}\n");
+    assert_eq!(bash_ok(&cluster, "raftq submit --follow --array 7 -- echo {seed}"), "{seed}\n");
 }
 
 #[test]
 fn submit_table_with_a_bad_row_submits_nothing() {
-    let cluster = newest_cluster();
+    let cluster = Cluster::of_one();
     let long = format!("a\n1\n{}\n", "x".repeat(20_000));
     for table in [&b"a\n1\ncaf\xe9\n"[..], b"a\n1\n\"2\n3\n", b"{\"a\":1}\n\n{\"b\":2}\n", long.as_bytes()] {
         write(&cluster, "table", table);
-        let output = typed(&cluster, "raftq submit --batch 1 --table table -- echo {a}");
+        let output = bash(&cluster, "raftq submit --batch 1 --table table -- echo {a}");
         assert!(output.code == 2 && output.stderr.contains("line 3"), "{}", output.stderr);
     }
-    assert_eq!(statuses(&cluster), "");
+    assert_eq!(listed_statuses(&cluster), "");
 }
 
 #[test]
 fn submit_reordered_table_with_once_runs_only_new_and_failed_rows() {
-    let cluster = newest_cluster();
+    let cluster = Cluster::of_one();
     let submit = "raftq submit --once --table t.csv -- cat {file}";
     write(&cluster, "t.csv", "file\na\nb\na\n");
-    assert_eq!(succeed(&cluster, &format!("touch a && {submit}")), "1\n2\n3\n");
-    assert_eq!(typed(&cluster, "raftq wait 1-3").code, 1);
+    assert_eq!(bash_ok(&cluster, &format!("touch a && {submit}")), "1\n2\n3\n");
+    assert_eq!(bash(&cluster, "raftq wait 1-3").code, 1);
 
     write(&cluster, "t.csv", "file\nc\nb\na\na\n");
-    assert_eq!(succeed(&cluster, &format!("touch b c && {submit}")), "4\n2\n1\n3\n");
-    succeed(&cluster, "raftq wait 1-4");
+    assert_eq!(bash_ok(&cluster, &format!("touch b c && {submit}")), "4\n2\n1\n3\n");
+    bash_ok(&cluster, "raftq wait 1-4");
 }
 
 #[test]
 fn submit_second_run_into_failed_batch_warns_until_it_is_discarded() {
-    let cluster = newest_cluster();
+    let cluster = Cluster::of_one();
     let submit = "raftq submit -g s --array '1, 2' --wait -- test -e fixed";
-    let first = typed(&cluster, submit);
+    let first = bash(&cluster, submit);
     assert!(first.code == 1 && !first.stderr.contains("already has"), "{}", first.stderr);
-    let second = typed(&cluster, submit);
+    let second = bash(&cluster, submit);
     assert!(second.stderr.contains("already has 2 failed jobs"), "{}", second.stderr);
 
-    let third = typed(&cluster, &format!("raftq cancel -g s --kill && touch fixed && {submit} && raftq wait -g s"));
+    let third = bash(&cluster, &format!("raftq cancel -g s --kill && touch fixed && {submit} && raftq wait -g s"));
     assert!(third.code == 0 && !third.stderr.contains("already has"), "{}", third.stderr);
 }
 
 #[test]
 fn submit_with_misleading_flags_warns_or_fails() {
-    let cluster = newest_cluster();
+    let cluster = Cluster::of_one();
     write(&cluster, "app.env", "TOKEN=secret # staging\n");
-    succeed(&cluster, "raftq limit smtp --rate 1000/day");
+    bash_ok(&cluster, "raftq limit smtp --rate 1000/day");
     let flags = "-q idle --env-file app.env --ram 512B --limit smtp --limit smpt --limit api:100/min";
-    let output = typed(&cluster, &format!("raftq submit {flags} -- true"));
+    let output = bash(&cluster, &format!("raftq submit {flags} -- true"));
     let warnings: Vec<&str> = output.stderr.lines().collect();
     assert_eq!((output.code, warnings.len()), (0, 3), "{}", output.stderr);
     for (warning, part) in warnings.iter().zip(["512 MB", "line 1 of app.env", "`smpt` does not exist"]) {
         assert!(warning.contains(part), "{warning}");
     }
-    assert_eq!(typed(&cluster, "raftq submit --array 1:100 -- true").code, 2);
+    assert_eq!(bash(&cluster, "raftq submit --array 1:100 -- true").code, 2);
 }
 
 #[test]
 fn edit_with_submit_flags_changes_only_the_named_fields() {
-    let cluster = newest_cluster();
-    succeed(&cluster, "raftq submit -g s --array 1-2 --delay 1h --cores .5 --stdout out-%a -e A=old -- false");
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, "raftq submit -g s --array 1-2 --delay 1h --cores .5 --stdout out-%a -e A=old -- false");
     let edit = "raftq edit -g s --ram 1MiB --delay 1h -e B=new --shell 'echo $RAFTQ_INDEX $A $B'";
-    assert_eq!(succeed(&cluster, edit), "1\tdelayed\n2\tdelayed\n");
+    assert_eq!(bash_ok(&cluster, edit), "1\tdelayed\n2\tdelayed\n");
     let edited = "raftq list -o index --filter 'needs.cores = 0.5 and needs.ram_mb = 1'";
-    assert_eq!(succeed(&cluster, edited), "1\n2\n");
-    assert_eq!(succeed(&cluster, "raftq edit 1 --delay 1h"), "1\tdelayed\n");
+    assert_eq!(bash_ok(&cluster, edited), "1\n2\n");
+    assert_eq!(bash_ok(&cluster, "raftq edit 1 --delay 1h"), "1\tdelayed\n");
 
-    succeed(&cluster, "script -qec 'raftq edit -y -g s --delay 0' /dev/null && raftq wait -g s");
-    assert_eq!(succeed(&cluster, "cat out-1 out-2"), "1 old new\n2 old new\n");
+    bash_ok(&cluster, "script -qec 'raftq edit -y -g s --delay 0' /dev/null && raftq wait -g s");
+    assert_eq!(bash_ok(&cluster, "cat out-1 out-2"), "1 old new\n2 old new\n");
 }
 
 #[test]
 fn edit_large_group_uses_few_log_entries() {
-    let cluster = newest_cluster();
-    succeed(&cluster, "raftq submit -q idle -g s --array 1-300 -- true");
-    assert_eq!(succeed(&cluster, "raftq edit -g s --retries 2").lines().count(), 300);
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, "raftq submit -q idle -g s --array 1-300 -- true");
+    assert_eq!(bash_ok(&cluster, "raftq edit -g s --retries 2").lines().count(), 300);
     // A job's version is the log index of its last change.
-    let versions = succeed(&cluster, "raftq list -g s -o version | sort -u");
+    let versions = bash_ok(&cluster, "raftq list -g s -o version | sort -u");
     assert!(versions.lines().count() <= 3, "{versions}");
 }
 
@@ -132,17 +124,17 @@ fn submit_table_and_edit_on_released_node_succeed() {
     cluster.node(1).runs(Some(&released));
     cluster.node(1).start();
     cluster.settle();
-    await_newest_level(&cluster);
+    cluster.wait_for_newest_level();
 
     write(&cluster, "t.csv", "lr\n1e-3\n");
     let flags = "--follow --table t.csv --limit api:100/min --limit typo";
-    let output = typed(&cluster, &format!("raftq submit {flags} -- echo {{lr}}"));
+    let output = bash(&cluster, &format!("raftq submit {flags} -- echo {{lr}}"));
     assert!(output.stdout == "1e-3\n" && output.stderr.contains("`typo` does not exist"), "{}", output.stderr);
 
     let array = "submit --once -q idle -g s --array 1-2 -- true";
-    assert_eq!(succeed(&cluster, &format!("{} {array}", released.display())), "2\n3\n");
-    assert_eq!(succeed(&cluster, &format!("raftq {array}")), "2\n3\n");
-    assert_eq!(succeed(&cluster, "raftq edit -g s --retries 2"), "2\tqueued\n3\tqueued\n");
+    assert_eq!(bash_ok(&cluster, &format!("{} {array}", released.display())), "2\n3\n");
+    assert_eq!(bash_ok(&cluster, &format!("raftq {array}")), "2\n3\n");
+    assert_eq!(bash_ok(&cluster, "raftq edit -g s --retries 2"), "2\tqueued\n3\tqueued\n");
 }
 
 #[test]
@@ -150,7 +142,7 @@ fn print_short_help_of_submit_fits_on_two_screens() {
     let cluster = Cluster::builder().nodes(1).lay_out();
     for command in ["submit", "edit", "schedule add"] {
         let [short, long] =
-            ["-h", "--help"].map(|flag| succeed(&cluster, &format!("COLUMNS=100 raftq {command} {flag}")));
+            ["-h", "--help"].map(|flag| bash_ok(&cluster, &format!("COLUMNS=100 raftq {command} {flag}")));
         assert!(short.lines().count() <= 60 && short.contains("--retries") && !short.contains("--lease"), "{short}");
         assert!(long.contains("--lease") && long.contains("--server"), "{long}");
     }

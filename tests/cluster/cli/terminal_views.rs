@@ -2,61 +2,23 @@
 
 use serde_json::{Value, json};
 
-use super::exit_codes::typed;
-use crate::{harness::Cluster, jobs::holders::await_newest_level};
-
-/// API names that must not appear in these views.
-const API_NAMES: [&str; 6] = ["buried", "queued", "held_by", "_ms", "_mb", "exit_nonzero"];
-
-/// Runs `raftq ARGUMENTS` on a pseudo-terminal, and returns the text with single spaces between the words of each line.
-#[track_caller]
-pub fn on_terminal(cluster: &Cluster, arguments: &str) -> String {
-    on_terminal_of_width(cluster, 160, arguments)
-}
-
-#[track_caller]
-pub fn on_terminal_of_width(cluster: &Cluster, width: usize, arguments: &str) -> String {
-    let line = format!("script -qec 'stty columns {width} rows 50; raftq --color never {arguments}' /dev/null");
-    let output = typed(cluster, &line);
-    assert_eq!(output.code, 0, "{arguments}: {}", output.stdout);
-    assert!(!output.stdout.contains(['\x1b', '\x07']), "{arguments}: {:?}", output.stdout);
-    output.stdout.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n").collect()
-}
-
-#[track_caller]
-pub fn assert_view(cluster: &Cluster, arguments: &str, fragments: &[&str]) {
-    let view = on_terminal(cluster, arguments);
-    for fragment in fragments {
-        assert!(view.contains(fragment), "`raftq {arguments}` lacks `{fragment}`:\n{view}");
-    }
-    assert!(!API_NAMES.iter().any(|name| view.contains(name)), "`raftq {arguments}` shows an API name:\n{view}");
-}
-
-#[track_caller]
-pub fn piped(cluster: &Cluster, arguments: &str) -> String {
-    let output = typed(cluster, &format!("raftq {arguments}"));
-    assert_eq!(output.code, 0, "{arguments}: {}", output.stderr);
-    output.stdout
-}
-
-pub fn start_cluster() -> Cluster {
-    let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
-    cluster
-}
+use crate::harness::{
+    Cluster, bash,
+    views::{assert_view, on_terminal, piped},
+};
 
 /// Starts a cluster with the group `night`, in which job 1 failed, job 2 waits for job 1, job 3 waits for job 2, job 4
 /// succeeded, and job 5 is on hold. Jobs 6 and 7 are in no group, and failed with another error.
 fn start_cluster_with_pipeline() -> Cluster {
-    let cluster = start_cluster();
-    assert_eq!(typed(&cluster, "raftq submit -g night --wait --shell 'echo no table >&2; exit 3'").code, 3);
+    let cluster = Cluster::of_one();
+    assert_eq!(bash(&cluster, "raftq submit -g night --wait --shell 'echo no table >&2; exit 3'").code, 3);
     piped(&cluster, "submit -g night -d 1:success -- true");
     piped(&cluster, "submit -g night -d 2:success -- true");
     piped(&cluster, "submit -g night --wait -- true");
     piped(&cluster, "submit -g night --delay 1d -- true");
     piped(&cluster, "hold 5 --reason later");
     for _ in 0..2 {
-        assert_eq!(typed(&cluster, "raftq submit --wait --shell 'echo bad image >&2; exit 3'").code, 3);
+        assert_eq!(bash(&cluster, "raftq submit --wait --shell 'echo bad image >&2; exit 3'").code, 3);
     }
     cluster
 }
@@ -81,7 +43,7 @@ fn inspect_pipeline_on_terminal_uses_the_vocabulary() {
     assert!(piped(&cluster, "groups night").starts_with("night\t5\t2\t0\t1\t1\t1\t0\t"));
     let fields = piped(&cluster, "show 1");
     assert!(fields.contains("status\tburied\n") && !fields.contains("wait_reasons"), "{fields}");
-    assert_eq!(typed(&cluster, "raftq groups nihgt").code, 1);
+    assert_eq!(bash(&cluster, "raftq groups nihgt").code, 1);
 }
 
 #[test]
@@ -97,7 +59,7 @@ fn select_jobs_on_hold_omits_failed_jobs() {
 
 #[test]
 fn cancel_selection_on_terminal_prints_summary() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     piped(&cluster, "submit -q idle --array 1-3 -- true");
 
     // Standard error has the progress counter, which uses escape sequences.
@@ -125,7 +87,7 @@ fn list_failures_puts_the_blocking_failure_first() {
 
 #[test]
 fn change_settings_on_terminal_shows_the_new_settings() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
 
     assert_view(&cluster, "policy --archive-after 2d", &["Archive after 2d\n", "Delete after never\n"]);
     assert_view(&cluster, "schedule add poll --every 6h -q etl -- ./poll", &["every 6h\n", "Command ./poll\n"]);
@@ -135,7 +97,7 @@ fn change_settings_on_terminal_shows_the_new_settings() {
     assert_view(&cluster, "queues", &["paused, fair\n"]);
     piped(&cluster, "queue set default --no-fair");
     assert_view(&cluster, "queues", &[" paused\n"]);
-    assert_eq!(typed(&cluster, "raftq queue set default").code, 2);
+    assert_eq!(bash(&cluster, "raftq queue set default").code, 2);
 
     let entry = json!({ "slots": 2, "ttl_ms": 600_000, "named_resources": { "gpu": [1, 1] } });
     cluster.client().put("/v1/workers/w1", &entry).ok();
@@ -147,7 +109,7 @@ fn change_settings_on_terminal_shows_the_new_settings() {
 
 #[test]
 fn change_limit_with_one_flag_keeps_the_other_settings() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
 
     assert_eq!(piped(&cluster, "limit smtp 3"), "max\t3\nname\tsmtp\nrunning\t0\n");
     assert_view(&cluster, "limit smtp --rate 100/m", &["smtp - 3 100/m\n"]);
@@ -156,16 +118,16 @@ fn change_limit_with_one_flag_keeps_the_other_settings() {
     piped(&cluster, "limit smtp --rate 5/s");
     assert_view(&cluster, "limit smtp --remove", &["smtp - unlimited unlimited\n"]);
     for arguments in ["smtp --rate fast", "smtp 5/s", "--rate 5/s"] {
-        assert_eq!(typed(&cluster, &format!("raftq limit {arguments}")).code, 2, "{arguments}");
+        assert_eq!(bash(&cluster, &format!("raftq limit {arguments}")).code, 2, "{arguments}");
     }
 }
 
 #[test]
 fn show_user_text_on_terminal_prints_no_control_characters() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     let command = r"printf '\033[2J\007boom\n' >&2; exit 1";
     cluster.client().post("/v1/jobs", &json!({ "shell": command, "comment": "a\u{1b}[2J\u{7}b" })).ok();
-    assert_eq!(typed(&cluster, "raftq wait 1").code, 1);
+    assert_eq!(bash(&cluster, "raftq wait 1").code, 1);
 
     for arguments in ["list -o +comment", "show 1", "why 1", "failures", "failures --verbose", "status"] {
         assert!(on_terminal(&cluster, arguments).contains("boom"), "{arguments}");

@@ -2,13 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    exit_codes::typed,
-    terminal_views::{assert_view, piped},
-};
-use crate::{
-    harness::{Cluster, World},
-    jobs::workflows::{suspend, take},
+use crate::harness::{
+    BINARY, Cluster, World, bash,
+    views::{assert_view, piped},
+    workflows::{claim_workflow, suspend_workflow},
 };
 
 /// Suspends job 1. Of its children, job 2 has succeeded, job 3 has failed, job 4 is on hold and job 5 is running.
@@ -21,7 +18,7 @@ fn start_workflow(cluster: &Cluster) -> World<'_> {
         {"name": "cool-off", "type": "sleep", "ms": 18_000_000},
         {"name": "review", "type": "signal", "signal": "approval", "timeout_ms": 86_400_000},
     ]);
-    suspend(&world, &take(&world), &steps);
+    suspend_workflow(&world, &claim_workflow(&world), &steps);
     world.succeed(&world.take(), json!(640));
     world.fail(&world.take(), "exception");
     piped(cluster, "hold 4");
@@ -58,14 +55,14 @@ fn inspect_suspended_workflow_shows_waits_steps_and_stuck_child() {
     assert_eq!((&document["step_count"], &document["workflow"]["steps"][3]["name"]), (&json!(4), &json!("review")));
 
     let resubmitted =
-        typed(&cluster, "raftq submit -q q --kind album --args 2 --unique album --on-conflict retry-failed");
+        bash(&cluster, "raftq submit -q q --kind album --args 2 --unique album --on-conflict retry-failed");
     assert_eq!(resubmitted.stdout, "1\n");
     assert_contains(&resubmitted.stderr, &["job 1 already exists and keeps its own "]);
-    assert_contains(&typed(&cluster, "raftq cancel 1 --dry-run").stderr, &["also cancel 1 dependent job: 4\n"]);
-    assert_contains(&typed(&cluster, "raftq cancel 1 --kill --dry-run").stderr, &["2 dependent jobs: 4-5\n"]);
+    assert_contains(&bash(&cluster, "raftq cancel 1 --dry-run").stderr, &["also cancel 1 dependent job: 4\n"]);
+    assert_contains(&bash(&cluster, "raftq cancel 1 --kill --dry-run").stderr, &["2 dependent jobs: 4-5\n"]);
 
     let until_noted = "until grep -q 'job 4: ' notes || ! kill -0 $!; do sleep 0.1; done; kill $!; cat notes";
-    let notes = typed(&cluster, &format!("raftq drain on --wait --timeout 30s 2> notes & {until_noted}")).stdout;
+    let notes = bash(&cluster, &format!("raftq drain on --wait --timeout 30s 2> notes & {until_noted}")).stdout;
     assert_contains(&notes, &[signal, "job 1 waits for job 4: on hold"]);
 }
 
@@ -73,15 +70,15 @@ fn inspect_suspended_workflow_shows_waits_steps_and_stuck_child() {
 fn signal_with_key_is_delivered_once_and_rejects_plain_text() {
     let cluster = Cluster::of_one();
     let world = start_workflow(&cluster);
-    let invalid = typed(&cluster, "raftq signal 1 approval yes");
+    let invalid = bash(&cluster, "raftq signal 1 approval yes");
     assert_eq!(invalid.code, 2);
     assert_contains(&invalid.stderr, &["--text yes"]);
-    assert_contains(&typed(&cluster, "raftq signal 1 aproval -1").stderr, &["waiting for signal approval"]);
+    assert_contains(&bash(&cluster, "raftq signal 1 aproval -1").stderr, &["waiting for signal approval"]);
     assert_eq!(piped(&cluster, "signal 1 approval '[12345678901234567890123]' --key k"), "1\tqueued\n");
     assert_eq!(piped(&cluster, "signal 1 approval --text no --key k"), "1\tqueued (unchanged)\n");
     assert_contains(&world.get("/v1/jobs/1/steps").text, &[r#""result":[12345678901234567890123]"#]);
     assert_view(&cluster, "why 1", &["only a worker whose client supports workflows"]);
-    assert_eq!([2, 99].map(|id| typed(&cluster, &format!("raftq signal {id} approval")).code), [1, 1]);
+    assert_eq!([2, 99].map(|id| bash(&cluster, &format!("raftq signal {id} approval")).code), [1, 1]);
 }
 
 #[test]
@@ -89,21 +86,21 @@ fn results_read_all_pages_and_report_missing_results() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     world.submit_each(&vec![world.task_with(1, json!({"groups": ["many"]})); 1001]);
-    let unfinished = typed(&cluster, "raftq results -g many");
+    let unfinished = bash(&cluster, "raftq results -g many");
     assert_eq!((unfinished.code, unfinished.stdout.lines().count()), (1, 1001));
     assert_contains(&unfinished.stderr, &["no result for 1001 of 1001 jobs"]);
 
     let write = r#"--shell 'printf "[\n12345678901234567890123]" > $RAFTQ_RESULT_FILE'"#;
     assert_eq!(piped(&cluster, &format!("submit --wait --name big {write}")), "1002\n");
-    let read = format!("submit --wait -d 1002:success -- {} results", env!("CARGO_BIN_EXE_raftq"));
+    let read = format!("submit --wait -d 1002:success -- {BINARY} results");
     assert_eq!(piped(&cluster, &read), "1003\n");
     let line = r#"{"id":1002,"name":"big","result":[12345678901234567890123],"status":"success"}"#;
     assert_eq!(piped(&cluster, "logs 1003").trim_end(), line);
     assert_view(&cluster, "results 1003", &["ID STATE NAME RESULT\n1002 succeeded big [12345678901234567890123]\n"]);
 
     piped(&cluster, "delete 1002");
-    let deleted = typed(&cluster, "raftq results 1003");
+    let deleted = bash(&cluster, "raftq results 1003");
     assert_eq!((deleted.code, deleted.stdout.trim_end()), (1, r#"{"id":1002,"status":null}"#));
     assert_contains(&deleted.stderr, &["1 deleted"]);
-    assert_eq!(typed(&cluster, "env -u RAFTQ_JOB_ID raftq results").code, 2);
+    assert_eq!(bash(&cluster, "env -u RAFTQ_JOB_ID raftq results").code, 2);
 }

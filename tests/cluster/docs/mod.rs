@@ -1,6 +1,5 @@
 //! The examples and procedures in the README and the manual.
 
 mod operations;
-pub mod procedure;
-pub mod readme;
+mod readme;
 mod scripts;

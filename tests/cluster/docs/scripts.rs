@@ -13,7 +13,7 @@ use nix::{
     unistd::{Pid, geteuid},
 };
 
-use crate::harness::{Tier, skip, within};
+use crate::harness::{BINARY, Tier, skip, within};
 
 /// One round takes about ten seconds.
 const ROUND: Duration = Duration::from_secs(90);
@@ -62,7 +62,7 @@ fn start_cut_drill(directory: &Path) -> Child {
     let printed = File::create(directory.join("said")).expect("a file can be made");
     Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/drills/network-partition"))
         .arg("1")
-        .env("RAFTQ_BIN", env!("CARGO_BIN_EXE_raftq"))
+        .env("RAFTQ_BIN", BINARY)
         .env("TMPDIR", directory)
         .env_remove("RAFTQ_SERVER")
         .stdin(Stdio::null())

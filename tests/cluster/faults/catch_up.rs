@@ -9,10 +9,10 @@ use std::{
 use serde_json::json;
 
 use crate::harness::{
-    Call, Cluster, Node, Process, RELEASE_0_11, SETTLE, SmallDisk, World, eventually, released_program, stays,
+    BINARY, Call, Cluster, Node, Process, RELEASE_0_11, SETTLE, SmallDisk, World, eventually, released_program, stays,
 };
 
-const THIS_VERSION: &str = env!("CARGO_BIN_EXE_raftq");
+const THIS_VERSION: &str = BINARY;
 /// Their total size is just above the 64 MiB that the log retains.
 const JOBS: u64 = 80;
 const JOB_BYTES: u64 = 900_000;

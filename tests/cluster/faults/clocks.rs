@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::{
-    harness::{Cluster, Process, World, eventually, stays},
-    jobs::schedules::slots,
-};
+use crate::harness::{Cluster, Process, World, eventually, jobs::scheduled_times, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 const HOUR_MS: i64 = 3_600_000;
@@ -59,7 +56,7 @@ fn schedule_after_clock_correction_repeats_no_run() {
     set_clocks(&cluster, 0);
     assert!(last_slot(&world, 1) < ahead, "it goes on before the clocks have caught up");
     eventually("the clocks have caught up", SOON * 2, || (last_slot(&world, 1) > ahead + 1_000).then_some(()));
-    let mut slots = slots(&world, "tick");
+    let mut slots = scheduled_times(&world, "tick");
     let taken = slots.len();
     slots.sort();
     slots.dedup();

@@ -11,7 +11,7 @@ use std::{
 
 use serde_json::json;
 
-use crate::harness::{Call, Cluster, Process, World, eventually};
+use crate::harness::{Call, Cluster, Process, World, eventually, raftq_ok};
 
 const SOON: Duration = Duration::from_secs(20);
 /// Lengths of a truncated MANIFEST, which RocksDB accepts as complete. With the shorter file RocksDB finds no rows, and
@@ -25,17 +25,13 @@ fn restored() -> Cluster {
     world.submit_each(&vec![world.task(1); 3]);
     let file = old.directory().join("queue.raftq");
     let file = file.to_str().expect("text");
-    let succeeds = |cluster: &Cluster, arguments: &[&str]| {
-        let (code, stderr) = Process::stderr(cluster, arguments);
-        assert_eq!(code, Some(0), "{stderr}");
-    };
-    succeeds(&old, &["cluster", "backup", "--out", file]);
+    raftq_ok(&old, &["cluster", "backup", "--out", file]);
 
     let new = Cluster::builder().nodes(1).lay_out();
     let node = new.node(1);
     node.start_with(&[]);
     eventually("it can be reached", SOON, || new.client_of(node).once(&node.api, &Call::get("/healthz")).ok());
-    succeeds(&new, &["cluster", "restore", file]);
+    raftq_ok(&new, &["cluster", "restore", file]);
     new.settle();
     new
 }

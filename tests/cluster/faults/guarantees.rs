@@ -12,10 +12,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::{
-    faults::network::{agree, client_without},
-    harness::{Call, Client, Cluster, Held, Node, Oracle, World, eventually, stays},
-};
+use crate::harness::{Call, Client, Cluster, Held, Node, Oracle, World, eventually, stays};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -223,7 +220,7 @@ fn promise_09_replicas_agree() {
     let world = World::new(&cluster, "others");
     world.submit_each(&vec![world.task(1); 20]);
     (0..20).for_each(|_| world.succeed(&world.take(), json!(null)));
-    agree(&cluster, SOON);
+    cluster.wait_for_equal_hashes(SOON);
 }
 
 /// P10: leases and delays never expire early, even after a failover or a stall.
@@ -299,7 +296,7 @@ fn promise_12_jobs_of_crashed_leader_are_rerun() {
         world.wait_status(*id, "running");
     }
     let dead = cluster.kill_leader();
-    let client = client_without(&cluster, dead);
+    let client = cluster.client_without(dead);
     for id in ids {
         let job = world.wait_status(id, "success");
         assert_eq!((&job["attempts"], &job["lost"]), (&json!(2), &json!(1)), "{job}");

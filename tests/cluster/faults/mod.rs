@@ -5,7 +5,7 @@ mod clocks;
 mod damage;
 mod guarantees;
 mod isolation;
-pub mod network;
+mod network;
 mod outages;
 mod overload;
 mod panic_recovery;

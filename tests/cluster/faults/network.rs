@@ -3,7 +3,6 @@
 use std::{
     fs,
     path::Path,
-    process::Command,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
@@ -11,7 +10,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Client, Cluster, Node, Oracle, Process, World, eventually};
+use crate::harness::{Call, Cluster, Node, Oracle, Process, World, eventually, metrics::metric_or_zero, raftq};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -81,13 +80,7 @@ fn transfer_leadership_waits_for_jobs_unless_now_is_set() {
         let line = if now.is_empty() { "sleep 2" } else { "sleep 300" };
         let id = world.submit(&json!({"shell": line, "queue": "default"}));
         world.wait_status(id, "running");
-        let output = Command::new(env!("CARGO_BIN_EXE_raftq"))
-            .args(["--json", "cluster", "transfer"])
-            .args(now)
-            .env("RAFTQ_SERVER", cluster.servers().join(","))
-            .output()
-            .expect("the binary can be started");
-        let answer: Value = serde_json::from_slice(&output.stdout).expect("one JSON document");
+        let answer = raftq(&cluster, &[&["--json", "cluster", "transfer"], now].concat()).json();
         let interrupted = if now.is_empty() { json!([]) } else { json!([id]) };
         assert_eq!(answer["interrupted"], interrupted, "{answer}");
         assert_eq!(world.status(id) == "success", now.is_empty());
@@ -109,12 +102,12 @@ fn restart_of_lagging_follower_installs_snapshot_with_equal_hash() {
     let leader = cluster.leader();
     cluster.client_of(leader).post("/v1/cluster/snapshot", &json!({})).ok();
     eventually("the leader's log is cut", SOON, || {
-        (metric(&cluster, leader, "raftq_log_purged_index") > 0).then_some(())
+        (metric_or_zero(&cluster, leader, "raftq_log_purged_index") > 0).then_some(())
     });
     behind.start();
     cluster.wait_ready(behind);
     eventually("it gets a snapshot", SOON, || behind.log().contains("snapshot received").then_some(()));
-    agree(&cluster, SOON * 2);
+    cluster.wait_for_equal_hashes(SOON * 2);
     assert_eq!(cluster.client_of(behind).get("/v1/jobs/100000").ok()["status"], "queued");
 }
 
@@ -261,33 +254,9 @@ fn rolling_restart_under_load_fails_no_request() {
         stop.store(true, Ordering::Relaxed);
     });
     oracle.check(&world.client);
-    agree(&cluster, SOON);
-}
-
-/// Waits until all nodes report the same state hash at the same index (guarantee P9).
-pub fn agree(cluster: &Cluster, limit: Duration) {
-    eventually("all nodes tell one hash at one index", limit, || {
-        let hashes: Vec<Value> = cluster.nodes.iter().map(|node| cluster.status(node)["hash"].clone()).collect();
-        let same_index = hashes.iter().all(|hash| hash["index"] == hashes[0]["index"] && !hash["index"].is_null());
-        if same_index {
-            assert!(hashes.iter().all(|hash| hash == &hashes[0]), "replicas differ: {hashes:?}");
-        }
-        same_index.then_some(())
-    });
-}
-
-/// Returns a metric of one node, or 0 if the node does not respond.
-pub fn metric(cluster: &Cluster, node: &Node, name: &str) -> usize {
-    let response = cluster.client_of(node).once(&node.api, &Call::get("/metrics"));
-    let text = response.map_or(String::new(), |answer| answer.text);
-    text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or(0)
+    cluster.wait_for_equal_hashes(SOON);
 }
 
 fn local(id: u64) -> Call {
     Call::get(&format!("/v1/jobs/{id}")).header("raftq-consistency", "local")
-}
-
-/// Returns a client for every node except node `id`.
-pub fn client_without(cluster: &Cluster, id: u64) -> Client {
-    Client::new(cluster.nodes.iter().filter(|node| node.id != id).map(|node| node.api.clone()).collect())
 }

@@ -4,10 +4,7 @@ use std::{fs, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::{
-    faults::network::{agree, client_without},
-    harness::{Call, Cluster, Fault, World, eventually, stays},
-};
+use crate::harness::{Call, Cluster, Fault, World, eventually, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -35,7 +32,7 @@ fn partitioned_leader_rejects_requests_and_kills_commands_before_rerun() {
         let answer = cluster.client_of(old).once(&old.api, &call.clone().within(SOON)).expect("it can be reached");
         assert!(codes.contains(&answer.code()), "{} {}", answer.status, answer.text);
     }
-    let others = client_without(&cluster, old.id);
+    let others = cluster.client_without(old.id);
     eventually("the next leader runs the job again", SOON, || (runs() == 2).then_some(()));
     assert!(!directory.join("overlap").exists(), "two runs overlapped");
     let submitted = others.call(write.clone()).ok()["results"][0]["id"].clone();
@@ -46,7 +43,7 @@ fn partitioned_leader_rejects_requests_and_kills_commands_before_rerun() {
     let job = world.wait_status(id, "success");
     assert_eq!((&job["lost"], runs()), (&json!(1), 2), "{job}");
     assert_eq!(world.client.call(write).ok()["results"][0]["id"], submitted, "one key, one job");
-    agree(&cluster, SOON);
+    cluster.wait_for_equal_hashes(SOON);
 }
 
 #[test]
@@ -65,7 +62,7 @@ fn partition_between_leader_and_one_follower_causes_no_election() {
     assert_eq!(cluster.status(leader)["term"], term, "somebody was elected");
     cluster.wires.mend();
     cluster.wait_ready(deaf);
-    agree(&cluster, SOON);
+    cluster.wait_for_equal_hashes(SOON);
 }
 
 #[test]
@@ -75,7 +72,7 @@ fn leader_with_hung_disk_steps_down_and_rejoins() {
     let id = world.submit(&world.task(1));
     let hung = cluster.leader();
     hung.fail(Fault::HungDisk);
-    let others = client_without(&cluster, hung.id);
+    let others = cluster.client_without(hung.id);
     // The other two nodes form a majority, so the leader keeps serving for a while before another node takes over.
     let write = others.keyed(Call::post("/v1/jobs", &world.task(1)));
     let answer = eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|answer| answer.status == 200));
@@ -86,7 +83,7 @@ fn leader_with_hung_disk_steps_down_and_rejoins() {
     hung.mend(Fault::HungDisk);
     assert_eq!(hung.exited(), None, "{}", hung.log());
     cluster.heal();
-    agree(&cluster, SOON);
+    cluster.wait_for_equal_hashes(SOON);
 }
 
 #[test]
@@ -96,7 +93,7 @@ fn node_with_full_disk_exits_with_error_and_recovers() {
     let id = world.submit(&world.task(1));
     let full = cluster.leader();
     full.fail(Fault::FullDisk);
-    let others = client_without(&cluster, full.id);
+    let others = cluster.client_without(full.id);
     let write = others.keyed(Call::post("/v1/jobs", &world.task(1)));
     eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|answer| answer.status == 200));
     assert_eq!(full.wait_exit(SOON).code(), Some(1), "{}", full.log());
@@ -104,7 +101,7 @@ fn node_with_full_disk_exits_with_error_and_recovers() {
     full.mend(Fault::FullDisk);
     cluster.heal();
     assert_eq!(world.status(id), "queued");
-    agree(&cluster, SOON);
+    cluster.wait_for_equal_hashes(SOON);
 }
 
 #[test]

@@ -4,10 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::{
-    faults::network::metric,
-    harness::{Cluster, SETTLE, World, eventually},
-};
+use crate::harness::{Cluster, SETTLE, World, eventually, metrics::metric_or_zero};
 
 /// The version that makes debug builds panic on changes to jobs in the queue `panics`.
 const VERSION: &str = "1+panics";
@@ -38,9 +35,9 @@ fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
     assert_eq!(pids(), before);
 
     assert!(bad.claim().is_none(), "nobody gets a job on which the queue fails");
-    let put_off = || metric(&cluster, cluster.leader(), "raftq_put_off");
+    let put_off = || metric_or_zero(&cluster, cluster.leader(), "raftq_put_off");
     assert_eq!(put_off(), 1);
-    assert!(metric(&cluster, cluster.leader(), "raftq_left_out_index") > 0);
+    assert!(metric_or_zero(&cluster, cluster.leader(), "raftq_left_out_index") > 0);
     let health = good.get("/v1/health").ok();
     let problems = health["problems"].as_array().expect("a list");
     let fault = problems.iter().find(|problem| problem["code"] == "fault").unwrap_or_else(|| panic!("{health}"));

@@ -259,6 +259,27 @@ impl Cluster {
         eventually(&format!("node {} tells its status", node.id), SETTLE, || status(node))
     }
 
+    /// Waits until the leader has activated the newest feature level that its version knows. [`Builder::start`] already
+    /// does this, so only a cluster that was started in another way needs it.
+    pub fn wait_for_newest_level(&self) {
+        eventually("the cluster reaches the newest feature level", SETTLE, || {
+            let status = self.status(self.leader());
+            (status["feature_level"].is_u64() && status["feature_level"] == status["feature_level_known"]).then_some(())
+        });
+    }
+
+    /// Waits until all nodes report the same state hash at the same index (guarantee P9).
+    pub fn wait_for_equal_hashes(&self, limit: Duration) {
+        eventually("all nodes report one hash at one index", limit, || {
+            let hashes: Vec<Value> = self.nodes.iter().map(|node| self.status(node)["hash"].clone()).collect();
+            let same_index = hashes.iter().all(|hash| hash["index"] == hashes[0]["index"] && !hash["index"].is_null());
+            if same_index {
+                assert!(hashes.iter().all(|hash| hash == &hashes[0]), "replicas differ: {hashes:?}");
+            }
+            same_index.then_some(())
+        });
+    }
+
     pub fn servers(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.api.clone()).collect()
     }
@@ -271,6 +292,11 @@ impl Cluster {
     /// Returns a client that connects only to `node`.
     pub fn client_of(&self, node: &Node) -> Client {
         Client::new(vec![node.api.clone()])
+    }
+
+    /// Returns a client for every node except node `id`.
+    pub fn client_without(&self, id: u64) -> Client {
+        Client::new(self.nodes.iter().filter(|node| node.id != id).map(|node| node.api.clone()).collect())
     }
 }
 

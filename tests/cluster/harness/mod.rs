@@ -10,10 +10,14 @@
 //! A [`Fault`] simulates a broken clock or disk while the node keeps running. [`wires`] simulate network partitions.
 //! Neither requires root.
 //!
-//! The harness uses only public interfaces: the binary, its files, its HTTP API and its exit codes. Every wait polls
-//! with a deadline, and ports are checked before use. A child process is killed by PID when its owner is dropped. A
-//! failed test preserves its directory and prints the end of each log.
+//! [`Cli`] runs the command line. The public modules contain the helpers for one subject each. A test file imports only
+//! from the harness, so a helper moves here when a second file needs it.
+//!
+//! Except for [`supervisor`], the harness uses only public interfaces: the binary, its files, its HTTP API and its exit
+//! codes. Every wait polls with a deadline, and ports are checked before use. A child process is killed by PID when its
+//! owner is dropped. A failed test preserves its directory and prints the end of each log.
 
+mod cli;
 mod client;
 mod cluster;
 mod faults;
@@ -31,6 +35,24 @@ mod wires;
 mod worker;
 mod world;
 
+pub mod autoscaler;
+pub mod devices;
+pub mod docs;
+pub mod jobs;
+pub mod logs;
+pub mod metrics;
+pub mod output;
+pub mod process_table;
+pub mod responses;
+pub mod rolling_upgrade;
+pub mod supervisor;
+pub mod tls;
+pub mod tokens;
+pub mod upgrade;
+pub mod views;
+pub mod workflows;
+
+pub use cli::{BINARY, Cli, CliOutput, bash, bash_ok, raftq, raftq_ok};
 pub use client::{Answer, Call, Client};
 pub use cluster::{Cluster, SETTLE};
 pub use faults::{Fault, compile_library};

@@ -17,6 +17,7 @@ use nix::{
 };
 
 use super::{
+    cli::BINARY,
     wait::{await_stopped, eventually},
     wires::Wires,
 };
@@ -77,7 +78,7 @@ impl Node {
     /// On subsequent starts, runs a shell command and then executes the binary under test in the same process.
     pub fn runs_after(&self, line: &str) {
         let program = self.directory.join(format!("node{}.sh", self.id));
-        let script = format!("#!/bin/sh\n{line}\nexec {} \"$@\"\n", env!("CARGO_BIN_EXE_raftq"));
+        let script = format!("#!/bin/sh\n{line}\nexec {BINARY} \"$@\"\n");
         fs::write(&program, script).expect("a file can be written");
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("its owner may change it");
         self.runs(Some(&program));
@@ -137,7 +138,7 @@ impl Node {
         let log = append(&self.log_path());
         let offset = *self.wall_offset_ms.lock().expect("no test panics while it holds this");
         let program = self.program.lock().expect("no test panics while it holds this").clone();
-        Command::new(program.unwrap_or_else(|| env!("CARGO_BIN_EXE_raftq").into()))
+        Command::new(program.unwrap_or_else(|| BINARY.into()))
             .arg("node")
             .arg("--config")
             .arg(self.config_path())

@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Child, Stdio},
     time::Duration,
 };
 
@@ -13,6 +13,7 @@ use nix::{
 };
 
 use super::{
+    cli::{BINARY, Cli},
     cluster::Cluster,
     wait::{await_stopped, eventually},
 };
@@ -23,7 +24,7 @@ pub struct Process(Child);
 impl Process {
     /// Starts the command as a client of the whole cluster. Its output goes to `NAME.log` in the cluster's directory.
     pub fn start(cluster: &Cluster, name: &str, arguments: &[&str]) -> Self {
-        Self::start_version(Path::new(env!("CARGO_BIN_EXE_raftq")), cluster, name, arguments)
+        Self::start_version(Path::new(BINARY), cluster, name, arguments)
     }
 
     /// Starts the command with another version of raftq.
@@ -33,17 +34,15 @@ impl Process {
 
     /// Starts the command with additional environment variables.
     pub fn start_with(cluster: &Cluster, name: &str, environment: &[(&str, &str)], arguments: &[&str]) -> Self {
-        Self::spawn(Path::new(env!("CARGO_BIN_EXE_raftq")), cluster, name, environment, arguments)
+        Self::spawn(Path::new(BINARY), cluster, name, environment, arguments)
     }
 
     fn spawn(program: &Path, cluster: &Cluster, name: &str, environment: &[(&str, &str)], arguments: &[&str]) -> Self {
         let log = File::create(cluster.directory().join(format!("{name}.log"))).expect("the log can be created");
-        let child = Command::new(program)
-            .args(arguments)
-            .current_dir(cluster.directory())
-            .env("RAFTQ_SERVER", cluster.servers().join(","))
-            .envs(environment.iter().copied())
-            .stdin(Stdio::null())
+        let child = Cli::of_program(program, arguments)
+            .client_of(cluster)
+            .envs(environment)
+            .into_command()
             .stdout(log.try_clone().expect("a descriptor can be duplicated"))
             .stderr(log)
             .spawn();
@@ -59,10 +58,9 @@ impl Process {
     pub fn stderr(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String) {
         let log = cluster.directory().join(format!("said-{:08x}.log", rand::random::<u32>()));
         let file = File::create(&log).expect("the log can be created");
-        let status = Command::new(env!("CARGO_BIN_EXE_raftq"))
-            .args(arguments)
-            .env("RAFTQ_SERVER", cluster.servers().join(","))
-            .stdin(Stdio::null())
+        let status = Cli::new(arguments)
+            .servers(&cluster.servers().join(","))
+            .into_command()
             .stdout(Stdio::null())
             .stderr(file)
             .status()
@@ -72,12 +70,10 @@ impl Process {
 
     /// Like [`Self::output`], with additional environment variables.
     pub fn output_with(cluster: &Cluster, environment: &[(&str, &str)], arguments: &[&str]) -> (Option<i32>, String) {
-        let output = Command::new(env!("CARGO_BIN_EXE_raftq"))
-            .args(arguments)
-            .current_dir(cluster.directory())
-            .env("RAFTQ_SERVER", cluster.servers().join(","))
-            .envs(environment.iter().copied())
-            .stdin(Stdio::null())
+        let output = Cli::new(arguments)
+            .client_of(cluster)
+            .envs(environment)
+            .into_command()
             .stderr(Stdio::inherit())
             .output()
             .expect("the binary can be started");

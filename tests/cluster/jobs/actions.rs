@@ -4,10 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::{
-    harness::{Cluster, Fault, World, eventually, scenarios, stays},
-    jobs::leases::is_alive,
-};
+use crate::harness::{Cluster, Fault, World, eventually, process_table::is_alive, scenarios, stays};
 
 #[test]
 fn job_actions_with_and_without_failover_take_effect() {

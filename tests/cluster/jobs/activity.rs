@@ -2,10 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    cli::exit_codes::typed,
-    harness::{Call, Client, Cluster, Held, Process, SETTLE, World, eventually},
-};
+use crate::harness::{Call, Client, Cluster, Held, Process, SETTLE, World, eventually, views::on_terminal_of_width};
 
 const ERROR: &str = "503 Service Unavailable";
 
@@ -66,8 +63,7 @@ fn await_warnings(client: &Client, code: &str, expected: &[&str]) {
 /// Runs `raftq ARGUMENTS` on a pseudo-terminal, and looks for the fragments with single spaces between the words.
 #[track_caller]
 fn assert_view(cluster: &Cluster, arguments: &str, fragments: &[&str]) {
-    let line = format!("script -qec 'stty columns 100 rows 50; raftq --color never {arguments}' /dev/null");
-    let view = typed(cluster, &line).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+    let view = on_terminal_of_width(cluster, 100, arguments).split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(fragments.iter().all(|fragment| view.contains(fragment)), "`raftq {arguments}` printed: {view}");
 }
 

@@ -8,10 +8,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::{
-    harness::{Cluster, Process, World, eventually, scenario},
-    jobs::holders::await_newest_level,
-};
+use crate::harness::{Cluster, Process, World, eventually, scenario};
 
 /// A command's parent is the supervisor, whose parent is the node or worker.
 const KILL_THE_WORKER: &str = "kill -9 $(sed -n 's/^PPid:[[:space:]]*//p' /proc/$PPID/status)";
@@ -93,7 +90,6 @@ fn start_in_missing_directory_buries_without_an_attempt() {
 #[test]
 fn job_with_missing_program_runs_on_another_worker() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let world = World::new(&cluster, "remote");
     let tools = cluster.directory().join("tools");
     fs::create_dir(&tools).expect("a new directory");
@@ -217,7 +213,7 @@ fn job_without_rerun_starts_once_despite_leader_crash() {
 
 /// Returns the latest attempt of the first op.
 #[track_caller]
-pub fn last_attempt(job: &Value) -> Value {
+fn last_attempt(job: &Value) -> Value {
     let attempts = job["ops"][0]["history"].as_array().unwrap_or_else(|| panic!("no attempts in {job}"));
     attempts.last().unwrap_or_else(|| panic!("no attempt in {job}")).clone()
 }

@@ -4,15 +4,9 @@ use std::{fs, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Held, Process, World, eventually, stays};
+use crate::harness::{Cluster, Held, Process, World, eventually, raftq_ok, stays};
 
 const SOON: Duration = Duration::from_secs(20);
-
-fn raftq(cluster: &Cluster, arguments: &[&str]) -> String {
-    let (code, printed) = Process::output(cluster, arguments);
-    assert_eq!(code, Some(0), "{arguments:?}");
-    printed
-}
 
 #[test]
 fn failure_hook_receives_job_and_cause() {
@@ -23,7 +17,7 @@ fn failure_hook_receives_job_and_cause() {
         (Process::output(&cluster, &["policy", "--on-failure", &command]).0 == Some(0)).then_some(())
     });
     let line = "echo the disk is full '$(reboot)' \"$HOME\" >&2; exit 3";
-    let id = raftq(&cluster, &["submit", "--name", "nightly", "--shell", line]);
+    let id = raftq_ok(&cluster, &["submit", "--name", "nightly", "--shell", line]).stdout;
     let notifications = eventually("the command ran", SOON, || fs::read_to_string(&heard).ok());
     for part in [&format!("job {} (nightly): buried", id.trim()), "exit code 3", line, "the disk is full $(reboot) /"] {
         assert!(notifications.contains(part), "no {part} in {notifications}");
@@ -31,9 +25,9 @@ fn failure_hook_receives_job_and_cause() {
     fs::remove_file(&heard).expect("it was there");
     let telling = World::new(&cluster, "default").get("/v1/jobs/2").ok()["ops"][0]["args"].clone();
     assert_eq!(telling["timeout_s"], 300, "a command that never ends would take a slot for each failure: {telling}");
-    raftq(&cluster, &["submit", "--on-failure-run", "", "--shell", "exit 4"]);
+    raftq_ok(&cluster, &["submit", "--on-failure-run", "", "--shell", "exit 4"]);
     let own = format!("echo $RAFTQ_FAILED_REASON in $PWD > {}; exit 1", heard.display());
-    raftq(&cluster, &["submit", "--on-failure-run", &own, "--cwd", "/usr", "--shell", "exit 5"]);
+    raftq_ok(&cluster, &["submit", "--on-failure-run", &own, "--cwd", "/usr", "--shell", "exit 5"]);
     let notifications =
         eventually("its own command ran", SOON, || fs::read_to_string(&heard).ok().filter(|it| !it.is_empty()));
     assert_eq!(notifications, "buried: exit_nonzero, exit code 5 in /usr\n");

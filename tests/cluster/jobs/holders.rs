@@ -4,15 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Held, Process, World, eventually, scenario};
-
-/// Waits until the latest feature level is active. A new cluster starts at the oldest level.
-pub fn await_newest_level(cluster: &Cluster) {
-    eventually("the newest rules are in force", Duration::from_secs(20), || {
-        let status = cluster.status(cluster.leader());
-        (status["feature_level"].is_u64() && status["feature_level"] == status["feature_level_known"]).then_some(())
-    });
-}
+use crate::harness::{Cluster, Held, Process, World, scenario};
 
 fn is_gone(world: &World, id: u64) -> bool {
     world.get(&format!("/v1/jobs/{id}")).code() == "not_found"
@@ -27,7 +19,7 @@ fn claim_any(world: &World, ids: &[u64]) -> Vec<Value> {
 #[test]
 fn finish_with_remove_deletes_the_job_and_wakes_its_dependents() {
     scenario(|world| {
-        await_newest_level(world.cluster);
+        world.cluster.wait_for_newest_level();
         let id = world.submit(&world.task(1));
         let next = world.submit(&world.task_with(1, json!({"depends": [[id, ["success"]]]})));
         let held = world.take();
@@ -42,7 +34,7 @@ fn finish_with_remove_deletes_the_job_and_wakes_its_dependents() {
 #[test]
 fn release_and_bury_set_the_priority_and_are_counted() {
     scenario(|world| {
-        await_newest_level(world.cluster);
+        world.cluster.wait_for_newest_level();
         let ids = world.submit_each(&vec![world.task(1); 2]);
         let held = world.take();
         world.lease_ok(held.item("release", json!({"priority": "low"})));
@@ -62,7 +54,7 @@ fn release_and_bury_set_the_priority_and_are_counted() {
 #[test]
 fn claim_by_id_with_any_state_takes_unready_jobs() {
     scenario(|world| {
-        await_newest_level(world.cluster);
+        world.cluster.wait_for_newest_level();
         let ids = [
             world.submit(&world.task_with(1, json!({"delay_ms": 3_600_000}))),
             world.submit(&world.task(1)),
@@ -87,7 +79,6 @@ fn claim_by_id_with_any_state_takes_unready_jobs() {
 fn timed_pause_expires_automatically() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
-    await_newest_level(&cluster);
     world.submit(&world.task(1));
     assert_eq!(Process::output(&cluster, &["pause", &world.queue, "--for", "1h"]).0, Some(0));
     assert!(world.claim().is_none());

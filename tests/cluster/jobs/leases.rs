@@ -4,7 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Fault, Process, World, eventually, scenario, stays};
+use crate::harness::{Cluster, Fault, Process, World, eventually, process_table::is_alive, scenario, stays};
 
 const EVERY_VERB: [&str; 5] = ["start", "touch", "finish", "release", "bury"];
 
@@ -234,11 +234,4 @@ fn claim_as(world: &World, worker: &str, more: Value) -> crate::harness::Held {
 
 fn lines(path: &Path) -> Vec<String> {
     fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
-}
-
-/// Returns whether a process is running. A zombie is treated as dead.
-pub fn is_alive(pid: &str) -> bool {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let state = status.lines().find_map(|line| line.strip_prefix("State:"));
-    state.is_some_and(|state| !state.trim_start().starts_with(['Z', 'X']))
 }

@@ -2,10 +2,7 @@
 
 use serde_json::json;
 
-use crate::{
-    harness::{Cluster, Process, World, scenario},
-    jobs::holders::await_newest_level,
-};
+use crate::harness::{Cluster, Process, World, scenario};
 
 #[test]
 fn submit_beyond_live_job_limit_is_rejected() {
@@ -42,7 +39,7 @@ fn claim_across_failover_respects_limit_groups() {
 #[test]
 fn finish_in_resource_group_updates_learned_requests() {
     scenario(|world| {
-        await_newest_level(world.cluster);
+        world.cluster.wait_for_newest_level();
         let (one, ten) = (format!("{}-g1", world.queue), format!("{}-g10", world.queue));
         for peak in 0..20_u64 {
             world.submit(&world.task_with(1, json!({"resource_group": one})));

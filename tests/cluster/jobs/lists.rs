@@ -4,15 +4,11 @@ use std::fs;
 
 use serde_json::json;
 
-use crate::{
-    harness::{Cluster, Process, scenario},
-    jobs::holders::await_newest_level,
-};
+use crate::harness::{Cluster, Process, scenario};
 
 #[test]
 fn resubmit_list_runs_only_unsuccessful_jobs() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let file = |name: &str| cluster.directory().join(name);
     fs::write(file("list"), "echo one >> ran\ntest -e mended && echo two >> ran\n").expect("a file");
     let give = || Process::output(&cluster, &["submit", "--once", "--commands", "list", "--wait"]).0;
@@ -32,7 +28,7 @@ fn resubmit_list_runs_only_unsuccessful_jobs() {
 #[test]
 fn job_waits_for_the_earlier_jobs_of_a_group() {
     scenario(|world| {
-        await_newest_level(world.cluster);
+        world.cluster.wait_for_newest_level();
         let group = format!("night-{}", world.queue);
         let members = world.submit_each(&vec![world.task_with(1, json!({"groups": [group]})); 3]);
         let waits = ["submit", "-q", &world.queue, "-d", &format!("group:{group}"), "--kind", "task"];

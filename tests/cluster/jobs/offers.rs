@@ -4,11 +4,7 @@ use std::{thread, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::{
-    faults::network::metric,
-    harness::{Call, Client, Cluster, Held, SETTLE, World, eventually},
-    jobs::holders::await_newest_level,
-};
+use crate::harness::{Call, Client, Cluster, Held, SETTLE, World, eventually, metrics::metric_or_zero};
 
 /// Longer than any test, so that only a grant or a withdrawal ends the wait.
 const WAIT_MS: u64 = 60_000;
@@ -21,7 +17,7 @@ fn offer(world: &World, more: Value, meanwhile: impl FnOnce()) -> Value {
     thread::scope(|scope| {
         let call = Call::post("/v1/claim", &body).within(Duration::from_millis(2 * WAIT_MS));
         let claim = scope.spawn(move || Client::new(servers).call(call).ok());
-        let is_held = || (metric(cluster, cluster.leader(), "raftq_waiting_claims") == 1).then_some(());
+        let is_held = || (metric_or_zero(cluster, cluster.leader(), "raftq_waiting_claims") == 1).then_some(());
         eventually("the leader holds the offer", SETTLE, is_held);
         meanwhile();
         eventually("the claim returns", SETTLE, || claim.is_finished().then_some(()));
@@ -30,7 +26,7 @@ fn offer(world: &World, more: Value, meanwhile: impl FnOnce()) -> Value {
 }
 
 fn logged_requests(cluster: &Cluster) -> usize {
-    metric(cluster, cluster.leader(), "raftq_entry_requests_sum")
+    metric_or_zero(cluster, cluster.leader(), "raftq_entry_requests_sum")
 }
 
 #[test]
@@ -108,7 +104,7 @@ fn retried_claim_receives_its_grant_from_the_next_leader() {
 
 /// Starts the first of two jobs that share the only slot of the limit group `db`.
 fn hold_limit_group(bulk: &World) -> Held {
-    await_newest_level(bulk.cluster);
+    bulk.cluster.wait_for_newest_level();
     bulk.submit_each(&vec![bulk.task_with(1, json!({"limits": ["db:1"]})); 2]);
     bulk.take()
 }

@@ -4,10 +4,7 @@ use std::{fs, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::{
-    harness::{Cluster, Process, SETTLE, World, eventually, scenario, scenarios},
-    jobs::holders::await_newest_level,
-};
+use crate::harness::{Cluster, Process, SETTLE, World, eventually, scenario, scenarios};
 
 #[test]
 fn ops_with_and_without_failover_run_in_order() {
@@ -201,7 +198,7 @@ fn command_receives_results_of_previous_ops() {
 fn finish_with_child_jobs_submits_them() {
     let cluster = Cluster::of_one();
     // At older feature levels, an invalid line does not reject the other lines.
-    await_newest_level(&cluster);
+    cluster.wait_for_newest_level();
     let world = World::new(&cluster, "children");
     let child = r#"{"queue": "children", "ops": [{"kind": "task"}]}"#;
     let bad = r#"{"queue": "children", "ops": []}"#;

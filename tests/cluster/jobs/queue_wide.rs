@@ -7,10 +7,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::{
-    faults::network::metric,
-    harness::{Call, Cluster, Process, World, eventually, stays},
-};
+use crate::harness::{Call, Cluster, Process, World, eventually, metrics::metric_or_zero, stays};
 
 #[test]
 fn drain_rejects_submissions_and_lets_jobs_finish() {
@@ -158,7 +155,7 @@ fn many_waits_during_failover_see_the_change() {
     let path = format!("/v1/jobs/{id}/wait?since={version}&timeout_ms=60000");
     let waiting = || {
         let running = cluster.nodes.iter().filter(|node| node.is_running());
-        running.map(|node| metric(&cluster, node, "raftq_waiting_for_jobs")).sum::<usize>()
+        running.map(|node| metric_or_zero(&cluster, node, "raftq_waiting_for_jobs")).sum::<usize>()
     };
     thread::scope(|scope| {
         let wait = || {

@@ -1,16 +1,11 @@
 //! Tests of recovery after failures: resubmitting a list, possibly with different limits, and submitting the next
 //! nightly job.
 
-use crate::{
-    cli::exit_codes::typed,
-    harness::{Cluster, Node, SETTLE, eventually, released_program},
-    jobs::holders::await_newest_level,
-};
+use crate::harness::{Cluster, Node, SETTLE, bash, eventually, released_program};
 
 #[test]
 fn submit_once_distinguishes_jobs_by_env_files_and_directory() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let lines = [
         // These jobs differ in their environment, their files or their submission directory.
         r#"for s in 1 2 3; do echo '{"shell": "echo $SEED >> seeds", "env": {"SEED": "'$s'"}}'; done > seeds.jsonl"#,
@@ -23,31 +18,30 @@ fn submit_once_distinguishes_jobs_by_env_files_and_directory() {
         r#"for t in 5 6; do echo '{"ops": [{"shell": "echo ran >> ops", "timeout_s": '$t'}, {"sleep": 0}]}' | raftq submit --once --file - --wait || exit 1; done"#,
     ];
     for line in lines {
-        assert_eq!(typed(&cluster, line).code, 0, "{line}");
+        assert_eq!(bash(&cluster, line).code, 0, "{line}");
     }
-    let found = typed(&cluster, "sort seeds; cat out1 out2; ls p1 p2; cat flags inherited ops").stdout;
+    let found = bash(&cluster, "sort seeds; cat out1 out2; ls p1 p2; cat flags inherited ops").stdout;
     assert_eq!(found, "1\n2\n3\n1\n2\np1:\nwhere\n\np2:\nwhere\n1\n2\n1\n2\nran\n");
 }
 
 #[test]
 fn resubmit_list_applies_new_limits() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let list = "submit --once --commands list --wait";
     assert_eq!(
-        typed(&cluster, "echo 'test $RAFTQ_ATTEMPT = 2 && sleep 1 || sleep 600; echo $RAFTQ_ATTEMPT > done' > list")
+        bash(&cluster, "echo 'test $RAFTQ_ATTEMPT = 2 && sleep 1 || sleep 600; echo $RAFTQ_ATTEMPT > done' > list")
             .code,
         0
     );
-    assert_ne!(typed(&cluster, &format!("raftq {list} --time-limit 100ms")).code, 0);
-    assert_eq!(typed(&cluster, &format!("raftq {list} --time-limit 20s")).code, 0);
-    assert_eq!(typed(&cluster, "cat done; raftq list -o id,status").stdout, "2\n1\tsuccess\n");
+    assert_ne!(bash(&cluster, &format!("raftq {list} --time-limit 100ms")).code, 0);
+    assert_eq!(bash(&cluster, &format!("raftq {list} --time-limit 20s")).code, 0);
+    assert_eq!(bash(&cluster, "cat done; raftq list -o id,status").stdout, "2\n1\tsuccess\n");
     // Resubmitting also updates a job that no worker can run.
-    typed(&cluster, "echo 'echo big' > list; raftq submit --once --commands list --ram 900T -q nowhere");
-    assert_eq!(typed(&cluster, &format!("raftq {list} --ram 1M -r 2")).code, 0);
+    bash(&cluster, "echo 'echo big' > list; raftq submit --once --commands list --ram 900T -q nowhere");
+    assert_eq!(bash(&cluster, &format!("raftq {list} --ram 1M -r 2")).code, 0);
     // A running job retains its settings.
-    typed(&cluster, "raftq submit --once --shell 'sleep 600'; raftq list --wait --running");
-    let printed = typed(&cluster, "raftq submit --once -r 3 --time-limit 5s --shell 'sleep 600' 2>&1").stdout;
+    bash(&cluster, "raftq submit --once --shell 'sleep 600'; raftq list --wait --running");
+    let printed = bash(&cluster, "raftq submit --once -r 3 --time-limit 5s --shell 'sleep 600' 2>&1").stdout;
     assert!(printed.contains("job 3 already exists and keeps its own retries, timeout_s"), "{printed}");
 }
 
@@ -55,18 +49,17 @@ fn resubmit_list_applies_new_limits() {
 #[test]
 fn submit_with_unique_key_of_failed_job_reruns_it() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let nightly = "raftq submit --unique nightly --wait --shell 'echo ran >> nights; test -e mended' 2>&1";
-    assert_eq!(typed(&cluster, nightly).code, 1);
-    let again = typed(&cluster, &format!("touch mended; {nightly}"));
+    assert_eq!(bash(&cluster, nightly).code, 1);
+    let again = bash(&cluster, &format!("touch mended; {nightly}"));
     assert_eq!(again.code, 0, "{}", again.stdout);
     assert!(again.stdout.contains("job 1 has this unique key and had failed; it runs again"), "{}", again.stdout);
-    assert_eq!(typed(&cluster, "cat nights").stdout, "ran\nran\n");
+    assert_eq!(bash(&cluster, "cat nights").stdout, "ran\nran\n");
     let once = "raftq submit --unique pay --no-rerun-on-loss --wait --shell 'echo paid >> paid; false' 2>&1";
-    typed(&cluster, once);
-    let printed = typed(&cluster, once).stdout;
+    bash(&cluster, once);
+    let printed = bash(&cluster, once).stdout;
     assert!(printed.contains("job 2 has this unique key and has failed or is on hold, so nothing runs"), "{printed}");
-    assert_eq!(typed(&cluster, "cat paid").stdout, "paid\n");
+    assert_eq!(bash(&cluster, "cat paid").stdout, "paid\n");
 }
 
 #[test]
@@ -74,15 +67,14 @@ fn rerun_archived_job_creates_new_job() {
     let cluster = Cluster::of_one();
     let line = "raftq submit --wait --shell 'echo ran >> runs' > /dev/null && raftq archive 1 > /dev/null && \
                 new=$(raftq rerun 1) && raftq wait $new > /dev/null && echo $new && cat runs";
-    assert_eq!(typed(&cluster, line).stdout, "2\nran\nran\n");
-    let some = typed(&cluster, "raftq rerun 4711 1");
+    assert_eq!(bash(&cluster, line).stdout, "2\nran\nran\n");
+    let some = bash(&cluster, "raftq rerun 4711 1");
     assert_eq!((some.code, some.stdout.as_str()), (1, "3\n"), "one that does not exist keeps no other back");
 }
 
 #[test]
 fn rerun_several_jobs_preserves_dependencies() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let lines = [
         r#"{"shell": "echo report >> ran", "depends": [["@load", ["success"]]], "groups": ["g"]}"#,
         r#"{"shell": "until test -e go; do sleep 0.1; done; echo load >> ran", "as": "load", "unique": "load"}"#,
@@ -92,41 +84,40 @@ fn rerun_several_jobs_preserves_dependencies() {
         "touch go; printf '%s\\n' '{}' '{}' | raftq submit --file -; {merge}; raftq archive 1-3; rm go ran",
         lines[0], lines[1]
     );
-    assert_eq!(typed(&cluster, &first).code, 0);
-    assert_eq!(typed(&cluster, "raftq rerun 3 1 2").stdout, "6\n5\n4\n", "each id stands where its job was named");
-    let refused = typed(&cluster, "raftq rerun 1 2 2>&1");
+    assert_eq!(bash(&cluster, &first).code, 0);
+    assert_eq!(bash(&cluster, "raftq rerun 3 1 2").stdout, "6\n5\n4\n", "each id stands where its job was named");
+    let refused = bash(&cluster, "raftq rerun 1 2 2>&1");
     assert!(
         refused.code == 1 && ["job 1: ", "job 2: "].iter().all(|job| refused.stdout.contains(job)),
         "{}",
         refused.stdout
     );
     assert_eq!(
-        typed(&cluster, "raftq list 5 6 -o status; touch go; raftq wait 6 >&2; cat ran").stdout,
+        bash(&cluster, "raftq list 5 6 -o status; touch go; raftq wait 6 >&2; cat ran").stdout,
         "blocked\nblocked\nload\nreport\nmerge\n"
     );
-    assert_eq!(typed(&cluster, "raftq rerun 1 1 && raftq wait 7 8 >&2").stdout, "7\n8\n", "alone it waits for nothing");
+    assert_eq!(bash(&cluster, "raftq rerun 1 1 && raftq wait 7 8 >&2").stdout, "7\n8\n", "alone it waits for nothing");
 }
 
 #[test]
 fn rerun_ignores_old_dependencies_and_reports_partial_progress() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
-    typed(&cluster, "raftq submit -g parts --wait -- test -e ok; raftq submit -d group:parts -- true; touch ok");
+    bash(&cluster, "raftq submit -g parts --wait -- test -e ok; raftq submit -d group:parts -- true; touch ok");
     assert_eq!(
-        typed(&cluster, "raftq rerun 1 2 && raftq wait 4 >&2 && raftq list 4 -o status").stdout,
+        bash(&cluster, "raftq rerun 1 2 && raftq wait 4 >&2 && raftq list 4 -o status").stdout,
         "3\n4\nsuccess\n"
     );
     let printed =
-        typed(&cluster, "raftq pause default; raftq policy --live-jobs-max 3; raftq --json rerun 1 2 2>&1").stdout;
+        bash(&cluster, "raftq pause default; raftq policy --live-jobs-max 3; raftq --json rerun 1 2 2>&1").stdout;
     assert!(printed.contains(r#""id":5"#) && printed.contains("queue_full"), "{printed}");
 }
 
 #[test]
 fn kick_group_with_archived_failures_prints_hint() {
     let cluster = Cluster::of_one();
-    typed(&cluster, "raftq submit -g night --on-failure error --wait -- false; raftq archive 1");
+    bash(&cluster, "raftq submit -g night --on-failure error --wait -- false; raftq archive 1");
     for (group, is_printed) in [("night", true), ("day", false)] {
-        let printed = typed(&cluster, &format!("raftq kick -g {group} --status error 2>&1")).stdout;
+        let printed = bash(&cluster, &format!("raftq kick -g {group} --status error 2>&1")).stdout;
         assert_eq!(printed.contains("raftq list --archived"), is_printed, "{printed}");
     }
 }
@@ -137,18 +128,18 @@ fn submit_with_until_start_key_while_running_queues_one_job() {
     let cluster = Cluster::of_one();
     let submit =
         "raftq submit --unique page --until-start --shell 'until test -e go; do sleep 0.1; done; echo ran >> runs'";
-    assert_eq!(typed(&cluster, &format!("{submit}; raftq list --wait --running -o id")).stdout, "1\n1\n");
+    assert_eq!(bash(&cluster, &format!("{submit}; raftq list --wait --running -o id")).stdout, "1\n1\n");
     assert_eq!(
-        typed(&cluster, &format!("raftq pool resize 1 > /dev/null; {submit}; {submit}; {submit}")).stdout,
+        bash(&cluster, &format!("raftq pool resize 1 > /dev/null; {submit}; {submit}; {submit}")).stdout,
         "2\n2\n2\n"
     );
-    assert_eq!(typed(&cluster, "touch go; raftq wait 1 2 > /dev/null; cat runs").stdout, "ran\nran\n");
+    assert_eq!(bash(&cluster, "touch go; raftq wait 1 2 > /dev/null; cat runs").stdout, "ran\nran\n");
 }
 
 #[test]
 fn list_to_pipe_prints_all_jobs() {
     let cluster = Cluster::of_one();
-    typed(&cluster, "seq 2500 | sed 's/.*/true/' | raftq submit -q hold -n part --commands - > ids");
+    bash(&cluster, "seq 2500 | sed 's/.*/true/' | raftq submit -q hold -n part --commands - > ids");
     for (line, count) in [
         ("raftq list -n part --pending | wc -l", "2500"),
         ("raftq list --json -o id | grep -o '\"id\"' | wc -l", "2500"),
@@ -161,7 +152,7 @@ fn list_to_pipe_prints_all_jobs() {
         ("raftq list --json -q none", r#"{"jobs":[],"next":null}"#),
         ("raftq list --json -o id --limit 2", r#"{"jobs":[{"id":1},{"id":2}],"next":"2"}"#),
     ] {
-        let printed = typed(&cluster, line).stdout;
+        let printed = bash(&cluster, line).stdout;
         assert_eq!(printed.trim(), count, "{line}");
     }
 }
@@ -170,31 +161,28 @@ fn list_to_pipe_prints_all_jobs() {
 #[test]
 fn resubmit_list_with_new_group_includes_successful_jobs() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
-    assert_eq!(typed(&cluster, "printf 'true\ntest -e mended\n' > list").code, 0);
-    assert_eq!(typed(&cluster, "raftq submit --once -g monday --commands list --wait").code, 1);
-    assert_eq!(typed(&cluster, "raftq archive 1 > /dev/null; touch mended").code, 0);
-    assert_eq!(typed(&cluster, "raftq submit --once -g tuesday --commands list --wait").code, 0);
-    assert_eq!(typed(&cluster, "raftq list --archived -g tuesday -o id,status").stdout, "1\tsuccess\n2\tsuccess\n");
+    assert_eq!(bash(&cluster, "printf 'true\ntest -e mended\n' > list").code, 0);
+    assert_eq!(bash(&cluster, "raftq submit --once -g monday --commands list --wait").code, 1);
+    assert_eq!(bash(&cluster, "raftq archive 1 > /dev/null; touch mended").code, 0);
+    assert_eq!(bash(&cluster, "raftq submit --once -g tuesday --commands list --wait").code, 0);
+    assert_eq!(bash(&cluster, "raftq list --archived -g tuesday -o id,status").stdout, "1\tsuccess\n2\tsuccess\n");
 }
 
 #[test]
 fn cleanup_job_runs_after_dependency_fails() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let line = "id=$(raftq submit --shell 'sleep 0.3; false'); raftq submit --wait -d $id:error -- touch early; \
                 raftq submit --wait -d $id:error -- touch late; raftq submit -d $id -- touch never; ls early late never";
-    assert_eq!(typed(&cluster, line).stdout, "2\n3\n4\nearly\nlate\n");
+    assert_eq!(bash(&cluster, line).stdout, "2\n3\n4\nearly\nlate\n");
 }
 
 #[test]
 fn resubmit_list_does_not_rerun_lost_job_without_rerun_on_loss() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let submit = "raftq submit --once --no-rerun-on-loss -q far --shell 'echo paid >> paid; sleep 600'";
     let lose = "raftq worker -q far & until test -s paid; do sleep 0.1; done; kill $!; wait";
-    typed(&cluster, &format!("{submit}; {lose}"));
-    let again = typed(
+    bash(&cluster, &format!("{submit}; {lose}"));
+    let again = bash(
         &cluster,
         &format!("{submit} -r 1; raftq list -o status,fail_reason; raftq kick 1 >&2; raftq list -o status"),
     );
@@ -204,23 +192,22 @@ fn resubmit_list_does_not_rerun_lost_job_without_rerun_on_loss() {
 #[test]
 fn resubmit_fixed_line_makes_dependents_wait_for_new_job() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     mend_a_line(&cluster);
     for (old, new) in [(2, 5), (3, 6)] {
-        let printed = typed(&cluster, &format!("raftq why {old}")).stdout;
+        let printed = bash(&cluster, &format!("raftq why {old}")).stdout;
         assert!(printed.contains(&format!("job {new} takes its place")) && !printed.contains("kick"), "{printed}");
     }
     // Simulate a user who retries every unsuccessful job.
-    let kicked = typed(&cluster, "raftq kick 1-6 2>&1");
+    let kicked = bash(&cluster, "raftq kick 1-6 2>&1");
     assert!(kicked.code == 1 && kicked.stdout.contains("job 5 has replaced this job"), "{}", kicked.stdout);
-    assert_eq!(typed(&cluster, "raftq list 2-3 -o status").stdout, "canceled\ncanceled\n");
+    assert_eq!(bash(&cluster, "raftq list 2-3 -o status").stdout, "canceled\ncanceled\n");
 }
 
 #[test]
 fn resubmit_fixed_line_at_level_9_replaces_dependents() {
     let cluster = at_level_9(|node| node.start_with(&["--init-if-new", "--feature-level-max", "9"]));
     mend_a_line(&cluster);
-    assert_eq!(typed(&cluster, "raftq kick 2").code, 0, "members of an older version would kick it");
+    assert_eq!(bash(&cluster, "raftq kick 2").code, 0, "members of an older version would kick it");
 }
 
 #[test]
@@ -233,7 +220,7 @@ fn submit_list_in_batches_to_older_node_succeeds() {
     cluster.settle();
     let is_at_newest_level = || (cluster.status(node)["feature_level"] == 5).then_some(());
     eventually("the release's newest level is active", SETTLE, is_at_newest_level);
-    assert_eq!(typed(&cluster, PART_AND_MERGE).stdout, "1\n2\n");
+    assert_eq!(bash(&cluster, PART_AND_MERGE).stdout, "1\n2\n");
 }
 
 fn at_level_9(start: impl FnOnce(&Node)) -> Cluster {
@@ -256,76 +243,71 @@ fn mend_a_line(cluster: &Cluster) {
         )
     };
     assert_eq!(
-        typed(cluster, &format!("{}; raftq wait 1 >&2; {}", list("false"), list("false"))).stdout,
+        bash(cluster, &format!("{}; raftq wait 1 >&2; {}", list("false"), list("false"))).stdout,
         "1\n2\n3\n".repeat(2)
     );
     let refused = format!("raftq drain on >&2; {}; raftq drain off >&2; raftq list -o status", list("echo a >> ran"));
-    assert_eq!(typed(cluster, &refused).stdout, "buried\nblocked\nblocked\n", "a refused list changes nothing");
+    assert_eq!(bash(cluster, &refused).stdout, "buried\nblocked\nblocked\n", "a refused list changes nothing");
     let faulty = format!("{} >&2; raftq list -o status", list(r#"echo a >> ran", "name": ""#));
-    assert_eq!(typed(cluster, &faulty).stdout, "buried\nblocked\nblocked\n", "nor does a refused line");
+    assert_eq!(bash(cluster, &faulty).stdout, "buried\nblocked\nblocked\n", "nor does a refused line");
     let typo = r#"echo a >> ran"}' '{"shell": "echo b >> ran", "depends": [[-1, []]]}' '{"depends": [["@typo", []]], "shell": "x"#;
     let aborted = format!("{} --atomic >&2; raftq list -o status", list(typo));
-    assert_eq!(typed(cluster, &aborted).stdout, "buried\nblocked\nblocked\n", "nor a list that is refused as a whole");
+    assert_eq!(bash(cluster, &aborted).stdout, "buried\nblocked\nblocked\n", "nor a list that is refused as a whole");
     let mended = format!("{} && raftq wait 4-6 >&2; cat ran", list("echo a >> ran"));
     for _ in 0..2 {
-        assert_eq!(typed(cluster, &mended).stdout, "4\n5\n6\na\nb\nc\n");
+        assert_eq!(bash(cluster, &mended).stdout, "4\n5\n6\na\nb\nc\n");
     }
-    assert_eq!(typed(cluster, "raftq list 1-3 -o status").stdout, "buried\ncanceled\ncanceled\n");
+    assert_eq!(bash(cluster, "raftq list 1-3 -o status").stdout, "buried\ncanceled\ncanceled\n");
 }
 
 /// A kick processes 1,000 jobs per batch.
 #[test]
 fn kick_large_group_skips_jobs_on_hold() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let submit_held =
         "seq 1100 | sed 's/.*/true/' | raftq submit -q hold -g big --commands - >&2; raftq bury -g big >&2";
     let kick = "raftq kick -g big --status buried >&2; raftq list -q hold --status queued | wc -l";
     let line = format!("{submit_held}; raftq submit -g big --wait -- false >&2; {submit_held}; {kick}");
-    assert_eq!(typed(&cluster, &line).stdout, "0\n");
+    assert_eq!(bash(&cluster, &line).stdout, "0\n");
     let nothing_else = format!("raftq wait 1101 >&2; raftq delete 1101 >&2; {kick}");
-    assert_eq!(typed(&cluster, &nothing_else).stdout, "2200\n");
+    assert_eq!(bash(&cluster, &nothing_else).stdout, "2200\n");
 }
 
 #[test]
 fn resubmit_failed_job_with_successful_dependency_reuses_its_id() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let list =
         r#"printf '%s\n' '{"shell": "true"}' '{"shell": "test -e mended", "depends": [[-1, ["success"]]]}' > list"#;
     let again = "raftq submit --once --file list --wait >&2";
     let line = format!("{list}; {again}; {again}; touch mended; {again}; raftq list -o id,status,attempts");
-    assert_eq!(typed(&cluster, &line).stdout, "1\tsuccess\t1\n2\tsuccess\t3\n");
+    assert_eq!(bash(&cluster, &line).stdout, "1\tsuccess\t1\n2\tsuccess\t3\n");
 }
 
 #[test]
 fn resubmit_list_skips_job_that_failed_by_loss() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let submit =
         "raftq submit --once --no-rerun-on-loss --on-failure error -q far --shell 'echo paid >> paid; sleep 600'";
     let lose = "raftq worker -q far & until test -s paid; do sleep 0.1; done; kill $!; wait";
-    typed(&cluster, &format!("{submit}; {lose}; raftq wait 1"));
-    let again = typed(&cluster, &format!("{submit} 2>&1; raftq kick 1 >&2; raftq list -o id,status")).stdout;
+    bash(&cluster, &format!("{submit}; {lose}; raftq wait 1"));
+    let again = bash(&cluster, &format!("{submit} 2>&1; raftq kick 1 >&2; raftq list -o id,status")).stdout;
     assert!(again.contains("so nothing runs") && again.ends_with("\n1\n1\tqueued\n"), "{again}");
 }
 
 #[test]
 fn resubmit_merge_waits_for_new_parts_of_group() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let part = r#"{"groups": ["p"], "shell": "test -e ok && sleep 0.5 && echo part >> ran", "on_failure": "error"}"#;
     let merge = r#"{"groups": ["p"], "shell": "test -e ok && echo merge >> ran", "depends": [["group:p", []]]}"#;
-    typed(&cluster, &format!("printf '%s\\n' '{part}' '{merge}' > list"));
+    bash(&cluster, &format!("printf '%s\\n' '{part}' '{merge}' > list"));
     let list = "raftq submit --once --file list";
     let line = format!("{list}; raftq wait 2 >&2; touch ok; {list}; raftq wait 3 4 >&2; cat ran");
-    assert_eq!(typed(&cluster, &line).stdout, "1\n2\n3\n4\npart\nmerge\n");
+    assert_eq!(bash(&cluster, &line).stdout, "1\n2\n3\n4\npart\nmerge\n");
 }
 
 #[test]
 fn resubmit_unchanged_or_invalid_list_cancels_nothing() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let list = |first: &str, flags: &str| {
         let merge = r#"{"shell": "echo merge", "depends": [["group:p", []], [-1, []]]}"#;
         let post = r#"{"groups": ["p"], "shell": "echo post", "depends": [[-1, []]]}"#;
@@ -337,41 +319,38 @@ fn resubmit_unchanged_or_invalid_list_cancels_nothing() {
     for given in [list(same, ""), list(same, ""), list(same, "--batch 1"), list(unknown, ""), list(unknown, "--atomic")]
     {
         let line = format!("{given}; raftq list -o id,status");
-        assert_eq!(typed(&cluster, &line).stdout, "1\tqueued\n2\tblocked\n3\tblocked\n", "{given}");
+        assert_eq!(bash(&cluster, &line).stdout, "1\tqueued\n2\tblocked\n3\tblocked\n", "{given}");
     }
 }
 
 #[test]
 fn resubmit_failed_job_with_dependents_warns_of_ignored_depends() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
-    typed(&cluster, "raftq submit --unique k --wait -- false; raftq submit -d 1 -- true; raftq submit -q far -- true");
+    bash(&cluster, "raftq submit --unique k --wait -- false; raftq submit -d 1 -- true; raftq submit -q far -- true");
     let printed =
-        typed(&cluster, "raftq submit --unique k -d 3 -- true 2>&1; raftq wait 2 >&2; raftq list 2 -o status").stdout;
+        bash(&cluster, "raftq submit --unique k -d 3 -- true 2>&1; raftq wait 2 >&2; raftq list 2 -o status").stdout;
     assert!(printed.contains("keeps its own depends") && printed.ends_with("\n1\nsuccess\n"), "{printed}");
 }
 
 #[test]
 fn resubmit_waits_for_fixed_line_in_earlier_batch() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let list = |first: &str| {
         let behind = r#"{"shell": "echo b >> ran", "depends": [[-1, ["success"]]]}"#;
         format!(r#"printf '%s\n' '{{"shell": "{first}"}}' '{behind}' | raftq submit --once --batch 1 --file -"#)
     };
     let line = format!("{}; raftq wait 1 >&2; {}; raftq wait 3 4 >&2; cat ran", list("false"), list("echo a >> ran"));
-    assert_eq!(typed(&cluster, &line).stdout, "1\n2\n3\n4\na\nb\n");
+    assert_eq!(bash(&cluster, &line).stdout, "1\n2\n3\n4\na\nb\n");
 }
 
 #[test]
 fn resubmit_failed_job_uses_new_dependencies() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let nights =
         "raftq submit --unique k --wait -- true; raftq submit --unique k --wait -- false; raftq submit -q far -- true";
     let again = "raftq submit --unique k -d 99 -- true; raftq submit --unique k -d 3 -- true; raftq list -o status";
     assert_eq!(
-        typed(&cluster, &format!("{nights}; {again}")).stdout,
+        bash(&cluster, &format!("{nights}; {again}")).stdout,
         "1\n2\n3\n4\nsuccess\ncanceled\nqueued\nblocked\n"
     );
 }
@@ -379,46 +358,42 @@ fn resubmit_failed_job_uses_new_dependencies() {
 #[test]
 fn kick_chain_preserves_delay_of_dependent_job() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let chain = "raftq submit -g g --on-failure error -- test -e ok; raftq submit -g g --delay 1d -d 1:success -- true";
     let kick =
         "raftq wait 1 2 >&2; touch ok; raftq kick -g g --status error >&2; raftq wait 1 >&2; raftq kick -g g >&2";
     let line =
         format!("{chain}; {kick}; raftq list -o status; raftq kick 2 >&2; raftq wait 2 >&2; raftq list 2 -o status");
-    assert_eq!(typed(&cluster, &line).stdout, "1\n2\nsuccess\ndelayed\nsuccess\n");
+    assert_eq!(bash(&cluster, &line).stdout, "1\n2\nsuccess\ndelayed\nsuccess\n");
 }
 
 #[test]
 fn resubmit_and_kick_skip_failed_job_on_hold() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let list = "printf 'test -e ok # %s\\n' 1 2 | raftq submit --once -g g --commands - >&2";
     let again =
         format!("touch ok; raftq kick -g g --status buried >&2; {list}; raftq wait 2 >&2; raftq list -o status");
     let line = format!("{list}; raftq wait 1 2 >&2; raftq bury 1 --reason Monday >&2; {again}");
-    assert_eq!(typed(&cluster, &line).stdout, "buried\nsuccess\n");
+    assert_eq!(bash(&cluster, &line).stdout, "buried\nsuccess\n");
 }
 
 #[test]
 fn edit_resource_request_resets_automatic_increase() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
-    typed(&cluster, "raftq submit --time 10s --time-limit 100ms --wait -- sleep 60");
+    bash(&cluster, "raftq submit --time 10s --time-limit 100ms --wait -- sleep 60");
     let needs = || cluster.client().get("/v1/jobs/1").ok()["effective_needs"]["time_s"].clone();
     assert!(needs().as_u64() > Some(10), "{}", needs());
-    assert_eq!(typed(&cluster, "raftq edit 1 --set needs.time_s=10").code, 0);
+    assert_eq!(bash(&cluster, "raftq edit 1 --set needs.time_s=10").code, 0);
     assert_eq!(needs(), 10);
 }
 
 #[test]
 fn edit_resource_request_with_other_fields_resets_increase() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
-    typed(&cluster, "raftq submit --time 10s --time-limit 100ms --wait -- sleep 60");
+    bash(&cluster, "raftq submit --time 10s --time-limit 100ms --wait -- sleep 60");
     let needs = || cluster.client().get("/v1/jobs/1").ok()["effective_needs"]["time_s"].clone();
-    assert_eq!(typed(&cluster, "raftq edit 1 --set retries=1").code, 0);
+    assert_eq!(bash(&cluster, "raftq edit 1 --set retries=1").code, 0);
     assert!(needs().as_u64() > Some(10), "{}", needs());
-    assert_eq!(typed(&cluster, "raftq edit 1 --set needs.time_s=10 --set retries=2").code, 0);
+    assert_eq!(bash(&cluster, "raftq edit 1 --set needs.time_s=10 --set retries=2").code, 0);
     assert_eq!(needs(), 10);
 }
 
@@ -431,16 +406,14 @@ const PART_AND_MERGE: &str = r#"printf '%s\n' \
 #[test]
 fn resubmit_merge_waits_for_new_parts_in_earlier_batches() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let list = PART_AND_MERGE;
     let line = format!("{list}; raftq wait 2 >&2; touch ok; {list}; {list}; touch go; raftq wait 3 4 >&2; cat ran");
-    assert_eq!(typed(&cluster, &line).stdout, "1\n2\n3\n4\n3\n4\npart\nmerge\n");
+    assert_eq!(bash(&cluster, &line).stdout, "1\n2\n3\n4\n3\n4\npart\nmerge\n");
 }
 
 #[test]
 fn resubmit_at_job_limit_changes_nothing_and_excludes_replaced_jobs() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let list = |first: &str, retries: u32, flags: &str| {
         let behind = format!(r#"{{"shell": "echo b", "retries": {retries}, "depends": [[-1, ["success"]]]}}"#);
         let first = format!(r#"{{"shell": "{first}", "queue": "far"}}"#);
@@ -449,37 +422,32 @@ fn resubmit_at_job_limit_changes_nothing_and_excludes_replaced_jobs() {
         )
     };
     let before = "1\tqueued\t0\n2\tblocked\t0\n";
-    assert_eq!(
-        typed(&cluster, &format!("raftq policy --live-jobs-max 2 >&2; {}", list("false", 0, ""))).stdout,
-        before
-    );
-    assert_eq!(typed(&cluster, &list("true", 1, "--atomic")).stdout, before);
-    assert_eq!(typed(&cluster, &list("true", 0, "")).stdout, before);
-    let printed = typed(&cluster, &format!("({}) 2>&1", list("true", 0, "--batch 1"))).stdout;
+    assert_eq!(bash(&cluster, &format!("raftq policy --live-jobs-max 2 >&2; {}", list("false", 0, ""))).stdout, before);
+    assert_eq!(bash(&cluster, &list("true", 1, "--atomic")).stdout, before);
+    assert_eq!(bash(&cluster, &list("true", 0, "")).stdout, before);
+    let printed = bash(&cluster, &format!("({}) 2>&1", list("true", 0, "--batch 1"))).stdout;
     assert!(
         printed.contains("line 2: depends: a line that this job depends on was rejected") && printed.ends_with(before),
         "{printed}"
     );
-    let mended = typed(&cluster, &format!("raftq policy --live-jobs-max 3 >&2; {}", list("true", 1, "")));
+    let mended = bash(&cluster, &format!("raftq policy --live-jobs-max 3 >&2; {}", list("true", 1, "")));
     assert_eq!(mended.stdout, "1\tqueued\t0\n2\tcanceled\t0\n3\tqueued\t0\n4\tblocked\t1\n");
 }
 
 #[test]
 fn resubmit_delayed_job_waits_for_fixed_line() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let list = |first: &str| {
         let behind = r#"{"shell": "echo b", "delay_ms": 86400000, "depends": [[-1, ["success"]]]}"#;
         format!(r#"printf '%s\n' '{{"shell": "{first}"}}' '{behind}' | raftq submit --once --file - >&2"#)
     };
     let line = format!("{}; raftq wait 1 >&2; {}; raftq wait 3 >&2; raftq list -o status", list("false"), list("true"));
-    assert_eq!(typed(&cluster, &line).stdout, "buried\ncanceled\nsuccess\ndelayed\n");
+    assert_eq!(bash(&cluster, &line).stdout, "buried\ncanceled\nsuccess\ndelayed\n");
 }
 
 #[test]
 fn resubmit_with_removed_dependency_survives_its_replacement() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let list = |first: &str, last: &str| {
         let waits = r#""depends": [[-1, ["success"]]]"#;
         let lines = format!(
@@ -492,20 +460,19 @@ fn resubmit_with_removed_dependency_survives_its_replacement() {
         list("false", "[-1, []]"),
         list("true", "")
     );
-    assert_eq!(typed(&cluster, &line).stdout, "buried\ncanceled\ncanceled\nsuccess\nsuccess\nsuccess\n");
+    assert_eq!(bash(&cluster, &line).stdout, "buried\ncanceled\ncanceled\nsuccess\nsuccess\nsuccess\n");
 }
 
 /// Submits a list whose first line fails, runs `between`, and resubmits the list. `behind` contains the remaining lines
 /// for each of the two submissions.
 fn give_again(behind: [&[&str]; 2], flags: &str, between: &str) -> (Cluster, String) {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let [first, second] = behind.map(|lines| {
         let lines: Vec<String> = lines.iter().map(|line| format!("'{{{line}}}'")).collect();
         let first = r#"'{"shell": "test -e ok", "groups": ["g"]}'"#;
         format!("printf '%s\\n' {first} {} | raftq submit --once {flags} --file -", lines.join(" "))
     });
-    let printed = typed(&cluster, &format!("({first}; raftq wait 1; {between}) >&2; {second} 2>&1")).stdout;
+    let printed = bash(&cluster, &format!("({first}; raftq wait 1; {between}) >&2; {second} 2>&1")).stdout;
     (cluster, printed)
 }
 
@@ -517,7 +484,7 @@ fn resubmit_with_removed_dependency_does_not_wait_for_failed_job() {
     for (before, now) in [(success, free), (success, error), (group, free)] {
         let (cluster, printed) = give_again([&[before], &[now]], "", "true");
         assert_eq!(printed, "1\n3\n", "{before}, then {now}");
-        assert_eq!(typed(&cluster, "raftq wait 3").code, 0, "{before}, then {now}");
+        assert_eq!(bash(&cluster, "raftq wait 3").code, 0, "{before}, then {now}");
     }
 }
 
@@ -554,7 +521,6 @@ fn resubmit_with_fewer_dependencies_prints_warning() {
 #[test]
 fn resubmit_reports_old_failed_job_that_blocks_merge() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let list = |part: &str| {
         let merge = r#"{"shell": "echo merge >> ran", "depends": [["group:p", []]]}"#;
         format!(
@@ -562,23 +528,23 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
         )
     };
     let unchanged = format!("{0}; raftq wait 1 >&2; {0}; raftq wait 1 >&2", list("false"));
-    assert_eq!(typed(&cluster, &unchanged).stdout, "1\n2\n1\n2\n");
-    let printed = typed(&cluster, &list("echo part >> ran")).stdout;
+    assert_eq!(bash(&cluster, &unchanged).stdout, "1\n2\n1\n2\n");
+    let printed = bash(&cluster, &list("echo part >> ran")).stdout;
     assert!(
         printed.starts_with("3\n4\n") && printed.contains("blocks group `p`") && printed.contains("`raftq delete 1`"),
         "{printed}"
     );
-    let live = typed(&cluster, "raftq kick 2 2>&1");
+    let live = bash(&cluster, "raftq kick 2 2>&1");
     assert!(live.code != 0 && live.stdout.contains("job 4 has replaced this job"), "{}", live.stdout);
     assert_eq!(
-        typed(&cluster, &format!("raftq bury 1 >&2; {}", list("echo part >> ran"))).stdout,
+        bash(&cluster, &format!("raftq bury 1 >&2; {}", list("echo part >> ran"))).stdout,
         "3\n4\n",
         "it is set aside"
     );
     assert_eq!(
-        typed(&cluster, "raftq delete 1 >&2; raftq wait -g p >&2; raftq wait 4 >&2; cat ran").stdout,
+        bash(&cluster, "raftq delete 1 >&2; raftq wait -g p >&2; raftq wait 4 >&2; cat ran").stdout,
         "part\nmerge\n"
     );
     let again = format!("raftq groups p --reset; {}; raftq wait -g p", list("echo part >> ran"));
-    assert_eq!(typed(&cluster, &again).code, 0);
+    assert_eq!(bash(&cluster, &again).code, 0);
 }

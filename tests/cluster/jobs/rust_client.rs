@@ -9,6 +9,8 @@ use raftq_client::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::harness::BINARY;
+
 const HOUR: Duration = Duration::from_secs(3600);
 const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -26,7 +28,7 @@ impl Kind for Step {
 }
 
 async fn start_node() -> TestNode {
-    TestNode::start_binary(env!("CARGO_BIN_EXE_raftq")).await.expect("a node")
+    TestNode::start_binary(BINARY).await.expect("a node")
 }
 
 async fn final_status(job: &JobHandle<()>) -> JobStatus {

@@ -10,6 +10,8 @@ use raftq_client::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::harness::BINARY;
+
 const DEADLINE: Duration = Duration::from_secs(120);
 /// More than one page of results, and than one request of the waiter.
 const MANY: u64 = 1001;
@@ -87,7 +89,7 @@ async fn with_worker(
 }
 
 async fn start_node() -> TestNode {
-    TestNode::start_binary(env!("CARGO_BIN_EXE_raftq")).await.expect("a node")
+    TestNode::start_binary(BINARY).await.expect("a node")
 }
 
 async fn error_of(job: &JobHandle) -> String {

@@ -6,22 +6,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
-use crate::harness::{Call, Cluster, Process, World, eventually, stays};
+use crate::harness::{Call, Cluster, Process, World, eventually, jobs::scheduled_times, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 const EVERY_MS: u64 = 1_000;
-
-/// Returns the scheduled time of each job that the schedule submitted, in job order.
-pub fn slots(world: &World, name: &str) -> Vec<String> {
-    let jobs = world.client.list(&format!("queue={}&fields=id,reasons&archived=true", world.queue));
-    let slot = |job: &Value| {
-        let text =
-            job["reasons"].as_array().and_then(|reasons| reasons.last()).and_then(|reason| reason["text"].as_str());
-        let text = text.unwrap_or_else(|| panic!("no reason: {job}"));
-        text.strip_prefix(&format!("schedule {name}, slot ")).unwrap_or_else(|| panic!("no slot: {text}")).to_owned()
-    };
-    jobs.iter().map(slot).collect()
-}
 
 #[test]
 fn schedule_submits_each_run_once_across_failovers() {
@@ -38,7 +26,7 @@ fn schedule_submits_each_run_once_across_failovers() {
         cluster.heal();
     }
     let paused = world.post("/v1/schedules/tick/pause", &json!({})).ok();
-    let (taken, slots) = (paused["submitted"].as_u64().expect("a count"), slots(&world, "tick"));
+    let (taken, slots) = (paused["submitted"].as_u64().expect("a count"), scheduled_times(&world, "tick"));
     assert_eq!(slots.len() as u64, taken, "as many jobs as slots: {slots:?}");
     assert!(slots.is_sorted() && slots.windows(2).all(|pair| pair[0] != pair[1]), "each slot once: {slots:?}");
     let last = &paused["last"];
@@ -80,7 +68,7 @@ fn schedule_with_wrong_leader_clock_is_suspended() {
     stays("no slot is taken", Duration::from_secs(3), || submitted() == held);
     wrong.kill();
     eventually("slots are taken again", SOON, || (submitted() > held).then_some(()));
-    assert!(slots(&world, "tick").is_sorted(), "none of them is a year ahead");
+    assert!(scheduled_times(&world, "tick").is_sorted(), "none of them is a year ahead");
     let next = world.get("/v1/schedules/tick").ok()["next_at"].as_u64().expect("a time");
     let last = world.get("/v1/schedules/tick").ok()["last"]["slot_at"].as_u64().expect("a time");
     assert!(next <= last + 60_000, "the schedule goes on a year later");

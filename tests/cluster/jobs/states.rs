@@ -5,12 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
 
-use crate::{
-    cli::exit_codes::typed,
-    harness::{Answer, Call, Cluster, Held, World},
-    jobs::holders::await_newest_level,
-    security::tokens::administrator_by,
-};
+use crate::harness::{Answer, Call, Cluster, Held, World, bash_ok, tokens::create_admin_token};
 
 const STATES: [&str; 8] = ["waiting", "scheduled", "retrying", "running", "succeeded", "failed", "on_hold", "canceled"];
 const QUEUES: [&str; 2] = ["mail", "reports"];
@@ -123,21 +118,11 @@ fn numbers(list: &Value, field: &str) -> Vec<u64> {
     list.as_array().expect("a list").iter().map(|item| item[field].as_u64().expect("a number")).collect()
 }
 
-fn start() -> Cluster {
-    let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
-    cluster
-}
-
 /// Starts a cluster that requires tokens, and returns an administrator's token and one that is limited to `mail`.
 fn start_with_tokens() -> (Cluster, [String; 2]) {
-    let cluster = start();
-    administrator_by(&cluster, cluster.node(1));
-    let run = |line: &str| {
-        let output = typed(&cluster, line);
-        assert_eq!(output.code, 0, "{line}: {}", output.stderr);
-        output.stdout.trim().to_owned()
-    };
+    let cluster = Cluster::of_one();
+    create_admin_token(&cluster, cluster.node(1));
+    let run = |line: &str| bash_ok(&cluster, line).trim().to_owned();
     run("raftq --token-file ops auth require --same-user");
     let tokens = [run("cat ops"), run("raftq --token-file ops token create mailer --role operate --queue mail")];
     (cluster, tokens)
@@ -200,7 +185,7 @@ fn count_list_and_dry_run_of_each_state_select_the_same_jobs() {
 
 #[test]
 fn failures_group_by_standard_output_and_include_retrying_jobs_on_request() {
-    let cluster = start();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "unused");
     let user = User { world: &world, token: None };
     let fail = |spec: Value| user.create(json!({"queue": "mail"}), &spec, "start fail");
@@ -276,7 +261,6 @@ fn graph_connects_finished_jobs_and_groups_within_the_token_scope() {
 #[test]
 fn bulk_edit_repeated_after_failover_changes_each_job_once() {
     let cluster = Cluster::start();
-    await_newest_level(&cluster);
     let world = World::new(&cluster, "before");
     let user = User { world: &world, token: None };
     let running = user.create(json!({"queue": "before"}), &json!({}), "start");

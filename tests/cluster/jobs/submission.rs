@@ -9,9 +9,8 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::{
-    faults::network::metric,
-    harness::{Call, Client, Cluster, Process, SETTLE, World, eventually, scenario, scenarios},
+use crate::harness::{
+    Call, Client, Cluster, Process, SETTLE, World, eventually, metrics::metric_or_zero, scenario, scenarios,
 };
 
 #[test]
@@ -159,7 +158,7 @@ fn submit_with_waiting_claim_wakes_it() {
         thread::scope(|scope| {
             let client = cluster.client_of(node);
             let waiting = scope.spawn(move || client.call(claim).ok());
-            let is_waiting = || metric(&cluster, cluster.leader(), "raftq_waiting_claims") == 1;
+            let is_waiting = || metric_or_zero(&cluster, cluster.leader(), "raftq_waiting_claims") == 1;
             eventually("the claim waits", SETTLE, || is_waiting().then_some(()));
             let id = world.submit(&world.task(1));
             eventually("the submission wakes the claim", SETTLE, || waiting.is_finished().then_some(()));

@@ -2,22 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    cli::exit_codes::typed,
-    harness::{Answer, Call, Cluster, Held, SETTLE, World, eventually, scenario},
-    security::tokens::administrator_by,
+use crate::harness::{
+    Answer, Call, Cluster, Held, SETTLE, World, bash, eventually, scenario,
+    tokens::create_admin_token,
+    workflows::{claim_workflow, suspend_workflow},
 };
-
-/// Claims and starts a job as a worker that supports steps.
-#[track_caller]
-pub fn take(world: &World) -> Held {
-    world.claim_with(json!({"start": true, "steps": true})).pop().expect("a job is ready")
-}
-
-#[track_caller]
-pub fn suspend(world: &World, held: &Held, steps: &Value) {
-    world.lease_ok(held.item("suspend", json!({"steps": steps})));
-}
 
 fn items(page: &Value, list: &str) -> Vec<Value> {
     page[list].as_array().unwrap_or_else(|| panic!("no {list} in {page}")).clone()
@@ -29,7 +18,7 @@ fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
     let (parents, children) = (World::new(&cluster, "parents"), World::new(&cluster, "children"));
     let parent = parents.submit(&parents.task(1));
     let jobs = vec![children.task(1); 10_000];
-    suspend(&parents, &take(&parents), &json!([{"name": "all", "type": "children", "jobs": jobs}]));
+    suspend_workflow(&parents, &claim_workflow(&parents), &json!([{"name": "all", "type": "children", "jobs": jobs}]));
     let last = parent + 10_000;
     for _ in 0..10 {
         let finish = |held: &Held| match held.job == last {
@@ -40,7 +29,7 @@ fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
         children.post("/v1/leases", &json!({"items": calls})).ok();
     }
 
-    let held = take(&parents);
+    let held = claim_workflow(&parents);
     let mut pages = vec![held.raw["job"]["steps"].clone()];
     while let Some(after) = pages.last().and_then(|page| page["next"].as_str()) {
         let path = format!("/v1/jobs/{parent}/replay?lease={}&after={after}", held.lease);
@@ -59,21 +48,21 @@ fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
 fn promise_13_steps_and_waits_survive_a_leader_kill() {
     scenario(|world| {
         let parent = world.submit(&world.task(1));
-        let held = take(world);
+        let held = claim_workflow(world);
         world.lease_ok(held.item("record", json!({"steps": [{"name": "pay", "type": "run", "result": 1}]})));
         let waits = json!([
             {"name": "pay", "type": "run", "result": 2},
             {"name": "ship", "type": "children", "jobs": [world.task(1)]},
             {"name": "approval", "type": "signal"},
         ]);
-        suspend(world, &held, &waits);
+        suspend_workflow(world, &held, &waits);
         // The leader is killed about here.
-        suspend(world, &held, &waits);
+        suspend_workflow(world, &held, &waits);
         assert_eq!(world.status(parent), "blocked");
         world.succeed(&world.take(), json!("shipped"));
         assert!(world.claim().is_none(), "the child was submitted once, and this worker cannot replay steps");
         world.post(&format!("/v1/jobs/{parent}/signals"), &json!({"name": "approval", "value": true})).ok();
-        let replay = &take(world).raw["job"]["steps"];
+        let replay = &claim_workflow(world).raw["job"]["steps"];
         let results = [&replay["steps"][0], &replay["children"][0], &replay["steps"][2]].map(|entry| &entry["result"]);
         assert_eq!(results, [&json!(1), &json!("shipped"), &json!(true)], "{replay}");
     });
@@ -84,11 +73,15 @@ fn promise_05_drain_accepts_only_the_children_of_steps() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let parent = world.submit(&world.task(1));
-    assert_eq!(typed(&cluster, "raftq drain on").code, 0);
-    suspend(&world, &take(&world), &json!([{"name": "ship", "type": "children", "jobs": [world.task(1)]}]));
+    assert_eq!(bash(&cluster, "raftq drain on").code, 0);
+    suspend_workflow(
+        &world,
+        &claim_workflow(&world),
+        &json!([{"name": "ship", "type": "children", "jobs": [world.task(1)]}]),
+    );
     world.post("/v1/jobs", &world.task(1)).refused(503, "drained");
     world.succeed(&world.take(), json!(1));
-    assert_eq!(take(&world).job, parent);
+    assert_eq!(claim_workflow(&world).job, parent);
 }
 
 /// A user of a cluster that requires tokens.
@@ -100,7 +93,7 @@ struct User<'a> {
 impl<'a> User<'a> {
     /// Creates a token, and saves it in the file `name`.
     fn create(cluster: &'a Cluster, name: &str, flags: &str) -> Self {
-        let created = typed(cluster, &format!("raftq --token-file ops token create {name} {flags} | tee {name}"));
+        let created = bash(cluster, &format!("raftq --token-file ops token create {name} {flags} | tee {name}"));
         assert_eq!(created.code, 0, "{}", created.stderr);
         Self { cluster, secret: created.stdout.trim().to_owned() }
     }
@@ -129,8 +122,8 @@ impl<'a> User<'a> {
 
 fn start_with_tokens() -> Cluster {
     let cluster = Cluster::of_one();
-    administrator_by(&cluster, cluster.node(1));
-    let required = typed(&cluster, "raftq --token-file ops auth require --same-user");
+    create_admin_token(&cluster, cluster.node(1));
+    let required = bash(&cluster, "raftq --token-file ops auth require --same-user");
     assert_eq!(required.code, 0, "{}", required.stderr);
     cluster
 }
@@ -165,7 +158,7 @@ fn read_by_lease_requires_own_lease_and_shows_only_jobs_of_submitter() {
     // A command can use the token of its submitter or of its worker.
     for (token, arguments) in [("worker", ""), ("ann", ""), ("ann", "-g shared")] {
         let line = format!("RAFTQ_JOB_ID={id} RAFTQ_LEASE={lease} raftq --token-file {token} results {arguments}");
-        let output = typed(&cluster, &line);
+        let output = bash(&cluster, &line);
         let result: Value =
             serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{line}: {}", output.stdout));
         assert_eq!((output.code, &result["id"], &result["result"]), (0, &json!(members[0]), &json!("mine")), "{line}");

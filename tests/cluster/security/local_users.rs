@@ -4,7 +4,6 @@ use std::{
     fs,
     io::{Read, Write},
     net::{Shutdown, TcpListener, TcpStream},
-    path::Path,
     thread,
 };
 
@@ -14,9 +13,9 @@ use nix::{
 };
 use serde_json::{Value, json};
 
-use crate::{
-    harness::{Cluster, Process, SETTLE, eventually, skip_unless_root},
-    security::tokens::{administrator_by, make},
+use crate::harness::{
+    Cluster, Process, SETTLE, eventually, skip_unless_root,
+    tokens::{create_admin_token, save_token, with_token},
 };
 
 const OPEN_NOTE: &str = "Every user of a node's machine can control the cluster";
@@ -69,10 +68,6 @@ fn start_without_file(cluster: &Cluster, name: &str) -> (Process, String) {
         fs::read_to_string(cluster.directory().join(format!("{name}.log"))).ok().filter(|log| log.contains("Ctrl-C"))
     });
     (process, greeting)
-}
-
-fn with_token(cluster: &Cluster, token: &Path, arguments: &[&str]) -> (Option<i32>, String) {
-    Process::output_with(cluster, &[("RAFTQ_TOKEN_FILE", token.to_str().expect("text"))], arguments)
 }
 
 #[test]
@@ -155,7 +150,7 @@ fn token_admits_other_user_only_while_required_and_never_to_peer_port() {
         return;
     }
     let mut cluster = cluster_admitting("owner");
-    let ops = administrator_by(&cluster, cluster.node(1));
+    let ops = create_admin_token(&cluster, cluster.node(1));
     let token = fs::read_to_string(&ops).expect("there");
     let request = format!("GET /v1/jobs HTTP/1.0\r\nauthorization: Bearer {}\r\n\r\n", token.trim());
     let api = cluster.node(1).api.clone();
@@ -228,10 +223,10 @@ fn existing_cluster_stays_open_and_warns_without_affecting_health() {
     assert!(status.starts_with("All is well.") && status.contains(OPEN_NOTE), "{status}");
     assert_eq!(client.get("/v1/cluster").ok()["local_users"], Value::Null);
 
-    let ops = administrator_by(&cluster, node);
+    let ops = create_admin_token(&cluster, node);
     let socket = format!("unix:{}", node.data_dir().join("admin.sock").display());
     let revoke = |user: &str| {
-        make(&cluster, user, with_token(&cluster, &ops, &["token", "create", user, "--role", "read"]));
+        save_token(&cluster, user, with_token(&cluster, &ops, &["token", "create", user, "--role", "read"]));
         let (code, printed) = Process::stderr(&cluster, &["--server", &socket, "token", "revoke", "--user", user]);
         assert_eq!(code, Some(0), "{printed}");
         printed.contains("tokens are not required")

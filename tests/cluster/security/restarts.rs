@@ -9,8 +9,9 @@ use std::{
 
 use serde_json::json;
 
-use super::tokens::administrator_by;
-use crate::harness::{Answer, Call, Cluster, Left, Node, Process, SETTLE, World, eventually};
+use crate::harness::{
+    Answer, Call, Cluster, Left, Node, SETTLE, World, eventually, raftq_ok, tokens::create_admin_token,
+};
 
 struct Token {
     id: String,
@@ -31,14 +32,12 @@ impl Token {
 /// Runs a command through the node's admin socket, which needs no token.
 fn administer(cluster: &Cluster, node: &Node, arguments: &[&str]) -> String {
     let socket = format!("unix:{}", node.data_dir().join("admin.sock").display());
-    let (code, printed) = Process::output(cluster, &[&["--server", &socket], arguments].concat());
-    assert_eq!(code, Some(0), "{arguments:?}: {printed}");
-    printed
+    raftq_ok(cluster, &[&["--server", &socket], arguments].concat()).stdout
 }
 
 /// Returns an administrator's token.
 fn require_tokens(cluster: &Cluster, node: &Node) -> Token {
-    let token = Token::parse(&fs::read_to_string(administrator_by(cluster, node)).expect("the token was saved"));
+    let token = Token::parse(&fs::read_to_string(create_admin_token(cluster, node)).expect("the token was saved"));
     administer(cluster, node, &["auth", "require", "--same-user"]);
     token
 }
@@ -107,7 +106,7 @@ fn restart_alone_after_power_failure_rejects_anonymous_and_revoked_clients() {
 fn read_from_lagging_follower_is_authorized_against_the_current_state() {
     let cluster = Cluster::builder().wired().start();
     let (leader, follower) = (cluster.leader(), cluster.followers()[0]);
-    let valid = Token::parse(&fs::read_to_string(administrator_by(&cluster, leader)).expect("the token was saved"));
+    let valid = Token::parse(&fs::read_to_string(create_admin_token(&cluster, leader)).expect("the token was saved"));
     let revoked = Token::parse(&administer(&cluster, leader, &["token", "create", "old", "--role", "admin"]));
     let world = World::new(&cluster, "q");
     world.submit(&world.task(1));

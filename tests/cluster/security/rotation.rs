@@ -1,41 +1,41 @@
 //! Tests the rotation of certificates and CAs from docs/operations/certificates.md while clients keep running.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path};
 
-use crate::{
+use crate::harness::{
+    BINARY, Cli, Cluster, Load, Process,
     docs::{
-        procedure::Operator,
-        readme::{blocks, run},
+        examples::{console_blocks, run_example},
+        security_procedure::Operator,
     },
-    harness::{Cluster, Load, Process},
-    security::tls::{ca, start_secure},
+    tls::{ca_file, start_tls_cluster},
 };
 
 #[test]
 fn rotate_certificates_and_cas_fails_no_request() {
-    let cluster = start_secure();
+    let cluster = start_tls_cluster();
     let mut operator = Operator::new(&cluster);
     let trusted = cluster.directory().join("trusted.pem");
-    give(&ca(&cluster), &trusted);
+    give(&ca_file(&cluster), &trusted);
     // The pool passes the TLS settings to its commands.
-    let inner = format!("'{}' submit -q hold -- true", env!("CARGO_BIN_EXE_raftq"));
+    let inner = format!("'{BINARY}' submit -q hold -- true");
     let environment = [("RAFTQ_CA", trusted.to_str().expect("text"))];
     let follow = ["submit", "--follow", "--timeout", "30s", "--shell", &inner];
     assert_eq!(Process::output_with(&cluster, &environment, &follow).0, Some(0));
     let load = whole_lives(&cluster, &trusted);
     load.goes_on();
 
-    let blocks = blocks("docs/operations/certificates.md", "\n## When certificates expire\n");
+    let blocks = console_blocks("docs/operations/certificates.md", "\n## When certificates expire\n");
     // The four steps are: renew the certificates, trust both CAs, switch to the new CAs, and remove the old CAs.
     for (step, block) in blocks[..4].iter().enumerate() {
         for example in block {
             // Without `--all`, these recent certificates would not be renewed.
             let all = if step == 0 { " --all" } else { "" };
-            run(&cluster, &format!("{}{all}", example.command));
+            run_example(&cluster, &format!("{}{all}", example.command));
         }
         operator.install_certificates();
         load.goes_on();
-        give(&ca(&cluster), &trusted);
+        give(&ca_file(&cluster), &trusted);
         load.goes_on();
     }
 
@@ -65,11 +65,7 @@ fn give(ca: &Path, trusted: &Path) {
 fn whole_lives(cluster: &Cluster, ca: &Path) -> Load {
     let (servers, ca) = (cluster.servers().join(","), ca.to_owned());
     Load::start(move || {
-        let output = Command::new(env!("CARGO_BIN_EXE_raftq"))
-            .args(["--server", &servers, "--timeout", "60s", "submit", "--wait", "--", "true"])
-            .env("RAFTQ_CA", &ca)
-            .output()
-            .expect("it starts");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let arguments = ["--server", &servers, "--timeout", "60s", "submit", "--wait", "--", "true"];
+        Cli::new(&arguments).env("RAFTQ_CA", &ca).run_ok();
     })
 }

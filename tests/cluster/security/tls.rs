@@ -11,33 +11,12 @@ use std::{
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::{
-    docs::procedure::{NEW_CLUSTER, Operator, RUNNING_CLUSTER, Step, as_name, configure, steps},
-    harness::{Call, Cluster, Load, Node, Process, SETTLE, eventually},
+use crate::harness::{
+    Call, Cli, Cluster, Load, Node, Process, SETTLE,
+    docs::security_procedure::{NEW_CLUSTER, Operator, RUNNING_CLUSTER, Step, as_name, steps},
+    eventually,
+    tls::{ca_file, start_tls_cluster},
 };
-
-/// Returns the CA file that the documented procedure distributes to clients.
-pub fn ca(cluster: &Cluster) -> PathBuf {
-    cluster.directory().join("etc1/api-ca.pem")
-}
-
-/// Starts a cluster that requires TLS. All nodes are on one machine, so tokens are not required yet.
-pub fn start_secure() -> Cluster {
-    let cluster = Cluster::builder().lay_out();
-    let mut operator = Operator::new(&cluster);
-    steps(NEW_CLUSTER)[..2].iter().for_each(|step| operator.follow(step));
-    for node in &cluster.nodes {
-        configure(node, &format!("[tls]\ndir = \"{}\"\n", operator.etc(node).join("tls").display()));
-    }
-    cluster.start_all();
-    let ca = ca(&cluster);
-    let ca = [("RAFTQ_CA", ca.to_str().expect("text"))];
-    eventually("the cluster serves", SETTLE, || {
-        let status = Process::output_with(&cluster, &ca, &["--timeout", "2s", "cluster", "status"]);
-        (status.0 == Some(0)).then_some(())
-    });
-    cluster
-}
 
 #[test]
 fn new_secure_cluster_requires_tls_and_tokens() {
@@ -52,7 +31,7 @@ fn new_secure_cluster_requires_tls_and_tokens() {
     let node = cluster.node(1);
     let refused = cluster.client_of(node).once(&node.api, &Call::get("/v1/cluster")).expect("an answer in clear");
     refused.refused(426, "tls_required");
-    let ca = ca(&cluster);
+    let ca = ca_file(&cluster);
     let peer_ca = cluster.directory().join("ca/peer-ca.pem");
     for (flags, code, expected) in [
         (vec!["--ca", ca.to_str().expect("text")], 4, "this cluster requires a token"),
@@ -80,16 +59,9 @@ impl User {
         let (known, servers, acknowledged) = (Arc::clone(&environment), cluster.servers(), Arc::clone(acknowledged));
         let work = Load::start(move || {
             let environment = known.lock().expect("nobody panics with it").clone();
-            let output = Command::new(env!("CARGO_BIN_EXE_raftq"))
-                .args(["--timeout", "60s", "submit", "-q", "build", "--cwd", "/"])
-                .args(flags)
-                .args(["--", "true"])
-                .env("RAFTQ_SERVER", servers.join(","))
-                .envs(environment)
-                .output()
-                .expect("it starts");
-            let printed = String::from_utf8_lossy(&output.stdout);
-            assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
+            let arguments =
+                [&["--timeout", "60s", "submit", "-q", "build", "--cwd", "/"], flags, &["--", "true"]].concat();
+            let printed = Cli::new(&arguments).servers(&servers.join(",")).envs(&environment).run_ok().stdout;
             let id = printed.lines().next().and_then(|line| line.parse().ok()).expect("the id comes first");
             acknowledged.lock().expect("nobody panics with it").insert(id);
         });
@@ -143,7 +115,7 @@ impl Crowd {
     /// Migrates the clients to TLS and tokens at different times, and kills the leader during the migration.
     fn moves(self, operator: &mut Operator, cluster: &Cluster, start_worker: &Step) -> (Acknowledged, [User; 2]) {
         let token = || cluster.directory().join("ci-token");
-        self.ann.gets("RAFTQ_CA", ca(cluster));
+        self.ann.gets("RAFTQ_CA", ca_file(cluster));
         operator.follow(start_worker);
         assert_eq!(self.worker.end_with(Signal::SIGTERM, SETTLE), Some(0));
         self.bob.work.goes_on();
@@ -152,7 +124,7 @@ impl Crowd {
         cluster.node(dead).start_with(&[]);
         cluster.settle();
         self.ann.gets("RAFTQ_TOKEN_FILE", token());
-        self.bob.gets("RAFTQ_CA", ca(cluster));
+        self.bob.gets("RAFTQ_CA", ca_file(cluster));
         self.bob.gets("RAFTQ_TOKEN_FILE", token());
         self.script.end();
         (self.acknowledged, [self.ann, self.bob])
@@ -162,8 +134,8 @@ impl Crowd {
 /// Debian 12's nginx and clients with an old OpenSSL support only TLS 1.2.
 #[test]
 fn tls_1_2_works_on_client_port_but_not_on_peer_port() {
-    let cluster = start_secure();
-    let (node, ca) = (cluster.node(1), ca(&cluster));
+    let cluster = start_tls_cluster();
+    let (node, ca) = (cluster.node(1), ca_file(&cluster));
     let handshake = |address: &str, version: &str| {
         let url = format!("https://{address}/healthz");
         let output = Command::new("curl").args(["--silent", "--tls-max", version, &url, "--cacert"]).arg(&ca).output();
@@ -180,10 +152,10 @@ fn tls_1_2_works_on_client_port_but_not_on_peer_port() {
 
 #[test]
 fn half_closed_tls_client_receives_response_without_waiting() {
-    let cluster = start_secure();
+    let cluster = start_tls_cluster();
     let status_line = |node: &Node| {
         let mut python = Command::new("python3");
-        let output = python.args(["-c", include_str!("half_close.py"), &node.api]).arg(ca(&cluster)).output();
+        let output = python.args(["-c", include_str!("half_close.py"), &node.api]).arg(ca_file(&cluster)).output();
         let output = output.expect("python3 is installed");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
@@ -240,7 +212,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     operator.follow(&steps[5]);
     wait_until_plain_requests_get(426, &cluster);
     operator.follow(&steps[6]);
-    let authority = ca(&cluster);
+    let authority = ca_file(&cluster);
     let stranger = ["--ca", authority.to_str().expect("text"), "list"];
     eventually("strangers are refused", SETTLE, || (Process::stderr(&cluster, &stranger).0 == Some(4)).then_some(()));
     users.iter().for_each(|user| user.work.goes_on());

@@ -4,12 +4,10 @@ use std::{fs, path::PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::{
-    harness::{Cluster, Process},
-    security::{
-        tls::{ca, start_secure},
-        tokens::{administrator_by, make},
-    },
+use crate::harness::{
+    Cluster, Process,
+    tls::{ca_file, start_tls_cluster},
+    tokens::{create_admin_token, save_token},
 };
 
 struct Guarded {
@@ -21,9 +19,9 @@ struct Guarded {
 
 impl Guarded {
     fn start() -> Self {
-        let cluster = start_secure();
-        let ops = administrator_by(&cluster, cluster.node(1));
-        let guarded = Self { ca: ca(&cluster), ops, cluster };
+        let cluster = start_tls_cluster();
+        let ops = create_admin_token(&cluster, cluster.node(1));
+        let guarded = Self { ca: ca_file(&cluster), ops, cluster };
         assert_eq!(guarded.run(&["auth", "require", "--same-user"]).0, Some(0));
         guarded
     }
@@ -60,12 +58,15 @@ fn bench_and_drill_work_with_tls_and_token() {
 fn commands_of_a_worker_get_no_token() {
     let guarded = Guarded::start();
     let cluster = &guarded.cluster;
-    let hands =
-        make(cluster, "hands", guarded.run(&["token", "create", "hands", "--role", "work", "--expires", "10d"]));
-    let token = fs::read_to_string(&hands).expect("there");
+    let worker_token = save_token(
+        cluster,
+        "builder",
+        guarded.run(&["token", "create", "builder", "--role", "work", "--expires", "10d"]),
+    );
+    let token = fs::read_to_string(&worker_token).expect("there");
     let environment = [
         ("RAFTQ_CA", guarded.ca.to_str().expect("text")),
-        ("RAFTQ_TOKEN_FILE", hands.to_str().expect("text")),
+        ("RAFTQ_TOKEN_FILE", worker_token.to_str().expect("text")),
         ("RAFTQ_TOKEN", token.trim()),
     ];
     let _worker = Process::start_with(cluster, "worker", &environment, &["worker", "-q", "remote", "--slots", "1"]);

@@ -4,29 +4,25 @@ use std::{
     fs::{self, File, Permissions},
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Stdio,
     time::Duration,
 };
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::{
-    harness::{Cluster, Node, Process, SETTLE, eventually},
-    security::tokens::{administrator_by, make},
-    workers::supervisor::{living, unique},
+use crate::harness::{
+    BINARY, Cli, Cluster, Node, Process, SETTLE, eventually,
+    process_table::{processes_with, unique_marker},
+    tokens::{create_admin_token, save_token, with_token},
 };
 
 /// Starts a cluster that requires tokens. Also returns the path of an administrator's token.
 fn guarded() -> (Cluster, PathBuf) {
     let cluster = Cluster::of_one();
-    let ops = administrator_by(&cluster, cluster.node(1));
-    assert_eq!(with(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
+    let ops = create_admin_token(&cluster, cluster.node(1));
+    assert_eq!(with_token(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
     (cluster, ops)
-}
-
-fn with(cluster: &Cluster, token: &Path, arguments: &[&str]) -> (Option<i32>, String) {
-    Process::output_with(cluster, &[("RAFTQ_TOKEN_FILE", text(token))], arguments)
 }
 
 fn text(path: &Path) -> &str {
@@ -38,20 +34,18 @@ fn socket(node: &Node) -> String {
 }
 
 fn job(cluster: &Cluster, ops: &Path, id: &str) -> Value {
-    serde_json::from_str(&with(cluster, ops, &["show", id, "--json"]).1).expect("JSON")
+    serde_json::from_str(&with_token(cluster, ops, &["show", id, "--json"]).1).expect("JSON")
 }
 
 #[test]
 fn login_stores_token_and_errors_report_its_source() {
     let (cluster, ops) = guarded();
     // The token's user differs from the local account.
-    let ci = make(&cluster, "ci", with(&cluster, &ops, &["token", "create", "ci", "--role", "submit"]));
+    let ci = save_token(&cluster, "ci", with_token(&cluster, &ops, &["token", "create", "ci", "--role", "submit"]));
     let home = cluster.directory().join("home");
     let raftq = |arguments: &[&str], input: Stdio| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_raftq"));
-        command.args(arguments).env("RAFTQ_SERVER", cluster.servers().join(",")).env("XDG_CONFIG_HOME", &home);
-        let output = command.stdin(input).output().expect("the binary can be started");
-        (output.status.code(), String::from_utf8(output.stderr).expect("text"))
+        let output = Cli::new(arguments).client_of(&cluster).env("XDG_CONFIG_HOME", &home).stdin(input).run();
+        (Some(output.code), output.stderr)
     };
     let (code, printed) = raftq(&["login"], File::open(&ci).expect("there").into());
     assert!(code == Some(0) && printed.contains("logged in as ci"), "{code:?} {printed}");
@@ -72,7 +66,7 @@ fn login_stores_token_and_errors_report_its_source() {
     let (code, printed) = raftq(&["--token-file", text(&ops), "token", "revoke", "ci"], Stdio::null());
     assert!(code != Some(0) && printed.contains("ci is a user; pass a token's ID"), "{printed}");
     let id = fs::read_to_string(&ci).expect("there")[6..14].to_owned();
-    assert_eq!(with(&cluster, &ops, &["token", "revoke", &id]).0, Some(0));
+    assert_eq!(with_token(&cluster, &ops, &["token", "revoke", &id]).0, Some(0));
     let (code, printed) = raftq(&["submit", "--", "true"], Stdio::null());
     assert_eq!(code, Some(4), "{printed}");
     assert!(printed.contains(&format!("the token {id} (ci) was revoked on ")), "{printed}");
@@ -82,20 +76,21 @@ fn login_stores_token_and_errors_report_its_source() {
 #[test]
 fn worker_continues_with_renewed_token() {
     let (cluster, ops) = guarded();
-    let file = make(&cluster, "w", with(&cluster, &ops, &["token", "create", "w", "--role", "work"]));
+    let file = save_token(&cluster, "w", with_token(&cluster, &ops, &["token", "create", "w", "--role", "work"]));
     let old = fs::read_to_string(&file).expect("there")[6..14].to_owned();
     let worker = ["worker", "-q", "remote", "--slots", "1"];
     let worker = Process::start_with(&cluster, "worker", &[("RAFTQ_TOKEN_FILE", text(&file))], &worker);
     let submit = ["submit", "-q", "remote", "--wait", "--timeout", "60s", "--", "true"];
-    assert_eq!(with(&cluster, &ops, &submit).0, Some(0));
-    make(&cluster, "w", with(&cluster, &ops, &["token", "renew", &old]));
-    let listed: Value = serde_json::from_str(&with(&cluster, &ops, &["token", "list", "--json"]).1).expect("JSON");
+    assert_eq!(with_token(&cluster, &ops, &submit).0, Some(0));
+    save_token(&cluster, "w", with_token(&cluster, &ops, &["token", "renew", &old]));
+    let listed: Value =
+        serde_json::from_str(&with_token(&cluster, &ops, &["token", "list", "--json"]).1).expect("JSON");
     let his = listed["tokens"].as_array().expect("a list").iter().filter(|token| token["user"] == "w");
     let ends: Vec<u64> = his.filter_map(|token| token["expires_at"].as_u64()).collect();
     let days_apart = ends[0].abs_diff(*ends.last().expect("two")).div_ceil(86_400_000);
     assert_eq!(days_apart, 364, "the old one lives for a day: {listed}");
-    assert_eq!(with(&cluster, &ops, &["token", "revoke", &old]).0, Some(0));
-    assert_eq!(with(&cluster, &ops, &submit).0, Some(0));
+    assert_eq!(with_token(&cluster, &ops, &["token", "revoke", &old]).0, Some(0));
+    assert_eq!(with_token(&cluster, &ops, &submit).0, Some(0));
     assert_eq!(worker.end_with(Signal::SIGTERM, Duration::from_secs(20)), Some(0));
 }
 
@@ -104,13 +99,13 @@ fn worker_continues_with_renewed_token() {
 fn worker_without_claim_permission_finishes_running_jobs() {
     let (cluster, ops) = guarded();
     for change in [&["renew", "--overlap", "0s"][..], &["edit", "--queue", "remote"]] {
-        let file = make(&cluster, "w", with(&cluster, &ops, &["token", "create", "w", "--role", "work"]));
+        let file = save_token(&cluster, "w", with_token(&cluster, &ops, &["token", "create", "w", "--role", "work"]));
         let worker = ["worker", "-q", "remote,other", "--slots", "2"];
         let worker = Process::start_with(&cluster, "worker", &[("RAFTQ_TOKEN_FILE", text(&file))], &worker);
         let jobs = ["first", "second"].map(|name| {
             let end = cluster.directory().join(format!("{name}-{}", change[0]));
             let command = format!("until [ -e {} ]; do sleep 0.1; done", end.display());
-            let (_, id) = with(&cluster, &ops, &["submit", "-q", "remote", "--shell", &command]);
+            let (_, id) = with_token(&cluster, &ops, &["submit", "-q", "remote", "--shell", &command]);
             (id.trim().to_owned(), end)
         });
         let is = |id: &str, status: &str| (job(&cluster, &ops, id)["status"] == status).then_some(());
@@ -118,7 +113,7 @@ fn worker_without_claim_permission_finishes_running_jobs() {
             eventually("the worker runs it", SETTLE, || is(id, "running"));
         }
         let id = &fs::read_to_string(&file).expect("there")[6..14];
-        assert_eq!(with(&cluster, &ops, &[&["token"][..], change, &[id]].concat()).0, Some(0));
+        assert_eq!(with_token(&cluster, &ops, &[&["token"][..], change, &[id]].concat()).0, Some(0));
         for (id, end) in &jobs {
             fs::write(end, "").expect("written");
             eventually("it ends as if nothing had happened", SETTLE, || is(id, "success"));
@@ -131,25 +126,25 @@ fn worker_without_claim_permission_finishes_running_jobs() {
 fn revoke_with_flags_releases_or_cancels_jobs() {
     let (cluster, ops) = guarded();
     let create = |name: &str, role: &str| {
-        let made = with(&cluster, &ops, &["token", "create", name, "--role", role]);
-        make(&cluster, name, made)
+        let made = with_token(&cluster, &ops, &["token", "create", name, "--role", role]);
+        save_token(&cluster, name, made)
     };
-    let (ci, hands) = (create("ci", "submit"), create("hands", "work"));
+    let (ci, worker_token) = (create("ci", "submit"), create("builder", "work"));
     let id = |file: &Path| fs::read_to_string(file).expect("there")[6..14].to_owned();
-    let environment = [("RAFTQ_TOKEN_FILE", text(&hands))];
+    let environment = [("RAFTQ_TOKEN_FILE", text(&worker_token))];
     let worker = ["worker", "-q", "remote", "--slots", "1", "--lease", "10m"];
     let _worker = Process::start_with(&cluster, "worker", &environment, &worker);
-    let mark = unique();
+    let mark = unique_marker();
     // The command writes continuously, so its worker contacts the cluster soon.
     let command = format!("while echo {mark}; do sleep 1; done");
-    let (_, held) = with(&cluster, &ci, &["submit", "-q", "remote", "--shell", &command]);
+    let (_, held) = with_token(&cluster, &ci, &["submit", "-q", "remote", "--shell", &command]);
     let held = held.trim();
     eventually("the worker runs it", SETTLE, || (job(&cluster, &ops, held)["status"] == "running").then_some(()));
 
-    assert_eq!(with(&cluster, &ops, &["token", "revoke", "--release", &id(&hands)]).0, Some(0));
+    assert_eq!(with_token(&cluster, &ops, &["token", "revoke", "--release", &id(&worker_token)]).0, Some(0));
     assert_eq!(job(&cluster, &ops, held)["status"], "queued", "long before its lease would have ended");
-    eventually("the worker kills the command", SETTLE, || living(&mark).is_empty().then_some(()));
-    assert_eq!(with(&cluster, &ops, &["token", "revoke", "--cancel-jobs", &id(&ci)]).0, Some(0));
+    eventually("the worker kills the command", SETTLE, || processes_with(&mark).is_empty().then_some(()));
+    assert_eq!(with_token(&cluster, &ops, &["token", "revoke", "--cancel-jobs", &id(&ci)]).0, Some(0));
     assert_eq!(job(&cluster, &ops, held)["status"], "canceled");
 }
 
@@ -157,17 +152,18 @@ fn revoke_with_flags_releases_or_cancels_jobs() {
 #[test]
 fn revoke_user_after_token_releases_leases() {
     let (cluster, ops) = guarded();
-    let hands = make(&cluster, "hands", with(&cluster, &ops, &["token", "create", "hands", "--role", "work"]));
-    let (_, held) = with(&cluster, &ops, &["submit", "-q", "remote", "--sleep", "600"]);
+    let worker_token =
+        save_token(&cluster, "builder", with_token(&cluster, &ops, &["token", "create", "builder", "--role", "work"]));
+    let (_, held) = with_token(&cluster, &ops, &["submit", "-q", "remote", "--sleep", "600"]);
     let worker = ["worker", "-q", "remote", "--slots", "1", "--lease", "10m"];
-    let worker = Process::start_with(&cluster, "worker", &[("RAFTQ_TOKEN_FILE", text(&hands))], &worker);
+    let worker = Process::start_with(&cluster, "worker", &[("RAFTQ_TOKEN_FILE", text(&worker_token))], &worker);
     let status = || job(&cluster, &ops, held.trim())["status"].clone();
     eventually("the worker runs it", SETTLE, || (status() == "running").then_some(()));
     worker.pause();
-    let id = &fs::read_to_string(&hands).expect("there")[6..14];
-    assert_eq!(with(&cluster, &ops, &["token", "revoke", id]).0, Some(0));
+    let id = &fs::read_to_string(&worker_token).expect("there")[6..14];
+    assert_eq!(with_token(&cluster, &ops, &["token", "revoke", id]).0, Some(0));
     assert_eq!(status(), "running");
-    assert_eq!(with(&cluster, &ops, &["token", "revoke", "--user", "hands"]).0, Some(0));
+    assert_eq!(with_token(&cluster, &ops, &["token", "revoke", "--user", "builder"]).0, Some(0));
     assert_eq!(status(), "queued");
 }
 
@@ -176,19 +172,15 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
     let cluster = Cluster::builder().nodes(1).lay_out();
     let node = cluster.node(1);
     let (code, token) = Process::output(&cluster, &["token", "draw"]);
-    let first = make(&cluster, "first", (code, token));
+    let first = save_token(&cluster, "first", (code, token));
     let program = cluster.directory().join("raftq");
-    let script = format!(
-        "#!/bin/sh\nRAFTQ_BOOTSTRAP_TOKEN_FILE='{}' exec {} \"$@\"\n",
-        first.display(),
-        env!("CARGO_BIN_EXE_raftq")
-    );
+    let script = format!("#!/bin/sh\nRAFTQ_BOOTSTRAP_TOKEN_FILE='{}' exec {BINARY} \"$@\"\n", first.display());
     fs::write(&program, script).expect("written");
     fs::set_permissions(&program, Permissions::from_mode(0o755)).expect("allowed");
     node.runs(Some(&program));
     node.start();
     cluster.settle();
-    let (_, answer) = with(&cluster, &first, &["auth", "--json"]);
+    let (_, answer) = with_token(&cluster, &first, &["auth", "--json"]);
     let answer: Value = serde_json::from_str(&answer).expect("JSON");
     assert_eq!((&answer["you"]["user"], &answer["you"]["roles"]), (&json!("bootstrap"), &json!(["admin"])), "{answer}");
 
@@ -228,25 +220,26 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
 #[test]
 fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
     let (cluster, ops) = guarded();
-    let op = make(&cluster, "op", with(&cluster, &ops, &["token", "create", "op", "--role", "read"]));
+    let op = save_token(&cluster, "op", with_token(&cluster, &ops, &["token", "create", "op", "--role", "read"]));
     let id = fs::read_to_string(&op).expect("there")[6..14].to_owned();
     let schedule = ["schedule", "add", "hourly", "--every", "1h", "--cwd", "/", "--", "true"];
-    assert_ne!(with(&cluster, &op, &schedule).0, Some(0), "he may only look");
-    assert_eq!(with(&cluster, &ops, &["token", "edit", &id, "--role", "operate"]).0, Some(0));
-    assert_eq!(with(&cluster, &op, &schedule).0, Some(0));
-    let (_, job) = with(&cluster, &op, &["submit", "-q", "remote", "--", "true"]);
-    let (_, stdout) = with(&cluster, &op, &["auth"]);
+    assert_ne!(with_token(&cluster, &op, &schedule).0, Some(0), "he may only look");
+    assert_eq!(with_token(&cluster, &ops, &["token", "edit", &id, "--role", "operate"]).0, Some(0));
+    assert_eq!(with_token(&cluster, &op, &schedule).0, Some(0));
+    let (_, job_id) = with_token(&cluster, &op, &["submit", "-q", "remote", "--", "true"]);
+    let (_, stdout) = with_token(&cluster, &op, &["auth"]);
     assert!(stdout.contains("op") && stdout.contains("operate") && stdout.contains("limits"), "{stdout}");
 
-    assert_eq!(with(&cluster, &ops, &["token", "revoke", "--user", "op"]).0, Some(0));
-    assert_ne!(with(&cluster, &op, &["list"]).0, Some(0));
-    assert_eq!(self::job(&cluster, &ops, job.trim())["status"], "canceled");
-    let (_, hourly) = with(&cluster, &ops, &["schedule", "show", "hourly", "--json"]);
+    assert_eq!(with_token(&cluster, &ops, &["token", "revoke", "--user", "op"]).0, Some(0));
+    assert_ne!(with_token(&cluster, &op, &["list"]).0, Some(0));
+    assert_eq!(job(&cluster, &ops, job_id.trim())["status"], "canceled");
+    let (_, hourly) = with_token(&cluster, &ops, &["schedule", "show", "hourly", "--json"]);
     assert!(hourly.contains(r#""paused":true"#), "{hourly}");
 
-    let gone = make(&cluster, "gone", with(&cluster, &ops, &["token", "create", "gone", "--role", "operate"]));
+    let gone =
+        save_token(&cluster, "gone", with_token(&cluster, &ops, &["token", "create", "gone", "--role", "operate"]));
     let nightly = ["schedule", "add", "nightly", "--every", "1h", "--cwd", "/", "--", "true"];
-    assert_eq!(with(&cluster, &gone, &nightly).0, Some(0));
+    assert_eq!(with_token(&cluster, &gone, &nightly).0, Some(0));
     let id = &fs::read_to_string(&gone).expect("there")[6..14];
     let (code, printed) = Process::stderr(&cluster, &["--token-file", text(&ops), "token", "revoke", id]);
     assert!(code == Some(0) && printed.contains("schedules of gone stay active: nightly"), "{code:?} {printed}");
@@ -257,16 +250,17 @@ fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
 #[test]
 fn backup_role_permits_only_backups() {
     let (cluster, ops) = guarded();
-    let create =
-        |name: &str, role: &str| make(&cluster, name, with(&cluster, &ops, &["token", "create", name, "--role", role]));
+    let create = |name: &str, role: &str| {
+        save_token(&cluster, name, with_token(&cluster, &ops, &["token", "create", name, "--role", role]))
+    };
     let (vault, operator) = (create("vault", "backup"), create("operator", "operate"));
     let file = cluster.directory().join("queue.raftq");
-    assert_ne!(with(&cluster, &operator, &["cluster", "backup", "--out", text(&file)]).0, Some(0));
-    assert_eq!(with(&cluster, &vault, &["cluster", "backup", "--out", text(&file)]).0, Some(0));
+    assert_ne!(with_token(&cluster, &operator, &["cluster", "backup", "--out", text(&file)]).0, Some(0));
+    assert_eq!(with_token(&cluster, &vault, &["cluster", "backup", "--out", text(&file)]).0, Some(0));
     assert_eq!(Process::output(&cluster, &["cluster", "verify", text(&file)]).0, Some(0));
     for command in [&["list"][..], &["submit", "--", "true"], &["token", "list"], &["cluster", "restore", text(&file)]]
     {
-        assert_ne!(with(&cluster, &vault, command).0, Some(0), "{command:?}");
+        assert_ne!(with_token(&cluster, &vault, command).0, Some(0), "{command:?}");
     }
-    assert_ne!(with(&cluster, &ops, &["token", "create", "part", "--role", "backup", "--queue", "a"]).0, Some(0));
+    assert_ne!(with_token(&cluster, &ops, &["token", "create", "part", "--role", "backup", "--queue", "a"]).0, Some(0));
 }

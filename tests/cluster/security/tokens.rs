@@ -3,37 +3,16 @@
 use std::{
     fs::{self, OpenOptions},
     io::Write,
-    path::{Path, PathBuf},
+    path::Path,
     process::Command,
 };
 
 use serde_json::json;
 
-use crate::harness::{Call, Cluster, Node, Process, SETTLE, Tier, cache_directory, eventually, skip};
-
-/// Runs a command that authenticates with the token in the file `token`.
-fn with(cluster: &Cluster, token: &Path, arguments: &[&str]) -> (Option<i32>, String) {
-    Process::output_with(cluster, &[("RAFTQ_TOKEN_FILE", token.to_str().expect("text"))], arguments)
-}
-
-/// Checks that a token was created, and saves it in the file `name`.
-pub fn make(cluster: &Cluster, name: &str, made: (Option<i32>, String)) -> PathBuf {
-    let (code, token) = made;
-    assert_eq!(code, Some(0), "{name}: {token}");
-    let file = cluster.directory().join(name);
-    fs::write(&file, token).expect("written");
-    file
-}
-
-/// Creates the first token through the admin socket in the node's data directory.
-pub fn administrator_by(cluster: &Cluster, node: &Node) -> PathBuf {
-    let socket = format!("unix:{}", node.data_dir().join("admin.sock").display());
-    let create = ["--server", &socket, "token", "create", "ops", "--role", "admin"];
-    eventually("tokens can be used", SETTLE, || {
-        let made = Process::output(cluster, &create);
-        (made.0 == Some(0)).then(|| make(cluster, "ops", made))
-    })
-}
+use crate::harness::{
+    BINARY, Call, Cluster, Node, Process, SETTLE, Tier, cache_directory, eventually, skip,
+    tokens::{create_admin_token, save_token, with_token},
+};
 
 /// Starts a cluster that logs at trace level.
 fn talkative() -> Cluster {
@@ -62,21 +41,21 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     let cluster = talkative();
     let followers: Vec<String> = cluster.followers().iter().map(|node| node.api.clone()).collect();
     let node = cluster.followers()[0];
-    let ops = administrator_by(&cluster, node);
+    let ops = create_admin_token(&cluster, node);
     let us = format!("unix:{}", nix::unistd::geteuid());
     eventually("the node's log says who has made it", SETTLE, || node.log().contains(&us).then_some(()));
-    let created = with(&cluster, &ops, &["token", "create", "ci", "--role", "submit", "--queue", "guarded"]);
-    let ci = make(&cluster, "ci", created);
+    let created = with_token(&cluster, &ops, &["token", "create", "ci", "--role", "submit", "--queue", "guarded"]);
+    let ci = save_token(&cluster, "ci", created);
     let (code, printed) = Process::stderr(&cluster, &["auth", "require"]);
     assert!(code == Some(4) && printed.contains("locked out"), "{code:?} {printed}");
-    assert_eq!(with(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
-    assert_eq!(with(&cluster, &ci, &["submit", "-q", "elsewhere", "--", "true"]).0, Some(4), "out of reach");
+    assert_eq!(with_token(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
+    assert_eq!(with_token(&cluster, &ci, &["submit", "-q", "elsewhere", "--", "true"]).0, Some(4), "out of reach");
 
     let canary = |name: &str| format!("{name}{:016x}", rand::random::<u64>());
     let [env, query] = ["env", "query"].map(canary);
     let job = format!(r#"{{"queue":"guarded","ops":[{{"shell":"true","env":{{"KEY":"{env}"}}}}]}}"#);
     let variable = format!("KEY={env}");
-    assert_eq!(with(&cluster, &ci, &["submit", "-q", "guarded", "-e", &variable, "--", "true"]).0, Some(0));
+    assert_eq!(with_token(&cluster, &ci, &["submit", "-q", "guarded", "-e", &variable, "--", "true"]).0, Some(0));
     let mut jobs = 1;
     // The Python environment of `scripts/test` has the `requests` library.
     let python = cache_directory().unwrap_or_default().join("python/bin/python3");
@@ -108,14 +87,15 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
         let shown = cluster.client().call(Call::get(path).header("authorization", &token));
         assert_eq!((shown.status, tells(&shown.text, &canaries)), (200, None), "{path}");
     }
-    let (code, events) = with(&cluster, &ops, &["events", "--json", "--from", "0.0", "--count", &jobs.to_string()]);
+    let (code, events) =
+        with_token(&cluster, &ops, &["events", "--json", "--from", "0.0", "--count", &jobs.to_string()]);
     assert_eq!((code, tells(&events, &canaries)), (Some(0), None));
     for node in &cluster.nodes {
         assert_eq!(tells(&node.log(), &canaries), None);
     }
     let backup = cluster.directory().join("backup");
     let path = backup.to_str().expect("text");
-    assert_eq!(with(&cluster, &ops, &["cluster", "backup", "--out", path]).0, Some(0));
+    assert_eq!(with_token(&cluster, &ops, &["cluster", "backup", "--out", path]).0, Some(0));
     is_stored_nowhere(&cluster, &secret, &backup);
     assert!(has(&fs::read(&backup).expect("there"), &env), "jobs are not encrypted");
     let shown = ["--token-file", ci.to_str().expect("text"), "cluster", "backup", "--out", "refused"];
@@ -124,19 +104,18 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
 
     // This is the risk that `--same-user` accepted above.
     let socket = node.data_dir().join("admin.sock");
-    let program = env!("CARGO_BIN_EXE_raftq");
-    let create = format!("{program} --server unix:{} token create thief --role admin", socket.display());
-    assert_eq!(with(&cluster, &ops, &["submit", "--wait", "--cwd", "/", "--shell", &create]).0, Some(0));
+    let create = format!("{BINARY} --server unix:{} token create thief --role admin", socket.display());
+    assert_eq!(with_token(&cluster, &ops, &["submit", "--wait", "--cwd", "/", "--shell", &create]).0, Some(0));
 }
 
 #[test]
 fn partitioned_node_uses_last_known_tokens() {
     let cluster = Cluster::builder().wired().start();
     let (leader, alone) = (cluster.leader(), cluster.followers()[0]);
-    let ops = administrator_by(&cluster, leader);
-    let created = with(&cluster, &ops, &["token", "create", "reader", "--role", "read"]);
-    let reader = make(&cluster, "reader", created);
-    assert_eq!(with(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
+    let ops = create_admin_token(&cluster, leader);
+    let created = with_token(&cluster, &ops, &["token", "create", "reader", "--role", "read"]);
+    let reader = save_token(&cluster, "reader", created);
+    assert_eq!(with_token(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
     let [ops, reader] = [ops, reader].map(|file| fs::read_to_string(file).expect("there").trim().to_owned());
     let read = || {
         let call = Call::get("/v1/stats").header("raftq-consistency", "local");

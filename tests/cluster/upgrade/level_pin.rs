@@ -5,10 +5,11 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::{
-    docs::readme::{blocks, run},
-    harness::{Cluster, LATEST_RELEASE, Load, Node, Process, SETTLE, eventually, released_program},
-    upgrade::rolling::restart_with,
+use crate::harness::{
+    Cli, Cluster, LATEST_RELEASE, Load, Node, Process, SETTLE,
+    docs::examples::{console_blocks, run_example},
+    eventually, released_program,
+    upgrade::restart_with,
 };
 
 const PAGE: &str = "docs/operations/upgrades.md";
@@ -63,11 +64,7 @@ fn load(cluster: &Cluster) -> [Load; 2] {
     let servers = cluster.servers().join(",");
     let submit = Load::start(move || drop(client.post("/v1/jobs", &json!({"sleep": 0})).ok()));
     let run = Load::start(move || {
-        let command = std::process::Command::new(env!("CARGO_BIN_EXE_raftq"))
-            .args(["--server", &servers, "submit", "--wait", "--", "true"])
-            .output()
-            .expect("it starts");
-        assert!(command.status.success(), "{}", String::from_utf8_lossy(&command.stderr));
+        Cli::new(&["--server", &servers, "submit", "--wait", "--", "true"]).run_ok();
     });
     [submit, run]
 }
@@ -75,10 +72,10 @@ fn load(cluster: &Cluster) -> [Load; 2] {
 /// Runs the first command block below `heading`, adapted to this node's paths.
 fn page_says(cluster: &Cluster, node: &Node, heading: &str) {
     let config = node.config_path().display().to_string();
-    for example in blocks(PAGE, heading).swap_remove(0) {
+    for example in console_blocks(PAGE, heading).swap_remove(0) {
         let command = example.command.replace("sudo ", "").replace("/etc/raftq/node.toml", &config);
         let reload = format!("kill -HUP {}", node.pid().expect("it runs"));
-        run(cluster, &command.replace("systemctl reload raftq", &reload));
+        run_example(cluster, &command.replace("systemctl reload raftq", &reload));
     }
 }
 

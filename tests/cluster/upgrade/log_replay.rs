@@ -15,8 +15,7 @@ use std::{
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::released::compare;
-use crate::harness::{Cluster, LATEST_RELEASE_LEVEL, SETTLE, eventually};
+use crate::harness::{Cluster, LATEST_RELEASE_LEVEL, SETTLE, eventually, responses::compare_responses};
 
 /// A node reports only its latest hash mark, and writes a new mark ten seconds after it starts. An overloaded machine can
 /// therefore miss the recorded mark, in which case the replay is repeated. A wrong hash is never retried.
@@ -54,7 +53,7 @@ fn replay_of_each_recorded_level_reproduces_the_state_hash() {
         }
         let client = cluster.client();
         for (path, view) in &views {
-            compare(&format!("level {level}: {path}"), view, &client.get(path).ok(), &mut mismatches);
+            compare_responses(&format!("level {level}: {path}"), view, &client.get(path).ok(), &mut mismatches);
         }
     }
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));

@@ -4,5 +4,5 @@ mod level_pin;
 mod log_replay;
 mod older_releases;
 mod released;
-pub mod rolling;
+mod rolling;
 mod unbootable_data;

@@ -1,6 +1,6 @@
 //! Rolling upgrades that skip releases, so that several feature levels are activated in a row.
 
-use super::rolling::rolling_upgrade;
+use crate::harness::rolling_upgrade::rolling_upgrade;
 
 #[test]
 fn rolling_upgrade_from_cc49442_keeps_replicas_identical() {

@@ -13,12 +13,10 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Process, World, eventually};
+use crate::harness::{Cluster, Process, World, eventually, responses::compare_responses};
 
 /// The member address in the stored data.
 const HOST: &str = "127.0.0.31";
-/// Fields that are relative to the time of the request.
-const TIMES: [&str; 6] = ["eta_ms", "heard_at", "expires_in_ms", "last_seen_at", "ready_at", "until"];
 /// A stored cluster starts with its clock set this long after its last response.
 const PAUSE_MS: u64 = 1_000;
 
@@ -66,38 +64,23 @@ impl Release {
             match name.as_str() {
                 "jobs" => {
                     for (id, then) in then.as_object().expect("by id") {
-                        compare(&format!("job {id}"), then, &world.get(&format!("/v1/jobs/{id}")).ok(), &mut found);
+                        compare_responses(
+                            &format!("job {id}"),
+                            then,
+                            &world.get(&format!("/v1/jobs/{id}")).ok(),
+                            &mut found,
+                        );
                     }
                 }
                 "cluster" => {}
-                "limits" => compare(name, then, &world.get("/v1/limits/db").ok(), &mut found),
+                "limits" => compare_responses(name, then, &world.get("/v1/limits/db").ok(), &mut found),
                 log if log.starts_with("log") => {
-                    compare(name, then, &world.get(&format!("/v1/jobs/{}/log", &log[3..])).ok(), &mut found);
+                    compare_responses(name, then, &world.get(&format!("/v1/jobs/{}/log", &log[3..])).ok(), &mut found);
                 }
-                name => compare(name, then, &world.get(&format!("/v1/{name}")).ok(), &mut found),
+                name => compare_responses(name, then, &world.get(&format!("/v1/{name}")).ok(), &mut found),
             }
         }
         found
-    }
-}
-
-/// Compares two responses, ignoring new fields.
-pub(super) fn compare(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
-    match (then, now) {
-        (Value::Object(then), Value::Object(now)) => {
-            for (field, then) in then.iter().filter(|(field, _)| !TIMES.contains(&field.as_str())) {
-                compare(&format!("{place}.{field}"), then, now.get(field).unwrap_or(&Value::Null), found);
-            }
-        }
-        (Value::Array(then), Value::Array(now)) if then.len() == now.len() => {
-            for (number, (then, now)) in then.iter().zip(now).enumerate() {
-                compare(&format!("{place}.{number}"), then, now, found);
-            }
-        }
-        _ if then == now => {}
-        // Releases reported a run time only for commands.
-        (Value::Null, Value::Number(_)) if place.ends_with(".run_ms") => {}
-        _ => found.push(format!("{place}: was {then}, is {now}")),
     }
 }
 
@@ -168,7 +151,12 @@ fn assert_same_gpus(release: &Release, world: &World) {
         workers.find(|worker| worker["id"] == "gpus").expect("the worker is registered")["gpus"].clone()
     };
     let mut differences = Vec::new();
-    compare("gpus", &gpus(&release.answers["workers"]), &gpus(&world.get("/v1/workers").ok()), &mut differences);
+    compare_responses(
+        "gpus",
+        &gpus(&release.answers["workers"]),
+        &gpus(&world.get("/v1/workers").ok()),
+        &mut differences,
+    );
     assert!(differences.is_empty(), "{}: {differences:#?}", release.name);
 }
 
@@ -200,7 +188,7 @@ fn resume_workflow(release: &Release, world: &World) {
         "children": [{"result": "first"}, {"result": "second"}],
     });
     let mut differences = Vec::new();
-    compare("replay", &expected, &grant["job"]["steps"], &mut differences);
+    compare_responses("replay", &expected, &grant["job"]["steps"], &mut differences);
     assert!(differences.is_empty(), "{}: {differences:#?}", release.name);
     report(world, &grant, json!({"do": "finish", "outcome": "success"}));
     world.wait_status(id, "success");

@@ -4,24 +4,15 @@ use std::{fs, os::unix::fs::PermissionsExt};
 
 use serde_json::{Value, json};
 
-use super::resources::{devices_of, finish, holding_job, wait_for_newest_level};
-use crate::harness::{Cluster, Process, SETTLE, World, eventually};
-
-fn start_cluster() -> Cluster {
-    let cluster = Cluster::of_one();
-    wait_for_newest_level(&cluster);
-    cluster
-}
+use crate::harness::{
+    Cluster, Process, SETTLE, World,
+    devices::{devices_of, finish_holding_job, holding_job},
+    eventually,
+    logs::wait_for_log,
+};
 
 fn start_worker(cluster: &Cluster, name: &str, variables: &[(&str, &str)], flags: &[&str]) -> Process {
     Process::start_with(cluster, name, variables, &[&["worker", "--name", name, "--queue", "gpu"], flags].concat())
-}
-
-fn wait_for_log(cluster: &Cluster, name: &str, text: &str) {
-    let log = cluster.directory().join(format!("{name}.log"));
-    eventually(&format!("{name} prints `{text}`"), SETTLE, || {
-        fs::read_to_string(&log).ok()?.contains(text).then_some(())
-    });
 }
 
 /// Installs this script as `nvidia-smi`, and returns the `PATH` that finds it.
@@ -41,7 +32,7 @@ fn expand(world: &World, text: &str, mut spec: Value) -> Value {
 
 #[test]
 fn sweep_with_one_dead_gpu_succeeds_and_paused_gpu_gets_no_job() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let _workers = [("left", "0-3"), ("right", "4-7")]
         .map(|(name, gpus)| start_worker(&cluster, name, &[], &["--gpus", gpus, "--slots", "8"]));
@@ -59,10 +50,10 @@ fn sweep_with_one_dead_gpu_succeeds_and_paused_gpu_gets_no_job() {
     let (code, printed) = Process::output(&cluster, &flags.chain([script]).collect::<Vec<_>>());
     assert_eq!(code, Some(0), "{printed}");
     let dead = *holders.iter().find(|id| devices_of(&cluster, **id) == "2").expect("a job holds the device");
-    finish(&cluster, dead);
+    finish_holding_job(&cluster, dead);
     let sweep: Vec<u64> = (1..=40).map(|offset| holders[7] + offset).collect();
     eventually("the dead device fails a job", SETTLE, || (world.job(sweep[0])["attempts"] == 1).then_some(()));
-    holders.iter().filter(|id| **id != dead).for_each(|id| finish(&cluster, *id));
+    holders.iter().filter(|id| **id != dead).for_each(|id| finish_holding_job(&cluster, *id));
 
     for id in &sweep {
         let job = world.wait_status(*id, "success");
@@ -76,7 +67,7 @@ fn sweep_with_one_dead_gpu_succeeds_and_paused_gpu_gets_no_job() {
     assert_eq!(devices, "0134567");
     let last = world.submit(&holding_job(&cluster, "gpu", json!({"gpu": 1})));
     let freed = devices_of(&cluster, holders[0]);
-    finish(&cluster, holders[0]);
+    finish_holding_job(&cluster, holders[0]);
     assert_eq!(devices_of(&cluster, last), freed);
 }
 
@@ -87,7 +78,7 @@ fn workers_and_pool_with_the_same_gpu_take_turns() {
     node.kill();
     node.start_with(&["--pool-gpus", "5"]);
     cluster.wait_ready(node);
-    wait_for_newest_level(&cluster);
+    cluster.wait_for_newest_level();
     let world = World::new(&cluster, "q");
     let submit = |queue| world.submit(&holding_job(&cluster, queue, json!({"gpu": 1})));
     let on_pool = submit("default");
@@ -98,21 +89,21 @@ fn workers_and_pool_with_the_same_gpu_take_turns() {
     assert_eq!(devices_of(&cluster, first), "6");
     wait_for_log(&cluster, "second", "GPU 5 is in use by another worker");
     assert_eq!(world.status(waiting), "queued");
-    finish(&cluster, on_pool);
+    finish_holding_job(&cluster, on_pool);
     assert_eq!(devices_of(&cluster, waiting), "5");
 
     let last = submit("default");
     eventually("the pool notices the worker", SETTLE, || node.log().contains("GPU 5 is in use").then_some(()));
     assert!(!cluster.directory().join(format!("devices-{last}")).exists());
-    finish(&cluster, waiting);
+    finish_holding_job(&cluster, waiting);
     assert_eq!(devices_of(&cluster, last), "5");
-    finish(&cluster, last);
+    finish_holding_job(&cluster, last);
     assert_eq!(world.wait_status(last, "success")["attempts"], 1);
 }
 
 #[test]
 fn worker_with_auto_gpus_offers_mig_instances_and_reports_other_containers() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     // Locks on UUIDs apply to the entire machine, which other tests share.
     let [first, second] = [(); 2].map(|()| format!("MIG-{:x}", rand::random::<u64>()));
@@ -131,7 +122,7 @@ fn worker_with_auto_gpus_offers_mig_instances_and_reports_other_containers() {
 
 #[test]
 fn worker_with_unusable_gpus_reports_the_cause() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     let outside = start_worker(&cluster, "outside", &[("CUDA_VISIBLE_DEVICES", "2,3")], &["--gpus", "0,1"]);
     assert_eq!(outside.ended(SETTLE), Some(2));
     wait_for_log(&cluster, "outside", "not in the inherited list CUDA_VISIBLE_DEVICES=2,3");
@@ -145,7 +136,7 @@ fn worker_with_unusable_gpus_reports_the_cause() {
 
 #[test]
 fn worker_in_allocation_describes_the_share_and_leaves_cpu_jobs() {
-    let cluster = start_cluster();
+    let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     let cpu_job = world.submit(&json!({"queue": "gpu", "shell": "true"}));
     let allocation =

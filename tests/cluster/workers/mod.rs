@@ -15,5 +15,5 @@ mod remote;
 mod resources;
 mod runs;
 mod stop_requests;
-pub mod supervisor;
+mod supervisor;
 mod users;

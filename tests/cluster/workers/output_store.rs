@@ -5,10 +5,11 @@ use std::{fs, os::unix::fs::FileExt, time::Duration};
 use nix::sys::statvfs::statvfs;
 use serde_json::json;
 
-use crate::{
-    harness::{Call, Cluster, Fault, Node, Process, World, eventually},
-    upgrade::rolling::restart_with,
-    workers::outputs::{assert_same, copied, files, metric, numbers, released_cluster, stored_bytes},
+use crate::harness::{
+    Call, Cluster, Fault, Node, Process, World, eventually,
+    metrics::metric,
+    output::{assert_same_text, output_directory, seq_output, stored_bytes, wait_for_output_copy},
+    upgrade::{released_cluster, restart_with},
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -16,7 +17,7 @@ const LINES: u32 = 200_000;
 
 fn run_verbose_job(cluster: &Cluster) -> String {
     assert_eq!(Process::output(cluster, &["submit", "--wait", "--shell", &format!("seq {LINES}")]).0, Some(0));
-    numbers(LINES)
+    seq_output(LINES)
 }
 
 /// The number of `nodes` that store all `length` bytes of the first job.
@@ -36,12 +37,12 @@ fn running_stream_on_a_disk_that_fills_up_stops_growing() {
     let world = World::new(&cluster, "default");
     let line = "seq 5000; until test -e go; do sleep 0.05; done; seq 2000000";
     let id = world.submit(&json!({ "shell": line, "cwd": cluster.directory() }));
-    let (leader, length) = (cluster.leader(), numbers(5000).len() as u64);
+    let (leader, length) = (cluster.leader(), seq_output(5000).len() as u64);
     eventually("the first lines are stored", SOON, || (stored_bytes(leader, 1) == length).then_some(()));
     leader.fail(little_space(&cluster));
     fs::write(cluster.directory().join("go"), "").expect("written");
     world.wait_status(id, "success");
-    let lost = Some(numbers(2_000_000).len() as u64);
+    let lost = Some(seq_output(2_000_000).len() as u64);
     eventually("the rest is dropped", SOON, || {
         (metric(&cluster, leader, "raftq_output_lost_bytes_total") == lost).then_some(())
     });
@@ -51,7 +52,7 @@ fn running_stream_on_a_disk_that_fills_up_stops_growing() {
 fn idle_node_with_little_space_evicts_output_and_accepts_jobs() {
     let cluster = Cluster::failing();
     run_verbose_job(&cluster);
-    copied(&cluster);
+    wait_for_output_copy(&cluster);
     cluster.nodes.iter().for_each(|node| node.fail(little_space(&cluster)));
     let is_evicted = |node: &Node| !node.data_dir().join("output/0").exists();
     eventually("the output is evicted", SOON, || cluster.nodes.iter().all(is_evicted).then_some(()));
@@ -62,14 +63,15 @@ fn idle_node_with_little_space_evicts_output_and_accepts_jobs() {
 fn corrupt_file_is_never_served_and_is_repaired() {
     let cluster = Cluster::start();
     let expected = run_verbose_job(&cluster);
-    copied(&cluster);
-    let path = fs::read_dir(files(cluster.leader())).expect("readable").flatten().next().expect("a file").path();
+    wait_for_output_copy(&cluster);
+    let path =
+        fs::read_dir(output_directory(cluster.leader())).expect("readable").flatten().next().expect("a file").path();
     for node in &cluster.nodes {
         let file = fs::OpenOptions::new().write(true).open(&path).expect("writable");
         file.write_all_at(b"X", 500_001).expect("written");
         let range = Call::get("/v1/jobs/1/output/stdout").header("range", "bytes=500000-500009");
         assert_eq!(cluster.client_of(node).call(range).text, expected[500_000..500_010]);
-        assert_same(&Process::output(&cluster, &["logs", "1", "--server", &node.api]).1, &expected, "logs");
+        assert_same_text(&Process::output(&cluster, &["logs", "1", "--server", &node.api]).1, &expected, "logs");
         let is_repaired = || fs::read(&path).is_ok_and(|bytes| bytes == expected.as_bytes());
         eventually("the file is repaired", SOON, || is_repaired().then_some(()));
     }
@@ -79,7 +81,7 @@ fn corrupt_file_is_never_served_and_is_repaired() {
 fn deleted_second_copy_is_recreated() {
     let cluster = Cluster::start();
     let expected = run_verbose_job(&cluster);
-    fs::remove_dir_all(copied(&cluster).data_dir().join("output")).expect("removed");
+    fs::remove_dir_all(wait_for_output_copy(&cluster).data_dir().join("output")).expect("removed");
     eventually("there are two copies", SOON, || (copies(&cluster.nodes, expected.len()) >= 2).then_some(()));
 }
 
@@ -96,7 +98,7 @@ fn graceful_stop_copies_output_that_finishes_during_it() {
     assert!(leader.terminate(SOON).success());
     // The remaining members can already have replaced the copy on the stopped node.
     let running = cluster.nodes.iter().filter(|node| node.is_running());
-    assert!(copies(running, numbers(LINES).len()) >= 1);
+    assert!(copies(running, seq_output(LINES).len()) >= 1);
 }
 
 #[test]
@@ -134,9 +136,13 @@ fn job_with_many_retries_retains_the_files_of_ten_attempts() {
     let spec = json!({ "shell": "seq 5000; exit 1", "retries": 24, "backoff": { "base_ms": 1, "cap_ms": 1 } });
     let id = World::new(&cluster, "default").submit(&spec).to_string();
     Process::output(&cluster, &["wait", &id]);
-    let count = || fs::read_dir(files(cluster.node(1))).map_or(0, Iterator::count);
+    let count = || fs::read_dir(output_directory(cluster.node(1))).map_or(0, Iterator::count);
     eventually("ten files remain", SOON, || (count() == 10).then_some(()));
-    assert_same(&Process::output(&cluster, &["logs", &id, "--attempt", "16"]).1, &numbers(5000), "the oldest attempt");
+    assert_same_text(
+        &Process::output(&cluster, &["logs", &id, "--attempt", "16"]).1,
+        &seq_output(5000),
+        "the oldest attempt",
+    );
 }
 
 /// Release cc49442 stores no checksums.
@@ -150,5 +156,5 @@ fn copy_on_a_member_of_an_older_version_is_verified() {
     let value = |name: &str| metric(&cluster, upgraded, name);
     let is_verified = || value("raftq_output_bytes") > Some(0) && value("raftq_output_unreplicated") == Some(0);
     eventually("the copy is verified", SOON, || is_verified().then_some(()));
-    assert_eq!(fs::read_dir(files(upgraded)).expect("readable").count(), 1, "the marker file is gone");
+    assert_eq!(fs::read_dir(output_directory(upgraded)).expect("readable").count(), 1, "the marker file is gone");
 }

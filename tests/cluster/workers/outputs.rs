@@ -2,40 +2,29 @@
 
 use std::{
     fs::{self, File},
-    path::PathBuf,
     time::Duration,
 };
 
 use nix::sys::{signal::Signal, statvfs::statvfs};
 use serde_json::json;
 
-use crate::{
-    cli::exit_codes::typed,
-    harness::{Cluster, Fault, LATEST_RELEASE, Node, Process, World, compile_library, eventually, released_program},
-    upgrade::rolling::restart_with,
+use crate::harness::{
+    Cluster, Fault, LATEST_RELEASE, Node, Process, World, bash, compile_library, eventually,
+    output::{assert_same_text, output_directory, seq_output, stored_bytes, wait_for_output_copy},
+    upgrade::{released_cluster, restart_with},
 };
 
 const SOON: Duration = Duration::from_secs(30);
 
-pub fn numbers(count: u32) -> String {
-    (1..=count).map(|number| format!("{number}\n")).collect()
-}
-
-#[track_caller]
-pub fn assert_same(text: &str, expected: &str, what: &str) {
-    let same_to = || text.bytes().zip(expected.bytes()).position(|(one, other)| one != other);
-    assert!(text == expected, "{what}: {} bytes of {}, the same up to {:?}", text.len(), expected.len(), same_to());
-}
-
 #[test]
 fn follow_fast_command_prints_and_stores_every_line() {
     let cluster = Cluster::start();
-    let expected = numbers(200_000);
+    let expected = seq_output(200_000);
     let (code, followed) = Process::output(&cluster, &["submit", "--follow", "--shell", "seq 200000"]);
     assert_eq!(code, Some(0));
-    assert_same(&followed, &expected, "submit --follow");
+    assert_same_text(&followed, &expected, "submit --follow");
     for node in &cluster.nodes {
-        assert_same(&Process::output(&cluster, &["logs", "1", "--server", &node.api]).1, &expected, "logs");
+        assert_same_text(&Process::output(&cluster, &["logs", "1", "--server", &node.api]).1, &expected, "logs");
     }
     for (flags, text) in [
         (&["--tail", "2"][..], "199999\n200000\n"),
@@ -45,46 +34,19 @@ fn follow_fast_command_prints_and_stores_every_line() {
     ] {
         assert_eq!(Process::output(&cluster, &[&["logs", "1"], flags].concat()).1, text, "{flags:?}");
     }
-    copied(&cluster);
+    wait_for_output_copy(&cluster);
     cluster.kill_leader();
-    assert_same(&Process::output(&cluster, &["logs", "1"]).1, &expected, "logs without the node that ran it");
-}
-
-/// Returns the output directory of job 1 on `node`.
-pub fn files(node: &Node) -> PathBuf {
-    node.data_dir().join("output/0/1")
-}
-
-/// The total length of a job's files on a node.
-pub fn stored_bytes(node: &Node, job: u64) -> u64 {
-    let files = fs::read_dir(node.data_dir().join(format!("output/0/{job}"))).into_iter().flatten().flatten();
-    files.map(|file| file.metadata().map_or(0, |metadata| metadata.len())).sum()
-}
-
-pub fn metric(cluster: &Cluster, node: &Node, name: &str) -> Option<u64> {
-    let text = cluster.client_of(node).get("/metrics").text;
-    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
-}
-
-/// Waits until a follower has a complete copy of job 1's output, and returns that follower.
-pub fn copied(cluster: &Cluster) -> &Node {
-    let leader = cluster.leader();
-    let has_copy = || cluster.nodes.iter().find(|node| node.id != leader.id && files(node).exists());
-    let holder = eventually("another member has a copy", SOON, has_copy);
-    let is_verified = || metric(cluster, leader, "raftq_output_unreplicated") == Some(0);
-    let is_whole = || stored_bytes(holder, 1) == stored_bytes(leader, 1);
-    eventually("the copy is whole", SOON, || (is_whole() && is_verified()).then_some(()));
-    holder
+    assert_same_text(&Process::output(&cluster, &["logs", "1"]).1, &expected, "logs without the node that ran it");
 }
 
 #[test]
 fn logs_with_missing_output_reports_unreachable_member() {
     let cluster = Cluster::start();
     assert_eq!(Process::output(&cluster, &["submit", "--wait", "--shell", "seq 200000"]).0, Some(0));
-    let (holder, runner) = (copied(&cluster), cluster.leader());
+    let (holder, runner) = (wait_for_output_copy(&cluster), cluster.leader());
     holder.kill();
     runner.kill();
-    fs::remove_dir_all(files(runner)).expect("it loses its own");
+    fs::remove_dir_all(output_directory(runner)).expect("it loses its own");
     runner.start();
     cluster.wait_ready(runner);
     for command in [&["logs", "1"][..], &["watch", "1"]] {
@@ -106,19 +68,19 @@ fn low_disk_space_drops_output_without_failing_commands() {
         let problems = world.get("/v1/health").ok()["problems"].clone();
         problems.as_array().expect("a list").iter().any(|problem| problem["code"] == "output")
     };
-    let expected = numbers(200_000);
+    let expected = seq_output(200_000);
     let run = || Process::output(&cluster, &["submit", "--wait", "--shell", "seq 200000; sleep 1"]).0;
 
     cluster.nodes.iter().for_each(|node| node.fail(little));
     assert_eq!(run(), Some(0));
     let log = world.get("/v1/jobs/1/log").ok().to_string();
     assert!(log.contains("cannot store part of the output: the disk has less than"), "{log}");
-    assert!(!files(cluster.leader()).exists(), "it was kept");
+    assert!(!output_directory(cluster.leader()).exists(), "it was kept");
     eventually("health tells it", SOON, || has_notice().then_some(()));
 
     cluster.nodes.iter().for_each(|node| node.mend(little));
     assert_eq!(run(), Some(0));
-    assert_same(&Process::output(&cluster, &["logs", "2"]).1, &expected, "logs once there is room");
+    assert_same_text(&Process::output(&cluster, &["logs", "2"]).1, &expected, "logs once there is room");
     eventually("all is well again", SOON, || (!has_notice()).then_some(()));
 }
 
@@ -145,8 +107,8 @@ fn watch_attempts_with_same_number_prints_them_in_order() {
     // The log also contains notes between the output lines.
     let is_output = |line: &&str| line.bytes().all(|byte| byte.is_ascii_digit());
     let printed: String = log("watch").lines().filter(is_output).map(|line| format!("{line}\n")).collect();
-    assert_same(&printed, &(numbers(20_000) + &second), "watch");
-    assert_same(&Process::output(&cluster, &["logs", &id]).1, &second, "logs");
+    assert_same_text(&printed, &(seq_output(20_000) + &second), "watch");
+    assert_same_text(&Process::output(&cluster, &["logs", &id]).1, &second, "logs");
 }
 
 #[test]
@@ -167,7 +129,7 @@ fn worker_output_during_failover_is_complete() {
     let _worker = Process::start(&cluster, "worker", &["worker", "-q", "remote", "--slots", "1"]);
     let line = "for part in $(seq 0 19); do seq $((part * 5000 + 1)) $((part * 5000 + 5000)); sleep 0.2; done";
     let id = world.submit(&json!({ "queue": "remote", "shell": line })).to_string();
-    let expected = numbers(100_000);
+    let expected = seq_output(100_000);
     let followed = std::thread::scope(|scope| {
         let following = scope.spawn(|| Process::output(&cluster, &["watch", &id]));
         eventually("it has begun", SOON, || (world.job(1)["status"] == "running").then_some(()));
@@ -176,8 +138,8 @@ fn worker_output_during_failover_is_complete() {
         following.join().expect("no panic")
     });
     assert_eq!(followed.0, Some(0));
-    assert_same(&followed.1, &expected, "watch");
-    assert_same(&Process::output(&cluster, &["logs", &id]).1, &expected, "logs");
+    assert_same_text(&followed.1, &expected, "watch");
+    assert_same_text(&Process::output(&cluster, &["logs", &id]).1, &expected, "logs");
 }
 
 #[test]
@@ -198,7 +160,7 @@ fn new_cluster_in_old_directory_shows_no_old_output() {
     let cluster = Cluster::of_one();
     let node = &cluster.nodes[0];
     let follow = |line: &str| Process::output(&cluster, &["submit", "--follow", "--shell", line]).1;
-    assert_same(&follow("seq 20000"), &numbers(20_000), "the old cluster");
+    assert_same_text(&follow("seq 20000"), &seq_output(20_000), "the old cluster");
     node.kill();
     for part in ["log", "state", "snapshot"] {
         fs::remove_dir_all(node.data_dir().join(part)).expect("it was there");
@@ -206,8 +168,8 @@ fn new_cluster_in_old_directory_shows_no_old_output() {
     node.start();
     cluster.settle();
     let expected: String = (30_000..=90_000).map(|number| format!("{number}\n")).collect();
-    assert_same(&follow("seq 30000 90000"), &expected, "submit --follow");
-    assert_same(&Process::output(&cluster, &["logs", "1"]).1, &expected, "logs");
+    assert_same_text(&follow("seq 30000 90000"), &expected, "submit --follow");
+    assert_same_text(&Process::output(&cluster, &["logs", "1"]).1, &expected, "logs");
 }
 
 /// The worker is first partitioned from the node, and later the node is down.
@@ -246,7 +208,7 @@ fn partitioned_worker_buffers_output() {
     cluster.wait_ready(node);
     world.wait_status(id, "success");
     let (_, text) = Process::output(&cluster, &["logs", &id.to_string()]);
-    assert_same(&text, &numbers(300_000), "logs");
+    assert_same_text(&text, &seq_output(300_000), "logs");
 }
 
 /// Startup time must not depend on the amount of stored output. The test blocks the scan of the output directory
@@ -323,22 +285,12 @@ fn remove_member_waits_for_output_copies_and_resumes_on_retry() {
     }
 }
 
-/// Starts three nodes of a release, and returns the cluster and the binary. Returns `None` if the binary is not cached.
-pub fn released_cluster(release: &str) -> Option<(Cluster, PathBuf)> {
-    let released = released_program(release)?;
-    let cluster = Cluster::builder().lay_out();
-    cluster.nodes.iter().for_each(|node| node.runs(Some(&released)));
-    cluster.start_all();
-    cluster.settle();
-    Some((cluster, released))
-}
-
 /// Nodes, workers and clients of both versions can read the output that the other version stores.
 #[test]
 fn output_during_rolling_upgrade_is_complete() {
     let Some((cluster, released)) = released_cluster(LATEST_RELEASE) else { return };
     let _worker = Process::start_version(&released, &cluster, "old-worker", &["worker", "-q", "old", "--slots", "1"]);
-    let (expected, last) = (numbers(300_000), cluster.leader().id);
+    let (expected, last) = (seq_output(300_000), cluster.leader().id);
     let others = cluster.nodes.iter().filter(|node| node.id != last).map(Some);
     let mut jobs = 0;
     for upgraded in [None].into_iter().chain(others).chain([Some(cluster.node(last))]) {
@@ -350,19 +302,19 @@ fn output_during_rolling_upgrade_is_complete() {
             let submit = ["submit", "--follow", "--queue", queue, "--shell", "seq 300000"];
             let (code, followed) = Process::output(&cluster, &submit);
             assert_eq!(code, Some(0), "{stage}: {queue}");
-            assert_same(&followed, &expected, &format!("{stage}: submit --follow in {queue}"));
+            assert_same_text(&followed, &expected, &format!("{stage}: submit --follow in {queue}"));
             jobs += 1;
         }
         for node in &cluster.nodes {
             for id in [1, 2, jobs - 1, jobs] {
                 let (_, text) = Process::output(&cluster, &["logs", &id.to_string(), "--server", &node.api]);
-                assert_same(&text, &expected, &format!("{stage}: logs {id} at node {}", node.id));
+                assert_same_text(&text, &expected, &format!("{stage}: logs {id} at node {}", node.id));
             }
         }
         let old_client = Process::start_version(&released, &cluster, "old-client", &["logs", &jobs.to_string()]);
         assert_eq!(old_client.ended(SOON), Some(0), "{stage}");
         let text = fs::read_to_string(cluster.directory().join("old-client.log")).expect("readable");
-        assert_same(&text, &expected, &format!("{stage}: logs of the released version"));
+        assert_same_text(&text, &expected, &format!("{stage}: logs of the released version"));
     }
 }
 
@@ -386,8 +338,8 @@ fn logs_of_interrupted_attempt_are_shown_until_next_attempt() {
     let cluster = Cluster::of_one();
     let line = "raftq submit -q far --shell 'seq 50000; touch written; sleep 600' >&2; raftq worker -q far & \
                 until test -e written; do sleep 0.1; done; kill $!; wait; raftq logs 1";
-    assert_same(&typed(&cluster, line).stdout, &numbers(50_000), "logs");
-    let several = typed(
+    assert_same_text(&bash(&cluster, line).stdout, &seq_output(50_000), "logs");
+    let several = bash(
         &cluster,
         "raftq submit --wait true >&2; raftq submit --wait echo 3 >&2; raftq delete 2 >&2; raftq logs 2-3",
     );
@@ -400,12 +352,12 @@ fn short_output_of_long_job_survives_worker_crash() {
     let world = World::new(&cluster, "far");
     let worker = Process::start(&cluster, "worker", &["worker", "-q", "far", "--lease", "4s"]);
     let id = world.submit(&json!({ "queue": "far", "shell": "seq 100; sleep 600", "rerun_on_loss": false }));
-    let stored_files = || fs::read_dir(files(cluster.node(1))).into_iter().flatten().flatten();
+    let stored_files = || fs::read_dir(output_directory(cluster.node(1))).into_iter().flatten().flatten();
     let is_stored = || stored_files().any(|file| file.metadata().is_ok_and(|found| found.len() > 0));
     eventually("a node has it", SOON, || is_stored().then_some(()));
     worker.end_with(Signal::SIGKILL, SOON);
     eventually("the job is lost", SOON, || (world.status(id) == "buried").then_some(()));
-    assert_same(&Process::output(&cluster, &["logs", "1"]).1, &numbers(100), "logs");
+    assert_same_text(&Process::output(&cluster, &["logs", "1"]).1, &seq_output(100), "logs");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Process, SETTLE, World, eventually, stays};
+use crate::harness::{BINARY, Call, Cluster, Process, SETTLE, World, eventually, stays};
 
 fn command(world: &World, line: &str, more: Value) -> u64 {
     let mut spec = json!({"queue": "remote", "shell": line});
@@ -124,7 +124,6 @@ fn failover_loses_no_job_of_remote_worker() {
 #[test]
 fn worker_at_max_time_releases_unfinished_jobs() {
     let cluster = Cluster::of_one();
-    super::resources::wait_for_newest_level(&cluster);
     let world = World::new(&cluster, "q");
     let long = command(&world, "sleep 300", json!({"retries": 2, "rerun_on_loss": true}));
     let too_long = command(&world, "true", json!({"needs": {"time_s": 3600}}));
@@ -333,7 +332,7 @@ fn hang_up_worker_that_ignores_the_signal_keeps_running() {
 /// Starts a worker that inherits this action for SIGHUP.
 fn start_with_hangup_action(cluster: &Cluster, action: &str) -> Process {
     let script = format!("$SIG{{HUP}} = '{action}'; exec @ARGV");
-    let arguments = ["-e", &script, env!("CARGO_BIN_EXE_raftq"), "worker", "--queue", "remote"];
+    let arguments = ["-e", &script, BINARY, "worker", "--queue", "remote"];
     Process::start_version(Path::new("perl"), cluster, "worker", &arguments)
 }
 
@@ -355,7 +354,6 @@ fn worker_with_cores_defaults_to_one_slot_per_core() {
 #[test]
 fn kill_command_with_signal_reports_typed_facts() {
     let cluster = Cluster::of_one();
-    super::resources::wait_for_newest_level(&cluster);
     let world = World::new(&cluster, "q");
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote"]);
     for queue in ["remote", "default"] {

@@ -1,35 +1,14 @@
 //! Tests of named resources on remote workers and in the pool. The GPUs are simulated: only their IDs exist.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
-use raftq_types::feature_level::FeatureLevel;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Process, SETTLE, World, eventually};
-
-/// Waits until the cluster accepts jobs that request named resources.
-pub fn wait_for_newest_level(cluster: &Cluster) {
-    eventually("the cluster reaches the newest feature level", SETTLE, || {
-        (cluster.status(cluster.leader())["feature_level"] == FeatureLevel::NEWEST.0).then_some(())
-    });
-}
-
-/// Returns a job that records its devices in the file `devices-ID`, and runs until that file is removed.
-pub fn holding_job(cluster: &Cluster, queue: &str, resources: Value) -> Value {
-    let line = "echo \"${CUDA_VISIBLE_DEVICES-unset}\" > new-$RAFTQ_JOB_ID; mv new-$RAFTQ_JOB_ID devices-$RAFTQ_JOB_ID; \
-                while test -e devices-$RAFTQ_JOB_ID; do sleep 0.02; done";
-    json!({"queue": queue, "shell": line, "cwd": cluster.directory(), "resources": resources})
-}
-
-/// Waits until a holding job runs, and returns its device list.
-pub fn devices_of(cluster: &Cluster, id: u64) -> String {
-    let file = cluster.directory().join(format!("devices-{id}"));
-    eventually(&format!("job {id} runs"), SETTLE, || fs::read_to_string(&file).ok()).trim().to_owned()
-}
-
-pub fn finish(cluster: &Cluster, id: u64) {
-    fs::remove_file(cluster.directory().join(format!("devices-{id}"))).expect("the job is running");
-}
+use crate::harness::{
+    Cluster, Process, SETTLE, World,
+    devices::{devices_of, finish_holding_job, holding_job},
+    eventually,
+};
 
 /// Starts a worker for the queue `gpu`. The worker's own device list selects CUDA on any hardware.
 fn start_worker(cluster: &Cluster, flags: &[&str]) -> Process {
@@ -43,7 +22,7 @@ fn wait_for_file(path: &Path) {
 
 /// Checks how a worker with the GPUs 4 and 6 and eight slots assigns its devices.
 fn check_device_assignment(cluster: &Cluster, queue: &str) {
-    wait_for_newest_level(cluster);
+    cluster.wait_for_newest_level();
     let world = World::new(cluster, "q");
     let submit = |resources: Value| world.submit(&holding_job(cluster, queue, resources));
     let running = [0.5, 0.5, 1.0].map(|gpus| submit(json!({"gpu": gpus})));
@@ -54,7 +33,7 @@ fn check_device_assignment(cluster: &Cluster, queue: &str) {
     let both = submit(json!({"gpu": 2}));
     for id in running {
         assert_eq!(world.status(both), "queued");
-        finish(cluster, id);
+        finish_holding_job(cluster, id);
         world.wait_status(id, "success");
     }
     assert_eq!(devices_of(cluster, both), "4,6");
@@ -81,7 +60,6 @@ fn pool_with_gpus_packs_fractions_within_its_devices() {
 #[test]
 fn cancel_gpu_job_withholds_its_device_until_the_command_exits() {
     let cluster = Cluster::of_one();
-    wait_for_newest_level(&cluster);
     let world = World::new(&cluster, "q");
     let _worker = start_worker(&cluster, &["--gpus", "4", "--lease", "3s"]);
     let submit = |line: &str| {
@@ -97,21 +75,19 @@ fn cancel_gpu_job_withholds_its_device_until_the_command_exits() {
 #[test]
 fn worker_with_amount_and_label_limits_only_the_amount() {
     let cluster = Cluster::of_one();
-    wait_for_newest_level(&cluster);
     let world = World::new(&cluster, "q");
     let _worker = start_worker(&cluster, &["--resource", "io=2", "--resource", "avx512"]);
     let submit = |resources: Value| world.submit(&holding_job(&cluster, "gpu", resources));
     let [first, second, third] = [(); 3].map(|()| submit(json!({"io": 1, "avx512": 1})));
     assert_eq!([first, second].map(|id| devices_of(&cluster, id)), ["4,6", "4,6"]);
     assert_eq!(world.status(third), "queued");
-    finish(&cluster, first);
+    finish_holding_job(&cluster, first);
     world.wait_status(third, "running");
 }
 
 #[test]
 fn exit_when_idle_first_runs_jobs_that_waited_for_a_device() {
     let cluster = Cluster::of_one();
-    wait_for_newest_level(&cluster);
     let world = World::new(&cluster, "q");
     let ids = world.submit_each(&vec![json!({"queue": "gpu", "shell": "true", "resources": {"gpu": 1}}); 3]);
     assert_eq!(start_worker(&cluster, &["--gpus", "4", "--exit-when-idle"]).ended(SETTLE), Some(0));

@@ -9,7 +9,7 @@ use nix::{
 };
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Fault, Process, World, eventually, stays};
+use crate::harness::{BINARY, Cluster, Fault, Process, World, eventually, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -187,7 +187,7 @@ fn commands_reach_cluster_after_configured_node_crashes() {
         cluster.nodes.iter().all(|node| known.contains(&node.api)).then_some(())
     });
     given.kill();
-    let id = own(&format!("{} show $RAFTQ_JOB_ID", env!("CARGO_BIN_EXE_raftq")));
+    let id = own(&format!("{BINARY} show $RAFTQ_JOB_ID"));
     let job = world.wait_status(id, "success");
     assert_eq!(&job["attempts"], &json!(1), "{job}");
 }

@@ -2,14 +2,13 @@
 
 use std::fs;
 
-use super::{
-    page::commands,
-    site::Site,
-    traffic::{Traffic, again_after_a_loss, once},
-};
-use crate::{
-    faults::network::agree,
-    harness::{Cluster, SETTLE},
+use crate::harness::{
+    Cluster, SETTLE,
+    docs::{
+        operations::commands,
+        site::Site,
+        traffic::{Traffic, again_after_a_loss, once},
+    },
 };
 
 /// Returns a node's role as reported by the leader.
@@ -73,7 +72,7 @@ fn node_moves_to_another_machine() {
     site.waits_for(33, "raftq cluster status");
     traffic.goes_on();
     traffic.ends(&site.cluster).fits(&[], once);
-    agree(&site.cluster, SETTLE);
+    site.cluster.wait_for_equal_hashes(SETTLE);
 }
 
 #[test]
@@ -102,5 +101,5 @@ fn start_with_lost_disk_prints_working_replace_command() {
     traffic.goes_on();
     site.start(2);
     traffic.ends(&site.cluster).fits(&[], again_after_a_loss);
-    agree(&site.cluster, SETTLE);
+    site.cluster.wait_for_equal_hashes(SETTLE);
 }

@@ -5,15 +5,16 @@ use std::{collections::BTreeSet, fs, time::Duration};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::{
-    page::commands,
-    site::Site,
-    traffic::{Traffic, again_after_a_loss, once},
-};
-use crate::{
-    docs::readme::run,
-    faults::network::agree,
-    harness::{Call, Cluster, Fault, Process, SETTLE, World, eventually},
+use crate::harness::{
+    Call, Cluster, Fault, Process, SETTLE, World,
+    docs::{
+        examples::run_example,
+        operations::commands,
+        recovery::{add_two_machines, lose_two_and_recover},
+        site::Site,
+        traffic::{Traffic, again_after_a_loss, once},
+    },
+    eventually,
 };
 
 /// Runs a command until its error output refers to the section `heading`.
@@ -43,7 +44,7 @@ fn status_with_machines_down_points_to_procedure() {
     site.start(second);
     site.waits_for(second, &status);
     traffic.ends(&site.cluster).fits(&[], again_after_a_loss);
-    agree(&site.cluster, SETTLE);
+    site.cluster.wait_for_equal_hashes(SETTLE);
 }
 
 /// Returns the successful jobs in this machine's local replica.
@@ -57,25 +58,6 @@ fn ended_at(site: &Site, machine: u64) -> BTreeSet<u64> {
 
 /// The lowest job ID that a restored cluster can assign.
 const FIRST_AFTER_RESTORE: u64 = 1_000_000_000;
-
-/// Destroys machines 2 and 3 and their disks, and recovers the cluster on machine 1.
-pub fn lose_two_and_recover(site: &Site, recover: &str) {
-    [2, 3].iter().for_each(|gone| site.node(*gone).kill());
-    [2, 3].iter().for_each(|gone| site.node(*gone).wipe());
-    let printed = site.types(1, recover);
-    for part in ["acknowledged writes", "raftq resume --all", "raftq cluster add 2", "raftq cluster add 3"] {
-        assert!(printed.contains(part), "{part}: {printed}");
-    }
-}
-
-/// Starts machines 2 and 3 with their old configuration and empty disks, and adds them.
-pub fn add_two(site: &Site, commands: [&String; 2]) {
-    for (machine, add) in [2, 3].into_iter().zip(commands) {
-        site.start(machine);
-        site.types(1, add);
-        site.waits_for(machine, "raftq cluster status");
-    }
-}
 
 #[test]
 fn recover_after_losing_two_of_three_nodes_resumes_traffic() {
@@ -91,7 +73,7 @@ fn recover_after_losing_two_of_three_nodes_resumes_traffic() {
     site.types(1, &resume);
     // The existing clients and the worker continue without a restart.
     traffic.goes_on();
-    add_two(&site, [&add_2, &add_3]);
+    add_two_machines(&site, [&add_2, &add_3]);
     traffic.goes_on();
 
     let account = traffic.ends(&site.cluster);
@@ -135,7 +117,7 @@ fn full_disk_procedure_restores_service() {
     site.start(full.id);
     site.waits_for(full.id, &status);
     traffic.ends(&site.cluster).fits(&["no_space"], again_after_a_loss);
-    agree(&site.cluster, SETTLE);
+    site.cluster.wait_for_equal_hashes(SETTLE);
 }
 
 #[test]
@@ -188,7 +170,7 @@ fn corrupt_file_procedure_replaces_node_without_loss() {
     site.waits_for(3, "raftq cluster status");
     assert!(fs::read(&file).expect("still there") == damaged, "the damaged file was changed");
     traffic.ends(&site.cluster).fits(&[], again_after_a_loss);
-    agree(&site.cluster, SETTLE);
+    site.cluster.wait_for_equal_hashes(SETTLE);
 }
 
 /// After a node has moved, its old machine restarts while the members still use the old address.
@@ -202,7 +184,7 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
     let directory = site.cluster.directory().to_owned();
     let (config, data) = (directory.join("old.toml"), directory.join("old"));
     fs::copy(site.node(3).config_path(), &config).expect("copied");
-    run(&site.cluster, &format!("cp -a '{}' '{}'", site.node(3).data_dir().display(), data.display()));
+    run_example(&site.cluster, &format!("cp -a '{}' '{}'", site.node(3).data_dir().display(), data.display()));
     let [config, data] = [&config, &data].map(|path| path.to_str().expect("text"));
     let copy = Process::start(&site.cluster, "old", &["node", "--config", config, "--data-dir", data]);
     let old = site.node(3).api.clone();
@@ -226,7 +208,7 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
     site.waits_for(33, &status);
     traffic.goes_on();
     traffic.ends(&site.cluster).fits(&[], once);
-    agree(&site.cluster, SETTLE);
+    site.cluster.wait_for_equal_hashes(SETTLE);
 }
 
 /// Members of two versions panic on a request, so they exit. The operator then decides to skip the entry.
@@ -259,7 +241,7 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
         let config = node.config_path().display().to_string();
         for command in [&folder, &leave_out] {
             let command = command.replace("81234", &entry).replace("sudo ", "");
-            run(&cluster, &command.replace("/etc/raftq/node.toml", &config));
+            run_example(&cluster, &command.replace("/etc/raftq/node.toml", &config));
         }
     }
     cluster.heal();
@@ -274,7 +256,7 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
         (status, format!("Postponed after an internal error: job {stuck}.")),
         (format!("{why} {stuck}"), "raftq itself fails on it, and tries again later".to_owned()),
     ] {
-        let stdout = String::from_utf8(run(&cluster, &command).stdout).expect("text");
+        let stdout = run_example(&cluster, &command).stdout;
         let stdout = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(stdout.contains(&log_message), "{stdout}");
     }

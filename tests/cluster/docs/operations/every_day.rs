@@ -2,14 +2,14 @@
 
 use serde_json::json;
 
-use super::{
-    page::commands,
-    site::Site,
-    traffic::{Traffic, once},
-};
-use crate::{
-    faults::network::agree,
-    harness::{Cluster, Process, SETTLE, World, eventually},
+use crate::harness::{
+    Cluster, Process, SETTLE, World,
+    docs::{
+        operations::commands,
+        site::Site,
+        traffic::{Traffic, once},
+    },
+    eventually,
 };
 
 #[test]
@@ -29,7 +29,7 @@ fn rolling_restart_and_transfer_interrupt_no_job() {
     assert_ne!(site.cluster.leader().id, before);
     traffic.goes_on();
     traffic.ends(&site.cluster).fits(&[], once);
-    agree(&site.cluster, SETTLE);
+    site.cluster.wait_for_equal_hashes(SETTLE);
 }
 
 #[test]

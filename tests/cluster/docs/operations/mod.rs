@@ -2,8 +2,8 @@
 //! while clients submit jobs and workers run them.
 //!
 //! ```text
-//!   docs/operations/ ──► page (commands of a section) ──► site (substitutes addresses and paths) ──► sh
-//!                        traffic (background jobs) ──► afterward: a check of every job
+//!   docs/operations/ ──► commands (of one section) ──► Site (substitutes addresses and paths) ──► sh
+//!                        Traffic (background jobs) ──► afterward: a check of every job
 //! ```
 //!
 //! Each test binds every command of its section to a variable, so a new command fails the test until it is covered.
@@ -14,5 +14,3 @@ mod every_day;
 mod page;
 mod safety;
 mod secure;
-mod site;
-mod traffic;

@@ -4,14 +4,14 @@ use std::{fs, path::PathBuf};
 
 use serde_json::Value;
 
-use super::{
-    page::commands,
-    site::Site,
-    traffic::{Traffic, once},
-};
-use crate::{
-    harness::{Cluster, Process},
-    security::tokens::administrator_by,
+use crate::harness::{
+    Cluster, Process,
+    docs::{
+        operations::commands,
+        site::Site,
+        traffic::{Traffic, once},
+    },
+    tokens::create_admin_token,
 };
 
 /// Returns the only backup. Retention deletes all but the newest backup of each hour.
@@ -27,7 +27,7 @@ fn backup_timer_works_with_required_tokens() {
     let [enable, first, token, keep] = commands("Automatic backups");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
-    let ops = administrator_by(&site.cluster, site.cluster.node(1));
+    let ops = create_admin_token(&site.cluster, site.cluster.node(1));
     traffic.goes_on();
     let before = traffic.acknowledged();
     site.types(1, &enable);

@@ -1,24 +1,22 @@
 //! Tests of the same procedures in a cluster that requires TLS and tokens.
 
-use super::{
-    emergencies::{add_two, lose_two_and_recover},
-    page::commands,
-    site::Site,
-};
-use crate::{
-    docs::procedure::configure,
-    harness::SETTLE,
-    security::{
-        tls::{ca, start_secure},
-        tokens::administrator_by,
+use crate::harness::{
+    SETTLE,
+    docs::{
+        operations::commands,
+        recovery::{add_two_machines, lose_two_and_recover},
+        security_procedure::configure,
+        site::Site,
     },
+    tls::{ca_file, start_tls_cluster},
+    tokens::create_admin_token,
 };
 
 fn site() -> Site {
-    let cluster = start_secure();
-    let ops = administrator_by(&cluster, cluster.node(1));
+    let cluster = start_tls_cluster();
+    let ops = create_admin_token(&cluster, cluster.node(1));
     let mut site = Site::without_worker(cluster);
-    let ca = ca(&site.cluster);
+    let ca = ca_file(&site.cluster);
     site.export("RAFTQ_CA", &ca);
     site.export("RAFTQ_TOKEN_FILE", &ops);
     site.types(1, "raftq auth require --same-user");
@@ -58,6 +56,6 @@ fn add_node_and_recover_work_with_tls_and_tokens() {
     lose_two_and_recover(&site, &recover);
     site.types(1, &list);
     site.types(1, &resume);
-    add_two(&site, [&add_2, &add_3]);
+    add_two_machines(&site, [&add_2, &add_3]);
     assert_eq!(jobs(&site), submitted);
 }

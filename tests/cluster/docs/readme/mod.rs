@@ -5,66 +5,24 @@ mod workers;
 
 use std::{
     fs,
-    path::Path,
-    process::{Command, Output, Stdio},
+    process::{Command, Stdio},
 };
 
 use serde_json::Value;
 
-use self::walkthroughs::{assert_documented_output, run_in_terminal};
-use crate::{
-    harness::{Cluster, Tier, skip},
-    jobs::holders::await_newest_level,
+use crate::harness::{
+    Cluster, Tier,
+    docs::{
+        examples::{Example, console_blocks, run_example},
+        terminal::{assert_documented_output, run_in_terminal},
+    },
+    skip,
 };
-
-/// A command from a page, and the output that the page shows for it.
-pub struct Example {
-    pub command: String,
-    printed: Vec<String>,
-}
-
-/// Returns the console blocks of a page in order, starting after `heading`.
-pub fn blocks(page: &str, heading: &str) -> Vec<Vec<Example>> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
-    let text = fs::read_to_string(path).unwrap_or_else(|error| panic!("{page}: {error}"));
-    let (_, text) = text.split_once(heading).unwrap_or_else(|| panic!("{page} has no `{heading}`"));
-    let blocks = text.split("```console\n").skip(1);
-    blocks.map(|block| examples(block.split_once("```").expect("a block ends").0)).collect()
-}
-
-fn examples(block: &str) -> Vec<Example> {
-    let mut examples: Vec<Example> = Vec::new();
-    for line in block.replace("\\\n", " ").lines() {
-        match line.strip_prefix("$ ") {
-            Some(command) => examples.push(Example { command: command.to_owned(), printed: Vec::new() }),
-            None => examples.last_mut().expect("a command comes first").printed.push(line.to_owned()),
-        }
-    }
-    examples
-}
-
-/// Runs a command as a client of the cluster, in the cluster's directory.
-pub fn run(cluster: &Cluster, command: &str) -> Output {
-    let binary = Path::new(env!("CARGO_BIN_EXE_raftq")).parent().expect("the binary lies in a directory");
-    let path = format!("{}:{}", binary.display(), std::env::var("PATH").expect("PATH is set"));
-    let output = Command::new("sh")
-        .args(["-c", command])
-        .current_dir(cluster.directory())
-        .env("PATH", &path)
-        .env("RAFTQ_SERVER", cluster.servers().join(","))
-        .stdin(Stdio::null())
-        .output()
-        .expect("there is a shell");
-    let printed = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned()).concat();
-    assert!(output.status.success(), "{command}: {}: {printed}", output.status);
-    println!("$ {command}\n{printed}");
-    output
-}
 
 #[test]
 fn command_line_examples_print_the_documented_output() {
     let pages = ["docs/guides/submitting-jobs.md", "docs/guides/managing-jobs.md"];
-    let examples: Vec<Example> = pages.into_iter().flat_map(|page| blocks(page, "")).flatten().collect();
+    let examples: Vec<Example> = pages.into_iter().flat_map(|page| console_blocks(page, "")).flatten().collect();
     assert!(examples.len() > 50, "{} are left", examples.len());
     check_terminal_output(&examples);
 }
@@ -73,12 +31,12 @@ fn command_line_examples_print_the_documented_output() {
 fn command_and_schedule_examples_run_as_written() {
     let cluster = Cluster::of_one();
     for page in ["docs/reference/job-environment.md", "docs/guides/schedules.md"] {
-        let blocks = blocks(page, "");
+        let blocks = console_blocks(page, "");
         assert!(!blocks.is_empty(), "{page} has none");
         for block in blocks {
             // Run the block in one shell, because a command can set a variable for the next command.
             let commands: Vec<String> = block.into_iter().map(|example| example.command).collect();
-            run(&cluster, &format!("set -ex\n{}", commands.join("\n")));
+            run_example(&cluster, &format!("set -ex\n{}", commands.join("\n")));
         }
     }
 }
@@ -134,7 +92,7 @@ fn pattern_examples_print_the_documented_output() {
 }
 
 fn check_documented_output(page: &str) {
-    let examples: Vec<Example> = blocks(page, "").into_iter().flatten().collect();
+    let examples: Vec<Example> = console_blocks(page, "").into_iter().flatten().collect();
     assert!(!examples.is_empty(), "{page} has no examples");
     check_terminal_output(&examples);
 }
@@ -142,7 +100,6 @@ fn check_documented_output(page: &str) {
 /// Runs commands in a terminal on a new cluster, and checks that each command prints the documented lines in order.
 fn check_terminal_output(examples: &[Example]) {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     let with_path = |command: &str| format!("PATH=$(dirname \"$RAFTQ_BIN\"):$PATH\n{command}");
     assert_documented_output(examples, &run_in_terminal(&cluster, examples, with_path));
 }
@@ -151,31 +108,30 @@ fn check_terminal_output(examples: &[Example]) {
 #[test]
 fn failure_examples_have_documented_outcomes() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
-    let examples: Vec<Example> = blocks("docs/guides/failed-jobs.md", "").into_iter().flatten().collect();
+    let examples: Vec<Example> = console_blocks("docs/guides/failed-jobs.md", "").into_iter().flatten().collect();
     assert!(examples.len() > 15, "{} are left", examples.len());
     for example in examples {
-        let printed = String::from_utf8(run(&cluster, &example.command).stdout).expect("text");
+        let printed = run_example(&cluster, &example.command).stdout;
         let (_, echoed) = example.command.split_once("echo '").unwrap_or_default();
         let echoed = echoed.split('\'').next().filter(|_| example.command.contains("raftq wait")).unwrap_or_default();
         assert!(printed.contains(echoed), "{}: {printed}", example.command);
     }
-    let ended = run(&cluster, "raftq list 1-4 -o status; cat slow").stdout;
-    assert_eq!(String::from_utf8_lossy(&ended), "success\nsuccess\nsuccess\nsuccess\ndone\n");
+    let ended = run_example(&cluster, "raftq list 1-4 -o status; cat slow").stdout;
+    assert_eq!(ended, "success\nsuccess\nsuccess\nsuccess\ndone\n");
 }
 
 #[test]
 fn backup_examples_restore_the_jobs_on_a_new_node() {
-    let examples: Vec<Example> = blocks("docs/operations/backup.md", "").into_iter().flatten().collect();
+    let examples: Vec<Example> = console_blocks("docs/operations/backup.md", "").into_iter().flatten().collect();
     let [backup, restore, resume] = &examples[..] else { panic!("expected 3 commands, found {}", examples.len()) };
     let (old, new) = (Cluster::of_one(), Cluster::of_one());
-    run(&old, "raftq submit -q later -- true");
-    run(&old, &backup.command);
+    run_example(&old, "raftq submit -q later -- true");
+    run_example(&old, &backup.command);
     fs::copy(old.directory().join("queue.raftq"), new.directory().join("queue.raftq")).expect("the backup exists");
-    run(&new, &restore.command);
-    run(&new, &resume.command);
-    let status = run(&new, "raftq list 1 -o status").stdout;
-    assert_eq!(String::from_utf8_lossy(&status), "queued\n");
+    run_example(&new, &restore.command);
+    run_example(&new, &resume.command);
+    let status = run_example(&new, "raftq list 1 -o status").stdout;
+    assert_eq!(status, "queued\n");
 }
 
 #[test]
@@ -184,12 +140,12 @@ fn http_examples_run_as_written() {
         return skip(Tier::Quick, "curl is not installed");
     }
     let cluster = Cluster::start();
-    let examples = blocks("docs/clients/http.md", "## Quick start with curl").swap_remove(0);
+    let examples = console_blocks("docs/clients/http.md", "## Quick start with curl").swap_remove(0);
     assert!(examples.len() > 5, "{} are left", examples.len());
     for Example { command, printed } in examples {
         let servers = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"].into_iter().zip(cluster.servers());
         let command = servers.fold(command, |command, (theirs, ours)| command.replace(theirs, &ours));
-        let answer = String::from_utf8(run(&cluster, &command).stdout).expect("text");
+        let answer = run_example(&cluster, &command).stdout;
         if !printed.is_empty() {
             let expected = printed.join("\n");
             match expected.split_once("...") {

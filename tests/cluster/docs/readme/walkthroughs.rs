@@ -4,28 +4,21 @@
 //! free addresses, which replace the default addresses on the page.
 
 use std::{
-    fs::{self, File},
+    fs,
     net::TcpListener,
     os::unix::fs::{PermissionsExt, symlink},
     path::{Path, PathBuf},
-    process::{Command, Stdio},
-    time::Duration,
+    process::Command,
 };
 
-use nix::{
-    sys::signal::{Signal, killpg},
-    unistd::Pid,
+use crate::harness::{
+    BINARY, Cluster, Tier,
+    docs::{
+        examples::{Example, console_blocks, run_example},
+        terminal::{SEPARATOR, assert_documented_output, run_in_terminal},
+    },
+    skip,
 };
-use regex::Regex;
-
-use super::{Example, blocks, run};
-use crate::harness::{Cluster, Tier, skip, within};
-
-const BINARY: &str = env!("CARGO_BIN_EXE_raftq");
-/// A page takes about ten seconds. This deadline expires before the test runner's, so that a failure shows the output.
-const PAGE_DEADLINE: Duration = Duration::from_secs(140);
-/// Printed after each successful command, to separate its output from the output of the next command.
-const SEPARATOR: &str = "--- command succeeded ---";
 
 #[test]
 fn follow_readme_from_top_to_bottom_prints_the_documented_output() {
@@ -36,7 +29,7 @@ fn follow_readme_from_top_to_bottom_prints_the_documented_output() {
     let cluster = Cluster::builder().lay_out();
     create_checkout(&cluster);
     install_python_example(&cluster);
-    let examples: Vec<Example> = blocks("README.md", "").into_iter().flatten().collect();
+    let examples: Vec<Example> = console_blocks("README.md", "").into_iter().flatten().collect();
     assert!(examples[0].command.starts_with("scripts/quickstart"), "{}", examples[0].command);
     assert!(examples[1].command.starts_with("scripts/test "), "{}", examples[1].command);
 
@@ -48,7 +41,7 @@ fn follow_readme_from_top_to_bottom_prints_the_documented_output() {
         _ => with_test_addresses(&cluster, command),
     });
     // These nodes have their own sessions, so they would outlive a failed shell.
-    run(&cluster, "env -u RAFTQ_DATA scripts/cluster down");
+    run_example(&cluster, "env -u RAFTQ_DATA scripts/cluster down");
 
     assert_documented_output(&examples, &transcript);
 }
@@ -56,7 +49,7 @@ fn follow_readme_from_top_to_bottom_prints_the_documented_output() {
 #[test]
 fn follow_tutorial_through_a_failover_prints_the_documented_output() {
     let cluster = Cluster::builder().lay_out();
-    let examples: Vec<Example> = blocks("docs/getting-started.md", "").into_iter().flatten().collect();
+    let examples: Vec<Example> = console_blocks("docs/getting-started.md", "").into_iter().flatten().collect();
 
     let transcript = run_in_terminal(&cluster, &examples, |command| match command {
         _ if command.starts_with("mkdir ") => format!("export PATH=$(dirname \"$RAFTQ_BIN\"):$PATH\n{command}"),
@@ -81,12 +74,12 @@ fn quickstart_with_an_occupied_port_reports_the_port_before_building() {
     for (id, address) in [(1, &cluster.node(1).api), (3, &cluster.node(3).peer)] {
         let _listener = TcpListener::bind(address).expect("the address is free");
 
-        let output = run(
+        let output = run_example(
             &cluster,
             "unset RAFTQ_BIN RAFTQ_DATA; export PATH=$PWD/bin:$PATH RAFTQ_INSTALL=no; ! scripts/quickstart",
         );
 
-        let message = String::from_utf8_lossy(&output.stderr);
+        let message = output.stderr;
         let cause = format!("cannot start node {id}: {address} is already in use by process {} ", std::process::id());
         assert!(message.contains(&cause), "{message}");
         assert!(!message.contains("building"), "{message}");
@@ -145,54 +138,4 @@ fn start_node_and_wait(cluster: &Cluster, command: &str) -> String {
     let start = command.replacen("raftq node", &format!("raftq node --api {api} --peer {peer} --profile test"), 1);
     let responds = format!("raftq --server {api} --timeout 1s --json cluster status 2>/dev/null | grep -q '\"role\"'");
     format!("{start}\nuntil {responds}; do kill -0 $!; sleep 0.05; done")
-}
-
-/// Runs the commands in one shell until one fails, and returns everything that the terminal received. `adapt` returns
-/// the shell code for a command. The terminal matters because raftq prints a different format to a pipe.
-pub fn run_in_terminal(cluster: &Cluster, examples: &[Example], adapt: impl Fn(&str) -> String) -> String {
-    let directory = cluster.directory();
-    let steps: String =
-        examples.iter().map(|example| format!("{}\necho '{SEPARATOR}'\n", adapt(&example.command))).collect();
-    let script = format!("set -e\necho $$ >shell.pid\nstty columns 200 rows 50\nexec </dev/null\n{steps}");
-    fs::write(directory.join("steps.sh"), script).expect("a file can be written");
-    let transcript = File::create(directory.join("transcript")).expect("a file can be created");
-    let mut terminal = Command::new("script")
-        .args(["-qfc", "exec sh steps.sh", "/dev/null"])
-        .current_dir(directory)
-        .env("RAFTQ_BIN", BINARY)
-        .env("RAFTQ_SERVER", cluster.servers().join(","))
-        .env("SHELL", "/bin/sh")
-        .env("LC_ALL", "C")
-        .env_remove("RAFTQ_DATA")
-        .stdin(Stdio::null())
-        .stdout(transcript)
-        .spawn()
-        .expect("script from util-linux is installed");
-
-    within(PAGE_DEADLINE, || terminal.try_wait().expect("a child can be waited for"));
-    // The shell's process group includes its background jobs. After a successful run, the group is gone.
-    let shell = fs::read_to_string(directory.join("shell.pid")).expect("the shell has started");
-    let _ = killpg(Pid::from_raw(shell.trim().parse().expect("a process ID")), Signal::SIGKILL);
-    let _ = terminal.kill();
-    terminal.wait().expect("a child can be waited for");
-
-    let transcript = fs::read(directory.join("transcript")).expect("the transcript exists");
-    let escape_sequence = Regex::new(r"\x1b\[[0-9;?]*[A-Za-z]").expect("the pattern is valid");
-    escape_sequence.replace_all(&String::from_utf8_lossy(&transcript), "").into_owned()
-}
-
-/// Checks that every command succeeded and printed the lines that the page shows, in order. Additional lines are allowed,
-/// because progress bars and background jobs write to the same terminal.
-pub fn assert_documented_output(examples: &[Example], transcript: &str) {
-    let outputs: Vec<&str> = transcript.split(SEPARATOR).collect();
-    if let Some(failed) = examples.get(outputs.len() - 1) {
-        panic!("`{}` failed or timed out:\n{transcript}", failed.command);
-    }
-    for (example, output) in examples.iter().zip(outputs) {
-        let mut lines = output.split(['\r', '\n']);
-        for expected in example.printed.iter().filter(|line| *line != "...") {
-            let is_printed = lines.any(|line| line.split_whitespace().eq(expected.split_whitespace()));
-            assert!(is_printed, "`{}` did not print `{expected}`:\n{output}", example.command);
-        }
-    }
 }

@@ -2,45 +2,43 @@
 
 use serde_json::json;
 
-use super::{Example, blocks, run};
-use crate::{
-    harness::{Cluster, Process, SETTLE, World, eventually},
-    jobs::holders::await_newest_level,
+use crate::harness::{
+    Cluster, Process, SETTLE, World,
+    docs::examples::{Example, console_blocks, run_example},
+    eventually,
 };
 
 fn first_block(heading: &str) -> Vec<Example> {
-    blocks("docs/guides/workers.md", heading).swap_remove(0)
+    console_blocks("docs/guides/workers.md", heading).swap_remove(0)
 }
 
 /// Returns the command's standard output and standard error.
 fn printed_by(cluster: &Cluster, command: &str) -> String {
     let command = command.replace("127.0.0.1:7401", &cluster.node(1).api).replace("curl ", "curl --silent ");
-    String::from_utf8(run(cluster, &format!("exec 2>&1\n{command}")).stdout).expect("text")
+    run_example(cluster, &format!("exec 2>&1\n{command}")).stdout
 }
 
 #[test]
 fn worker_examples_start_and_drain_a_worker() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
-    let blocks = blocks("docs/guides/workers.md", "## `raftq worker`");
+    let blocks = console_blocks("docs/guides/workers.md", "## `raftq worker`");
     let (start, list) = (&blocks[0][0].command, &blocks[1][0].command);
     let _worker = Process::start(&cluster, "worker", &start.split(' ').skip(1).collect::<Vec<_>>());
     eventually("the worker is listed", SETTLE, || printed_by(&cluster, list).contains("gpu-1").then_some(()));
 
     let world = World::new(&cluster, "etl");
     let [pause, resume] = &first_block("### Pausing a worker")[..] else { panic!("expected 2 commands") };
-    run(&cluster, &pause.command);
+    run_example(&cluster, &pause.command);
     let id = world.submit(&json!({"queue": "etl", "sleep": 0}));
     assert_eq!(world.status(id), "queued");
-    run(&cluster, &resume.command);
+    run_example(&cluster, &resume.command);
     world.wait_status(id, "success");
 }
 
 #[test]
 fn protocol_examples_finish_a_job_and_evict_the_worker() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
-    let calls = blocks("docs/clients/writing-a-worker.md", "## The calls").swap_remove(0);
+    let calls = console_blocks("docs/clients/writing-a-worker.md", "## The calls").swap_remove(0);
     for Example { command, printed } in &calls {
         let output = printed_by(&cluster, command);
         assert!(printed[0].split("...").all(|part| output.contains(part)), "`{command}` printed {output}");
@@ -58,10 +56,9 @@ fn protocol_examples_finish_a_job_and_evict_the_worker() {
 #[test]
 fn autoscaler_examples_submit_and_inspect_jobs() {
     let cluster = Cluster::of_one();
-    await_newest_level(&cluster);
     // On the page, job 1 is the autoscaler's.
-    run(&cluster, "raftq submit -q raftq-runners -- true");
-    let examples = blocks("docs/guides/slurm-and-lsf.md", "").into_iter().flatten();
+    run_example(&cluster, "raftq submit -q raftq-runners -- true");
+    let examples = console_blocks("docs/guides/slurm-and-lsf.md", "").into_iter().flatten();
     for Example { command, printed } in examples.filter(|example| !example.command.starts_with("raftq runners ")) {
         let output = printed_by(&cluster, &command);
         assert!(!command.starts_with("raftq submit ") || output.lines().any(|line| line == printed[0]), "{output}");

@@ -4,8 +4,13 @@ use std::{fs, os::unix::fs::symlink, path::PathBuf, time::Duration};
 
 use serde_json::json;
 
-use super::{SOON, free_duty, why};
-use crate::harness::{Cluster, Process, World, eventually, stays};
+use crate::harness::{
+    Cluster, Process, World,
+    autoscaler::{revoke_autoscaler_lease, wait_explanation},
+    eventually, stays,
+};
+
+const SOON: Duration = Duration::from_secs(30);
 
 const COMMANDS: [&str; 7] = ["bqueues", "bjobs", "bsub", "bkill", "lsadmin", "bparams", "lshosts"];
 
@@ -88,7 +93,6 @@ fn autoscale_on_lsf_runs_jobs_and_cancels_surplus_workers() {
 #[test]
 fn autoscale_on_lsf_requests_gpus_for_gpu_jobs() {
     let cluster = Cluster::of_one();
-    crate::workers::resources::wait_for_newest_level(&cluster);
     let (world, lsf) = (World::new(&cluster, "etl"), Lsf::new(&cluster, 0));
     let _runners = lsf.runners(&cluster, "runners", &["--max", "1"]);
     world.submit(&json!({"queue": "etl", "shell": "true", "resources": {"gpu": 2}}));
@@ -133,9 +137,9 @@ fn autoscale_with_lsf_rejection_reports_the_cause() {
     let _runners = lsf.runners(&cluster, "runners", &[]);
     let id = world.submit(&json!({"queue": "etl", "shell": "true"}));
     let large = world.submit(&json!({"queue": "etl", "shell": "true", "needs": {"ram_mb": 9000}}));
-    eventually("the user is told", SOON, || why(&world, id).contains("Bad queue specified").then_some(()));
+    eventually("the user is told", SOON, || wait_explanation(&world, id).contains("Bad queue specified").then_some(()));
     eventually("the size is named", SOON, || {
-        why(&world, large).contains("the largest worker has 7.9 GB").then_some(())
+        wait_explanation(&world, large).contains("the largest worker has 7.9 GB").then_some(())
     });
     stays("it does not try all the time", Duration::from_secs(5), || lsf.read("submitted").lines().count() == 1);
     fs::remove_file(lsf.directory.join("refuses")).expect("it is there");
@@ -153,7 +157,7 @@ fn autoscale_after_repeated_crashes_respects_max_workers() {
         eventually("it acts", SOON, || runners_logged(&cluster, round).then_some(()));
         std::thread::sleep(Duration::from_millis(40 * round));
         drop(runners);
-        free_duty(&cluster, &world);
+        revoke_autoscaler_lease(&cluster, &world);
     }
     let _runners = lsf.runners(&cluster, "runners", &["--max", "4"]);
     eventually("there are as many as may be", SOON, || (lsf.entries().len() == 4).then_some(()));

@@ -1,15 +1,17 @@
 //! Tests of worker shapes, and of what the autoscaler requests from a Slurm whose commands a script mocks.
 
-use std::{fs, os::unix::fs::symlink};
+use std::{fs, os::unix::fs::symlink, time::Duration};
 
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::{SOON, started, why};
-use crate::{
-    harness::{Cluster, Process, World, eventually},
-    workers::resources::wait_for_newest_level,
+use crate::harness::{
+    Cluster, Process, World,
+    autoscaler::{started_workers, wait_explanation},
+    eventually,
 };
+
+const SOON: Duration = Duration::from_secs(30);
 
 /// Starts `raftq runners` with the mock, which keeps its files in the cluster's directory.
 fn start_runners(cluster: &Cluster, flags: &[&str]) -> Process {
@@ -29,13 +31,12 @@ fn submissions(cluster: &Cluster) -> Vec<String> {
 }
 
 fn wait_for_status(world: &World, job: u64, text: &str) {
-    eventually(&format!("the status has `{text}`"), SOON, || why(world, job).contains(text).then_some(()));
+    eventually(&format!("the status has `{text}`"), SOON, || wait_explanation(world, job).contains(text).then_some(()));
 }
 
 #[test]
 fn autoscale_with_shape_packs_jobs_and_keeps_cpu_workers_off_gpus() {
     let cluster = Cluster::of_one();
-    wait_for_newest_level(&cluster);
     let world = World::new(&cluster, "etl");
     let ids = world.submit_each(&vec![json!({"queue": "etl", "shell": "true", "needs": {"cores": 1}}); 1000]);
     world.submit_each(&vec![json!({"queue": "etl", "shell": "true", "resources": {"gpu": 0.25}}); 8]);
@@ -81,6 +82,6 @@ fn autoscale_locally_with_shape_runs_jobs_together_after_setup() {
     for id in ids {
         world.wait_status(id, "success");
     }
-    eventually("one worker is registered", SOON, || (started(&world).len() == 1).then_some(()));
+    eventually("one worker is registered", SOON, || (started_workers(&world).len() == 1).then_some(()));
     assert_eq!(runners.end_with(Signal::SIGTERM, SOON), Some(0));
 }

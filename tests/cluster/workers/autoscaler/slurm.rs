@@ -6,6 +6,7 @@ use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    time::Duration,
 };
 
 use nix::{
@@ -14,8 +15,9 @@ use nix::{
 };
 use serde_json::{Value, json};
 
-use super::{SOON, why};
-use crate::harness::{Cluster, Process, Tier, World, eventually, skip, stays};
+use crate::harness::{Cluster, Process, Tier, World, autoscaler::wait_explanation, eventually, skip, stays};
+
+const SOON: Duration = Duration::from_secs(30);
 
 /// The ports of the controller and the two nodes in `slurm.conf`.
 const PORTS: std::ops::RangeInclusive<u16> = 26_817..=26_819;
@@ -167,8 +169,9 @@ fn autoscale_on_slurm_runs_all_sizes_and_cancels_surplus_workers() {
     for id in small.into_iter().chain([wide, long]) {
         world.wait_status(id, "success");
     }
-    let printed =
-        eventually("why names the limit", SOON, || Some(why(&world, too_wide)).filter(|why| why.contains("cores")));
+    let printed = eventually("why names the limit", SOON, || {
+        Some(wait_explanation(&world, too_wide)).filter(|why| why.contains("cores"))
+    });
     assert!(printed.contains("it needs 9 cores; the largest worker has 8"), "{printed}");
     assert!(slurm.states().len() <= 12);
 
@@ -208,7 +211,7 @@ fn autoscale_on_restricted_slurm_replaces_held_workers() {
     let waiting = slurm.output("squeue", &["-h", "-r", "-t", "PD", "-o", "%i"]);
     let held: Vec<&str> = waiting.split_whitespace().collect();
     held.iter().for_each(|id| drop(slurm.output("scontrol", &["hold", id])));
-    eventually("the user is told", SOON, || why(&world, ids[19]).contains("JobHeld").then_some(()));
+    eventually("the user is told", SOON, || wait_explanation(&world, ids[19]).contains("JobHeld").then_some(()));
     eventually("others wait in their place", SOON, || {
         let waiting = slurm.output("squeue", &["-h", "-r", "-t", "PD", "-o", "%i %r"]);
         let is_new = |line: &str| !held.iter().any(|id| line.starts_with(&format!("{id} "))) && !line.contains("Held");

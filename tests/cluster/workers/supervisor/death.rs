@@ -1,15 +1,28 @@
 //! Tests that no command outlives a killed or stopped node or supervisor.
 
-use super::*;
-use crate::harness::{Tier, skip};
 use std::{
+    fs,
     io::{BufRead, BufReader},
     process::{Child, Command, Stdio},
+    time::{Duration, Instant},
 };
 
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
+};
+use raftq_common::clock::boottime::Boottime;
+use raftq_worker::{AttemptOutcome, FailureReason, Runner, SupervisorHandle};
+use serde_json::json;
+
+use crate::harness::{
+    Tier,
+    process_table::{assert_no_process_with, processes_with, unique_marker},
+    skip,
+    supervisor::{
+        DEADLINE, SupervisorRig, assert_failed, assert_succeeded, escaping_commands, report_of, supervisor_options,
+        task, until, until_async,
+    },
 };
 
 const STAND_IN_LINE: &str = "RAFTQ_TEST_STAND_IN";
@@ -21,7 +34,7 @@ const STAND_IN_LINE: &str = "RAFTQ_TEST_STAND_IN";
 async fn stand_in() {
     let Ok(line) = std::env::var(STAND_IN_LINE) else { return };
     let directory = tempfile::tempdir().unwrap();
-    let runner = Runner::new(SupervisorHandle::start(options(directory.path().into())).unwrap());
+    let runner = Runner::new(SupervisorHandle::start(supervisor_options(directory.path().into())).unwrap());
     let alive = || _ = runner.set_leadership_deadline(Boottime::now().after_ms(2000));
     alive();
     let handle = runner.run(task(1, "exec", json!({ "shell": line })));
@@ -80,32 +93,32 @@ impl Drop for StandIn {
 
 /// Returns a shell command that starts all [`escapes`] and then waits, and the number of processes with the token.
 fn all_escapes(token: &str) -> (String, usize) {
-    let escapes = escapes(token);
+    let escapes = escaping_commands(token);
     let line: String = escapes.iter().map(|(_, line, _)| format!("{line}\n")).collect();
     (format!("{line} sleep {token}"), escapes.iter().map(|(_, _, count)| count).sum::<usize>())
 }
 
 #[test]
 fn killed_node_leaves_no_process() {
-    let token = unique();
+    let token = unique_marker();
     let (line, count) = all_escapes(&token);
     let stand_in = StandIn::start(&line);
-    until("all run", || living(&token).len() >= count);
+    until("all run", || processes_with(&token).len() >= count);
     let supervisor = supervisor_of(stand_in.process.id());
     drop(stand_in);
-    until("none is left", || living(&token).is_empty());
-    until("the supervisor has ended", || !living("__supervisor").contains(&supervisor));
+    until("none is left", || processes_with(&token).is_empty());
+    until("the supervisor has ended", || !processes_with("__supervisor").contains(&supervisor));
 }
 
 /// The supervisor must act, because the stopped node cannot.
 #[test]
 fn stopped_node_leaves_no_process() {
-    let token = unique();
+    let token = unique_marker();
     let (line, count) = all_escapes(&token);
     let mut stand_in = StandIn::start(&line);
-    until("all run", || living(&token).len() >= count);
+    until("all run", || processes_with(&token).len() >= count);
     stand_in.signal(Signal::SIGSTOP);
-    until("none is left", || living(&token).is_empty());
+    until("none is left", || processes_with(&token).is_empty());
     stand_in.signal(Signal::SIGCONT);
     assert!(stand_in.line_with("ended").contains("Interrupted"));
 }
@@ -114,61 +127,61 @@ fn stopped_node_leaves_no_process() {
 /// command.
 #[tokio::test]
 async fn killed_supervisor_loses_its_commands_and_is_replaced() {
-    let bench = Bench::new();
-    let token = unique();
-    let bystander = bench.start(json!({"shell": format!("(setsid sleep {token} &) ; sleep {token} | sleep {token}")}));
-    until_async("it runs", || living(&token).len() >= 3).await;
-    let killer = bench.start(json!({"shell": "kill -9 $PPID; sleep 1000"}));
+    let rig = SupervisorRig::new();
+    let token = unique_marker();
+    let bystander = rig.start(json!({"shell": format!("(setsid sleep {token} &) ; sleep {token} | sleep {token}")}));
+    until_async("it runs", || processes_with(&token).len() >= 3).await;
+    let killer = rig.start(json!({"shell": "kill -9 $PPID; sleep 1000"}));
     for handle in [bystander, killer] {
         let report = report_of(&handle).await;
-        failed(&report, FailureReason::LostContact);
+        assert_failed(&report, FailureReason::LostContact);
         assert!(report.started);
     }
-    none_lives(&token, "");
+    assert_no_process_with(&token, "");
     let give_up = Instant::now() + DEADLINE;
-    while bench.shell("true").await.outcome != AttemptOutcome::Success {
+    while rig.shell("true").await.outcome != AttemptOutcome::Success {
         assert!(Instant::now() < give_up, "no new supervisor");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    bench.end().await;
+    rig.end().await;
 }
 
 /// Processes that are fully detached from their parent remain in the supervisor's cgroup. The test needs Linux 5.14 or
 /// later, and root or a delegated cgroup.
 #[tokio::test]
 async fn killed_supervisor_leaves_no_detached_process() {
-    let bench = Bench::new();
-    let token = unique();
-    let handle = bench.start(json!({"shell": format!("env -i /usr/bin/setsid sleep {token} & sleep {token}")}));
-    until_async("it runs", || living(&token).len() >= 2).await;
-    let cgroup = fs::read_to_string(format!("/proc/{}/cgroup", bench.supervisor)).unwrap();
+    let rig = SupervisorRig::new();
+    let token = unique_marker();
+    let handle = rig.start(json!({"shell": format!("env -i /usr/bin/setsid sleep {token} & sleep {token}")}));
+    until_async("it runs", || processes_with(&token).len() >= 2).await;
+    let cgroup = fs::read_to_string(format!("/proc/{}/cgroup", rig.supervisor)).unwrap();
     if !cgroup.contains("/raftq-") {
         return skip(Tier::Release, "it cannot create a cgroup");
     }
-    kill(Pid::from_raw(bench.supervisor as i32), Signal::SIGKILL).unwrap();
-    failed(&report_of(&handle).await, FailureReason::LostContact);
-    none_lives(&token, "");
-    bench.end().await;
+    kill(Pid::from_raw(rig.supervisor as i32), Signal::SIGKILL).unwrap();
+    assert_failed(&report_of(&handle).await, FailureReason::LostContact);
+    assert_no_process_with(&token, "");
+    rig.end().await;
 }
 
 /// The test shortens the timeout, which is ten seconds on a node.
 #[tokio::test]
 async fn supervisor_that_hangs_is_replaced() {
-    let bench = Bench::with(|options| options.unanswered_max = 6);
-    let token = unique();
-    let handle = bench.start(json!({"shell": format!("kill -STOP $PPID; sleep {token} | sleep {token}")}));
-    failed(&report_of(&handle).await, FailureReason::LostContact);
-    none_lives(&token, "");
-    bench.end().await;
+    let rig = SupervisorRig::with(|options| options.unanswered_max = 6);
+    let token = unique_marker();
+    let handle = rig.start(json!({"shell": format!("kill -STOP $PPID; sleep {token} | sleep {token}")}));
+    assert_failed(&report_of(&handle).await, FailureReason::LostContact);
+    assert_no_process_with(&token, "");
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn supervisor_ignores_service_wide_signals() {
-    let bench = Bench::new();
-    let report = bench.shell("kill -TERM $PPID; kill -INT $PPID; kill -HUP $PPID; sleep 0.1; echo alive").await;
-    succeeded(&report);
-    succeeded(&bench.shell("true").await);
-    bench.end().await;
+    let rig = SupervisorRig::new();
+    let report = rig.shell("kill -TERM $PPID; kill -INT $PPID; kill -HUP $PPID; sleep 0.1; echo alive").await;
+    assert_succeeded(&report);
+    assert_succeeded(&rig.shell("true").await);
+    rig.end().await;
 }
 
 fn supervisor_of(node: u32) -> i32 {
@@ -176,5 +189,5 @@ fn supervisor_of(node: u32) -> i32 {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         stat.rsplit(") ").next().and_then(|rest| rest.split(' ').nth(1)) == Some(&node.to_string())
     };
-    living("__supervisor").into_iter().find(is_child).expect("the stand-in has a supervisor")
+    processes_with("__supervisor").into_iter().find(is_child).expect("the stand-in has a supervisor")
 }

@@ -1,15 +1,22 @@
 //! A file that is slow to open, as on a hung network share, delays only the jobs that use it.
 
-use std::{fs::File, os::fd::AsRawFd, path::Path, process::Command};
+use std::{
+    fs::{self, File},
+    os::fd::AsRawFd,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use nix::{
     libc,
     sys::signal::{SigHandler, Signal, kill, signal},
     unistd::Pid,
 };
-use raftq_worker::CancelMode;
+use raftq_common::clock::boottime::Boottime;
+use raftq_worker::{CancelMode, FailureReason, TaskHandle};
+use serde_json::{Value, json};
 
-use super::*;
+use crate::harness::supervisor::{SupervisorRig, assert_failed, assert_succeeded, report_of, until_async};
 
 /// The spec fields that refer to a file which is opened when the command starts.
 const FILE_FIELDS: [&str; 5] = ["argv", "stdin_file", "stdout_file", "stderr_file", "env_file"];
@@ -23,8 +30,8 @@ struct SlowFile {
 
 impl SlowFile {
     /// The content is valid as a program, as input and as an environment file.
-    fn new(bench: &Bench, field: &'static str) -> Self {
-        let path = bench.directory.path().join(field);
+    fn new(rig: &SupervisorRig, field: &'static str) -> Self {
+        let path = rig.directory.path().join(field);
         // A child process writes the file, because a writable descriptor could leak into a concurrent test's fork.
         let script = r#"echo '#!/bin/sh' > "$0" && echo 'A=$(touch "$0.ran")' >> "$0" && chmod 755 "$0""#;
         assert!(Command::new("sh").args(["-c", script]).arg(&path).status().unwrap().success());
@@ -72,99 +79,99 @@ fn is_gone(pid: i32) -> bool {
     !Path::new(&format!("/proc/{pid}")).exists()
 }
 
-fn has_run(bench: &Bench) -> bool {
-    bench.directory.path().join("argv.ran").exists()
+fn has_run(rig: &SupervisorRig) -> bool {
+    rig.directory.path().join("argv.ran").exists()
 }
 
 #[tokio::test]
 async fn start_with_slow_file_delays_no_other_job() {
-    let bench = Bench::new();
-    let files = FILE_FIELDS.map(|field| SlowFile::new(&bench, field));
-    let bystander = bench.start(json!({"argv": ["sleep", "1000"]}));
-    let stuck: Vec<TaskHandle> = files.iter().cycle().take(50).map(|slow| bench.start(slow.command())).collect();
+    let rig = SupervisorRig::new();
+    let files = FILE_FIELDS.map(|field| SlowFile::new(&rig, field));
+    let bystander = rig.start(json!({"argv": ["sleep", "1000"]}));
+    let stuck: Vec<TaskHandle> = files.iter().cycle().take(50).map(|slow| rig.start(slow.command())).collect();
     for handle in &stuck {
         pid_of(handle).await;
     }
     for slow in &files {
         slow.until_blocking().await;
     }
-    assert_eq!(bench.shell("echo unaffected").await.stdout.text, "unaffected\n");
-    until_async("only the quick job has ended", || bench.runner.running() == stuck.len() + 1).await;
+    assert_eq!(rig.shell("echo unaffected").await.stdout.text, "unaffected\n");
+    until_async("only the quick job has ended", || rig.runner.running() == stuck.len() + 1).await;
     drop(files);
     for handle in &stuck {
-        succeeded(&report_of(handle).await);
+        assert_succeeded(&report_of(handle).await);
     }
-    assert!(has_run(&bench));
+    assert!(has_run(&rig));
     bystander.cancel(CancelMode::Kill);
-    failed(&report_of(&bystander).await, FailureReason::Killed);
-    bench.end().await;
+    assert_failed(&report_of(&bystander).await, FailureReason::Killed);
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn cancel_during_stuck_start_kills_without_grace() {
-    let bench = Bench::with(|options| options.grace_ms = 600_000);
+    let rig = SupervisorRig::with(|options| options.grace_ms = 600_000);
     for field in FILE_FIELDS {
-        let slow = SlowFile::new(&bench, field);
-        let handle = bench.start(slow.command());
+        let slow = SlowFile::new(&rig, field);
+        let handle = rig.start(slow.command());
         let pid = pid_of(&handle).await;
         slow.until_blocking().await;
         handle.cancel(CancelMode::Term);
-        failed(&report_of(&handle).await, FailureReason::Killed);
+        assert_failed(&report_of(&handle).await, FailureReason::Killed);
         until_async("the child is gone", || is_gone(pid)).await;
     }
-    assert!(!has_run(&bench));
-    bench.end().await;
+    assert!(!has_run(&rig));
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn time_limit_during_stuck_start_reports_the_cause() {
-    let bench = Bench::new();
-    let slow = SlowFile::new(&bench, "argv");
+    let rig = SupervisorRig::new();
+    let slow = SlowFile::new(&rig, "argv");
     // The supervisor's memory, which the child still shares, must not count toward the RAM limit.
-    let report = bench.run(json!({"argv": [slow.path], "timeout_s": 0.5, "max_ram_mb": 1})).await;
-    failed(&report, FailureReason::Time);
+    let report = rig.run(json!({"argv": [slow.path], "timeout_s": 0.5, "max_ram_mb": 1})).await;
+    assert_failed(&report, FailureReason::Time);
     assert!(report.error.as_deref().unwrap().starts_with("stopped while starting"), "{report:?}");
-    bench.end().await;
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn deadline_during_stuck_start_prevents_the_command() {
-    let bench = Bench::with(|options| options.loss_grace_ms = 600_000);
-    let slow = SlowFile::new(&bench, "argv");
-    let handle = bench.start(slow.command());
+    let rig = SupervisorRig::with(|options| options.loss_grace_ms = 600_000);
+    let slow = SlowFile::new(&rig, "argv");
+    let handle = rig.start(slow.command());
     let pid = pid_of(&handle).await;
     slow.until_blocking().await;
-    bench.runner.set_leadership_deadline(Boottime::now());
-    failed(&report_of(&handle).await, FailureReason::Interrupted);
+    rig.runner.set_leadership_deadline(Boottime::now());
+    assert_failed(&report_of(&handle).await, FailureReason::Interrupted);
     until_async("the child is gone", || is_gone(pid)).await;
     drop(slow);
-    assert!(!has_run(&bench));
-    bench.end().await;
+    assert!(!has_run(&rig));
+    rig.end().await;
 }
 
 /// If the child kept the supervisor's socket open, the node would only notice through its pings.
 #[tokio::test]
 async fn supervisor_death_during_stuck_start_leaves_no_process() {
-    let bench = Bench::with(|options| options.unanswered_max = u32::MAX);
-    let slow = SlowFile::new(&bench, "argv");
-    let handle = bench.start(slow.command());
+    let rig = SupervisorRig::with(|options| options.unanswered_max = u32::MAX);
+    let slow = SlowFile::new(&rig, "argv");
+    let handle = rig.start(slow.command());
     let pid = pid_of(&handle).await;
     slow.until_blocking().await;
-    kill(Pid::from_raw(bench.supervisor as i32), Signal::SIGKILL).unwrap();
-    failed(&report_of(&handle).await, FailureReason::LostContact);
+    kill(Pid::from_raw(rig.supervisor as i32), Signal::SIGKILL).unwrap();
+    assert_failed(&report_of(&handle).await, FailureReason::LostContact);
     assert!(is_gone(pid));
-    bench.end().await;
+    rig.end().await;
 }
 
 /// After SIGCONT, `epoll_wait` fails with EINTR, so the supervisor checks its deadlines before it sees any event.
 #[tokio::test]
 async fn exit_during_supervisor_stall_is_not_a_timeout() {
     const LIMIT_S: u64 = 2;
-    let bench = Bench::new();
-    let supervisor = Pid::from_raw(bench.supervisor as i32);
-    let go = bench.directory.path().join("go");
+    let rig = SupervisorRig::new();
+    let supervisor = Pid::from_raw(rig.supervisor as i32);
+    let go = rig.directory.path().join("go");
     let wait = r#"until [ -e "$0" ]; do sleep 0.01; done"#;
-    let handle = bench.start(json!({"argv": ["sh", "-c", wait, go], "timeout_s": LIMIT_S}));
+    let handle = rig.start(json!({"argv": ["sh", "-c", wait, go], "timeout_s": LIMIT_S}));
     let pid = pid_of(&handle).await;
     let past_limit = Boottime::now().after_ms(LIMIT_S * 1000 + 10);
     let is_in_state = |pid: i32, state: &str| fs::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(state);
@@ -174,33 +181,32 @@ async fn exit_during_supervisor_stall_is_not_a_timeout() {
     until_async("the command has exited", || is_in_state(pid, ") Z ")).await;
     until_async("the time limit has passed", || Boottime::now() > past_limit).await;
     kill(supervisor, Signal::SIGCONT).unwrap();
-    succeeded(&report_of(&handle).await);
-    bench.end().await;
+    assert_succeeded(&report_of(&handle).await);
+    rig.end().await;
 }
 
 #[test]
 fn slow_result_files_use_no_shared_blocking_thread() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap();
     runtime.block_on(async {
-        let bench = Bench::new();
-        let slow = SlowFile::new(&bench, "argv");
+        let rig = SupervisorRig::new();
+        let slow = SlowFile::new(&rig, "argv");
         let link = |variable: &str| format!("ln -s {} ${variable}", slow.path.display());
-        let result = bench.start(json!({"shell": link("RAFTQ_RESULT_FILE")}));
+        let result = rig.start(json!({"shell": link("RAFTQ_RESULT_FILE")}));
         slow.until_blocking().await;
-        let checkpoint =
-            bench.start(json!({"shell": link("RAFTQ_CHECKPOINT_FILE") + "; sleep 1000", "timeout_s": 1.5}));
-        assert_eq!(bench.shell("echo 7 > $RAFTQ_RESULT_FILE").await.result.as_deref(), Some("7\n"));
+        let checkpoint = rig.start(json!({"shell": link("RAFTQ_CHECKPOINT_FILE") + "; sleep 1000", "timeout_s": 1.5}));
+        assert_eq!(rig.shell("echo 7 > $RAFTQ_RESULT_FILE").await.result.as_deref(), Some("7\n"));
         result.cancel(CancelMode::Term);
-        failed(&report_of(&result).await, FailureReason::Killed);
-        failed(&report_of(&checkpoint).await, FailureReason::Time);
-        bench.end().await;
+        assert_failed(&report_of(&result).await, FailureReason::Killed);
+        assert_failed(&report_of(&checkpoint).await, FailureReason::Time);
+        rig.end().await;
     });
 }
 
 #[tokio::test]
 async fn redirect_to_own_stream_is_captured() {
-    let bench = Bench::new();
-    let report = bench.run(json!({"shell": "echo merged >&2", "stderr_file": "/dev/stdout"})).await;
+    let rig = SupervisorRig::new();
+    let report = rig.run(json!({"shell": "echo merged >&2", "stderr_file": "/dev/stdout"})).await;
     assert_eq!(report.stdout.text, "merged\n", "{report:?}");
-    bench.end().await;
+    rig.end().await;
 }

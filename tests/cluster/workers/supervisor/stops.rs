@@ -1,128 +1,143 @@
 //! Tests of stopping commands after a cancellation, an exceeded limit or an expired run permit, and of cleaning up
 //! their child processes.
 
-use raftq_worker::CancelMode;
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
 
-use super::*;
+use raftq_common::clock::boottime::Boottime;
+use raftq_types::ids::LeaseId;
+use raftq_worker::{AttemptOutcome, CancelMode, FailureReason, RunPermit, Runner, SupervisorHandle, Task, TaskHandle};
+use serde_json::json;
+
+use crate::harness::{
+    process_table::{assert_no_process_with, processes_with, unique_marker},
+    supervisor::{
+        DEADLINE, SupervisorRig, assert_failed, assert_succeeded, escaping_commands, report_of, supervisor_options,
+        task, until_async,
+    },
+};
 
 /// Each of these processes outlives its shell. The report must wait until the processes have exited.
 #[tokio::test]
 async fn report_waits_for_entire_process_tree() {
-    let bench = Bench::new();
-    for (name, line, _) in escapes(&unique()) {
-        let token = unique();
-        let line = escapes(&token).into_iter().find(|escape| escape.0 == name).map_or(line, |escape| escape.1);
-        let report = bench.shell(&line).await;
-        succeeded(&report);
-        none_lives(&token, name);
+    let rig = SupervisorRig::new();
+    for (name, line, _) in escaping_commands(&unique_marker()) {
+        let token = unique_marker();
+        let line =
+            escaping_commands(&token).into_iter().find(|escape| escape.0 == name).map_or(line, |escape| escape.1);
+        let report = rig.shell(&line).await;
+        assert_succeeded(&report);
+        assert_no_process_with(&token, name);
     }
-    bench.end().await;
+    rig.end().await;
 }
 
 /// Daemons change their session and executable while they are orphans. The supervisor must not kill them as strays
 /// during that transition.
 #[tokio::test]
 async fn daemon_lives_as_long_as_its_job() {
-    let bench = Bench::new();
+    let rig = SupervisorRig::new();
     let place = tempfile::tempdir().expect("a directory");
     let ended = |n| place.path().join(format!("{n}")).display().to_string();
     let line = |n| {
         let daemon = format!("(setsid setsid sh -c 'exec sh -c \"sleep 0.5; echo {n}; touch {}\"' &)", ended(n));
         format!("{daemon}; until [ -e {} ]; do sleep 0.1; done", ended(n))
     };
-    let handles: Vec<TaskHandle> = (0..40).map(|n: u32| bench.start(json!({"shell": line(n)}))).collect();
+    let handles: Vec<TaskHandle> = (0..40).map(|n: u32| rig.start(json!({"shell": line(n)}))).collect();
     for (n, handle) in handles.iter().enumerate() {
         assert_eq!(report_of(handle).await.stdout.text, format!("{n}\n"));
     }
-    bench.end().await;
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn orphans_of_one_job_do_not_delay_another() {
     // The grace period outlasts the test, so a job that waited for another job's orphans would never be reported.
-    let bench = Bench::with(|options| options.grace_ms = 600_000);
-    let token = unique();
-    let long = bench.start(json!({"shell": format!("(setsid sleep {token} &); sleep {token}; exit 0")}));
-    until_async("it runs", || living(&token).len() == 3).await;
+    let rig = SupervisorRig::with(|options| options.grace_ms = 600_000);
+    let token = unique_marker();
+    let long = rig.start(json!({"shell": format!("(setsid sleep {token} &); sleep {token}; exit 0")}));
+    until_async("it runs", || processes_with(&token).len() == 3).await;
     for _ in 0..20 {
-        succeeded(&bench.shell("sleep 0.01").await);
+        assert_succeeded(&rig.shell("sleep 0.01").await);
     }
-    assert_eq!(living(&token).len(), 3);
+    assert_eq!(processes_with(&token).len(), 3);
     long.cancel(CancelMode::Kill);
-    failed(&report_of(&long).await, FailureReason::Killed);
-    none_lives(&token, "");
-    bench.end().await;
+    assert_failed(&report_of(&long).await, FailureReason::Killed);
+    assert_no_process_with(&token, "");
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn cancel_sends_sigterm_first() {
-    let bench = Bench::with(|options| options.grace_ms = 600_000);
+    let rig = SupervisorRig::with(|options| options.grace_ms = 600_000);
     let line = "trap 'echo bye; exit 0' TERM; sleep 1000 & echo ready; wait";
-    let handle = bench.start(json!({ "shell": line }));
+    let handle = rig.start(json!({ "shell": line }));
     until_output(&handle, "ready").await;
     handle.cancel(CancelMode::Term);
     let report = report_of(&handle).await;
-    failed(&report, FailureReason::Killed);
+    assert_failed(&report, FailureReason::Killed);
     assert_eq!((report.stdout.text.as_str(), report.exit_code), ("ready\nbye\n", Some(0)));
-    bench.end().await;
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn cancel_kills_after_grace_period() {
-    let bench = Bench::with(|options| options.grace_ms = 700);
-    let deaf = bench.start(json!({"shell": "trap '' TERM; echo ready; sleep 1000; sleep 1000"}));
+    let rig = SupervisorRig::with(|options| options.grace_ms = 700);
+    let deaf = rig.start(json!({"shell": "trap '' TERM; echo ready; sleep 1000; sleep 1000"}));
     until_output(&deaf, "ready").await;
     let started = Instant::now();
     deaf.cancel(CancelMode::Term);
-    failed(&report_of(&deaf).await, FailureReason::Killed);
+    assert_failed(&report_of(&deaf).await, FailureReason::Killed);
     assert!(started.elapsed() >= Duration::from_millis(700), "{:?}", started.elapsed());
-    bench.end().await;
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn cancel_with_kill_skips_remaining_grace_period() {
-    let bench = Bench::with(|options| options.grace_ms = 600_000);
-    let deaf = bench.start(json!({"shell": "trap '' TERM; echo ready; sleep 1000; sleep 1000"}));
+    let rig = SupervisorRig::with(|options| options.grace_ms = 600_000);
+    let deaf = rig.start(json!({"shell": "trap '' TERM; echo ready; sleep 1000; sleep 1000"}));
     until_output(&deaf, "ready").await;
     deaf.cancel(CancelMode::Term);
     deaf.cancel(CancelMode::Kill);
-    failed(&report_of(&deaf).await, FailureReason::Killed);
-    bench.end().await;
+    assert_failed(&report_of(&deaf).await, FailureReason::Killed);
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn cancel_right_after_run_is_not_lost() {
-    let bench = Bench::new();
+    let rig = SupervisorRig::new();
     for _ in 0..20 {
-        let handle = bench.start(json!({"argv": ["sleep", "1000"]}));
+        let handle = rig.start(json!({"argv": ["sleep", "1000"]}));
         handle.cancel(CancelMode::Kill);
-        failed(&report_of(&handle).await, FailureReason::Killed);
+        assert_failed(&report_of(&handle).await, FailureReason::Killed);
     }
-    bench.end().await;
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn time_limit_terminates_command_and_children() {
-    let bench = Bench::new();
-    let token = unique();
-    let report = bench.run(json!({"shell": format!("sleep {token} | sleep {token}"), "timeout_s": 0.3})).await;
-    failed(&report, FailureReason::Time);
+    let rig = SupervisorRig::new();
+    let token = unique_marker();
+    let report = rig.run(json!({"shell": format!("sleep {token} | sleep {token}"), "timeout_s": 0.3})).await;
+    assert_failed(&report, FailureReason::Time);
     assert!(report.wall_ms >= 300, "{report:?}");
-    none_lives(&token, "");
-    let quick = bench.run(json!({"argv": ["true"], "timeout_s": 30})).await;
-    succeeded(&quick);
-    bench.end().await;
+    assert_no_process_with(&token, "");
+    let quick = rig.run(json!({"argv": ["true"], "timeout_s": 30})).await;
+    assert_succeeded(&quick);
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn memory_limit_covers_entire_process_tree() {
-    let bench = Bench::new();
+    let rig = SupervisorRig::new();
     // A command must follow `sleep`, because the shell would otherwise exec its last command and free the memory.
     let hold = "x=$(head -c 40000000 /dev/zero | tr '\\0' x); sleep 1000; echo $x";
-    let report = bench.run(json!({"shell": format!("({hold}) & ({hold}) & wait"), "max_ram_mb": 60})).await;
-    failed(&report, FailureReason::Ram);
+    let report = rig.run(json!({"shell": format!("({hold}) & ({hold}) & wait"), "max_ram_mb": 60})).await;
+    assert_failed(&report, FailureReason::Ram);
     assert!(report.peak_ram_mb > 60, "{report:?}");
-    bench.end().await;
+    rig.end().await;
 }
 
 /// Commands can exceed their memory requests while the machine has enough memory.
@@ -132,58 +147,58 @@ async fn memory_pressure_kills_command_furthest_over_its_request() {
     let meminfo = directory.path().join("meminfo");
     let available = |kb: u64| fs::write(&meminfo, format!("MemTotal: 32000000 kB\nMemAvailable: {kb} kB\n")).unwrap();
     available(16_000_000);
-    let bench = Bench::with(|options| options.meminfo.clone_from(&meminfo));
+    let rig = SupervisorRig::with(|options| options.meminfo.clone_from(&meminfo));
     let holding = |megabytes: u64, needs_ram_mb: u64| {
         let hold = format!("x=$(head -c {megabytes}000000 /dev/zero | tr '\\0' x); echo ready; sleep 1000; echo $x");
-        bench.runner.run(Task { needs_ram_mb, ..bench.task("exec", json!({ "shell": hold })) })
+        rig.runner.run(Task { needs_ram_mb, ..rig.task("exec", json!({ "shell": hold })) })
     };
     let (within, small, over) = (holding(150, 4_000), holding(1, 0), holding(100, 10));
     for handle in [&within, &small, &over] {
         until_output(handle, "ready").await;
     }
-    succeeded(&bench.shell("sleep 0.6").await);
-    assert_eq!(bench.runner.running(), 3, "there is enough for all");
+    assert_succeeded(&rig.shell("sleep 0.6").await);
+    assert_eq!(rig.runner.running(), 3, "there is enough for all");
     available(900_000);
     let report = report_of(&over).await;
-    failed(&report, FailureReason::Ram);
+    assert_failed(&report, FailureReason::Ram);
     assert!(
         report.peak_ram_mb >= 95 && report.error.as_deref().is_some_and(|text| text.contains("low on memory")),
         "{report:?}"
     );
-    succeeded(&bench.shell("sleep 0.6").await);
-    assert_eq!(bench.runner.running(), 2, "the others have what they need, or too little to matter");
-    bench.runner.kill_all(Duration::ZERO).await.unwrap();
-    bench.end().await;
+    assert_succeeded(&rig.shell("sleep 0.6").await);
+    assert_eq!(rig.runner.running(), 2, "the others have what they need, or too little to matter");
+    rig.runner.kill_all(Duration::ZERO).await.unwrap();
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn cancel_fork_bomb_kills_all_processes() {
-    let bench = Bench::new();
-    let token = unique();
+    let rig = SupervisorRig::new();
+    let token = unique_marker();
     // The number of generations is limited, so that a failure of this test does not overload the machine.
-    let born = bench.directory.path().join("born");
+    let born = rig.directory.path().join("born");
     let count = format!("echo >> {}", born.display());
     let bomb = format!("f() {{ {count}; [ $1 -gt 9 ] || {{ f $(($1+1)) & f $(($1+1)) & }}; sleep {token}; }}; f 0");
-    let handle = bench.start(json!({ "shell": bomb }));
+    let handle = rig.start(json!({ "shell": bomb }));
     // Count forks in a file. On a busy machine, forking could finish before a scan of /proc completes.
     until_async("it breeds", || fs::metadata(&born).is_ok_and(|file| file.len() > 50)).await;
     handle.cancel(CancelMode::Kill);
-    failed(&report_of(&handle).await, FailureReason::Killed);
-    none_lives(&token, "");
-    bench.end().await;
+    assert_failed(&report_of(&handle).await, FailureReason::Killed);
+    assert_no_process_with(&token, "");
+    rig.end().await;
 }
 
 /// All commands run concurrently and are stopped in different ways, which keeps the machine busy.
 #[tokio::test]
 async fn concurrent_cancels_and_timeouts_leave_no_process() {
-    let bench = Bench::with(|options| options.grace_ms = 300);
-    let token = unique();
-    let escapes = escapes(&token);
+    let rig = SupervisorRig::with(|options| options.grace_ms = 300);
+    let token = unique_marker();
+    let escapes = escaping_commands(&token);
     let handles: Vec<TaskHandle> = (0..150)
         .map(|n| {
             let stay = if n % 3 == 0 { format!("sleep {token}") } else { format!("sleep 0.{}", n % 7) };
             let line = format!("{}; {stay}", escapes[n % escapes.len()].1.trim_end_matches('&'));
-            bench.start(json!({"shell": line, "timeout_s": 0.1 * (1 + n % 20) as f64}))
+            rig.start(json!({"shell": line, "timeout_s": 0.1 * (1 + n % 20) as f64}))
         })
         .collect();
     for (n, handle) in handles.iter().enumerate() {
@@ -202,83 +217,83 @@ async fn concurrent_cancels_and_timeouts_leave_no_process() {
         ];
         assert!(stopped.contains(&report.outcome), "{report:?}");
     }
-    none_lives(&token, "");
-    succeeded(&bench.shell("true").await);
-    bench.end().await;
+    assert_no_process_with(&token, "");
+    assert_succeeded(&rig.shell("true").await);
+    rig.end().await;
 }
 
 #[tokio::test]
 async fn kill_everything_returns_after_all_processes_exit() {
-    let bench = Bench::new();
-    let tokens: Vec<String> = (0..10).map(|_| unique()).collect();
+    let rig = SupervisorRig::new();
+    let tokens: Vec<String> = (0..10).map(|_| unique_marker()).collect();
     let mut handles: Vec<TaskHandle> = tokens
         .iter()
-        .map(|token| bench.start(json!({"shell": format!("trap '' TERM; sleep {token}; sleep {token}")})))
+        .map(|token| rig.start(json!({"shell": format!("trap '' TERM; sleep {token}; sleep {token}")})))
         .collect();
-    handles.push(bench.runner.run(bench.task("sleep", json!({"seconds": 1000}))));
-    until_async("all run", || tokens.iter().all(|token| living(token).len() == 2)).await;
+    handles.push(rig.runner.run(rig.task("sleep", json!({"seconds": 1000}))));
+    until_async("all run", || tokens.iter().all(|token| processes_with(token).len() == 2)).await;
     // This command has not reached the supervisor yet when the kill request arrives.
-    handles.push(bench.start(json!({"argv": ["sleep", "1000"]})));
-    bench.runner.kill_all(Duration::from_millis(200)).await.unwrap();
-    assert!(tokens.iter().all(|token| living(token).is_empty()));
+    handles.push(rig.start(json!({"argv": ["sleep", "1000"]})));
+    rig.runner.kill_all(Duration::from_millis(200)).await.unwrap();
+    assert!(tokens.iter().all(|token| processes_with(token).is_empty()));
     for handle in handles {
-        failed(&report_of(&handle).await, FailureReason::Interrupted);
+        assert_failed(&report_of(&handle).await, FailureReason::Interrupted);
     }
-    succeeded(&bench.shell("true").await);
-    bench.end().await;
+    assert_succeeded(&rig.shell("true").await);
+    rig.end().await;
 }
 
 /// The supervisor acts without the node.
 #[tokio::test]
 async fn leadership_permit_expiry_interrupts_commands() {
     let directory = tempfile::tempdir().unwrap();
-    let runner = Runner::new(SupervisorHandle::start(options(directory.path().into())).unwrap());
+    let runner = Runner::new(SupervisorHandle::start(supervisor_options(directory.path().into())).unwrap());
     let early = |lease| runner.run(task(lease, "exec", json!({"argv": ["true"]})));
     let (stopped, waits) = (early(10), early(11));
     stopped.interrupt(Duration::ZERO);
     let report = report_of(&stopped).await;
-    failed(&report, FailureReason::Interrupted);
+    assert_failed(&report, FailureReason::Interrupted);
     assert!(!report.started);
 
-    let token = unique();
+    let token = unique_marker();
     runner.set_leadership_deadline(Boottime::now().after_ms(60_000));
-    succeeded(&report_of(&waits).await);
+    assert_succeeded(&report_of(&waits).await);
     let deaf = runner.run(task(2, "exec", json!({"shell": format!("trap '' TERM; sleep {token}; sleep {token}")})));
-    until_async("it runs", || living(&token).len() == 2).await;
+    until_async("it runs", || processes_with(&token).len() == 2).await;
     let runs_out = Boottime::now().after_ms(1500);
     runner.set_leadership_deadline(runs_out);
     let sleeping = runner.run(task(3, "sleep", json!({"seconds": 1000})));
-    failed(&report_of(&deaf).await, FailureReason::Interrupted);
-    none_lives(&token, "");
+    assert_failed(&report_of(&deaf).await, FailureReason::Interrupted);
+    assert_no_process_with(&token, "");
     let late_ms = Boottime::now().ms_since(runs_out);
     // SIGKILL follows after the grace period. A busy machine can delay the signal, so there is no upper bound.
     assert!(late_ms >= 200, "{late_ms} ms");
-    failed(&report_of(&sleeping).await, FailureReason::Interrupted);
+    assert_failed(&report_of(&sleeping).await, FailureReason::Interrupted);
 
     runner.set_leadership_deadline(Boottime::now().after_ms(60_000));
-    succeeded(&report_of(&runner.run(task(4, "exec", json!({"argv": ["true"]})))).await);
+    assert_succeeded(&report_of(&runner.run(task(4, "exec", json!({"argv": ["true"]})))).await);
     runner.stop().await;
 }
 
 /// This happens when a second voter joins a single-node cluster.
 #[tokio::test]
 async fn deadline_after_unlimited_permit_interrupts_commands() {
-    let bench = Bench::new();
-    let unlimited = bench.runner.set_leadership_deadline(Boottime::NEVER);
-    let handle = bench.start(json!({"argv": ["sleep", "1000"]}));
+    let rig = SupervisorRig::new();
+    let unlimited = rig.runner.set_leadership_deadline(Boottime::NEVER);
+    let handle = rig.start(json!({"argv": ["sleep", "1000"]}));
     until_async("it runs", || handle.pid().is_some()).await;
-    until_async("there is no limit", || bench.runner.confirmed_deadline() == unlimited).await;
-    let limit = bench.runner.set_leadership_deadline(Boottime::now().after_ms(100));
-    until_async("the limit is confirmed", || bench.runner.confirmed_deadline() == limit).await;
-    failed(&report_of(&handle).await, FailureReason::Interrupted);
-    bench.end().await;
+    until_async("there is no limit", || rig.runner.confirmed_deadline() == unlimited).await;
+    let limit = rig.runner.set_leadership_deadline(Boottime::now().after_ms(100));
+    until_async("the limit is confirmed", || rig.runner.confirmed_deadline() == limit).await;
+    assert_failed(&report_of(&handle).await, FailureReason::Interrupted);
+    rig.end().await;
 }
 
 /// If only the supervisor stalls, commands keep running as long as the node renewed their permit during the stall.
 #[tokio::test]
 async fn permit_renewed_during_supervisor_stall_keeps_commands_running() {
     let directory = tempfile::tempdir().unwrap();
-    let supervisor = SupervisorHandle::start(options(directory.path().into())).unwrap();
+    let supervisor = SupervisorHandle::start(supervisor_options(directory.path().into())).unwrap();
     let pid = nix::unistd::Pid::from_raw(supervisor.pid() as i32);
     let runner = Runner::new(supervisor);
     let runs_out = Boottime::now().after_ms(3000);
@@ -300,20 +315,20 @@ async fn permit_renewed_during_supervisor_stall_keeps_commands_running() {
 
 #[tokio::test]
 async fn lease_expiry_interrupts_only_its_command() {
-    let bench = Bench::new();
+    let rig = SupervisorRig::new();
     let leased = |lease, ms| {
         let mut task = task(lease, "exec", json!({"argv": ["sleep", "1000"]}));
         task.permit = RunPermit::Lease(Boottime::now().after_ms(ms));
-        bench.runner.run(task)
+        rig.runner.run(task)
     };
     let (left, extended) = (leased(1001, 400), leased(1002, 400));
-    bench.runner.extend_lease(LeaseId(1002), Boottime::now().after_ms(60_000));
-    failed(&report_of(&left).await, FailureReason::Interrupted);
+    rig.runner.extend_lease(LeaseId(1002), Boottime::now().after_ms(60_000));
+    assert_failed(&report_of(&left).await, FailureReason::Interrupted);
     until_async("the other runs", || extended.pid().is_some()).await;
-    assert_eq!(bench.runner.running(), 1);
+    assert_eq!(rig.runner.running(), 1);
     extended.cancel(CancelMode::Term);
-    failed(&report_of(&extended).await, FailureReason::Killed);
-    bench.end().await;
+    assert_failed(&report_of(&extended).await, FailureReason::Killed);
+    rig.end().await;
 }
 
 async fn until_output(handle: &TaskHandle, text: &str) {
@@ -328,12 +343,12 @@ async fn until_output(handle: &TaskHandle, text: &str) {
 /// therefore arrives after the command's exit and before its report, as it can in a node's graceful shutdown.
 #[tokio::test]
 async fn stop_signal_between_exit_and_report_keeps_success() {
-    let bench = Bench::new();
-    let supervisor = bench.supervisor;
+    let rig = SupervisorRig::new();
+    let supervisor = rig.supervisor;
     let line = format!(
         "(trap 'kill -TERM {supervisor}; sleep 0.05; exit' TERM; : > ready; while :; do sleep 0.01; done) & \
          until [ -e ready ]; do sleep 0.01; done"
     );
-    succeeded(&bench.run(json!({"argv": ["sh", "-c", line], "cwd": bench.directory.path()})).await);
-    bench.end().await;
+    assert_succeeded(&rig.run(json!({"argv": ["sh", "-c", line], "cwd": rig.directory.path()})).await);
+    rig.end().await;
 }

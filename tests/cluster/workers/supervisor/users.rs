@@ -13,20 +13,23 @@ use nix::{
 use raftq_worker::{CancelMode, FailureReason, RunAsPolicy};
 use serde_json::json;
 
-use super::{Bench, failed, living, none_lives, report_of, succeeded, unique, until, until_async};
-use crate::harness::skip_unless_root;
+use crate::harness::{
+    process_table::{assert_no_process_with, processes_with, unique_marker},
+    skip_unless_root,
+    supervisor::{SupervisorRig, assert_failed, assert_succeeded, report_of, until, until_async},
+};
 
 /// A user that exists on every Debian system.
 const USER: &str = "daemon";
 
-fn bench_of_user() -> Bench {
+fn bench_of_user() -> SupervisorRig {
     bench_as(USER)
 }
 
-fn bench_as(user: &str) -> Bench {
-    let bench = Bench::with(|options| options.users = RunAsPolicy { default: Some(user.into()), others: vec![] });
-    fs::set_permissions(bench.directory.path(), Permissions::from_mode(0o711)).unwrap();
-    bench
+fn bench_as(user: &str) -> SupervisorRig {
+    let rig = SupervisorRig::with(|options| options.users = RunAsPolicy { default: Some(user.into()), others: vec![] });
+    fs::set_permissions(rig.directory.path(), Permissions::from_mode(0o711)).unwrap();
+    rig
 }
 
 /// Creates a file that only root can read.
@@ -42,23 +45,23 @@ async fn command_as_other_user_has_only_that_users_permissions() {
     if skip_unless_root() {
         return;
     }
-    let bench = bench_of_user();
-    let key = key(bench.directory.path());
-    let (node, supervisor) = (std::process::id(), bench.supervisor);
-    let report = bench.shell("id -un; id -Gn; echo $HOME $USER $LOGNAME; umask; grep -E 'CapEff|NoNewPrivs' /proc/self/status; ls /proc/self/fd | wc -l").await;
-    succeeded(&report);
+    let rig = bench_of_user();
+    let key = key(rig.directory.path());
+    let (node, supervisor) = (std::process::id(), rig.supervisor);
+    let report = rig.shell("id -un; id -Gn; echo $HOME $USER $LOGNAME; umask; grep -E 'CapEff|NoNewPrivs' /proc/self/status; ls /proc/self/fd | wc -l").await;
+    assert_succeeded(&report);
     let words: Vec<&str> = report.stdout.text.split_whitespace().collect();
     assert_eq!(words[..5], ["daemon", "daemon", "/usr/sbin", "daemon", "daemon"], "{words:?}");
     assert_eq!(words[6..10], ["CapEff:", "0000000000000000", "NoNewPrivs:", "1"], "{words:?}");
     // The four descriptors are the standard streams and the directory that `ls` reads.
     assert_eq!(words[10], "4", "{words:?}");
     for path in [&key, &format!("/proc/{node}/environ"), &format!("/proc/{supervisor}/environ")] {
-        let report = bench.shell(&format!("cat {path}")).await;
-        failed(&report, FailureReason::ExitNonzero);
+        let report = rig.shell(&format!("cat {path}")).await;
+        assert_failed(&report, FailureReason::ExitNonzero);
         assert!(report.stderr.text.contains("Permission denied"), "{path}: {report:?}");
     }
-    failed(&bench.shell(&format!("kill -9 {supervisor}")).await, FailureReason::ExitNonzero);
-    bench.end().await;
+    assert_failed(&rig.shell(&format!("kill -9 {supervisor}")).await, FailureReason::ExitNonzero);
+    rig.end().await;
 }
 
 #[tokio::test]
@@ -66,15 +69,15 @@ async fn command_as_other_user_can_use_job_files() {
     if skip_unless_root() {
         return;
     }
-    let bench = bench_of_user();
-    let mut task = bench.task("exec", json!({"shell": "cat $RAFTQ_CHECKPOINT_FILE $RAFTQ_RESULTS_FILE; echo 2 > $RAFTQ_CHECKPOINT_FILE; echo 7 > $RAFTQ_RESULT_FILE"}));
+    let rig = bench_of_user();
+    let mut task = rig.task("exec", json!({"shell": "cat $RAFTQ_CHECKPOINT_FILE $RAFTQ_RESULTS_FILE; echo 2 > $RAFTQ_CHECKPOINT_FILE; echo 7 > $RAFTQ_RESULT_FILE"}));
     (task.checkpoint, task.results) = (Some(b"1 ".to_vec()), Some("[5]".into()));
-    let handle = bench.runner.run(task);
+    let handle = rig.runner.run(task);
     let report = report_of(&handle).await;
-    succeeded(&report);
+    assert_succeeded(&report);
     assert_eq!((report.stdout.text.as_str(), report.result.as_deref()), ("1 [5]", Some("7\n")));
     assert_eq!(handle.take_updates().checkpoint.as_deref(), Some(&b"2\n"[..]));
-    bench.end().await;
+    rig.end().await;
 }
 
 #[tokio::test]
@@ -82,27 +85,27 @@ async fn command_as_other_user_cannot_access_foreign_files() {
     if skip_unless_root() {
         return;
     }
-    let bench = bench_of_user();
-    let key = key(bench.directory.path());
+    let rig = bench_of_user();
+    let key = key(rig.directory.path());
     for (line, because) in [
         (format!("ln -s {key} $RAFTQ_RESULT_FILE"), "result file: a link"),
         (format!("ln -s {key} $RAFTQ_JOBS_FILE"), "jobs file: a link"),
         ("mkfifo $RAFTQ_RESULT_FILE".to_owned(), "result file: not a regular file"),
         ("head -c 600000 /dev/zero > $RAFTQ_RESULT_FILE".to_owned(), "result file: over"),
     ] {
-        let report = bench.shell(&line).await;
-        failed(&report, FailureReason::InvalidExit);
+        let report = rig.shell(&line).await;
+        assert_failed(&report, FailureReason::InvalidExit);
         assert!(report.error.as_ref().is_some_and(|error| error.starts_with(because)), "{line}: {report:?}");
     }
-    let stdin = bench.run(json!({"argv": ["cat"], "stdin_file": key})).await;
-    failed(&stdin, FailureReason::EnvInvalid);
-    let closed = bench.directory.path().join("closed");
+    let stdin = rig.run(json!({"argv": ["cat"], "stdin_file": key})).await;
+    assert_failed(&stdin, FailureReason::EnvInvalid);
+    let closed = rig.directory.path().join("closed");
     fs::create_dir(&closed).unwrap();
     fs::set_permissions(&closed, Permissions::from_mode(0o700)).unwrap();
-    failed(&bench.run(json!({"argv": ["true"], "cwd": closed})).await, FailureReason::CwdMissing);
-    let output = bench.run(json!({"argv": ["true"], "stdout_file": closed.join("out")})).await;
-    failed(&output, FailureReason::EnvInvalid);
-    bench.end().await;
+    assert_failed(&rig.run(json!({"argv": ["true"], "cwd": closed})).await, FailureReason::CwdMissing);
+    let output = rig.run(json!({"argv": ["true"], "stdout_file": closed.join("out")})).await;
+    assert_failed(&output, FailureReason::EnvInvalid);
+    rig.end().await;
 }
 
 #[tokio::test]
@@ -110,39 +113,39 @@ async fn start_failure_as_other_user_reports_the_cause() {
     if skip_unless_root() {
         return;
     }
-    let bench = bench_of_user();
-    let missing = bench.run(json!({"argv": ["no-such-program"]})).await;
-    failed(&missing, FailureReason::NotFound);
+    let rig = bench_of_user();
+    let missing = rig.run(json!({"argv": ["no-such-program"]})).await;
+    assert_failed(&missing, FailureReason::NotFound);
     assert_eq!(missing.exit_code, Some(127), "{missing:?}");
-    let script = bench.directory.path().join("script");
+    let script = rig.directory.path().join("script");
     fs::write(&script, "echo $1 from sh\n").unwrap();
     fs::set_permissions(&script, Permissions::from_mode(0o644)).unwrap();
-    failed(&bench.run(json!({"argv": [script]})).await, FailureReason::NotExecutable);
+    assert_failed(&rig.run(json!({"argv": [script]})).await, FailureReason::NotExecutable);
     fs::set_permissions(&script, Permissions::from_mode(0o755)).unwrap();
-    let report = bench.run(json!({"argv": [script, "hello"]})).await;
+    let report = rig.run(json!({"argv": [script, "hello"]})).await;
     assert_eq!(report.stdout.text, "hello from sh\n", "{report:?}");
 
-    let link = bench.directory.path().join("way");
+    let link = rig.directory.path().join("way");
     symlink("/", &link).unwrap();
-    let report = bench.run(json!({"shell": "pwd", "cwd": link})).await;
+    let report = rig.run(json!({"shell": "pwd", "cwd": link})).await;
     assert_eq!(report.stdout.text.trim(), link.to_str().unwrap(), "{report:?}");
-    bench.end().await;
+    rig.end().await;
 
-    let bench = bench_as("nobody-of-this-name");
-    let report = bench.shell("id").await;
-    failed(&report, FailureReason::StartFailed);
+    let rig = bench_as("nobody-of-this-name");
+    let report = rig.shell("id").await;
+    assert_failed(&report, FailureReason::StartFailed);
     assert!(report.error.as_ref().is_some_and(|error| error.contains("no user nobody-of-this-name")), "{report:?}");
-    bench.end().await;
+    rig.end().await;
 
-    let bench = bench_of_user();
-    fs::set_permissions(bench.directory.path(), Permissions::from_mode(0o700)).unwrap();
-    let report = bench.shell("id").await;
-    failed(&report, FailureReason::StartFailed);
+    let rig = bench_of_user();
+    fs::set_permissions(rig.directory.path(), Permissions::from_mode(0o700)).unwrap();
+    let report = rig.shell("id").await;
+    assert_failed(&report, FailureReason::StartFailed);
     assert!(
         report.error.as_ref().is_some_and(|error| error.contains("as user daemon: scratch directory")),
         "{report:?}"
     );
-    bench.end().await;
+    rig.end().await;
 }
 
 /// Returns a command whose children leave their process group and session and clear their environment.
@@ -157,19 +160,19 @@ async fn cancel_as_other_user_kills_entire_process_tree() {
     if skip_unless_root() {
         return;
     }
-    let bench = bench_of_user();
-    let token = unique();
-    let handle = bench.start(json!({"shell": tree(&token)}));
-    until_async("all run", || living(&token).len() >= 4).await;
+    let rig = bench_of_user();
+    let token = unique_marker();
+    let handle = rig.start(json!({"shell": tree(&token)}));
+    until_async("all run", || processes_with(&token).len() >= 4).await;
     handle.cancel(CancelMode::Term);
-    failed(&report_of(&handle).await, FailureReason::Killed);
-    none_lives(&token, "canceled");
+    assert_failed(&report_of(&handle).await, FailureReason::Killed);
+    assert_no_process_with(&token, "canceled");
 
     // Background processes are terminated when their command exits.
-    let report = bench.shell(&format!("(setsid env -i sleep {token} &) ; sleep 0.2")).await;
-    succeeded(&report);
-    none_lives(&token, "left behind");
-    bench.end().await;
+    let report = rig.shell(&format!("(setsid env -i sleep {token} &) ; sleep 0.2")).await;
+    assert_succeeded(&report);
+    assert_no_process_with(&token, "left behind");
+    rig.end().await;
 }
 
 #[tokio::test]
@@ -177,12 +180,12 @@ async fn supervisor_crash_kills_process_tree_of_other_user() {
     if skip_unless_root() {
         return;
     }
-    let bench = bench_of_user();
-    let token = unique();
-    let handle = bench.start(json!({"shell": tree(&token)}));
-    until_async("all run", || living(&token).len() >= 4).await;
-    kill(Pid::from_raw(i32::try_from(bench.supervisor).unwrap()), Signal::SIGKILL).unwrap();
-    failed(&report_of(&handle).await, FailureReason::LostContact);
-    until("none is left", || living(&token).is_empty());
-    bench.end().await;
+    let rig = bench_of_user();
+    let token = unique_marker();
+    let handle = rig.start(json!({"shell": tree(&token)}));
+    until_async("all run", || processes_with(&token).len() >= 4).await;
+    kill(Pid::from_raw(i32::try_from(rig.supervisor).unwrap()), Signal::SIGKILL).unwrap();
+    assert_failed(&report_of(&handle).await, FailureReason::LostContact);
+    until("none is left", || processes_with(&token).is_empty());
+    rig.end().await;
 }

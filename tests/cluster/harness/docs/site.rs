@@ -9,10 +9,8 @@ use std::{
 
 use nix::sys::signal::Signal;
 
-use crate::{
-    docs::readme::run,
-    harness::{Call, Cluster, Node, Process, SETTLE, eventually},
-};
+use super::examples::run_example;
+use crate::harness::{Call, Cluster, Node, Process, SETTLE, eventually};
 
 /// The arguments that the worker's systemd unit uses.
 const WORKER: [&str; 5] = ["worker", "--queue", "remote", "--slots", "4"];
@@ -96,15 +94,15 @@ impl Site {
                 self.back_up();
             }
             ["raftq" | "mv" | "install", ..] => return self.shell(&command),
-            _ => panic!("`{typed}`: tests/cluster/docs/operations/site.rs does not know what this means here"),
+            _ => panic!("`{typed}`: tests/cluster/harness/docs/site.rs does not know what this means here"),
         }
         String::new()
     }
 
     fn shell(&self, command: &str) -> String {
         let exports = self.exports.iter().map(|(variable, value)| format!("export {variable}='{value}'; "));
-        let output = run(&self.cluster, &format!("{}{command}", exports.collect::<String>()));
-        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text")).concat()
+        let output = run_example(&self.cluster, &format!("{}{command}", exports.collect::<String>()));
+        output.combined()
     }
 
     pub fn stop(&self, machine: u64, unit: &str) {
@@ -150,7 +148,7 @@ impl Site {
             self.translated(1, line)
         };
         fs::create_dir_all(self.backups()).expect("a directory can be made");
-        run(&self.cluster, &format!("export {}; {}", setting("Environment="), setting("ExecStart=")));
+        run_example(&self.cluster, &format!("export {}; {}", setting("Environment="), setting("ExecStart=")));
     }
 
     /// Runs `raftq cluster status` until it shows this machine's node as reachable with a lag near 0.

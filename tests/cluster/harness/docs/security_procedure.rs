@@ -14,10 +14,8 @@ use nix::{
     unistd::Pid,
 };
 
-use crate::{
-    docs::readme::run,
-    harness::{Cluster, Node, Process, SETTLE, eventually},
-};
+use super::examples::run_example;
+use crate::harness::{Cluster, Node, Process, SETTLE, eventually};
 
 const PAGE: &str = "docs/operations/security.md";
 pub const NEW_CLUSTER: &str = "\n## A new secure cluster\n";
@@ -106,8 +104,8 @@ impl<'c> Operator<'c> {
 
     /// Runs a command on the first machine.
     pub fn run(&self, command: &str) -> String {
-        let output = run(self.cluster, &format!("{}{command}", self.shell));
-        String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
+        let output = run_example(self.cluster, &format!("{}{command}", self.shell));
+        output.combined()
     }
 
     /// Changes the TLS mode of a port on every machine.

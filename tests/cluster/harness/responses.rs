@@ -1,0 +1,26 @@
+//! Compares a recorded response with the response of this version.
+
+use serde_json::Value;
+
+/// Fields that are relative to the time of the request.
+const TIMES: [&str; 6] = ["eta_ms", "heard_at", "expires_in_ms", "last_seen_at", "ready_at", "until"];
+
+/// Compares two responses, ignoring new fields.
+pub fn compare_responses(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
+    match (then, now) {
+        (Value::Object(then), Value::Object(now)) => {
+            for (field, then) in then.iter().filter(|(field, _)| !TIMES.contains(&field.as_str())) {
+                compare_responses(&format!("{place}.{field}"), then, now.get(field).unwrap_or(&Value::Null), found);
+            }
+        }
+        (Value::Array(then), Value::Array(now)) if then.len() == now.len() => {
+            for (number, (then, now)) in then.iter().zip(now).enumerate() {
+                compare_responses(&format!("{place}.{number}"), then, now, found);
+            }
+        }
+        _ if then == now => {}
+        // Releases reported a run time only for commands.
+        (Value::Null, Value::Number(_)) if place.ends_with(".run_ms") => {}
+        _ => found.push(format!("{place}: was {then}, is {now}")),
+    }
+}

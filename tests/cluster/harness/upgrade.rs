@@ -1,0 +1,28 @@
+//! Runs a cluster on a released version, and replaces the versions of its nodes.
+
+use std::path::{Path, PathBuf};
+
+use super::{
+    cluster::{Cluster, SETTLE},
+    node::Node,
+    releases::released_program,
+};
+
+/// Starts three nodes of a release, and returns the cluster and the binary. Returns `None` if the binary is not cached.
+pub fn released_cluster(release: &str) -> Option<(Cluster, PathBuf)> {
+    let released = released_program(release)?;
+    let cluster = Cluster::builder().lay_out();
+    cluster.nodes.iter().for_each(|node| node.runs(Some(&released)));
+    cluster.start_all();
+    cluster.settle();
+    Some((cluster, released))
+}
+
+/// Restarts the node with `program`, or with the binary under test if `program` is `None`.
+pub fn restart_with(cluster: &Cluster, node: &Node, program: Option<&Path>) {
+    let ended = node.terminate(SETTLE);
+    assert!(ended.success(), "node {} ended with {ended}", node.id);
+    node.runs(program);
+    node.start();
+    cluster.wait_ready(node);
+}

@@ -1,0 +1,16 @@
+//! The calls of a scripted worker that supports workflow steps.
+
+use serde_json::{Value, json};
+
+use super::{worker::Held, world::World};
+
+/// Claims and starts a job as a worker that supports steps.
+#[track_caller]
+pub fn claim_workflow(world: &World) -> Held {
+    world.claim_with(json!({"start": true, "steps": true})).pop().expect("a job is ready")
+}
+
+#[track_caller]
+pub fn suspend_workflow(world: &World, held: &Held, steps: &Value) {
+    world.lease_ok(held.item("suspend", json!({"steps": steps})));
+}
