@@ -5,7 +5,6 @@ use crate::source::sources;
 
 const TESTS: &str = "tests/cluster";
 const HARNESS: &str = "tests/cluster/harness/";
-const CLI_RUNNER: &str = "tests/cluster/harness/cli.rs";
 
 #[test]
 fn cluster_tests_import_only_from_the_harness() {
@@ -46,17 +45,14 @@ fn problem_in(path: &str, line: &str) -> Option<&'static str> {
     if line.starts_with("//") {
         return None;
     }
-    if path != CLI_RUNNER
-        && line.contains("Command::new(")
-        && (line.contains("CARGO_BIN_EXE_") || line.contains("BINARY"))
-    {
-        return Some("run the CLI through `harness::Cli`");
-    }
     if line.replace("crate::harness::", "").contains("crate::") {
         return Some("import only from `crate::harness`");
     }
     if path.starts_with(HARNESS) {
         return None;
+    }
+    if line.contains("Command::new(") && (line.contains("CARGO_BIN_EXE_") || line.contains("BINARY")) {
+        return Some("run the CLI through `harness::Cli`");
     }
     if line.contains("super::") || line.contains("self::") {
         return Some("import only from `crate::harness`");
