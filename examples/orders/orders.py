@@ -34,10 +34,13 @@ def order(customer: str, items: list[str]) -> str:
     receipt = task.step("charge", charge, customer)
     try:
         parcels = task.all("pack", [pack.with_args(item) for item in items])
-        task.wait_for("approval", timeout=24 * 3600)
+        approved = task.wait_for("approval", timeout=24 * 3600)
     except raftq.StepFailed:
         task.step("refund", refund, receipt)
         raise
+    if approved is not True:
+        task.step("refund", refund, receipt)
+        return f"refunded {customer}"
     task.sleep("cool-off", 1)
     return f"shipped {len(parcels)} parcels to {customer}"
 

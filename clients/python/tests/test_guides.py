@@ -1,0 +1,159 @@
+"""Runs the Python examples of the manual's first page and of the guides against one node.
+
+A guide's code blocks form one program. Its definitions go into the `tasks.py` of the first page, which a worker imports, and
+its other statements run in a second process. The comment after each `print` call is the expected output.
+"""
+
+from __future__ import annotations
+
+import ast
+import http.server
+import os
+import pathlib
+import re
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator
+
+import pytest
+from conftest import eventually, until
+from local_cluster import ROOT, Cluster, clean_environment
+from package import PACKAGE, run
+
+import raftq
+
+DEFINITIONS = (ast.Import, ast.ImportFrom, ast.FunctionDef)
+
+RunGuide = Callable[..., None]
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """The examples use ordinary names for queues and limits, so they don't share the cluster of the other tests."""
+    with Cluster(tmp_path_factory.mktemp("guides"), 1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def environment(cluster: Cluster, tmp_path: pathlib.Path) -> dict[str, str]:
+    """The environment of a reader who has installed raftq and this package."""
+    programs = tmp_path / "bin"
+    programs.mkdir()
+    (programs / "raftq").symlink_to(cluster.program)
+    for name, arguments in {"python3": "", "raftq-python": "-m raftq"}.items():
+        (programs / name).write_text(f'#!/bin/sh\nexec "{sys.executable}" {arguments} "$@"\n')
+        (programs / name).chmod(0o755)
+    path = f"{programs}{os.pathsep}{os.environ['PATH']}"
+    return {**clean_environment(), "PATH": path, "PYTHONPATH": str(PACKAGE / "src"), "RAFTQ_SERVER": cluster.servers}
+
+
+@pytest.fixture
+def run_guide(tmp_path: pathlib.Path, environment: dict[str, str]) -> Iterator[RunGuide]:
+    """Returns a function that runs a guide and checks its output. The worker keeps running until the test ends."""
+    workers: list[subprocess.Popen[bytes]] = []
+
+    def run_guide(page: str, module: str | None = None) -> None:
+        """`module` is a complete module that already has the guide's definitions."""
+        definitions, calls = split_program("\n".join(code_blocks(page, "python")))
+        (tmp_path / "tasks.py").write_text(module or first_page_module() + definitions)
+        workers.append(subprocess.Popen(["raftq-python", "worker", "tasks", "--slots", "1"], cwd=tmp_path, env=environment))
+        expected = re.findall(r"^ *print\(.*\)  # (.*)", calls, re.MULTILINE)
+        assert expected
+        assert run("python3", "-c", f"from tasks import *\n{calls}", cwd=tmp_path, env=environment).splitlines() == expected
+
+    yield run_guide
+    for worker in workers:
+        worker.terminate()
+        worker.wait(120)
+
+
+class TooManyRequests(http.server.BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        self.send_error(http.HTTPStatus.TOO_MANY_REQUESTS)
+
+
+@pytest.fixture
+def throttled_url() -> Iterator[str]:
+    with http.server.HTTPServer(("127.0.0.1", 0), TooManyRequests) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"http://127.0.0.1:{server.server_port}/"
+        server.shutdown()
+
+
+def code_blocks(page: str, language: str) -> list[str]:
+    return re.findall(rf"```{language}\n(.*?)```", (ROOT / "docs" / page).read_text(), re.DOTALL)
+
+
+def first_page_module() -> str:
+    (module,) = code_blocks("README.md", "python")
+    return module
+
+
+def split_program(program: str) -> tuple[str, str]:
+    """Returns the definitions and the other statements, with their comments."""
+    lines = program.splitlines(keepends=True)
+    definitions, calls = "", ""
+    start = 0
+    for statement in ast.parse(program).body:
+        text = "".join(lines[start : statement.end_lineno])
+        start += text.count("\n")
+        if isinstance(statement, DEFINITIONS):
+            definitions += text
+        else:
+            calls += text
+    return definitions, calls
+
+
+def submit_call(client: raftq.Client, function: str, *arguments: object, **fields: object) -> raftq.Job:
+    spec = {"kind": "python", "args": {"function": f"tasks:{function}", "args": arguments}, **fields}
+    return client.submit_all([spec])[0]
+
+
+def test_first_page_runs_a_command(tmp_path: pathlib.Path, environment: dict[str, str]) -> None:
+    command, *expected = code_blocks("README.md", "console")[0].splitlines()
+    # The page shows the output on a terminal, for the first job of a node.
+    terminal = ["script", "-qec", command.removeprefix("$ "), "/dev/null"]
+    printed = run(*terminal, cwd=tmp_path, env=environment, stdin=subprocess.DEVNULL)
+    lines = re.sub(r"job \d+", "job 1", re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", printed)).splitlines()
+    assert [line for line in lines if line in expected] == expected
+
+
+def test_first_page_runs_a_function(tmp_path: pathlib.Path, environment: dict[str, str]) -> None:
+    (tmp_path / "tasks.py").write_text(first_page_module())
+    install, start_worker, call, expected = code_blocks("README.md", "console")[1].splitlines()
+    assert install.startswith("$ pip install ")
+    script = f"{start_worker[2:]}\ntrap 'kill $!; wait' EXIT\n{call[2:]}"
+    assert run("sh", "-c", script, cwd=tmp_path, env=environment) == f"{expected}\n"
+
+
+def test_retry_guide_retries_only_temporary_errors(run_guide: RunGuide, client: raftq.Client) -> None:
+    run_guide("guides/retries.md")
+    (failed,) = (job.refresh() for job in client.jobs(state="failed") if "invite" in job.refresh().fields["title"])
+    assert failed.fields["ops"][0]["attempts"] == 1
+
+
+def test_schedule_guide_creates_both_schedules(run_guide: RunGuide, client: raftq.Client) -> None:
+    run_guide("guides/schedules.md")
+    expected = {"tasks:extract": False, "poll": True}
+    eventually(lambda: {schedule["name"]: schedule["paused"] for schedule in client.schedules()} == expected)
+    client.remove_schedule("tasks:extract")
+
+
+def test_limit_guide_sets_limits_and_snoozes_after_429(run_guide: RunGuide, client: raftq.Client, throttled_url: str) -> None:
+    run_guide("guides/limits-and-fairness.md")
+    limits = {limit["name"]: limit for limit in client.limits()}
+    assert (limits["db"]["max"], limits["customer-17"]["max"]) == (4, 2)
+    webhook = submit_call(client, "call_webhook", throttled_url, limits=["webhooks:10/s"])
+    until(webhook, state="scheduled")
+    webhook.cancel(kill=True)
+
+
+def test_batch_guide_prints_the_documented_output(run_guide: RunGuide) -> None:
+    run_guide("guides/batches.md")
+
+
+def test_workflow_guide_ships_only_an_approved_order(run_guide: RunGuide, client: raftq.Client) -> None:
+    run_guide("guides/workflows.md", (ROOT / "examples/orders/orders.py").read_text())
+    rejected = submit_call(client, "order", "bob", ["book"], queue="orders")
+    assert rejected.send_signal("approval", False).wait(60).result == "refunded bob"

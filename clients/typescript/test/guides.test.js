@@ -1,0 +1,115 @@
+/**
+ * Type-checks the TypeScript examples of the manual's first page and of the guides, and runs them against one node.
+ *
+ * A guide's code blocks extend the program of the first page: definitions go before the start of the worker, and the
+ * other statements after it. The comment after each `console.log` call is the expected output.
+ */
+
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
+import { startCluster } from "./support/cluster.js";
+
+const PACKAGE = fileURLToPath(new URL("..", import.meta.url));
+const DEFINITION = /^(import |const \w+ = defineJob|worker\.handle\()/;
+const STATEMENT_START = /^(?=[a-z])/m;
+
+/** Code that continues each guide, for the behavior that the guide describes but doesn't print. */
+const GUIDES = {
+  "guides/retries.md": `
+console.log((await invitation.info()).attempts); // 1
+`,
+  "guides/schedules.md": `
+console.log((await raftq.schedules.get("nightly")).timeZone); // Europe/Berlin
+console.log((await raftq.schedules.get("poll")).paused); // true
+`,
+  "guides/limits-and-fairness.md": `
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+const service = createServer((_, response) => response.writeHead(429).end()).unref();
+await new Promise<void>((resolve) => service.listen(0, "127.0.0.1", resolve));
+const webhook = await raftq.submit(callWebhook, "http://127.0.0.1:" + (service.address() as AddressInfo).port);
+for await (const { state } of webhook.watch()) if (state !== "waiting" && state !== "running") break;
+console.log((await webhook.info()).state); // scheduled
+service.closeAllConnections();
+`,
+  "guides/batches.md": "",
+  "guides/workflows.md": `
+import { EventEmitter, once } from "node:events";
+const bank = new EventEmitter();
+function charge(customer: string) { return "receipt-" + customer; }
+function refund(receipt: string) { bank.emit("refund", receipt); }
+const refunded = once(bank, "refund");
+const rejected = await raftq.submit(order, { customer: "bob", items: ["book"] });
+await rejected.sendSignal("approval", false);
+console.log(await rejected.result(), ...(await refunded)); // refunded bob receipt-bob
+`,
+};
+
+let cluster;
+let project;
+
+before(async () => {
+  cluster = await startCluster();
+  project = mkdtempSync(join(tmpdir(), "raftq-guides-"));
+  mkdirSync(join(project, "node_modules"));
+  symlinkSync(PACKAGE, join(project, "node_modules/raftq"));
+  symlinkSync(join(PACKAGE, "node_modules/@types"), join(project, "node_modules/@types"));
+  writeFileSync(join(project, "jobs.mts"), codeBlocks("README.md", "ts")[0]);
+  for (const page of Object.keys(GUIDES)) writeFileSync(join(project, fileName(page)), guideProgram(page));
+});
+after(async () => {
+  rmSync(project, { recursive: true });
+  await cluster.stop();
+});
+
+function codeBlocks(page, language) {
+  const text = readFileSync(join(PACKAGE, "../../docs", page), "utf8");
+  return [...text.matchAll(new RegExp(`\`\`\`${language}\n([^]*?)\`\`\``, "g"))].map((match) => match[1]);
+}
+
+function fileName(page) {
+  return page.replace(/.*\/(.*)\.md/, "$1.mts");
+}
+
+function guideProgram(page) {
+  const [setup] = codeBlocks("README.md", "ts")[0].split("void worker.run();");
+  const statements = codeBlocks(page, "ts").join("").split(STATEMENT_START);
+  const definitions = statements.filter((statement) => DEFINITION.test(statement));
+  const calls = statements.filter((statement) => !DEFINITION.test(statement));
+  return [setup, ...definitions, "void worker.run();", ...calls, GUIDES[page], "await raftq.close();"].join("\n");
+}
+
+/** Runs one of this package's development tools in the project, and returns the lines that it prints. */
+async function run(tool, ...args) {
+  const env = { ...process.env, RAFTQ_SERVER: cluster.servers[0] };
+  delete env.NODE_TEST_CONTEXT;
+  const options = { cwd: project, env, timeout: 300_000 };
+  const { stdout } = await promisify(execFile)(join(PACKAGE, "node_modules/.bin", tool), args, options).catch((error) =>
+    assert.fail(`${error.message}${error.stdout}`),
+  );
+  return stdout.split("\n").filter(Boolean);
+}
+
+test("compile_examples_finds_no_type_errors", async () => {
+  const options = "--noEmit --strict --skipLibCheck --target es2022 --module nodenext".split(" ");
+  assert.deepEqual(await run("tsc", ...options, "jobs.mts", ...Object.keys(GUIDES).map(fileName)), []);
+});
+
+test("run_first_page_prints_the_documented_output", async () => {
+  const [, output] = codeBlocks("README.md", "console")[2].split("$ npx tsx jobs.mts\n");
+  assert.deepEqual(await run("tsx", "jobs.mts"), [output.trim()]);
+});
+
+for (const page of Object.keys(GUIDES)) {
+  test(`run_${fileName(page)}_prints_the_documented_output`, async () => {
+    const expected = [...guideProgram(page).matchAll(/console\.log\(.*\); \/\/ (.*)/g)].map((match) => match[1]);
+    assert.notDeepEqual(expected, []);
+    assert.deepEqual(await run("tsx", fileName(page)), expected);
+  });
+}
