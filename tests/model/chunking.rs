@@ -1,20 +1,17 @@
 //! Tests for work that exceeds what one entry can process.
 
 use raftq_types::{
-    applied::CommandResponse,
     command::{CancelHow, Command},
-    ids::{JobId, WallMs},
-    job::{JobRef, Spec, StartTime, Status},
+    ids::WallMs,
+    job::{Spec, StartTime, Status},
 };
 
-use crate::log::{Log, after, cancel, request, spec};
+use crate::log::{Log, request, spec};
 
 /// How many deadlines one tick handles.
 const CHUNK: usize = 2_048;
 /// How many jobs one tick archives or deletes by policy, unless many more jobs have just finished.
 const RETENTION_CHUNK: usize = 1_024;
-/// How many dependents one entry wakes.
-const WAKES: usize = 10_000;
 
 /// Submits ten more jobs than one tick handles. The jobs are split into batches, because the model compares the jobs of
 /// a batch pairwise.
@@ -67,34 +64,6 @@ fn tick_with_many_old_jobs_archives_and_deletes_in_chunks() {
     }
     tick(&mut log);
     assert_eq!(left(&log), 0);
-}
-
-/// The remaining dependents are stored, and every entry continues to wake them, regardless of its requests.
-#[test]
-fn wake_dependents_beyond_one_chunk_continues_after_restart() {
-    let mut log = Log::new();
-    log.submit(vec![spec()]);
-    let mut dependent = after(JobRef::Id(JobId(1)));
-    dependent.ops[0].depends[0].accept.canceled = true;
-    let batch = Command::Submit { jobs: vec![Ok(dependent.clone().into()); WAKES / 50], atomic: false };
-    log.entry(vec![request(batch); 51]);
-    let last = log.pair.model.last_job.0;
-    log.run(cancel(1, CancelHow::Waiting));
-    log.restart();
-    assert_eq!(of_status(&log, Status::Blocked), WAKES / 50);
-    // The finished job cannot be kicked until all of its dependents have been woken.
-    let answers =
-        log.entry([Command::Kick { ids: vec![JobId(1)] }, cancel(last, CancelHow::Waiting)].map(request).into());
-    assert_eq!(answers.iter().map(code).collect::<Vec<_>>(), ["busy", "ok"]);
-    assert_eq!(of_status(&log, Status::Blocked), 0);
-    log.restart();
-    log.submit(vec![dependent]);
-    assert_eq!(of_status(&log, Status::Queued), WAKES + WAKES / 50);
-}
-
-fn code(answer: &CommandResponse) -> &'static str {
-    let CommandResponse::Jobs(jobs) = answer else { panic!("an answer for each job: {answer:?}") };
-    jobs[0].as_ref().map_or_else(|refusal| refusal.code(), |_| "ok")
 }
 
 fn of_status(log: &Log, status: Status) -> usize {

@@ -3,7 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use raftq_core::{State, rows::RowKey};
+use raftq_core::{
+    State,
+    rows::{Cost, RowKey},
+};
 use raftq_types::{
     applied::Effect,
     codec::{self, Format},
@@ -29,6 +32,8 @@ struct Outcome {
     answers: Vec<Vec<u8>>,
     /// Order matters, because a client identifies the last event that it received by its position in the entry.
     effects: Vec<Vec<Effect>>,
+    /// The charges decide where an entry stops, even though few random entries get that far.
+    costs: Vec<Cost>,
     rows: BTreeMap<RowKey, Vec<u8>>,
 }
 
@@ -75,7 +80,9 @@ fn real_log(seed: u64) -> Vec<LogStep> {
 fn replay(log: &[LogStep], mut next_action: impl FnMut() -> After) -> Outcome {
     let store = &mut Store::default();
     let mut state = State::load(store);
-    let (mut answers, mut effects) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut effects = Vec::new();
+    let mut costs = Vec::new();
     for LogStep { level, restore_point, entry } in log {
         state.set_level(*level);
         if let Some(restore_point) = restore_point {
@@ -87,6 +94,7 @@ fn replay(log: &[LogStep], mut next_action: impl FnMut() -> After) -> Outcome {
         let applied = state.apply(store, index, entry);
         answers.push(codec::encode(Format::ANSWERS, &applied.answers));
         effects.push(applied.effects);
+        costs.push(state.last_entry_cost());
         let after = next_action();
         if after != After::Nothing {
             store.take(state.take_changes());
@@ -97,7 +105,7 @@ fn replay(log: &[LogStep], mut next_action: impl FnMut() -> After) -> Outcome {
     }
     store.take(state.take_changes());
     let rows = store.rows.iter().map(|(key, row)| (key.clone(), codec::encode(Format::ROW, row))).collect();
-    Outcome { answers, effects, rows }
+    Outcome { answers, effects, costs, rows }
 }
 
 fn load(level: FeatureLevel, store: &Store) -> State {
@@ -111,6 +119,8 @@ fn same(seed: u64, which: &str, once: &Outcome, other: &Outcome) {
     assert_eq!(differs, None, "seed {seed}, {which}: this entry was answered differently");
     let differs = once.effects.iter().zip(&other.effects).position(|(one, two)| one != two);
     assert_eq!(differs, None, "seed {seed}, {which}: this entry gave something else");
+    let differs = once.costs.iter().zip(&other.costs).position(|(one, two)| one != two);
+    assert_eq!(differs, None, "seed {seed}, {which}: this entry was charged differently");
     for (key, row) in &once.rows {
         assert!(Some(row) == other.rows.get(key), "seed {seed}, {which}: row {key:?} differs");
     }

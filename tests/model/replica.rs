@@ -96,7 +96,7 @@ impl Replica {
     /// Proposes a command as a node does, without the hints that the feature level does not support.
     pub fn run(&mut self, mut command: Command) -> CommandResponse {
         command.downgrade(self.state.level().rules());
-        self.send(request(command))
+        raftq_core::testing::apply_completely(command, |part| self.send(request(part)))
     }
 
     /// Runs a command that must not be rejected.

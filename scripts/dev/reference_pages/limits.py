@@ -50,7 +50,7 @@ def page() -> str:
         name = match["name"]
         comment = " ".join(line.removeprefix("///").strip() for line in match["comment"].splitlines())
         row = [f"`{name}`", format_value(name, value_of(name, expressions)), comment]
-        (chunks if name.endswith("_CHUNK") else limits).append(row)
+        (chunks if name.endswith("_CHUNK") or name.startswith("ENTRY_") else limits).append(row)
     header = ["Constant", "Value", "Notes"]
     blocks = ["# Built-in limits", INTRODUCTION, "## Sizes, counts and durations", table(header, limits)]
     return document([*blocks, "## Work per log entry", CHUNKS_INTRODUCTION, table(header, chunks)])

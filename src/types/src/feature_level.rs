@@ -286,7 +286,18 @@ rules! {
         /// A claim with `largest_first` compares GPUs before cores and memory.
         largest_first_counts_gpus,
     }
-    13 => {}
+    13 => {
+        /// One budget of rows and bytes bounds an entry. Work beyond the budget continues in later entries, and a large
+        /// result is stored once for all steps that wait for it.
+        entry_budget,
+        /// All consequences of earlier changes are applied before a claim. A child is canceled only when no step waits
+        /// for it.
+        settles_before_claims,
+        /// Neither a retry that avoids a GPU nor a reservation waits forever.
+        placement_waits_are_bounded,
+        /// A job stores the user that its token forces, and its descendants inherit that user.
+        forced_users_are_inherited,
+    }
 }
 
 impl FeatureLevel {

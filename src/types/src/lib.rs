@@ -23,6 +23,7 @@ pub mod notice;
 mod order;
 pub mod rate;
 pub mod refusal;
+pub mod remainder;
 pub mod resources;
 pub mod runner;
 pub mod schedule;

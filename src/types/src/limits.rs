@@ -114,10 +114,18 @@ pub const AUTOARCHIVE_CHUNK: u32 = 10_000;
 pub const TICK_CHUNK: usize = 2_048;
 /// The number of jobs that one tick archives, and deletes, by retention policy below feature level 12.
 pub const RETENTION_CHUNK: usize = 256;
-/// The number of dependents that one entry wakes. The next tick continues with the rest.
+/// The rows and bytes that an entry can read and write, separately for its requests, for its tick and for their
+/// consequences. Later entries wait for this work, which takes about a tenth of a second.
+pub const ENTRY_ROWS: u64 = 25_000;
+pub const ENTRY_BYTES: u64 = 16 << 20;
+/// The budget for requests grows with the entry, so that ordinary requests are never split: by one row for this many
+/// bytes of the entry, and by this many bytes for each of its bytes.
+pub const ENTRY_SIZE_FACTOR: u64 = 8;
+/// A child's result beyond this size is stored once, instead of with each step that waits for the child.
+pub const INLINE_RESULT_BYTES_MAX: u64 = 1 << 10;
+/// The number of dependents that one entry wakes below feature level 13.
 pub const WAKES_CHUNK: usize = 10_000;
-/// The number of scans per entry for limit groups and resource groups without live jobs. Each scan takes a few
-/// milliseconds and frees many groups.
+/// The number of scans per entry for limit groups and resource groups without live jobs, below feature level 13.
 pub const GROUP_SEARCHES_CHUNK: usize = 4;
 
 /// The number of job-deleting finishes that are retained to detect retries. At 18,000 leases per second, this covers

@@ -176,6 +176,13 @@ impl Workflow {
         self.steps > self.first_step
     }
 
+    /// Estimates the number of the job's workflow rows. Children are counted only in `bytes`, which overestimates them
+    /// if results are large.
+    pub fn estimated_rows(&self) -> u64 {
+        const CHILD_BYTES: u64 = 4 * ROW_BYTES;
+        2 * u64::from(self.steps + self.signals) + self.bytes / CHILD_BYTES
+    }
+
     pub fn has_room_for(&self, bytes: u64) -> bool {
         self.bytes + bytes <= limits::WORKFLOW_BYTES_MAX
     }

@@ -2,6 +2,7 @@
 
 mod actions;
 mod activity;
+mod bulk_work;
 mod dependencies;
 mod failure;
 mod failure_hooks;

@@ -95,9 +95,12 @@ fn delete_parents_of_more_children_than_one_entry_cancels_leaves_no_rows() {
     replica.checks_every_entry = false;
     let parents = [6_000, 6_000].map(|count| parent_of(&mut replica, vec![child(); count]).0);
     replica.accept(Command::Delete { ids: parents.into() });
-    assert_eq!(replica.live_jobs().count(), 2_000);
+    assert!(replica.live_jobs().count() > 0, "one entry cancels only some children");
     replica.reload();
-    replica.advance(0);
+    while replica.live_jobs().next().is_some() {
+        assert!(replica.state.next_deadline().cluster.is_some_and(|at| at.0 == 0), "the next tick is due");
+        replica.advance(0);
+    }
     let is_workflow = |key: &RowKey| {
         matches!(key, RowKey::Workflow(..) | RowKey::OpenWait(..) | RowKey::AwaitedChild(..) | RowKey::Orphan(_))
     };

@@ -80,12 +80,14 @@ fn replay_or_conflict(key: &IdempotencyKey, stored: StoredResponse) -> KeyLookup
 
 /// Stores the response for a key.
 ///
-/// Three responses are not final and are not stored, because the API proposes the command again with the same key: an
-/// empty claim, an edit of a job that has changed, and a submission whose environment was evicted.
+/// Four responses are not final and are not stored, because the node proposes the command again with the same key: an
+/// empty claim, an edit of a job that has changed, a submission whose environment was evicted, and a request that found
+/// the entry's budget spent.
 pub fn store_response(context: &mut ApplyContext, key: &IdempotencyKey, answer: &CommandResponse) {
     match answer {
         CommandResponse::Claimed(claimed) if claimed.is_empty() => return,
         CommandResponse::Refused(Refusal::Changed { .. } | Refusal::EnvironmentGone) => return,
+        _ if answer.has_not_begun() => return,
         _ => {}
     }
     let answer = answer.clone().for_level(context.state.rules());

@@ -11,11 +11,12 @@ use raftq_types::{
     },
     ids::Index,
     job::OnConflict,
+    remainder::POSTPONED,
 };
 
 use crate::{
     commands,
-    context::{ApplyContext, authorize, wake},
+    context::{ApplyContext, authorize},
     rows::RowReader,
     state::State,
 };
@@ -68,10 +69,19 @@ fn apply_idempotently(context: &mut ApplyContext, request: &CommandRequest) -> C
     if let Err(refusal) = authorize::check_anonymous(context, &request.command) {
         return CommandResponse::Refused(refusal);
     }
-    let Some(key) = &request.key else { return dispatch(context, &request.command) };
+    let Some(key) = &request.key else { return dispatch_within_budget(context, &request.command) };
     match idempotency::find_response(context, key) {
         idempotency::KeyLookup::New => {
-            let answer = dispatch(context, &request.command);
+            let answer = dispatch_within_budget(context, &request.command);
+            idempotency::store_response(context, key, &answer);
+            answer
+        }
+        idempotency::KeyLookup::Replay(partial) if partial.is_partial() => {
+            let rest = dispatch_within_budget(context, &request.command.remainder(&partial));
+            if rest.has_not_begun() {
+                return rest;
+            }
+            let answer = partial.completed_by(rest);
             idempotency::store_response(context, key, &answer);
             answer
         }
@@ -81,6 +91,13 @@ fn apply_idempotently(context: &mut ApplyContext, request: &CommandRequest) -> C
         }
         idempotency::KeyLookup::Rejected(refusal) => CommandResponse::Refused(refusal),
     }
+}
+
+fn dispatch_within_budget(context: &mut ApplyContext, command: &Command) -> CommandResponse {
+    if !context.has_budget() && !command.is_urgent() {
+        return CommandResponse::Refused(POSTPONED);
+    }
+    dispatch(context, command)
 }
 
 fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
@@ -150,8 +167,7 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
             Err(refusal) => CommandResponse::Refused(refusal),
         },
     };
-    wake::dependents(context);
-    commands::workflow::cancel_orphans(context);
+    commands::settle::settle(context);
     let state = &mut *context.state;
     state.finish_request();
     state.ended_index.refresh(&state.changes, context.rows);

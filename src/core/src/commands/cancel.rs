@@ -10,7 +10,7 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::recall,
+    commands::{recall, workflow::orphans},
     context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
 };
 
@@ -27,6 +27,9 @@ pub fn cancel_one(
     let found = context.find_authorized(id)?;
     let named = found.authorized();
     let status = found.require_live()?.status();
+    if how != CancelHow::Waiting || recall::can_recall(context, id) {
+        orphans::confirm_cancellation(context, id);
+    }
     if how == CancelHow::Kill && context.state.live[&id].has_steps() {
         context.change_silently(named, |job, _| job.workflow_mut().kills_children = true);
     }

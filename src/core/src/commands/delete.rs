@@ -15,13 +15,16 @@ use crate::{
         ApplyContext,
         authorized_job::{AuthorizedJob, FoundJob},
         brief,
+        budget::deletion_cost,
     },
     rows::{JobSpan, RowKey},
 };
 
 pub fn delete(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
     let mut verdicts = check_deletions(context, ids);
-    super::apply_to_each(context, ids, None, |context, id| match verdicts.remove(&id) {
+    // A dependent must not outlive a job that it waits for, so its deletion is never left to a later entry.
+    let can_postpone = |context: &ApplyContext, id| !context.state.dependencies.has_pending(id);
+    super::apply_to_each_or_postpone(context, ids, None, can_postpone, |context, id| match verdicts.remove(&id) {
         Some(Ok(found)) => {
             remove_loaded(context, found.named, found.ended);
             Ok(found.brief)
@@ -132,7 +135,13 @@ pub fn announce(context: &mut ApplyContext, like: &Job, id: JobId) {
 /// Deletes what live and finished jobs have in common: their own rows, and the references that their specs create.
 /// Any fact that this reads from a job or its spec must also keep the job from being [plain](crate::context::plain_jobs).
 fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
-    jobs.iter().for_each(|job| announce(context, job, job.id));
+    for job in jobs {
+        announce(context, job, job.id);
+        context.state.changes.meter.charge(deletion_cost(job));
+        if job.workflow().is_some() {
+            context.release_shared_results(job.id);
+        }
+    }
     let mut jobs = jobs.to_vec();
     jobs.sort_unstable_by_key(|job| job.id);
     let ids: Vec<JobId> = jobs.iter().map(|job| job.id).collect();

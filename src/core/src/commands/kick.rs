@@ -12,17 +12,17 @@ use std::{
 
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
-    command::panic_record,
     ids::{JobId, OptionalWallMs},
     job::{Dependency, Job, NotBefore, OpStatus, StartTime, Status, WaitState, dependency},
     limits,
     refusal::{Refusal, StateCause},
+    remainder::POSTPONED,
 };
 
 use crate::{
     commands::{
         lease::touch::current_lease,
-        legacy,
+        legacy, run_job_unit,
         submit::{cardinality, depend},
         workflow::reopen,
     },
@@ -42,33 +42,40 @@ pub fn kick(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
     if let Err(refusal) = limits::check_count("ids", ids.len(), limits::JOBS_PER_REQUEST_MAX) {
         return CommandResponse::Refused(refusal);
     }
-    let kicked = kick_in_order(context, ids);
+    let mut kicked = BTreeMap::new();
+    for id in dependency_order(context, ids) {
+        let must_wait = !kicked.is_empty() && !context.has_budget();
+        let result = if must_wait { Err(POSTPONED) } else { run_job_unit(context, |context| kick_one(context, id)) };
+        kicked.insert(id, result);
+    }
     CommandResponse::Jobs(ids.iter().map(|id| kicked[id].clone()).collect())
 }
 
-type KickResults = BTreeMap<JobId, Result<JobBrief, Refusal>>;
+/// Kicks all jobs, regardless of the budget, as a part of another command.
+pub fn kick_all(context: &mut ApplyContext, ids: &[JobId]) {
+    for id in dependency_order(context, ids) {
+        drop(run_job_unit(context, |context| kick_one(context, id)));
+    }
+}
 
-/// Kicks the jobs in dependency order.
-fn kick_in_order(context: &mut ApplyContext, ids: &[JobId]) -> KickResults {
-    let (together, mut seen, mut kicked) =
-        (ids.iter().copied().collect::<BTreeSet<_>>(), BTreeSet::new(), KickResults::new());
+/// Returns each job once, after those of its dependencies that are among the jobs.
+fn dependency_order(context: &ApplyContext, ids: &[JobId]) -> Vec<JobId> {
+    let together: BTreeSet<JobId> = ids.iter().copied().collect();
+    let mut seen = BTreeSet::new();
+    let mut unplaced = together.clone();
+    let mut order = Vec::with_capacity(together.len());
     for id in &together {
         let mut path = vec![*id];
         while let Some(id) = path.pop() {
             if seen.insert(id) {
                 path.push(id);
                 path.extend(dependency_ids(context, id).rev().filter(|on| together.contains(on) && !seen.contains(on)));
-            } else {
-                let kick = || {
-                    context
-                        .run_unit(|context| kick_one(context, id))
-                        .unwrap_or_else(|| Err(panic_record::panic_rejection()))
-                };
-                kicked.entry(id).or_insert_with(kick);
+            } else if unplaced.remove(&id) {
+                order.push(id);
             }
         }
     }
-    kicked
+    order
 }
 
 fn dependency_ids(context: &ApplyContext, id: JobId) -> impl DoubleEndedIterator<Item = JobId> + use<> {

@@ -24,6 +24,7 @@ pub mod recall;
 pub mod removal;
 pub mod retention;
 pub mod schedule;
+pub mod settle;
 pub mod submit;
 pub mod totals;
 pub mod worker;
@@ -35,26 +36,47 @@ use raftq_types::{
     ids::JobId,
     limits,
     refusal::Refusal,
+    remainder::POSTPONED,
 };
 
 use crate::context::ApplyContext;
 
-/// Applies a command to each job. The response contains one result per ID, in request order.
+/// Applies a command to each job while the budget lasts. The response contains one result per ID, in request order.
 fn apply_to_each(
     context: &mut ApplyContext,
     ids: &[JobId],
     reason: Option<&str>,
+    verb: impl FnMut(&mut ApplyContext, JobId) -> Result<JobBrief, Refusal>,
+) -> CommandResponse {
+    apply_to_each_or_postpone(context, ids, reason, |_, _| true, verb)
+}
+
+/// Like [`apply_to_each`], but a spent budget postpones only the jobs for which `can_postpone` holds.
+fn apply_to_each_or_postpone(
+    context: &mut ApplyContext,
+    ids: &[JobId],
+    reason: Option<&str>,
+    can_postpone: impl Fn(&ApplyContext, JobId) -> bool,
     mut verb: impl FnMut(&mut ApplyContext, JobId) -> Result<JobBrief, Refusal>,
 ) -> CommandResponse {
     let checked = limits::check_count("ids", ids.len(), limits::JOBS_PER_REQUEST_MAX)
         .and_then(|()| limits::check_text("reason", reason, limits::TEXT_BYTES_MAX));
-    match checked {
-        Ok(()) => {
-            let one = |id: &JobId| {
-                context.run_unit(|context| verb(context, *id)).unwrap_or_else(|| Err(panic_record::panic_rejection()))
-            };
-            CommandResponse::Jobs(ids.iter().map(one).collect())
-        }
-        Err(refusal) => CommandResponse::Refused(refusal),
+    if let Err(refusal) = checked {
+        return CommandResponse::Refused(refusal);
     }
+    let mut results = Vec::with_capacity(ids.len());
+    for id in ids {
+        // The first job never waits, so that every attempt makes progress.
+        let must_wait = !results.is_empty() && !context.has_budget() && can_postpone(context, *id);
+        results.push(if must_wait { Err(POSTPONED) } else { run_job_unit(context, |context| verb(context, *id)) });
+    }
+    CommandResponse::Jobs(results)
+}
+
+/// Runs the part of a request that concerns one job, so that a panic rejects only that part.
+fn run_job_unit<T>(
+    context: &mut ApplyContext,
+    work: impl FnOnce(&mut ApplyContext) -> Result<T, Refusal>,
+) -> Result<T, Refusal> {
+    context.run_unit(work).unwrap_or_else(|| Err(panic_record::panic_rejection()))
 }

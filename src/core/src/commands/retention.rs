@@ -12,18 +12,17 @@ use raftq_types::{
 
 use crate::{
     commands::{archive, delete, delete_plain, legacy},
-    context::{ApplyContext, plain_jobs::counted_bytes},
-    rows::FinishedJob,
+    context::{ApplyContext, budget::deletion_cost, plain_jobs::counted_bytes},
+    rows::{Cost, FinishedJob},
     state::ended_index::FinishedPlace,
 };
 
-/// The bounds of one tick's step. Later entries, including renewals, wait for that step.
-const STEP_JOBS_MIN: u64 = 1_024;
-const STEP_JOBS_MAX: u64 = 8_192;
-const STEP_BYTES_MAX: u64 = 32 << 20;
-/// A step grows by one job for this many recent jobs that retention has not reached yet. Older jobs are ignored, so
-/// that a new policy works through years of history in small steps.
-const RECENT_JOBS_PER_STEP_JOB: u64 = 4;
+/// The bounds of the number of jobs that one tick selects. The entry's budget decides how many of them it processes.
+const SELECTED_JOBS_MIN: u64 = 1_024;
+const SELECTED_JOBS_MAX: u64 = 8_192;
+/// A tick selects one more job for this many recent jobs that retention has not reached yet. Older jobs are ignored, so
+/// that a new policy works through years of history in small portions.
+const RECENT_JOBS_PER_SELECTED_JOB: u64 = 4;
 /// The number of jobs that are in memory at once.
 const BATCH_JOBS: usize = 256;
 
@@ -42,24 +41,51 @@ impl RetentionAction {
     }
 }
 
-/// How much more work a command can do. The job that exhausts `bytes` is still processed.
+/// How much more work a command can do. The job that exhausts `size` is still processed.
 pub struct RetentionBudget {
     jobs: usize,
-    bytes: u64,
+    size: SizeLimit,
+}
+
+enum SizeLimit {
+    None,
+    /// What is left of the entry's budget once the admitted jobs are processed.
+    Entry(Cost),
+    /// The bytes that are left at feature level 12.
+    Legacy(u64),
 }
 
 impl RetentionBudget {
     pub fn of_jobs(jobs: usize) -> Self {
-        Self { jobs, bytes: u64::MAX }
+        Self { jobs, size: SizeLimit::None }
     }
 
-    fn admit(&mut self, job: &Job) -> bool {
-        if self.bytes == 0 {
+    fn has_room(&self) -> bool {
+        match self.size {
+            SizeLimit::None => true,
+            SizeLimit::Entry(left) => Cost::default().is_below(left),
+            SizeLimit::Legacy(bytes) => bytes > 0,
+        }
+    }
+
+    fn admit(&mut self, job: &Job, action: RetentionAction) -> bool {
+        if !self.has_room() {
             return false;
         }
-        self.bytes = self.bytes.saturating_sub(counted_bytes(job));
+        match (&mut self.size, action) {
+            (SizeLimit::Entry(left), RetentionAction::Delete(_)) => *left = left.saturating_sub(deletion_cost(job)),
+            (SizeLimit::Legacy(bytes), _) => *bytes = bytes.saturating_sub(counted_bytes(job)),
+            _ => {}
+        }
         self.jobs -= 1;
         true
+    }
+
+    /// Replaces the estimate with what the admitted jobs have cost.
+    fn update(&mut self, context: &ApplyContext) {
+        if let SizeLimit::Entry(left) = &mut self.size {
+            *left = context.budget_left();
+        }
     }
 }
 
@@ -75,9 +101,12 @@ pub fn apply_policy(context: &mut ApplyContext, tick_chunk: usize) {
     if !context.state.rules().retention_follows_backlog {
         return legacy::retention::apply_policy(context, tick_chunk, archive_before, delete_before);
     }
-    let jobs =
-        (context.state.ended_index.recent_count(now) / RECENT_JOBS_PER_STEP_JOB).clamp(STEP_JOBS_MIN, STEP_JOBS_MAX);
-    let budget = &mut RetentionBudget { jobs: jobs as usize, bytes: STEP_BYTES_MAX };
+    let backlog = context.state.ended_index.recent_count(now) / RECENT_JOBS_PER_SELECTED_JOB;
+    let size = match context.state.rules().entry_budget {
+        true => SizeLimit::Entry(context.budget_left()),
+        false => SizeLimit::Legacy(legacy::retention::BYTES_PER_TICK),
+    };
+    let budget = &mut RetentionBudget { jobs: backlog.clamp(SELECTED_JOBS_MIN, SELECTED_JOBS_MAX) as usize, size };
     delete_due(context, FinishedPlace::Archived, delete_before, budget);
     delete_due(context, FinishedPlace::Unarchived, delete_before.min(archive_before), budget);
     process(context, RetentionAction::Archive, None, archive_before, budget);
@@ -90,7 +119,7 @@ fn delete_due(context: &mut ApplyContext, place: FinishedPlace, cutoff: WallMs, 
     let mut is_plain = context.plain_job_filter();
     let (mut plain, others): (Vec<_>, Vec<_>) = due.into_iter().partition(move |(_, id)| is_plain(*id));
     read_and_process(context, action, &others, budget);
-    if budget.bytes == 0 {
+    if !budget.has_room() {
         let last_deleted = others[..limit - budget.jobs].last();
         plain.retain(|job| Some(job) < last_deleted);
     }
@@ -122,17 +151,18 @@ fn read_and_process(
     budget: &mut RetentionBudget,
 ) {
     for batch in due.chunks(BATCH_JOBS) {
-        if budget.bytes == 0 {
+        if !budget.has_room() {
             break;
         }
         let finished: Vec<FinishedJob> =
-            load(context, action.place(), batch).take_while(|ended| budget.admit(&ended.job)).collect();
+            load(context, action.place(), batch).take_while(|ended| budget.admit(&ended.job, action)).collect();
         match action {
             RetentionAction::Archive => archive::move_all_to_archive(context, finished),
             RetentionAction::Delete(_) => {
                 delete::remove_finished(context, &finished.iter().map(|ended| &*ended.job).collect::<Vec<_>>());
             }
         }
+        budget.update(context);
     }
 }
 

@@ -37,6 +37,8 @@ impl ApplyContext<'_> {
     /// Changes a live job. If the change finishes the job, the job is removed from memory.
     pub fn change<T>(&mut self, named: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T) -> T {
         let id = named.id();
+        // The job's row is written once for all entries that are stored together, so it is charged here.
+        self.charge_visits(1);
         let mut writer = JobRowWriter::new(&mut self.state.changes, self.rows, self.clocks, self.state.level.rules());
         let job = self.state.live.get_mut(&id).expect("a verb changes a job that it found");
         self.state.indexes.remove(job);
@@ -124,6 +126,7 @@ impl ApplyContext<'_> {
         edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T,
     ) -> T {
         let id = named.id();
+        self.charge_visits(1);
         let State { level, live, indexes, changes, .. } = &mut *self.state;
         let job = live.get_mut(&id).expect("a verb changes a job that it found");
         indexes.remove(job);
@@ -182,7 +185,7 @@ impl ApplyContext<'_> {
         self.state.dependencies.remove(id);
         self.state.changes.put(RowKey::Dependencies(id), Row::Dependencies(deps.clone()));
         self.state.dependencies.add(id, deps);
-        self.state.dependencies.recheck_callbacks(id);
+        self.note_waiting_again(id);
         self.await_groups(id);
     }
 
@@ -216,7 +219,7 @@ impl ApplyContext<'_> {
         if !deps.is_empty() {
             state.changes.put(RowKey::Dependencies(job.id), Row::Dependencies(deps.clone()));
             state.dependencies.add(job.id, deps);
-            state.dependencies.recheck_callbacks(job.id);
+            self.note_waiting_again(job.id);
         } else if job.extras().waits {
             // No dependencies remain. Delete the row, or a restart would load the old dependencies.
             state.changes.delete(RowKey::Dependencies(job.id));
@@ -237,7 +240,9 @@ impl ApplyContext<'_> {
 
     /// Inserts a new, revived or reshaped job into the live jobs.
     fn insert_live(&mut self, mut job: Box<Job>, was: Status) {
-        let (id, state) = (job.id, &mut *self.state);
+        self.charge_visits(1);
+        let id = job.id;
+        let state = &mut *self.state;
         if state.rules().lost_jobs_are_isolated {
             job.update_shape();
         }
@@ -267,6 +272,9 @@ impl ApplyContext<'_> {
         self.effects.push(Effect::Changed { job: id, queue, was, status, state });
         if was == Status::Buried && was != status {
             self.state.dependencies.on_requeued(&mut self.state.changes, id);
+        }
+        if was != status && (was == Status::Buried || was.is_final()) {
+            self.withdraw_outcome(id);
         }
         match status {
             Status::Queued => {

@@ -9,6 +9,7 @@ pub mod attempt;
 pub mod authorize;
 pub mod authorized_job;
 pub mod batches;
+pub mod budget;
 mod change;
 mod cleanup;
 pub mod counts;
@@ -17,11 +18,13 @@ mod legacy;
 pub mod notices;
 mod observe;
 mod old_pool;
+mod outcomes;
 pub mod panic_isolation;
 mod permissions;
 pub mod plain_jobs;
 mod resolve_dependencies;
 mod search_index;
+mod shared_results;
 mod submitter;
 pub mod unschedulable;
 mod waits;
@@ -35,14 +38,16 @@ use raftq_types::{
     command::{EntryClocks, QueueEntry},
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
     job::{Job, JobShape, LeaderTerm, NotBefore, Spec, StartTime},
-    limits,
     refusal::Refusal,
     template::{JobTemplate, SubmittedAt},
 };
 
 use crate::{
-    context::{authorized_job::FoundJob, batches::BatchContext, permissions::RequestPermissions},
-    rows::{Counters, FinishedJob, Row, RowKey, RowReader, UpgradeProgress},
+    context::{
+        authorized_job::FoundJob, batches::BatchContext, budget::Budget, legacy::counters::EntryCounters,
+        permissions::RequestPermissions,
+    },
+    rows::{Counters, FinishedJob, Meter, Row, RowKey, RowReader, UpgradeProgress},
     scheduler::legacy::starvation::Moment,
     state::{State, indexes::JobClass},
 };
@@ -57,13 +62,13 @@ pub struct ApplyContext<'a> {
     pub principal: Arc<str>,
     /// The permissions of the current request's token. `None` means unrestricted.
     pub rights: Option<RequestPermissions>,
-    /// How many more dependents this entry can wake.
-    pub wakes_left: usize,
-    /// How many more times this entry can search for groups to evict ([`crate::commands::submit::cardinality`]).
-    pub searches_left: usize,
+    budget: Budget<'a>,
+    legacy_counters: EntryCounters,
     /// The template of the last created job, which the next job can usually reuse.
     pub last: Option<Arc<JobTemplate>>,
     batches: BatchContext,
+    /// The jobs that have begun to wait again since the last [`crate::commands::settle`].
+    waiting_again: Vec<JobId>,
     effects: Vec<Effect>,
     pub activity: Vec<Activity>,
     /// Queues that may have newly claimable jobs.
@@ -71,13 +76,14 @@ pub struct ApplyContext<'a> {
 }
 
 impl<'a> ApplyContext<'a> {
-    pub fn begin(state: &'a mut State, rows: &'a dyn RowReader, index: Index, entry: &QueueEntry) -> Self {
+    pub fn begin(state: &'a mut State, rows: &'a dyn RowReader, index: Index, entry: &'a QueueEntry) -> Self {
         let before = state.counters.position;
         assert!(index > before.index, "entry {index} comes after {}", before.index);
         // A new leader's cluster clock starts at the last timestamp in the log, so this `max` is only a safeguard.
         let cluster = entry.clocks.cluster.max(before.clocks.cluster);
         let clocks = EntryClocks { cluster, wall: entry.clocks.wall };
         state.counters.position = EntryPosition { index, clocks, leader_term: entry.leader_term };
+        state.changes.meter = Meter::running();
         let mut context = Self {
             state,
             rows,
@@ -86,10 +92,11 @@ impl<'a> ApplyContext<'a> {
             leader_term: entry.leader_term,
             principal: Arc::from(""),
             rights: None,
-            wakes_left: limits::WAKES_CHUNK,
-            searches_left: limits::GROUP_SEARCHES_CHUNK,
+            budget: Budget::new(entry),
+            legacy_counters: EntryCounters::default(),
             last: None,
             batches: BatchContext::default(),
+            waiting_again: Vec::new(),
             effects: Vec::new(),
             activity: Vec::new(),
             ready: BTreeSet::new(),
@@ -122,6 +129,7 @@ impl<'a> ApplyContext<'a> {
 
     pub fn into_effects(mut self) -> Vec<Effect> {
         self.state.finish_request();
+        self.state.last_entry_cost = std::mem::take(&mut self.state.changes.meter).total();
         self.effects.extend(self.ready.into_iter().map(|queue| Effect::Ready { queue }));
         self.effects
     }

@@ -19,7 +19,7 @@ use crate::{
 
 const SMALL_JOB_BYTES_MAX: u64 = 4 << 10;
 
-/// Returns how much a job counts toward the byte limit of a retention step. Small jobs count as 0, so they can be plain.
+/// Returns the size of a job's spec, outputs and log. Small jobs count as 0, so they can be plain.
 pub fn counted_bytes(job: &Job) -> u64 {
     let bytes = [job.spec_bytes, job.extras().output_bytes, job.extras().log_bytes].map(u64::from).iter().sum();
     if bytes > SMALL_JOB_BYTES_MAX { bytes } else { 0 }
@@ -44,7 +44,8 @@ impl ApplyContext<'_> {
 
     /// Records what the spec does not reveal about a job that has just finished.
     pub(super) fn classify_finished(&mut self, job: &Job) {
-        if job.extras().unique.is_some() || job.extras().waits || counted_bytes(job) > 0 {
+        let has_workflow_rows = job.workflow().is_some() && self.state.rules().entry_budget;
+        if job.extras().unique.is_some() || job.extras().waits || counted_bytes(job) > 0 || has_workflow_rows {
             self.list_as_not_plain(job.id);
         }
     }

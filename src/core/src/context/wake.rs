@@ -15,10 +15,10 @@ pub fn dependents(context: &mut ApplyContext) {
     context.hold_failed_groups();
     context.halt_batches();
     loop {
-        while context.wakes_left > 0
+        while context.can_wake()
             && let Some(dependent) = resolve_next(context)
         {
-            context.wakes_left -= 1;
+            context.count_wake();
             wake(context, dependent);
             context.halt_batches();
         }

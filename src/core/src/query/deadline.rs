@@ -21,7 +21,8 @@ impl State {
         if self.dependencies.has_pending_wakeups()
             || self.feasibility_scan.due
             || deferred_children::is_due(self)
-            || self.waits.first_orphan().is_some()
+            || self.waits.first_orphan(self.rules()).is_some()
+            || self.waits.ended_children().next().is_some()
             || !self.halting.is_empty()
             || self.is_upgrading()
         {

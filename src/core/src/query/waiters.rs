@@ -23,7 +23,11 @@ pub struct Waiters {
 
 impl Waiters {
     pub fn of(state: &State, id: JobId) -> Self {
-        let (mut waiters, mut unvisited) = (Self::default(), vec![id]);
+        Self::of_all(state, vec![id])
+    }
+
+    pub fn of_all(state: &State, mut unvisited: Vec<JobId>) -> Self {
+        let mut waiters = Self::default();
         let (groups, batches) = (&state.dependencies.groups, &state.dependencies.batches);
         while let Some(id) = unvisited.pop() {
             if !waiters.jobs.insert(id) {

@@ -152,6 +152,13 @@ macro_rules! row_keys {
             NotPlain(span: u64) = INDEX 24 Independent;
             /// The first job that `NotPlain` covers.
             PlainJobsFrom = SETTINGS 35 Independent;
+            /// A child's outcome that has not reached all waiting steps yet. Read at startup. Requires feature level 13,
+            /// as do the following kinds.
+            PendingOutcome(child: JobId) = INDEX 32 Independent;
+            /// The one copy of a child's large result, which outlives the child.
+            SharedResult(child: JobId) = JOBS 12 Independent;
+            /// The number of parents and pending outcomes that refer to a `SharedResult`.
+            SharedResultUses(child: JobId) = INDEX 33 Independent;
         }
     };
 }

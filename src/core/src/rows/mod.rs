@@ -13,6 +13,7 @@ pub mod first_grant;
 mod job_span;
 mod keys;
 pub mod live;
+mod meter;
 mod overlay;
 mod scheduling;
 pub mod search;
@@ -44,6 +45,7 @@ use serde::{Deserialize, Serialize};
 
 pub use job_span::JobSpan;
 pub use keys::RowKey;
+pub use meter::{Cost, Meter};
 pub use raftq_types::command::{StartFailureStreak, WorkerDetails};
 pub use scheduling::{GroupTotals, JobProfile, LimitGroup, PriorityTurn, ProfileTurn, Turn, UpgradeProgress};
 pub use workers::{DepartedWorker, EXPOSES_THE_NODE, WorkerOffer, WorkerRecord};
@@ -159,6 +161,10 @@ pub enum Row {
     FailedKey(JobId, batches::Membership),
     BatchIds(BTreeSet<batches::BatchId>),
     Turns(Vec<PriorityTurn>),
+    /// Like [`Row::Child`], for a child whose result is in [`RowKey::SharedResult`]. Requires feature level 13, as do
+    /// the following variants.
+    ChildWithSharedResult(Child, Box<ChildOutcome>),
+    PendingOutcome(Box<workflow::PendingOutcome>),
 }
 
 /// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.
@@ -262,6 +268,9 @@ pub struct RowChanges {
     pub dropped_jobs: BTreeSet<JobId>,
     /// Idempotency names that were deleted with all their responses. Apply these before `rows`.
     pub dropped_names: BTreeSet<(Arc<str>, Arc<str>)>,
+    /// Every method that reads or writes a row charges this meter, so apply never changes `rows` directly.
+    #[doc(hidden)]
+    pub meter: Meter,
 }
 
 /// The rows on disk, as of the last stored batch.

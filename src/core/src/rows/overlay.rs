@@ -4,7 +4,7 @@ use std::{mem::discriminant, sync::Arc};
 
 use raftq_types::ids::{JobId, WallMs};
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader};
+use crate::rows::{Cost, Row, RowChanges, RowKey, RowReader};
 
 /// A scan passes over the rows of at most this many other jobs to reach the next job.
 const RUN_GAP_MAX: u64 = 4;
@@ -13,20 +13,38 @@ const SCAN_JOBS_MIN: usize = 3;
 
 impl RowChanges {
     pub fn put(&mut self, key: RowKey, row: Row) {
-        self.rows.insert(key, Some(row));
+        self.set(key, Some(row));
     }
 
     pub fn delete(&mut self, key: RowKey) {
-        self.rows.insert(key, None);
+        self.set(key, None);
+    }
+
+    /// Writes a row, or deletes it if there is no value.
+    pub(crate) fn set(&mut self, key: RowKey, row: Option<Row>) {
+        self.meter.charge_row(row.as_ref());
+        self.rows.insert(key, row);
+    }
+
+    /// Changes a row of a bitmap index with one lookup, and returns the bits that have changed.
+    pub(super) fn update_bits(&mut self, rows: &dyn RowReader, key: RowKey, change: impl FnOnce(u64) -> u64) -> u64 {
+        let row = self.rows.entry(key).or_insert_with_key(|key| rows.get(key));
+        let before = if let Some(Row::Count(bits)) = *row { bits } else { 0 };
+        let bits = change(before);
+        *row = (bits != 0).then_some(Row::Count(bits));
+        self.meter.charge_row(row.as_ref());
+        bits ^ before
     }
 
     /// Reads a row, preferring a pending change to the stored value.
     pub fn read(&self, rows: &dyn RowReader, key: &RowKey) -> Option<Row> {
-        match self.rows.get(key) {
+        let row = match self.rows.get(key) {
             Some(changed) => changed.clone(),
             None if self.is_dropped(key) => None,
             None => rows.get(key),
-        }
+        };
+        self.meter.charge_row(row.as_ref());
+        row
     }
 
     /// Reads a row of a bitmap index. Empty rows are not stored.
@@ -53,10 +71,13 @@ impl RowChanges {
                 single.extend(run);
                 continue;
             }
+            // A scan must cost as much as the point reads that a member with other pending changes makes instead.
+            self.meter.charge(Cost::rows(run.len() as u64));
             let mut wanted = run.iter().map(|id| (*id, key_of(*id))).peekable();
             rows.scan(&key_of(run[0]), &mut |key, row| {
                 while wanted.next_if(|(_, missing)| *missing < key).is_some() {}
                 if let Some((id, _)) = wanted.next_if(|(_, next)| *next == key) {
+                    self.meter.charge_bytes(&row);
                     each(id, row);
                 }
                 wanted.peek().is_some()
@@ -79,6 +100,14 @@ impl RowChanges {
     /// Visits the rows of the same kind as `from` in key order, starting at `from`, until `each` returns false. Pending
     /// changes override stored rows.
     pub fn scan(&self, rows: &dyn RowReader, from: &RowKey, each: &mut dyn FnMut(&RowKey, &Row) -> bool) {
+        self.meter.charge(Cost::rows(1));
+        self.scan_merged(rows, from, &mut |key, row| {
+            self.meter.charge_row(Some(row));
+            each(key, row)
+        });
+    }
+
+    fn scan_merged(&self, rows: &dyn RowReader, from: &RowKey, each: &mut dyn FnMut(&RowKey, &Row) -> bool) {
         let kind = discriminant(from);
         let mut changed = self.rows.range(from.clone()..).take_while(|(key, _)| discriminant(*key) == kind).peekable();
         let mut more = true;
@@ -108,6 +137,7 @@ impl RowChanges {
 
     /// Like [`Self::drop_job`], for sorted IDs.
     pub fn drop_jobs(&mut self, ids: &[JobId]) {
+        self.meter.charge(Cost::rows(ids.len() as u64));
         for run in runs(ids) {
             RowKey::for_each_job_range(run[0], run[run.len() - 1], |first, last| {
                 let keys = self.rows.range(first..=last).map(|(key, _)| key);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use raftq_types::job::{Job, Status};
 
-use crate::rows::{JobSpan, Row, RowChanges, RowKey, RowReader};
+use crate::rows::{JobSpan, RowChanges, RowKey, RowReader};
 
 /// A property by which jobs are indexed. Live jobs are indexed by queue and status in memory instead.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,9 +42,5 @@ pub(crate) fn remove(changes: &mut RowChanges, rows: &dyn RowReader, term: Searc
 }
 
 fn update(changes: &mut RowChanges, rows: &dyn RowReader, key: RowKey, change: impl FnOnce(u64) -> u64) -> u64 {
-    let row = changes.rows.entry(key).or_insert_with_key(|key| rows.get(key));
-    let before = if let Some(Row::Count(bits)) = *row { bits } else { 0 };
-    let bits = change(before);
-    *row = (bits != 0).then_some(Row::Count(bits));
-    (bits ^ before).count_ones().into()
+    changes.update_bits(rows, key, change).count_ones().into()
 }

@@ -20,6 +20,8 @@ const STEP_NAMES: u32 = 2;
 const SIGNALS: u32 = 3;
 const SIGNAL_QUEUES: u32 = 4;
 const SIGNAL_KEYS: u32 = 5;
+const SHARED_RESULTS: u32 = 6;
+const PARENT_STOPS: u32 = 7;
 
 /// A step, by its position among the steps of its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +40,14 @@ pub struct OpenWait {
     /// The number of children that have not ended, and the number that ended without succeeding.
     pub pending: u32,
     pub failed: u32,
+}
+
+/// The outcome of a child, from its end until every waiting step has received it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingOutcome {
+    pub outcome: ChildOutcome,
+    /// The size of the result, if the result is in [`RowKey::SharedResult`] instead of in `outcome`.
+    pub shared_bytes: Option<u64>,
 }
 
 impl StepId {
@@ -72,6 +82,24 @@ pub fn received_key(job: JobId, key: &str) -> RowKey {
     RowKey::Workflow(job, SIGNAL_KEYS, hash(key, 0))
 }
 
+/// The key of a [`Row::Mark`] that counts as one use of the child's [`RowKey::SharedResult`].
+pub(crate) fn shared_result_use_key(parent: JobId, child: JobId) -> RowKey {
+    RowKey::Workflow(parent, SHARED_RESULTS, child.0.into())
+}
+
+/// Returns the child, if the key is a [`shared_result_use_key`] of this parent.
+pub(crate) fn child_of_use_key(parent: JobId, key: &RowKey) -> Option<JobId> {
+    match key {
+        RowKey::Workflow(job, SHARED_RESULTS, child) if *job == parent => Some(JobId(*child as u64)),
+        _ => None,
+    }
+}
+
+/// The key of a [`Row::Count`] with the lease that must be the child's last only because its parent has ended.
+pub(crate) fn parent_stop_key(child: JobId) -> RowKey {
+    RowKey::Workflow(child, PARENT_STOPS, 0)
+}
+
 fn hash(name: &str, number: u32) -> u128 {
     xxh3_128_with_seed(name.as_bytes(), number.into())
 }
@@ -95,11 +123,22 @@ pub fn scan_children(
     (from, index): (StepId, u32),
     mut each: impl FnMut((u32, u32), Child, Option<Box<ChildOutcome>>) -> bool,
 ) {
-    rows.scan(&from.child_key(index), &mut |key, row| match (key, row) {
-        (RowKey::Workflow(job, CHILDREN, id), Row::Child(child, outcome)) if job == from.job => {
-            each(((id >> 32) as u32, id as u32), child, outcome)
+    rows.scan(&from.child_key(index), &mut |key, row| {
+        let RowKey::Workflow(job, CHILDREN, id) = key else { return false };
+        if job != from.job {
+            return false;
         }
-        _ => false,
+        let place = ((id >> 32) as u32, id as u32);
+        match row {
+            Row::Child(child, outcome) => each(place, child, outcome),
+            Row::ChildWithSharedResult(child, mut outcome) => {
+                if let Some(Row::Json(result)) = rows.get(&RowKey::SharedResult(child.id)) {
+                    outcome.result = Some(result);
+                }
+                each(place, child, Some(outcome))
+            }
+            _ => false,
+        }
     });
 }
 

@@ -105,14 +105,6 @@ impl DependencyIndex {
         self.for_job(id).iter().any(Dependency::is_pending)
     }
 
-    /// Call this when an existing job waits again or is awaited again. A descendant that waits for this job may now
-    /// wait for its own callback, which must then ignore the descendant.
-    pub fn recheck_callbacks(&mut self, id: JobId) {
-        if self.has_pending(id) {
-            self.batches.recheck_descendants();
-        }
-    }
-
     /// Returns the group of a pending dependency.
     pub fn awaited_group(&self, id: JobId, position: u32) -> Option<&Arc<str>> {
         self.groups.awaited_group(id, position).or_else(|| Some(&self.batches.wait(id, position)?.group))

@@ -122,6 +122,7 @@ impl State {
             learned,
             live_rows,
             changes: _,
+            last_entry_cost: _,
         } = self;
         (counters, live, live_rows) == (&other.counters, &other.live, &other.live_rows)
             && (indexes, keys, single_keys) == (&other.indexes, &other.keys, &other.single_keys)

@@ -115,7 +115,7 @@ impl State {
         edit(&mut group);
         let after = (group.is_defined() || group.delayed_until.is_some()).then_some(group);
         if after != before {
-            self.changes.rows.insert(RowKey::Limit(name.clone()), after.as_ref().map(LimitGroup::to_row));
+            self.changes.set(RowKey::Limit(name.clone()), after.as_ref().map(LimitGroup::to_row));
             self.indexes.mark_limit_changed(name);
         }
         if let Some(group) = after {

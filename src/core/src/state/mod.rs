@@ -49,7 +49,7 @@ use raftq_types::{
 };
 
 use crate::{
-    rows::{Counters, Row, RowChanges, RowKey, RowReader, UpgradeProgress, live, load},
+    rows::{Cost, Counters, Row, RowChanges, RowKey, RowReader, UpgradeProgress, live, load},
     state::{
         access::AccessState, deferred_children::DeferredChildren, dependencies::DependencyIndex,
         ended_index::FinishedIndex, environments::EnvironmentTable, feasibility_scan::FeasibilityScan,
@@ -108,6 +108,7 @@ pub struct State {
     pub(crate) learned: BTreeMap<Arc<str>, LearnedUsage>,
     pub(crate) live_rows: LiveRows,
     pub(crate) changes: RowChanges,
+    pub(crate) last_entry_cost: Cost,
 }
 
 /// One copy of each value that many live jobs have in common.
@@ -161,6 +162,12 @@ impl State {
         self.counters.position
     }
 
+    /// Returns what the last entry that this process applied was charged.
+    #[doc(hidden)]
+    pub fn last_entry_cost(&self) -> Cost {
+        self.last_entry_cost
+    }
+
     /// Builds the state from its rows.
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut state = State::default();
@@ -208,6 +215,8 @@ impl State {
                 | RowKey::KeySlot(..)
                 | RowKey::WasHeldBy(..)
                 | RowKey::Workflow(..)
+                | RowKey::SharedResult(_)
+                | RowKey::SharedResultUses(_)
                 | RowKey::Batch(_)
                 | RowKey::CurrentBatch(..)
                 | RowKey::Memberships(_)

@@ -7,6 +7,7 @@ use std::{
 
 use raftq_types::{
     command::CancelHow,
+    feature_level::Rules,
     ids::{ClusterMs, JobId},
     job::{Job, Status},
     workflow::Child,
@@ -14,7 +15,7 @@ use raftq_types::{
 
 use crate::rows::{
     Row, RowChanges, RowKey, RowReader, load,
-    workflow::{OpenWait, StepId},
+    workflow::{OpenWait, PendingOutcome, StepId},
 };
 
 /// A step and the index of one of its children.
@@ -32,6 +33,10 @@ pub struct WaitIndex {
     parents: BTreeSet<(JobId, ChildSlot)>,
     /// The children that must be canceled because their parent has ended.
     orphans: BTreeMap<JobId, CancelHow>,
+    /// The subset of `orphans` for which no other step waits.
+    unawaited_orphans: BTreeSet<JobId>,
+    /// The work list of children whose outcome some steps have not received yet.
+    outcomes: BTreeMap<JobId, PendingOutcome>,
 }
 
 impl WaitIndex {
@@ -44,7 +49,10 @@ impl WaitIndex {
         load!(rows, first_child, RowKey::AwaitedChild(job, position, at), Row::Child(child, _) => {
             index.insert_child((StepId { job, position }, at), child);
         });
-        load!(rows, RowKey::Orphan(JobId(0)), RowKey::Orphan(id), Row::Orphan(how) => index.orphans.insert(id, how));
+        load!(rows, RowKey::Orphan(JobId(0)), RowKey::Orphan(id), Row::Orphan(how) => index.insert_orphan(id, how));
+        load!(rows, RowKey::PendingOutcome(JobId(0)), RowKey::PendingOutcome(id), Row::PendingOutcome(pending) => {
+            index.outcomes.insert(id, *pending);
+        });
         index
     }
 
@@ -103,11 +111,15 @@ impl WaitIndex {
     fn insert_child(&mut self, slot: ChildSlot, child: Child) {
         self.children.insert(slot, child);
         self.parents.insert((child.id, slot));
+        self.unawaited_orphans.remove(&child.id);
     }
 
     pub fn remove_child(&mut self, changes: &mut RowChanges, slot @ (step, at): ChildSlot) -> Child {
         let child = self.children.remove(&slot).expect("only an awaited child ends");
         self.parents.remove(&(child.id, slot));
+        if self.orphans.contains_key(&child.id) && !self.is_awaited(child.id) {
+            self.unawaited_orphans.insert(child.id);
+        }
         changes.delete(RowKey::AwaitedChild(step.job, step.position, at));
         child
     }
@@ -118,6 +130,15 @@ impl WaitIndex {
         self.parents.range(first..).take_while(move |(id, _)| *id == child).map(|(_, slot)| *slot)
     }
 
+    pub fn is_awaited(&self, child: JobId) -> bool {
+        self.slots_of(child).next().is_some()
+    }
+
+    /// Returns whether a step created the job, as far as the open waits and the orphans tell.
+    pub fn is_step_child(&self, id: JobId) -> bool {
+        self.orphans.contains_key(&id) || self.slots_of(id).any(|slot| self.children[&slot].is_owned)
+    }
+
     /// Returns the unfinished children of a job's steps.
     pub fn children_of(&self, job: JobId) -> impl Iterator<Item = Child> {
         let children = self.children.range((StepId { job, position: 0 }, 0)..);
@@ -126,17 +147,53 @@ impl WaitIndex {
 
     pub fn add_orphan(&mut self, changes: &mut RowChanges, id: JobId, how: CancelHow) {
         changes.put(RowKey::Orphan(id), Row::Orphan(how));
+        self.insert_orphan(id, how);
+    }
+
+    fn insert_orphan(&mut self, id: JobId, how: CancelHow) {
         self.orphans.insert(id, how);
+        if !self.is_awaited(id) {
+            self.unawaited_orphans.insert(id);
+        }
     }
 
     pub fn remove_orphan(&mut self, changes: &mut RowChanges, id: JobId) {
         if self.orphans.remove(&id).is_some() {
+            self.unawaited_orphans.remove(&id);
             changes.delete(RowKey::Orphan(id));
         }
     }
 
-    pub fn first_orphan(&self) -> Option<(JobId, CancelHow)> {
-        self.orphans.first_key_value().map(|(id, how)| (*id, *how))
+    /// Returns how the job is canceled, if it is an orphan.
+    pub fn orphan(&self, id: JobId) -> Option<CancelHow> {
+        self.orphans.get(&id).copied()
+    }
+
+    /// Returns the first orphan whose cancellation is due.
+    pub fn first_orphan(&self, rules: &Rules) -> Option<(JobId, CancelHow)> {
+        let id = if rules.settles_before_claims { self.unawaited_orphans.first() } else { self.orphans.keys().next() }?;
+        Some((*id, self.orphans[id]))
+    }
+
+    /// Returns the outcome that the new one replaces.
+    pub fn put_outcome(&mut self, changes: &mut RowChanges, id: JobId, new: PendingOutcome) -> Option<PendingOutcome> {
+        changes.put(RowKey::PendingOutcome(id), Row::PendingOutcome(Box::new(new.clone())));
+        self.outcomes.insert(id, new)
+    }
+
+    pub fn remove_outcome(&mut self, changes: &mut RowChanges, id: JobId) -> Option<PendingOutcome> {
+        let pending = self.outcomes.remove(&id)?;
+        changes.delete(RowKey::PendingOutcome(id));
+        Some(pending)
+    }
+
+    pub fn outcome(&self, id: JobId) -> Option<&PendingOutcome> {
+        self.outcomes.get(&id)
+    }
+
+    /// Returns the children that have a pending outcome.
+    pub fn ended_children(&self) -> impl Iterator<Item = JobId> {
+        self.outcomes.keys().copied()
     }
 
     /// Checks that every wait can end, and that every suspended job has a wait.
@@ -148,7 +205,8 @@ impl WaitIndex {
             assert!(pending > 0 || wait.deadline.is_some() || wait.signal.is_some(), "a wait of {} never ends", id.job);
         }
         for Child { id, .. } in self.children.values() {
-            assert!(live.get(id).is_some_and(|job| !job.awaits_retry()), "job {id} has ended and is awaited");
+            let has_ended = live.get(id).is_none_or(|job| job.awaits_retry());
+            assert!(!has_ended || self.outcomes.contains_key(id), "job {id} has ended and is awaited");
         }
         for job in live.values().filter(|job| job.awaits_steps()) {
             assert!(self.of_job(job.id).next().is_some(), "job {} is suspended without a wait", job.id);

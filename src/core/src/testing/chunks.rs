@@ -5,6 +5,7 @@ use std::sync::Arc;
 use raftq_types::{
     applied::CommandResponse,
     command::{CancelHow, Command, Free, PolicyChange, WorkerChange},
+    feature_level::FeatureLevel,
     ids::{ClusterMs, JobId},
     job::{Json, Status},
     limits,
@@ -26,25 +27,43 @@ fn tick(bench: &mut TestReplica) {
     bench.apply("leader", None, Command::Tick { hold_wall: false });
 }
 
+fn finish_due_work(bench: &mut TestReplica) {
+    while bench.state.next_deadline().cluster == Some(ClusterMs(0)) {
+        tick(bench);
+    }
+}
+
 #[test]
 fn cancel_with_many_dependents_continues_across_ticks() {
     let mut bench = TestReplica::default();
     submit(&mut bench, &["queue=first"]);
-    let dependents = limits::WAKES_CHUNK + 500;
+    let dependents = 10_000;
     submit(&mut bench, &vec!["depends=0:1"; dependents / 2]);
     submit(&mut bench, &vec!["depends=0:1"; dependents - dependents / 2]);
     bench.apply("tester", None, Command::Cancel { ids: vec![JobId(1)], how: CancelHow::Waiting, reason: None });
-    assert_eq!(bench.state.live_count(), 500, "one entry wakes a bounded number");
+    assert!((1..dependents).contains(&bench.state.live_count()), "one entry wakes a bounded number");
     assert_eq!(bench.state.next_deadline().cluster, Some(ClusterMs(0)), "the rest is due at once");
     let kicked = bench.apply("tester", None, Command::Kick { ids: vec![JobId(1)] }).answers.remove(0);
     assert!(
         matches!(kicked, CommandResponse::Jobs(results) if results[0].as_ref().is_err_and(|why| why.code() == "busy"))
     );
     bench.apply("tester", None, Command::Delete { ids: vec![JobId(1)] });
+    finish_due_work(&mut bench);
+    assert_eq!(bench.state.live_count(), 0);
+    assert_eq!(bench.state.next_deadline().cluster, None);
+}
+
+#[test]
+fn level_12_wakes_a_fixed_number_of_dependents_per_entry() {
+    let mut bench = TestReplica::default();
+    bench.state.set_level(FeatureLevel(12));
+    submit(&mut bench, &["queue=first"]);
+    submit(&mut bench, &vec!["depends=0:1"; limits::WAKES_CHUNK]);
+    submit(&mut bench, &vec!["depends=0:1"; 500]);
+    bench.apply("tester", None, Command::Cancel { ids: vec![JobId(1)], how: CancelHow::Waiting, reason: None });
+    assert_eq!(bench.state.live_count(), 500);
     tick(&mut bench);
     assert_eq!(bench.state.live_count(), 0);
-    tick(&mut bench);
-    assert_eq!(bench.state.next_deadline().cluster, None);
 }
 
 #[test]
@@ -54,6 +73,7 @@ fn cancel_of_long_chain_does_not_recurse() {
     chain[0] = "queue=first";
     submit(&mut bench, &chain);
     bench.apply("tester", None, Command::Cancel { ids: vec![JobId(1)], how: CancelHow::Waiting, reason: None });
+    finish_due_work(&mut bench);
     assert_eq!(bench.state.live_count(), 0);
 }
 

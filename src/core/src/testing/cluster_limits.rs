@@ -20,7 +20,7 @@ use crate::{
     commands::legacy::cardinality::SHAPES_MAX,
     rows::{KeyNameRecord, Row, RowKey, RowReader},
     state::{State, ready::Label},
-    testing::{MemoryRows, TestReplica, script_args},
+    testing::{MemoryRows, TestReplica, apply_completely, script_args},
 };
 
 /// A replica that does not reload its state after every entry, because reaching a limit takes many entries.
@@ -44,7 +44,7 @@ impl BulkReplica {
     }
 
     fn run(&mut self, command: Command) -> CommandResponse {
-        self.apply(vec![request(None, command)]).remove(0)
+        apply_completely(command, |part| self.apply(vec![request(None, part)]).remove(0))
     }
 
     /// Submits the jobs that `spec` builds, and returns the errors.

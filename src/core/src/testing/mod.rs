@@ -4,12 +4,18 @@
 //! equal the original.
 
 #[cfg(test)]
+mod budget;
+#[cfg(test)]
 mod chunks;
 #[cfg(test)]
 mod cluster_limits;
+#[cfg(test)]
+mod leader;
 mod memory;
 #[cfg(test)]
 mod memory_usage;
+#[cfg(test)]
+mod orphans;
 #[cfg(test)]
 mod prefetch;
 #[cfg(test)]
@@ -32,7 +38,7 @@ mod tokens;
 mod trace;
 
 use raftq_types::{
-    applied::ApplyResult,
+    applied::{ApplyResult, CommandResponse},
     command::{Command, CommandRequest, EntryClocks, IdempotencyKey, QueueEntry},
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, WallMs},
@@ -44,6 +50,18 @@ use crate::{
     state::{State, invariants},
 };
 pub use memory::MemoryRows;
+
+/// Applies a command and then its postponed parts, as the leader does. `apply` applies one entry.
+pub fn apply_completely(mut command: Command, mut apply: impl FnMut(Command) -> CommandResponse) -> CommandResponse {
+    let mut latest = apply(command.clone());
+    let mut response = latest.clone();
+    while latest.is_partial() {
+        command = command.remainder(&latest);
+        latest = apply(command.clone());
+        response = response.completed_by(latest.clone());
+    }
+    response
+}
 
 /// One replica.
 pub struct TestReplica {

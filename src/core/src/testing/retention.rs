@@ -160,7 +160,8 @@ fn tick_with_large_jobs_stops_at_byte_limit() {
     replica.run_jobs(&Spec::of_ops(vec![OpSpec::new("task", Payload::Text("x".repeat(1_000_000).into()))]), 40);
     replica.run_jobs(&spec(), 100);
     replica.tick_after(1);
-    assert_eq!(replica.replica.state.ended_count(), 6 + 100);
+    let large_jobs_per_tick = raftq_types::limits::ENTRY_BYTES.div_ceil(1_000_000);
+    assert_eq!(replica.replica.state.ended_count(), 40 - large_jobs_per_tick + 100);
 }
 
 fn spec() -> Spec {
@@ -177,6 +178,10 @@ impl MeteredReplica {
     }
 
     fn apply(&mut self, command: Command) -> CommandResponse {
+        super::apply_completely(command, |part| self.apply_entry(part))
+    }
+
+    fn apply_entry(&mut self, command: Command) -> CommandResponse {
         let TestReplica { state, rows, index, clocks, leader_term } = &mut self.replica;
         index.0 += 1;
         let requests = vec![CommandRequest { principal: "tester".into(), key: None, command }];

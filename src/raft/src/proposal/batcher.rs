@@ -20,8 +20,9 @@ use crate::{
     leadership::wall_clock::ClockConsensus,
     node_core::NodeCore,
     proposal::{
-        handle::{CommittedResponse, Proposal, ProposalResponder, ProposeError},
-        queue::ProposalQueue,
+        caller::Caller,
+        handle::Proposal,
+        queue::{Postponed, ProposalQueue},
         window::WindowSlots,
     },
     status::KnownLeader,
@@ -92,8 +93,8 @@ impl Proposer {
     fn reject_all(&self) {
         let leader = self.core.leader().filter(|leader| leader.id != self.core.options.id);
         for proposal in self.queue.take_all() {
-            // Sending fails only if the caller is no longer waiting.
-            drop(proposal.reply.send(Err(ProposeError::NotLeader { leader: leader.clone() })));
+            let (_, _, caller) = proposal.into_parts();
+            caller.reject(leader.clone());
         }
     }
 
@@ -107,17 +108,16 @@ impl Proposer {
         slots.grow_for(group.iter().map(|proposal| proposal.encoded.len()).sum());
         self.core.proposed.entries.fetch_add(1, Ordering::Relaxed);
         self.core.proposed.requests.fetch_add(group.len() as u64, Ordering::Relaxed);
-        let (mut requests, mut encoded, mut replies) = (Vec::new(), Vec::new(), Vec::new());
-        for proposal in group {
-            requests.push(proposal.request);
-            encoded.push(proposal.encoded);
-            replies.push(proposal.reply);
-        }
+        let (requests, encoded, callers): (Vec<_>, Vec<_>, Vec<_>) =
+            group.into_iter().map(Proposal::into_parts).collect();
         let entry = QueueEntry { clocks, leader_term: self.leader_term(leader), requests };
         let payload = Payload::from_requests(entry, &encoded);
-        let (core, (undecided, decided)) = (Arc::clone(&self.core), oneshot::channel());
+        let core = Arc::clone(&self.core);
+        let queue = Arc::clone(&self.queue);
+        let (undecided, decided) = oneshot::channel();
         let callback = ProposalCallback::new(move |result| {
-            send_responses(replies, result, &core);
+            // This comes before the slots are free, so that the next entry includes the postponed requests.
+            queue.resume(send_responses(callers, encoded, result, &core));
             drop((slots, undecided));
         });
         if let Err(error) = self.core.raft.write(payload).responder(callback).with_leader(leader).await {
@@ -190,26 +190,32 @@ impl Proposer {
     }
 }
 
-fn send_responses(replies: Vec<ProposalResponder>, result: ClientWriteResult<TypeConfig>, core: &NodeCore) {
+/// Returns the requests that the entry has postponed.
+fn send_responses(
+    callers: Vec<Caller>,
+    encoded: Vec<Vec<u8>>,
+    result: ClientWriteResult<TypeConfig>,
+    core: &NodeCore,
+) -> Vec<Postponed> {
+    let mut postponed = Vec::new();
     match result {
         Ok(response) => {
             let index = response.log_id.index;
-            for (reply, answer) in replies.into_iter().zip(response.data.0) {
-                drop(reply.send(Ok(CommittedResponse { index, answer })));
+            for ((caller, answer), encoded) in callers.into_iter().zip(response.data.0).zip(encoded) {
+                postponed.extend(caller.respond(index, answer, encoded));
             }
         }
         Err(ClientWriteError::ForwardToLeader(forward)) => {
             let leader = forward.leader_id.zip(forward.leader_node).map(|(id, member)| KnownLeader { id, member });
             let leader = leader.filter(|leader| leader.id != core.options.id);
-            for reply in replies {
-                drop(reply.send(Err(ProposeError::NotLeader { leader: leader.clone() })));
+            for caller in callers {
+                caller.reject(leader.clone());
             }
         }
         Err(error) => {
-            tracing::info!(%error, requests = replies.len(), "the outcome of proposals is unknown");
-            for reply in replies {
-                drop(reply.send(Err(ProposeError::OutcomeUnknown)));
-            }
+            tracing::info!(%error, requests = callers.len(), "the outcome of proposals is unknown");
+            callers.into_iter().for_each(Caller::report_unknown_outcome);
         }
     }
+    postponed
 }

@@ -9,7 +9,8 @@
 //!
 //! Batching needs no timer, because requests accumulate while the previous entry is being written. An entry is
 //! written only in the leader term that it was stamped in, so a deposed leader's entry is never written. A request is
-//! passed to Raft at most once. A request without a response either was never proposed or has an unknown outcome. An
+//! passed to Raft again only if its entry has postponed it ([`crate::proposal::caller`]).
+//! A request without a response either was never proposed or has an unknown outcome. An
 //! unknown outcome is never reported as a failure.
 
 use std::sync::{
@@ -29,7 +30,7 @@ use tokio::{
 };
 
 use crate::{
-    proposal::{admission::Lane, queue::ProposalQueue},
+    proposal::{admission::Lane, caller::Caller, queue::ProposalQueue},
     status::KnownLeader,
 };
 
@@ -90,10 +91,12 @@ pub struct Proposal {
     pub request: CommandRequest,
     /// The encoded request. The caller encodes it, because there are many callers but only one proposer.
     pub encoded: Vec<u8>,
-    fate: Arc<AtomicU8>,
+    pub(super) fate: Arc<AtomicU8>,
     pub reply: ProposalResponder,
     /// The requests that follow this request in the same entry.
     pub companions: Vec<Companion>,
+    /// The response so far, if an earlier entry has postponed the request or a part of it.
+    pub partial: Option<CommandResponse>,
 }
 
 /// A request that enters the log only together with another request, and after it in the same entry. If the other request
@@ -235,7 +238,7 @@ impl Proposal {
         let fate = Arc::new(AtomicU8::new(WAITING));
         let (reply, answer) = oneshot::channel();
         (
-            Self { request, encoded, fate: Arc::clone(&fate), reply, companions: Vec::new() },
+            Self { request, encoded, fate: Arc::clone(&fate), reply, companions: Vec::new(), partial: None },
             PendingResponse { answer, fate },
         )
     }
@@ -247,7 +250,14 @@ impl Proposal {
 
     /// Marks the request as proposed. Returns false if the caller is gone or its deadline has already passed.
     pub fn try_mark_proposed(&self) -> bool {
-        !self.reply.is_closed()
-            && self.fate.compare_exchange(WAITING, PROPOSED, Ordering::AcqRel, Ordering::Acquire).is_ok()
+        let mark = || self.fate.compare_exchange(WAITING, PROPOSED, Ordering::AcqRel, Ordering::Acquire).is_ok();
+        !self.reply.is_closed() && (self.partial.is_some() || mark())
+    }
+
+    /// Separates the request, which becomes part of an entry, from what is needed to respond to the caller.
+    pub fn into_parts(self) -> (CommandRequest, Vec<u8>, Caller) {
+        let Self { request, encoded, fate, reply, partial, .. } = self;
+        let has_key = request.key.is_some();
+        (request, encoded, Caller { fate, reply, partial, has_key })
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod admission;
 pub mod batcher;
+mod caller;
 pub mod handle;
 pub mod queue;
 pub mod window;

@@ -19,7 +19,7 @@ use bincode::{
         Decoder, DecoderImpl,
         read::{Reader, SliceReader},
     },
-    enc::write::Writer,
+    enc::write::{SizeWriter, Writer},
     error::{DecodeError, EncodeError},
     serde::BorrowCompat,
 };
@@ -90,6 +90,23 @@ pub fn encode_part<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
 pub fn encode_part_within<T: Serialize + ?Sized>(value: &T, limit: usize) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(PART_BYTES);
     (append(value, &mut bytes, limit) && bytes.len() <= limit).then_some(bytes)
+}
+
+/// Returns the length of [`encode_part`]'s result without copying any string.
+pub fn encoded_len<T: Serialize + ?Sized>(value: &T) -> usize {
+    let mut writer = SizeWriter::default();
+    if let Err(error) = bincode::serde::encode_into_writer(value, &mut writer, CONFIG) {
+        panic!("every stored or sent type can be encoded: {error}");
+    }
+    writer.bytes_written
+}
+
+/// Decodes the result of [`encode_part`].
+///
+/// # Errors
+/// Fails if the bytes do not encode a `T`.
+pub fn decode_part<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    decode_bounded(bytes).map_err(|error| CodecError::Malformed { what: "list element", reason: error.to_string() })
 }
 
 /// Like [`encode`], for a value that consists of `head` and a list whose elements [`encode_part`] has encoded.

@@ -299,16 +299,23 @@ impl Command {
     /// Returns a copy of the command without the given jobs.
     pub fn without(&self, left_out: &BTreeSet<JobId>) -> Self {
         let mut command = self.clone();
-        if let Self::Cancel { ids, .. }
-        | Self::Kick { ids }
-        | Self::Bury { ids, .. }
-        | Self::Priority { ids, .. }
-        | Self::Archive { ids }
-        | Self::Delete { ids } = &mut command
-        {
+        if let Some(ids) = command.job_ids_mut() {
             ids.retain(|id| !left_out.contains(id));
         }
         command
+    }
+
+    /// Returns the jobs of a command that acts on a list of jobs.
+    pub(crate) fn job_ids_mut(&mut self) -> Option<&mut Vec<JobId>> {
+        match self {
+            Self::Cancel { ids, .. }
+            | Self::Kick { ids }
+            | Self::Bury { ids, .. }
+            | Self::Priority { ids, .. }
+            | Self::Archive { ids }
+            | Self::Delete { ids } => Some(ids),
+            _ => None,
+        }
     }
 }
 

@@ -181,6 +181,11 @@ pub enum StateCause {
     NoBatch {
         group: Box<str>,
     },
+    /// The entry's budget ran out before this work began. The leader proposes the work again, so no client sees this
+    /// cause. Requires feature level 13.
+    BudgetSpent,
+    /// The node that received child jobs had not applied their parent's spec yet. Requires feature level 13.
+    NodeIsBehind,
 }
 
 /// Why a job cannot be claimed by its ID.
@@ -310,6 +315,8 @@ impl StateCause {
             | Self::WorkflowTooLarge { .. } => "too_large",
             Self::NoBatch { .. } => "not_found",
             Self::DependentsPending
+            | Self::BudgetSpent
+            | Self::NodeIsBehind
             | Self::LimitReached { .. }
             | Self::TooManyIdempotencyNames
             | Self::TooManyEnvironments

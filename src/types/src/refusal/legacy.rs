@@ -224,6 +224,8 @@ texts!(StateCause {
     TooManySignals { max } => "a job can receive {max} signals",
     WorkflowTooLarge { max } => "the steps of a job can have {max} bytes",
     NoBatch { group } => "there is no batch of group {group}",
+    NodeIsBehind => "the node is still catching up with the cluster; retry shortly",
+    BudgetSpent => "the cluster is busy with other work; retry shortly",
 });
 
 texts!(ClaimCause {

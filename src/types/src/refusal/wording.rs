@@ -220,6 +220,8 @@ fn describe_state(cause: &StateCause) -> String {
         StateCause::NoBatch { group } => {
             format!("there is no group '{group}' whose jobs you may change; `raftq groups` lists the groups")
         }
+        StateCause::NodeIsBehind => "the node is still catching up with the cluster; retry shortly".to_owned(),
+        StateCause::BudgetSpent => "the cluster is busy with other work; retry shortly".to_owned(),
         StateCause::DependentsPending => "the job's dependents are still being updated; retry shortly".to_owned(),
         StateCause::DeferredDependent => {
             "a deferred child job depends on this job; cancel the child job first".to_owned()

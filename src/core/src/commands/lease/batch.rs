@@ -5,13 +5,16 @@
 //! lease and how that lease terminated. A retry of the terminating call therefore succeeds, even after the job has
 //! finished.
 
+use std::collections::BTreeSet;
+
 use raftq_types::{
     applied::{CommandResponse, LeaseState},
-    command::{Claim, FailureDetails, LeaseAction, LeaseActionModifier, LeaseItem, panic_record},
+    command::{Claim, FailureDetails, LeaseAction, LeaseActionModifier, LeaseItem},
     ids::LeaseId,
     job::{Job, LeaseEnd, StopRequest},
     limits,
     refusal::Refusal,
+    remainder::POSTPONED,
 };
 
 use crate::{
@@ -23,27 +26,38 @@ use crate::{
             success::{self, SuccessReport},
             touch,
         },
+        legacy,
         placement::{claim, start_failure},
-        priority, removal,
+        priority, removal, run_job_unit,
         submit::children::ChildRejectionPolicy,
         workflow::{record, reopen},
     },
-    context::{ApplyContext, authorized_job::AuthorizedJob, wake},
+    context::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
 pub fn apply_lease_calls(context: &mut ApplyContext, items: &[LeaseItem], wanted: Option<&Claim>) -> CommandResponse {
     if let Err(refusal) = limits::check_count("items", items.len(), limits::JOBS_PER_REQUEST_MAX) {
         return CommandResponse::Refused(refusal);
     }
-    let one = |item| {
-        context
-            .run_unit(|context| apply_lease_call(context, item))
-            .unwrap_or_else(|| Err(panic_record::panic_rejection()))
+    let mut results = Vec::with_capacity(items.len());
+    let mut postponed_jobs = BTreeSet::new();
+    for item in items {
+        // Calls for one job must keep their order, so a postponed call also postpones the later renewals of its job.
+        let must_wait = !context.has_budget() && (!item.action.is_urgent() || postponed_jobs.contains(&item.job));
+        if must_wait {
+            postponed_jobs.insert(item.job);
+            results.push(Err(POSTPONED));
+        } else {
+            results.push(run_job_unit(context, |context| apply_lease_call(context, item)));
+        }
+    }
+    legacy::settle::after_lease_calls(context);
+    let claimed = match wanted {
+        None => Ok(Vec::new()),
+        // The claim states the capacity that the worker has after all of its calls.
+        Some(_) if !postponed_jobs.is_empty() => Err(POSTPONED),
+        Some(wanted) => claim::claim_jobs(context, wanted),
     };
-    let results = items.iter().map(one).collect();
-    // Wake dependents first, so that the claim below can receive jobs that these calls unblocked.
-    wake::dependents(context);
-    let claimed = wanted.map_or(Ok(Vec::new()), |wanted| claim::claim_jobs(context, wanted));
     CommandResponse::Leases { results, claimed: claimed.unwrap_or_else(|refusal| vec![Err(refusal)]) }
 }
 

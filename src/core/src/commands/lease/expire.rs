@@ -1,8 +1,8 @@
 //! The `tick` command, which the leader proposes to perform all time-driven work.
 //!
 //! Only a tick expires anything. The leader proposes the tick after all requests that arrived earlier. A touch that is
-//! late only because the leader stalled is therefore applied first, and its lease does not expire. Each tick processes
-//! a bounded chunk and leaves the rest to the next tick.
+//! late only because the leader stalled is therefore applied first, and its lease does not expire. Each tick selects a
+//! bounded chunk, stops when its budget is spent, and leaves the rest to the next tick.
 
 use raftq_types::{
     applied::{CommandResponse, Effect},
@@ -23,15 +23,20 @@ use crate::{
         submit::deferred_children,
         worker, workflow,
     },
-    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, panic_isolation},
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, budget::Account, panic_isolation},
     rows::RowKey,
     state::idempotency_keys::response_row_key,
 };
 
 pub fn tick(context: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
+    context.charge_to(Account::Tick, |context| run_due_work(context, hold_wall));
+    CommandResponse::Done
+}
+
+fn run_due_work(context: &mut ApplyContext, hold_wall: bool) {
     panic_isolation::resume_expired_tasks(context);
     let mut chunk = limits::TICK_CHUNK;
-    while chunk > 0 {
+    while chunk > 0 && context.has_budget() {
         let Some(id) = next_due(context) else { break };
         context.run_background_task(BackgroundTask::Job(id), |context| expire(context, id));
         chunk -= 1;
@@ -65,7 +70,6 @@ pub fn tick(context: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
     if context.state.rules().search_index {
         context.run_background_task(BackgroundTask::IndexOldJobs, legacy::search_backfill::index_old_jobs);
     }
-    CommandResponse::Done
 }
 
 /// Returns the first job whose lease, delay or reservation has expired.
@@ -95,7 +99,7 @@ fn expire(context: &mut ApplyContext, id: JobId) {
 /// Queues jobs whose `run_at` time has been reached, and returns their number.
 fn queue_due_jobs(context: &mut ApplyContext, chunk: usize) -> usize {
     let mut ready = 0;
-    while ready < chunk {
+    while ready < chunk && context.has_budget() {
         let Some(id) = next_to_run(context) else { break };
         context.run_background_task(BackgroundTask::Job(id), |context| {
             context.change(AuthorizedJob::system(id), |job, _| job.wait.not_before = None);

@@ -9,5 +9,6 @@ pub mod kick;
 pub mod reservation;
 pub mod retention;
 pub mod search_backfill;
+pub mod settle;
 pub mod start_failure;
 pub mod upgrade;

@@ -1,4 +1,4 @@
-//! The retention policy before feature level 12.
+//! The retention policy before feature level 12, and its bound at that level.
 
 use raftq_types::{ids::WallMs, limits};
 
@@ -7,6 +7,9 @@ use crate::{
     context::ApplyContext,
     state::ended_index::FinishedPlace,
 };
+
+/// The size of the jobs that one tick processes at feature level 12.
+pub const BYTES_PER_TICK: u64 = 32 << 20;
 
 /// Archives a fixed number of jobs, and then deletes as many archived jobs.
 pub fn apply_policy(context: &mut ApplyContext, tick_chunk: usize, archive_before: WallMs, delete_before: WallMs) {

@@ -16,6 +16,7 @@ use raftq_types::{
     ids::JobId,
     job::{Job, LeaseOwner, Status, dependency},
     refusal::{ClaimCause, Refusal},
+    remainder::POSTPONED,
 };
 
 use crate::{
@@ -25,6 +26,8 @@ use crate::{
             claim_context::{ClaimContext, can_prefetch},
             reservation,
         },
+        settle,
+        workflow::orphans,
     },
     context::ApplyContext,
     query::wait_reasons::WaitReason,
@@ -45,6 +48,7 @@ pub fn claim(context: &mut ApplyContext, claim: &Claim) -> CommandResponse {
 
 pub fn claim_jobs(context: &mut ApplyContext, claim: &Claim) -> Result<Vec<Result<ClaimGrant, Refusal>>, Refusal> {
     claim.check()?;
+    settle::settle_before_claim(context);
     let mut claim_context = ClaimContext::new(context, claim);
     let claimed: Vec<_> = match &claim.wanted {
         ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => {
@@ -62,6 +66,9 @@ pub fn claim_jobs(context: &mut ApplyContext, claim: &Claim) -> Result<Vec<Resul
             claimed.into_iter().map(Ok).collect()
         }
     };
+    if claimed.is_empty() && claim_context.has_run_out_of_budget(context) {
+        return Ok(vec![Err(POSTPONED)]);
+    }
     claimed.iter().flatten().for_each(|claimed| context.record_holder(claimed.job));
     Ok(claimed)
 }
@@ -84,6 +91,9 @@ fn claim_for_slots(
         let Some(next) = Search::new(context.state, claim_context.claim, &claim_context.capacity).next_job() else {
             break;
         };
+        if claim_context.cancel_if_orphaned(context, next) {
+            continue;
+        }
         match planner.before_grant(context.state, &claim_context.capacity, &context.state.live[&next]) {
             Some((id, new)) => reservation::reserve(context, id, new),
             None => claimed.extend(claim_context.try_grant(context, next)),
@@ -111,7 +121,9 @@ fn prefetch(
         && can_prefetch(context, next.id)
         && !follows_constrained_job(context, queues, next)
     {
-        claimed.extend(claim_context.try_grant(context, next.id));
+        if !claim_context.cancel_if_orphaned(context, next.id) {
+            claimed.extend(claim_context.try_grant(context, next.id));
+        }
     }
     claimed
 }
@@ -129,6 +141,7 @@ fn follows_constrained_job(context: &ApplyContext, queues: &[Arc<str>], next: Ra
 
 /// Claims a job that the request specifies by ID.
 fn claim_by_id(context: &mut ApplyContext, claim_context: &mut ClaimContext, id: JobId) -> Result<ClaimGrant, Refusal> {
+    orphans::cancel_if_due(context, id);
     let job = context.find_authorized(id)?.require_waiting()?;
     match obstacle(context, claim_context, job)
         .or_else(|| claim_context.is_full(context).then_some(ClaimCause::ResponseFull))

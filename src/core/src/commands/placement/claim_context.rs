@@ -14,6 +14,7 @@ use crate::{
     commands::{
         admin::{fair, limit},
         lease::stop,
+        workflow::orphans,
     },
     context::{ApplyContext, authorized_job::AuthorizedJob},
     scheduler::placement::Capacity,
@@ -25,6 +26,7 @@ pub struct ClaimContext<'a> {
     pub holder: Arc<LeaseOwner>,
     pub capacity: Capacity,
     granted_bytes: u64,
+    has_canceled_orphans: bool,
 }
 
 impl<'a> ClaimContext<'a> {
@@ -34,12 +36,26 @@ impl<'a> ClaimContext<'a> {
         let holder =
             LeaseOwner { worker, host, pid: claim.pid, leader_term, prefetched: false, instance: claim.instance };
         let holder = context.state.indexes.shared_holder(holder);
-        Self { claim, holder, capacity: Capacity::of_claim(claim), granted_bytes: 0 }
+        Self { claim, holder, capacity: Capacity::of_claim(claim), granted_bytes: 0, has_canceled_orphans: false }
     }
 
-    /// Whether the response is so large that the remaining jobs are left for the next claim.
+    /// Whether the remaining jobs are left for the next claim, because the response is large or the budget is spent.
     pub fn is_full(&self, context: &ApplyContext) -> bool {
-        context.state.rules().claims_are_bounded_in_bytes && self.granted_bytes >= limits::CLAIM_BYTES_MAX
+        let is_large =
+            context.state.rules().claims_are_bounded_in_bytes && self.granted_bytes >= limits::CLAIM_BYTES_MAX;
+        is_large || self.has_run_out_of_budget(context)
+    }
+
+    /// The claim itself bounds its grants, so only the orphans that it meets can exhaust the budget.
+    pub fn has_run_out_of_budget(&self, context: &ApplyContext) -> bool {
+        self.has_canceled_orphans && !context.has_budget()
+    }
+
+    /// Cancels the job if its cancellation is due, and returns whether it was.
+    pub fn cancel_if_orphaned(&mut self, context: &mut ApplyContext, id: JobId) -> bool {
+        let is_canceled = orphans::cancel_if_due(context, id);
+        self.has_canceled_orphans |= is_canceled;
+        is_canceled
     }
 
     /// Grants a job, unless doing so has caused a panic.

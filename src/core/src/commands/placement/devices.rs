@@ -30,7 +30,7 @@ pub fn pause(context: &mut ApplyContext, worker: &Arc<str>, gpus: &[Arc<str>], p
         } else {
             devices.remove(gpu)
         };
-        state.changes.rows.insert(RowKey::PausedDevice(worker.clone(), gpu.clone()), paused.then_some(Row::Mark));
+        state.changes.set(RowKey::PausedDevice(worker.clone(), gpu.clone()), paused.then_some(Row::Mark));
     }
     if devices.is_empty() {
         state.paused_devices.remove(worker);

@@ -111,20 +111,22 @@ fn check_limits(state: &State, so_far: &BTreeSet<Arc<str>>, more: &BTreeSet<Arc<
 }
 
 /// Evicts unused groups if the groups of these jobs would not fit. If all groups have live jobs, every submission with
-/// a new group would repeat an unsuccessful search, so the number of searches per entry is limited.
+/// a new group repeats an unsuccessful search, so each search is charged to the entry's budget.
 pub fn evict_unused_groups(context: &mut ApplyContext, jobs: &[BatchItem]) {
-    let state = &mut *context.state;
-    let may_fill = state.limits.all().len() + jobs.len() * limits::LIMITS_PER_JOB_MAX > limits::LIMIT_GROUPS_MAX;
-    if !state.rules().unbounded_classes && context.searches_left > 0 && may_fill {
-        let named = jobs.iter().flatten().flat_map(|spec| &spec.limits);
-        let has_searched =
-            legacy::cardinality::evict_limit_groups(state, &named.map(|(name, _)| name).collect::<BTreeSet<_>>());
-        context.searches_left -= usize::from(has_searched);
+    let limit_groups = context.state.limits.all().len();
+    let may_fill = limit_groups + jobs.len() * limits::LIMITS_PER_JOB_MAX > limits::LIMIT_GROUPS_MAX;
+    if !context.state.rules().unbounded_classes && context.can_search_groups() && may_fill {
+        let named = jobs.iter().flatten().flat_map(|spec| &spec.limits).map(|(name, _)| name);
+        if legacy::cardinality::evict_limit_groups(context.state, &named.collect::<BTreeSet<_>>()) {
+            context.count_group_search(limit_groups);
+        }
     }
-    if context.searches_left > 0 && state.learned.len() + jobs.len() > limits::RESOURCE_GROUPS_MAX {
+    let resource_groups = context.state.learned.len();
+    if context.can_search_groups() && resource_groups + jobs.len() > limits::RESOURCE_GROUPS_MAX {
         let named = jobs.iter().flatten().filter_map(|spec| spec.policy.resource_group.as_ref());
-        let has_searched = state.evict_resource_groups(&named.collect::<BTreeSet<_>>());
-        context.searches_left -= usize::from(has_searched);
+        if context.state.evict_resource_groups(&named.collect::<BTreeSet<_>>()) {
+            context.count_group_search(resource_groups);
+        }
     }
 }
 

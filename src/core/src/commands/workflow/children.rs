@@ -2,6 +2,8 @@
 //!
 //! A drain accepts these jobs, because their parents could not finish otherwise.
 
+use std::collections::BTreeSet;
+
 use raftq_types::{
     command::BatchItem,
     ids::JobId,
@@ -10,7 +12,7 @@ use raftq_types::{
     workflow::{Child, StepStatus},
 };
 
-use super::{cycles, record::PlannedStep};
+use super::{cycles, orphans, record::PlannedStep};
 use crate::{
     commands::{kick, submit},
     context::{ApplyContext, batches::Parent},
@@ -80,7 +82,11 @@ pub fn submit(
 
 fn plan_child(context: &ApplyContext, planned: &PlannedStep, index: u32, job: &BatchItem) -> ChildPlan {
     let stored = planned.old.as_ref().and_then(|_| context.read(&planned.id.child_key(index)));
-    let Some(Row::Child(child, outcome)) = stored else { return ChildPlan::Submit };
+    let (child, outcome) = match stored {
+        Some(Row::Child(child, outcome)) => (child, outcome),
+        Some(Row::ChildWithSharedResult(..)) => return ChildPlan::KeepSuccess,
+        _ => return ChildPlan::Submit,
+    };
     // The positions and names of a batch mean nothing once only a part of it is submitted.
     let refers_to_siblings = |on: &JobRef| matches!(on, JobRef::Back(_) | JobRef::Named(_));
     match outcome.map(|outcome| outcome.status) {
@@ -112,7 +118,7 @@ fn retry(context: &mut ApplyContext, ids: &[JobId]) {
     }
     let has_ended = |id: &JobId| context.live_job(*id).is_none_or(|job| job.awaits_retry());
     let ended: Vec<JobId> = ids.iter().copied().filter(has_ended).collect();
-    kick::kick(context, &ended);
+    kick::kick_all(context, &ended);
 }
 
 /// Makes an open wait follow its children, and delivers the outcomes that they already have.
@@ -123,6 +129,11 @@ pub fn begin_waiting(context: &mut ApplyContext, id: StepId, awaited: &AwaitedCh
     for (index, child) in &awaited.pending {
         context.state.changes.put(id.child_key(*index), Row::Child(*child, None));
         context.state.waits.add_child(&mut context.state.changes, (id, *index), *child);
+        orphans::adopt(context, *child);
     }
-    awaited.pending.iter().for_each(|(_, child)| context.report_to_parents(child.id));
+    // Unique keys can make many children the same job, whose result must be read only once.
+    let mut reported = BTreeSet::new();
+    for (_, child) in awaited.pending.iter().filter(|(_, child)| reported.insert(child.id)) {
+        context.report_to_parents(child.id);
+    }
 }

@@ -1,10 +1,12 @@
 //! The commands of durable workflows (docs/reference/workflows.md), and their background work.
 //!
 //! A worker [`record`]s steps and suspends its job. A wait ends through a [`signal`], a deadline or its [`children`],
-//! and [`ApplyContext::end_wait`] then resumes the job. A retry [`reopen`]s the steps that failed the job.
+//! and [`ApplyContext::end_wait`] then resumes the job. A retry [`reopen`]s the steps that failed the job. The
+//! children of a job that has ended become [`orphans`].
 
 mod children;
 mod cycles;
+pub mod orphans;
 pub mod record;
 pub mod reopen;
 pub mod signal;
@@ -16,21 +18,18 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::cancel,
-    context::{ApplyContext, wake},
+    context::ApplyContext,
     rows::{
         Row,
         workflow::{StepId, step_name_key},
     },
 };
 
-/// The reason in the history of an orphan. The state hash covers this text.
-const PARENT_ENDED: &str = "its parent job has ended";
-
 /// Ends at most `chunk` waits whose deadline has passed, and returns their number.
 pub fn expire_waits(context: &mut ApplyContext, chunk: usize) -> usize {
     let mut ended = 0;
     while ended < chunk
+        && context.has_budget()
         && let Some(id) = next_due(context)
     {
         let is_sleep = context.state.waits.get(id).is_some_and(|wait| wait.step_type == StepType::Sleep);
@@ -44,21 +43,6 @@ pub fn expire_waits(context: &mut ApplyContext, chunk: usize) -> usize {
 fn next_due(context: &ApplyContext) -> Option<StepId> {
     let mut due = context.state.waits.deadlines().take_while(|(at, _)| *at <= context.now()).map(|(_, id)| id);
     due.find(|id| !context.state.faults.is_job_suspended(id.job))
-}
-
-/// Cancels the children of jobs that have ended, and their children in turn, up to the entry's remaining budget.
-pub fn cancel_orphans(context: &mut ApplyContext) {
-    // The parent's end decides this, regardless of the request during which the work happens.
-    let rights = context.rights.take();
-    while context.wakes_left > 0
-        && let Some((id, how)) = context.state.waits.first_orphan()
-    {
-        context.wakes_left -= 1;
-        context.state.waits.remove_orphan(&mut context.state.changes, id);
-        context.run_unit(|context| cancel::cancel_one(context, id, how, Some(PARENT_ENDED)).ok());
-        wake::dependents(context);
-    }
-    context.rights = rights;
 }
 
 /// Finds a step of a live job's current op.

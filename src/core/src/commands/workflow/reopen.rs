@@ -15,9 +15,14 @@ use crate::{
 
 /// Remembers the failed steps among these names until the job's next grant.
 pub fn mark_failed_steps(context: &mut ApplyContext, named: AuthorizedJob, names: &[Arc<str>]) {
-    let found = names.iter().filter_map(|name| find_step(context, named.id(), name));
-    let failed: Vec<u32> =
-        found.filter(|id| context.read_step(*id).status.is_failure()).map(|id| id.position).collect();
+    let mut found: Vec<StepId> = names.iter().filter_map(|name| find_step(context, named.id(), name)).collect();
+    if context.state.rules().entry_budget {
+        // A step can be large, so a repeated name must not read it again.
+        found.sort_unstable();
+        found.dedup();
+    }
+    let failed = found.into_iter().filter(|id| context.read_step(*id).status.is_failure());
+    let failed: Vec<u32> = failed.map(|id| id.position).collect();
     context.change_silently(named, |job, _| job.update_workflow(|workflow| workflow.failed_steps = failed));
 }
 

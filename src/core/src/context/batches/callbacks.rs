@@ -9,6 +9,7 @@ use raftq_types::{
 
 use crate::{
     context::ApplyContext,
+    query::waiters::Waiters,
     rows::{
         Row, RowKey,
         batches::{Batch, BatchId, SHARED_OWNER},
@@ -50,10 +51,40 @@ impl ApplyContext<'_> {
         }
     }
 
+    /// Call this when an existing job waits again. A descendant that waits for this job may now wait for its own
+    /// callback, which must then ignore the descendant.
+    pub(in crate::context) fn note_waiting_again(&mut self, id: JobId) {
+        if !self.state.dependencies.has_pending(id) {
+            return;
+        }
+        if !self.state.rules().entry_budget {
+            return self.state.dependencies.batches.recheck_descendants();
+        }
+        self.waiting_again.push(id);
+    }
+
+    /// Schedules a check of the batches in which a job waits for one of the jobs that wait again. One traversal serves
+    /// all of those jobs, because a traversal per job would be quadratic for a chain.
+    pub fn recheck_callbacks(&mut self) {
+        let ids = std::mem::take(&mut self.waiting_again);
+        if ids.is_empty() || !self.state.dependencies.batches.has_descendants() {
+            return;
+        }
+        let waiters = Waiters::of_all(self.state, ids);
+        self.charge_visits(waiters.jobs.len());
+        for batch in waiters.batches.into_keys() {
+            self.state.dependencies.batches.mark_due(batch);
+        }
+    }
+
     /// Delivers the outcome of one callback's batches, and returns the callback.
     pub(in crate::context) fn resolve_next_callback(&mut self) -> Option<JobId> {
         loop {
             let batch = *self.state.dependencies.batches.due.pending.first()?;
+            if !self.has_budget() {
+                return None;
+            }
+            self.charge_visits(1);
             let Some(due) = self.state.next_due_callback(self.rows, batch) else {
                 self.state.dependencies.batches.due.pending.remove(&batch);
                 continue;

@@ -31,7 +31,7 @@ impl ApplyContext<'_> {
                 self.run_unit(|context| context.hold(id, &batch));
             }
         }
-        while self.wakes_left > 0
+        while self.can_wake()
             && let Some(batch) = self.state.dependencies.batches.halting.pending.first()
         {
             let batch = self.batch(*batch);
@@ -52,8 +52,10 @@ impl ApplyContext<'_> {
     fn halt(&mut self, batch: &Batch) {
         let failures = self.failures(batch);
         while let Some(id) = self.state.dependencies.batches.first_stoppable(batch.id, failures) {
-            let Some(wakes_left) = self.wakes_left.checked_sub(1) else { return };
-            self.wakes_left = wakes_left;
+            if !self.can_wake() {
+                return;
+            }
+            self.count_wake();
             self.hold(id, batch);
         }
         self.state.dependencies.batches.halting.pending.remove(&batch.id);

@@ -49,7 +49,7 @@ impl ApplyContext<'_> {
         let (kept, left): (Vec<_>, Vec<_>) = self.batch_memberships(id).into_iter().partition(is_kept);
         self.complete_memberships(id, &Spec { submitted_by: old.submitted_by.clone(), ..new.clone() }, kept);
         left.iter().for_each(|membership| self.schedule_expiry(membership.batch));
-        self.state.dependencies.recheck_callbacks(id);
+        self.note_waiting_again(id);
     }
 
     /// Counts a retried job in the batches in which it failed.
@@ -120,7 +120,7 @@ impl ApplyContext<'_> {
         memberships.push(membership);
         self.set_memberships(id, &memberships);
         self.note_arrival(id);
-        self.state.dependencies.recheck_callbacks(id);
+        self.note_waiting_again(id);
         if self.state.live[&id].has_failed() {
             self.state.dependencies.batches.on_failure(id);
         }

@@ -87,7 +87,7 @@ impl ApplyContext<'_> {
         }
         totals.by_queue.retain(|_, ends| *ends != Ends::default());
         let row = (!totals.by_queue.is_empty()).then_some(Row::GroupTotals(totals));
-        self.state.changes.rows.insert(RowKey::GroupTotals(group.clone()), row);
+        self.state.changes.set(RowKey::GroupTotals(group.clone()), row);
     }
 
     /// Starts putting the rest of a group on hold if this job's failure reached its failure limit.
@@ -106,7 +106,7 @@ impl ApplyContext<'_> {
 
     /// Continues putting groups on hold, up to the entry's remaining budget. The next tick does the rest.
     pub(in crate::context) fn hold_failed_groups(&mut self) {
-        while self.wakes_left > 0
+        while self.can_wake()
             && let Some((group, after)) = self.state.halting.first_key_value()
         {
             let (group, after) = (group.clone(), *after);
@@ -120,8 +120,8 @@ impl ApplyContext<'_> {
     fn hold_members(&mut self, group: &Arc<str>, mut after: JobId) {
         let failures = self.state.group_counts(self.rows, group).failures();
         let reason = format!("group {group} reached its failure limit");
-        while self.wakes_left > 0 {
-            self.wakes_left -= 1;
+        while self.can_wake() {
+            self.count_wake();
             let groups = &self.state.dependencies.groups;
             let Some(id) = groups.next_member(group, after) else { return self.set_halting(group, None) };
             let job = &self.state.live[&id];
@@ -140,7 +140,7 @@ impl ApplyContext<'_> {
     }
 
     fn set_halting(&mut self, group: &Arc<str>, after: Option<JobId>) {
-        self.state.changes.rows.insert(RowKey::Halting(group.clone()), after.map(|after| Row::Count(after.0)));
+        self.state.changes.set(RowKey::Halting(group.clone()), after.map(|after| Row::Count(after.0)));
         match after {
             Some(after) => self.state.halting.insert(group.clone(), after),
             None => self.state.halting.remove(group),

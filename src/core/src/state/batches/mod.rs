@@ -119,7 +119,7 @@ impl BatchIndex {
     pub fn store(&mut self, changes: &mut RowChanges) {
         for span in std::mem::take(&mut self.changed) {
             let row = self.spans.get(&span).map(|all| Row::BatchSpan(all.clone().into_iter().collect()));
-            changes.rows.insert(RowKey::BatchSpan(span), row);
+            changes.set(RowKey::BatchSpan(span), row);
         }
     }
 
@@ -323,8 +323,12 @@ impl BatchIndex {
         }
     }
 
-    /// Rechecks the callbacks that can wait for later jobs.
-    pub(super) fn recheck_descendants(&mut self) {
+    pub fn has_descendants(&self) -> bool {
+        !self.descendants.is_empty()
+    }
+
+    /// Rechecks all callbacks that can wait for later jobs, as feature level 12 does.
+    pub fn recheck_descendants(&mut self) {
         self.descendants.keys().copied().collect::<Vec<_>>().into_iter().for_each(|batch| self.mark_due(batch));
     }
 }

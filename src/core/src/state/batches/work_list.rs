@@ -20,7 +20,7 @@ impl WorkList {
     pub fn store(&mut self, changes: &mut RowChanges, key: RowKey) {
         if self.pending != self.stored {
             self.stored.clone_from(&self.pending);
-            changes.rows.insert(key, (!self.stored.is_empty()).then(|| Row::BatchIds(self.stored.clone())));
+            changes.set(key, (!self.stored.is_empty()).then(|| Row::BatchIds(self.stored.clone())));
         }
     }
 }

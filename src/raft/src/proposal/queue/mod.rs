@@ -40,6 +40,13 @@ pub struct ProposalQueue {
     arrival: Notify,
 }
 
+/// A request that continues in a later entry, because its own entry ran out of budget.
+pub struct Postponed {
+    pub proposal: Proposal,
+    /// Whether the request used any of that budget.
+    pub has_begun: bool,
+}
+
 #[derive(Default)]
 struct Lanes {
     control: LaneQueue,
@@ -88,6 +95,29 @@ impl ProposalQueue {
         Ok(())
     }
 
+    /// Queues postponed requests again, regardless of the limits, which they have already passed. A request that has
+    /// used the budget goes last and the others go first, so that a bulk change delays other writes by only one entry.
+    pub fn resume(&self, postponed: Vec<Postponed>) {
+        if postponed.is_empty() {
+            return;
+        }
+        let (begun, not_begun): (Vec<_>, Vec<_>) = postponed.into_iter().partition(|request| request.has_begun);
+        let mut lanes = self.lock();
+        if lanes.is_closed {
+            return;
+        }
+        for Postponed { proposal, .. } in not_begun.into_iter().rev() {
+            lanes.control.count(&proposal);
+            lanes.control.proposals.push_front(proposal);
+        }
+        for Postponed { proposal, .. } in begun {
+            lanes.control.count(&proposal);
+            lanes.control.proposals.push_back(proposal);
+        }
+        drop(lanes);
+        self.arrival.notify_one();
+    }
+
     /// Whether a submission of this user would be rejected now.
     pub fn is_overloaded_for(&self, user: &str) -> bool {
         self.lock().is_overloaded_for(user)
@@ -123,7 +153,11 @@ impl ProposalQueue {
         let companions = entry.iter_mut().flat_map(|proposal| std::mem::take(&mut proposal.companions));
         let companions: Vec<_> = companions.map(|companion| companion.0).filter(Proposal::try_mark_proposed).collect();
         entry.extend(companions);
-        entry.rotate_left(control.requests);
+        // Otherwise, a stream of expensive submissions could postpone the same requests forever.
+        let has_postponed = entry.iter().any(|proposal| proposal.partial.is_some());
+        if !has_postponed {
+            entry.rotate_left(control.requests);
+        }
         entry
     }
 
@@ -170,10 +204,14 @@ impl LaneQueue {
         if self.proposals.len() >= WAITING_MAX {
             return Err(ProposeError::Busy);
         }
-        self.bytes += proposal.bytes();
-        *self.counts_by_user.entry(Arc::clone(&proposal.request.principal)).or_default() += 1;
+        self.count(&proposal);
         self.proposals.push_back(proposal);
         Ok(())
+    }
+
+    fn count(&mut self, proposal: &Proposal) {
+        self.bytes += proposal.bytes();
+        *self.counts_by_user.entry(Arc::clone(&proposal.request.principal)).or_default() += 1;
     }
 
     fn pop(&mut self) -> Option<Proposal> {

@@ -1,4 +1,8 @@
-use raftq_types::command::{Command, CommandRequest};
+use raftq_types::{
+    applied::CommandResponse,
+    command::{Command, CommandRequest},
+    remainder::POSTPONED,
+};
 use tokio::time::advance;
 
 use super::*;
@@ -40,6 +44,23 @@ fn claims_follow_all_submissions_of_their_entry() {
     callers.queue.push(Lane::Submission, first).unwrap();
     callers.push(Lane::Submission, "second", 10).unwrap();
     assert_eq!(callers.next_entry(), ["first", "second", "waiting claim", "result and claim"]);
+}
+
+#[test]
+fn postponed_requests_precede_the_request_that_used_their_budget() {
+    let mut callers = Callers::default();
+    for name in ["bulk", "first", "second"] {
+        callers.push(Lane::Control, name, 10).unwrap();
+    }
+    let postpone = |proposal: Proposal| Postponed {
+        has_begun: &*proposal.request.principal == "bulk",
+        proposal: Proposal { partial: Some(CommandResponse::Refused(POSTPONED)), ..proposal },
+    };
+    let postponed = callers.queue.take_entry().into_iter().map(postpone).collect();
+    callers.push(Lane::Control, "new", 10).unwrap();
+    callers.push(Lane::Submission, "submission", 10).unwrap();
+    callers.queue.resume(postponed);
+    assert_eq!(callers.next_entry(), ["first", "second", "new", "bulk", "submission"]);
 }
 
 #[test]

@@ -32,6 +32,7 @@ fn by_type(row: Row) -> Vec<Row> {
         Row::WorkerAndMore(worker, owner, more) => {
             vec![Row::Worker(worker.clone()), Row::WorkerAndMore(worker, owner, more)]
         }
+        Row::ChildWithSharedResult(child, outcome) => vec![Row::Child(child, Some(outcome))],
         other => vec![other],
     }
 }

@@ -54,10 +54,9 @@ const UNSET_FIELDS: [&str; 23] = [
     ".WorkerAndMore[].failure_streak.Some.rests_until",
 ];
 
-/// These kinds of rows exist only while more than 10,000 jobs are being woken, put on hold or canceled, or at an older
-/// level.
-const UNWRITTEN_KINDS: [&str; 7] =
-    ["Waking", "Orphan", "Halting", "DueBatches", "HaltingBatches", "GroupTotals", "Turn"];
+/// These kinds of rows exist only while work exceeds the budget of an entry, or at an older level.
+const UNWRITTEN_KINDS: [&str; 8] =
+    ["Waking", "Orphan", "PendingOutcome", "Halting", "DueBatches", "HaltingBatches", "GroupTotals", "Turn"];
 
 fn json() -> Json {
     Json("{}".into())
@@ -292,11 +291,12 @@ async fn workflow(leader: &Node) {
     let actions = [
         StepAction::Run { outcome: Ok(Some(json())), wall_ms: 1 },
         StepAction::Run { outcome: Err("error".into()), wall_ms: 1 },
-        StepAction::Children { count: 3 },
+        StepAction::Children { count: 4 },
         StepAction::Signal { name: "go".into(), timeout_ms: Some(9_000_000) },
     ];
     let steps = (0..).zip(actions).map(|(at, action)| NewStep { name: format!("step {at}").into(), action }).collect();
-    call(leader, id, lease, LeaseAction::Suspend(NewSteps { steps, jobs: vec![Ok(spec(|_| {})); 3] })).await;
+    call(leader, id, lease, LeaseAction::Suspend(NewSteps { steps, jobs: vec![Ok(spec(|_| {})); 4] })).await;
+    succeed(leader, JobId(id.0 + 4), &"1".repeat(2_000), Vec::new()).await;
     succeed(leader, JobId(id.0 + 1), "1", Vec::new()).await;
     let failure =
         LeaseAction::Failure { fail_reason: "exception".into(), retryable: None, delay_ms: None, report: report() };

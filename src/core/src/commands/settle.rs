@@ -1,0 +1,39 @@
+//! Applies the consequences of earlier changes, before every claim and after every request.
+//!
+//! A change that affects other jobs only adds to a stored work list. If the entry's budget runs out, the lists keep the
+//! next tick due, so the work continues on whichever node leads then.
+
+use crate::{
+    commands::workflow::orphans,
+    context::{ApplyContext, budget::Account, wake},
+};
+
+pub fn settle(context: &mut ApplyContext) {
+    if !context.state.rules().settles_before_claims {
+        return super::legacy::settle::after_request(context);
+    }
+    // Earlier changes decide the consequences, so the token of the current request must not restrict them.
+    let rights = context.rights.take();
+    context.charge_to(Account::Consequences, run_work_lists);
+    context.rights = rights;
+}
+
+/// Like [`settle`], except that older feature levels do not settle here.
+pub fn settle_before_claim(context: &mut ApplyContext) {
+    if context.state.rules().settles_before_claims {
+        settle(context);
+    }
+}
+
+/// Orphans come first, so that neither an outcome nor a dependency starts a job that is about to be canceled.
+fn run_work_lists(context: &mut ApplyContext) {
+    context.recheck_callbacks();
+    loop {
+        while context.has_budget() && (orphans::cancel_next(context) || context.deliver_next_outcome()) {}
+        wake::dependents(context);
+        // Waking a job can end it, which adds to the first two lists.
+        if !context.has_budget() || !(orphans::cancel_next(context) || context.deliver_next_outcome()) {
+            return;
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Delivers the outcome of a child to the steps that wait for it.
+//!
+//! Any number of steps can wait for one job, so its end only adds the outcome to a work list, which
+//! [`crate::commands::settle`] empties. The outcome is captured immediately, because the same call can delete the job.
+
+use raftq_types::{
+    command::panic_record::BackgroundTask,
+    ids::JobId,
+    job::{Attempt, Job, Status},
+    limits,
+    workflow::{ChildOutcome, StepStatus},
+};
+
+use crate::{
+    context::{ApplyContext, authorized_job::AuthorizedJob},
+    rows::{Row, RowKey, workflow::PendingOutcome},
+    state::workflows::ChildSlot,
+};
+
+/// The maximum size of a child's error in its parent's rows. The limit is small because a step can have 10,000 children.
+const CHILD_ERROR_BYTES_MAX: usize = 1 << 10;
+
+/// The failure reasons that only a parent's copy of an outcome can have. The state hash covers them.
+const DELETED: &str = "deleted";
+const RESULT_TOO_LARGE: &str = "result_too_large";
+
+impl ApplyContext<'_> {
+    /// Schedules the delivery of a job's outcome to the steps that wait for it, unless the job has no outcome yet.
+    pub fn report_to_parents(&mut self, id: JobId) {
+        if !self.state.waits.is_awaited(id) {
+            return;
+        }
+        if !self.state.rules().entry_budget {
+            return self.copy_outcome_to_parents(id);
+        }
+        let Some(outcome) = self.child_outcome(id) else { return };
+        let pending = self.share_result(id, outcome);
+        let replaced = self.state.waits.put_outcome(&mut self.state.changes, id, pending);
+        self.release_pending_result(id, replaced);
+    }
+
+    /// Drops a job's pending outcome. If the job runs again, the steps that have not received it continue to wait.
+    pub(super) fn withdraw_outcome(&mut self, id: JobId) {
+        let pending = self.state.waits.remove_outcome(&mut self.state.changes, id);
+        self.release_pending_result(id, pending);
+    }
+
+    /// Delivers one pending outcome to one step, and returns whether there was anything to do.
+    pub fn deliver_next_outcome(&mut self) -> bool {
+        match self.next_delivery() {
+            None => return false,
+            Some((child, None)) => self.withdraw_outcome(child),
+            Some((child, Some(slot))) => {
+                let pending = self.state.waits.outcome(child).expect("the child is on the work list").clone();
+                let parent = BackgroundTask::Job(slot.0.job);
+                self.run_background_task(parent, |context| context.deliver_outcome(slot, pending));
+            }
+        }
+        true
+    }
+
+    /// Returns a child with a pending outcome, and the next step that waits for it, if one is left.
+    fn next_delivery(&self) -> Option<(JobId, Option<ChildSlot>)> {
+        let waits = &self.state.waits;
+        waits.ended_children().find_map(|child| {
+            let slot = waits.slots_of(child).find(|(step, _)| !self.state.faults.is_job_suspended(step.job));
+            (slot.is_some() || !waits.is_awaited(child)).then_some((child, slot))
+        })
+    }
+
+    /// Stores a child's outcome with its step, and ends the wait if this was the last child.
+    pub(super) fn deliver_outcome(&mut self, slot: ChildSlot, pending: PendingOutcome) {
+        let (id, at) = slot;
+        let child = self.state.waits.remove_child(&mut self.state.changes, slot);
+        let PendingOutcome { outcome, shared_bytes } = self.fit_into_parent(id.job, pending);
+        let mut wait = self.state.waits.get(id).expect("an awaited child has an open wait").clone();
+        wait.pending -= 1;
+        wait.failed += u32::from(outcome.status != Status::Success);
+        let row = if shared_bytes.is_some() {
+            self.use_shared_result(id.job, child.id);
+            Row::ChildWithSharedResult(child, Box::new(outcome))
+        } else {
+            Row::Child(child, Some(Box::new(outcome)))
+        };
+        self.state.changes.put(id.child_key(at), row);
+        match (wait.pending, wait.failed) {
+            (0, 0) => self.end_wait(id, StepStatus::Success, None),
+            (0, _) => self.end_wait(id, StepStatus::Error, None),
+            _ => self.state.waits.put(&mut self.state.changes, id, wait),
+        }
+    }
+
+    /// Counts the outcome toward the parent's size limit. A shared result counts too, because each replay loads it.
+    fn fit_into_parent(&mut self, parent: JobId, mut pending: PendingOutcome) -> PendingOutcome {
+        self.change_silently(AuthorizedJob::system(parent), |job, _| {
+            let workflow = job.workflow_mut();
+            let PendingOutcome { outcome, shared_bytes } = &mut pending;
+            if !workflow.has_room_for(outcome.bytes() + shared_bytes.unwrap_or(0)) {
+                outcome.error = None;
+                if outcome.result.take().is_some() || shared_bytes.take().is_some() {
+                    outcome.status = Status::Error;
+                    outcome.fail_reason = Some(RESULT_TOO_LARGE.into());
+                }
+            }
+            workflow.bytes += outcome.bytes() + shared_bytes.unwrap_or(0);
+        });
+        pending
+    }
+
+    /// Returns the outcome of a job that has finished, has failed or no longer exists. A hold is not an outcome.
+    pub(super) fn child_outcome(&self, id: JobId) -> Option<ChildOutcome> {
+        if let Some(job) = self.live_job(id) {
+            return job.awaits_retry().then(|| self.describe_outcome(job, Status::Error, None));
+        }
+        Some(match self.finished_row(id) {
+            Some(ended) => self.describe_outcome(&ended.job, ended.job.status(), ended.attempt),
+            None => ChildOutcome {
+                status: Status::Canceled,
+                result: None,
+                fail_reason: Some(DELETED.into()),
+                error: None,
+                run_ms: None,
+            },
+        })
+    }
+
+    fn describe_outcome(&self, job: &Job, status: Status, only_attempt: Option<Box<Attempt>>) -> ChildOutcome {
+        let (op, runs) = (job.current() as u32, job.current_op().runs());
+        let ended_at = runs.ended_at.time();
+        let run_ms = job.started_at.time().zip(ended_at).map(|(start, end)| end.0.saturating_sub(start.0));
+        let mut outcome = ChildOutcome { status, result: None, fail_reason: None, error: None, run_ms };
+        if status == Status::Success {
+            if let Some(Row::Result(stored)) = self.read(&RowKey::Result(job.id, op)) {
+                outcome.result = stored.result;
+            }
+        } else if status == Status::Error {
+            let last =
+                || match self.read(&RowKey::Attempt(job.id, op, runs.recorded.checked_sub(1)? % limits::ATTEMPTS_KEPT))
+                {
+                    Some(Row::Attempt(attempt)) => Some(attempt),
+                    _ => None,
+                };
+            if let Some(attempt) = only_attempt.or_else(last) {
+                (outcome.error, outcome.fail_reason) = (error_text(&attempt), attempt.fail_reason);
+            }
+        }
+        outcome
+    }
+}
+
+/// Returns the worker's error, which a parent can catch, or else the last line of the output that explains the failure.
+fn error_text(attempt: &Attempt) -> Option<Box<str>> {
+    let last_line = || attempt.error_texts().find_map(|text| text.lines().rfind(|line| !line.trim().is_empty()));
+    let text = attempt.error.as_deref().or_else(last_line)?;
+    Some(limits::truncate_text(text, CHILD_ERROR_BYTES_MAX).into())
+}
