@@ -278,6 +278,7 @@ impl ApplyContext<'_> {
         }
         match status {
             Status::Queued => {
+                self.bound_gpu_avoidance(id);
                 self.recheck_if_stranded(id);
                 self.bury_if_unschedulable(id);
             }

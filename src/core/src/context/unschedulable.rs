@@ -1,5 +1,5 @@
-//! The parts of the `bury_impossible` policy that react to a change. [`crate::commands::placement::unschedulable`]
-//! contains the rest.
+//! Keeps a job that has become ready from waiting for a worker that will never take it. This includes the parts of the
+//! `bury_impossible` policy that react to a change. [`crate::commands::placement::unschedulable`] contains the rest.
 
 use raftq_types::{fail_reason::RESOURCES_IMPOSSIBLE, ids::JobId, job::Suspension};
 
@@ -21,6 +21,19 @@ impl ApplyContext<'_> {
         if self.state.is_stranded(job) && !job.wait.placement().awaits_peer {
             request_recheck(self);
         }
+    }
+
+    /// Starts the time for which a job that has just become ready avoids the GPUs on which it failed.
+    pub(super) fn bound_gpu_avoidance(&mut self, id: JobId) {
+        let job = self.live_job(id).expect("a job that became ready is live");
+        if job.wait.placement().avoids_gpus_until.is_some() || !self.state.rules().placement_waits_are_bounded {
+            return;
+        }
+        let Some(avoidance_ms) = self.state.gpu_avoidance_ms(job) else { return };
+        let until = self.now().after(avoidance_ms);
+        self.change_silently(AuthorizedJob::system(id), |job, _| {
+            job.wait.update_placement(|facts| facts.avoids_gpus_until = Some(until));
+        });
     }
 
     /// Buries a job that has just become ready if no worker can run the job.

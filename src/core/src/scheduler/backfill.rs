@@ -22,6 +22,10 @@ use crate::{
     state::{State, ready::Summary},
 };
 
+/// How long a reservation waits for a running job beyond that job's declared time. Many jobs declare no time and run
+/// for hours, and giving up on them would delay the urgent job for which the capacity is reserved.
+const OVERRUN_MS: u64 = 86_400_000;
+
 /// The jobs that can use reserved capacity.
 #[derive(Clone, Copy, Debug)]
 pub struct Backfill {
@@ -58,7 +62,7 @@ impl Backfill {
 
 impl WorkerReservation {
     /// Waits for the running jobs that end first. Jobs without a declared time are assumed to end last, and in the
-    /// order of their grants. Returns `None` if the job would not fit even the idle worker.
+    /// order of their grants. Returns `None` if the job would not fit even after all jobs that are expected to end.
     pub fn plan(state: &State, claim: &Claim, capacity: &Capacity, job: &Job) -> Option<Self> {
         // A restarted worker still holds the leases of its previous process, whose resources it will never get back.
         if state.worker_placement(job, &claim.worker).is_some_and(|placement| placement.fit == Fit::TooSmall) {
@@ -69,7 +73,7 @@ impl WorkerReservation {
         held.sort_by_cached_key(order);
         let (mut spare, mut blockers, mut ready_at) = (capacity.clone(), 0, None);
         for held in held {
-            if lacks_what_it_holds(state, &spare, job, held) {
+            if lacks_what_it_holds(state, &spare, job, held) && state.is_expected_to_end(held, job) {
                 spare.give(state, held);
                 (blockers, ready_at) = (blockers + 1, state.expected_end(held));
             }
@@ -183,6 +187,18 @@ impl State {
     pub(super) fn expected_end(&self, job: &Job) -> Option<WallMs> {
         let time_s = Some(self.needs(job).time_s).filter(|time_s| *time_s > 0)?;
         Some(WallMs(job.current_op().runs().reserved_at.time()?.0.saturating_add(time_s.saturating_mul(1000))))
+    }
+
+    /// Returns whether it is still worth reserving capacity for `waiting` until `held` ends.
+    ///
+    /// A job that never ends cannot be told from a long one. A fixed time limit would starve the waiting job among
+    /// longer jobs, so the limit grows by the time that the job had already waited when `held` was granted.
+    pub(super) fn is_expected_to_end(&self, held: &Job, waiting: &Job) -> bool {
+        let Some(granted_at) = held.current_op().runs().reserved_at.time() else { return true };
+        let waited_ms = granted_at.0.saturating_sub(waiting.changed_at.0);
+        let declared_end = self.expected_end(held).unwrap_or(granted_at);
+        let limit = declared_end.0.saturating_add(OVERRUN_MS).saturating_add(waited_ms);
+        !self.rules().placement_waits_are_bounded || self.position().clocks.wall.0 < limit
     }
 
     /// Returns which jobs can use a reserved slot, or `None` if all can. A slot of a rate returns after one period.

@@ -7,19 +7,40 @@ use raftq_types::{
     resources::{GPU, UNIT_MILLI},
 };
 
-use crate::state::State;
+use crate::{scheduler::placement::Placement, state::State};
+
+/// How long a ready job avoids the GPUs on which it last failed. The other devices may never become free.
+const AVOIDANCE_MS: u64 = 3_600_000;
+/// The same, if the other devices belong to workers that do not list their queues, and so might never claim the job.
+const UNCERTAIN_AVOIDANCE_MS: u64 = 60_000;
 
 impl State {
     /// Returns for each of the worker's GPUs whether the job can use it. A job avoids the GPUs on which it just failed
-    /// as long as it could run without them, even if it must wait. A broken GPU is always the free one, and would
-    /// otherwise receive every retry.
+    /// as long as it could run without them, and waits for other GPUs for a limited time. A broken GPU is always the
+    /// free one, and would otherwise receive every retry.
     pub fn usable_gpus(&self, job: &Job, worker: &str, ids: &[Arc<str>]) -> Vec<bool> {
         let others = self.gpus_in_service(job, worker, ids, true);
         let has_failed_here = job.shape.failed_on.as_ref().is_some_and(|failed| *failed.worker == *worker);
-        if !has_failed_here || suffice(job, &others) || self.has_other_gpus(job, worker) {
+        if !has_failed_here || suffice(job, &others) || self.has_other_gpus(job, worker, |_| true) {
             return others;
         }
         self.gpus_in_service(job, worker, ids, false)
+    }
+
+    /// Returns how long a job that has just become ready waits for other GPUs, or `None` if it has not failed on any.
+    pub(crate) fn gpu_avoidance_ms(&self, job: &Job) -> Option<u64> {
+        let worker = &*job.shape.failed_on.as_ref()?.worker;
+        let ids = self.workers.all().get(worker).map_or(&[][..], |record| &record.more.gpu_ids);
+        let has_alternative = suffice(job, &self.gpus_in_service(job, worker, ids, true))
+            || self.has_other_gpus(job, worker, |placement| placement.can_take_over());
+        Some(if has_alternative { AVOIDANCE_MS } else { UNCERTAIN_AVOIDANCE_MS })
+    }
+
+    /// Returns the worker on which the job does not use GPUs that are in service, because it failed on them.
+    pub fn avoided_gpu_worker<'a>(&self, job: &'a Job) -> Option<&'a str> {
+        let worker = &*job.shape.failed_on.as_ref()?.worker;
+        let ids = &self.workers.all().get(worker)?.more.gpu_ids;
+        (self.usable_gpus(job, worker, ids) != self.gpus_in_service(job, worker, ids, false)).then_some(worker)
     }
 
     fn gpus_in_service(&self, job: &Job, worker: &str, ids: &[Arc<str>], avoids_failed: bool) -> Vec<bool> {
@@ -30,10 +51,10 @@ impl State {
     }
 
     /// Returns whether an active worker other than `except` could run the job once that worker is idle.
-    fn has_other_gpus(&self, job: &Job, except: &str) -> bool {
+    fn has_other_gpus(&self, job: &Job, except: &str, is_counted: fn(Placement) -> bool) -> bool {
         let can_run = |worker: &str| {
             let ids = &self.workers.all()[worker].more.gpu_ids;
-            self.worker_placement(job, worker).is_some_and(|placement| placement.can_run_now())
+            self.worker_placement(job, worker).is_some_and(|placement| placement.can_run_now() && is_counted(placement))
                 && (ids.is_empty() || suffice(job, &self.gpus_in_service(job, worker, ids, false)))
         };
         let large_enough =

@@ -214,7 +214,18 @@ fn is_worth_waiting(state: &State, set: &LimitSet, held: &str) -> bool {
 fn can_reserve_slots(state: &State, job: &Job) -> bool {
     let is_first =
         |limit: &Arc<str>| state.slot_reservations(limit).all(|(other, _)| job.priority() < other.priority());
-    !state.is_paused(&job.shape.queue) && !state.faults.is_job_suspended(job.id) && job.limits().iter().all(is_first)
+    !state.is_paused(&job.shape.queue)
+        && !state.faults.is_job_suspended(job.id)
+        && job.limits().iter().all(|limit| is_first(limit) && !is_held_indefinitely(state, limit, job))
+}
+
+/// Returns whether a group is full of jobs that are not expected to end.
+fn is_held_indefinitely(state: &State, limit: &str, waiting: &Job) -> bool {
+    let max = state.limits.get(limit).and_then(|group| group.max);
+    let running = state.indexes.running(limit);
+    running > 0
+        && max.is_some_and(|max| running >= max)
+        && !holders(state, limit).any(|held| state.is_expected_to_end(held, waiting))
 }
 
 /// Returns when a full group is expected to have a slot, if that is known.

@@ -17,6 +17,8 @@ mod memory_usage;
 #[cfg(test)]
 mod orphans;
 #[cfg(test)]
+mod placement_waits;
+#[cfg(test)]
 mod prefetch;
 #[cfg(test)]
 mod request_limits;

@@ -47,7 +47,7 @@ pub enum Suspension {
 }
 
 /// What the scheduler has learned or decided about where a job runs.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlacementFacts {
     pub excluded: ExcludedWorkers,
     /// When the [`Exclusion::Backoff`] entries of `excluded` expire.
@@ -57,7 +57,13 @@ pub struct PlacementFacts {
     /// Whether another member reported that its pool could run the job after a leader change.
     pub awaits_peer: bool,
     pub reservation: Option<CapacityReservation>,
+    /// When a ready job stops avoiding the GPUs on which it last failed. Requires feature level 13.
+    pub avoids_gpus_until: Option<ClusterMs>,
 }
+
+extended_layout!(PlacementFacts {
+    excluded, [backoff_until], suspects, awaits_peer, reservation
+} adds { avoids_gpus_until });
 
 /// The workers that cannot claim a job, by name.
 pub type ExcludedWorkers = BTreeMap<Box<str>, Exclusion>;
@@ -89,6 +95,7 @@ static NO_PLACEMENT_FACTS: PlacementFacts = PlacementFacts {
     suspects: BTreeSet::new(),
     awaits_peer: false,
     reservation: None,
+    avoids_gpus_until: None,
 };
 
 impl WaitState {
@@ -122,10 +129,11 @@ impl WaitState {
 
     /// Makes all workers eligible again.
     pub fn clear_exclusions(&mut self) {
-        let reservation = self.placement.take().and_then(|facts| facts.reservation);
-        if reservation.is_some() {
-            self.update_placement(|facts| facts.reservation = reservation);
-        }
+        let Some(old) = self.placement.take() else { return };
+        self.update_placement(|facts| {
+            facts.reservation = old.reservation;
+            facts.avoids_gpus_until = old.avoids_gpus_until;
+        });
     }
 
     pub fn suspend(&mut self, suspension: Suspension) {
@@ -142,7 +150,10 @@ impl WaitState {
     fn leave_queue(&mut self) {
         self.blocked = false;
         if self.placement.is_some() {
-            self.update_placement(|facts| facts.reservation = None);
+            self.update_placement(|facts| {
+                facts.reservation = None;
+                facts.avoids_gpus_until = None;
+            });
         }
     }
 
@@ -154,7 +165,8 @@ impl WaitState {
         };
         let facts = self.placement();
         let reservation = facts.reservation.as_ref().map(|reservation| reservation.until);
-        [delay, facts.backoff_until, reservation].into_iter().flatten().min().filter(|_| self.suspension.is_none())
+        let times = [delay, facts.backoff_until, reservation, facts.avoids_gpus_until];
+        times.into_iter().flatten().min().filter(|_| self.suspension.is_none())
     }
 
     /// Drops the facts that expire by this cluster time.
@@ -162,6 +174,7 @@ impl WaitState {
         self.not_before.take_if(|time| matches!(time, NotBefore::Cluster(until) if *until <= now));
         self.update_placement(|facts| {
             facts.reservation.take_if(|reservation| reservation.until <= now);
+            facts.avoids_gpus_until.take_if(|until| *until <= now);
             if facts.backoff_until.take_if(|until| *until <= now).is_some() {
                 facts.excluded.retain(|_, exclusion| *exclusion != Exclusion::Backoff);
             }

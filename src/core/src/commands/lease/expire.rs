@@ -18,7 +18,7 @@ use crate::{
         admin::{limit, pause},
         lease::{release::is_canceling, stop},
         legacy,
-        placement::{reservation, unschedulable},
+        placement::{devices, reservation, unschedulable},
         retention,
         submit::deferred_children,
         worker, workflow,
@@ -92,7 +92,10 @@ fn expire(context: &mut ApplyContext, id: JobId) {
     } else if job.reservation().is_some_and(|reservation| reservation.until <= context.now()) {
         reservation::release(context, id);
     } else {
-        context.change(AuthorizedJob::system(id), |job, writer| job.wait.expire(writer.clocks.cluster));
+        context.change(AuthorizedJob::system(id), |job, writer| {
+            devices::expire_avoidance(job, writer.clocks.cluster);
+            job.wait.expire(writer.clocks.cluster);
+        });
     }
 }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     applied::{CommandResponse, Effect},
-    ids::JobId,
+    ids::{ClusterMs, JobId},
     job::{Job, Lease},
     limits,
     refusal::{Constraint, Refusal},
@@ -64,6 +64,13 @@ pub fn record_failure(job: &mut Job) {
     let failed_on = job.lease().filter(|lease| !lease.gpus.is_empty()).map(devices_of);
     if let Some(failed_on) = failed_on {
         Arc::make_mut(&mut job.shape).failed_on = Some(Arc::new(failed_on));
+    }
+}
+
+/// Lets a job use the GPUs on which it failed once it has waited long enough for others.
+pub fn expire_avoidance(job: &mut Job, now: ClusterMs) {
+    if job.wait.placement().avoids_gpus_until.is_some_and(|until| until <= now) {
+        Arc::make_mut(&mut job.shape).failed_on = None;
     }
 }
 

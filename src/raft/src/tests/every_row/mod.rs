@@ -28,7 +28,7 @@ use super::*;
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-const UNSET_FIELDS: [&str; 23] = [
+const UNSET_FIELDS: [&str; 22] = [
     ".Batch.finished.fair.error",
     ".Batch.legacy",
     ".Batch.owner",
@@ -42,7 +42,6 @@ const UNSET_FIELDS: [&str; 23] = [
     ".Job.extras.unique.Extended[].kills_children",
     ".Job.extras.unique.Extended[][]",
     ".Job.wait.Facts[].awaits_peer",
-    ".Job.wait.Facts[].backoff_until",
     ".Job.wait.Facts[].excluded.w.Instance",
     ".Job.wait.Facts[].reservation",
     ".LearnedProportionally[].cores_milli",

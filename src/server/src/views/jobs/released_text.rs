@@ -69,6 +69,7 @@ fn describe_obstacle(obstacle: &Obstacle) -> String {
         | Obstacle::TenantTurn(_)
         | Obstacle::ResourcesBusy(_)
         | Obstacle::ReservedForOthers(_)
+        | Obstacle::AvoidsGpus(_)
         | Obstacle::GpusPaused => obstacle.to_view().message,
     }
 }

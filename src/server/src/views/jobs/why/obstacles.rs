@@ -30,6 +30,8 @@ pub enum Obstacle {
     ReservedForOthers(Vec<String>),
     /// Every worker that could run the job has too few GPUs in service.
     GpusPaused,
+    /// The job avoids the GPUs of this worker on which it last failed.
+    AvoidsGpus(String),
     /// The status that an autoscaler (`raftq runners`) reports.
     BatchSystem(String),
 }
@@ -81,6 +83,10 @@ impl Obstacle {
                 cause: WaitCause::WorkerPaused,
                 message: "too many GPUs are paused; list them with `raftq workers --gpus`".to_owned(),
             },
+            Self::AvoidsGpus(worker) => WaitReasonView {
+                cause: WaitCause::ExcludedWorker { worker: worker.clone() },
+                message: format!("the job avoids the GPUs of {worker} on which it last failed, for a limited time"),
+            },
             Self::BatchSystem(status) => WaitCause::BatchSystem { status: status.clone() }.into(),
         }
     }
@@ -98,6 +104,7 @@ pub fn collect(state: &State, job: &Job) -> Vec<Obstacle> {
     if holds_for_all_workers(state, job, |name, _| state.is_reserved_ahead_of(name, job)) {
         obstacles.push(Obstacle::ReservedForOthers(job.shape.resources.keys().map(ToString::to_string).collect()));
     }
+    obstacles.extend(state.avoided_gpu_worker(job).map(|worker| Obstacle::AvoidsGpus(worker.to_owned())));
     obstacles.extend(exec_disabled::applies_to(state, job).then_some(Obstacle::ExecDisabled));
     let position = state.queue_position(job);
     if position.count > 0 || position.is_cut {
