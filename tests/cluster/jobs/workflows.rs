@@ -129,6 +129,23 @@ fn start_with_tokens() -> Cluster {
 }
 
 #[test]
+fn forced_user_of_a_token_applies_to_all_descendants_of_an_application_job() {
+    let cluster = start_with_tokens();
+    let submitter = User::create(&cluster, "etl", "--role submit,read --run-as etl");
+    let worker = User::create(&cluster, "worker", "--role work");
+    let parent = submitter.submit(&json!({"kind": "task"}));
+    let step = json!({"name": "plan", "type": "children", "jobs": [{"kind": "task"}, {"shell": "id"}]});
+    assert_eq!(worker.lease(&worker.take(parent).item("suspend", json!({"steps": [step]})))["ok"], true);
+    let finish = json!({"outcome": "success", "jobs": [{"shell": "id", "run_as": "other"}]});
+    assert_eq!(worker.lease(&worker.take(parent + 1).item("finish", finish))["ok"], true);
+
+    for command in [parent + 2, parent + 3] {
+        let job = submitter.call(Call::get(&format!("/v1/jobs/{command}"))).ok();
+        assert_eq!(job["ops"][0]["args"]["run_as"], "etl", "{job}");
+    }
+}
+
+#[test]
 fn read_by_lease_requires_own_lease_and_shows_only_jobs_of_submitter() {
     let cluster = start_with_tokens();
     let [ann, bob] = ["ann", "bob"].map(|name| User::create(&cluster, name, "--role submit"));

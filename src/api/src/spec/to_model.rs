@@ -102,6 +102,7 @@ impl Spec {
             origin: None,
             index: self.index,
             params: self.params.map(|params| user_object("params", params)).transpose()?,
+            forced_user: None,
         })
     }
 

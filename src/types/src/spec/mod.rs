@@ -326,12 +326,15 @@ pub struct Spec {
     pub index: Option<i64>,
     /// The job's row of a table, as a JSON object.
     pub params: Option<Json>,
+    /// The user as which the submitter's token makes all commands of this job and of its descendants run. The API sets
+    /// this field together with the user of each command. Requires feature level 13.
+    pub forced_user: Option<Arc<str>>,
 }
 
 extended_layout!(Spec {
     queue, name, groups, priority, unique, limits, needs, policy, when, meta, comment, reasons, keep_output,
     batch_name, environment, ops, submitted_by, [parent]
-} adds { (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params });
+} adds { (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params, forced_user });
 
 impl Spec {
     /// Returns the dependency targets of all ops.
@@ -369,6 +372,7 @@ impl Spec {
             origin: None,
             index: None,
             params: None,
+            forced_user: None,
         }
     }
 }

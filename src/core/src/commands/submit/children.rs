@@ -10,7 +10,7 @@ use raftq_types::{
     ids::{JobId, Priority},
     job::{ChildResult, Job, Reason, Spec},
     limits,
-    refusal::{FieldCause, Refusal},
+    refusal::{FieldCause, Refusal, StateCause},
 };
 
 use crate::{
@@ -43,6 +43,7 @@ pub fn submit(
     if jobs.is_empty() {
         return Ok(Vec::new());
     }
+    check_forced_user(context, parent, jobs)?;
     let jobs = with_inherited_defaults(context, parent, jobs);
     let submitter = context.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
     context.with_parent(Parent::Finishing(parent), |context| {
@@ -70,6 +71,21 @@ fn submit_authorized(
         Some(fault) if atomic => Err(fault.clone()),
         _ => Ok(to_child_results(results, context.state.rules())),
     }
+}
+
+/// Checks that the node which received the children has applied the parent's forced user to their commands, which are
+/// JSON that the core cannot edit. That node skips the children if it has not applied the parent's spec yet. The
+/// built-in pool does not use the API, and gives the children of a command the user of that command.
+pub fn check_forced_user(context: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Result<(), Refusal> {
+    if jobs.is_empty() || !context.state.rules().forced_users_are_inherited {
+        return Ok(());
+    }
+    let is_in_pool = context.state.live[&parent].lease().is_some_and(|lease| lease.holder.leader_term.is_some());
+    let (spec, _) = context.spec(parent).expect("a live job has a spec");
+    if is_in_pool || jobs.iter().flatten().all(|child| child.forced_user == spec.forced_user) {
+        return Ok(());
+    }
+    Err(StateCause::NodeIsBehind.into())
 }
 
 pub fn with_inherited_defaults(context: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Vec<BatchItem> {
@@ -160,6 +176,7 @@ struct InheritedDefaults {
     /// Inherited since feature level 5.
     submitted_by: Option<Box<str>>,
     tenant: Option<Arc<str>>,
+    forced_user: Option<Arc<str>>,
 }
 
 impl InheritedDefaults {
@@ -171,7 +188,8 @@ impl InheritedDefaults {
             truncate_reasons(&mut reasons);
         }
         let submitted_by = spec.submitted_by.clone().filter(|_| context.state.rules().children_belong_to_submitter);
-        Self { id, priority: job.current_op().priority, reasons, submitted_by, tenant: spec.tenant.clone() }
+        let priority = job.current_op().priority;
+        Self { id, priority, reasons, submitted_by, tenant: spec.tenant.clone(), forced_user: spec.forced_user.clone() }
     }
 
     fn inherit(&self, mut spec: Arc<Spec>) -> Arc<Spec> {
@@ -185,6 +203,7 @@ impl InheritedDefaults {
             child.submitted_by.clone_from(&self.submitted_by);
         }
         child.tenant = child.tenant.take().or_else(|| self.tenant.clone());
+        child.forced_user.clone_from(&self.forced_user);
         child.comment.get_or_insert_with(|| format!("submitted by job {}", self.id).into());
         spec
     }

@@ -63,6 +63,7 @@ pub fn submit(
             }
         }
     }
+    submit::children::check_forced_user(context, parent, &jobs)?;
     let jobs = submit::children::with_inherited_defaults(context, parent, &jobs);
     let submitter = context.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
     let children = context.with_permissions_of(submitter.as_deref(), |context| {

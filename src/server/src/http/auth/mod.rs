@@ -23,7 +23,7 @@ mod denials;
 pub mod local_users;
 mod permissions;
 mod revalidate;
-mod run_as;
+pub mod run_as;
 
 pub use authenticator::{Authenticator, RequestSummary};
 pub use credentials::{Credentials, cookie_name};
@@ -126,7 +126,7 @@ impl Principal {
         match self {
             Self::Token(known) => {
                 if let Some(user) = self.run_as() {
-                    run_as::apply_run_as(&mut command, user);
+                    run_as::apply_run_as(&mut command, user, rules);
                 }
                 Command::As(Arc::clone(&known.id), Box::new(command))
             }

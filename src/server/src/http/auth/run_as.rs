@@ -1,20 +1,56 @@
 //! Applies a token's `run_as` user to commands. Every write made with a token passes through here, so no way of
-//! submitting a command is missed. A worker's finish can also submit jobs. The worker assigns those jobs the user of
-//! the command that created them.
+//! submitting a command is missed. The job stores that user, who then also applies to the jobs that a worker submits as
+//! its children.
+
+use std::sync::Arc;
 
 use raftq_api::run_as;
-use raftq_types::command::{Command, ScheduleChange};
+use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_raft::Node;
+use raftq_types::{
+    command::{Command, ScheduleChange},
+    feature_level::Rules,
+    ids::JobId,
+    job::Spec,
+};
 
-pub fn apply_run_as(command: &mut Command, user: &str) {
+pub fn apply_run_as(command: &mut Command, user: &str, rules: &Rules) {
+    let force = |spec: &mut Arc<Spec>| force_user(spec, user, rules);
     match command {
         Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } | Command::SubmitAgain { jobs, .. } => {
-            jobs.iter_mut().flatten().for_each(|spec| run_as(spec, user));
+            jobs.iter_mut().flatten().for_each(force);
         }
-        Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => {
-            edit.spec.iter_mut().flatten().for_each(|spec| run_as(spec, user));
-        }
-        Command::Schedule(ScheduleChange::Put { definition, .. }) => run_as(&mut definition.spec, user),
-        Command::IfVersion { command, .. } => apply_run_as(command, user),
+        Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => edit.spec.iter_mut().flatten().for_each(force),
+        Command::Schedule(ScheduleChange::Put { definition, .. }) => force(&mut definition.spec),
+        Command::IfVersion { command, .. } => apply_run_as(command, user, rules),
         _ => {}
+    }
+}
+
+/// Applies the forced user of each leased job to the children that its worker submits. A local read is enough, because
+/// the state machine rejects the children if this node has missed the user.
+pub fn apply_forced_users(command: &mut Command, node: &Node) {
+    let Command::Leases { items, .. } = command else { return };
+    let rules = node.feature_level().rules();
+    for item in items {
+        let children = item.action.jobs_mut();
+        if children.is_empty() || !rules.forced_users_are_inherited {
+            continue;
+        }
+        if let Some(user) = node.with_state(|reading| forced_user(&**reading.rows(), item.job)) {
+            children.iter_mut().flatten().for_each(|child| force_user(child, &user, rules));
+        }
+    }
+}
+
+fn forced_user(rows: &dyn RowReader, job: JobId) -> Option<Arc<str>> {
+    let (spec, _) = rows.get(&RowKey::Spec(job)).and_then(Row::into_spec)?;
+    spec.forced_user.clone()
+}
+
+fn force_user(spec: &mut Arc<Spec>, user: &str, rules: &Rules) {
+    run_as(spec, user);
+    if rules.forced_users_are_inherited {
+        Arc::make_mut(spec).forced_user = Some(user.into());
     }
 }
