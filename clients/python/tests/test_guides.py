@@ -15,6 +15,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 from conftest import eventually, until
@@ -105,9 +106,8 @@ def split_program(program: str) -> tuple[str, str]:
     return definitions, calls
 
 
-def submit_call(client: raftq.Client, function: str, *arguments: object, **fields: object) -> raftq.Job:
-    spec = {"kind": "python", "args": {"function": f"tasks:{function}", "args": arguments}, **fields}
-    return client.submit_all([spec])[0]
+def submit_call(client: raftq.Client, function: str, *arguments: object, **fields: Any) -> raftq.Job:
+    return client.submit(kind="python", args={"function": f"tasks:{function}", "args": list(arguments)}, **fields)
 
 
 def test_first_page_runs_a_command(tmp_path: pathlib.Path, environment: dict[str, str]) -> None:
