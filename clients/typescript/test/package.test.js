@@ -12,6 +12,7 @@ import { startCluster } from "./support/cluster.js";
 
 const PACKAGE = fileURLToPath(new URL("..", import.meta.url));
 const MANUAL = readFileSync(join(PACKAGE, "../../docs/clients/typescript.md"), "utf8");
+const TESTING_PAGE = readFileSync(join(PACKAGE, "../../docs/clients/testing.md"), "utf8");
 const TSC = "tsc --noEmit --strict --target es2022 --module nodenext";
 
 let cluster;
@@ -59,10 +60,8 @@ async function pack() {
   return tarball.trim();
 }
 
-function codeBlock(heading, language, level = "##") {
-  return MANUAL.slice(MANUAL.indexOf(`\n${level} ${heading}\n`)).match(
-    new RegExp(`\`\`\`${language}\n([^]*?)\`\`\``),
-  )[1];
+function codeBlock(heading, language, page = MANUAL) {
+  return page.slice(page.indexOf(`## ${heading}\n`)).match(new RegExp(`\`\`\`${language}\n([^]*?)\`\`\``))[1];
 }
 
 test("install_package_adds_no_dependencies", () => {
@@ -81,7 +80,10 @@ test("run_quick_start_prints_the_result_and_exits", async () => {
 });
 
 test("run_testing_example_passes", async () => {
-  writeFileSync(join(project, "example.mts"), `${codeBlock("Testing", "ts")}console.log("done");`);
+  writeFileSync(
+    join(project, "example.mts"),
+    `${codeBlock("TypeScript fake", "ts", TESTING_PAGE)}console.log("done");`,
+  );
   assert.equal(await run("tsx example.mts"), "done\n");
 });
 
@@ -96,8 +98,8 @@ test("compile_with_the_old_module_resolution_finds_every_entry_point", async () 
 });
 
 test("run_real_node_example_passes", async () => {
-  writeFileSync(join(project, "real-node.mts"), codeBlock("Testing with a real node", "ts", "###"));
-  assert.equal(await run("tsx real-node.mts"), "1\n");
+  writeFileSync(join(project, "real-node.mts"), `${codeBlock("TypeScript", "ts", TESTING_PAGE)}console.log("done");`);
+  assert.match(await run("tsx real-node.mts"), /done\n$/);
 });
 
 test("require_without_es_module_support_runs_jobs", async () => {
