@@ -5,7 +5,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from reference_pages.repository import SourceError, read
+from reference_pages.repository import ROOT, SourceError, read
 
 from .navigation import navigation_toml
 from .pages import DOCS, write_pages
@@ -25,6 +25,7 @@ def main() -> None:
 def write_project(project: Path) -> None:
     shutil.copytree(DOCS / "images", project / "docs/images")
     shutil.copytree(HERE / "assets", project / "docs/assets")
+    shutil.copy(ROOT / "src/server/ui/icon.svg", project / "docs/assets")
     shutil.copytree(HERE / "theme", project / "theme")
     write_pages(project / "docs")
     config = read(HERE / "zensical.toml").replace("[project]\n", f"[project]\nnav = {navigation_toml()}\n", 1)
