@@ -7,10 +7,10 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { after, before, test } from "node:test";
+import { basename, join } from "node:path";
+import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { startCluster } from "./support/cluster.js";
@@ -39,6 +39,7 @@ console.log((await webhook.info()).state); // scheduled
 service.closeAllConnections();
 `,
   "guides/batches.md": "",
+  "about/migrating-from-bullmq.md": "",
   "guides/workflows.md": `
 import { EventEmitter, once } from "node:events";
 const bank = new EventEmitter();
@@ -51,6 +52,20 @@ console.log(await rejected.result(), ...(await refunded)); // refunded bob recei
 `,
 };
 
+/** The module that the production guide's worker imports. Its job fails, and the report then triggers the shutdown. */
+const APPLICATION = `
+import { defineJob, Raftq, type Worker } from "raftq";
+const crash = defineJob<null, void>("crash");
+await new Raftq().submit(crash, null);
+export function registerHandlers(worker: Worker) {
+  worker.handle(crash, () => Promise.reject(new Error("broken")));
+}
+export function reportError(error: unknown, details: { job: number; kind: string }) {
+  console.log(details.kind, String(error));
+  process.kill(process.pid, "SIGTERM");
+}
+`;
+
 let cluster;
 let project;
 
@@ -61,7 +76,13 @@ before(async () => {
   symlinkSync(PACKAGE, join(project, "node_modules/raftq"));
   symlinkSync(join(PACKAGE, "node_modules/@types"), join(project, "node_modules/@types"));
   writeFileSync(join(project, "jobs.mts"), codeBlocks("README.md", "ts")[0]);
-  for (const page of Object.keys(GUIDES)) writeFileSync(join(project, fileName(page)), guideProgram(page));
+  writeFileSync(join(project, "package.json"), '{"type": "module"}');
+  writeFileSync(join(project, "application.ts"), APPLICATION);
+  writeFileSync(join(project, "production.mts"), codeBlocks("guides/production.md", "ts")[0]);
+  for (const page of Object.keys(GUIDES)) {
+    writeFileSync(join(project, `${programName(page)}.mts`), guideProgram(page));
+  }
+  await compile(readdirSync(project).filter((name) => name.endsWith(".mts")));
 });
 after(async () => {
   rmSync(project, { recursive: true });
@@ -73,8 +94,8 @@ function codeBlocks(page, language) {
   return [...text.matchAll(new RegExp(`\`\`\`${language}\n([^]*?)\`\`\``, "g"))].map((match) => match[1]);
 }
 
-function fileName(page) {
-  return page.replace(/.*\/(.*)\.md/, "$1.mts");
+function programName(page) {
+  return basename(page, ".md");
 }
 
 function guideProgram(page) {
@@ -85,31 +106,39 @@ function guideProgram(page) {
   return [setup, ...definitions, "void worker.run();", ...calls, GUIDES[page], "await raftq.close();"].join("\n");
 }
 
-/** Runs one of this package's development tools in the project, and returns the lines that it prints. */
-async function run(tool, ...args) {
+/** Runs Node.js in the project, and returns the lines that it prints. */
+async function runNode(...args) {
   const env = { ...process.env, RAFTQ_SERVER: cluster.servers[0] };
   delete env.NODE_TEST_CONTEXT;
   const options = { cwd: project, env, timeout: 300_000 };
-  const { stdout } = await promisify(execFile)(join(PACKAGE, "node_modules/.bin", tool), args, options).catch((error) =>
+  const { stdout } = await promisify(execFile)(process.execPath, args, options).catch((error) =>
     assert.fail(`${error.message}${error.stdout}`),
   );
   return stdout.split("\n").filter(Boolean);
 }
 
-test("compile_examples_finds_no_type_errors", async () => {
-  const options = "--noEmit --strict --skipLibCheck --target es2022 --module nodenext".split(" ");
-  assert.deepEqual(await run("tsc", ...options, "jobs.mts", ...Object.keys(GUIDES).map(fileName)), []);
-});
-
-test("run_first_page_prints_the_documented_output", async () => {
-  const [, output] = codeBlocks("README.md", "console")[2].split("$ npx tsx jobs.mts\n");
-  assert.deepEqual(await run("tsx", "jobs.mts"), [output.trim()]);
-});
-
-for (const page of Object.keys(GUIDES)) {
-  test(`run_${fileName(page)}_prints_the_documented_output`, async () => {
-    const expected = [...guideProgram(page).matchAll(/console\.log\(.*\); \/\/ (.*)/g)].map((match) => match[1]);
-    assert.notDeepEqual(expected, []);
-    assert.deepEqual(await run("tsx", fileName(page)), expected);
-  });
+/** Fails on a type error. */
+async function compile(files) {
+  const options = "--strict --skipLibCheck --target es2022 --module nodenext".split(" ");
+  await runNode(join(PACKAGE, "node_modules/typescript/bin/tsc"), ...options, ...files);
 }
+
+// The programs mostly wait, and each has its own kinds of jobs.
+describe("examples", { concurrency: true }, () => {
+  test("run_first_page_prints_the_documented_output", async () => {
+    const [, output] = codeBlocks("README.md", "console")[2].split("$ npx tsx jobs.mts\n");
+    assert.deepEqual(await runNode("jobs.mjs"), [output.trim()]);
+  });
+
+  test("run_production_worker_reports_a_failure_and_stops_on_sigterm", async () => {
+    assert.deepEqual(await runNode("production.mjs"), ["crash Error: broken"]);
+  });
+
+  for (const page of Object.keys(GUIDES)) {
+    test(`run_${programName(page)}_prints_the_documented_output`, async () => {
+      const expected = [...guideProgram(page).matchAll(/console\.log\(.*\); \/\/ (.*)/g)].map((match) => match[1]);
+      assert.notDeepEqual(expected, []);
+      assert.deepEqual(await runNode(`${programName(page)}.mjs`), expected);
+    });
+  }
+});
