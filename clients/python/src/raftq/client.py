@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import time
-from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
 from contextlib import contextmanager, nullcontext, suppress
@@ -18,11 +16,12 @@ from ._endpoints import BulkResult
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
 from ._submission import H, SubmitHooks
+from ._transport.blocking import BlockingTransport
 from ._transport.clock import now
 from ._transport.credentials import Credentials
 from ._transport.nodes import NodeSelector
-from ._transport.request import Request
-from ._transport.session import Session
+from ._transport.request import Request as Request  # noqa: PLC0414  Released versions export this name and the next.
+from ._transport.session import Session as Session  # noqa: PLC0414
 from ._transport.tls import Path
 from ._waiting import SharedWaiter
 from .errors import ApiError, NotFound
@@ -47,7 +46,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class Client(PicklableClient):
+class Client(BlockingTransport, PicklableClient):
     """A client for one cluster. Threads and processes can share a client.
 
     `servers` is a comma-separated list of `host:port` addresses. The default is `RAFTQ_SERVER`, or else the three local nodes of
@@ -71,38 +70,17 @@ class Client(PicklableClient):
         timeout: float = 10,
         encode: Callable[[Any], Any] | None = None,
     ) -> None:
-        self.timeout = timeout
-        self._nodes = NodeSelector(servers, ca, Credentials(token, token_file))
-        super().__init__(self._nodes.given, ca, token, token_file, user, timeout)
-        self._user = user
+        BlockingTransport.__init__(self, NodeSelector(servers, ca, Credentials(token, token_file)), user, timeout)
+        PicklableClient.__init__(self, self._nodes.given, ca, token, token_file, user, timeout)
         self._hooks = SubmitHooks()
-        self._idle: deque[Session] = deque()
         self._batcher = ThreadBatcher(self.call)
         self._waiter = SharedWaiter(self.session)
-        self._process = os.getpid()
         self.functions = FunctionRegistry(self, encode)
-        #: Replaces the cluster inside a `testing` block.
-        self.fake_cluster: FakeCluster | None = None
 
-    def call(self, call: Request[T], timeout: float | None = None) -> T:
-        """Sends a prebuilt request."""
-        if self.fake_cluster is not None:
-            return self.fake_cluster.respond(call)
-        self._reset_after_fork()
-        idle = self._idle  # `_redirected` can replace the attribute during the call.
-        try:
-            session = idle.pop()
-        except IndexError:
-            session = self.session()
-        try:
-            return session.call(call, self.timeout if timeout is None else timeout)
-        finally:
-            idle.append(session)
-
-    def _reset_after_fork(self) -> None:
-        """Discards the connections, idempotency keys and queued calls that belong to the parent process."""
-        if self._process != os.getpid():
-            self._idle, self._batcher, self._process = deque(), ThreadBatcher(self.call), os.getpid()
+    def _forget_parent(self) -> None:
+        """Also discards the calls that the parent process has queued."""
+        super()._forget_parent()
+        self._batcher = ThreadBatcher(self.call)
 
     @property
     def servers(self) -> str:
@@ -119,10 +97,6 @@ class Client(PicklableClient):
         """The API token that the client sends."""
         return self._nodes.credentials.token
 
-    def session(self) -> Session:
-        """Creates a session for a dedicated thread."""
-        return Session(self._nodes, self._user)
-
     def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
         """Calls any route of docs/reference/routes.md, for example `client.request("GET", "/v1/stats")`."""
         return self.call(endpoints.custom_request(method, path, body, query))
@@ -134,7 +108,7 @@ class Client(PicklableClient):
         """
         encodable = serialize_spec(self._hooks.apply(spec) if idempotency_key is None else self._hooks.apply_keyed(spec))
         self._reset_after_fork()
-        if idempotency_key is None and self.fake_cluster is None and not self._batcher.is_reentered and is_mergeable(encodable):
+        if idempotency_key is None and self._is_remote and not self._batcher.is_reentered and is_mergeable(encodable):
             return self._submitted(self._batcher.submit(encodable, self.timeout))
         return self._submitted(self.call(endpoints.submit(encodable).with_key(idempotency_key)))
 
@@ -179,7 +153,8 @@ class Client(PicklableClient):
 
     def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None) -> None:
         """Waits for all jobs to succeed, and raises the error of the first job that doesn't."""
-        started, is_polled = now(), self.fake_cluster is None and (timeout is None or timeout > 0)
+        started = now()
+        is_polled = self._is_remote and (timeout is None or timeout > 0)
         with self._waiter.watch(job.id for job in jobs if is_polled) as watched:
             for job, settled in zip_longest(jobs, watched):
                 waiter = JobWaiter(job, timeout, started)
@@ -414,37 +389,31 @@ class Client(PicklableClient):
         Functions run during their submission, as do the `handlers` for custom kinds. With `run=False`, jobs are only recorded.
         With `lifespan`, the lifespan hooks run around the block.
         """
-        before = self.fake_cluster
-        self.fake_cluster = fake = FakeCluster(
-            self.functions, lambda fields: Job(self, fields["id"], fields=fields), run=run, handlers=handlers
-        )
-        try:
-            with self.functions.lifespan.running() if lifespan else nullcontext():
-                yield fake.jobs
-        finally:
-            self.fake_cluster = before
+        fake = FakeCluster(self.functions, lambda fields: Job(self, fields["id"], fields=fields), run=run, handlers=handlers)
+        with self._using_fake(fake), self.functions.lifespan.running() if lifespan else nullcontext():
+            yield fake.jobs
 
     @contextmanager
     def _redirected(self, servers: str) -> Iterator[None]:
         """Sends the requests in the block to a test node, without this client's credentials."""
-        before = self._nodes, self._idle, self.settings, self.fake_cluster
-        self._nodes, self._idle, self.fake_cluster = NodeSelector(servers, None, Credentials("")), deque(), None
-        self.settings = {**self.settings, "servers": servers, "ca": None, "token": "", "token_file": None}
-        self.functions.workers.invalidate()
-        waiter, self._waiter = self._waiter, SharedWaiter(self.session)
-        try:
-            yield
-        finally:
-            self.close()
-            self._nodes, self._idle, self.settings, self.fake_cluster = before
-            self._waiter = waiter
+        settings = self.settings
+        waiter = self._waiter
+        with self._using_nodes(NodeSelector(servers, None, Credentials(""))):
+            self.settings = {**settings, "servers": servers, "ca": None, "token": "", "token_file": None}
+            self._waiter = SharedWaiter(self.session)
             self.functions.workers.invalidate()
+            try:
+                yield
+            finally:
+                self._waiter.close()
+                self.settings = settings
+                self._waiter = waiter
+                self.functions.workers.invalidate()
 
     def close(self) -> None:
         """Closes idle connections. The client remains usable."""
         self._waiter.close()
-        while self._idle:
-            self._idle.pop().close()
+        self._close_idle()
 
     def __enter__(self) -> Self:
         return self
