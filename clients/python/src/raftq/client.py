@@ -97,10 +97,6 @@ class Client(BlockingTransport, PicklableClient):
         """The API token that the client sends."""
         return self._nodes.credentials.token
 
-    def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
-        """Calls any route of docs/reference/routes.md, for example `client.request("GET", "/v1/stats")`."""
-        return self.call(endpoints.custom_request(method, path, body, query))
-
     def submit(self, *, idempotency_key: str | None = None, **spec: Unpack[SubmitOptions]) -> Job:
         """Submits a job, for example `client.submit(shell="sort out.csv | uniq", cwd="/srv/etl", priority="high")`.
 
@@ -111,6 +107,147 @@ class Client(BlockingTransport, PicklableClient):
         if idempotency_key is None and self._is_remote and not self._batcher.is_reentered and is_mergeable(encodable):
             return self._submitted(self._batcher.submit(encodable, self.timeout))
         return self._submitted(self.call(endpoints.submit(encodable).with_key(idempotency_key)))
+
+    def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None) -> None:
+        """Waits for all jobs to succeed, and raises the error of the first job that doesn't."""
+        started = now()
+        is_polled = self._is_remote and (timeout is None or timeout > 0)
+        with self._waiter.watch(job.id for job in jobs if is_polled) as watched:
+            for job, settled in zip_longest(jobs, watched):
+                waiter = JobWaiter(job, timeout, started)
+                if settled and not settled.done():
+                    with blocking_wait(job.id):
+                        futures.wait([settled], waiter.remaining)
+                if not waiter.ended(settled.result() if settled and settled.done() else self.call(waiter.call(), waiter.left)):
+                    raise TimeoutError(waiter.timeout_message(job.why() if job.status == "blocked" else []))
+
+    def jobs(self, **query: object) -> Iterator[Job]:
+        """Lists the matching jobs with their summary fields, for example `client.jobs(queue="mail", state="failed")`."""
+        after: str | None = None
+        while True:
+            rows, after = self.call(endpoints.page({**query, "after": after or query.get("after")}))
+            for row in rows:
+                yield Job(self, row["id"], fields=row)
+            if after is None:
+                return
+
+    def events(self, since: str | None = None) -> EventStream:
+        """Streams cluster events indefinitely, starting now or after the event ID `since`."""
+        events = EventStream(self._nodes, since)
+        events.begin()
+        return events
+
+    def worker(
+        self,
+        queues: str | Iterable[str] = "default",
+        kinds: str | Iterable[str] = "body",
+        slots: int = 1,
+        *,
+        lease: float | None = None,
+        grace: float = 5,
+        name: str | None = None,
+        gpus: Gpus = (),
+        resources: Resources | None = None,
+    ) -> Worker:
+        """Creates a custom worker; see `Worker`."""
+        return Worker(self, queues, kinds, slots, lease=lease, grace=grace, name=name, gpus=gpus, resources=resources)
+
+    @overload
+    def task(self, name: str | None = None, /, **options: Unpack[FunctionOptions]) -> Decorator: ...
+
+    @overload
+    def task(self, body: Callable[P, Coroutine[Any, Any, T]], /) -> AsyncFunction[P, T]: ...
+
+    @overload
+    def task(self, body: Callable[P, T], /) -> Function[P, T]: ...
+
+    def task(self, name: Any = None, /, **options: Any) -> Any:
+        """Registers a function for `raftq-python worker`. The default `name` is `module:function`.
+
+        With `kind`, the function serves the jobs of that kind from any language, and receives a job's payload as its argument.
+        """
+        if callable(name):
+            return self.functions.decorator(None, options)(name)
+        return self.functions.decorator(name, options)
+
+    def chain(self, first: Mapping[str, Any] | Function[[], Any], *others: Function[..., Any]) -> Pending[Any]:
+        """Submits one job that calls functions in sequence, for example `client.chain(fetch.spec(url), parse, store)`.
+
+        Each function receives the previous result as its only argument. The first function sets the queue, retries and other job
+        options. Raises `ValueError` if a later function declares different job options.
+        """
+        spec = first.spec() if isinstance(first, Function) else first
+        return Pending(self.submit(**cast("Any", build_chain(spec, others))))
+
+    def around(self, hook: A) -> A:
+        """Registers middleware that the worker runs around each function of this client.
+
+            @client.around
+            def connections(task):
+                connect()
+                try:
+                    yield
+                finally:
+                    disconnect()
+
+        If the function raises an exception, the exception is raised at the `yield`. The hook can be an `async def`.
+        """
+        return self.functions.around(hook)
+
+    def lifespan(self, hook: L) -> L:
+        """Registers code that each worker process runs before its first job and after its last job.
+
+            @client.lifespan
+            async def database():
+                async with pool:
+                    yield
+
+        The hook can be synchronous or asynchronous. An asynchronous hook shares its event loop with the functions.
+        """
+        self.functions.lifespan.add(hook)
+        return hook
+
+    @contextmanager
+    def testing(
+        self, *, run: bool = True, handlers: Mapping[str, Handler] | None = None, lifespan: bool = False
+    ) -> Iterator[list[Job]]:
+        """Replaces the cluster with an in-memory fake, and yields the list of submitted jobs.
+
+        Functions run during their submission, as do the `handlers` for custom kinds. With `run=False`, jobs are only recorded.
+        With `lifespan`, the lifespan hooks run around the block.
+        """
+        fake = FakeCluster(self.functions, lambda fields: Job(self, fields["id"], fields=fields), run=run, handlers=handlers)
+        with self._using_fake(fake), self.functions.lifespan.running() if lifespan else nullcontext():
+            yield fake.jobs
+
+    @contextmanager
+    def _redirected(self, servers: str) -> Iterator[None]:
+        """Sends the requests in the block to a test node, without this client's credentials."""
+        settings = self.settings
+        waiter = self._waiter
+        with self._using_nodes(NodeSelector(servers, None, Credentials(""))):
+            self.settings = {**settings, "servers": servers, "ca": None, "token": "", "token_file": None}
+            self._waiter = SharedWaiter(self.session)
+            self.functions.workers.invalidate()
+            try:
+                yield
+            finally:
+                self._waiter.close()
+                self.settings = settings
+                self._waiter = waiter
+                self.functions.workers.invalidate()
+
+    def close(self) -> None:
+        """Closes idle connections. The client remains usable."""
+        self._waiter.close()
+        self._close_idle()
+
+    # Generated from the async methods by scripts/dev/generate-python. Do not edit.
+    # fmt: off
+
+    def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
+        """Calls any route of docs/reference/routes.md, for example `client.request("GET", "/v1/stats")`."""
+        return self.call(endpoints.custom_request(method, path, body, query))
 
     def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
         """Submits up to 10,000 jobs atomically.
@@ -150,29 +287,6 @@ class Client(BlockingTransport, PicklableClient):
     def job(self, job_id: int) -> Job:
         """Fetches a job with all its fields. Raises `NotFound` if the job doesn't exist."""
         return Job(self, job_id).refresh()
-
-    def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None) -> None:
-        """Waits for all jobs to succeed, and raises the error of the first job that doesn't."""
-        started = now()
-        is_polled = self._is_remote and (timeout is None or timeout > 0)
-        with self._waiter.watch(job.id for job in jobs if is_polled) as watched:
-            for job, settled in zip_longest(jobs, watched):
-                waiter = JobWaiter(job, timeout, started)
-                if settled and not settled.done():
-                    with blocking_wait(job.id):
-                        futures.wait([settled], waiter.remaining)
-                if not waiter.ended(settled.result() if settled and settled.done() else self.call(waiter.call(), waiter.left)):
-                    raise TimeoutError(waiter.timeout_message(job.why() if job.status == "blocked" else []))
-
-    def jobs(self, **query: object) -> Iterator[Job]:
-        """Lists the matching jobs with their summary fields, for example `client.jobs(queue="mail", state="failed")`."""
-        after: str | None = None
-        while True:
-            rows, after = self.call(endpoints.page({**query, "after": after or query.get("after")}))
-            for row in rows:
-                yield Job(self, row["id"], fields=row)
-            if after is None:
-                return
 
     def count(self, **query: object) -> int:
         """Counts the jobs that match the filters of `jobs`, with one request per 1,000 jobs."""
@@ -304,126 +418,32 @@ class Client(BlockingTransport, PicklableClient):
         """Removes a worker's registration."""
         self.call(endpoints.remove_worker(name))
 
-    def events(self, since: str | None = None) -> EventStream:
-        """Streams cluster events indefinitely, starting now or after the event ID `since`."""
-        events = EventStream(self._nodes, since)
-        events.begin()
-        return events
-
-    def worker(
-        self,
-        queues: str | Iterable[str] = "default",
-        kinds: str | Iterable[str] = "body",
-        slots: int = 1,
-        *,
-        lease: float | None = None,
-        grace: float = 5,
-        name: str | None = None,
-        gpus: Gpus = (),
-        resources: Resources | None = None,
-    ) -> Worker:
-        """Creates a custom worker; see `Worker`."""
-        return Worker(self, queues, kinds, slots, lease=lease, grace=grace, name=name, gpus=gpus, resources=resources)
-
-    @overload
-    def task(self, name: str | None = None, /, **options: Unpack[FunctionOptions]) -> Decorator: ...
-
-    @overload
-    def task(self, body: Callable[P, Coroutine[Any, Any, T]], /) -> AsyncFunction[P, T]: ...
-
-    @overload
-    def task(self, body: Callable[P, T], /) -> Function[P, T]: ...
-
-    def task(self, name: Any = None, /, **options: Any) -> Any:
-        """Registers a function for `raftq-python worker`. The default `name` is `module:function`.
-
-        With `kind`, the function serves the jobs of that kind from any language, and receives a job's payload as its argument.
-        """
-        if callable(name):
-            return self.functions.decorator(None, options)(name)
-        return self.functions.decorator(name, options)
-
-    def chain(self, first: Mapping[str, Any] | Function[[], Any], *others: Function[..., Any]) -> Pending[Any]:
-        """Submits one job that calls functions in sequence, for example `client.chain(fetch.spec(url), parse, store)`.
-
-        Each function receives the previous result as its only argument. The first function sets the queue, retries and other job
-        options. Raises `ValueError` if a later function declares different job options.
-        """
-        spec = first.spec() if isinstance(first, Function) else first
-        return Pending(self.submit(**cast("Any", build_chain(spec, others))))
-
-    def around(self, hook: A) -> A:
-        """Registers middleware that the worker runs around each function of this client.
-
-            @client.around
-            def connections(task):
-                connect()
-                try:
-                    yield
-                finally:
-                    disconnect()
-
-        If the function raises an exception, the exception is raised at the `yield`. The hook can be an `async def`.
-        """
-        return self.functions.around(hook)
-
-    def lifespan(self, hook: L) -> L:
-        """Registers code that each worker process runs before its first job and after its last job.
-
-            @client.lifespan
-            async def database():
-                async with pool:
-                    yield
-
-        The hook can be synchronous or asynchronous. An asynchronous hook shares its event loop with the functions.
-        """
-        self.functions.lifespan.add(hook)
-        return hook
-
-    @contextmanager
-    def testing(
-        self, *, run: bool = True, handlers: Mapping[str, Handler] | None = None, lifespan: bool = False
-    ) -> Iterator[list[Job]]:
-        """Replaces the cluster with an in-memory fake, and yields the list of submitted jobs.
-
-        Functions run during their submission, as do the `handlers` for custom kinds. With `run=False`, jobs are only recorded.
-        With `lifespan`, the lifespan hooks run around the block.
-        """
-        fake = FakeCluster(self.functions, lambda fields: Job(self, fields["id"], fields=fields), run=run, handlers=handlers)
-        with self._using_fake(fake), self.functions.lifespan.running() if lifespan else nullcontext():
-            yield fake.jobs
-
-    @contextmanager
-    def _redirected(self, servers: str) -> Iterator[None]:
-        """Sends the requests in the block to a test node, without this client's credentials."""
-        settings = self.settings
-        waiter = self._waiter
-        with self._using_nodes(NodeSelector(servers, None, Credentials(""))):
-            self.settings = {**settings, "servers": servers, "ca": None, "token": "", "token_file": None}
-            self._waiter = SharedWaiter(self.session)
-            self.functions.workers.invalidate()
-            try:
-                yield
-            finally:
-                self._waiter.close()
-                self.settings = settings
-                self._waiter = waiter
-                self.functions.workers.invalidate()
-
-    def close(self) -> None:
-        """Closes idle connections. The client remains usable."""
-        self._waiter.close()
-        self._close_idle()
-
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    # fmt: on
+    # End of the generated methods.
+
 
 class Job(JobFields):
     """A handle to a job. A property fetches the job if the handle lacks its data, and a change returns the handle."""
+
+    def _fetch_missing(self) -> bool:
+        self.with_all_fields({**self.fields, **self.client.call(endpoints.job(self.id))})
+        return True
+
+    def _rebuild(self, op: Mapping[str, Any], data: Any, *, is_typed: bool) -> Any:
+        return self.client.functions.rebuild_result(op, data, is_typed=is_typed)
+
+    def send_signal(self, name: str, value: Any = None, *, key: str | None = None) -> Self:
+        """Sends a JSON value to the job's `wait_for` step. The job accepts only the first signal with each `key`."""
+        return self._changed(self.client.call(endpoints.send_signal(self.id, name, self.client.functions.plain(value), key)))
+
+    # Generated from the async methods by scripts/dev/generate-python. Do not edit.
+    # fmt: off
 
     def __init__(self, client: Client, job_id: int, existed: bool = False, fields: dict[str, Any] | None = None) -> None:
         super().__init__(job_id, existed, fields)
@@ -433,13 +453,6 @@ class Job(JobFields):
         """Reloads all fields."""
         return self.with_all_fields(self.client.call(endpoints.job(self.id)))
 
-    def _fetch_missing(self) -> bool:
-        self.with_all_fields({**self.fields, **self.client.call(endpoints.job(self.id))})
-        return True
-
-    def _rebuild(self, op: Mapping[str, Any], data: Any, *, is_typed: bool) -> Any:
-        return self.client.functions.rebuild_result(op, data, is_typed=is_typed)
-
     def wait(self, timeout: float | None = None) -> Self:
         """Waits for the job to succeed.
 
@@ -447,10 +460,6 @@ class Job(JobFields):
         """
         self.client._wait_for_jobs([self], timeout)  # noqa: SLF001
         return self
-
-    def send_signal(self, name: str, value: Any = None, *, key: str | None = None) -> Self:
-        """Sends a JSON value to the job's `wait_for` step. The job accepts only the first signal with each `key`."""
-        return self._changed(self.client.call(endpoints.send_signal(self.id, name, self.client.functions.plain(value), key)))
 
     def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None) -> Self:
         """Cancels the job. A running job requires `kill`, or `after_op` to let the current op finish."""
@@ -551,3 +560,6 @@ class Job(JobFields):
         self.fields.pop("state", None)  # The response has only the status.
         self.fields.update(fields)
         return self
+
+    # fmt: on
+    # End of the generated methods.

@@ -108,12 +108,6 @@ class Group(GroupFields, Generic[R]):
         """The jobs of the submission that returned this handle, or else the current members, in submission order."""
         return self._members()[0]
 
-    def refresh(self) -> Self:
-        """Reloads all fields. Raises `NotFound` if the group has no jobs."""
-        with self._allowing_empty():
-            self.fields = self._client.call(endpoints.group(self.name))
-        return self
-
     def wait(self, timeout: float | None = None) -> Self:
         """Waits for all members to succeed.
 
@@ -147,6 +141,18 @@ class Group(GroupFields, Generic[R]):
 
     def _has_fields(self) -> bool:
         return bool(self.fields or self.refresh().fields)
+
+    # Generated from the async methods by scripts/dev/generate-python. Do not edit.
+    # fmt: off
+
+    def refresh(self) -> Self:
+        """Reloads all fields. Raises `NotFound` if the group has no jobs."""
+        with self._allowing_empty():
+            self.fields = self._client.call(endpoints.group(self.name))
+        return self
+
+    # fmt: on
+    # End of the generated methods.
 
 
 class AsyncGroup(GroupFields):
