@@ -1,12 +1,12 @@
 // Package raftqtest tests code that uses raftq, with its real client, worker, handlers and middleware.
 //
-// A [Node] is a real node, and behaves exactly like production.
+// A [Node] is a real node, which behaves exactly like production and can skip time.
 //
 // A [Cluster] is a simplified cluster in memory, which needs no binary and has a clock that the test controls. It supports
 // queues, priorities, delays, retries, unique keys, conflict policies, concurrency and rate limits, groups, dependencies,
 // workflows, time limits and cancellation. As in a real cluster, a [raftq.Worker] never receives a job that requests
 // resources. The cluster enforces no size limits and never expires a lease, and it logs a warning about each option that
-// it ignores.
+// it ignores. The cluster is frozen and gains no features, so prefer a [Node].
 package raftqtest
 
 import (

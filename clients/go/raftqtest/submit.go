@@ -13,7 +13,8 @@ import (
 	"raftq.invalid/raftq"
 )
 
-// supportedFields are the job fields that have the same effect as in a real cluster. Any other field causes a warning.
+// supportedFields are the job fields that have the same effect as in a real cluster. The cluster is frozen, so this list
+// never grows. Any other field, including a future one, causes a warning.
 var supportedFields = []string{
 	"args", "as", "backoff", "comment", "delay_ms", "depends", "grace_s", "groups", "kind", "limits", "max_fails", "meta",
 	"name", "on_conflict", "on_failure", "priority", "queue", "reason", "rerun_on_loss", "resources", "retries", "run_at_ms",

@@ -106,6 +106,16 @@ def test_ignored_option_warns_at_caller(options: dict[str, Any]) -> None:
     assert [warning.filename for warning in caught] == [__file__]
 
 
+@pytest.mark.parametrize("spec", [{"kind": "one", "novelty": 1}, {"ops": [{"kind": "one", "novelty": 1}]}], ids=["job", "op"])
+def test_field_of_later_version_warns_and_names_node(spec: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(raftq.spec.Spec.__annotations__, "novelty", int)
+    client = raftq.Client("127.0.0.1:1")
+    with client.testing(handlers={"one": lambda _: 1}):
+        with pytest.warns(IgnoredOptionWarning, match="ignores the option novelty; use raftq.testing.Node"):
+            job = client.submit(**spec)
+        assert job.wait().result == 1
+
+
 def test_job_that_always_snoozes_stays_queued_until_kicked_or_awaited() -> None:
     def snooze(_: raftq.Task) -> None:
         raise raftq.Snooze(3600)

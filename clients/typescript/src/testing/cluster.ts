@@ -8,11 +8,13 @@ import type { Capabilities, ClaimResponse, StopList, WireGroup, WireSchedule } f
 import { toWireGroup } from "./groups.js";
 import { warnAboutFields, warnAboutSpec } from "./ignored-options.js";
 import { isActive, type Spec, type StoredJob, toWireJob } from "./job.js";
-import { listJobsById, listStoredJobs } from "./listing.js";
+import { listJobsById, listStoredJobs, unsupportedError } from "./listing.js";
 import { listGroupResults, listInputs } from "./results.js";
 import { type Batch, type Claim, JobStore, type LeaseItem, type Signal, toItemResult } from "./store.js";
 
 const CAPABILITIES: Capabilities = { offers: true, stop_requests: true, release_causes: true, steps: true };
+
+const JOB_VERBS = ["GET", "DELETE", "log", "wait", "inputs", "signals", "cancel", "kick"];
 
 type StoredSchedule = WireSchedule & { spec: Spec };
 
@@ -77,6 +79,9 @@ export class MemoryCluster implements Transport {
       return name === undefined
         ? { schedules: [...this.#schedules.values()] }
         : this.#routeSchedule(decodeURIComponent(name), verb, body);
+    }
+    if (resource !== "jobs" || (name !== undefined && !JOB_VERBS.includes(verb))) {
+      throw unsupportedError(`send ${call.method} ${path}`);
     }
     if (query.has("ids")) return this.#until(() => listJobsById(this.store.jobs, query), signal);
     if (name === undefined) {

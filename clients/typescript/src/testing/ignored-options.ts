@@ -2,6 +2,7 @@
 
 import type { Spec } from "./job.js";
 
+/** The fake is frozen, so this list never grows. Any other field, including a future one, causes a warning. */
 const SIMULATED_FIELDS: Record<keyof Spec, true> = {
   kind: true,
   args: true,

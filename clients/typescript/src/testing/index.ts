@@ -1,4 +1,4 @@
-/** For an application's tests: a client that needs no cluster, and a real node. */
+/** For an application's tests: a real node, and a client that needs no cluster. */
 
 import { Raftq } from "../client.js";
 import type { JobDefinition } from "../definition.js";
@@ -14,7 +14,11 @@ import { unsupportedError } from "./listing.js";
 
 export { type NodeOptions, startNode, type TestNode } from "./node.js";
 
-/** A `Raftq` that keeps its jobs in memory. Delays, backoff and steps use a simulated clock that only `advance` moves. */
+/**
+ * A `Raftq` that keeps its jobs in memory. Delays, backoff and steps use a simulated clock that only `advance` moves.
+ *
+ * This class is frozen: it gains no features, and warns about each option that it does not model. Prefer `startNode`.
+ */
 export class TestRaftq extends Raftq {
   readonly #cluster: MemoryCluster;
 

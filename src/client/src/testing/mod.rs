@@ -1,7 +1,8 @@
 //! Tests an application, with its real client, worker, handlers and middleware.
 //!
-//! A [`TestNode`] is a real node, and behaves exactly like production. A [`TestCluster`] is a simplified cluster in
-//! memory, which needs no binary and has a clock that the test controls.
+//! A [`TestNode`] is a real node, which behaves exactly like production and can skip time. A [`TestCluster`] is a
+//! simplified cluster in memory, which needs no binary. It is frozen: it gains no features, and warns about each job
+//! field that it does not model.
 
 #[cfg(test)]
 mod contract_tests;

@@ -1,4 +1,6 @@
-"""An in-memory cluster, for testing programs that submit functions.
+"""Fixtures for an application's tests: `Node`, which is a real node, and the in-memory fake behind `Client.testing`.
+
+The fake is frozen. It keeps working as released, and a new feature is tested with a `Node`.
 
 The fake supports submitting, awaiting and fetching jobs. Arguments and results pass through JSON, as they do in production.
 The fake also applies conflict policies, `max_fails` and dependencies on the outcomes of groups. Delays, limits, resources,
@@ -57,6 +59,7 @@ RESUMES_MAX = 100
 # The same limit for the sleeps and timeouts of workflows.
 DEADLINES_MAX = 1000
 CAPABILITIES = ("attempt_facts", "release_causes", "steps")
+NEEDS_NODE = "needs a cluster; use raftq.testing.Node"
 
 
 class FakeCluster:
@@ -114,7 +117,7 @@ class FakeCluster:
             if self._run and call.method == "PUT" and route in ignored.SETTINGS:
                 ignored.warn(ignored.SETTINGS[route])
         if found is None:
-            raise NotImplementedError(f"cannot send {call.method} {path} in test mode: this request needs a cluster")
+            raise NotImplementedError(f"cannot send {call.method} {path} in test mode: this request {NEEDS_NODE}")
         return found
 
     @property
@@ -254,7 +257,7 @@ class FakeCluster:
         handlers = [self._handler(op) for op in fields["ops"]]
         if not self._run or None in handlers:
             return
-        ignored.warn_of_options(fields)
+        ignored.warn_of_options(self._specs[fields["id"]])
         if fields["id"] not in self.released:
             fields["failures"] = 0
         self.released.discard(fields["id"])
@@ -283,7 +286,7 @@ class FakeCluster:
         select: Fields = {name: values[0] for name, values in query.items() if name not in ("fields", "limit", "archived")}
         order = select.pop("order", "id")
         if order not in ("id", "newest"):
-            raise NotImplementedError(f"cannot list jobs by {order} in test mode: this order needs a cluster")
+            raise NotImplementedError(f"cannot list jobs by {order} in test mode: this order {NEEDS_NODE}")
         if "ids" in select:
             select["ids"] = [int(number) for number in select["ids"].split(",")]
         if "state" in select:
@@ -367,7 +370,7 @@ def _replace_spec(job: Fields, old_spec: Fields, new: Fields) -> None:
 def _matches(job: Fields, select: Fields) -> bool:
     for name, wanted in select.items():
         if name not in ("ids", "group", "queue", "state", "status", "name", "tenant"):
-            raise NotImplementedError(f"cannot use the filter {name} in test mode: this filter needs a cluster")
+            raise NotImplementedError(f"cannot use the filter {name} in test mode: this filter {NEEDS_NODE}")
         special = {"group": job.get("groups") or (), "ids": [job["id"]], "state": [_legacy.state(job)]}
         values = special.get(name, [job.get(name)])
         if set(values).isdisjoint(wanted if isinstance(wanted, list) else [wanted]):

@@ -10,6 +10,18 @@ from .groups import is_outcome_dependency
 
 Fields = dict[str, Any]
 
+#: The fields that the fake models, or that would not change how a function runs in a test. The fake is frozen, so this set never
+#: grows: any other field, including a future one, causes a warning.
+MODELED = frozenset(
+    {
+        *("kind", "args", "body", "ops", "timeout_s", "grace_s", "retries", "on_failure", "rerun_on_loss", "max_fails"),
+        *("queue", "name", "as", "groups", "tenant", "meta", "index", "params", "comment", "reason"),
+        *("unique", "unique_until", "on_conflict", "lease_ms", "lost_limit", "needs_override", "resource_group"),
+        *("argv", "shell", "sleep", "seconds", "cwd", "env", "environment", "run_as", "max_ram_mb", "keep_output"),
+        *("stdin_file", "stdout_file", "stderr_file", "env_file"),
+    }
+)
+#: Only for programs that import this released name. `MODELED` decides which fields cause a warning.
 OPTIONS = ("delay_ms", "run_at_ms", "priority", "limits", "resources", "needs", "backoff", "no_retry_after_ms", "on_failure_run")
 SETTINGS = {"schedules": "schedules", "limits": "limit groups", "queues": "queue settings"}
 
@@ -18,13 +30,20 @@ class IgnoredOptionWarning(UserWarning):
     """A test used an option that has no effect in `Client.testing`."""
 
 
-def warn_of_options(job: Fields) -> None:
-    """Warns about a job that is about to run."""
-    ignored = [name for name in OPTIONS if job.get(name)]
-    if any(op.get("depends") for op in job["ops"]) or not all(map(is_outcome_dependency, job.get("depends") or ())):
-        ignored.append("depends")
-    for name in ignored:
+def warn_of_options(spec: Fields) -> None:
+    """Warns about the spec of a job that is about to run."""
+    ignored = _unmodeled(spec)
+    if all(map(is_outcome_dependency, spec.get("depends") or ())):
+        ignored.discard("depends")
+    for op in spec.get("ops") or ():
+        # The ops of a job run in order, whatever their priority.
+        ignored |= _unmodeled(op) - {"priority"}
+    for name in sorted(ignored):
         warn(f"the option {name}")
+
+
+def _unmodeled(fields: Fields) -> set[str]:
+    return {name for name, value in fields.items() if value and name not in MODELED}
 
 
 def warn(what: str) -> None:
