@@ -23,7 +23,8 @@ const (
 	// nodeTimeout is generous, because a loaded machine should not fail a test.
 	nodeTimeout = 2 * time.Minute
 	// Another process can take a free port before the node binds it.
-	maxNodeStarts = 3
+	maxNodeStarts    = 3
+	nodePollInterval = 10 * time.Millisecond
 )
 
 var errNodeExited = errors.New("the node exited")
@@ -73,6 +74,39 @@ func (n *Node) Config() raftq.Config {
 	}
 }
 
+// Advance skips time, and returns once the delays, retries, sleeps and schedules in that time are due. Running jobs keep
+// their leases. A sleep begins when its workflow reaches it, so call [Node.WaitUntilIdle] first.
+func (n *Node) Advance(duration time.Duration) {
+	n.t.Helper()
+	body := object{"advance_ms": duration.Milliseconds()}
+	if err := n.Client().Do(context.Background(), http.MethodPost, "/v1/test/clock", body, nil); err != nil {
+		n.t.Fatalf("raftqtest: cannot advance the clock: %v", err)
+	}
+}
+
+// WaitUntilIdle waits until no job is running or ready to run. The test fails if that takes more than two minutes.
+func (n *Node) WaitUntilIdle() {
+	n.t.Helper()
+	client := n.Client()
+	deadline := time.Now().Add(nodeTimeout)
+	for ; ; time.Sleep(nodePollInterval) {
+		var activity struct {
+			Idle           bool
+			Running, Ready int64
+		}
+		if err := client.Do(context.Background(), http.MethodGet, "/v1/test/idle", nil, &activity); err != nil {
+			n.t.Fatalf("raftqtest: cannot wait for the node: %v", err)
+		}
+		if activity.Idle {
+			return
+		}
+		if time.Now().After(deadline) {
+			n.t.Fatalf("raftqtest: the node is not idle: %d running and %d ready jobs remain; check that a worker serves them",
+				activity.Running, activity.Ready)
+		}
+	}
+}
+
 func (n *Node) start() error {
 	// The node's Unix socket needs a shorter path than TempDir has.
 	directory, err := os.MkdirTemp("", "raftq-")
@@ -94,6 +128,8 @@ func (n *Node) start() error {
 	data := filepath.Join(directory, "data")
 	command := exec.Command(cmp.Or(os.Getenv("RAFTQ_BIN"), "raftq"), "node", "--api", api, "--peer", peer, "--data-dir", data)
 	command.Env = slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, "RAFTQ_") })
+	// An older binary ignores the variable, but would reject the flag.
+	command.Env = append(command.Env, "RAFTQ_TEST_CLOCK=1")
 	command.Stdout, command.Stderr = log, log
 	running, err := n.run(command)
 	if err != nil {
@@ -135,7 +171,7 @@ func (n *Node) awaitLeader(running context.Context, dataDirectory string) error 
 	ctx, cancel := context.WithTimeout(running, nodeTimeout)
 	defer cancel()
 	client := n.Client()
-	for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+	for ; ctx.Err() == nil; time.Sleep(nodePollInterval) {
 		// The node creates its data directory after it has bound its ports. Until then, another server might respond.
 		if _, err := os.Stat(dataDirectory); err == nil && client.Do(ctx, http.MethodGet, "/v1/queues", nil, nil) == nil {
 			return nil

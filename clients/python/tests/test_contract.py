@@ -11,7 +11,9 @@ from typing import Any
 import edges
 import pytest
 from contract import Contract
-from local_cluster import Cluster
+from local_cluster import Cluster, binary
+
+from raftq.testing import Node
 
 # Operations that never return an error.
 ALWAYS_RIGHT = {"isAlive", "showMetrics", "showContract", "showPage"}
@@ -37,6 +39,7 @@ def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
         restore(contract, cluster)
         recover(contract, cluster)
         grow(contract, cluster)
+        skip_time(contract)
         yield contract
 
 
@@ -452,6 +455,17 @@ def recover(contract: Contract, cluster: Cluster) -> None:
         pair.kill(2)
         contract.ask("recover", node=pair.addresses[1], expect=400)
         contract.ask("recover", body={"accept_data_loss": True}, node=pair.addresses[1])
+
+
+def skip_time(contract: Contract) -> None:
+    ask = contract.ask
+    ask("advanceClock", body={"advance_ms": 1}, expect=409)
+    ask("showIdle", expect=409)
+    with Node(binary()) as node:
+        address = node.address.removeprefix("http://")
+        ask("advanceClock", body={"advance_ms": 1000}, node=address)
+        ask("advanceClock", body={"advance_ms": -1}, node=address, expect=400)
+        ask("showIdle", node=address)
 
 
 def grow(contract: Contract, cluster: Cluster) -> None:

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import pathlib
+import subprocess
+import sys
 import tempfile
 from collections.abc import AsyncIterator
 
 import pytest
+from conftest import PACKAGE, eventually
 from fake_node import Mock
 from local_cluster import binary
 
@@ -50,6 +54,18 @@ def test_worker_runs_functions_of_redirected_client(mock: Mock) -> None:
         assert double.using(delay_ms=3_600_000).delay(1).status == "delayed"
         assert (seen, client.token) == (["up"], None)
     assert (seen, mock.requests, client.servers, client.token) == (["up", "down"], [], mock.address, "secret")
+
+
+def test_killed_test_process_leaves_no_node_and_no_data(tmp_path: pathlib.Path) -> None:
+    program = (
+        "import os, raftq.testing\nwith raftq.testing.Node() as node: print(node.address, flush=True); os.kill(os.getpid(), 9)"
+    )
+    environment = {**os.environ, "RAFTQ_BIN": str(binary()), "TMPDIR": str(tmp_path), "PYTHONPATH": str(PACKAGE / "src")}
+    killed = subprocess.run([sys.executable, "-c", program], env=environment, stdout=subprocess.PIPE, text=True, check=False)
+    assert killed.returncode == -9
+    eventually(lambda: not list(tmp_path.iterdir()))
+    with pytest.raises(raftq.Unreachable):
+        raftq.Client(killed.stdout.strip(), timeout=0.2).queues()
 
 
 def test_start_failure_explains_cause(tmp_path: pathlib.Path) -> None:

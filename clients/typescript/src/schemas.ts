@@ -23,6 +23,10 @@ export type ActivitySummary = {
   wait_ms: Percentiles;
 };
 
+export type AdvanceClock = {
+  advance_ms: number;
+};
+
 export type Alive = {
   ok: boolean;
 };
@@ -605,6 +609,12 @@ export type History = {
   submitted: number[];
   succeeded: number[];
   waiting: number[];
+};
+
+export type Idle = {
+  idle: boolean;
+  ready: number;
+  running: number;
 };
 
 export type Init = {
@@ -1485,6 +1495,11 @@ export type SubmitResult = {
 };
 
 export type Suspension = "failed" | "on_hold" | "unschedulable";
+
+export type TestClock = {
+  now: number;
+  skipped_ms: number;
+};
 
 export type Text = string;
 

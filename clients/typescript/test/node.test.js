@@ -49,6 +49,16 @@ test("start_two_nodes_isolates_them_from_each_other_and_from_the_environment", a
   assert.equal(await isDown(nodes[0].server), true);
 });
 
+test("advance_past_a_delay_queues_the_job", async (t) => {
+  const node = await startNode();
+  t.after(node.stop);
+  await node.raftq.submit(task, null, { delayMs: 86_400_000 });
+  await node.waitUntilIdle();
+  await assert.rejects(node.advance(-1), { code: "invalid" });
+  await node.advance(86_400_000);
+  assert.equal(await node.raftq.countJobs({ status: "queued" }), 1);
+});
+
 test("start_with_a_missing_or_failing_binary_explains_the_cause", async (t) => {
   const directory = createDirectory(t);
   const binary = join(directory, "raftq");

@@ -3,3 +3,4 @@
 mod operations;
 mod readme;
 mod scripts;
+mod testing;

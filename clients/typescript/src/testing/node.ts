@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { createClusterBackend } from "../backend.js";
 import { Raftq } from "../client.js";
 import { messageOf, RaftqError } from "../errors.js";
-import { monotonicNow } from "../timers.js";
+import { monotonicNow, setTimeout } from "../timers.js";
 import { Call } from "../transport/call.js";
 import { resolveConfig } from "../transport/config.js";
 import { Connection } from "../transport/connection.js";
@@ -17,6 +17,7 @@ import { checkOptionNames, checkRange, invalid } from "../validate.js";
 
 const HOST = "127.0.0.1";
 const DEFAULT_TIMEOUT_MS = 60_000;
+const POLL_INTERVAL_MS = 10;
 /** Another process can take a free port before the node listens on it. */
 const MAX_STARTS = 3;
 /** Standard input closes when the test process dies, even from a signal that runs no exit handler. */
@@ -25,7 +26,7 @@ const WATCHDOG_SCRIPT = 'read -r _; kill -KILL "$1"; sleep 1; rm -rf "$2"';
 export interface NodeOptions {
   /** The `raftq` program. Defaults to `RAFTQ_BIN`, then to `raftq` on the `PATH`. */
   binary?: string | undefined;
-  /** How long the start can take, and the `timeoutMs` of the client. Defaults to 60,000. */
+  /** How long the start and `waitUntilIdle` can take, and the `timeoutMs` of the client. Defaults to 60,000. */
   timeoutMs?: number | undefined;
 }
 
@@ -34,8 +35,21 @@ export interface TestNode {
   readonly server: string;
   /** A client for this node, which ignores the `RAFTQ_` variables. */
   readonly raftq: Raftq;
+  /**
+   * Skips time, and resolves once the delays, retries, sleeps and schedules in that time are due. Running jobs keep their
+   * leases. A sleep begins when its workflow reaches it, so call `waitUntilIdle` first.
+   */
+  advance(ms: number): Promise<void>;
+  /** Resolves when no job is running or ready to run. Rejects with the code `wait_timeout` after `timeoutMs`. */
+  waitUntilIdle(): Promise<void>;
   /** Closes the client, stops the node and deletes its data. */
   stop(): Promise<void>;
+}
+
+interface Activity {
+  idle: boolean;
+  running: number;
+  ready: number;
 }
 
 /** Starts `raftq node` on loopback, with free ports and an empty temporary directory, and waits until it is ready. */
@@ -62,7 +76,35 @@ function toTestNode(node: NodeProcess, timeoutMs: number): TestNode {
   const options = { servers: node.server, timeoutMs };
   const raftq = new Raftq(options, createClusterBackend(options, {}));
   const stop = (): Promise<void> => raftq.close().finally(() => node.stop());
-  return { server: node.server, raftq, stop };
+  return {
+    server: node.server,
+    raftq,
+    advance: (ms) => advance(raftq, ms),
+    waitUntilIdle: () => waitUntilIdle(raftq, timeoutMs),
+    stop,
+  };
+}
+
+async function advance(raftq: Raftq, ms: number): Promise<void> {
+  const body = { advance_ms: Math.round(checkRange("ms", ms, 0, Number.MAX_SAFE_INTEGER)) };
+  await raftq.request("POST", "/v1/test/clock", { body });
+}
+
+async function waitUntilIdle(raftq: Raftq, timeoutMs: number): Promise<void> {
+  const deadline = monotonicNow() + timeoutMs;
+  for (;;) {
+    const { idle, running, ready } = await raftq.request<Activity>("GET", "/v1/test/idle");
+    if (idle) return;
+    if (monotonicNow() >= deadline) {
+      const remaining = `${running} running and ${ready} ready jobs remain`;
+      throw new RaftqError("wait_timeout", `the node is not idle: ${remaining}; check that a worker serves them`);
+    }
+    await pause();
+  }
+}
+
+function pause(): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
 }
 
 class NodeProcess {
@@ -92,6 +134,8 @@ class NodeProcess {
     const args = ["node", "--data-dir", join(directory, "data"), "--api", api, "--peer", peer, "--pool-size", "0"];
     // The settings of a developer's own node must not reach this one.
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("RAFTQ_")));
+    // An older binary ignores the variable, but would reject the flag.
+    env.RAFTQ_TEST_CLOCK = "1";
     const log = openSync(join(directory, "node.log"), "a");
     try {
       const child = spawn(binary, args, { env, stdio: ["ignore", log, log] });

@@ -230,6 +230,37 @@ pub struct RecoverRequest {
     pub after_job: Option<u64>,
 }
 
+/// A skip of the test clock.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "AdvanceClock"))]
+pub struct AdvanceClockRequest {
+    /// The time to skip. All skips together are limited to 100 years.
+    pub advance_ms: u64,
+}
+
+/// The test clock after a skip.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TestClock"))]
+pub struct AdvanceClockResponse {
+    /// The node's time, in milliseconds since 1970.
+    pub now: WallMs,
+    /// The sum of all skips.
+    pub skipped_ms: u64,
+}
+
+/// The work that a test node can do without a skip.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Idle"))]
+pub struct IdleResponse {
+    /// Whether no job is running, ready or about to become ready.
+    pub idle: bool,
+    /// The number of jobs that workers hold.
+    pub running: u64,
+    /// The number of jobs that could run now if there were workers.
+    pub ready: u64,
+}
+
 /// A JSON merge patch (RFC 7396) for a job's spec. Null removes a field.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct EditRequest(pub serde_json::Map<String, serde_json::Value>);

@@ -430,6 +430,18 @@ endpoints! {
     }
 
     "node" {
+        /// Skips time on a node that was started for tests.
+        ///
+        /// The response follows once everything that became due has happened. Workers keep their leases and
+        /// registrations. Any other node responds with `conflict` and the cause `no_test_clock`.
+        AdvanceClock = Post "/test/clock", AdministerAll,
+            body: bodies::AdvanceClockRequest => bodies::AdvanceClockResponse;
+
+        /// Reports whether the jobs of a node that was started for tests are all finished or waiting.
+        ///
+        /// Any other node responds with `conflict` and the cause `no_test_clock`.
+        ShowIdle = Get "/test/idle", AdministerAll => bodies::IdleResponse;
+
         /// Shows this document.
         ShowContract = Get "/openapi.json", Public => serde_json::Value;
     }

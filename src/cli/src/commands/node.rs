@@ -18,6 +18,9 @@ pub struct NodeArgs {
     /// Initialize the cluster if this node has the lowest ID among the initial members and all of them are new
     #[arg(long)]
     init_if_new: bool,
+    /// Run a single node for an application's tests, which can skip time. The data directory must be new
+    #[arg(long)]
+    test_clock: bool,
     /// Allow other machines to reach the cluster without TLS
     #[arg(help_heading = "Network", long)]
     insecure: bool,
@@ -247,6 +250,7 @@ impl NodeArgs {
             feature_level_max: self.feature_level_max,
             leave_out_of: self.leave_out_of,
             init_if_new: self.init_if_new.then_some(true),
+            test_clock: self.test_clock.then_some(true),
             member: None,
         }
     }

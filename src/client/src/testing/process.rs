@@ -14,10 +14,10 @@ use std::{
     time::Duration,
 };
 
-use raftq_api::endpoints::ListQueues;
+use raftq_api::endpoints::{AdvanceClock, AdvanceClockRequest, ListQueues, ShowIdle};
 use tokio::time::Instant;
 
-use crate::{Client, Options};
+use crate::{Client, ClientError, Options, request::millis};
 
 /// Generous, because a loaded machine should not fail a test.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -84,6 +84,38 @@ impl TestNode {
         &self.address
     }
 
+    /// Skips time, and returns once the delays, retries, sleeps and schedules in that time are due. Running jobs keep
+    /// their leases.
+    ///
+    /// A sleep begins when its workflow reaches it, so call [`TestNode::wait_until_idle`] first.
+    pub async fn advance(&self, duration: Duration) -> Result<(), ClientError> {
+        let request = AdvanceClockRequest { advance_ms: millis(duration) };
+        self.client().endpoint(AdvanceClock).body(&request).send().await?;
+        Ok(())
+    }
+
+    /// Waits until no job is running or ready to run.
+    ///
+    /// # Errors
+    /// If that takes more than a minute, for example because no worker serves a job.
+    pub async fn wait_until_idle(&self) -> Result<(), ClientError> {
+        let client = self.client();
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let activity = client.endpoint(ShowIdle).send().await?;
+            if activity.idle {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                return Err(ClientError::Usage(format!(
+                    "the node is not idle: {} running and {} ready jobs remain; check that a worker serves them",
+                    activity.running, activity.ready
+                )));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
     fn spawn(binary: &OsStr) -> io::Result<Self> {
         let directory = Directory::create()?;
         let [api, peer] = free_addresses()?;
@@ -94,6 +126,8 @@ impl TestNode {
         for (name, _) in env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"RAFTQ_")) {
             command.env_remove(name);
         }
+        // An older binary ignores the variable, but would reject the flag.
+        command.env("RAFTQ_TEST_CLOCK", "1");
         let process = Process::spawn(command).map_err(|error| {
             let message = format!("cannot run {}: {error}; install raftq or set RAFTQ_BIN", binary.display());
             io::Error::new(error.kind(), message)

@@ -6,6 +6,9 @@
 //! - *Monotonic* time never jumps and includes time spent suspended (`CLOCK_BOOTTIME`), so a node never overestimates
 //!   how long a lease remains valid.
 //!
+//! A node that was started for tests can skip time ([`Clock::skip_ms`]). A skip affects only the time of the queue. Raft's
+//! timers and the comparison of the members' clocks stay on real time.
+//!
 //! `RAFTQ_TEST_WALL_OFFSET_MS=OFFSET[@AFTER]` shifts this process's wall clock by OFFSET ms, beginning AFTER ms after
 //! startup. Tests use this variable to make one node's clock jump.
 
@@ -28,6 +31,7 @@ pub struct Clock {
     source: Arc<ClockSource>,
     /// The agreed wall time minus the monotonic time.
     agreed_ms: Arc<AtomicI64>,
+    skipped_ms: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
@@ -61,7 +65,11 @@ impl Clock {
     }
 
     fn from_source(source: ClockSource) -> Self {
-        Self { source: Arc::new(source), agreed_ms: Arc::new(AtomicI64::new(UNKNOWN_OFFSET)) }
+        Self {
+            source: Arc::new(source),
+            agreed_ms: Arc::new(AtomicI64::new(UNKNOWN_OFFSET)),
+            skipped_ms: Arc::default(),
+        }
     }
 
     /// Returns a system clock whose wall time is skewed by `offset_ms`.
@@ -91,9 +99,29 @@ impl Clock {
         self.agreed_ms.store(ahead_ms, Ordering::Relaxed);
     }
 
+    /// Moves [`Self::wall_ms`] and [`Self::elapsed_ms`] forward.
+    pub fn skip_ms(&self, by: u64) {
+        self.skipped_ms.fetch_add(by, Ordering::SeqCst);
+    }
+
+    /// Returns the sum of all skips.
+    pub fn skipped_ms(&self) -> u64 {
+        self.skipped_ms.load(Ordering::SeqCst)
+    }
+
+    /// Returns the monotonic time plus the skipped time. The cluster clock advances with this time.
+    pub fn elapsed_ms(&self) -> u64 {
+        self.monotonic_ms() + self.skipped_ms()
+    }
+
+    /// Returns the queue's time in milliseconds since the Unix epoch, which includes the skipped time.
+    pub fn wall_ms(&self) -> u64 {
+        self.real_wall_ms().saturating_add(self.skipped_ms())
+    }
+
     /// Returns milliseconds since the Unix epoch. Uses the agreed time, if known, when the local clock differs from it
     /// by more than `SKEW_MS_MAX`.
-    pub fn wall_ms(&self) -> u64 {
+    pub fn real_wall_ms(&self) -> u64 {
         let own = self.local_wall_ms();
         match self.agreed_ms.load(Ordering::Relaxed) {
             UNKNOWN_OFFSET => own,

@@ -51,7 +51,7 @@ impl Drop for Proposer {
 struct TermClock {
     leader: LeaderId,
     cluster_ms: u64,
-    monotonic_ms: u64,
+    elapsed_ms: u64,
     /// The wall time of the last entry, and when it was stamped.
     wall_ms: u64,
     wall_at_ms: u64,
@@ -129,9 +129,9 @@ impl Proposer {
 
     /// The clocks of the next entry.
     fn next_clocks(&mut self, term_clock: TermClock) -> EntryClocks {
-        let TermClock { cluster_ms, monotonic_ms, wall_ms, wall_at_ms, .. } = term_clock;
+        let TermClock { cluster_ms, elapsed_ms, wall_ms, wall_at_ms, .. } = term_clock;
         let clock = &self.core.options.clock;
-        let (now_ms, since) = (clock.monotonic_ms(), |at_ms: u64| clock.monotonic_ms().saturating_sub(at_ms));
+        let (now_ms, since) = (clock.elapsed_ms(), |at_ms: u64| clock.elapsed_ms().saturating_sub(at_ms));
         let (last, uptime) = ((wall_ms, since(wall_at_ms)), self.core.opened.elapsed());
         let wall_ms = self.core.wall_clock.borrow().next_timestamp(clock.wall_ms(), last, uptime);
         #[cfg(test)]
@@ -140,7 +140,7 @@ impl Proposer {
             false => wall_ms,
         };
         self.term_clock = Some(TermClock { wall_ms, wall_at_ms: now_ms, ..term_clock });
-        EntryClocks { cluster: ClusterMs(cluster_ms + since(monotonic_ms)), wall: WallMs(wall_ms) }
+        EntryClocks { cluster: ClusterMs(cluster_ms + since(elapsed_ms)), wall: WallMs(wall_ms) }
     }
 
     fn leader_term(&self, leader: LeaderId) -> LeaderTerm {
@@ -153,12 +153,12 @@ impl Proposer {
         if let Some(term_clock) = self.term_clock.filter(|term_clock| term_clock.leader == leader) {
             return Some(term_clock);
         }
-        let monotonic_ms = self.core.options.clock.monotonic_ms();
+        let elapsed_ms = self.core.options.clock.elapsed_ms();
         let EntryClocks { cluster, wall } = self.last_logged_clocks(leader).await?;
         self.core.choose_initial_level(leader).await?;
         self.wait_for_clock_comparison().await;
         let (cluster_ms, wall_ms) = (cluster.0, wall.0);
-        self.term_clock = Some(TermClock { leader, cluster_ms, monotonic_ms, wall_ms, wall_at_ms: monotonic_ms });
+        self.term_clock = Some(TermClock { leader, cluster_ms, elapsed_ms, wall_ms, wall_at_ms: elapsed_ms });
         self.term_clock
     }
 

@@ -35,6 +35,7 @@ impl Config {
             leave_out_of: None,
             init_if_new: true,
             is_alone: true,
+            test_clock: false,
             pool: InitialPoolSettings { active: false, size: 0, queues: vec!["default".to_owned()], timeout_ms: 2_000 },
             pool_machine: PoolMachineSettings::default(),
             timing: TIMERS,

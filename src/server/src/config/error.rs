@@ -50,6 +50,11 @@ pub enum ConfigError {
     MemberAddressMismatch { id: u64, listener: &'static str, listed: Address, advertised: Address },
     #[error("`api` and `peer` both use port {port}; give each listener a separate port")]
     SamePort { port: u16 },
+    #[error(
+        "cannot use a test clock: this node is not the only initial member of its cluster; start it without --id and \
+         --config, or without --test-clock"
+    )]
+    TestClockInCluster,
     #[error("invalid raft.profile '{name}'; use lan, wan or test")]
     UnknownProfile { name: String },
     #[error("{message}; change them, or use only raft.profile")]

@@ -75,6 +75,8 @@ pub struct Config {
     pub init_if_new: bool,
     /// Whether the node is an embedded single-node cluster that only this process uses.
     pub is_alone: bool,
+    /// Whether the node is a new single-node cluster for an application's tests, which can skip time.
+    pub test_clock: bool,
     pub pool: InitialPoolSettings,
     pub pool_machine: PoolMachineSettings,
     pub timing: Timers,
@@ -175,6 +177,10 @@ impl Config {
             api: advertised_address("api", typed.advertise_api, &listen.api, id, own)?,
             peer: advertised_address("peer", typed.advertise_peer, &listen.peer, id, own)?,
         };
+        let test_clock = typed.test_clock.unwrap_or(false);
+        if test_clock && members.len() != 1 {
+            return Err(ConfigError::TestClockInCluster);
+        }
         let raft = typed.raft;
         let (timing, pool_timeout_ms) = resolve_timing(&raft)?;
         let names = allowed_hosts(typed.names.unwrap_or_default(), &members, &advertise);
@@ -193,8 +199,9 @@ impl Config {
             starts_private: false,
             feature_level_max: feature_level(typed.feature_level_max)?,
             leave_out_of: typed.leave_out_of,
-            init_if_new: typed.init_if_new.unwrap_or(false),
+            init_if_new: test_clock || typed.init_if_new.unwrap_or(false),
             is_alone: false,
+            test_clock,
             pool_machine: typed.pool.machine_settings()?,
             pool: initial_pool_settings(typed.pool, &timing, pool_timeout_ms)?,
             timing,

@@ -77,6 +77,9 @@ settings! {
         /// Bootstrapping is an explicit action at startup, so a file cannot set this.
         #[serde(skip)]
         init_if_new: bool = "RAFTQ_INIT_IF_NEW",
+        /// A file cannot set this either, so that it cannot reach a production node through a copied file.
+        #[serde(skip)]
+        test_clock: bool = "RAFTQ_TEST_CLOCK",
         /// The initial members. Only the main file can set them.
         member: Vec<RawMember>,
     }

@@ -17,7 +17,7 @@ use super::{
     error::ApiError,
     fast_routes::FastRoute,
     handlers::{
-        admin::{backup, cluster, limits, policy, recover, schedules, settings, tokens},
+        admin::{backup, cluster, limits, policy, recover, schedules, settings, test_clock, tokens},
         jobs::{actions, archive, bulk, edit, graph, list, output_upload, read, rerun, results, steps, wait, why},
         monitoring::{activity, events, failures, groups, health, probes, stats},
         openapi, stream, ui,
@@ -156,6 +156,8 @@ fn cluster_routes(router: GuardedRouter) -> GuardedRouter {
 
 fn node_routes(router: GuardedRouter) -> GuardedRouter {
     router
+        .route::<api::AdvanceClock, _>(test_clock::advance)
+        .route::<api::ShowIdle, _>(test_clock::idle)
         .lenient_route(api::IsAlive::ROUTE, probes::liveness)
         .lenient_route(api::IsReady::ROUTE, probes::readiness)
         .lenient_route(api::ShowMetrics::ROUTE, probes::metrics)

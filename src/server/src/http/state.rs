@@ -37,6 +37,7 @@ use super::{
 };
 use crate::{
     history::{History, activity::ActivityRecorder},
+    leader::test_clock::TestClock,
     metrics::OverloadCounter,
     waiters::Waiters,
 };
@@ -53,6 +54,8 @@ pub struct HttpConfig {
     pub beginning: BootstrapConfig,
     /// Shared with the pool, which competes with the waiting claims for limit groups.
     pub waiters: Arc<Waiters>,
+    /// `None` unless the node was started for tests.
+    pub test_clock: Option<TestClock>,
 }
 
 /// Shared by all handlers and connections. Fields and variables of this type are called `http`.
@@ -61,6 +64,7 @@ pub struct HttpState {
     pub pool: Box<dyn LocalPool>,
     pub names: Vec<String>,
     pub waiters: Arc<Waiters>,
+    pub test_clock: Option<TestClock>,
     pub live_output: LiveOutputCache,
     pub output_watchers: OutputWatchers,
     pub metrics: HttpMetrics,
@@ -103,6 +107,7 @@ impl HttpState {
             pool: deps.pool,
             names: deps.names,
             waiters: deps.waiters,
+            test_clock: deps.test_clock,
             live_output: LiveOutputCache::default(),
             output_watchers: OutputWatchers::default(),
             metrics: HttpMetrics::default(),

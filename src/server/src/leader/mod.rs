@@ -5,7 +5,7 @@
 //! ```text
 //!   Node ──► term: does a majority still confirm this node as the leader?
 //!             │
-//!             ├──► tick               advances time in the log
+//!             ├──► tick               advances time in the log, and performs the skips of a test clock
 //!             ├──► schedule           submits scheduled jobs
 //!             ├──► failure_hooks      submits failure notification jobs
 //!             ├──► pool               runs the jobs of its queues
@@ -32,6 +32,7 @@ pub mod pool;
 mod register;
 mod schedule;
 mod term;
+pub mod test_clock;
 #[cfg(test)]
 mod tests;
 mod tick;
@@ -46,6 +47,7 @@ use tokio_util::sync::CancellationToken;
 use self::{
     pool::{DrainProgress, LiveOutputTable, Pool, PoolMode, PoolOptions},
     queue_handle::QueueHandle,
+    test_clock::TestClock,
 };
 use crate::waiters::Waiters;
 
@@ -60,6 +62,7 @@ pub struct LeaderTasks {
     handover: PoolDrainHandle,
     live: LiveOutputTable,
     waiters: Arc<Waiters>,
+    test_clock: TestClock,
 }
 
 /// The dependencies and settings of the duties.
@@ -93,7 +96,8 @@ impl LeaderTasks {
             stop: stop.clone(),
         };
         let leading = term::watch_leadership(queue.clone(), runner.clone(), leader_term, stop.clone());
-        let ticks = tick::run(queue.clone(), clock.clone(), term_now.clone());
+        let test_clock = TestClock::default();
+        let ticks = tick::run(queue.clone(), clock.clone(), test_clock.clone(), term_now.clone());
         let schedules = schedule::run(queue.clone(), clock, term_now.clone());
         let notices = failure_hooks::run(queue.clone(), term_now.clone());
         let old_tokens = token_gc::run(queue.clone(), term_now.clone());
@@ -112,7 +116,7 @@ impl LeaderTasks {
         tasks.spawn(queue.clone().supervise("the leader's register of pools", register));
         tasks.spawn(queue.clone().supervise("the task that sets up a new cluster", beginning));
         tasks.spawn(queue.clone().supervise("the pool", pool.run(term_now.clone())));
-        Self { stop, tasks, handover: PoolDrainHandle::new(term_now, mode, condition_now), live, waiters }
+        Self { stop, tasks, handover: PoolDrainHandle::new(term_now, mode, condition_now), live, waiters, test_clock }
     }
 
     /// Returns the waiting requests that the pool knows of. The HTTP server must register its requests there.
@@ -123,6 +127,11 @@ impl LeaderTasks {
     /// Live output of the jobs that run in this node's pool.
     pub fn live_output(&self) -> LiveOutputTable {
         self.live.clone()
+    }
+
+    /// Returns the handle for skipping time. Only a node that was started for tests may use it.
+    pub fn test_clock(&self) -> TestClock {
+        self.test_clock.clone()
     }
 
     pub fn drain_handle(&self) -> PoolDrainHandle {

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use super::{
     queue_handle::{ProposalOutcome, QueueHandle},
     term::run_in_each_term,
+    test_clock::TestClock,
 };
 
 /// The longest time between two ticks while any deadline is pending.
@@ -36,15 +37,21 @@ const STALL_MS: u64 = 200;
 const STALL_PAUSE: Duration = Duration::from_millis(100);
 
 /// Proposes ticks in every leader term of this node. Returns when the duties stop.
-pub async fn run<Q: QueueHandle>(queue: Q, clock: Clock, leader_term: watch::Receiver<Option<LeaderTerm>>) {
-    run_in_each_term(&leader_term, || propose_ticks(&queue, &clock)).await;
+pub async fn run<Q: QueueHandle>(
+    queue: Q,
+    clock: Clock,
+    test_clock: TestClock,
+    leader_term: watch::Receiver<Option<LeaderTerm>>,
+) {
+    run_in_each_term(&leader_term, || propose_ticks(&queue, &clock, &test_clock)).await;
 }
 
-async fn propose_ticks<Q: QueueHandle>(queue: &Q, clock: &Clock) {
+async fn propose_ticks<Q: QueueHandle>(queue: &Q, clock: &Clock, test_clock: &TestClock) {
     let mut estimate = ClockEstimate::new(ClusterMs(0));
     let (mut pause, mut ticked) = (POLL_INTERVAL, ClusterMs(0));
     loop {
         pause_between_checks(pause).await;
+        test_clock.perform_skips(queue, clock).await;
         let (next, logged, is_held) = queue.with_state(|state, _| {
             (state.next_deadline(), state.position().clocks, !state.faults().suspended().is_empty())
         });

@@ -138,6 +138,7 @@ impl NodeComponents {
             tls,
             administrators,
             waiters: duties.waiters(),
+            test_clock: config.test_clock.then(|| duties.test_clock()),
         };
         let clients = http::run(api.with_local_users(local_users), deps, clients_stop.clone());
         let clients = tokio::spawn(node.supervise("the client listener", clients));
@@ -306,7 +307,7 @@ fn node_options(config: &Config, clock: &Clock, changeable: &ReloadableSettings,
         level_max: changeable.level_max.clone(),
         raft: RaftOptions {
             crash_hint: config.crash_hint,
-            is_alone: config.is_alone,
+            is_alone: config.is_alone || config.test_clock,
             program: RecoveryPolicy { leave_out_of: config.leave_out_of, ..RecoveryPolicy::default() },
             ..RaftOptions::with_timers(config.timing)
         },

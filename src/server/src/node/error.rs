@@ -18,6 +18,8 @@ pub enum ServerError {
     DataDirInUse { path: PathBuf },
     #[error("cannot use the data directory {}: {source}; set data_dir to a directory that this user can write to", path.display())]
     DataDirUnusable { path: PathBuf, source: io::Error },
+    #[error("cannot use a test clock: the data directory {} is not empty; set --data-dir to a new directory", path.display())]
+    TestClockWithData { path: PathBuf },
     #[error("cannot start the command supervisor: {source}; check that {} is writable, and check the process limit (ulimit -u)", scratch.display())]
     Supervisor { scratch: PathBuf, source: io::Error },
     #[error("[commands] {0}")]
@@ -59,6 +61,7 @@ impl ServerError {
             Self::CommandUser(_) | Self::BootstrapToken(_) | Self::InsecureExposure(ExposureError::Insecure { .. }) => {
                 2
             }
+            Self::TestClockWithData { .. } => 2,
             Self::InsecureExposure(ExposureError::Marker { .. }) => 1,
             // The user database can be on a server that is not reachable yet.
             Self::LocalUsers(LocalUsersError::UnknownGroup(_)) => 1,

@@ -80,9 +80,19 @@ pub fn serve(config: Config, reread: ConfigLoader) -> Result<(), ServerError> {
     logging::start(&config.log);
     logging::warn_ignored_settings(&config);
     raftq_worker::set_non_dumpable();
+    check_test_clock(&config)?;
     let time_limit = StartupRetry::new(RESOURCE_RELEASE_TIMEOUT);
     let listeners = time_limit.retry_while_in_use(|| Listeners::open(&config.listen))?;
     start(config, listeners, reread, None)
+}
+
+/// A skip cannot be undone, and would run the schedules and delete the old jobs of a real queue. A test clock therefore
+/// needs a new data directory, which also cannot belong to a larger cluster.
+fn check_test_clock(config: &Config) -> Result<(), ServerError> {
+    if config.test_clock && std::fs::read_dir(&config.data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(ServerError::TestClockWithData { path: config.data_dir.clone() });
+    }
+    Ok(())
 }
 
 /// Continues startup from the data directory. The `beside` program runs in the same process.

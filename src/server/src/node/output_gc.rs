@@ -109,7 +109,7 @@ async fn evict(node: &Node) {
     loop {
         sleep(if outputs.has_deleted_jobs() { CLEANUP_PAUSE } else { EVICT_INTERVAL }).await;
         if outputs.attempt_count() > 0 || outputs.has_deleted_jobs() {
-            let now_ms = node.clock().wall_ms();
+            let now_ms = node.clock().real_wall_ms();
             // Deleted jobs first, because their files may free enough space.
             let evicting = outputs.run_blocking(IoClass::Write, move |files| {
                 files.clean_up_deleted_jobs().and(files.enforce_limits(now_ms))
@@ -125,7 +125,7 @@ async fn sweep(node: &Node) {
     loop {
         let is_due = swept_at.is_none_or(|at| at.elapsed() >= interval(outputs.attempt_count(), SWEEP_INTERVAL_MIN));
         if outputs.take_sweep_request() || is_due {
-            let now_ms = node.clock().wall_ms();
+            let now_ms = node.clock().real_wall_ms();
             warnings.report(outputs.run_blocking(IoClass::Background, move |files| files.scan(now_ms)).await);
             drop(outputs.take_changed_jobs());
             warnings.report(remove_obsolete(node, outputs.jobs()).await);

@@ -1,7 +1,8 @@
-"""A real node for tests, for the behavior that the in-memory cluster doesn't simulate."""
+"""A real node for an application's tests (docs/clients/testing.md)."""
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 import socket
@@ -11,6 +12,7 @@ import threading
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -23,9 +25,11 @@ if TYPE_CHECKING:
     from ..client import Client
 
 HOST = "127.0.0.1"
-POLL_INTERVAL_S = 0.02
+POLL_INTERVAL_S = 0.01
 # A short grace period for functions that are still running when a test ends.
 GRACE_S = 1.0
+# Standard input closes when the test process dies, even from a signal that runs no exit handler.
+WATCHDOG_SCRIPT = 'read -r _; kill -KILL "$1"; sleep 1; rm -rf "$2"'
 
 
 class Node:
@@ -35,7 +39,7 @@ class Node:
             assert send_mail.delay("ann").get(timeout=10) == "sent"
 
     `binary` is the `raftq` program. The default is `RAFTQ_BIN`, or else `raftq` on the `PATH`. `options` contains additional
-    flags for `raftq node`, and `timeout` limits the startup in seconds.
+    flags for `raftq node`, and `timeout` limits the startup and each later wait, in seconds.
     """
 
     def __init__(self, binary: str | os.PathLike[str] | None = None, *, options: Iterable[str] = (), timeout: float = 60) -> None:
@@ -76,6 +80,29 @@ class Node:
                 yield client
             thread.join(GRACE_S)
 
+    def advance(self, duration: float | timedelta) -> None:
+        """Skips time, in seconds, and returns once the delays, retries, sleeps and schedules in that time are due.
+
+        Running jobs keep their leases. A sleep begins when its workflow reaches it, so call `wait_until_idle` first.
+        """
+        seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+        if not 0 <= seconds < math.inf:
+            raise ValueError(f"invalid duration {duration!r}: expected a finite duration that is not negative")
+        with self.client() as client:
+            client.timeout = self._timeout
+            client.request("POST", "/v1/test/clock", {"advance_ms": round(seconds * 1000)})
+
+    def wait_until_idle(self, timeout: float | None = None) -> None:
+        """Waits until no job is running or ready to run. Raises `TimeoutError` after `timeout` seconds."""
+        deadline = now() + (self._timeout if timeout is None else timeout)
+        with self.client() as client:
+            client.timeout = self._timeout
+            while not (activity := client.request("GET", "/v1/test/idle"))["idle"]:
+                if now() >= deadline:
+                    remaining = f"{activity['running']} running and {activity['ready']} ready jobs remain"
+                    raise TimeoutError(f"the node is not idle: {remaining}; check that a worker serves them")
+                time.sleep(POLL_INTERVAL_S)
+
     def __enter__(self) -> Self:
         if self._address is not None:
             raise RuntimeError("cannot start the node: it is already running")
@@ -88,10 +115,12 @@ class Node:
             command = [program, "node", "--data-dir", str(directory / "data"), "--api", api, "--peer", peer, *self._options]
             # These variables could make the node use a real configuration, or send a real token to a job.
             environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTQ_")}
+            environment["RAFTQ_TEST_CLOCK"] = "1"  # An older binary ignores the variable, but would reject the flag.
             with (directory / "log").open("wb") as log:
                 process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
             cleanup.callback(process.wait)
             cleanup.callback(process.kill)  # A graceful shutdown is unnecessary, because the data is discarded.
+            cleanup.enter_context(_watchdog(process.pid, directory))
             self._address = f"http://{api}"
             cleanup.callback(setattr, self, "_address", None)
             self._wait_until_ready(process, directory / "log")
@@ -119,6 +148,18 @@ class Node:
             is_newest = status["feature_level"] == status["feature_level_known"] or status.get("feature_level_hold")
             return bool(status["role"] == "leader" and is_newest)
         return False
+
+
+@contextmanager
+def _watchdog(pid: int, directory: Path) -> Iterator[None]:
+    """Kills the node and deletes its data if this process dies inside the block."""
+    command = ["/bin/sh", "-c", WATCHDOG_SCRIPT, "sh", str(pid), str(directory)]
+    silence = subprocess.DEVNULL
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=silence, stderr=silence, start_new_session=True) as watchdog:
+        try:
+            yield
+        finally:
+            watchdog.kill()
 
 
 def _reserve_address() -> str:

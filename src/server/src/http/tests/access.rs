@@ -110,6 +110,8 @@ const NEEDS: &[(&str, &str, &str)] = &[
     ("POST", "/v1/cluster/snapshot", "admin"),
     ("GET", "/v1/cluster/backup", "backup"),
     ("POST", "/v1/cluster/backup/confirm", "backup"),
+    ("POST", "/v1/test/clock", "admin"),
+    ("GET", "/v1/test/idle", "admin"),
 ];
 /// Routes that accept any valid token.
 const ANY_TOKEN: &[(&str, &str)] = &[("GET", "/v1/cluster"), ("GET", "/v1/auth")];

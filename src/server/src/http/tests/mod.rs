@@ -144,6 +144,7 @@ impl TestCluster {
                 administrators: None,
                 beginning: beginning.clone(),
                 waiters: Arc::default(),
+                test_clock: None,
             };
             let middleware = tokio::spawn(run(api, deps, stop.clone()));
             nodes.push(TestNode { api: founder.api.clone(), node: Some(node), stop, middleware });

@@ -10,6 +10,7 @@ use raftq_raft::{Consistency, InsecurePolicy, MembershipError};
 use raftq_types::access::Role;
 use tokio::time::Instant;
 
+use super::test_clock;
 use crate::{
     http::{
         error::ApiError,
@@ -56,6 +57,7 @@ pub async fn init(WithBody(call, request): WithBody<InitCluster>) -> JsonResult<
 /// Adds the pristine node at `peer`, and optionally promotes the node or replaces another member with it.
 pub async fn add(WithBody(call, request): WithBody<AddMember>) -> JsonResult<AddMemberResponse> {
     request.check()?;
+    test_clock::check_can_add_member(&call)?;
     let (node, deadline) = (&call.http.node, call.context.deadline);
     let (id, output_left) = match request.replaces {
         Some(old) => {

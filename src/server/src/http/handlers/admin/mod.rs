@@ -7,5 +7,6 @@ pub mod policy;
 pub mod recover;
 pub mod schedules;
 pub mod settings;
+pub mod test_clock;
 mod token_usage;
 pub mod tokens;
