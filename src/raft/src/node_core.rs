@@ -34,8 +34,9 @@ use crate::{
     membership::{peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers, stop_requests::StopRequests},
     options::NodeOptions,
     proposal::{
-        admission::{DiskState, FreeSpace, accepts},
+        admission::{DiskState, FreeSpace, admit},
         handle::{self, CommittedResponse, Companion, ProposalSender, ProposalStats, ProposeError},
+        renewal::reject_for_lack_of_space,
         window::EntryWindow,
     },
     rpc::{
@@ -205,7 +206,10 @@ impl NodeCore {
         request: CommandRequest,
         deadline: Instant,
     ) -> Option<(Companion, impl Future<Output = Result<CommittedResponse, ProposeError>> + use<>)> {
-        let (proposals, request) = self.admit_proposal(request).ok()?.ok()?;
+        let (proposals, mut request) = self.prepare_proposal(request).ok()?.ok()?;
+        if !admit(*self.space.borrow(), &mut request.command) {
+            return None;
+        }
         proposals.prepare_companion(request, deadline)
     }
 
@@ -216,24 +220,28 @@ impl NodeCore {
         companions: Vec<Companion>,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
-        match self.admit_proposal(request) {
-            Ok(Ok((proposals, request))) if sets_pool_timeout(&request.command) => {
-                Either::Left(Either::Left(self.propose_pool_timeout(proposals.clone(), request, deadline).boxed()))
-            }
-            Ok(Ok((proposals, request))) => {
-                Either::Left(Either::Right(proposals.propose(request, companions, deadline)))
-            }
+        let (proposals, mut request) = match self.prepare_proposal(request) {
+            Ok(Ok(prepared)) => prepared,
             Ok(Err(refusal)) => {
-                let (index, answer) = (self.replica.summary().index, CommandResponse::Refused(refusal));
-                Either::Right(ready(Ok(CommittedResponse { index, answer })))
+                let index = self.replica.summary().index;
+                let answer = CommandResponse::Refused(refusal);
+                return Either::Right(ready(Ok(CommittedResponse { index, answer })));
             }
-            Err(error) => Either::Right(ready(Err(error))),
-        }
+            Err(error) => return Either::Right(ready(Err(error))),
+        };
+        let space = *self.space.borrow();
+        Either::Left(if !admit(space, &mut request.command) {
+            Either::Left(reject_for_lack_of_space(proposals.clone(), request, deadline).boxed())
+        } else if sets_pool_timeout(&request.command) {
+            Either::Left(self.propose_pool_timeout(proposals.clone(), request, deadline).boxed())
+        } else {
+            Either::Right(proposals.propose(request, companions, deadline))
+        })
     }
 
-    /// Returns the proposer's queue and the request. Fails if this node must not propose the request, or if a member
+    /// Returns the proposer's queue and the request. Fails if this node is not the leader, or if a member
     /// could not decode it.
-    fn admit_proposal(
+    fn prepare_proposal(
         &self,
         mut request: CommandRequest,
     ) -> Result<Result<(&ProposalSender, CommandRequest), Refusal>, ProposeError> {
@@ -242,9 +250,6 @@ impl NodeCore {
             ProposeError::NotLeader { leader }
         };
         let proposals = self.proposals.get().filter(|_| self.own_leadership().is_some()).ok_or_else(not_leader)?;
-        if !accepts(*self.space.borrow(), &request.command) {
-            return Err(ProposeError::NoSpace);
-        }
         let level = self.replica.summary().feature_level;
         if level < self.replica.knows {
             request.command.downgrade(level.rules());

@@ -5,6 +5,7 @@ mod clocks;
 mod damage;
 mod guarantees;
 mod isolation;
+mod low_space;
 mod network;
 mod outages;
 mod overload;

@@ -134,7 +134,8 @@ fn low_space_on_majority_rejects_writes_until_space_is_freed() {
 
     cluster.nodes.iter().take(2).for_each(|node| node.fail(FULL));
     let finish = json!({"items": [second.item("finish", json!({"outcome": "success"}))]});
-    refusal(&|| world.post("/v1/leases", &json!({"items": [second.item("touch", json!({}))]})).body);
+    eventually("the disks are full", SOON, || (cluster.status(cluster.leader())["space"] == "full").then_some(()));
+    world.touch(&second);
     world.post("/v1/leases", &finish).refused(507, "no_space");
     let waiting = world.client.list("queue=q&status=queued");
     world.verb(waiting[0]["id"].as_u64().expect("an id"), "cancel", json!({}));

@@ -286,7 +286,7 @@ impl NodeCore {
     pub(crate) fn purge_limit(&self) -> Option<u64> {
         let metrics = self.metrics();
         let covered = metrics.snapshot.index()?.min(self.snapshots.last_flushed()?.index);
-        let keep_bytes = self.options.raft.log_keep_bytes;
+        let keep_bytes = self.log_keep_bytes();
         let left_out_at =
             Some(self.replica.left_out_at.load(Ordering::Relaxed)).filter(|&at| at >= metrics.purged.next_index());
         let wanted = self.log.purge_point(keep_bytes).max(left_out_at)?.min(covered);
@@ -295,6 +295,16 @@ impl NodeCore {
                 Some(self.log.purge_point(keep_bytes * CATCH_UP_FACTOR)?.max(needed).min(wanted))
             }
             _ => Some(wanted),
+        }
+    }
+
+    /// How much of the log is retained for followers. Renewals and ticks are written even to a full disk, so the log must
+    /// stop growing before it takes the last free space.
+    fn log_keep_bytes(&self) -> u64 {
+        let disk = self.free_space();
+        match disk.state() {
+            DiskState::Sufficient => self.options.raft.log_keep_bytes,
+            DiskState::Low | DiskState::Full => self.options.raft.log_keep_bytes.min(disk.free / 2),
         }
     }
 

@@ -1,7 +1,10 @@
 //! Decides which commands are accepted when the leader is overloaded, or when a majority of the disks is nearly full.
-//! New jobs are rejected first. Commands that free space are always accepted.
+//! The decision depends on what a command stores ([`DiskClass`]). New jobs are rejected first, and a rejection never costs
+//! a lease ([`super::renewal`]).
 
-use raftq_types::command::{Command, ScheduleChange};
+use std::collections::BTreeSet;
+
+use raftq_types::command::{Command, LeaseItem, facts::DiskClass};
 
 use crate::options::RaftOptions;
 use raftq_common::os::disk::DiskSpace;
@@ -18,9 +21,9 @@ const LOG_FILE_BYTES: u64 = 16 << 20;
 pub enum DiskState {
     #[default]
     Sufficient,
-    /// New jobs are rejected.
+    /// New jobs and large payloads are rejected.
     Low,
-    /// Only commands that free space, or hold back work, are accepted.
+    /// Only commands that add next to nothing are accepted.
     Full,
 }
 
@@ -57,27 +60,67 @@ impl FreeSpace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     Control,
+    /// Waits among the control requests, but has capacity of its own.
+    Renewal,
     Submission,
 }
 
 impl Lane {
     pub fn of(command: &Command) -> Self {
+        let disk = command.facts().disk;
         match unwrap(command) {
-            // A schedule would miss its run.
-            Command::Schedule(_) => Self::Control,
-            command if adds_job_data(command) => Self::Submission,
+            Command::Leases { items, .. }
+                if disk == DiskClass::Negligible && items.iter().all(|item| item.action.renews_lease()) =>
+            {
+                Self::Renewal
+            }
+            // Behind a backlog, a worker would lose its slots, a schedule its run, and a failure hook its urgency.
+            Command::Leases { .. } | Command::Schedule(_) | Command::Tell(_) => Self::Control,
+            _ if disk == DiskClass::Large => Self::Submission,
             _ => Self::Control,
         }
     }
 }
 
-/// Whether a command is accepted in the given disk state.
-pub fn accepts(space: DiskState, command: &Command) -> bool {
+/// Returns whether a command is accepted in the given disk state. Can remove the claim that accompanies lease calls.
+pub fn admit(space: DiskState, command: &mut Command) -> bool {
     match space {
         DiskState::Sufficient => true,
-        DiskState::Low => !adds_job_data(unwrap(command)),
-        DiskState::Full => frees_space_or_holds_work(unwrap(command)),
+        DiskState::Low => command.facts().disk < DiskClass::Large,
+        DiskState::Full => admit_to_full_disk(command),
     }
+}
+
+fn admit_to_full_disk(command: &mut Command) -> bool {
+    match command {
+        Command::As(_, command) | Command::Anonymous(command) => admit_to_full_disk(command),
+        Command::Leases { items, claim } if !items.is_empty() => {
+            // A worker whose accompanying claim receives nothing sends a separate claim, which reports the full disk.
+            // The pool would conclude that its queues are empty, and a claim by ID needs a result for each ID.
+            let needs_result = claim.as_ref().is_some_and(|claim| claim.pool || !claim.wanted.ids().is_empty());
+            let is_accepted = !needs_result && fit_on_full_disk(items);
+            if is_accepted {
+                *claim = None;
+            }
+            is_accepted
+        }
+        _ => command.facts().disk == DiskClass::Negligible,
+    }
+}
+
+/// A request is accepted or rejected as a whole, and a worker stops a job whose renewal it does not see succeed. Small
+/// outcomes are therefore accepted if they share a request with the renewal of a job that is still running. They are
+/// limited in number, because no further job starts.
+fn fit_on_full_disk(items: &[LeaseItem]) -> bool {
+    let ending = items.iter().filter(|item| item.action.ends_lease().is_some());
+    let ending: BTreeSet<_> = ending.map(|item| item.lease).collect();
+    let keeps_job_running = items.iter().any(|item| item.action.renews_lease() && !ending.contains(&item.lease));
+    items.iter().all(|item| match item.action.disk_class() {
+        DiskClass::Negligible => true,
+        // A large touch can be repeated without end.
+        DiskClass::Small => keeps_job_running && !item.action.renews_lease(),
+        DiskClass::Large => false,
+    })
 }
 
 /// Returns the command without its token and conditions.
@@ -91,43 +134,45 @@ fn unwrap(command: &Command) -> &Command {
     }
 }
 
-/// Whether a command creates jobs or makes jobs larger. A schedule whose command is rejected stays unchanged, and its
-/// runs are treated as missed.
-fn adds_job_data(command: &Command) -> bool {
-    match command {
-        Command::Submit { .. }
-        | Command::SubmitOnce { .. }
-        | Command::SubmitAgain { .. }
-        | Command::Edit { .. }
-        | Command::EditNeeds { .. } => true,
-        Command::Schedule(_) => !frees_space_or_holds_work(command),
-        _ => false,
-    }
-}
-
-fn frees_space_or_holds_work(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Tick { .. }
-            | Command::Delete { .. }
-            | Command::Cancel { .. }
-            | Command::EndBatch { .. }
-            | Command::Drain { .. }
-            | Command::Pause { .. }
-            | Command::PauseFor { .. }
-            | Command::Pool(_)
-            | Command::Policy(_)
-            | Command::Forget { .. }
-            | Command::ForgetQueue { .. }
-            | Command::Token(_)
-            | Command::AuthMode(_)
-            | Command::Schedule(ScheduleChange::Remove { .. } | ScheduleChange::Pause { paused: true, .. })
-    )
-}
-
 #[cfg(test)]
 mod tests {
+    use raftq_types::{
+        command::{Claim, ClaimTarget, LeaseAction, ScheduleChange},
+        ids::{JobId, LeaseId},
+        job::Json,
+        refusal::Refusal,
+        workflow::{NewSteps, Signal},
+    };
+
     use super::*;
+
+    const LARGE_BYTES: usize = 100_000;
+
+    fn value(bytes: usize) -> Option<Json> {
+        Some(Json("1".repeat(bytes).into()))
+    }
+
+    fn touch(checkpoint_bytes: usize) -> LeaseAction {
+        LeaseAction::Touch { log: Vec::new(), log_seq: None, progress: None, checkpoint: value(checkpoint_bytes) }
+    }
+
+    fn success(bytes: usize) -> LeaseAction {
+        LeaseAction::Success { result: value(bytes), jobs: Vec::new(), atomic_children: false, report: Box::default() }
+    }
+
+    fn children() -> LeaseAction {
+        LeaseAction::Record(NewSteps { steps: Vec::new(), jobs: vec![Err(Refusal::Aborted)] })
+    }
+
+    /// Each call is given with the number of its lease.
+    fn leases<const N: usize>(calls: [(u64, LeaseAction); N], claim: Option<Claim>) -> Command {
+        let items = calls.map(|(id, action)| LeaseItem { job: JobId(id), lease: LeaseId(id), action });
+        Command::Anonymous(Box::new(Command::Leases { items: items.into(), claim }))
+    }
+
+    fn signal(bytes: usize) -> Command {
+        Command::Signal { id: JobId(1), signal: Signal { name: "s".into(), value: value(bytes), key: None } }
+    }
 
     #[test]
     fn small_disk_has_smaller_watermarks() {
@@ -157,7 +202,9 @@ mod tests {
         for (command, lane) in [
             (submit.clone(), Lane::Submission),
             (Command::Anonymous(Box::new(submit)), Lane::Submission),
-            (Command::Leases { items: Vec::new(), claim: None }, Lane::Control),
+            (leases([(1, children())], None), Lane::Control),
+            (leases([(1, touch(1)), (2, success(1))], None), Lane::Control),
+            (leases([(1, touch(1))], None), Lane::Renewal),
             (Command::Tick { hold_wall: false }, Lane::Control),
             (Command::Schedule(ScheduleChange::Run { name: "s".into() }), Lane::Control),
         ] {
@@ -180,14 +227,34 @@ mod tests {
             ),
             (Command::Schedule(ScheduleChange::Run { name: "s".into() }), false, false),
             (pause(true), true, true),
-            (pause(false), false, false),
+            (pause(false), true, true),
+            (Command::Bury { ids: Vec::new(), reason: None }, true, true),
+            (Command::Limit { name: "g".into(), max: Some(0) }, true, true),
+            (Command::PauseWorker { id: "w".into(), paused: true }, true, true),
+            (signal(1), true, false),
+            (signal(LARGE_BYTES), false, false),
+            (leases([(1, touch(1))], None), true, true),
+            (leases([(1, touch(LARGE_BYTES)), (2, touch(1))], None), true, false),
+            (leases([(1, success(1))], None), true, false),
+            (leases([(1, success(LARGE_BYTES))], None), false, false),
+            (leases([(1, touch(1)), (1, success(1))], None), true, false),
+            (leases([(1, touch(1)), (2, success(1))], None), true, true),
+            (leases([(1, touch(1)), (2, children())], None), false, false),
         ] {
-            assert!(accepts(DiskState::Sufficient, &command));
-            assert_eq!(
-                (accepts(DiskState::Low, &command), accepts(DiskState::Full, &command)),
-                (low, full),
-                "{command:?}"
-            );
+            let accepts = |space| admit(space, &mut command.clone());
+            assert!(accepts(DiskState::Sufficient));
+            assert_eq!((accepts(DiskState::Low), accepts(DiskState::Full)), (low, full), "{command:?}");
         }
+    }
+
+    #[test]
+    fn full_disk_accepts_renewal_without_its_claim() {
+        let claim = Claim::of("w", ClaimTarget::Queues(vec!["q".into()]));
+        let mut command = leases([(1, touch(1))], Some(claim.clone()));
+        assert!(admit(DiskState::Full, &mut command));
+        assert_eq!(command, leases([(1, touch(1))], None));
+
+        assert!(!admit(DiskState::Full, &mut leases([], Some(claim.clone()))));
+        assert!(!admit(DiskState::Full, &mut leases([(1, touch(1))], Some(Claim { pool: true, ..claim }))));
     }
 }

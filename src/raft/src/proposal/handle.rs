@@ -30,7 +30,7 @@ use tokio::{
 };
 
 use crate::{
-    proposal::{admission::Lane, caller::Caller, queue::ProposalQueue},
+    proposal::{admission::Lane, caller::Caller, queue::ProposalQueue, renewal::renewal_for},
     status::KnownLeader,
 };
 
@@ -123,13 +123,14 @@ struct PendingProposal {
 pub struct ProposalSender {
     pub queue: Arc<ProposalQueue>,
     control_memory: Arc<Semaphore>,
+    renewal_memory: Arc<Semaphore>,
     submission_memory: Arc<Semaphore>,
 }
 
 impl Default for ProposalSender {
     fn default() -> Self {
         let memory = || Arc::new(Semaphore::new(WAITING_KIB_MAX));
-        Self { queue: Arc::default(), control_memory: memory(), submission_memory: memory() }
+        Self { queue: Arc::default(), control_memory: memory(), renewal_memory: memory(), submission_memory: memory() }
     }
 }
 
@@ -183,9 +184,10 @@ impl ProposalSender {
         let lane = Lane::of(&request.command);
         let memory = match lane {
             Lane::Control => &self.control_memory,
+            Lane::Renewal => &self.renewal_memory,
             Lane::Submission => &self.submission_memory,
         };
-        let memory = reserve_memory(memory, &encoded)?;
+        let memory = reserve_memory(memory, &encoded).inspect_err(|_| self.queue.push_renewal_for(&request))?;
         let (proposal, response) = Proposal::new(request, encoded);
         self.queue.push(lane, Proposal { companions, ..proposal })?;
         Ok(PendingProposal { response, memory })
@@ -241,6 +243,13 @@ impl Proposal {
             Self { request, encoded, fate: Arc::clone(&fate), reply, companions: Vec::new(), partial: None },
             PendingResponse { answer, fate },
         )
+    }
+
+    /// Returns a proposal that renews the leases of a rejected request, and for which nobody waits.
+    pub fn renewal_for(request: &CommandRequest) -> Option<Self> {
+        let renewal = renewal_for(request)?;
+        let encoded = codec::encode_part_within(&renewal, INLINE_ENCODE_BYTES_MAX)?;
+        Some(Self::new(renewal, encoded).0)
     }
 
     /// Returns the encoded size, including the companions.

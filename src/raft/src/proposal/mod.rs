@@ -5,4 +5,5 @@ pub mod batcher;
 mod caller;
 pub mod handle;
 pub mod queue;
+pub mod renewal;
 pub mod window;

@@ -1,14 +1,14 @@
 //! The permission table shown in docs/operations/tokens.md. The state machine authorizes each command against its row,
 //! and each API route declares a row.
 
-use std::{slice, sync::Arc};
+use std::sync::Arc;
 
 use crate::{
     access::{
         Role, Token,
         denial::{ALL_QUEUES, Denial},
     },
-    command::{Claim, ClaimTarget, Command, ScheduleChange, WorkerChange},
+    command::Command,
 };
 
 /// The category of a request for authorization.
@@ -88,90 +88,10 @@ impl AccessAction {
         }
     }
 
-    /// Returns the command's action and the queues that the command lists explicitly. Objects referenced by ID are
-    /// checked at lookup, and the queue of a new job is checked with that job.
+    /// Returns the command's action and the queues that the command lists explicitly.
     pub fn for_command(command: &Command) -> (Self, &[Arc<str>]) {
-        let act = match command {
-            Command::Submit { .. }
-            | Command::SubmitOnce { .. }
-            | Command::SubmitAgain { .. }
-            | Command::Environment { .. } => Self::Submit,
-            Command::Cancel { .. }
-            | Command::Kick { .. }
-            | Command::Bury { .. }
-            | Command::Priority { .. }
-            | Command::Archive { .. }
-            | Command::Delete { .. }
-            | Command::Edit { .. }
-            | Command::Signal { .. }
-            | Command::EndBatch { .. }
-            | Command::EditNeeds { .. } => Self::ChangeJobs,
-            Command::Claim(claim) | Command::Leases { claim: Some(claim), .. } => {
-                return (Self::Work, claimed_queues(claim));
-            }
-            Command::Leases { claim: None, .. } => Self::Work,
-            Command::Worker(change) => worker_action(change),
-            Command::Schedule(change) => return schedule_action(change),
-            Command::ForgetQueue { queue } | Command::Fair { queue, .. } => {
-                return (Self::Operate, slice::from_ref(queue));
-            }
-            Command::Limit { .. } | Command::EditLimit { .. } | Command::Autoarchive(_) | Command::Forget { .. } => {
-                Self::OperateAll
-            }
-            Command::Pause { queue: Some(queue), .. } | Command::PauseFor { queue: Some(queue), .. } => {
-                return (Self::Administer, slice::from_ref(queue));
-            }
-            // The leader proposes some of these commands itself, without a token.
-            Command::Tick { .. }
-            | Command::Tell(_)
-            | Command::PauseWorker { .. }
-            | Command::PauseDevices { .. }
-            | Command::Drain { .. }
-            | Command::Pause { queue: None, .. }
-            | Command::PauseFor { queue: None, .. }
-            | Command::Pool(_)
-            | Command::Policy(_)
-            | Command::PolicyAndFailureCommand(..)
-            | Command::Token(_)
-            | Command::AuthMode(_) => Self::AdministerAll,
-            Command::Chunk { command, .. }
-            | Command::IfVersion { command, .. }
-            | Command::As(_, command)
-            | Command::Anonymous(command) => {
-                return Self::for_command(command);
-            }
-        };
-        (act, &[])
-    }
-}
-
-fn claimed_queues(claim: &Claim) -> &[Arc<str>] {
-    match &claim.wanted {
-        ClaimTarget::Queues(queues) | ClaimTarget::Ahead { queues, .. } => queues,
-        ClaimTarget::Ids(_) | ClaimTarget::AnyState(_) => &[],
-    }
-}
-
-fn worker_action(change: &WorkerChange) -> AccessAction {
-    let is_pool = match change {
-        WorkerChange::Pool { .. } => true,
-        WorkerChange::Register(registration) => registration.ttl_ms.is_none(),
-        WorkerChange::Put { .. }
-        | WorkerChange::Serving { .. }
-        | WorkerChange::Remove { .. }
-        | WorkerChange::Evict { .. }
-        | WorkerChange::EvictInstance { .. } => false,
-    };
-    if is_pool { AccessAction::AdministerAll } else { AccessAction::Work }
-}
-
-fn schedule_action(change: &ScheduleChange) -> (AccessAction, &[Arc<str>]) {
-    match change {
-        ScheduleChange::Put { definition, .. } => (AccessAction::Operate, slice::from_ref(&definition.spec.queue)),
-        ScheduleChange::Remove { .. } | ScheduleChange::Pause { .. } | ScheduleChange::Run { .. } => {
-            (AccessAction::Operate, &[])
-        }
-        ScheduleChange::Advance(_) => (AccessAction::AdministerAll, &[]),
+        let facts = command.facts();
+        (facts.action, facts.queues)
     }
 }
 
@@ -201,25 +121,7 @@ pub fn check_queue_scope(token: &Token, queue: &str) -> Result<(), Denial> {
 
 /// Returns the command's name for reports.
 pub fn command_name(command: &Command) -> &'static str {
-    match command {
-        Command::Submit { .. } | Command::SubmitOnce { .. } | Command::SubmitAgain { .. } => "submit",
-        Command::Cancel { .. } => "cancel",
-        Command::Kick { .. } => "kick",
-        Command::Bury { .. } => "bury",
-        Command::Priority { .. } => "priority",
-        Command::Archive { .. } | Command::Autoarchive(_) => "archive",
-        Command::Delete { .. } => "delete",
-        Command::Edit { .. } | Command::EditNeeds { .. } => "edit",
-        Command::EndBatch { .. } => "reset",
-        Command::Claim(_) => "claim",
-        Command::Leases { .. } => "leases",
-        Command::Schedule(_) => "schedule",
-        Command::Chunk { command, .. }
-        | Command::IfVersion { command, .. }
-        | Command::As(_, command)
-        | Command::Anonymous(command) => command_name(command),
-        _ => "change settings",
-    }
+    command.facts().name
 }
 
 #[cfg(test)]

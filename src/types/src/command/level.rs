@@ -1,10 +1,9 @@
 //! Prepares a command for the log, so that every member can decode the command at the current feature level.
 
 use crate::{
-    access::{AuthMode, Role},
     command::{
         AttemptFacts, BatchItem, Claim, ClaimTarget, Command, LeaseAction, LeaseActionModifier, ScheduleChange,
-        TokenChange, WorkerChange,
+        WorkerChange,
     },
     feature_level::{FeatureLevel, Rules},
     job::Spec,
@@ -86,75 +85,22 @@ impl Command {
     /// does the same for individual jobs.
     pub fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
         let rules = level.rules();
+        if let Some(rule) = self.facts().rule {
+            require((rule.is_active)(rules), rule.feature)?;
+        }
         match self {
-            Self::PauseFor { .. } => require(rules.timed_pauses, "for_ms"),
-            Self::SubmitOnce { .. } => require(rules.submit_once, "once"),
-            Self::SubmitAgain { .. } => require(rules.list_replacement, "this command"),
-            Self::EditNeeds { .. } => require(rules.explicit_needs_edits, "this command"),
-            Self::EditLimit { .. } => require(rules.rate_limits, "a rate limit"),
-            Self::Fair { .. } => require(rules.tenants, "fair"),
-            Self::PauseWorker { .. } | Self::Worker(WorkerChange::Evict { .. }) => {
-                require(rules.worker_controls, "this command")
-            }
-            Self::Worker(WorkerChange::EvictInstance { .. }) => require(rules.instances, "instance"),
-            Self::Signal { .. } => require(rules.workflows, "a signal"),
-            Self::EndBatch { .. } => require(rules.batches, "resetting a group"),
-            Self::PauseDevices { .. } => require(rules.devices, "gpus"),
             Self::Claim(claim) => claim.check_level(rules),
             Self::Leases { items, claim } => {
                 items.iter().try_for_each(|item| item.action.check_level(rules))?;
                 claim.as_ref().map_or(Ok(()), |claim| claim.check_level(rules))
             }
-            Self::Policy(change) | Self::PolicyAndFailureCommand(change, _) if change.limit_delay_max_ms.is_some() => {
-                require(rules.limit_delays_are_capped, "limit_delay_max_ms")
-            }
-            Self::PolicyAndFailureCommand(..) | Self::Tell(_) => require(rules.failure_hooks, "on_failure_run"),
             Self::Schedule(ScheduleChange::Put { definition, .. }) => definition.spec.check_level(level),
-            Self::As(_, command) => require(rules.tokens, "tokens").and_then(|()| command.check_level(level)),
-            Self::Anonymous(command) => {
-                require(rules.anonymous_requests_are_rejected, "this command").and_then(|()| command.check_level(level))
-            }
-            Self::AuthMode(AuthMode::RequireApart | AuthMode::RequireSameUser) => {
-                require(rules.command_isolation, "this mode")
-            }
-            Self::Token(TokenChange::Edit { edit, .. }) if edit.tenant.is_some() => {
-                require(rules.token_tenants, "tenant")
-            }
-            Self::Token(change) if change.grants(Role::Backup) => require(rules.backup_role, "the role backup"),
-            Self::Token(_) | Self::AuthMode(_) => require(rules.tokens, "tokens"),
-            Self::Chunk { command, .. } | Self::IfVersion { command, .. } => command.check_level(level),
-            Self::Tick { .. }
-            | Self::Submit { .. }
-            | Self::Cancel { .. }
-            | Self::Kick { .. }
-            | Self::Bury { .. }
-            | Self::Priority { .. }
-            | Self::Archive { .. }
-            | Self::Autoarchive(_)
-            | Self::Delete { .. }
-            | Self::Edit { .. }
-            | Self::Drain { .. }
-            | Self::Pause { .. }
-            | Self::Pool(_)
-            | Self::Limit { .. }
-            | Self::Policy(_)
-            | Self::Worker(_)
-            | Self::Environment { .. }
-            | Self::Schedule(_)
-            | Self::Forget { .. }
-            | Self::ForgetQueue { .. } => Ok(()),
+            Self::Chunk { command, .. }
+            | Self::IfVersion { command, .. }
+            | Self::As(_, command)
+            | Self::Anonymous(command) => command.check_level(level),
+            _ => Ok(()),
         }
-    }
-}
-
-impl TokenChange {
-    fn grants(&self, role: Role) -> bool {
-        let roles = match self {
-            Self::Create { token, .. } => Some(token.roles),
-            Self::Edit { edit, .. } => edit.roles,
-            Self::Revoke { .. } | Self::Expire { .. } | Self::Forget { .. } => None,
-        };
-        roles.is_some_and(|roles| roles.granted().any(|granted| granted == role))
     }
 }
 

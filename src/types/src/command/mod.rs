@@ -3,6 +3,7 @@
 //! One entry carries many requests, because the leader batches the requests that arrive while it writes the previous
 //! entry. Each request gets one response. A retry with the same idempotency key gets the same response (P7).
 
+pub mod facts;
 mod level;
 pub mod panic_record;
 mod registry;

@@ -357,7 +357,9 @@ impl LeaseHolder {
 
     /// Touches a lease even if its command has sent nothing, unless a touch is already on its way.
     pub fn renew(&mut self, lease: LeaseId) {
-        if !self.table.leases_with_pending_touch().contains(&lease) {
+        if self.table.is_congested() {
+            self.table.renew_ahead(lease);
+        } else if self.table.active_grant(lease).is_some() && !self.table.leases_with_pending_touch().contains(&lease) {
             self.talking.remove(&lease);
             self.touch(lease, |_| false);
         }
@@ -398,6 +400,11 @@ impl LeaseHolder {
 
     pub fn handle_no_response(&mut self) {
         self.table.handle_no_response();
+    }
+
+    /// See [`LeaseTable::handle_temporary_rejection`].
+    pub fn handle_temporary_rejection(&mut self) {
+        self.table.handle_temporary_rejection();
     }
 
     /// Schedules the touches that were waiting for the response to an earlier touch.

@@ -46,8 +46,8 @@ impl LeaseRenewals {
         self.0.get(&lease).map(|renewal| valid_until(sent, renewal.lease_ms))
     }
 
-    pub fn remove(&mut self, lease: LeaseId) {
-        self.0.remove(&lease);
+    pub fn retain(&mut self, is_held: impl Fn(LeaseId) -> bool) {
+        self.0.retain(|lease, _| is_held(*lease));
     }
 
     /// The leases to touch now. Each is due again after a third of its length.
@@ -85,7 +85,7 @@ mod tests {
         assert_eq!((renewals.take_due(at(19_999)), renewals.next_due()), (vec![], Some(at(20_000))));
         assert_eq!((renewals.take_due(at(21_000)), renewals.next_due()), (vec![lease], Some(at(41_000))));
         assert_eq!(renewals.record_renewal(lease, at(21_000)), Some(at(79_500)));
-        renewals.remove(lease);
+        renewals.retain(|held| held != lease);
         assert_eq!((renewals.next_due(), renewals.record_renewal(lease, at(0))), (None, None));
     }
 }

@@ -344,9 +344,11 @@ impl<'a> RemoteWorker<'a> {
     fn handle_exit(&mut self, ended: &FinishedTasks) {
         for lease in &ended.leases {
             self.last_ended = Instant::now();
-            self.renewals.remove(*lease);
             self.lifetime.record_exit(*lease);
             self.live.mark_finished(*lease, self.runner.last_tail(*lease));
+        }
+        if !ended.leases.is_empty() {
+            self.forget_ended_leases();
         }
         // A free slot alone changes nothing: the offer has a slot too, and is renewed as soon as a job takes it.
         if ended.frees_capacity {
@@ -385,8 +387,14 @@ impl<'a> RemoteWorker<'a> {
                 self.handle_error(error);
             }
         }
-        let holder = &self.holder;
-        self.granted.retain(|lease, _| holder.table().holds(*lease));
+        self.forget_ended_leases();
+    }
+
+    /// A lease outlasts its command, and is renewed until the cluster has accepted the outcome.
+    fn forget_ended_leases(&mut self) {
+        let table = self.holder.table();
+        self.granted.retain(|lease, _| table.holds(*lease));
+        self.renewals.retain(|lease| table.holds(lease));
     }
 
     /// Handles the rejection of an entire request, which the claim, one report or something else can cause.
@@ -397,8 +405,12 @@ impl<'a> RemoteWorker<'a> {
         }
         let refused = lease_requests::to_rejection(&error);
         if refused.kind() != RejectionKind::InvalidContent {
-            self.holder.handle_no_response();
+            self.holder.handle_temporary_rejection();
+            self.claims_separately = true;
             self.handle_error(ClientError::Refused(error));
+            if self.holder.table().has_lighter_calls() {
+                self.not_before = Instant::now();
+            }
             // A token that expired or lost access to a queue cannot claim, but reports without a claim are accepted.
             if self.fatal_error.is_some() && !self.report_has_claim {
                 // The cluster will accept no reports about these jobs.

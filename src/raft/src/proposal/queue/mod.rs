@@ -2,7 +2,8 @@
 //!
 //! Submissions can arrive faster than the cluster commits them, so they have a lane of their own. All other requests,
 //! such as renewals, results, cancellations and ticks, never wait behind that backlog. Each lane keeps the order of
-//! arrival, so a tick never overtakes a renewal.
+//! arrival, so a tick never overtakes a renewal. A lease request that is rejected or abandoned leaves a
+//! [renewal](super::renewal) in its place.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -10,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use raftq_types::command::CommandRequest;
 use tokio::{sync::Notify, time::Instant};
 
 use crate::proposal::{
@@ -19,6 +21,8 @@ use crate::proposal::{
 
 /// The maximum number of waiting requests in each lane.
 const WAITING_MAX: usize = 16_384;
+/// Renewals can fill the control lane further. Ticks cannot, so no tick is accepted while a renewal would be rejected.
+const WAITING_MAX_FOR_RENEWALS: usize = 2 * WAITING_MAX;
 /// A lane adds no request to an entry that has reached this size. A single request may be larger.
 const ENTRY_MAX: Size = Size { requests: 2048, bytes: 1 << 20 };
 /// The part of an entry that submissions can always use.
@@ -81,18 +85,34 @@ impl ProposalQueue {
     /// [`ProposeError::Busy`] if the lane is overloaded, and [`ProposeError::NotLeader`] if the node is stopping.
     pub fn push(&self, lane: Lane, proposal: Proposal) -> Result<(), ProposeError> {
         let mut lanes = self.lock();
+        if lanes.is_closed {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
+        if !lanes.has_room(lane, &proposal.request.principal) {
+            drop(lanes);
+            if lane == Lane::Control {
+                self.push_renewal_for(&proposal.request);
+            }
+            return Err(ProposeError::Busy);
+        }
         match lane {
-            _ if lanes.is_closed => return Err(ProposeError::NotLeader { leader: None }),
-            Lane::Control => lanes.control.push(proposal)?,
-            Lane::Submission if lanes.is_overloaded_for(&proposal.request.principal) => return Err(ProposeError::Busy),
+            Lane::Control | Lane::Renewal => lanes.control.push(proposal),
             Lane::Submission => {
-                lanes.submissions.push(proposal)?;
+                lanes.submissions.push(proposal);
                 lanes.drain.get_or_insert_with(|| DrainRate { since: Instant::now(), bytes: 0 });
             }
         }
         drop(lanes);
         self.arrival.notify_one();
         Ok(())
+    }
+
+    /// Renews the leases of a request that is rejected because of an overload.
+    pub fn push_renewal_for(&self, request: &CommandRequest) {
+        if let Some(renewal) = Proposal::renewal_for(request) {
+            // If this fails too, the lane rejects ticks until it has drained by half.
+            drop(self.push(Lane::Renewal, renewal));
+        }
     }
 
     /// Queues postponed requests again, regardless of the limits, which they have already passed. A request that has
@@ -186,6 +206,14 @@ impl ProposalQueue {
 }
 
 impl Lanes {
+    fn has_room(&self, lane: Lane, user: &str) -> bool {
+        match lane {
+            Lane::Control => self.control.proposals.len() < WAITING_MAX,
+            Lane::Renewal => self.control.proposals.len() < WAITING_MAX_FOR_RENEWALS,
+            Lane::Submission => self.submissions.proposals.len() < WAITING_MAX && !self.is_overloaded_for(user),
+        }
+    }
+
     fn has_backlog(&self) -> bool {
         let LaneQueue { proposals, bytes, .. } = &self.submissions;
         proposals.len() > 1 && (proposals.len() > ENTRY_MAX.requests || *bytes > ENTRY_MAX.bytes)
@@ -200,13 +228,9 @@ impl Lanes {
 }
 
 impl LaneQueue {
-    fn push(&mut self, proposal: Proposal) -> Result<(), ProposeError> {
-        if self.proposals.len() >= WAITING_MAX {
-            return Err(ProposeError::Busy);
-        }
+    fn push(&mut self, proposal: Proposal) {
         self.count(&proposal);
         self.proposals.push_back(proposal);
-        Ok(())
     }
 
     fn count(&mut self, proposal: &Proposal) {
@@ -236,7 +260,11 @@ impl LaneQueue {
             && self.proposals.front().is_some_and(|next| entry.is_empty() || !must_wait(next))
             && let Some(proposal) = self.pop()
         {
-            if proposal.try_mark_proposed() {
+            let proposal = match proposal.try_mark_proposed() {
+                true => Some(proposal),
+                false => Proposal::renewal_for(&proposal.request),
+            };
+            if let Some(proposal) = proposal {
                 taken = Size { requests: taken.requests + 1, bytes: taken.bytes + proposal.bytes() };
                 entry.push(proposal);
             }

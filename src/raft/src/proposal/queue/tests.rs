@@ -1,6 +1,7 @@
 use raftq_types::{
     applied::CommandResponse,
-    command::{Command, CommandRequest},
+    command::{Command, IdempotencyKey, LeaseAction, LeaseItem},
+    ids::{JobId, LeaseId},
     remainder::POSTPONED,
 };
 use tokio::time::advance;
@@ -162,4 +163,40 @@ async fn flood_under_many_user_names_keeps_the_delay_bounded() {
     let lane = &callers.queue.lock().submissions;
     assert!((25..=35).contains(&lane.proposals.len()), "{} submissions wait", lane.proposals.len());
     assert_eq!(lane.counts_by_user.len(), lane.proposals.len());
+}
+
+fn lease_request(action: LeaseAction, key: Option<IdempotencyKey>) -> CommandRequest {
+    let items = vec![LeaseItem { job: JobId(1), lease: LeaseId(2), action }];
+    let command = Command::As("token".into(), Box::new(Command::Leases { items, claim: None }));
+    CommandRequest { principal: "worker".into(), key, command }
+}
+
+fn outcome() -> (Proposal, PendingResponse) {
+    let key = IdempotencyKey { name: "key".into(), number: 1, digest: 1 };
+    Proposal::new(lease_request(LeaseAction::Bury { reason: None }, Some(key)), vec![0; 10])
+}
+
+#[test]
+fn outcome_rejected_by_overload_renews_its_lease_before_the_next_tick() {
+    let mut callers = Callers::default();
+    (0..WAITING_MAX).for_each(|_| callers.push(Lane::Control, "backlog", 1).unwrap());
+    let (proposal, _response) = outcome();
+    assert_eq!(callers.queue.push(Lane::Control, proposal), Err(ProposeError::Busy));
+    assert_eq!(callers.push(Lane::Control, "tick", 1), Err(ProposeError::Busy));
+    assert_eq!(callers.push(Lane::Renewal, "renewal", 1), Ok(()));
+
+    (0..WAITING_MAX / ENTRY_MAX.requests).for_each(|_| drop(callers.queue.take_entry()));
+    let last = callers.queue.take_entry();
+    assert_eq!((last.len(), &last[0].request), (2, &lease_request(LeaseAction::EMPTY_TOUCH, None)));
+}
+
+#[test]
+fn outcome_abandoned_in_the_queue_renews_its_lease_before_the_next_tick() {
+    let mut callers = Callers::default();
+    let (proposal, response) = outcome();
+    callers.queue.push(Lane::Control, proposal).unwrap();
+    callers.push(Lane::Control, "tick", 1).unwrap();
+    drop(response);
+    let entry = callers.queue.take_entry();
+    assert_eq!((entry.len(), &entry[0].request), (2, &lease_request(LeaseAction::EMPTY_TOUCH, None)));
 }

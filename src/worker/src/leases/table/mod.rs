@@ -5,6 +5,7 @@
 //! request, in order. If no response arrives, the same calls are retried, and the queue responds identically to an
 //! identical retry. [`super::rejection`] decides how to handle a rejection.
 
+mod congestion;
 #[cfg(test)]
 mod tests;
 
@@ -12,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftq_types::{
     applied::{ClaimGrant, LeaseState},
-    command::{FinishReport, LeaseAction, ReleaseCause},
+    command::{FinishReport, LeaseAction, ReleaseCause, facts::DiskClass},
     ids::{JobId, LeaseId},
     job::{CancelSignal, Needs},
 };
@@ -36,6 +37,9 @@ pub struct LeaseTable {
     request_max: usize,
     /// Whether the queue accepts a cause in a release.
     release_causes: bool,
+    /// The class of the heaviest call in the request that was just rejected ([`congestion`]).
+    rejected_class: Option<DiskClass>,
+    is_congested: bool,
 }
 
 impl Default for LeaseTable {
@@ -46,6 +50,8 @@ impl Default for LeaseTable {
             sent: Vec::new(),
             request_max: REQUEST_CALLS_MAX,
             release_causes: false,
+            rejected_class: None,
+            is_congested: false,
         }
     }
 }
@@ -186,7 +192,8 @@ impl LeaseTable {
     /// [`Self::handle_rejection`] or [`Self::handle_no_response`].
     pub fn take_request(&mut self) -> Vec<LeaseCall> {
         assert!(self.sent.is_empty(), "only one request is in flight");
-        let later = self.outbox.split_off(count_fitting_calls(&self.outbox, self.request_max));
+        let selected = self.select_calls();
+        let later = self.outbox.split_off(count_fitting_calls(&self.outbox[..selected], self.request_max));
         self.sent = std::mem::replace(&mut self.outbox, later);
         for call in self.sent.iter_mut().filter(|_| !self.release_causes) {
             if let LeaseAction::ReleaseWithCause { cause: ReleaseCause::Unstarted, reason, .. } = &mut call.action {
@@ -290,6 +297,7 @@ impl LeaseTable {
         granted: &[LeaseGrant],
     ) -> Vec<HolderInstruction> {
         self.request_max = REQUEST_CALLS_MAX;
+        self.record_accepted_request();
         let mut sent = std::mem::take(&mut self.sent);
         let (unanswered, mut again) = (sent.split_off(results.len().min(sent.len())), Vec::new());
         let mut instructions = Vec::new();

@@ -354,3 +354,25 @@ fn stopped_or_lost_prefetched_job_never_runs() {
     table.handle_response(&[OK, OK], &[]);
     assert!(table.is_idle());
 }
+
+#[test]
+fn rejected_outcome_holds_back_no_lighter_call() {
+    let mut table = running(&[1, 2, 3]);
+    table.handle_exit(LeaseId(1), |_| FinishCall { children: vec!["{}".into()], ..success() });
+    table.handle_exit(LeaseId(2), |_| success());
+    assert_eq!(leases(&table.take_request()), [1]);
+    table.handle_temporary_rejection();
+    table.touch(LeaseId(3), touch);
+    assert_eq!(leases(&table.take_request()), [2, 3], "without the child jobs");
+    table.handle_temporary_rejection();
+    table.renew_ahead(LeaseId(1));
+    assert_eq!(leases(&table.take_request()), [1, 3], "only renewals");
+    table.handle_response(&[OK, OK], &[]);
+    assert!(table.is_congested());
+
+    for lease in [1, 2] {
+        assert_eq!(leases(&table.take_request()), [lease]);
+        table.handle_response(&[OK], &[]);
+    }
+    assert!(!table.is_congested() && table.unreported().is_empty());
+}

@@ -36,6 +36,8 @@ use crate::{
 
 /// The delay before a failed request is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// Each request that a full disk rejects still costs a small log entry, so repeated rejections get a longer pause.
+const CONGESTED_RETRY_AFTER: Duration = Duration::from_millis(500);
 /// How long to wait for the last reports once the process trees have exited. The runner has a separate timeout for
 /// trees that do not exit.
 const LAST_REPORTS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -184,7 +186,11 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             return;
         }
         let level = self.queue.with_state(|state, _| state.level());
-        let items = calls::take_lease_items(self.holder, self.options.read_spec, level);
+        // Calls that the cluster has just rejected would take the claim down with them.
+        let items = match slots > 0 && self.holder.table().has_only_rejected_calls() {
+            true => Vec::new(),
+            false => calls::take_lease_items(self.holder, self.options.read_spec, level),
+        };
         let may_prefetch = may_claim && level.rules().prefetch && self.accepts_jobs();
         let claims_ahead = may_prefetch && (slots > 0 || self.prefetch_supply.should_claim());
         let ahead = if claims_ahead { self.holder.prefetch_capacity(self.settings.size) } else { 0 };
@@ -286,7 +292,11 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
                 tracing::error!(?answer, "unexpected response to a pool request");
                 self.retry_later();
             }
-            ProposalOutcome::NotApplied => self.retry_later(),
+            ProposalOutcome::NotApplied => {
+                let delay = if self.holder.table().is_congested() { CONGESTED_RETRY_AFTER } else { RETRY_AFTER };
+                self.holder.handle_temporary_rejection();
+                self.not_before = Instant::now() + delay;
+            }
             ProposalOutcome::Unknown => {
                 self.must_compare = true;
                 self.retry_later();

@@ -1,0 +1,149 @@
+//! Tests of running jobs while a majority of the disks is low on space or full. No lease may expire because the cluster
+//! rejected a call, and every result must be accepted once there is room.
+
+use std::{fs, time::Duration};
+
+use serde_json::{Value, json};
+
+use crate::harness::{Cluster, Fault, Held, Process, World, eventually};
+
+const SOON: Duration = Duration::from_secs(60);
+const LOW: Fault = Fault::LittleSpace(256 << 20);
+const FULL: Fault = Fault::LittleSpace(64 << 20);
+const LEASE_MS: u64 = 6_000;
+
+/// Fills the disks, and calls `meanwhile` until the leader has noticed.
+fn fill(cluster: &Cluster, fault: Fault, space: &str, meanwhile: impl Fn()) {
+    cluster.nodes.iter().for_each(|node| node.fail(fault));
+    eventually("the leader notices the disks", SOON, || {
+        meanwhile();
+        (cluster.status(cluster.leader())["space"] == space).then_some(())
+    });
+}
+
+fn take(world: &World, lease_ms: u64) -> Held {
+    world.claim_with(json!({"start": true, "lease_ms": lease_ms})).pop().expect("a job is queued")
+}
+
+/// Renews the lease of `canary` once, and calls `meanwhile` until it has expired. Any shorter lease that is still held
+/// afterward must have been renewed.
+fn outlast_lease(world: &World, canary: &Held, meanwhile: impl Fn()) {
+    world.touch(canary);
+    eventually("a lease without renewals expires", SOON, || {
+        meanwhile();
+        (world.status(canary.job) == "queued").then_some(())
+    });
+}
+
+fn assert_ran_once(job: &Value) {
+    assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");
+}
+
+#[test]
+fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
+    let cluster = Cluster::failing();
+    let world = World::new(&cluster, "q");
+    world.submit_each(&vec![world.task(1); 4]);
+    world.submit(&json!({"queue": world.queue, "kind": "task", "timeout_s": 3, "grace_s": 600}));
+    let canary = take(&world, LEASE_MS + 1_000);
+    let [running, small, large, timed] = [(); 4].map(|()| take(&world, LEASE_MS));
+    let queued = world.submit(&world.task(1));
+    fill(&cluster, FULL, "full", || {
+        for held in [&canary, &running, &small, &large, &timed] {
+            world.touch(held);
+        }
+    });
+    let success = |held: &Held, result: Value| held.item("finish", json!({"outcome": "success", "result": result}));
+    let touch = running.item("touch", json!({}));
+    let large_finish = success(&large, json!("x".repeat(100_000)));
+
+    outlast_lease(&world, &canary, || {
+        for items in [json!([touch, large_finish]), json!([success(&small, json!(1)), success(&timed, json!(2))])] {
+            world.post("/v1/leases", &json!({"items": items})).refused(507, "no_space");
+        }
+    });
+    assert_eq!([&running, &small, &large].map(|held| world.status(held.job)), ["running"; 3]);
+    // A lease that has exceeded its time limit would not last until there is room.
+    assert_eq!(world.status(timed.job), "success");
+
+    let mixed = json!({"items": [touch, success(&small, json!(1))], "claim": world.claim_body(json!({}))});
+    let answer = world.post("/v1/leases", &mixed).ok();
+    assert_eq!((&answer["results"][0]["ok"], &answer["results"][1]["ok"]), (&json!(true), &json!(true)), "{answer}");
+    assert_eq!(answer["jobs"], json!([]));
+    world.verb(queued, "bury", json!({}));
+
+    cluster.nodes.iter().for_each(|node| node.mend(FULL));
+    let held_back = json!({"items": [large_finish, success(&timed, json!(2)), success(&running, json!(3))]});
+    let answer = eventually("there is room again", SOON, || {
+        Some(world.post("/v1/leases", &held_back)).filter(|answer| answer.status == 200)
+    });
+    assert!(answer.body["results"].as_array().expect("a list").iter().all(|result| result["ok"] == true));
+    [running, small, large, timed].iter().for_each(|held| assert_ran_once(&world.wait_status(held.job, "success")));
+}
+
+#[test]
+fn full_disk_costs_remote_worker_no_job() {
+    let cluster = Cluster::failing();
+    let world = World::new(&cluster, "q");
+    let directory = cluster.directory();
+    let command = |line: &str| {
+        let shell = format!("cd {}; echo >> started; {line}", directory.display());
+        world.submit(&json!({"queue": "remote", "shell": shell, "lease_ms": LEASE_MS, "rerun_on_loss": false}))
+    };
+    let until_full = "until test -e full; do sleep 0.05; done";
+    let submits_child = format!(r#"{until_full}; echo '{{"queue": "children", "sleep": 0}}' > $RAFTQ_JOBS_FILE"#);
+    let jobs = [
+        command(&submits_child),
+        command(&submits_child),
+        command(until_full),
+        command("until test -e room; do echo '::raftq log working'; sleep 0.2; done"),
+    ];
+    let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "4"]);
+    let started = || fs::read_to_string(directory.join("started")).map_or(0, |text| text.lines().count());
+    eventually("the commands run", SOON, || (started() == jobs.len()).then_some(()));
+    world.submit(&world.task(1));
+    let canary = take(&world, LEASE_MS + 2_000);
+    fill(&cluster, FULL, "full", || drop(world.touch(&canary)));
+
+    fs::write(directory.join("full"), "").expect("writable");
+    outlast_lease(&world, &canary, || ());
+    assert_eq!(world.client.list("queue=children").len(), 0);
+
+    cluster.kill_leader();
+    cluster.nodes.iter().for_each(|node| node.mend(FULL));
+    fs::write(directory.join("room"), "").expect("writable");
+    jobs.into_iter().for_each(|id| assert_ran_once(&world.wait_status(id, "success")));
+    assert_eq!((started(), world.client.list("queue=children").len()), (jobs.len(), 2));
+}
+
+#[test]
+fn low_disk_rejects_child_jobs_and_lets_other_work_finish() {
+    let cluster = Cluster::failing();
+    let world = World::new(&cluster, "q");
+    let (go, done) = (cluster.directory().join("go"), cluster.directory().join("done"));
+    let child = r#"echo '{"queue": "children", "sleep": 0}' > $RAFTQ_JOBS_FILE"#;
+    let shell = format!("until test -e {}; do sleep 0.05; done; {child}; touch {}", go.display(), done.display());
+    let parent = world.submit(&json!({"shell": shell}));
+    let later = world.submit_each(&vec![json!({"shell": "true", "delay_ms": 3_600_000}); 3]);
+    world.submit(&world.task(1));
+    let workflow = world.claim_with(json!({"start": true, "steps": true})).pop().expect("a job is queued");
+    fill(&cluster, LOW, "low", || ());
+
+    let record = |step: Value| json!({"items": [workflow.item("record", json!({"steps": [step]}))]});
+    let children = record(json!({"name": "fan-out", "type": "children", "jobs": [world.task(1)]}));
+    world.post("/v1/leases", &children).refused(507, "no_space");
+    let answer = world.post("/v1/leases", &record(json!({"name": "small", "type": "run", "result": 1}))).ok();
+    assert_eq!(answer["results"][0]["ok"], true, "{answer}");
+
+    fs::write(&go, "").expect("writable");
+    eventually("the parent's command exits", SOON, || done.exists().then_some(()));
+    for id in later {
+        world.verb(id, "kick", json!({}));
+        world.wait_status(id, "success");
+    }
+    assert_eq!(world.status(parent), "running");
+
+    cluster.nodes.iter().for_each(|node| node.mend(LOW));
+    assert_ran_once(&world.wait_status(parent, "success"));
+    assert_eq!(world.post("/v1/leases", &children).ok()["results"][0]["ok"], true);
+}
