@@ -107,6 +107,9 @@ pub struct RaftOptions {
     pub timers: Timers,
     /// A snapshot is due once this many bytes were applied since the last one.
     pub snapshot_bytes: u64,
+    /// A snapshot is due once applying has taken this long since the last one, which bounds the work that a restart
+    /// repeats. Bytes are no measure of that work, because a bulk change logs only a few bytes per job.
+    pub snapshot_apply_time: Duration,
     /// A snapshot is due this long after the last one, if anything was applied since.
     pub snapshot_interval: Duration,
     /// Approximately how many bytes of entries the log retains before a snapshot, so that a briefly disconnected
@@ -143,6 +146,7 @@ impl RaftOptions {
         Self {
             timers,
             snapshot_bytes: 128 << 20,
+            snapshot_apply_time: Duration::from_secs(2),
             snapshot_interval: Duration::from_secs(600),
             log_keep_bytes: 64 << 20,
             stall_ms: timers.election_max_ms * STALL_LEASES,

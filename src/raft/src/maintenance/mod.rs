@@ -140,6 +140,7 @@ impl MaintenanceTask {
         }
         let bytes = core.replica.bytes_since_snapshot.load(Ordering::Relaxed);
         let options = &core.options.raft;
+        let apply_time = Duration::from_micros(core.replica.apply_micros_since_snapshot.load(Ordering::Relaxed));
         let is_old = self.last_snapshot.elapsed() >= options.snapshot_interval;
         let deleted = core.replica.deleted_since_snapshot.load(Ordering::Relaxed);
         let many_deleted = deleted >= DELETED_ROWS_MAX && self.last_snapshot.elapsed() >= DELETED_ROWS_INTERVAL;
@@ -153,6 +154,7 @@ impl MaintenanceTask {
         let left_out_at = core.replica.left_out_at.load(Ordering::Relaxed);
         let covers_left_out = core.snapshots.last_flushed().is_some_and(|flushed| flushed.index >= left_out_at);
         if bytes >= options.snapshot_bytes
+            || apply_time >= options.snapshot_apply_time
             || left_out_at > 0 && !covers_left_out
             || many_deleted
             || bytes > 0 && (is_old || is_low_on_space())

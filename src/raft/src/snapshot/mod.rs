@@ -243,6 +243,7 @@ impl SnapshotManager {
     /// Pins the current state. openraft calls this between two chunks of apply.
     pub fn builder(self: &Arc<Self>) -> SnapshotBuildTask {
         let bytes_before = self.replica.bytes_since_snapshot.load(Ordering::Relaxed);
+        self.replica.apply_micros_since_snapshot.store(0, Ordering::Relaxed);
         SnapshotBuildTask { snapshot: Some(self.pin_state()), bytes_before }
     }
 

@@ -15,6 +15,7 @@ use std::{
     io::{self, Write},
     sync::{Arc, atomic::Ordering},
     thread::JoinHandle,
+    time::Instant,
 };
 
 use openraft::{EntryPayload, storage::ApplyResponder};
@@ -198,10 +199,12 @@ impl ApplyWorker {
             // Abort before unwinding releases the lock, so that no reader sees a partly applied entry or a poisoned
             // lock.
             let _guard = AbortOnPanic(FAILED);
+            let began = Instant::now();
             while done.count < items.len() {
                 let entries = EntryBatch { work: self, items: &items[done.count..] };
                 done.append(self.apply_to_mark(&mut current, &entries)?);
             }
+            self.replica.apply_micros_since_snapshot.fetch_add(began.elapsed().as_micros() as u64, Ordering::Relaxed);
             current.summary()
         };
         self.publish(items, done, summary);

@@ -183,6 +183,8 @@ pub struct Replica {
     stop: FatalErrorSlot,
     /// Bytes of entries that were applied since the last snapshot.
     pub bytes_since_snapshot: AtomicU64,
+    /// How long applying has taken since the last snapshot started, in microseconds. A restart would repeat that work.
+    pub apply_micros_since_snapshot: AtomicU64,
     /// The number of finished jobs' rows that archiving or deletion has removed since the last snapshot started.
     pub deleted_since_snapshot: AtomicU64,
     /// The last entry with a skipped piece ([`crate::state::panic_recovery`]).
@@ -221,6 +223,7 @@ impl Replica {
             startup_batches,
             stop,
             bytes_since_snapshot: AtomicU64::new(0),
+            apply_micros_since_snapshot: AtomicU64::new(0),
             deleted_since_snapshot: AtomicU64::new(0),
             left_out_at,
             common_version,

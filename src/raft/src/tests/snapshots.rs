@@ -333,3 +333,19 @@ fn read_snapshot_with_any_byte_changed_or_missing_is_rejected() {
     assert!(refused(&[&whole[..], &[0]].concat()), "a byte too many");
     assert!(!refused(&whole));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_entries_are_flushed_once_applying_has_taken_long() {
+    let options = RaftOptions { snapshot_apply_time: Duration::from_millis(20), ..RaftOptions::for_tests() };
+    let snapshot_bytes = options.snapshot_bytes;
+    let cluster = TestCluster::bootstrapped(1, options).await;
+    let leader = cluster.leader().await;
+    let index = leader.propose(tick(), test_deadline()).await.expect("commits").index;
+    wait_until("the state is flushed", async || {
+        try_join_all((0..100).map(|_| leader.propose(submit(10), test_deadline()))).await.expect("commits");
+        leader.core().snapshots.last_flushed().is_some_and(|flushed| flushed.index > index)
+    })
+    .await;
+    assert!(leader.log_bytes() < snapshot_bytes / 2);
+    cluster.shutdown().await;
+}
