@@ -20,6 +20,7 @@ use tokio::{
     sync::{RwLock, watch},
     time::Instant,
 };
+use tokio_util::task::TaskTracker;
 
 use crate::{
     backup::last_backup::LastBackup,
@@ -72,6 +73,8 @@ pub struct NodeCore {
     pub identity: Arc<Mutex<DiskIdentity>>,
     pub peers: PeerPool,
     pub stop: FatalErrorSlot,
+    /// Blocking work that uses the stores. It outlives a canceled caller, so a shutdown waits for it here.
+    pub blocking: TaskTracker,
     /// A random number chosen at process start. It is part of the leader term stamped on entries, and distinguishes
     /// this node from a copy of it.
     pub incarnation: u64,
@@ -391,7 +394,7 @@ impl NodeCore {
 
     pub(crate) async fn handle_invitation(self: &Arc<Self>, invitation: Invitation) -> Result<(), PeerRejection> {
         let this = Arc::clone(self);
-        let joining = tokio::task::spawn_blocking(move || this.accept_invitation(invitation));
+        let joining = self.blocking.spawn_blocking(move || this.accept_invitation(invitation));
         joining.await.map_err(|e| PeerRejection::Failed(e.to_string()))?
     }
 
@@ -410,6 +413,20 @@ impl NodeCore {
             Ok(())
         }));
         self.stop.set(FatalError::Removed);
+    }
+
+    /// Stops the database's background threads, and waits until no blocking work uses a store. Once the last clone of
+    /// the node is dropped, the data directory can be opened again.
+    pub(crate) async fn release_stores(&self) {
+        let store = self.replica.store();
+        if self.blocking.spawn_blocking(move || store.quiesce()).await.is_err() {
+            tracing::error!("the state store did not close cleanly");
+        }
+        self.blocking.close();
+        self.blocking.wait().await;
+        self.log.wait_for_reads().await;
+        // Requests from peers can have started more of this work since Raft stopped.
+        self.snapshots.shutdown().await;
     }
 
     pub(crate) fn free_space(&self) -> FreeSpace {

@@ -24,6 +24,7 @@ use futures::{Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use raftq_types::codec::{self, Format};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::task::TaskTracker;
 
 use crate::{
     fatal::FatalErrorSlot,
@@ -49,6 +50,7 @@ pub struct LogStore {
     pace: Arc<SyncLatency>,
     newest: watch::Sender<u64>,
     durable: watch::Sender<u64>,
+    reads: TaskTracker,
 }
 
 /// Owns the writer thread.
@@ -87,7 +89,10 @@ impl LogStore {
             .spawn(move || writer.run(waiting))
             .map_err(|e| StorageError::Io { path: journal.path().to_path_buf(), reason: e.to_string() })?;
         let writer = LogWriter { thread, orders: orders.clone() };
-        Ok((Self { journal, tail, orders, pace, newest: watch::Sender::new(0), durable }, writer))
+        Ok((
+            Self { journal, tail, orders, pace, newest: watch::Sender::new(0), durable, reads: TaskTracker::new() },
+            writer,
+        ))
     }
 
     /// The disk's sync latency statistics.
@@ -145,6 +150,12 @@ impl LogStore {
         drop(self.orders.try_send(WriterCommand::SyncCommit { done: oneshot::channel().0 }));
     }
 
+    /// Waits for the reads whose callers were canceled, because they keep the journal open.
+    pub async fn wait_for_reads(&self) {
+        self.reads.close();
+        self.reads.wait().await;
+    }
+
     fn cache(&self) -> MutexGuard<'_, LogCache> {
         self.tail.lock().expect("no holder of this lock panics")
     }
@@ -181,7 +192,7 @@ impl LogStore {
             return Ok(truncate_to_bytes(cached, bytes_max));
         }
         let journal = Arc::clone(&self.journal);
-        let reading = tokio::task::spawn_blocking(move || read_range(&journal, start, end.min(cached_from), bytes_max));
+        let reading = self.reads.spawn_blocking(move || read_range(&journal, start, end.min(cached_from), bytes_max));
         let mut entries = reading.await.map_err(io::Error::other)??;
         if entries.last().is_some_and(|last| last.log_id.index + 1 == cached_from) {
             entries.extend(cached);

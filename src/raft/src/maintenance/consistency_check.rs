@@ -24,7 +24,7 @@ impl NodeCore {
         let marked = self.replica.rows_at_mark().filter(|(index, _)| *index == mark && version == VERSION);
         let Some((_, pinned)) = marked else { return Err(PeerRejection::Failed("it has no such rows".to_owned())) };
         let slice = from.number();
-        let hashing = tokio::task::spawn_blocking(move || range_hash::hash_range(&pinned, &from)).await;
+        let hashing = self.blocking.spawn_blocking(move || range_hash::hash_range(&pinned, &from)).await;
         let hashed = hashing.map_err(|error| PeerRejection::Failed(error.to_string()))?;
         let (hash, next) = hashed.map_err(|error| {
             self.stop.set(FatalError::from_storage_error(&error));

@@ -5,19 +5,18 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::sleep;
-use tokio_util::task::TaskTracker;
 
 use crate::{fatal::FatalError, node_core::NodeCore};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Checks the data directory until the node stops. The blocking work runs in `tasks`, so that a shutdown waits until
-/// the check has released the stores.
-pub async fn watch_data_dir(core: Arc<NodeCore>, tasks: TaskTracker) {
+/// Checks the data directory until the node stops.
+pub async fn watch_data_dir(core: Arc<NodeCore>) {
     while !core.stop.is_set() {
         sleep(CHECK_INTERVAL).await;
         let node = Arc::clone(&core);
-        let checked = tasks.spawn_blocking(move || node.data.verify_files(&node.journal, &node.replica.store()));
+        let checked =
+            core.blocking.spawn_blocking(move || node.data.verify_files(&node.journal, &node.replica.store()));
         if let Ok(Err(error)) = checked.await {
             core.stop.set(FatalError::from_storage_error(&error));
         }

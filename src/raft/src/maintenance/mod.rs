@@ -126,7 +126,7 @@ impl MaintenanceTask {
         if self.was_member && !member {
             let core = Arc::clone(&self.core);
             // The node stops even if this task fails, because there is no other remedy.
-            drop(tokio::task::spawn_blocking(move || core.retire()).await);
+            drop(self.core.blocking.spawn_blocking(move || core.retire()).await);
             self.core.stop.set(FatalError::Removed);
         }
         self.was_member |= member;

@@ -106,7 +106,7 @@ impl Node {
     pub async fn confirm_backup(&self) -> u64 {
         let (core, at) = (Arc::clone(&self.core), self.core.options.clock.wall_ms());
         // A failure has already been logged and does not affect the client.
-        drop(tokio::task::spawn_blocking(move || core.last_backup.confirm(at)).await);
+        drop(self.core.blocking.spawn_blocking(move || core.last_backup.confirm(at)).await);
         at
     }
 

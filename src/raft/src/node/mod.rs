@@ -215,6 +215,7 @@ impl Node {
             identity,
             peers,
             stop,
+            blocking: TaskTracker::new(),
             changing: tokio::sync::Mutex::new(()),
             restoring: AtomicBool::new(false),
             leadership: watch::Sender::new(Leadership { role: RaftRole::Pristine, term: 0, leader: None }),
@@ -260,10 +261,7 @@ impl Node {
         node.spawn("the pool timeout check", Arc::clone(&node.core).maintain_pool_timeout());
         node.spawn_critical("the task that watches Raft", watch_raft(Arc::clone(&node.core)));
         node.spawn_critical("the leader lease task", Arc::clone(&node.core).maintain_lease());
-        node.spawn(
-            "the data directory check",
-            data_dir_check::watch_data_dir(Arc::clone(&node.core), node.tasks.clone()),
-        );
+        node.spawn("the data directory check", data_dir_check::watch_data_dir(Arc::clone(&node.core)));
         if node.core.options.raft.crash_hint {
             node.spawn_critical(
                 "the task that watches the leader's process",
@@ -539,11 +537,7 @@ impl Node {
         let threads = self.threads.lock().expect("no holder of this lock panics").take();
         let Some(threads) = threads else { return };
         threads.join().await;
-        let core = self.core;
-        // Other clones of this node may still be alive, but the database's background threads stop here.
-        if tokio::task::spawn_blocking(move || core.replica.store().quiesce()).await.is_err() {
-            tracing::error!("the state store did not close cleanly");
-        }
+        self.core.release_stores().await;
     }
 }
 

@@ -97,7 +97,7 @@ impl SnapshotReceiver {
     ) -> io::Result<ReceivedSnapshot<'_>> {
         let slot = self.slot.acquire().await.map_err(io::Error::other)?;
         let disk = Arc::clone(&self.disk);
-        let available = tokio::task::spawn_blocking(move || disk.available_bytes()).await?;
+        let available = self.snapshots.work.spawn_blocking(move || disk.available_bytes()).await?;
         let previous = self.lock_failure().clone();
         if let Some(failure) = previous.as_ref().filter(|failure| failure.blocks_retry(available)) {
             drop(slot);
