@@ -17,7 +17,7 @@ use raftq_core::{is_large_batch, rewrite_large_batch};
 use raftq_types::{applied::CommandResponse, command::CommandRequest, refusal::Refusal};
 use tokio::{
     runtime::Handle,
-    sync::{RwLock, watch},
+    sync::{Notify, RwLock, watch},
     time::Instant,
 };
 use tokio_util::task::TaskTracker;
@@ -90,6 +90,8 @@ pub struct NodeCore {
     /// The most recently requested slice of this node's rows.
     pub rows: watch::Sender<Option<RangeHashStatus>>,
     pub last_backup: LastBackup,
+    /// Tells the compaction task to free the space of deleted jobs now, however little that is.
+    pub compaction_requested: Notify,
     /// Held while the membership is being changed.
     pub changing: tokio::sync::Mutex<()>,
 
@@ -415,7 +417,7 @@ impl NodeCore {
         self.stop.set(FatalError::Removed);
     }
 
-    /// Stops the database's background threads, and waits until no blocking work uses a store. Once the last clone of
+    /// Stops the database's background threads, which ends any compaction, and waits until no blocking work uses a store. Once the last clone of
     /// the node is dropped, the data directory can be opened again.
     pub(crate) async fn release_stores(&self) {
         let store = self.replica.store();

@@ -2,6 +2,7 @@
 
 mod backup;
 mod balancer;
+mod disk_space;
 mod dns;
 mod machine;
 mod members;

@@ -1,6 +1,7 @@
 //! Periodic checks that run on every node: whether Raft is making progress, and whether a snapshot or log purge is due.
 //! The leader also checks the members' state hashes, clocks and disk space.
 
+pub mod compaction;
 pub mod consistency_check;
 pub mod data_dir_check;
 pub mod stall_check;

@@ -86,10 +86,11 @@ impl Node {
         self.core.stop_requests.permit_waiting().await;
     }
 
-    /// Builds a snapshot that covers the current index, and waits for it.
+    /// Builds a snapshot that covers the current index, and waits for it. Then starts to free the space of deleted jobs.
     pub async fn snapshot_now(&self, deadline: Instant) -> Result<u64, MembershipError> {
         let applied = *self.core.replica.watch_index().borrow();
         self.core.snapshot_through(applied, deadline).await?;
+        self.core.compaction_requested.notify_one();
         Ok(applied)
     }
 

@@ -34,7 +34,7 @@ use crate::{
         read_index::{self, Consistency, ReadError, ReadIndexClient},
     },
     log::store::{LogStore, LogWriter},
-    maintenance::{MaintenanceTask, data_dir_check},
+    maintenance::{MaintenanceTask, compaction::CompactionTask, data_dir_check},
     membership::{
         fence, peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers, stop_requests::StopRequests,
     },
@@ -216,6 +216,7 @@ impl Node {
             peers,
             stop,
             blocking: TaskTracker::new(),
+            compaction_requested: tokio::sync::Notify::new(),
             changing: tokio::sync::Mutex::new(()),
             restoring: AtomicBool::new(false),
             leadership: watch::Sender::new(Leadership { role: RaftRole::Pristine, term: 0, leader: None }),
@@ -257,6 +258,7 @@ impl Node {
         node.spawn("the task that proposes requests", proposer.run());
         node.spawn("the task that serves reads", asker.run());
         node.spawn("the maintenance task", MaintenanceTask::new(Arc::clone(&node.core)).run());
+        node.spawn("the compaction task", CompactionTask::new(Arc::clone(&node.core)).run());
         node.spawn("the snapshot space check", Arc::clone(&node.core).watch_snapshot_space());
         node.spawn("the pool timeout check", Arc::clone(&node.core).maintain_pool_timeout());
         node.spawn_critical("the task that watches Raft", watch_raft(Arc::clone(&node.core)));

@@ -234,8 +234,7 @@ impl ApplyWorker {
         if done.changes_access() {
             self.with_log(LogStore::sync_commit)?;
         }
-        let batch = self.build_write_batch(current, &done)?;
-        self.stop_on_error(current.store.write(batch))?;
+        self.write_changes(current, &done)?;
         if current.applied.feature_level > level {
             // From now on, an older version must reject this data directory as soon as it opens the state.
             self.stop_on_error(current.store.flush())?;
@@ -255,8 +254,8 @@ impl ApplyWorker {
         }
     }
 
-    /// Builds the batch of rows that the entries have changed.
-    fn build_write_batch(&self, current: &mut CurrentState, done: &ApplyResults) -> Result<Batch, StorageError> {
+    /// Writes the rows that the entries have changed, in one batch.
+    fn write_changes(&self, current: &mut CurrentState, done: &ApplyResults) -> Result<(), StorageError> {
         let changes = current.state.take_changes();
         // Only a leader has callers that are waiting for responses.
         current.recent.update(&changes, !done.answers.is_empty());
@@ -264,7 +263,9 @@ impl ApplyWorker {
         self.stop_on_error(put_changes(&changes, &current.store, &mut batch))?;
         self.replica.deleted_since_snapshot.fetch_add(batch.count_deleted_keys(&[ENDED, ARCHIVED]), Ordering::Relaxed);
         current.applied.write_to(&mut batch);
-        Ok(batch)
+        self.stop_on_error(current.store.write(batch))?;
+        self.replica.record_deleted_jobs(changes.dropped_jobs.iter().copied());
+        Ok(())
     }
 
     fn with_log(&self, write: fn(&LogStore) -> Result<(), StorageError>) -> Result<(), StorageError> {

@@ -13,19 +13,15 @@ const SCAN_ID_GAP_MAX: u64 = 64;
 const SCAN_JOBS_MIN: usize = 4;
 /// This many consecutive jobs are deleted as a range. Reads slow down if there are many short ranges.
 const RANGE_JOBS_MIN: usize = 128;
-/// RocksDB frees space promptly if a file consists mostly of deletions, but it does not count ranges as deletions.
-/// This many jobs after each range are therefore deleted individually.
-const JOBS_AFTER_RANGE: usize = 16;
 
 /// Deletes all rows that belong to the jobs, which must be sorted.
 pub(super) fn delete_job_rows(jobs: &[JobId], store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
     let mut remaining = Vec::new();
     for run in jobs.chunk_by(|one, next| next.0 - one.0 == 1) {
-        let in_range = if run.len() < RANGE_JOBS_MIN { 0 } else { run.len() - JOBS_AFTER_RANGE };
-        if in_range > 0 {
-            delete_range(run[0], run[in_range], store, batch)?;
+        match run.len() >= RANGE_JOBS_MIN {
+            true => delete_range(run[0], JobId(run[0].0 + run.len() as u64), store, batch)?,
+            false => remaining.extend_from_slice(run),
         }
-        remaining.extend_from_slice(&run[in_range..]);
     }
     let mut neighbors = remaining.chunk_by(|one, next| next.0 - one.0 <= SCAN_ID_GAP_MAX);
     neighbors.try_for_each(|jobs| delete_individually(jobs, store, batch))
@@ -68,7 +64,7 @@ pub(super) fn delete_prefixes(
 }
 
 /// The start of the keys of a job's rows of one kind.
-fn prefix(kind: u8, job: JobId) -> Vec<u8> {
+pub(super) fn prefix(kind: u8, job: JobId) -> Vec<u8> {
     KeyEncoder::new().byte(kind).u64(job.0).finish()
 }
 
@@ -77,10 +73,7 @@ mod tests {
     use raftq_core::rows::{RowChanges, RowKey};
 
     use super::*;
-    use crate::{
-        state::rows::{ENDED, FAMILIES, encode_key, put_changes},
-        tests::wait_until,
-    };
+    use crate::state::rows::{FAMILIES, encode_key, put_changes};
 
     /// All keys of a job's own rows, with several of each kind that allows it.
     fn of_one_job(job: JobId) -> Vec<RowKey> {
@@ -125,27 +118,5 @@ mod tests {
             }
             assert_eq!(left, retained, "{} jobs dropped", gone.len());
         }
-    }
-
-    #[tokio::test]
-    async fn deleting_consecutive_jobs_frees_their_space() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let store = Store::open(directory.path(), FAMILIES).expect("opens");
-        let (jobs, mut batch) = ((1..=10_000).map(JobId).collect::<Vec<_>>(), Batch::new());
-        for (family, key) in
-            jobs.iter().flat_map(|job| [RowKey::Spec(*job), RowKey::Ended(*job)]).map(|key| encode_key(&key))
-        {
-            batch.put(family, key, [7; 1_000]);
-        }
-        store.write(batch).expect("writes");
-        store.flush().expect("flushes");
-        assert!(store.stored_bytes() > 20_000_000);
-
-        let mut batch = Batch::new();
-        delete_job_rows(&jobs, &store, &mut batch).expect("reads");
-        assert_eq!(batch.count_deleted_keys(&[ENDED]), JOBS_AFTER_RANGE as u64);
-        store.write(batch).expect("writes");
-        store.flush().expect("flushes");
-        wait_until("the space is free", async || store.stored_bytes() < 1_000_000).await;
     }
 }

@@ -3,6 +3,7 @@
 //! jobs.
 
 pub mod apply;
+pub mod garbage;
 mod job_deletion;
 pub mod lock;
 pub mod panic_recovery;

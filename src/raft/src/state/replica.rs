@@ -38,6 +38,7 @@ use tokio::sync::{broadcast, watch};
 use crate::{
     fatal::FatalErrorSlot,
     state::{
+        garbage::DeletedJobs,
         lock::StateLock,
         rows::{META, PinnedRows, with_rows},
         spec_cache::SpecCache,
@@ -187,6 +188,8 @@ pub struct Replica {
     pub apply_micros_since_snapshot: AtomicU64,
     /// The number of finished jobs' rows that archiving or deletion has removed since the last snapshot started.
     pub deleted_since_snapshot: AtomicU64,
+    /// The jobs that were deleted since the compaction task last looked.
+    deleted_jobs: Mutex<DeletedJobs>,
     /// The last entry with a skipped piece ([`crate::state::panic_recovery`]).
     pub left_out_at: AtomicU64,
     /// A copy of the version in the state, for readers that must not wait for apply.
@@ -225,6 +228,7 @@ impl Replica {
             bytes_since_snapshot: AtomicU64::new(0),
             apply_micros_since_snapshot: AtomicU64::new(0),
             deleted_since_snapshot: AtomicU64::new(0),
+            deleted_jobs: Mutex::default(),
             left_out_at,
             common_version,
         })
@@ -272,6 +276,16 @@ impl Replica {
 
     pub(crate) fn set_rows_at_mark(&self, marked: Option<(u64, Arc<StoreSnapshot>)>) {
         *self.marked.lock().expect("no holder of this lock panics") = marked;
+    }
+
+    /// Records jobs whose deletion has been written to the store.
+    pub(crate) fn record_deleted_jobs(&self, jobs: impl Iterator<Item = JobId>) {
+        let mut deleted = self.deleted_jobs.lock().expect("no holder of this lock panics");
+        jobs.for_each(|job| deleted.add(job));
+    }
+
+    pub(crate) fn take_deleted_jobs(&self) -> DeletedJobs {
+        std::mem::take(&mut self.deleted_jobs.lock().expect("no holder of this lock panics"))
     }
 
     /// The position after the last chunk. Unlike [`Replica::read`] this never waits, so it works even if apply is

@@ -23,6 +23,7 @@
 //! Both stores carry the node's [`DiskIdentity`], so an empty or swapped disk is noticed.
 
 mod bulk_load;
+mod compaction;
 mod data_dir;
 mod error;
 #[cfg(test)]
@@ -37,6 +38,7 @@ mod snapshot;
 mod store;
 
 pub use bulk_load::BulkLoader;
+pub use compaction::{KeyRange, WritePosition};
 pub use data_dir::{AppliedIndexReader, DataDir, StoreGeneration, Stores};
 pub use error::StorageError;
 #[cfg(test)]

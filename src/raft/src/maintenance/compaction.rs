@@ -1,0 +1,122 @@
+//! Frees the disk space of deleted jobs, by compacting their key ranges in the background.
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    fatal::FatalError,
+    node_core::NodeCore,
+    proposal::admission::DiskState,
+    state::garbage::Garbage,
+    storage::{StorageError, Store, WritePosition},
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A compaction is due once one part in this many of the store is garbage.
+const GARBAGE_SHARE_DIVISOR: u64 = 8;
+/// The pause after a compaction, relative to its duration. Retention deletes jobs constantly, and must not keep a core
+/// busy with rewriting files.
+const PAUSE_FACTOR: u32 = 20;
+const PIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long one check waits for a backup or a query that still sees the deleted rows.
+const PIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub struct CompactionTask {
+    core: Arc<NodeCore>,
+    store_path: PathBuf,
+    garbage: Garbage,
+    /// A position after the deletion of all the garbage.
+    deleted_at: WritePosition,
+    /// Whether an operator has requested a snapshot, which also frees whatever space it can.
+    is_requested: bool,
+}
+
+impl CompactionTask {
+    pub fn new(core: Arc<NodeCore>) -> Self {
+        Self {
+            core,
+            store_path: PathBuf::new(),
+            garbage: Garbage::default(),
+            deleted_at: WritePosition::default(),
+            is_requested: false,
+        }
+    }
+
+    /// Runs until the node stops.
+    pub async fn run(mut self) {
+        let mut pause = CHECK_INTERVAL;
+        loop {
+            self.is_requested |= timeout(pause, self.core.compaction_requested.notified()).await.is_ok();
+            match self.check().await {
+                Ok(work) => pause = CHECK_INTERVAL.max(work * PAUSE_FACTOR),
+                Err(error) => return self.core.stop.set(FatalError::from_storage_error(&error)),
+            }
+        }
+    }
+
+    /// Measures the newly deleted jobs, and compacts if that is due. Returns how long the work took.
+    async fn check(&mut self) -> Result<Duration, StorageError> {
+        let deleted = self.core.replica.take_deleted_jobs();
+        let store = self.core.replica.store();
+        if store.path() != self.store_path {
+            // An installed snapshot contains no deleted rows, and its writes are numbered from the start.
+            self.store_path = store.path().to_path_buf();
+            self.garbage = Garbage::default();
+        }
+        if !deleted.is_empty() {
+            self.deleted_at = store.write_position();
+        } else if self.garbage.bytes() == 0 {
+            self.is_requested = false;
+            return Ok(Duration::ZERO);
+        }
+        let is_pinned = !self.wait_for_pins(&store).await;
+        let is_requested = !is_pinned && std::mem::take(&mut self.is_requested);
+        let core = Arc::clone(&self.core);
+        let mut garbage = std::mem::take(&mut self.garbage);
+        let working = self.core.blocking.spawn_blocking(move || {
+            let began = Instant::now();
+            garbage.add(&deleted, &store);
+            let disk = core.free_space();
+            let is_large = garbage.bytes() >= store.stored_bytes() / GARBAGE_SHARE_DIVISOR;
+            if !is_pinned && (is_large || is_requested || disk.state() != DiskState::Sufficient) {
+                // A disk of unknown size has no thresholds.
+                let free_bytes = if disk.full == 0 { u64::MAX } else { disk.free };
+                garbage.compact(&store, free_bytes)?;
+            }
+            Ok::<_, StorageError>((garbage, began.elapsed()))
+        });
+        // The task fails to return a result only if the node is stopping.
+        let (garbage, work) = working.await.unwrap_or_else(|_| Ok(Default::default()))?;
+        self.garbage = garbage;
+        Ok(work)
+    }
+
+    /// Waits until no pinned view can see the deleted rows, which a flush or a compaction would have to keep. Returns
+    /// false if that takes too long.
+    async fn wait_for_pins(&self, store: &Store) -> bool {
+        // The rows at the last hash mark stay pinned until the next mark, which never comes in an idle cluster. Releasing
+        // them can skip this node in one comparison of rows.
+        let next_mark_wait = self.core.options.raft.hash_interval + 2 * CHECK_INTERVAL;
+        let marked = async {
+            if !self.is_requested {
+                drop(timeout(next_mark_wait, self.pins_released(store)).await);
+            }
+        };
+        tokio::select! {
+            () = marked => {}
+            // The next check handles the request.
+            () = self.core.compaction_requested.notified() => self.core.compaction_requested.notify_one(),
+        }
+        if store.has_pin_before(self.deleted_at) {
+            self.core.replica.set_rows_at_mark(None);
+        }
+        timeout(PIN_TIMEOUT, self.pins_released(store)).await.is_ok()
+    }
+
+    async fn pins_released(&self, store: &Store) {
+        while store.has_pin_before(self.deleted_at) {
+            sleep(PIN_POLL_INTERVAL).await;
+        }
+    }
+}
