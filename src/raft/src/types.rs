@@ -92,6 +92,7 @@ struct PayloadInner {
     /// Retained only until the entry is applied. The newest entries stay in memory for followers, which need only the
     /// bytes.
     decoded: Mutex<Option<EntryBody>>,
+    is_placeholder: bool,
 }
 
 /// The content of a [`Payload`].
@@ -112,7 +113,7 @@ pub enum EntryBody {
 impl Payload {
     pub fn new(body: EntryBody) -> Self {
         let bytes = Bytes::from(codec::encode(Format::ENTRY, &body));
-        Self(Arc::new(PayloadInner { bytes, decoded: Mutex::new(Some(body)) }))
+        Self(Arc::new(PayloadInner { bytes, decoded: Mutex::new(Some(body)), is_placeholder: false }))
     }
 
     /// Builds a queue entry from requests that their callers have already encoded.
@@ -120,7 +121,21 @@ impl Payload {
         /// The index of the variant `Queue` in [`EntryBody`].
         const QUEUE: u32 = 0;
         let bytes = codec::encode_list(Format::ENTRY, &(QUEUE, entry.clocks, entry.leader_term), requests);
-        Self(Arc::new(PayloadInner { bytes: Bytes::from(bytes), decoded: Mutex::new(Some(EntryBody::Queue(entry))) }))
+        Self(Arc::new(PayloadInner {
+            bytes: Bytes::from(bytes),
+            decoded: Mutex::new(Some(EntryBody::Queue(entry))),
+            is_placeholder: false,
+        }))
+    }
+
+    /// Returns a payload that stands in for a committed one, which must be read from the log before it is applied
+    /// ([`crate::log::placeholder`]).
+    pub fn placeholder() -> Self {
+        Self(Arc::new(PayloadInner { bytes: Bytes::new(), decoded: Mutex::new(None), is_placeholder: true }))
+    }
+
+    pub fn is_placeholder(&self) -> bool {
+        self.0.is_placeholder
     }
 
     /// Takes the decoded content. The apply thread calls this once. A second call has to decode the bytes again.
@@ -164,7 +179,7 @@ impl Serialize for Payload {
 impl<'de> Deserialize<'de> for Payload {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let bytes = Bytes::deserialize(deserializer)?;
-        Ok(Self(Arc::new(PayloadInner { bytes, decoded: Mutex::new(None) })))
+        Ok(Self(Arc::new(PayloadInner { bytes, decoded: Mutex::new(None), is_placeholder: false })))
     }
 }
 

@@ -3,5 +3,6 @@
 
 pub mod cache;
 mod commit;
+pub mod placeholder;
 pub mod store;
 pub mod writer;

@@ -20,7 +20,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use futures::{Stream, stream};
+use futures::{Stream, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use raftq_types::codec::{self, Format};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -30,6 +30,7 @@ use crate::{
     fatal::FatalErrorSlot,
     log::{
         cache::{COMMITTED, LogCache, PURGED, VOTE},
+        placeholder::PayloadBudget,
         writer::{self, SyncLatency, WriteAck, WriterCommand},
     },
     storage::{Journal, MetadataKey, StorageError},
@@ -38,6 +39,8 @@ use crate::{
 
 /// One append request to a follower carries at most this many bytes, or a single larger entry.
 const READ_BYTES_MAX: usize = 4 << 20;
+/// The payload bytes that openraft gets for one range of committed entries. It holds up to 1,024 ranges.
+const APPLY_RANGE_BYTES_MAX: usize = 16 << 10;
 /// The capacity of the writer's queue. openraft waits when the queue is full.
 const COMMAND_QUEUE_CAPACITY: usize = 4096;
 
@@ -180,6 +183,31 @@ impl LogStore {
         }
     }
 
+    /// Reads the first entries in `start..end`: at least one, and otherwise a few megabytes at most.
+    pub async fn read_chunk(&self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
+        self.ensure_not_purged(start)?;
+        self.read(start, end, READ_BYTES_MAX).await
+    }
+
+    /// Reads all entries in `start..end`, with [placeholders](super::placeholder) for the payloads beyond `budget`.
+    fn read_within(
+        &self,
+        start: u64,
+        end: u64,
+        budget: PayloadBudget,
+    ) -> impl Stream<Item = Result<LogEntry, io::Error>> + Send + use<> {
+        let chunks = stream::try_unfold((self.clone(), start, budget), move |(log, at, mut budget)| async move {
+            if at >= end {
+                return Ok::<_, io::Error>(None);
+            }
+            let mut entries = log.read_chunk(at, end).await?;
+            let Some(next) = entries.last().map(|last| last.log_id.index + 1) else { return Ok(None) };
+            budget.apply(&mut entries);
+            Ok(Some((stream::iter(entries.into_iter().map(Ok)), (log, next, budget))))
+        });
+        chunks.try_flatten()
+    }
+
     /// Reads the entries in `start..end`, up to `bytes_max` bytes. The first entry is returned even if it exceeds the
     /// limit.
     async fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<LogEntry>, io::Error> {
@@ -219,7 +247,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         range: RB,
     ) -> Result<Vec<LogEntry>, io::Error> {
         let (start, end) = bounds(&range);
-        self.read(start, end, usize::MAX).await
+        let (start, end) = self.cache().clamp(start, end);
+        self.read_within(start, end, PayloadBudget(READ_BYTES_MAX)).try_collect().await
     }
 
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<LogEntry, io::Error>> + Send
@@ -227,21 +256,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
         let (start, end) = bounds(&range);
-        let reader = self.clone();
-        let chunks = stream::try_unfold(start, move |at| {
-            let reader = reader.clone();
-            async move {
-                if at >= end {
-                    return Ok::<_, io::Error>(None);
-                }
-                reader.ensure_not_purged(at)?;
-                let entries = reader.read(at, end, READ_BYTES_MAX).await?;
-                let Some(last) = entries.last() else { return Ok(None) };
-                let next = last.log_id.index + 1;
-                Ok(Some((stream::iter(entries.into_iter().map(Ok)), next)))
-            }
-        });
-        Box::pin(futures::TryStreamExt::try_flatten(chunks))
+        Box::pin(self.read_within(start, end, PayloadBudget(APPLY_RANGE_BYTES_MAX)))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -249,8 +264,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        self.ensure_not_purged(start)?;
-        self.read(start, end, READ_BYTES_MAX).await
+        self.read_chunk(start, end).await
     }
 }
 

@@ -57,7 +57,7 @@ use crate::{
         view::StateView,
     },
     status::{Leadership, RaftRole, RaftStatus},
-    storage::{ClusterId, DataDir, StorageError, StoreUsage},
+    storage::{ClusterId, DataDir, DiskIdentity, StorageError, StoreUsage},
     transport::{
         network::{Metrics, RaftClientFactory},
         server,
@@ -146,13 +146,8 @@ impl Node {
 
     async fn open_components(options: NodeOptions) -> Result<Self, OpenError> {
         let data = DataDir::new(&options.data_dir);
-        let (opening, id, knows) = (data.clone(), options.id, options.raft.feature_level);
-        let program = options.raft.program.clone();
         let stop = FatalErrorSlot::new();
-        let stopping = stop.clone();
-        let opened =
-            tokio::task::spawn_blocking(move || OpenedStorage::open(&opening, id, knows, program, stopping)).await;
-        let opened = opened.map_err(|e| OpenError::Raft(e.to_string()))??;
+        let opened = OpenedStorage::open_on_blocking_thread(data.clone(), &options, stop.clone()).await?;
         let threads = NodeThreads {
             consensus: RuntimeThread::start("raft-consensus")?,
             log: opened.writer,
@@ -168,7 +163,12 @@ impl Node {
             opened.stores.state_name,
         ));
         snapshots.remove_unfinished();
-        let machine = StateMachine::new(Arc::clone(&opened.replica), opened.applier.clone(), Arc::clone(&snapshots));
+        let machine = StateMachine::new(
+            Arc::clone(&opened.replica),
+            opened.applier.clone(),
+            Arc::clone(&snapshots),
+            opened.log.clone(),
+        );
         let peers = PeerPool::new(options.raft.round_trip_max(), Arc::clone(&options.tls.peer));
         let config = Arc::new(options.raft.openraft_config().validate()?);
         let metrics = Metrics::default();
@@ -178,10 +178,7 @@ impl Node {
         let network = RaftClientFactory {
             peers: peers.clone(),
             node: options.id,
-            cluster: {
-                let identity = Arc::clone(&identity);
-                Arc::new(move || identity.lock().expect("no holder of this lock panics").cluster)
-            },
+            cluster: Arc::new(read_cluster_id(Arc::clone(&identity))),
             stall_timeout: options.raft.replication_stall_timeout(),
             followers: Arc::clone(&followers),
             newest: opened.log.watch_last_index(),
@@ -554,6 +551,18 @@ struct OpenedStorage {
 }
 
 impl OpenedStorage {
+    async fn open_on_blocking_thread(
+        data: DataDir,
+        options: &NodeOptions,
+        stop: FatalErrorSlot,
+    ) -> Result<Self, OpenError> {
+        let node = options.id;
+        let knows = options.raft.feature_level;
+        let program = options.raft.program.clone();
+        let opening = tokio::task::spawn_blocking(move || Self::open(&data, node, knows, program, stop));
+        opening.await.map_err(|error| OpenError::Raft(error.to_string()))?
+    }
+
     fn open(
         data: &DataDir,
         node: u64,
@@ -575,6 +584,11 @@ impl OpenedStorage {
         let (applier, apply_thread) = Applier::start(Arc::clone(&replica), Some(log.clone()), node, program, stop)?;
         Ok(Self { stores, log, writer, replica, applier, apply_thread })
     }
+}
+
+/// Returns a function that reads the current cluster ID, which a node receives when it joins.
+fn read_cluster_id(identity: Arc<Mutex<DiskIdentity>>) -> impl Fn() -> Option<ClusterId> {
+    move || identity.lock().expect("no holder of this lock panics").cluster
 }
 
 /// Publishes leadership changes as soon as Raft reports them, and stops the node if Raft's task has panicked.

@@ -3,12 +3,13 @@
 //! These methods run on the consensus thread. They take the state lock only for reading and only between two chunks,
 //! when the apply thread neither holds the lock nor waits for it, so they never wait for the lock.
 
-use std::{io, sync::Arc};
+use std::{collections::VecDeque, io, sync::Arc};
 
-use futures::{FutureExt, Stream, StreamExt};
+use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 
 use crate::{
+    log::{placeholder::is_placeholder, store::LogStore},
     snapshot::{Snapshot, SnapshotBuildTask, SnapshotManager, SnapshotSource},
     state::{
         apply::{Applier, ApplyItem},
@@ -25,11 +26,34 @@ pub struct StateMachine {
     replica: Arc<Replica>,
     applier: Applier,
     snapshots: Arc<SnapshotManager>,
+    log: LogStore,
 }
 
 impl StateMachine {
-    pub fn new(replica: Arc<Replica>, applier: Applier, snapshots: Arc<SnapshotManager>) -> Self {
-        Self { replica, applier, snapshots }
+    pub fn new(replica: Arc<Replica>, applier: Applier, snapshots: Arc<SnapshotManager>, log: LogStore) -> Self {
+        Self { replica, applier, snapshots, log }
+    }
+
+    /// Removes the first items, and reads the entries that placeholders stand for.
+    async fn next_chunk(&self, items: &mut VecDeque<ApplyItem>) -> Result<Vec<ApplyItem>, io::Error> {
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
+        let mut loaded = VecDeque::new();
+        while (bytes < CHUNK_BYTES_MAX || !loaded.is_empty())
+            && let Some((mut entry, responder)) = items.pop_front()
+        {
+            if loaded.is_empty() && is_placeholder(&entry) {
+                let end = entry.log_id.index + 1 + items.len() as u64;
+                loaded = self.log.read_chunk(entry.log_id.index, end).await?.into();
+            }
+            entry = loaded.pop_front().unwrap_or(entry);
+            if is_placeholder(&entry) {
+                return Err(io::Error::other(format!("the committed entry {} is not in the log", entry.log_id)));
+            }
+            bytes += entry_bytes(&entry);
+            chunk.push((entry, responder));
+        }
+        Ok(chunk)
     }
 }
 
@@ -42,12 +66,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((current.applied.log_id, current.applied.membership.clone()))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + Send,
     {
-        while let Some(first) = entries.next().await {
-            let chunk = collect_ready_entries(first?, &mut entries)?;
+        // openraft has read all of these entries already.
+        let mut items: VecDeque<ApplyItem> = entries.try_collect().await?;
+        while !items.is_empty() {
+            let chunk = self.next_chunk(&mut items).await?;
             self.applier.apply(chunk).await?;
         }
         Ok(())
@@ -64,21 +90,4 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         Ok(self.snapshots.current())
     }
-}
-
-/// Returns `first` and all entries that are available without waiting.
-fn collect_ready_entries<Strm>(first: ApplyItem, entries: &mut Strm) -> Result<Vec<ApplyItem>, io::Error>
-where
-    Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin,
-{
-    let mut bytes = entry_bytes(&first.0);
-    let mut chunk = vec![first];
-    while bytes < CHUNK_BYTES_MAX
-        && let Some(Some(item)) = entries.next().now_or_never()
-    {
-        let item = item?;
-        bytes += entry_bytes(&item.0);
-        chunk.push(item);
-    }
-    Ok(chunk)
 }

@@ -1,8 +1,10 @@
 //! Raft waits neither for readers of the state nor for the state store.
 
-use futures::future::join_all;
+use futures::{TryStreamExt, future::join_all};
+use openraft::RaftLogReader;
 
 use super::*;
+use crate::types::entry_bytes;
 
 /// Longer than any follower's election timeout.
 const HELD: Duration = Duration::from_secs(2);
@@ -46,4 +48,41 @@ async fn stalled_store_does_not_depose_leader() {
         store.stall_writes(false);
     })
     .await;
+}
+
+/// openraft keeps whatever these two reads return until it is applied, so their size bounds a lagging node's memory.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backlog_of_large_entries_stays_on_disk_until_it_is_applied() {
+    const ENTRY_BYTES: usize = 1 << 20;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
+    let behind = cluster.follower().await;
+    let (release, held) = std::sync::mpsc::channel::<()>();
+    let stuck = behind.clone();
+    let reader = std::thread::spawn(move || {
+        let current = stuck.core().replica.current();
+        held.recv().expect_err("dropped when it is time");
+        drop(current);
+    });
+    // These entries exceed the log's cache.
+    for _ in 0..24 {
+        wait_until("an entry commits", async || {
+            let leader = cluster.running().find(|node| node.core().own_leadership().is_some());
+            let Some(leader) = leader else { return false };
+            leader.propose(submit(ENTRY_BYTES), test_deadline()).await.is_ok()
+        })
+        .await;
+    }
+    wait_until("the follower has the entries", async || behind.log_bytes() > 22 * ENTRY_BYTES as u64).await;
+
+    let mut log = behind.core().log.clone();
+    let prefetched: Vec<_> = log.entries_stream(0..).await.try_collect().await.expect("reads");
+    let replayed = log.try_get_log_entries(0..).await.expect("reads");
+    for entries in [prefetched, replayed] {
+        assert!(entries.len() > 22 && entries.iter().map(entry_bytes).sum::<usize>() < 5 * ENTRY_BYTES);
+    }
+
+    drop(release);
+    reader.join().expect("ends");
+    cluster.wait_for_convergence().await;
+    cluster.shutdown().await;
 }
