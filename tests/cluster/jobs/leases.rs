@@ -97,7 +97,10 @@ fn lease_expiry_passes_job_to_next_worker() {
     for second in ["other", "tester"] {
         let id = world.submit(&world.task(1));
         let silent = claim_as(&world, "tester", json!({"lease_ms": 100, "start": true}));
-        let next = claim_as(&world, second, json!({"wait_ms": 20_000, "start": true}));
+        // If the expiry is late, it ends the claim of the same worker, which then has to claim again.
+        let worker = json!({"id": second, "host": "localhost", "pid": 1});
+        let claim = || world.claim_with(json!({"worker": worker, "wait_ms": 20_000, "start": true})).pop();
+        let next = claim().or_else(|| (second == "tester").then(claim).flatten()).expect("the job is requeued");
         assert_eq!((silent.job, silent.lease_ms, next.job), (id, 100, id));
         assert!(next.lease > silent.lease, "lease numbers rise");
         for verb in EVERY_VERB {

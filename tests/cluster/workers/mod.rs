@@ -4,6 +4,7 @@ mod autoscaler;
 mod commands;
 mod devices;
 mod environment;
+mod frozen;
 mod gpu_sweep;
 mod offers;
 mod output_store;

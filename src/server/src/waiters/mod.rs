@@ -14,6 +14,7 @@
 mod claims;
 mod event_log;
 mod jobs;
+mod lost_leases;
 mod restart;
 
 use std::sync::{
@@ -112,6 +113,7 @@ pub async fn run(
             batch = batches.recv() => match batch {
                 Ok(batch) => {
                     hear(ApplyHook::Applied(&batch));
+                    lost_leases::withdraw_claims_of_holders(&node, &waiters.claims, &batch).await;
                     wake_affected(&waiters, &batch);
                 }
                 Err(RecvError::Lagged(_)) => {

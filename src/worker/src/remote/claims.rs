@@ -38,6 +38,9 @@ pub(super) struct Offer {
     /// Whether the worker held no job. Otherwise, an empty response does not show that the worker is idle, because jobs
     /// might be waiting for the worker's resources or results.
     shows_idleness: bool,
+    /// An earlier response does not show idleness either. The leader ends an offer early when a lease under the worker's
+    /// name expires, such as that of a crashed predecessor, whose job is then waiting.
+    complete_at: Instant,
     /// When to send the next withdrawal.
     withdraw_at: Instant,
     /// Whether the offer no longer describes the worker.
@@ -60,6 +63,8 @@ impl RemoteWorker<'_> {
         self.offer = Some(Offer {
             terms: ClaimTerms::of(&request),
             shows_idleness: self.capabilities.is_some() && self.holder.table().is_idle(),
+            // The margin allows for rounding, and for a leader whose clock runs slightly faster.
+            complete_at: now + wait.mul_f64(0.9),
             withdraw_at: now + wait + OVERDUE_AFTER,
             is_stale: false,
         });
@@ -130,7 +135,7 @@ impl RemoteWorker<'_> {
         let offer = self.offer.take().expect("a claim in flight has an offer");
         match answer {
             Ok(answer) => {
-                self.idle = answer.jobs.is_empty() && offer.shows_idleness;
+                self.idle = answer.jobs.is_empty() && offer.shows_idleness && Instant::now() >= offer.complete_at;
                 if self.capabilities.is_none() && !self.holder.gpu_ids().is_empty() {
                     let id = tokio::time::timeout(CLUSTER_ID_TIMEOUT, predecessors::cluster_id(self.context.client));
                     self.pending_cluster_id = Some(Box::pin(async move { (sent, id.await.unwrap_or_default()) }));

@@ -28,7 +28,7 @@ mod tests;
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{Arc, Mutex, MutexGuard, atomic::AtomicBool},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use raftq_core::State;
@@ -115,6 +115,7 @@ struct QueueWaiters {
 struct WaitingClaim {
     offer: Arc<Offer>,
     notify: Arc<Notify>,
+    arrived_at: Instant,
     phase: Phase,
     /// A claim with the same key may have taken jobs after this claim's current attempt.
     has_stale_attempt: bool,
@@ -164,6 +165,7 @@ impl ClaimQueue {
         let entry = WaitingClaim {
             offer,
             notify: Arc::clone(&notify),
+            arrived_at: Instant::now(),
             phase,
             has_stale_attempt: false,
             is_withdrawn: false,
@@ -211,10 +213,19 @@ impl ClaimQueue {
 
     /// Makes the selected claims of a worker respond, and returns their number. An attempt in flight still completes.
     pub fn withdraw(&self, worker: &str, is_selected: impl Fn(&Offer) -> bool) -> usize {
+        self.withdraw_where(worker, |entry| is_selected(&entry.offer))
+    }
+
+    /// Like [`Self::withdraw`], for all claims of the worker that have waited at least this long.
+    pub fn withdraw_older_than(&self, worker: &str, age: Duration) {
+        self.withdraw_where(worker, |entry| entry.arrived_at.elapsed() >= age);
+    }
+
+    fn withdraw_where(&self, worker: &str, is_selected: impl Fn(&WaitingClaim) -> bool) -> usize {
         let WaitingClaims { claims, by_worker, .. } = &mut *self.lock();
         let mut withdrawn = 0;
         for number in by_worker.get(worker).into_iter().flatten() {
-            if let Some(entry) = claims.get_mut(number).filter(|entry| is_selected(&entry.offer)) {
+            if let Some(entry) = claims.get_mut(number).filter(|entry| is_selected(entry)) {
                 entry.is_withdrawn = true;
                 entry.notify.notify_one();
                 withdrawn += 1;
