@@ -22,6 +22,8 @@ pub struct Process {
     pub is_zombie: bool,
     /// Whether the process is running or waiting for a core.
     pub is_runnable: bool,
+    /// Whether the process waits in the kernel, for example for a lock or a disk.
+    pub is_blocked: bool,
     /// With the pages of mapped files.
     pub resident_bytes: u64,
 }
@@ -78,6 +80,7 @@ fn parse_stat(pid: i32, stat: &str) -> Option<Process> {
         group: fields.get(2)?.parse().ok()?,
         is_zombie: matches!(*fields.first()?, "Z" | "X"),
         is_runnable: *fields.first()? == "R",
+        is_blocked: *fields.first()? == "D",
         resident_bytes: fields.get(21)?.parse::<u64>().ok()? * page_bytes(),
     })
 }
@@ -196,7 +199,7 @@ mod tests {
     use super::*;
 
     fn process(pid: i32, parent: i32) -> Process {
-        Process { pid, parent, group: pid, is_zombie: false, is_runnable: false, resident_bytes: 0 }
+        Process { pid, parent, group: pid, is_zombie: false, is_runnable: false, is_blocked: false, resident_bytes: 0 }
     }
 
     #[test]
@@ -211,6 +214,7 @@ mod tests {
                 group: 5,
                 is_zombie: false,
                 is_runnable: false,
+                is_blocked: false,
                 resident_bytes: 250 * page_bytes()
             }
         );
