@@ -99,11 +99,13 @@ fn restart_of_lagging_follower_installs_snapshot_with_equal_hash() {
     for _ in 0..100 {
         world.call(submit.clone()).ok();
     }
-    let leader = cluster.leader();
-    cluster.client_of(leader).post("/v1/cluster/snapshot", &json!({})).ok();
-    eventually("the leader's log is cut", SOON, || {
-        (metric_or_zero(&cluster, leader, "raftq_log_purged_index") > 0).then_some(())
-    });
+    // On a busy machine, either node can be the leader by the time the follower returns.
+    for node in cluster.nodes.iter().filter(|node| node.id != behind.id) {
+        eventually("the node's log is cut", SOON * 2, || {
+            drop(cluster.client_of(node).once(&node.api, &Call::post("/v1/cluster/snapshot", &json!({}))));
+            (metric_or_zero(&cluster, node, "raftq_log_purged_index") > 0).then_some(())
+        });
+    }
     behind.start();
     cluster.wait_ready(behind);
     eventually("it gets a snapshot", SOON, || behind.log().contains("snapshot received").then_some(()));
