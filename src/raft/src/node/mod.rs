@@ -3,12 +3,13 @@
 
 mod admin;
 mod bootstrap;
+mod opened_storage;
 
 use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64},
     },
     time::Duration,
 };
@@ -24,6 +25,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+use self::opened_storage::OpenedStorage;
 use crate::{
     backup::last_backup::LastBackup,
     fatal::{FatalError, FatalErrorSlot},
@@ -33,11 +35,9 @@ use crate::{
         permit::CommandPermit,
         read_index::{self, Consistency, ReadError, ReadIndexClient},
     },
-    log::store::{LogStore, LogWriter},
+    log::store::LogWriter,
     maintenance::{MaintenanceTask, compaction::CompactionTask, data_dir_check},
-    membership::{
-        fence, peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers, stop_requests::StopRequests,
-    },
+    membership::{peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers, stop_requests::StopRequests},
     node_core::{NodeCore, Raft},
     options::NodeOptions,
     outputs::locate::ClusterOutputs,
@@ -50,10 +50,8 @@ use crate::{
     rpc::{follower_links::FollowerLinks, pool::PeerPool},
     snapshot::{SnapshotManager, receiver::SnapshotReceiver, state_machine::StateMachine},
     state::{
-        apply::{Applier, ApplyThread},
-        panic_recovery::RecoveryPolicy,
-        replica::{AppliedBatch, AppliedPosition, ReadGuard, Replica},
-        rows,
+        apply::ApplyThread,
+        replica::{AppliedBatch, ReadGuard},
         view::StateView,
     },
     status::{Leadership, RaftRole, RaftStatus},
@@ -537,52 +535,6 @@ impl Node {
         let Some(threads) = threads else { return };
         threads.join().await;
         self.core.release_stores().await;
-    }
-}
-
-/// The stores and the apply thread, which are opened before Raft starts.
-struct OpenedStorage {
-    stores: crate::storage::Stores,
-    log: LogStore,
-    writer: LogWriter,
-    replica: Arc<Replica>,
-    applier: Applier,
-    apply_thread: ApplyThread,
-}
-
-impl OpenedStorage {
-    async fn open_on_blocking_thread(
-        data: DataDir,
-        options: &NodeOptions,
-        stop: FatalErrorSlot,
-    ) -> Result<Self, OpenError> {
-        let node = options.id;
-        let knows = options.raft.feature_level;
-        let program = options.raft.program.clone();
-        let opening = tokio::task::spawn_blocking(move || Self::open(&data, node, knows, program, stop));
-        opening.await.map_err(|error| OpenError::Raft(error.to_string()))?
-    }
-
-    fn open(
-        data: &DataDir,
-        node: u64,
-        knows: FeatureLevel,
-        program: RecoveryPolicy,
-        stop: FatalErrorSlot,
-    ) -> Result<Self, OpenError> {
-        let stores = data.open(node, rows::FAMILIES, AppliedPosition::stored_index)?;
-        if stores.identity.removed {
-            return Err(OpenError::Removed { id: node });
-        }
-        if fence::is_fenced(data, &stores.identity)? {
-            return Err(OpenError::Superseded { data_dir: data.path().to_path_buf(), marker: fence::marker(data) });
-        }
-        let replica = Arc::new(Replica::load(Arc::clone(&stores.state), knows, stop.clone())?);
-        let (log, writer) = LogStore::open(Arc::clone(&stores.log), replica.current().applied.log_id, stop.clone())?;
-        // Nothing that remains in the log has been purged, so all of it counts toward the next snapshot.
-        replica.bytes_since_snapshot.store(log.bytes(), Ordering::Relaxed);
-        let (applier, apply_thread) = Applier::start(Arc::clone(&replica), Some(log.clone()), node, program, stop)?;
-        Ok(Self { stores, log, writer, replica, applier, apply_thread })
     }
 }
 
