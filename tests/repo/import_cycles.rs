@@ -19,23 +19,8 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("raft", &["backup", "leadership", "membership", "node_core", "options", "proposal", "rpc", "status", "upgrade"]),
     // The history samples views, and views report the history.
     ("server", &["history", "views"]),
-    // The data model is recursive: commands contain specs, finishes and steps submit specs, and validation returns rejections.
-    (
-        "types",
-        &[
-            "access",
-            "command",
-            "job",
-            "limits",
-            "notice",
-            "rate",
-            "refusal",
-            "resources",
-            "schedule",
-            "spec",
-            "workflow",
-        ],
-    ),
+    // The data model is recursive: commands contain specs, finished jobs submit specs, and validation returns rejections.
+    ("types", &["access", "command", "job", "limits", "notice", "rate", "refusal", "resources", "schedule", "spec"]),
     // The runner and the supervisor are two ends of one protocol, and `sys` recognizes supervisor processes.
     ("worker", &["protocol", "runner", "supervisor", "sys"]),
 ];

@@ -8,11 +8,13 @@ mod level;
 pub mod panic_record;
 mod registry;
 mod worker;
+pub(crate) mod workflow;
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
+use self::workflow::Signal;
 pub use crate::command::{registry::*, worker::*};
 use crate::{
     access::{AuthMode, Roles, TokenId},
@@ -25,7 +27,6 @@ use crate::{
     resources::DeviceIds,
     schedule::{Missed, NextSlot, Overlap, Timing},
     text,
-    workflow::Signal,
 };
 
 /// One entry of the Raft log.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::workflow::NewSteps;
 use crate::{
     codec::extension::extended_layout,
     ids::{JobId, LeaseId, Priority},
     job::{Json, LeaseEnd, Spec},
     refusal::Refusal,
     resources::{DeviceIds, Supplies},
-    workflow::NewSteps,
 };
 
 /// One job of a batch: its spec, or the API's reason for rejecting the job.

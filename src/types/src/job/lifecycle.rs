@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use super::workflow::Workflow;
 use crate::{
     ids::{ClusterMs, LeaseId, OptionalWallMs, Priority, WallMs},
     job::{
@@ -12,7 +13,6 @@ use crate::{
         LossHistory, Op, OpStatus, RunStats, Status, StopRequest, Suspension, TimeLimit, WaitState,
     },
     limits,
-    workflow::Workflow,
 };
 
 static NO_RUNS: RunStats = RunStats {

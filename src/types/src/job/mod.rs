@@ -15,11 +15,13 @@ mod lifecycle;
 mod state;
 mod stored_wait;
 mod wait;
+pub(crate) mod workflow;
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
+use self::workflow::Workflow;
 pub use self::{lease::*, state::*, wait::*};
 pub use super::spec::*;
 pub use crate::fail_reason::{DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE};
@@ -28,7 +30,6 @@ use crate::{
     ids::{Index, JobId, LeaseId, OptionalWallMs, Priority, WallMs},
     order::order_by,
     resources::{DeviceIds, ResourceRequests, WorkerDevices},
-    workflow::Workflow,
 };
 pub use child_result::{ChildResult, DEFERRED_CODE};
 
