@@ -7,8 +7,6 @@ use crate::source::{Source, crates, read, sources};
 
 /// Groups of modules that may import each other, by crate. A cycle through any other module fails the check.
 const EXCEPTIONS: &[(&str, &[&str])] = &[
-    // Messages contain specs, and the released module `spec::inline_environment` takes a submission.
-    ("api", &["messages", "spec"]),
     // The backend and the waiters use the sessions' reservations.
     ("beanstalkd", &["backend", "protocol", "reserve", "session"]),
     // The context owns the output and the client, and completion needs both the context and the command tree.

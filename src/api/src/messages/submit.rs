@@ -27,7 +27,11 @@ use crate::{
         decode::{decode, is_object},
         object::{self, Object},
     },
-    spec::{Spec, exec_args::check_lengths},
+    spec::{
+        Spec,
+        exec_args::check_lengths,
+        inline_environment::{self, Environment},
+    },
 };
 
 /// A batch of specs.
@@ -51,8 +55,6 @@ schema::implement!(SubmitRequest as "Submission", |generator| serde_json::json!(
     "description": "A single job or a batch.",
     "oneOf": [generator.subschema_for::<Spec>(), generator.subschema_for::<DecodedBatch<Spec>>()],
 }));
-
-pub(crate) type Environment = BTreeMap<String, String>;
 
 /// A decoded submission. A spec that failed to decode is represented by its error.
 #[derive(Clone, Debug)]
@@ -207,6 +209,14 @@ impl Submission {
             *job = Err(Refusal::invalid("unique", "`once` requires a unique key for each job"));
         }
         self
+    }
+
+    /// Writes these environments into the jobs that refer to them.
+    ///
+    /// # Errors
+    /// Fails if this would add too many bytes, or if a job has an op that is neither a command nor a sleep.
+    pub fn write_environments(&mut self, environments: &BTreeMap<u128, Json>) -> Result<(), Refusal> {
+        inline_environment::write_environments(&mut self.jobs, environments)
     }
 
     /// The command that submits the jobs.

@@ -4,34 +4,32 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
+    command::BatchItem,
     job::{self, Json, KIND_SLEEP},
     refusal::Refusal,
 };
 
 use super::op_args::edit_command;
-use crate::messages::submit::{Environment, Submission};
+
+/// The variables that commands inherit from their submitter.
+pub(crate) type Environment = BTreeMap<String, String>;
 
 /// The most bytes that inlining can add to one request, because a log entry can be only about as large as a request.
 const ADDED_BYTES_MAX: usize = 16 << 20;
 
-impl Submission {
-    /// Writes these environments into the jobs that refer to them.
-    ///
-    /// # Errors
-    /// Fails if this would add too many bytes, or if a job has an op that is neither a command nor a sleep.
-    pub fn write_environments(&mut self, environments: &BTreeMap<u128, Json>) -> Result<(), Refusal> {
-        let named = |spec: &job::Spec| spec.environment.and_then(|digest| environments.get(&digest));
-        let added = self.jobs.iter().flatten().filter_map(|spec| Some(added_bytes(spec, named(spec)?)));
-        if added.sum::<usize>() > ADDED_BYTES_MAX {
-            return Err(too_large_error("submit fewer jobs at a time"));
-        }
-        for spec in self.jobs.iter_mut().flatten() {
-            if let Some(environment) = named(spec) {
-                write_environment(Arc::make_mut(spec), environment)?;
-            }
-        }
-        Ok(())
+/// Writes these environments into the jobs that refer to them.
+pub(crate) fn write_environments(jobs: &mut [BatchItem], environments: &BTreeMap<u128, Json>) -> Result<(), Refusal> {
+    let environment_of = |spec: &job::Spec| spec.environment.and_then(|digest| environments.get(&digest));
+    let added = jobs.iter().flatten().filter_map(|spec| Some(added_bytes(spec, environment_of(spec)?)));
+    if added.sum::<usize>() > ADDED_BYTES_MAX {
+        return Err(too_large_error("submit fewer jobs at a time"));
     }
+    for spec in jobs.iter_mut().flatten() {
+        if let Some(environment) = environment_of(spec) {
+            write_environment(Arc::make_mut(spec), environment)?;
+        }
+    }
+    Ok(())
 }
 
 /// Each command of the job gets its own copy.

@@ -33,7 +33,6 @@ use super::json::{
     number::{Cores, Priority, float_to_integer},
     object,
 };
-use crate::JobStatus;
 #[cfg(test)]
 use crate::openapi::schema;
 
@@ -491,10 +490,10 @@ impl<'de> de::Visitor<'de> for DependsVisitor {
 fn parse_accepted_statuses(names: &[Box<str>]) -> Result<FinalStatuses, String> {
     let mut accept = FinalStatuses::default();
     for name in names {
-        match JobStatus::from(&**name) {
-            JobStatus::Success => accept.success = true,
-            JobStatus::Error => accept.error = true,
-            JobStatus::Canceled => accept.canceled = true,
+        match Status::ALL.into_iter().find(|status| status.name() == &**name) {
+            Some(Status::Success) => accept.success = true,
+            Some(Status::Error) => accept.error = true,
+            Some(Status::Canceled) => accept.canceled = true,
             _ => return Err(format!("invalid final status '{name}': expected success, error or canceled")),
         }
     }
