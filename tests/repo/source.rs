@@ -2,7 +2,9 @@
 
 use std::{
     fs,
+    iter::Peekable,
     path::{Path, PathBuf},
+    str::Lines,
 };
 
 /// A Rust source file.
@@ -14,7 +16,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Returns the code without comments and tests. Tests must be in their own file or at the end of a file.
+    /// Returns the code without comments and tests. Items under `#[cfg(test)]` can be anywhere in the file.
     pub fn production(&self) -> String {
         if self.path.contains("/tests") || self.path.ends_with("tests.rs") {
             return String::new();
@@ -22,17 +24,38 @@ impl Source {
         let mut code = String::new();
         let mut lines = self.text.lines().peekable();
         while let Some(line) = lines.next() {
-            let declares_module = |next: &&str| next.contains("mod ") && next.ends_with(';');
-            if line.trim() == "#[cfg(test)]" && lines.next_if(declares_module).is_none() {
-                break;
-            }
-            if !line.trim_start().starts_with("//") {
+            if line.trim() == "#[cfg(test)]" {
+                skip_item(&mut lines, indentation(line));
+            } else if !line.trim_start().starts_with("//") {
                 code += line;
                 code += "\n";
             }
         }
         code
     }
+}
+
+/// Skips one item with its attributes. rustfmt's indentation shows where the item ends, whereas counting brackets would
+/// require recognizing every kind of string.
+fn skip_item(lines: &mut Peekable<Lines<'_>>, margin: usize) {
+    while lines.next_if(|line| is_attribute_or_comment(line)).is_some() {}
+    lines.next();
+    while lines.next_if(|line| continues_item(line, margin)).is_some() {}
+}
+
+fn is_attribute_or_comment(line: &str) -> bool {
+    let text = line.trim_start();
+    text.starts_with("#[") || text.starts_with("//")
+}
+
+fn continues_item(line: &str, margin: usize) -> bool {
+    let text = line.trim_start();
+    let is_delimiter = text.starts_with([')', ']', '{', '}']) || text == "where";
+    text.is_empty() || indentation(line) > margin || (indentation(line) == margin && is_delimiter)
+}
+
+fn indentation(line: &str) -> usize {
+    line.len() - line.trim_start().len()
 }
 
 pub fn root() -> &'static Path {
@@ -85,4 +108,29 @@ fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 #[should_panic(expected = "cannot find Rust files")]
 fn scan_of_missing_directory_panics() {
     sources("src/missing");
+}
+
+#[test]
+fn production_code_after_test_items_is_read() {
+    let lines = [
+        "#[cfg(test)]",
+        "use crate::a;",
+        "use crate::b;",
+        "impl C {",
+        "    #[cfg(test)]",
+        "    #[inline]",
+        "    fn d(",
+        "        e: u8,",
+        "    ) {",
+        "    }",
+        "}",
+        "#[cfg(test)]",
+        "mod tests {",
+        "    use crate::f;",
+        "",
+        "}",
+        "use crate::g;",
+    ];
+    let file = Source { path: "src/example/src/lib.rs".to_owned(), text: lines.join("\n") };
+    assert_eq!(file.production(), "use crate::b;\nimpl C {\n}\nuse crate::g;\n");
 }
