@@ -11,6 +11,8 @@
 
 #![cfg_attr(not(feature = "server"), allow(dead_code, reason = "some helpers serve only the omitted commands"))]
 
+#[cfg(not(feature = "server"))]
+mod client_only;
 mod commands;
 mod context;
 mod error;
@@ -37,9 +39,9 @@ use raftq_api::ErrorBody;
 
 use self::{
     commands::{
-        beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, list, logs, modify, node, pool,
-        priority, queues, rerun, results, runners, schedule, show, signal, stats, status, submit, token, wait, watch,
-        worker,
+        auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, list, logs, modify, node,
+        pool, priority, queues, rerun, results, runners, schedule, show, signal, stats, status, submit, token, wait,
+        watch, worker,
     },
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -342,7 +344,7 @@ enum Command {
     Token(token::TokenArgs),
     /// Show or change whether the cluster requires tokens
     #[command(after_help = "Examples:\n  raftq auth\n  raftq auth observe\n  raftq auth require")]
-    Auth(token::AuthArgs),
+    Auth(auth::AuthArgs),
     /// Store an API token for later commands
     #[command(after_help = "Reads the token from standard input.\n\n\
                             Examples:\n  raftq login")]
@@ -573,7 +575,7 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Schedule(args) => schedule::run(&context, args).await,
         Command::Cluster(args) => cluster::run(&context, args).await,
         Command::Token(args) => token::token(&context, args).await,
-        Command::Auth(args) => commands::auth::auth(&context, args).await,
+        Command::Auth(args) => auth::auth(&context, args).await,
         Command::Login => token::login(&context, &context.servers()).await,
         Command::Drill(args) => bench::drill::run(&context, args).await,
         Command::Bench(args) => bench::run(&context, args).await,

@@ -5,11 +5,8 @@ pub mod auth;
 pub mod beanstalkd;
 pub mod bench;
 pub mod certs;
-#[cfg(not(feature = "server"))]
-mod client_only;
 pub mod cluster;
 pub mod drain;
-mod evict_worker;
 pub mod failures;
 pub mod generated;
 pub mod groups;
@@ -19,7 +16,6 @@ pub mod logs;
 pub mod modify;
 #[cfg(feature = "server")]
 pub mod node;
-pub mod pause_worker;
 pub mod pool;
 pub mod priority;
 pub mod queues;
@@ -40,4 +36,4 @@ pub mod watch;
 pub mod worker;
 
 #[cfg(not(feature = "server"))]
-pub use client_only::{beanstalkd, node, runners, worker};
+pub use crate::client_only::{beanstalkd, node, runners, worker};

@@ -1,10 +1,13 @@
 //! Identifies jobs for people, and formats the JSON that users attach to them.
 
-use raftq_api::{Field, JobRecord, json::big_numbers};
-use serde_json::Value;
+use raftq_api::{Field, JobRecord, OpRecord, json::big_numbers, spec::exec_args::format_command_line};
+use serde_json::{Value, json};
 use unicode_width::UnicodeWidthStr;
 
-use super::format::{sanitize_line, truncate_to_width};
+use super::{
+    format::{sanitize_line, truncate_to_width},
+    format_cell,
+};
 
 /// The fields that [`subject`] requires.
 pub const SUBJECT_FIELDS: [Field; 5] = [Field::Id, Field::Name, Field::Groups, Field::Index, Field::Params];
@@ -51,6 +54,44 @@ pub fn indented_json(value: &Value, lines_max: usize) -> String {
     match lines.count() {
         0 => shown,
         omitted => format!("{shown}\n… and {omitted} more; add --all to see every line"),
+    }
+}
+
+/// Returns the job's title. Requires the field `title`, for which an older node sends the ops.
+pub fn title(job: &JobRecord) -> String {
+    job.title.clone().unwrap_or_else(|| command(&job.ops))
+}
+
+/// The command line of a job's first op, or its kind and the start of its body.
+pub fn command(ops: &[OpRecord]) -> String {
+    let Some(op) = ops.first() else { return String::new() };
+    let work = big_numbers::restore_numbers(describe_op(op));
+    let first = match op.kind.as_str() {
+        "exec" | "exec_to_files" | "exec_as" | "" => work,
+        kind => match op.args.to_value().get("seconds").filter(|seconds| kind == "sleep" && seconds.is_number()) {
+            Some(seconds) => format!("sleep {}", big_numbers::restore_numbers(seconds.to_string())),
+            None => format!("{kind} {work}").trim_end().to_owned(),
+        },
+    };
+    match ops.len() - 1 {
+        0 => first,
+        more => format!("{first} (+{more})"),
+    }
+}
+
+/// Formats an op's work as a user would type it.
+pub fn describe_op(op: &OpRecord) -> String {
+    let args = op.args.to_value();
+    if let Some(argv) = args["argv"].as_array() {
+        return format_command_line(argv.iter().filter_map(Value::as_str));
+    }
+    if let Some(shell) = args["shell"].as_str() {
+        return shell.to_owned();
+    }
+    match (&op.body, args) {
+        (None, Value::Null) => String::new(),
+        (None, args) => args.to_string(),
+        (Some(body), _) => format_cell("body", &json!(body)),
     }
 }
 

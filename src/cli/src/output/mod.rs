@@ -10,11 +10,16 @@ pub mod confirm;
 pub mod control_lines;
 pub mod details;
 pub mod error_messages;
+pub mod failure_groups;
 pub mod format;
 pub mod humanize;
+pub mod job_settings;
 pub mod job_text;
+pub mod queue_table;
+pub mod security_warnings;
 pub mod summary;
 mod terminal_state;
+pub mod tls_status;
 pub mod vocabulary;
 pub mod waits;
 

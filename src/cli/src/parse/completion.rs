@@ -15,10 +15,9 @@ use raftq_api::{
 
 use crate::{
     Cli,
-    commands::list::table,
     context::CliContext,
     error::CliError,
-    output::{Console, vocabulary::state_label},
+    output::{Console, job_text, vocabulary::state_label},
     requests::job_json::JobJson,
 };
 
@@ -92,7 +91,7 @@ fn job_candidates() -> Vec<CompletionCandidate> {
     };
     let Some(page) = fetch(async |context| context.read_job_page(&query).await) else { return Vec::new() };
     let offer = |job: &JobJson| {
-        let description = format!("{} {}", state_label(job.state()), table::title(job));
+        let description = format!("{} {}", state_label(job.state()), job_text::title(job));
         CompletionCandidate::new(job.id().to_string()).help(Some(description.into()))
     };
     page.jobs.iter().map(offer).collect()

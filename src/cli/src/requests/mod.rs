@@ -2,11 +2,14 @@
 
 pub mod cluster_id_check;
 pub mod decoded;
+pub mod failures;
 pub mod job_json;
 pub mod legacy;
+pub mod node_statuses;
 pub mod output_reader;
 pub mod pagination;
 pub mod resolve_selector;
 pub mod states;
 pub mod token_expiry;
 pub mod token_source;
+pub mod workers;

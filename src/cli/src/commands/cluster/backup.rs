@@ -23,14 +23,12 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::io::ReaderStream;
 
-use super::{
-    backup_dir::{BackupDir, PartialBackup, RetentionPolicy},
-    fetch_status,
-};
+use super::backup_dir::{BackupDir, PartialBackup, RetentionPolicy};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::{input::InputFile, units},
+    requests::node_statuses::fetch_status,
 };
 
 /// The longest time that a node may take to read its state before it starts to send a backup.

@@ -7,9 +7,7 @@ mod backup_dir;
 mod level_pin;
 mod recover;
 mod runbook_hints;
-pub mod security_warnings;
-pub mod status;
-mod tls;
+mod status;
 mod verify;
 
 use std::{path::PathBuf, pin::pin, time::Duration};
@@ -24,12 +22,12 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
 #[cfg(not(feature = "server"))]
-use super::client_only::backup;
+use crate::client_only::backup;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    output::{security_warnings, tls_status},
     parse::units,
-    requests::decoded::Decoded,
 };
 
 /// The time for a leadership transfer: ten seconds for running jobs, and the rest for the transfer itself.
@@ -305,10 +303,6 @@ async fn remove_after_copying(
     }
 }
 
-async fn fetch_status(context: &CliContext) -> Result<Decoded<ClusterStatus>, CliError> {
-    Ok(context.client.endpoint(ShowCluster).deadline(context.deadline()).local().send_raw().await?.json()?)
-}
-
 const MEMBER_FIELDS: [&str; 8] = ["id", "api", "peer", "role", "reachable", "applied", "lag", "disk_free_mb"];
 
 fn summary(status: &ClusterStatus) -> Vec<(&'static str, String)> {
@@ -326,7 +320,7 @@ fn summary(status: &ClusterStatus) -> Vec<(&'static str, String)> {
     ];
     record.extend(level_pin::describe_pin(status).map(|pin| ("level_held", pin)));
     record.extend(security_warnings::insecure_warning(status).map(|warning| ("insecure", warning)));
-    record.extend(tls::summary(status).map(|modes| ("tls", modes)));
+    record.extend(tls_status::summary(status).map(|modes| ("tls", modes)));
     record.extend(security_warnings::auth_summary(status).map(|mode| ("tokens", mode)));
     record.extend(status.clock_problem.clone().map(|problem| ("clock_problem", problem)));
     if let Some(change) = &status.change {

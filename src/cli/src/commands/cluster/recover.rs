@@ -10,11 +10,11 @@ use raftq_client::{Client, ClientError, PATIENCE_DEFAULT};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::fetch_status;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{confirm, humanize},
+    requests::node_statuses::fetch_status,
 };
 
 /// The node waits a few seconds for members that do not respond.

@@ -15,10 +15,10 @@ use raftq_client::PATIENCE_DEFAULT;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::fetch_status;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    requests::node_statuses::fetch_status,
 };
 
 /// The members store a hash every ten seconds.

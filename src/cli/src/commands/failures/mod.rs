@@ -1,39 +1,17 @@
 //! `raftq failures`: shows failed jobs in the groups and the order that the server determines.
 
 mod query;
-pub mod view;
 
-use raftq_api::{
-    FailureGroupView, FailuresResponse, Field, JobState,
-    endpoints::{FailuresQuery, JobListQuery, ListFailures},
-};
+use raftq_api::{FailureGroupView, JobState, endpoints::FailuresQuery};
 use serde_json::json;
 
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::format_cell,
-    parse::{
-        selector::{SelectorArgs, join_ids},
-        units,
-    },
-    requests::{decoded::Decoded, job_json::JobJson, legacy},
+    output::{failure_groups, format_cell},
+    parse::{selector::SelectorArgs, units},
+    requests::failures::{DISPLAYED_FIELDS, fetch_examples, fetch_groups},
 };
-
-/// The fields of each group's example job that a terminal shows.
-pub const DISPLAYED_FIELDS: &[Field] =
-    &[Field::Id, Field::Title, Field::Name, Field::Groups, Field::Index, Field::Params];
-/// The fields of each group's example job that `raftq status` uses in a pipe, and prints with `--json`.
-pub const EXAMPLE_FIELDS: &[Field] = &[
-    Field::Id,
-    Field::Status,
-    Field::Name,
-    Field::ExitCode,
-    Field::FailReason,
-    Field::EndedAt,
-    Field::ChangedAt,
-    Field::Ops,
-];
 
 #[derive(Debug, clap::Args)]
 pub struct FailuresArgs {
@@ -68,7 +46,7 @@ pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
         print_for_terminal(context, &response.groups, &args).await?;
     } else {
         let row = |group: &FailureGroupView| {
-            let state = asks_for_retrying.then(|| view::state_of(group).name().to_owned());
+            let state = asks_for_retrying.then(|| failure_groups::state_of(group).name().to_owned());
             piped_row(group).into_iter().chain(state).collect()
         };
         context.output.rows(&[], &response.groups.iter().map(row).collect::<Vec<_>>())?;
@@ -79,34 +57,6 @@ pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
         ));
     }
     Ok(ExitKind::Ok)
-}
-
-/// Fetches the failure groups. On a terminal, they include retrying jobs if the node can report those.
-pub async fn fetch_groups(context: &CliContext, query: &FailuresQuery) -> Result<Decoded<FailuresResponse>, CliError> {
-    if context.output.is_terminal() {
-        let query = FailuresQuery { retrying: Some(true), ..query.clone() };
-        match context.request(ListFailures).query(&query).send_decoded().await {
-            Err(failure) if legacy::rejects_field(&failure, "retrying") => {}
-            response => return response.map_err(legacy::explain_missing_selector),
-        }
-    }
-    context.request(ListFailures).query(query).send_decoded().await.map_err(legacy::explain_missing_selector)
-}
-
-/// Fetches the example job of each group. Omits jobs that were deleted in the meantime.
-pub async fn fetch_examples(
-    context: &CliContext,
-    groups: &[FailureGroupView],
-    fields: &[Field],
-) -> Result<Vec<JobJson>, CliError> {
-    if groups.is_empty() {
-        return Ok(Vec::new());
-    }
-    let mut ids: Vec<u64> = groups.iter().map(|group| group.example).collect();
-    ids.sort_unstable();
-    let (ids, fields) = (Some(join_ids(&ids)), Some(Field::join(fields)));
-    let page = context.read_job_page::<JobJson>(&JobListQuery { ids, fields, ..JobListQuery::default() }).await?;
-    Ok(page.jobs.into_iter().filter(|job| !job.missing).collect())
 }
 
 async fn print_for_terminal(
@@ -125,13 +75,18 @@ async fn print_for_terminal(
     };
     let examples = fetch_examples(context, groups, DISPLAYED_FIELDS).await?;
     if args.verbose {
-        return Ok(output.details(&view::describe(groups, &examples, &args.select, output.render_context().now))?);
+        return Ok(output.details(&failure_groups::describe(
+            groups,
+            &examples,
+            &args.select,
+            output.render_context().now,
+        ))?);
     }
-    output.raw(view::render_table(groups, &examples, output.render_context()).as_bytes())?;
+    output.raw(failure_groups::render_table(groups, &examples, output.render_context()).as_bytes())?;
     let id = first.example;
     output.line(&format!("\nInspect a job with `raftq show {id}`, or add --verbose for the retry commands."))?;
     if examples.iter().any(|job| job.index.is_some()) {
-        output.line(&format!("List every index with `{}`.", view::list_command(groups, &args.select)))?;
+        output.line(&format!("List every index with `{}`.", failure_groups::list_command(groups, &args.select)))?;
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Read-only commands: `why`, `events` and `workers`.
 
 mod devices;
+mod evict_worker;
 mod why;
 mod workers;
 
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 
 pub use self::{
     why::{WhyArgs, why},
-    workers::{WorkersArgs, is_pool, workers},
+    workers::{WorkersArgs, workers},
 };
 use crate::{
     context::CliContext,

@@ -1,13 +1,12 @@
 //! `raftq workers`: lists the workers with their state, capacity and current jobs.
 
 use raftq_api::{
-    Field, JobRecord, JobStatus, PoolView, WorkerListResponse, WorkerType, WorkerView,
+    Field, JobRecord, JobStatus, PoolView, WorkerListResponse, WorkerView,
     endpoints::{JobListQuery, ListWorkers, ShowPool},
 };
 
-use super::devices;
+use super::{devices, evict_worker};
 use crate::{
-    commands::evict_worker,
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{
@@ -16,7 +15,7 @@ use crate::{
         vocabulary::describe_failure,
     },
     parse::units,
-    requests::{decoded::Decoded, pagination::PAGE_MAX},
+    requests::{decoded::Decoded, pagination::PAGE_MAX, workers::is_pool},
 };
 
 const PIPED_FIELDS: [&str; 7] = ["id", "kind", "host", "version", "slots", "last_seen_at", "held"];
@@ -139,11 +138,6 @@ fn render(workers: &[WorkerJson], activity: &WorkerActivity, render_context: Ren
     let absent_row = |name: &String| vec![Cell::from(name), Cell::new("paused, offline", Style::Held)];
     let rows: Vec<Vec<Cell>> = workers.iter().map(row).chain(activity.absent.iter().map(absent_row)).collect();
     render_columns(&headings, &rows, render_context) + &devices::render_section(&devices, render_context)
-}
-
-/// Returns whether the worker is a node's pool. Older nodes do not send the type, and identify a pool by its kind.
-pub fn is_pool(worker: &WorkerView) -> bool {
-    worker.worker_type.map_or_else(|| worker.kind.as_deref() == Some("pool"), |found| found == WorkerType::Pool)
 }
 
 fn status(worker: &WorkerView, pool: Option<&PoolView>) -> Cell {

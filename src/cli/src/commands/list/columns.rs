@@ -2,8 +2,11 @@
 
 use serde_json::Value;
 
-use super::{SIMILAR, table};
-use crate::{output, requests::job_json::JobJson};
+use super::SIMILAR;
+use crate::{
+    output::{self, job_text},
+    requests::job_json::JobJson,
+};
 
 pub const COMMAND: &str = "command";
 /// The worker's error message in the last attempt.
@@ -30,10 +33,10 @@ pub fn api_fields(columns: &[String]) -> Vec<&str> {
 
 pub fn value(column: &str, job: &JobJson) -> Value {
     match split_key(column) {
-        (COMMAND, None) => table::command(&job.ops).into(),
+        (COMMAND, None) => job_text::command(&job.ops).into(),
         (ERROR, None) => job.last_attempt().and_then(|attempt| attempt.error.clone()).into(),
         ("state", None) if job.raw["state"].is_null() => job.state().map(raftq_api::JobState::name).into(),
-        ("title", None) => table::title(job).into(),
+        ("title", None) => job_text::title(job).into(),
         (PARAMS, key) => member(&job.raw[PARAMS], key),
         (RESULT, key) => {
             let last_op = job.raw["ops"].as_array().and_then(|ops| ops.last());

@@ -4,14 +4,12 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use raftq_api::{
-    Field, JobRecord, JobState, JobStatus, OpRecord,
+    Field, JobRecord, JobState, JobStatus,
     endpoints::{JobListQuery, ShowStats},
-    json::big_numbers,
 };
 
 use super::columns;
 use crate::{
-    commands::show,
     context::CliContext,
     error::CliError,
     output::{
@@ -199,7 +197,8 @@ fn standard_columns(jobs: &[JobJson], render_context: RenderContext) -> Vec<Colu
         Some(Column::new("STATE", ColumnWidth::Content, jobs, |job| state_cell(job.state()))),
         Column::new("NAME", ColumnWidth::Capped, jobs, |job| text(name(job, render_context.capped_width())))
             .if_nonempty(),
-        (is_wide || !is_sweep).then(|| Column::new("COMMAND", ColumnWidth::Fill, jobs, |job| title(job).into())),
+        (is_wide || !is_sweep)
+            .then(|| Column::new("COMMAND", ColumnWidth::Fill, jobs, |job| job_text::title(job).into())),
         params.filter(|_| is_wide || is_sweep),
         Some(Column::new("QUEUE", ColumnWidth::Capped, jobs, |job| job.queue.clone().into())),
         has_time.then(|| {
@@ -228,11 +227,6 @@ fn requested_column(field: &str, jobs: &[JobJson]) -> Column {
         column.width = ColumnWidth::Fill;
     }
     column
-}
-
-/// Returns the job's title. Requires the field `title`, for which an older node sends the ops.
-pub fn title(job: &JobRecord) -> String {
-    job.title.clone().unwrap_or_else(|| command(&job.ops))
 }
 
 /// Omits a name that the title repeats, as `send_mail("ann")` repeats `tasks:send_mail`.
@@ -282,23 +276,6 @@ fn memory(job: &JobRecord) -> Option<String> {
         (Some(peak), Some(maximum)) => Some(format!("{peak} of {maximum}")),
         (None, Some(maximum)) if job.status.is_executing() => Some(format!("up to {maximum}")),
         (peak, _) => peak,
-    }
-}
-
-/// The command line of a job's first op, or its kind and the start of its body.
-pub fn command(ops: &[OpRecord]) -> String {
-    let Some(op) = ops.first() else { return String::new() };
-    let work = big_numbers::restore_numbers(show::describe_op(op));
-    let first = match op.kind.as_str() {
-        "exec" | "exec_to_files" | "exec_as" | "" => work,
-        kind => match op.args.to_value().get("seconds").filter(|seconds| kind == "sleep" && seconds.is_number()) {
-            Some(seconds) => format!("sleep {}", big_numbers::restore_numbers(seconds.to_string())),
-            None => format!("{kind} {work}").trim_end().to_owned(),
-        },
-    };
-    match ops.len() - 1 {
-        0 => first,
-        more => format!("{first} (+{more})"),
     }
 }
 

@@ -2,14 +2,13 @@
 
 mod limit;
 mod pause;
+mod pause_worker;
 mod policy;
-pub mod table;
 
 use raftq_api::{
     JobStatus, PauseRequest, QueueList, QueueTotals, QueueView,
     endpoints::{ForgetQueue, ListQueues, SetQueue},
 };
-
 use serde_json::json;
 
 pub use self::{
@@ -20,7 +19,7 @@ pub use self::{
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::vocabulary::count_jobs,
+    output::{queue_table, vocabulary::count_jobs},
     parse::units,
 };
 
@@ -62,7 +61,7 @@ pub async fn queues(context: &CliContext, args: QueuesArgs) -> CliResult {
     } else if list.queues.is_empty() {
         context.output.line("No queues. Submitting a job creates its queue.")?;
     } else {
-        context.output.raw(table::render_all(&list, context.output.render_context()).as_bytes())?;
+        context.output.raw(queue_table::render_all(&list, context.output.render_context()).as_bytes())?;
     }
     if let Some(QueueTotals { success, error, canceled }) = list.other_totals {
         context.output.note(&format!("in other queues: {success} succeeded, {error} failed, {canceled} canceled"));

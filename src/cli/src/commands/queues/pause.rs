@@ -7,8 +7,8 @@ use raftq_api::{
     endpoints::{JobListQuery, ListQueues, SetQueue, ShowPool},
 };
 
+use super::pause_worker;
 use crate::{
-    commands::pause_worker,
     context::{CliContext, POLL_INTERVAL},
     error::{CliError, CliResult, ExitKind},
     output::{confirm, format::pluralize, humanize, vocabulary::count_jobs},

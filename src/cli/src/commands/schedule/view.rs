@@ -5,11 +5,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
-    commands::{list::table::command, show},
     output::{
         details::Details,
         format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns},
-        humanize,
+        humanize, job_settings,
+        job_text::command,
     },
     parse::units,
 };
@@ -74,7 +74,7 @@ fn describe_spec(details: &mut Details, spec: &Value) {
         details.add("Command", command(&[OpRecord::deserialize(record).unwrap_or_default()]));
         details.add_optional("Directory", op["cwd"].as_str());
     }
-    show::add_settings(details, spec, &["ops"]);
+    job_settings::add_settings(details, spec, &["ops"]);
 }
 
 fn timing(schedule: &ScheduleView) -> String {

@@ -7,11 +7,8 @@ mod view;
 use raftq_api::{
     Field, JobId, OpRecord,
     endpoints::{ShowJob, ShowOutput, SummarizeSteps},
-    spec::exec_args::format_command_line,
 };
-use serde_json::{Value, json};
 
-pub use self::view::add_settings;
 use super::wait;
 use crate::{
     context::CliContext,
@@ -129,41 +126,8 @@ async fn print_output(context: &CliContext, id: u64) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Formats an op's work as a user would type it.
-pub fn describe_op(op: &OpRecord) -> String {
-    let args = op.args.to_value();
-    if let Some(argv) = args["argv"].as_array() {
-        return format_command_line(argv.iter().filter_map(Value::as_str));
-    }
-    if let Some(shell) = args["shell"].as_str() {
-        return shell.to_owned();
-    }
-    match (&op.body, args) {
-        (None, Value::Null) => String::new(),
-        (None, args) => args.to_string(),
-        (Some(body), _) => output::format_cell("body", &json!(body)),
-    }
-}
-
 /// Formats an op's result, unless the result is absent or 0.
 fn describe_result(op: &OpRecord) -> Option<String> {
     let result = op.result.to_value();
     (!result.is_null() && result != 0).then(|| output::format_cell("result", &result))
-}
-
-/// Returns whether a field has its default value and can be omitted.
-fn is_default(name: &str, value: &Value) -> bool {
-    let usual = match name {
-        "lease_ms" => json!(60_000),
-        "lost_limit" => json!(3),
-        "rerun_on_loss" => json!(true),
-        "backoff" => json!({ "base_ms": 30_000, "cap_ms": 1_800_000 }),
-        "effective_needs" => json!({ "cores": 0, "disk_mb": 0, "ram_mb": 0, "time_s": 0 }),
-        "resources" => json!({}),
-        "priority" | "attempts" => return false,
-        // These fields are derived from the ops or are intended for programs.
-        "kind" | "on_failure" | "changed_at" | "version" | "log_serial" => return true,
-        _ => return matches!(value, Value::Bool(false)) || *value == 0,
-    };
-    *value == usual
 }

@@ -5,8 +5,12 @@ use std::time::Duration;
 use raftq_api::{AttemptRecord, JobStatus, OpRecord, spec::exec_args::output_files};
 use serde_json::Value;
 
-use super::{DetailMode, describe_op, describe_result, is_default};
-use crate::{output, parse::units, requests::job_json::JobJson};
+use super::{DetailMode, describe_result};
+use crate::{
+    output::{self, job_settings::is_default, job_text::describe_op},
+    parse::units,
+    requests::job_json::JobJson,
+};
 
 /// These fields come first, in this order. The remaining fields follow in API order.
 const LEADING_FIELDS: [&str; 8] = ["id", "name", "status", "queue", "priority", "groups", "blocked_by", "held_by"];

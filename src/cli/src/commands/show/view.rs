@@ -6,14 +6,15 @@ use raftq_api::{
 use raftq_types::job::is_command;
 use serde_json::Value;
 
-use super::{DetailMode, is_default};
+use super::DetailMode;
 use crate::{
-    commands::list::table::command,
     output::{
         control_lines::{visible_text, without_control_lines},
         details::Details,
         format::{Style, progress_bar},
-        humanize, job_text,
+        humanize,
+        job_settings::{add_fields, add_settings, format_seconds},
+        job_text::{self, command},
         vocabulary::{describe_failure, state_label},
         waits,
     },
@@ -93,44 +94,6 @@ pub fn describe(job: &JobJson, mode: DetailMode, now: u64) -> Details {
         add_op(&mut details, op, job, mode);
     }
     details
-}
-
-/// Adds the fields of a job or spec that differ from their defaults, except for those in `omitted`.
-pub fn add_settings(details: &mut Details, job: &Value, omitted: &[&str]) {
-    add_fields(details, job, |name, value| {
-        let is_implied = match name {
-            "priority" => *value == 0,
-            "effective_needs" => humanize::capacity(value) == humanize::capacity(&job["needs"]),
-            _ => is_default(name, value),
-        };
-        !is_implied && !omitted.contains(&name)
-    });
-}
-
-fn add_fields(details: &mut Details, job: &Value, is_shown: impl Fn(&str, &Value) -> bool) {
-    let mut fields: Vec<(&String, &Value)> = job.as_object().into_iter().flatten().collect();
-    fields.sort_by_key(|(name, _)| *name != "queue");
-    for (name, value) in fields {
-        let is_set = !value.is_null() && value.as_array().is_none_or(|items| !items.is_empty());
-        if is_set && is_shown(name, value) {
-            details.add(&humanize::label(name), format_setting(name, value));
-        }
-    }
-}
-
-fn format_setting(name: &str, value: &Value) -> String {
-    match name {
-        "needs" | "effective_needs" => humanize::capacity(value).join(", "),
-        "resources" => humanize::named_resources(value).join(", "),
-        "backoff" => ["base_ms", "cap_ms"].map(|bound| humanize::value(bound, &value[bound])).join(" to "),
-        "on_failure" if value == "bury" => "wait for a retry".to_owned(),
-        "grace_s" => value.as_f64().map(format_seconds).unwrap_or_default(),
-        _ => humanize::value(name, value),
-    }
-}
-
-fn format_seconds(seconds: f64) -> String {
-    humanize::duration((seconds * 1000.0).round() as u64)
 }
 
 fn add_state(details: &mut Details, job: &JobJson, now: u64) {

@@ -24,12 +24,11 @@ use raftq_api::{
 };
 use serde_json::{Value, json};
 
-use super::{cluster::status::collect_statuses, failures};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{format::sanitize, vocabulary::count_jobs},
-    requests::{decoded::Decoded, job_json::JobJson},
+    requests::{decoded::Decoded, failures, job_json::JobJson, node_statuses::collect_statuses},
 };
 
 #[derive(Debug, clap::Args)]

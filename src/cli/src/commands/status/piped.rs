@@ -4,9 +4,10 @@ use raftq_api::{JobRecord, JobStatus, QueueView, WaitCause, last_line};
 
 use super::{QUEUES_MAX, StatusSnapshot, busy_queues, screen};
 use crate::{
-    commands::{cluster::security_warnings, list::table::command},
     output::{
         format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
+        job_text::command,
+        security_warnings,
         vocabulary::count_jobs,
     },
     requests::job_json::JobJson,

@@ -4,10 +4,10 @@ use raftq_api::{HealthLevel, JobStatus};
 
 use super::{StatusSnapshot, health};
 use crate::{
-    commands::inspect::is_pool,
     output::format::{
         self, Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns, sanitize_line, truncate_to_width,
     },
+    requests::workers::is_pool,
 };
 
 /// The maximum number of rows in each of the lower tables.

@@ -4,12 +4,12 @@ use raftq_api::{JobRecord, JobState, QueueView, WaitCause};
 
 use super::{QUEUES_MAX, StatusSnapshot, busy_queues, screen};
 use crate::{
-    commands::{
-        cluster::security_warnings,
-        failures,
-        queues::table::{Backlog, render_backlogs},
+    output::{
+        failure_groups,
+        format::{RenderContext, pluralize, relative_time},
+        queue_table::{Backlog, render_backlogs},
+        security_warnings,
     },
-    output::format::{RenderContext, pluralize, relative_time},
     requests::states::Counts,
 };
 
@@ -88,7 +88,7 @@ fn failure_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<St
     let groups = &snapshot.failure_groups;
     let shown = &groups[..groups.len().min(screen::ROWS_MAX)];
     let more = more_line(groups.len() - shown.len(), "more cause", "raftq failures");
-    (!shown.is_empty()).then(|| failures::view::render_table(shown, &snapshot.failures, context) + &more)
+    (!shown.is_empty()).then(|| failure_groups::render_table(shown, &snapshot.failures, context) + &more)
 }
 
 /// Points to the command that shows the rows that a table omits.

@@ -7,8 +7,6 @@ use std::{io::Read, sync::Arc, time::Duration};
 use clap::Subcommand;
 use serde_json::json;
 
-pub use crate::commands::auth::AuthArgs;
-
 use raftq_api::{
     EditTokenRequest, LoginRequest, RevokeRequest, TokenRequest, TokenView, WallMs,
     endpoints::{CreateToken, DeleteToken, EditToken, ListTokens, LogIn, RevokeToken, TokenRecord},

@@ -8,10 +8,10 @@ use raftq_types::fail_reason;
 use raftq_worker::remote::Observer;
 
 use crate::{
-    commands::list::table,
     output::{
         Console,
         format::{pluralize, sanitize},
+        job_text,
     },
     requests::token_expiry::ExpiryWarning,
 };
@@ -68,7 +68,7 @@ impl Observer for ProgressPrinter {
 
 fn command(claimed: &ClaimedJob) -> String {
     let Some(op) = claimed.op.clone() else { return String::new() };
-    table::command(&[OpRecord {
+    job_text::command(&[OpRecord {
         kind: op.kind.to_string(),
         args: UserJson(op.args),
         body: op.body,

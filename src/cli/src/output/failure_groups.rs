@@ -3,11 +3,11 @@
 use raftq_api::{FailureGroupView, JobState, MaybeKnown, spec::exec_args::format_command_line};
 
 use crate::{
-    commands::list::table::title,
     output::{
         details::Details,
         format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns},
-        humanize, job_text,
+        humanize,
+        job_text::{self, title},
         vocabulary::{describe_failure, with_error_line},
     },
     parse::selector::SelectorArgs,

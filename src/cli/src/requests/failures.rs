@@ -1,0 +1,52 @@
+//! Reads failure groups and their example jobs.
+
+use raftq_api::{
+    FailureGroupView, FailuresResponse, Field,
+    endpoints::{FailuresQuery, JobListQuery, ListFailures},
+};
+
+use super::{decoded::Decoded, job_json::JobJson, legacy};
+use crate::{context::CliContext, error::CliError, parse::selector::join_ids};
+
+/// The fields of each group's example job that a terminal shows.
+pub const DISPLAYED_FIELDS: &[Field] =
+    &[Field::Id, Field::Title, Field::Name, Field::Groups, Field::Index, Field::Params];
+/// The fields of each group's example job that `raftq status` uses in a pipe, and prints with `--json`.
+pub const EXAMPLE_FIELDS: &[Field] = &[
+    Field::Id,
+    Field::Status,
+    Field::Name,
+    Field::ExitCode,
+    Field::FailReason,
+    Field::EndedAt,
+    Field::ChangedAt,
+    Field::Ops,
+];
+
+/// Fetches the failure groups. On a terminal, they include retrying jobs if the node can report those.
+pub async fn fetch_groups(context: &CliContext, query: &FailuresQuery) -> Result<Decoded<FailuresResponse>, CliError> {
+    if context.output.is_terminal() {
+        let query = FailuresQuery { retrying: Some(true), ..query.clone() };
+        match context.request(ListFailures).query(&query).send_decoded().await {
+            Err(failure) if legacy::rejects_field(&failure, "retrying") => {}
+            response => return response.map_err(legacy::explain_missing_selector),
+        }
+    }
+    context.request(ListFailures).query(query).send_decoded().await.map_err(legacy::explain_missing_selector)
+}
+
+/// Fetches the example job of each group. Omits jobs that were deleted in the meantime.
+pub async fn fetch_examples(
+    context: &CliContext,
+    groups: &[FailureGroupView],
+    fields: &[Field],
+) -> Result<Vec<JobJson>, CliError> {
+    if groups.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut ids: Vec<u64> = groups.iter().map(|group| group.example).collect();
+    ids.sort_unstable();
+    let (ids, fields) = (Some(join_ids(&ids)), Some(Field::join(fields)));
+    let page = context.read_job_page::<JobJson>(&JobListQuery { ids, fields, ..JobListQuery::default() }).await?;
+    Ok(page.jobs.into_iter().filter(|job| !job.missing).collect())
+}
