@@ -17,6 +17,7 @@ mod commands;
 mod context;
 mod error;
 mod help;
+mod job_output;
 pub mod loadgen;
 mod nouns;
 mod output;
@@ -24,6 +25,7 @@ mod parse;
 mod requests;
 #[cfg(test)]
 mod tests;
+mod waiting;
 
 use std::{
     ffi::OsString,
@@ -537,10 +539,7 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::List(args) => list::run(&context, args).await,
         Command::Logs(args) => logs::run(&context, args).await,
         Command::Tail(args) => logs::follow(&context, args).await,
-        Command::Show(args) => match args.output_only_jobs() {
-            Some(jobs) => logs::run(&context, logs::LogsArgs::for_jobs(jobs.clone())).await,
-            None => show::run(&context, args).await,
-        },
+        Command::Show(args) => show::run(&context, args).await,
         Command::Results(args) => results::run(&context, args).await,
         Command::Signal(args) => signal::run(&context, args).await,
         Command::Wait(args) => wait::run(&context, args).await,

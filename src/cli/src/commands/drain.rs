@@ -10,12 +10,12 @@ use raftq_api::{
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::wait::blockers::{BlockerReporter, REPORT_INTERVAL};
 use crate::{
     context::{CliContext, POLL_INTERVAL},
     error::{CliError, CliResult, ExitKind},
     parse::units,
     requests::states::Counts,
+    waiting::blockers::{BlockerReporter, REPORT_INTERVAL},
 };
 
 #[derive(Debug, clap::Args)]

@@ -3,20 +3,18 @@
 use std::sync::Arc;
 
 use clap::Subcommand;
-
 use raftq_api::{
     JobStatus, PoolRequest, PoolView,
     endpoints::{SetPool, ShowPool},
 };
-
 use serde_json::json;
 
-use super::wait;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::{selector::SelectorArgs, units},
     requests::resolve_selector,
+    waiting,
 };
 
 #[derive(Debug, clap::Args)]
@@ -133,5 +131,5 @@ async fn quiesce(context: &CliContext) -> CliResult {
         let selection = SelectorArgs { queue: Some(queue.to_string()), ..active.clone() };
         ids.extend(resolve_selector::resolve_ids(context, &selection).await?);
     }
-    wait::wait_for_jobs(context, &ids).await
+    waiting::wait_for_jobs(context, &ids).await
 }

@@ -19,10 +19,10 @@ use serde_json::{Value, json};
 use tokio::{signal::unix::SignalKind, time::Instant};
 
 use crate::{
-    commands::wait,
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::units,
+    waiting,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -112,7 +112,7 @@ async fn wait_until_finished(
 ) -> Result<Instant, CliError> {
     let unsettled = [JobStatus::WAITING, JobStatus::LEASED].concat();
     if let Some(id) = last
-        && let Ok(settled) = tokio::time::timeout_at(deadline, wait::wait_until_settled(context, id)).await
+        && let Ok(settled) = tokio::time::timeout_at(deadline, waiting::wait_until_settled(context, id)).await
     {
         settled?;
     }

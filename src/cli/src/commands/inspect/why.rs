@@ -3,7 +3,6 @@
 use raftq_api::{Field, JobId, JobState, JobStatus, WaitCause, WhyResponse, endpoints::WhyJob};
 
 use crate::{
-    commands::wait::blockers,
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{
@@ -14,6 +13,7 @@ use crate::{
     },
     parse::{selector::SelectorArgs, units},
     requests::{decoded::Decoded, resolve_selector, states},
+    waiting::blockers,
 };
 
 /// The number of root causes to explain. Each explanation takes separate requests.

@@ -5,16 +5,16 @@ mod steps;
 mod view;
 
 use raftq_api::{
-    Field, JobId, OpRecord,
-    endpoints::{ShowJob, ShowOutput, SummarizeSteps},
+    JobId, OpRecord,
+    endpoints::{ShowJob, SummarizeSteps},
 };
 
-use super::wait;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::{self, control_lines::without_control_lines},
-    parse::{selector::SelectorArgs, units::IdRange},
+    job_output::{self, OutputFilter},
+    output,
+    parse::selector::SelectorArgs,
     requests::{job_json::JobJson, resolve_selector},
 };
 
@@ -39,28 +39,15 @@ pub struct ShowArgs {
     output: bool,
 }
 
-impl ShowArgs {
-    /// Returns the jobs if only their output was requested.
-    pub fn output_only_jobs(&self) -> Option<&SelectorArgs> {
-        self.output.then_some(&self.select)
-    }
-
-    /// `show --output`.
-    pub fn for_output(ids: Vec<IdRange>) -> Self {
-        Self { select: SelectorArgs { ids, ..SelectorArgs::default() }, all: false, output: true }
-    }
-}
-
 pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
+    if args.output {
+        return job_output::print_selection(context, &args.select, &OutputFilter::default(), None).await;
+    }
     let mut missing = false;
     let ids = resolve_selector::resolve_for_printing(context, &args.select).await?;
     let is_selection = args.select.ids.len() > 1 || args.select.is_by_property();
     for (index, id) in ids.into_iter().enumerate() {
-        let printed = match args.output {
-            true => print_output(context, id).await,
-            false => print_job(context, id, index > 0, &args).await,
-        };
-        match printed {
+        match print_job(context, id, index > 0, &args).await {
             Ok(()) => {}
             Err(failure) if failure.rejection().is_some() && is_selection => {
                 context.output.report_rejection("job", id, &failure.body());
@@ -99,29 +86,6 @@ async fn print_job(context: &CliContext, id: u64, is_later_job: bool, args: &Sho
     context.output.details(&view::describe(job, mode, render_context.now))?;
     if let Some(workflow) = workflow {
         context.output.raw(steps::render(id, &workflow, render_context).as_bytes())?;
-    }
-    Ok(())
-}
-
-/// Prints the output of the running attempt so far, or of the last attempt.
-async fn print_output(context: &CliContext, id: u64) -> Result<(), CliError> {
-    let output = context.request(ShowOutput(JobId(id))).send_decoded().await?;
-    if context.output.is_json() {
-        return Ok(context.output.json(&output.raw)?);
-    }
-    if output.attempt == 0 {
-        context.output.note(&format!("job {id} has not run yet"));
-    }
-    let stdout = output.stdout.as_deref().unwrap_or_default();
-    let stderr = output.stderr.as_deref().unwrap_or_default();
-    match context.output.is_terminal() {
-        true => context.output.command_stdout(without_control_lines(stdout).as_bytes())?,
-        false => context.output.command_stdout(stdout.as_bytes())?,
-    }
-    context.output.raw_stderr(stderr);
-    if stdout.is_empty() || stderr.is_empty() {
-        let job = context.read_job(id, &[Field::Id, Field::Ops]).await?;
-        wait::report_output_files(context, &job);
     }
     Ok(())
 }

@@ -10,7 +10,6 @@ use raftq_client::ClientError;
 use serde_json::{Value, json};
 
 use super::{
-    super::{logs, wait, watch::OutputFilter},
     Waiting,
     batch_deps::DependencyResolver,
     conflict_args::ConflictArgs,
@@ -23,9 +22,11 @@ use super::{
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind, exit_for_code},
+    job_output::{self, OutputFilter},
     output::format::pluralize,
     parse::input::InputFile,
     requests::legacy,
+    waiting,
 };
 
 pub struct BulkOptions {
@@ -94,9 +95,9 @@ pub async fn run(context: &CliContext, options: BulkOptions) -> CliResult {
         warn_if_joined(context, &batches.groups, first, tally.ids.len() as u64).await;
     }
     let exit = match options.waiting {
-        Waiting::ForOutcome if !tally.ids.is_empty() => wait::wait_for_jobs(context, &tally.ids).await?,
+        Waiting::ForOutcome if !tally.ids.is_empty() => waiting::wait_for_jobs(context, &tally.ids).await?,
         Waiting::WithOutput if !tally.ids.is_empty() => {
-            logs::follow_many(context, &tally.ids, &OutputFilter::default()).await?
+            job_output::follow_many(context, &tally.ids, &OutputFilter::default()).await?
         }
         _ => return Ok(tally.exit()),
     };

@@ -23,24 +23,21 @@ use std::path::PathBuf;
 use raftq_api::{
     Field, JobStatus, OnConflict, Spec, SubmitOutcome, SubmitRequest, SubmitResult, endpoints::SubmitJobs,
 };
-
+use raftq_client::EndpointCall;
 use serde_json::json;
 
 use self::{
     array::ArrayIndexes, conflict_args::ConflictArgs, cwd::resolve_working_dir, job_reader::JobList,
     spec_args::SpecTemplate, stale_failures::SubmittedGroups, table::TableJobs, warnings::IgnoredSettings,
 };
-use super::{
-    wait::{self, ctrl_c::PendingJobs},
-    watch,
-};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    job_output,
     parse::input::InputFile,
     requests::legacy,
+    waiting::{self, ctrl_c::PendingJobs},
 };
-use raftq_client::EndpointCall;
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("many").args(["file", "commands", "array", "table"]))]
@@ -175,9 +172,9 @@ impl Waiting {
 async fn await_job(context: &CliContext, id: u64, waiting: Waiting) -> CliResult {
     match waiting {
         Waiting::No => Ok(ExitKind::Ok),
-        Waiting::ForOutcome => wait::wait_for_job(context, id).await,
+        Waiting::ForOutcome => waiting::wait_for_job(context, id).await,
         Waiting::WithOutput => {
-            PendingJobs::new(&[id]).unless_interrupted(context, Box::pin(watch::follow(context, id))).await
+            PendingJobs::new(&[id]).unless_interrupted(context, Box::pin(job_output::follow(context, id))).await
         }
     }
 }

@@ -4,13 +4,13 @@
 use raftq_api::{GroupView, JobState, JobStatus, StatusName, endpoints::ShowGroup};
 use raftq_types::{job::Status, limits::GROUP_IDLE_MS};
 
-use super::{await_all, wait_for_selected};
 use crate::{
     context::{CliContext, POLL_INTERVAL},
     error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
     parse::selector::SelectorArgs,
     requests::{legacy, resolve_selector, states::Counts},
+    waiting::{await_all, wait_for_selected},
 };
 
 /// Waits for the group `name`. `selection` has no IDs or states, but can select a part of the group.

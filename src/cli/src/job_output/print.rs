@@ -1,17 +1,15 @@
-//! `raftq logs`: prints all or part of a job's output.
-
-mod job_log;
+//! Prints all or part of a job's output.
 
 use std::collections::{HashMap, VecDeque};
 
 use futures::future::join_all;
 use raftq_api::Field;
-use regex::bytes::{Regex, RegexBuilder};
 
 use super::{
-    show::{self, ShowArgs},
-    wait,
-    watch::{self, LineMatcher, OutputFilter},
+    excerpt,
+    filter::{LineMatcher, OutputFilter},
+    follow::follow_filtered,
+    job_log,
 };
 use crate::{
     context::CliContext,
@@ -23,6 +21,7 @@ use crate::{
         output_reader::{self, AttemptRef, ByteRange, OutputStream, StreamChunk, StreamName},
         resolve_selector,
     },
+    waiting,
 };
 
 /// The number of additional lines that `--tail` reads on a terminal, to make up for hidden control lines.
@@ -33,93 +32,29 @@ const READ_AHEAD_JOBS: usize = 32;
 /// out on a slow network.
 const READ_AHEAD_BYTES: u64 = 64 << 10;
 
-#[derive(Debug, clap::Args)]
-#[command(
-    mut_arg("ids", |ids| ids.required_unless_present_any(SelectorArgs::PROPERTIES)),
-    mut_arg("name", |name| name.short(None))
-)]
-pub struct LogsArgs {
-    #[command(flatten)]
-    select: SelectorArgs,
-    /// Keep printing output until the job finishes, like `raftq watch`. With several jobs, print each job's output when
-    /// the job finishes
-    #[arg(long, short)]
-    follow: bool,
-    /// Print only the last N lines of each stream [default: all lines]
-    #[arg(long, short = 'n', value_name = "N")]
-    tail: Option<u64>,
-    /// Print only the first N lines of each stream [default: all lines]
-    #[arg(long, value_name = "N", conflicts_with_all = ["tail", "follow"])]
+/// Prints the existing output of the selected jobs, up to `head` lines of each stream.
+pub async fn print_selection(
+    context: &CliContext,
+    jobs: &SelectorArgs,
+    selection: &OutputFilter,
     head: Option<u64>,
-    /// Print only lines that match this regular expression [default: all lines]
-    #[arg(long, value_name = "PATTERN", value_parser = parse_pattern, allow_hyphen_values = true)]
-    grep: Option<Regex>,
-    /// Print the output of this attempt. `raftq show` lists the attempts [default: the latest attempt]
-    #[arg(long, value_name = "N")]
-    attempt: Option<u64>,
-    /// Print the output of this op, counting from 0 [default: the op that ran last]
-    #[arg(long, value_name = "N")]
-    op: Option<u64>,
-    /// Print only the command's standard output
-    #[arg(long, conflicts_with = "stderr")]
-    stdout: bool,
-    /// Print only the command's standard error, on standard output
-    #[arg(long)]
-    stderr: bool,
-}
-
-/// Compiles a pattern. An invalid regular expression is matched literally.
-fn parse_pattern(text: &str) -> Result<Regex, String> {
-    RegexBuilder::new(text).build().or_else(|_| Regex::new(&regex::escape(text))).map_err(|error| error.to_string())
-}
-
-impl LogsArgs {
-    /// Selects the full output of these jobs' newest attempts.
-    pub fn for_jobs(select: SelectorArgs) -> Self {
-        Self {
-            select,
-            follow: false,
-            tail: None,
-            head: None,
-            grep: None,
-            attempt: None,
-            op: None,
-            stdout: false,
-            stderr: false,
-        }
-    }
-
-    fn output_filter(&self) -> OutputFilter {
-        let name = match (self.stdout, self.stderr) {
-            (true, _) => Some(StreamName::Stdout),
-            (_, true) => Some(StreamName::Stderr),
-            (false, false) => None,
-        };
-        OutputFilter { op: self.op, attempt: self.attempt, name, pattern: self.grep.clone(), tail: self.tail }
-    }
-}
-
-pub async fn run(context: &CliContext, args: LogsArgs) -> CliResult {
-    if args.follow {
-        return follow(context, args).await;
-    }
-    let selection = args.output_filter();
-    let ids = resolve_selector::resolve_for_printing(context, &args.select).await?;
+) -> CliResult {
+    let ids = resolve_selector::resolve_for_printing(context, jobs).await?;
     // The JSON object stays compatible with the first release.
-    if context.output.is_json() && selection.is_everything() && args.head.is_none() && !ids.is_empty() {
-        return show::run(context, ShowArgs::for_output(ids.into_iter().map(IdRange::single).collect())).await;
+    if context.output.is_json() && selection.is_everything() && head.is_none() && !ids.is_empty() {
+        return excerpt::print_all(context, &ids).await;
     }
-    let has_headers = context.output.is_terminal() && (ids.len() > 1 || args.select.is_by_property());
+    let has_headers = context.output.is_terminal() && (ids.len() > 1 || jobs.is_by_property());
     let mut is_missing = false;
     // A sliding window would leave requests in flight while printing, and they would time out if a pager blocks stdout.
     for batch in ids.chunks(READ_AHEAD_JOBS) {
-        let responses = join_all(batch.iter().map(|&id| ReadAhead::fetch(context, id, &selection))).await;
+        let responses = join_all(batch.iter().map(|&id| ReadAhead::fetch(context, id, selection))).await;
         let qualifiers = if has_headers { read_qualifiers(context, batch).await } else { HashMap::new() };
         for (&id, ahead) in batch.iter().zip(responses) {
             if has_headers {
                 context.output.line(&format!("==> job {id}{} <==", qualifiers.get(&id).map_or("", String::as_str)))?;
             }
-            match print(context, id, &selection, args.head, ahead).await {
+            match print(context, id, selection, head, ahead).await {
                 Ok(()) => {}
                 Err(failure) if failure.rejection().is_some() && ids.len() > 1 => {
                     context.output.report_rejection("job", id, &failure.body());
@@ -140,18 +75,18 @@ async fn read_qualifiers(context: &CliContext, ids: &[u64]) -> HashMap<u64, Stri
     jobs.iter().flatten().map(|job| (job.id.0, job_text::qualifier(job))).collect()
 }
 
-/// `raftq logs -f` and `raftq tail`.
-pub async fn follow(context: &CliContext, args: LogsArgs) -> CliResult {
-    match *resolve_selector::resolve_for_printing(context, &args.select).await? {
+/// Streams the output of one job, or prints the output of several jobs as they finish.
+pub async fn follow_selection(context: &CliContext, jobs: &SelectorArgs, selection: &OutputFilter) -> CliResult {
+    match *resolve_selector::resolve_for_printing(context, jobs).await? {
         [] => Ok(ExitKind::Ok),
-        [id] => watch::follow_filtered(context, id, &args.output_filter()).await,
-        ref ids => follow_many(context, ids, &args.output_filter()).await,
+        [id] => follow_filtered(context, id, selection).await,
+        ref ids => follow_many(context, ids, selection).await,
     }
 }
 
 /// Waits for the jobs, and prints each job's output when the job finishes.
 pub async fn follow_many(context: &CliContext, ids: &[u64], selection: &OutputFilter) -> CliResult {
-    wait::follow_jobs(context, ids, &|id| Box::pin(print(context, id, selection, None, ReadAhead::default()))).await
+    waiting::follow_jobs(context, ids, &|id| Box::pin(print(context, id, selection, None, ReadAhead::default()))).await
 }
 
 /// The responses that were fetched before a job's turn to print. They cover a job with short output entirely. Errors
@@ -212,7 +147,7 @@ async fn print(
             Some(job) => job?,
             None => read_ops(context, id).await?,
         };
-        wait::report_output_files(context, &job);
+        waiting::report_output_files(context, &job);
         if !has_output && selection.name != Some(StreamName::Stdout) {
             Box::pin(print_job_log(context, &job, selection, head)).await?;
         }
@@ -280,7 +215,7 @@ async fn print_stream(
                 context
                     .output
                     .note(&format!("this cluster's version stores only the start and end of the output of job {id}"));
-                show::run(context, ShowArgs::for_output(vec![IdRange::single(id)])).await?;
+                excerpt::print_all(context, &[id]).await?;
                 return Ok(None);
             }
             StreamChunk::Empty { of, absent: members, .. } => {
@@ -416,11 +351,5 @@ mod tests {
                 b"one\ntwo\nthree\n".chunks(size).flat_map(|chunk| first_lines(chunk, &mut left).to_vec()).collect();
             assert_eq!((shown.as_slice(), left), (&b"one\ntwo\n"[..], 0), "{size}");
         }
-    }
-
-    #[test]
-    fn invalid_regex_is_matched_literally() {
-        assert!(parse_pattern("foo(").expect("taken").is_match(b"a foo( b"));
-        assert!(parse_pattern("a|b").expect("taken").is_match(b"b"));
     }
 }

@@ -1,4 +1,4 @@
-//! `raftq watch`: streams a job's log and output until the job finishes or requires intervention.
+//! Streams a job's log and output until the job finishes or requires intervention.
 //!
 //! Log lines are replicated and have serial numbers. For live output, the leader returns only the tail and the total
 //! length in bytes. This module counts the printed bytes and reads anything before the tail from the nodes' output
@@ -6,9 +6,6 @@
 //! command writes to its output arrive both ways and are printed only as log lines (`printer.rs`).
 //!
 //! Attempts are identified by lease, because the next attempt reuses the number of an interrupted attempt.
-
-mod filter;
-mod printer;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,34 +17,18 @@ use raftq_api::{
     endpoints::{OutputQuery, OutputResponse, ShowOutput},
 };
 
-pub use self::filter::{LineMatcher, OutputFilter};
-use self::printer::AttemptPrinter;
-
-use super::{
-    logs::{self, LogsArgs},
-    wait::{self, BlockerLookup, LastSeen},
-};
+use super::{OutputFilter, printer::AttemptPrinter};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult},
-    parse::{selector::SelectorArgs, units},
+    parse::units,
     requests::{
         decoded::Decoded,
         job_json::JobJson,
         output_reader::{self, AttemptRef, ByteRange, StreamChunk, StreamName},
     },
+    waiting::{self, BlockerLookup, LastSeen},
 };
-
-#[derive(Debug, clap::Args)]
-#[command(mut_arg("ids", |ids| ids.required_unless_present_any(SelectorArgs::PROPERTIES)))]
-pub struct WatchArgs {
-    #[command(flatten)]
-    select: SelectorArgs,
-}
-
-pub async fn run(context: &CliContext, args: WatchArgs) -> CliResult {
-    logs::follow(context, LogsArgs::for_jobs(args.select)).await
-}
 
 /// Streams log lines and output until the job finishes or requires intervention.
 pub async fn follow(context: &CliContext, id: u64) -> CliResult {
@@ -71,9 +52,9 @@ pub async fn follow_filtered(context: &CliContext, id: u64, selection: &OutputFi
     if let Some(lines) = selection.tail {
         follower.begin_with_last_lines(context, id, lines).await?;
     }
-    let mut poll = wait::LONG_POLL_TIMEOUT;
+    let mut poll = waiting::LONG_POLL_TIMEOUT;
     loop {
-        let answer = wait::poll_once(context, id, known, poll).await?;
+        let answer = waiting::poll_once(context, id, known, poll).await?;
         for line in &answer.log {
             known.log_serial = Some(line.serial);
             if selection.is_everything() {
@@ -86,7 +67,7 @@ pub async fn follow_filtered(context: &CliContext, id: u64, selection: &OutputFi
         }
         known.version = job.as_ref().map(|job| job.version).or(known.version);
         if let Some(job) = &job {
-            poll = if job.status.is_executing() { LIVE_POLL } else { wait::LONG_POLL_TIMEOUT };
+            poll = if job.status.is_executing() { LIVE_POLL } else { waiting::LONG_POLL_TIMEOUT };
         }
         match job {
             Some(job) if job.status.is_settled() && answer.log.len() < LOG_LINES_MAX => {
@@ -95,7 +76,7 @@ pub async fn follow_filtered(context: &CliContext, id: u64, selection: &OutputFi
             }
             job => blockers.warn(context, id, job.as_ref()).await?,
         }
-        if poll != wait::LONG_POLL_TIMEOUT {
+        if poll != waiting::LONG_POLL_TIMEOUT {
             let bytes = follower.print_live(context, id).await?;
             poll = if bytes > BUSY_THRESHOLD_BYTES { BUSY_POLL } else { LIVE_POLL };
         }
@@ -114,11 +95,11 @@ fn report_outcome(context: &CliContext, job: &JobJson) -> CliResult {
     if context.output.is_json() {
         context.output.json(&job.raw)?;
     } else {
-        wait::report_output_files(context, job);
-        context.output.note(&wait::describe_outcome(job));
+        waiting::report_output_files(context, job);
+        context.output.note(&waiting::describe_outcome(job));
     }
-    wait::report_child_jobs(context, job);
-    Ok(wait::command_exit(job))
+    waiting::report_child_jobs(context, job);
+    Ok(waiting::command_exit(job))
 }
 
 /// Tracks the printed output of each attempt.

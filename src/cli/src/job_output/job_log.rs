@@ -6,9 +6,9 @@ use raftq_api::{
 };
 use raftq_types::job::is_command;
 
+use super::OutputFilter;
 use crate::{
-    commands::watch::OutputFilter, context::CliContext, error::CliError, output::format::sanitize, parse::units,
-    requests::job_json::JobJson,
+    context::CliContext, error::CliError, output::format::sanitize, parse::units, requests::job_json::JobJson,
 };
 
 /// Returns the job's log lines, followed by the error of the selected attempt. Returns `None` for a command. Requires

@@ -1,0 +1,19 @@
+//! `raftq watch`: streams a job's log and output until the job finishes or requires intervention.
+
+use crate::{
+    context::CliContext,
+    error::CliResult,
+    job_output::{self, OutputFilter},
+    parse::selector::SelectorArgs,
+};
+
+#[derive(Debug, clap::Args)]
+#[command(mut_arg("ids", |ids| ids.required_unless_present_any(SelectorArgs::PROPERTIES)))]
+pub struct WatchArgs {
+    #[command(flatten)]
+    select: SelectorArgs,
+}
+
+pub async fn run(context: &CliContext, args: WatchArgs) -> CliResult {
+    job_output::follow_selection(context, &args.select, &OutputFilter::default()).await
+}

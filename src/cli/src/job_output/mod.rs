@@ -1,0 +1,16 @@
+//! Prints the output of jobs, for `raftq logs`, `raftq watch`, `raftq run` and `raftq show --output`.
+//!
+//! `print` reads the output that already exists, and `follow` streams the output of a job until it finishes.
+
+mod excerpt;
+mod filter;
+mod follow;
+mod job_log;
+mod print;
+mod printer;
+
+pub use self::{
+    filter::OutputFilter,
+    follow::follow,
+    print::{follow_many, follow_selection, print_selection},
+};

@@ -1,0 +1,379 @@
+//! Waits until jobs finish or require intervention.
+//!
+//! A command sends successive long polls with the job's last known version. The node responds immediately if the job
+//! is final. The wait also stops if the job is buried. If the job depends on a buried job or no worker can run the job,
+//! the command prints a warning, because the wait could last indefinitely.
+
+pub mod blockers;
+mod child_jobs;
+pub mod ctrl_c;
+mod outcome;
+mod suspended;
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    time::Duration,
+};
+
+use futures::future::LocalBoxFuture;
+use indicatif::ProgressBar;
+use raftq_api::{
+    Field, JobId, JobStatus, LogDoc,
+    endpoints::{JobListQuery, WaitJob, WaitQuery, WhyJob},
+};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::Instant;
+
+pub use self::outcome::{command_exit, describe_outcome};
+use self::{
+    blockers::{BlockerReporter, REPORT_INTERVAL, buried_blocker_message, buried_causes},
+    ctrl_c::PendingJobs,
+    outcome::{describe_delay, describe_failure},
+};
+use crate::{
+    context::{CliContext, UNREACHABLE_MAX},
+    error::{CliError, CliResult, ExitKind},
+    output::{format::pluralize, job_text::SUBJECT_FIELDS},
+    parse::selector::join_ids,
+    requests::{decoded::Decoded, job_json::JobJson, pagination::PAGE_MAX},
+};
+
+/// The duration of one long poll. A short poll quickly detects a newly buried dependency or a frozen node.
+pub const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The duration of the long poll between two reads of many jobs.
+const BATCH_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum interval between two such reads, because a job with heavy output changes constantly.
+const READ_MS_MIN: usize = 50;
+const LIVE_FIELDS: &[Field] =
+    &[Field::Id, Field::Status, Field::State, Field::Version, Field::WaitReasons, Field::BlockedBy];
+const FINISHED_FIELDS: &[Field] = &[Field::Status, Field::State, Field::Suspended, Field::Ops];
+/// The page size for finished jobs, which is small because ops can contain output.
+const FINISHED_JOBS_PER_REQUEST: usize = 100;
+
+/// The response to one poll. Unlike `WaitResponse`, it keeps the JSON of the log lines for `--json`.
+#[derive(Deserialize)]
+pub struct PollResponse {
+    /// The job, if it has changed.
+    pub job: Option<JobJson>,
+    #[serde(default)]
+    pub log: Vec<Decoded<LogDoc>>,
+}
+
+/// The job state that the caller has already seen.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LastSeen {
+    pub version: Option<u64>,
+    pub log_serial: Option<u64>,
+}
+
+/// Waits for any number of jobs, and reports them as `raftq wait` does.
+pub async fn wait_for_selected(context: &CliContext, ids: &[u64]) -> CliResult {
+    if ids.is_empty() {
+        context.output.note("no active job matches, so there is nothing to wait for");
+        return Ok(ExitKind::Ok);
+    }
+    if let [id] = *ids {
+        let job = PendingJobs::new(ids).unless_interrupted(context, Box::pin(wait_until_settled(context, id))).await?;
+        report(context, &job)?;
+        report_child_jobs(context, &job);
+        return Ok(ExitKind::ok_if(job.succeeded()));
+    }
+    wait_for_jobs(context, ids).await
+}
+
+/// Waits for a job that was just submitted. Exits with the exit code of its command.
+pub async fn wait_for_job(context: &CliContext, id: u64) -> CliResult {
+    let job = PendingJobs::new(&[id]).unless_interrupted(context, Box::pin(wait_until_settled(context, id))).await?;
+    if context.output.is_json() {
+        context.output.json(&job.raw)?;
+    }
+    report_child_jobs(context, &job);
+    if !context.output.is_json() && !job.succeeded() {
+        report_output_files(context, &job);
+        context.output.note(&describe_failure(&job));
+    }
+    Ok(command_exit(&job))
+}
+
+/// Reports the location of the command's output if the output was redirected to files.
+pub fn report_output_files(context: &CliContext, job: &JobJson) {
+    if let Some(files) = job.output_files() {
+        context.output.note(&files);
+    }
+}
+
+/// Prints what became of the jobs that this job's commands submitted. They don't change this job's result.
+pub fn report_child_jobs(context: &CliContext, job: &JobJson) {
+    if let Some(sentence) = child_jobs::describe_child_jobs(job) {
+        context.output.note(&sentence);
+    }
+}
+
+/// Waits for many jobs with a progress bar and prints each job when it finishes.
+pub async fn wait_for_jobs(context: &CliContext, ids: &[u64]) -> CliResult {
+    let failed = await_all(context, ids, None).await?;
+    if context.output.is_terminal() {
+        context.output.line(&describe_totals(ids.len() as u64, failed))?;
+    }
+    Ok(ExitKind::ok_if(failed == 0))
+}
+
+/// Prints the output of a job that has finished.
+pub type OutputPrinter<'a> = &'a dyn Fn(u64) -> LocalBoxFuture<'a, Result<(), CliError>>;
+
+/// Waits for many jobs and prints each job's output when the job finishes, so that outputs do not interleave.
+pub async fn follow_jobs(context: &CliContext, ids: &[u64], print_output: OutputPrinter<'_>) -> CliResult {
+    let failed = await_all(context, ids, Some(print_output)).await?;
+    context.output.note(&describe_totals(ids.len() as u64, failed));
+    Ok(ExitKind::ok_if(failed == 0))
+}
+
+fn describe_totals(total: u64, failed: u64) -> String {
+    match failed {
+        0 => format!("{} succeeded", pluralize(total, "job")),
+        _ => format!("{} succeeded; {failed} failed, on hold or canceled", pluralize(total - failed, "job")),
+    }
+}
+
+/// Reports each job when it settles. Returns the number of jobs that did not succeed.
+pub async fn await_all(context: &CliContext, ids: &[u64], printer: Option<OutputPrinter<'_>>) -> Result<u64, CliError> {
+    let awaited = PendingJobs::new(ids);
+    awaited.unless_interrupted(context, Box::pin(until_all_settled(context, ids, &awaited, printer))).await
+}
+
+/// Reads up to a thousand jobs per request to keep the number of requests low. Between reads, long-polls one of the
+/// jobs, so that the completion of the last job is detected immediately.
+async fn until_all_settled(
+    context: &CliContext,
+    ids: &[u64],
+    awaited: &PendingJobs,
+    printer: Option<OutputPrinter<'_>>,
+) -> Result<u64, CliError> {
+    // A progress bar would overwrite the jobs' output.
+    let progress = match printer {
+        Some(_) => ProgressBar::hidden(),
+        None => context.output.job_progress(ids.len() as u64, "finished"),
+    };
+    let (mut open, mut failed, mut reporter) = (ids.to_vec(), 0, BlockerReporter::default());
+    let mut report_at = Instant::now() + BATCH_POLL_INTERVAL;
+    while !open.is_empty() {
+        let read_at = Instant::now();
+        let rest = open.split_off(open.len().min(PAGE_MAX));
+        let mut found = fetch_jobs(context, &open, LIVE_FIELDS).await?;
+        let live: Vec<JobJson> =
+            open.iter().filter_map(|id| found.remove(id)).filter(|job| !job.status.is_settled()).collect();
+        let is_live: HashSet<u64> = live.iter().map(JobJson::id).collect();
+        let (mut live_ids, over): (Vec<u64>, Vec<u64>) = open.iter().partition(|id| is_live.contains(*id));
+        for some in over.chunks(FINISHED_JOBS_PER_REQUEST) {
+            let mut jobs = fetch_jobs(context, some, &[&SUBJECT_FIELDS[..], FINISHED_FIELDS].concat()).await?;
+            for id in some {
+                let settled = match jobs.remove(id) {
+                    Some(job) if job.status.is_settled() => Ok(job),
+                    // The job was just retried.
+                    Some(_) => {
+                        live_ids.push(*id);
+                        continue;
+                    }
+                    // The response explains why the job is missing.
+                    None => wait_until_settled(context, *id).await,
+                };
+                awaited.mark_settled(*id);
+                let succeeded = match (printer, settled) {
+                    (Some(print_output), Ok(job)) => report_with_output(context, &job, print_output).await?,
+                    (_, settled) => progress.suspend(|| report_outcome(context, *id, settled))?,
+                };
+                failed += u64::from(!succeeded);
+                progress.inc(1);
+            }
+        }
+        if Instant::now() >= report_at {
+            reporter.report_for_jobs(context, &live).await;
+            report_at = Instant::now() + REPORT_INTERVAL;
+        }
+        if let Some(job) = live.first() {
+            let known = LastSeen { version: Some(job.version), log_serial: None };
+            let pause = if rest.is_empty() { BATCH_POLL_INTERVAL } else { Duration::ZERO };
+            match poll_once(context, job.id(), known, pause).await {
+                // The next read reports a deleted job.
+                Err(failure) if failure.rejection().is_none() => return Err(failure),
+                _ => {}
+            }
+            // Limit the load on the node to a thousand jobs per second.
+            tokio::time::sleep_until(read_at + Duration::from_millis(live.len().max(READ_MS_MIN) as u64)).await;
+        }
+        open = [rest, live_ids].concat();
+    }
+    progress.finish_and_clear();
+    Ok(failed)
+}
+
+/// Prints the job's output and then its outcome. Returns whether the job has succeeded.
+async fn report_with_output(
+    context: &CliContext,
+    job: &JobJson,
+    print_output: OutputPrinter<'_>,
+) -> Result<bool, CliError> {
+    if context.output.is_json() {
+        return report_outcome(context, job.id(), Ok(job.clone()));
+    }
+    if job.last_attempt().is_some() {
+        print_output(job.id()).await?;
+    }
+    context.output.note(&describe_outcome(job));
+    report_child_jobs(context, job);
+    Ok(job.succeeded())
+}
+
+/// Reads the given jobs and omits missing jobs.
+async fn fetch_jobs(context: &CliContext, ids: &[u64], fields: &[Field]) -> Result<HashMap<u64, JobJson>, CliError> {
+    let query = JobListQuery {
+        ids: Some(join_ids(ids)),
+        fields: Some(Field::join(fields)),
+        limit: Some(PAGE_MAX),
+        ..JobListQuery::default()
+    };
+    let page = context.between_polls().read_job_page::<JobJson>(&query).await?;
+    let found = page.jobs.into_iter().filter(|job| !job.missing);
+    Ok(found.map(|job| (job.id(), job)).collect())
+}
+
+/// Returns whether the job has succeeded.
+fn report_outcome(context: &CliContext, id: u64, settled: Result<JobJson, CliError>) -> Result<bool, CliError> {
+    let job = match settled {
+        Ok(job) => job,
+        Err(failure) => {
+            let Some(error) = failure.rejection() else { return Err(failure) };
+            context.output.report_rejection("job", id, error);
+            return Ok(false);
+        }
+    };
+    if !context.output.is_terminal() || !job.succeeded() {
+        report(context, &job)?;
+    }
+    report_child_jobs(context, &job);
+    Ok(job.succeeded())
+}
+
+/// Waits until the job is final or buried.
+pub async fn wait_until_settled(context: &CliContext, id: u64) -> Result<JobJson, CliError> {
+    let mut known = LastSeen::default();
+    let mut blockers = BlockerLookup::default();
+    loop {
+        let answer = poll_once(context, id, known, LONG_POLL_TIMEOUT).await?;
+        let job = answer.job;
+        known.version = job.as_ref().map(|job| job.version).or(known.version);
+        match job {
+            Some(job) if job.status.is_settled() => return Ok(job),
+            job => blockers.warn(context, id, job.as_ref()).await?,
+        }
+    }
+}
+
+/// Finds out what keeps a job waiting.
+#[derive(Default)]
+pub struct BlockerLookup {
+    status: JobStatus,
+    /// The messages that were already printed.
+    reported: BTreeSet<String>,
+}
+
+impl BlockerLookup {
+    /// Prints each reason for a potentially long wait once. `changed` is the job if it has changed.
+    pub async fn warn(&mut self, context: &CliContext, id: u64, changed: Option<&JobJson>) -> Result<(), CliError> {
+        if let Some(job) = changed {
+            self.status = job.status.clone();
+        }
+        match (&self.status, changed) {
+            (JobStatus::Blocked, _) => self.warn_of_blockers(context, id, changed).await,
+            // Most queued jobs run soon. So the reason is printed only if the job has not changed during a whole poll.
+            (JobStatus::Queued, None) => self.warn_of_reasons(context, id).await,
+            (JobStatus::Delayed, None) => self.report_retry_time(context, id).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the blockers each time, because the job itself does not change when one of them is buried.
+    async fn warn_of_blockers(
+        &mut self,
+        context: &CliContext,
+        id: u64,
+        changed: Option<&JobJson>,
+    ) -> Result<(), CliError> {
+        // This response also lists indirect blockers and those within a group.
+        let why = context.between_polls().request(WhyJob(JobId(id))).send().await?;
+        buried_causes(&why)
+            .into_iter()
+            .for_each(|blocker| self.print_once(context, buried_blocker_message(id, blocker)));
+        // Most suspensions are brief, so report only those that last for a whole poll.
+        if changed.is_none() {
+            suspended::describe(&why).into_iter().for_each(|note| self.print_once(context, note));
+        }
+        Ok(())
+    }
+
+    /// Reports when a delayed job is due, so that a user who follows a failed command sees the pending retry.
+    async fn report_retry_time(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
+        let fields = [Field::Id, Field::Status, Field::State, Field::ReadyAt, Field::ErrorLine];
+        let job = context.between_polls().read_job(id, &fields).await?;
+        if let Some(at) = job.ready_at.filter(|_| job.status == JobStatus::Delayed) {
+            self.print_once(context, describe_delay(&job, at));
+        }
+        Ok(())
+    }
+
+    fn print_once(&mut self, context: &CliContext, text: String) {
+        if !self.reported.contains(&text) {
+            context.output.note(&text);
+            self.reported.insert(text);
+        }
+    }
+
+    async fn warn_of_reasons(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
+        let job = context.between_polls().read_job(id, &[Field::WaitReasons]).await?;
+        let reasons = job.wait_messages().join("; ");
+        if !reasons.is_empty() {
+            self.print_once(context, format!("job {id} is waiting: {reasons}"));
+        }
+        Ok(())
+    }
+}
+
+/// Sends one long poll. Returns immediately if the job is final or newer than `known`, and otherwise when the job
+/// changes or `poll` elapses.
+pub async fn poll_once(
+    context: &CliContext,
+    id: u64,
+    known: LastSeen,
+    poll: Duration,
+) -> Result<PollResponse, CliError> {
+    let now = Instant::now();
+    let end = context.wait_deadline();
+    if end.is_some_and(|end| end <= now) {
+        return Err(CliError::TimedOut(format!("timed out waiting for job {id}, which is still active")));
+    }
+    let poll = end.map_or(poll, |end| poll.min(end - now));
+    let timeout_ms = Some(poll.as_millis() as u64);
+    let query = WaitQuery { since: known.version, log_serial: known.log_serial, fields: None, timeout_ms };
+    let deadline = end.map_or(now + poll + UNREACHABLE_MAX, |_| context.deadline_between_polls());
+    context
+        .request(WaitJob(JobId(id)))
+        .query(&query)
+        .map_call(|call| call.deadline(deadline).waiting(poll))
+        .send_as()
+        .await
+}
+
+/// Prints one finished job as a row.
+fn report(context: &CliContext, job: &JobJson) -> Result<(), CliError> {
+    if context.output.is_json() {
+        return Ok(context
+            .output
+            .json(&json!({ "id": job.id(), "status": job.status, "exit_code": job.exit_code() }))?);
+    }
+    if context.output.is_terminal() {
+        return Ok(context.output.line(&describe_outcome(job))?);
+    }
+    let code = job.exit_code().map_or_else(|| "-".to_owned(), |code| code.to_string());
+    Ok(context.output.rows(&[], &[vec![job.id().to_string(), job.status.to_string(), code]])?)
+}
