@@ -6,8 +6,10 @@
 //! [`error::CliError`]. A failure is printed to standard error as one sentence, or with `--json` as an API error
 //! object.
 //!
-//! The commands share `parse` for arguments and input, `requests` for API calls, and `output` for printing. `loadgen`
-//! generates the load for `raftq bench` and `raftq drill`. A new command also needs an entry in `help::GROUPS`.
+//! No command imports another. The commands share `parse` for arguments and input, `requests` for API calls, and
+//! `output` for printing. `spec_args`, `job_changes`, `waiting` and `job_output` build on those to describe, change,
+//! await and follow jobs. `loadgen` generates the load for `raftq bench` and `raftq drill`. A new command also needs an
+//! entry in `help::GROUPS`.
 
 #![cfg_attr(not(feature = "server"), allow(dead_code, reason = "some helpers serve only the omitted commands"))]
 
@@ -17,12 +19,14 @@ mod commands;
 mod context;
 mod error;
 mod help;
+mod job_changes;
 mod job_output;
 pub mod loadgen;
 mod nouns;
 mod output;
 mod parse;
 mod requests;
+mod spec_args;
 #[cfg(test)]
 mod tests;
 mod waiting;

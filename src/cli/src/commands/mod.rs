@@ -1,4 +1,4 @@
-//! One module for each subcommand.
+//! One module for each subcommand, or for a family of subcommands. These modules do not import each other.
 
 pub mod auth;
 #[cfg(feature = "server")]

@@ -3,10 +3,10 @@
 
 use raftq_api::{Priority, PriorityRequest, parse_priority};
 
-use super::modify::{self, JobAction, Operation, RequiredSelector};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    job_changes::{self, JobAction, Operation, RequiredSelector},
     parse::units::IdRange,
 };
 
@@ -29,7 +29,7 @@ pub async fn run(context: &CliContext, args: PriorityArgs) -> CliResult {
     let action = JobAction::new(operation, "change the priority of", "priority --to high");
     let priority = priority.0;
     let action = action.with_message(format!("has priority {priority}"));
-    let exit = modify::apply(context, &jobs, &action).await?;
+    let exit = job_changes::apply(context, &jobs, &action).await?;
     let all_have_it = exit == ExitKind::Ok && !action.was_already_finished();
     let ids = &jobs.selection.ids;
     if all_have_it && !ids.is_empty() && !jobs.dry_run && !context.output.is_terminal() {

@@ -2,14 +2,13 @@
 //! keep the dependencies among them.
 
 use raftq_api::{BulkAnswer, JobId, RerunJobsRequest, RerunResult, endpoints::RerunJobs};
-
 use raftq_types::limits::JOBS_PER_REQUEST_MAX;
 use serde_json::json;
 
-use super::modify::{RequiredSelector, sparing};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind, exit_for_code},
+    job_changes::{RequiredSelector, sparing},
     output::{error_messages, summary::bulk_summary},
     parse::selector::SelectorArgs,
     requests::{legacy, resolve_selector},

@@ -3,17 +3,13 @@
 use std::time::Duration;
 
 use raftq_api::{ArchiveAge, ArchiveRequest, JobStatus, endpoints::Autoarchive};
-
 use raftq_common::clock::Clock;
 use serde_json::json;
 
-use super::{
-    Operation,
-    action::{JobAction, RequiredSelector, count_matching},
-};
 use crate::{
     context::CliContext,
     error::{CliResult, ExitKind},
+    job_changes::{JobAction, Operation, RequiredSelector, count_matching},
     output::{confirm, format::pluralize},
     parse::{selector::SelectorArgs, units},
 };

@@ -4,17 +4,13 @@ use clap::{Arg, builder::Resettable};
 use raftq_api::{BulkAnswer, endpoints::EditRequest};
 use serde_json::{Map, Value};
 
-use super::{
-    Operation,
-    action::{JobAction, RequiredSelector, apply, apply_individually},
-    report,
-};
 use crate::{
-    commands::submit::spec_args::JobArgs,
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    job_changes::{JobAction, Operation, RequiredSelector, apply, apply_individually, report},
     parse::{field_assignment, selector::SelectorArgs, units::IdRange},
     requests::{legacy, resolve_selector},
+    spec_args::JobArgs,
 };
 
 #[derive(Debug, clap::Args)]

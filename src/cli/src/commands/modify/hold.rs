@@ -2,12 +2,14 @@
 
 use raftq_api::BuryRequest;
 
-use super::{
-    Operation,
-    action::{JobAction, RequiredSelector, apply},
-    retry,
+use super::retry;
+use crate::{
+    context::CliContext,
+    error::CliResult,
+    job_changes::{JobAction, Operation, RequiredSelector, apply},
+    parse::units,
+    requests::legacy::bulk::KickScope,
 };
-use crate::{context::CliContext, error::CliResult, parse::units, requests::legacy::bulk::KickScope};
 
 #[derive(Debug, clap::Args)]
 pub struct HoldArgs {

@@ -1,27 +1,24 @@
-//! Commands that change jobs. `operation` defines the requests, `action` applies one to a selection, and `report`
-//! prints the results.
-//! [`super::priority`] has a separate syntax.
+//! Commands that change jobs. `raftq priority` has a separate syntax, and therefore its own module.
 
-mod action;
 mod autoarchive;
 mod edit;
 mod hold;
-mod operation;
-mod report;
 mod retry;
-pub mod sparing;
 
 use raftq_api::CancelRequest;
 
 pub use self::{
-    action::{JobAction, RequiredSelector, apply},
     autoarchive::{AutoarchiveArgs, autoarchive},
     edit::{EditArgs, edit},
     hold::{HoldArgs, UnholdArgs, hold, unhold},
-    operation::Operation,
     retry::{KickArgs, RetryArgs, kick, retry},
 };
-use crate::{context::CliContext, error::CliResult, parse::units};
+use crate::{
+    context::CliContext,
+    error::CliResult,
+    job_changes::{JobAction, Operation, RequiredSelector, apply, report},
+    parse::units,
+};
 
 #[derive(Debug, clap::Args)]
 pub struct CancelArgs {

@@ -3,14 +3,10 @@
 
 use raftq_api::{BulkAnswer, JobStatus};
 
-use super::{
-    Operation,
-    action::{JobAction, RequiredSelector, apply},
-    report,
-};
 use crate::{
     context::CliContext,
     error::{CliResult, ExitKind},
+    job_changes::{JobAction, Operation, RequiredSelector, apply, report},
     output::format::pluralize,
     parse::{
         selector::SelectorArgs,

@@ -12,11 +12,11 @@ use raftq_api::{
 use raftq_client::ClientError;
 use serde_json::json;
 
-use super::submit::{conflict_args::PolicyArg, spec_args::SpecArgs};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::units,
+    spec_args::{SpecArgs, conflict_args::PolicyArg},
 };
 
 #[derive(Debug, clap::Args)]

@@ -12,12 +12,11 @@ use serde_json::{Value, json};
 use super::{
     Waiting,
     batch_deps::DependencyResolver,
-    conflict_args::ConflictArgs,
     failed_batch::warn_if_joined,
+    ignored_settings::IgnoredSettings,
     job_reader::{InputJob, JobList, JobReader, ParsedJob},
     json_splitter::SyntaxError,
     stale_failures::SubmittedGroups,
-    warnings::{IgnoredSettings, References},
 };
 use crate::{
     context::CliContext,
@@ -26,6 +25,7 @@ use crate::{
     output::format::pluralize,
     parse::input::InputFile,
     requests::legacy,
+    spec_args::{conflict_args::ConflictArgs, warnings::References},
     waiting,
 };
 

@@ -13,12 +13,12 @@ use raftq_common::encoding;
 use super::{
     array::ArrayIndexes,
     json_splitter::{JsonSplitter, RawSpec, SyntaxError},
-    spec_args::SpecTemplate,
     table::TableJobs,
 };
 use crate::{
     error::CliError,
     parse::input::{InputFile, SPEC_BYTES_MAX},
+    spec_args::SpecTemplate,
 };
 
 /// A job, and the line on which it begins or its index in an array.

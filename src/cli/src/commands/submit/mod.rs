@@ -3,20 +3,14 @@
 mod array;
 mod batch_deps;
 mod bulk;
-pub mod conflict_args;
-mod cwd;
-mod env_file;
 mod failed_batch;
+mod ignored_settings;
 mod job_reader;
 mod json_splitter;
 mod no_worker_warning;
-mod resolve_program;
-mod script;
-pub mod spec_args;
 mod spec_size;
 mod stale_failures;
 mod table;
-mod warnings;
 
 use std::path::PathBuf;
 
@@ -27,8 +21,8 @@ use raftq_client::EndpointCall;
 use serde_json::json;
 
 use self::{
-    array::ArrayIndexes, conflict_args::ConflictArgs, cwd::resolve_working_dir, job_reader::JobList,
-    spec_args::SpecTemplate, stale_failures::SubmittedGroups, table::TableJobs, warnings::IgnoredSettings,
+    array::ArrayIndexes, ignored_settings::IgnoredSettings, job_reader::JobList, stale_failures::SubmittedGroups,
+    table::TableJobs,
 };
 use crate::{
     context::CliContext,
@@ -36,6 +30,7 @@ use crate::{
     job_output,
     parse::input::InputFile,
     requests::legacy,
+    spec_args::{self, SpecTemplate, conflict_args::ConflictArgs, cwd::resolve_working_dir},
     waiting::{self, ctrl_c::PendingJobs},
 };
 

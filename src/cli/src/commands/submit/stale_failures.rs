@@ -8,8 +8,8 @@ use std::{
 
 use raftq_api::{Field, JobRecord, JobStatus, Spec, Suspension, endpoints::JobListQuery};
 
-use super::{batch_deps::depends, warnings::dependency_group};
-use crate::{context::CliContext, requests::job_json};
+use super::batch_deps::depends;
+use crate::{context::CliContext, requests::job_json, spec_args::warnings::dependency_group};
 
 /// The groups that the submitted jobs belong to or depend on.
 #[derive(Default)]

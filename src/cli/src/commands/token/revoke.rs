@@ -7,14 +7,13 @@ use raftq_api::{
     CancelRequest, RevokeRequest,
     endpoints::{ListSchedules, PauseSchedule, RevokeToken, ShowAuth},
 };
-
 use serde_json::{Map, json};
 
 use super::fetch_tokens;
 use crate::{
-    commands::modify::Operation,
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    job_changes::Operation,
     output::format::pluralize,
     parse::units,
 };

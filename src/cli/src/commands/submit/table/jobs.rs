@@ -7,15 +7,17 @@ use raftq_types::job::Json;
 use serde_json::{json, value::RawValue};
 
 use super::{
-    super::{
-        cwd::resolve_working_dir,
-        resolve_program::resolve_program,
-        spec_args::{INDEX_VARIABLE, SpecArgs, SpecTemplate, expand_index},
-    },
     Cell, CellValue, Row, Table,
     placeholders::{self, Piece, VARIABLE_PREFIX, is_name_char, shell_text_position, variable_name},
 };
-use crate::{error::CliError, parse::input::InputFile};
+use crate::{
+    error::CliError,
+    parse::input::InputFile,
+    spec_args::{
+        INDEX_VARIABLE, SpecArgs, SpecTemplate, cwd::resolve_working_dir, expand_index,
+        resolve_program::resolve_program,
+    },
+};
 
 pub struct TableJobs {
     pub template: SpecTemplate,

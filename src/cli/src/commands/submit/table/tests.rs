@@ -4,7 +4,7 @@ use clap::Parser;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{commands::submit::spec_args::SpecArgs, tests::words};
+use crate::{spec_args::SpecArgs, tests::words};
 
 #[derive(Parser)]
 struct TestCli {

@@ -1,9 +1,15 @@
 //! Builds a job's spec, or a patch for it, from flags.
 
+pub mod conflict_args;
+pub mod cwd;
+mod env_file;
 mod job_args;
 mod patch;
+pub mod resolve_program;
+mod script;
 mod template;
 mod values;
+pub mod warnings;
 
 use std::collections::BTreeMap;
 
@@ -14,16 +20,15 @@ use raftq_types::{
     resources::GPU,
 };
 
-use self::values::{TimeEstimate, inherited_environment, milliseconds, parse_body, seconds, with_short_rate};
+use self::{
+    cwd::resolve_working_dir,
+    script::Script,
+    values::{TimeEstimate, inherited_environment, milliseconds, parse_body, seconds, with_short_rate},
+    warnings::References,
+};
 pub use self::{
     job_args::JobArgs,
     template::{INDEX_VARIABLE, SpecTemplate, expand_index},
-};
-use super::{
-    cwd::resolve_working_dir,
-    env_file, resolve_program,
-    script::Script,
-    warnings::{self, References},
 };
 use crate::error::CliError;
 

@@ -1,0 +1,59 @@
+//! Warns about the settings of a submission that had no effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raftq_api::{LimitDifference, SubmitResult};
+
+/// The settings of a submission that had no effect.
+#[derive(Default)]
+pub struct IgnoredSettings {
+    /// The existing jobs that were not updated, by the fields that differ.
+    jobs: BTreeMap<Vec<Box<str>>, Vec<u64>>,
+    /// The warnings about limit groups that already have other limits.
+    limits: BTreeSet<String>,
+}
+
+impl IgnoredSettings {
+    pub fn add(&mut self, result: &SubmitResult) {
+        let warning =
+            |difference: &LimitDifference| format!("{difference}; to change it, use `raftq limit {}`", difference.name);
+        self.limits.extend(result.limit_differences.iter().map(warning));
+        if let Some(id) = result.id.filter(|_| !result.differs.is_empty()) {
+            self.jobs.entry(result.differs.clone()).or_default().push(id.0);
+        }
+    }
+
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        let jobs = self.jobs.iter().map(|(fields, ids)| {
+            let fields = fields.join(", ");
+            match &ids[..] {
+                [id] => format!("job {id} already exists and keeps its own {fields}"),
+                ids => {
+                    format!("job {} and {} more already exist and keep their own {fields}", ids[0], ids.len() - 1)
+                }
+            }
+        });
+        jobs.chain(self.limits.iter().cloned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn unchanged_jobs_are_reported_together() {
+        let mut ignored = IgnoredSettings::default();
+        for (id, differs) in [(17, &["retries"][..]), (18, &["retries"]), (19, &[]), (20, &["cwd", "env"])] {
+            ignored
+                .add(&serde_json::from_value(json!({ "ok": true, "id": id, "differs": differs })).expect("a result"));
+        }
+        let expected = [
+            "job 20 already exists and keeps its own cwd, env",
+            "job 17 and 1 more already exist and keep their own retries",
+        ];
+        assert_eq!(ignored.warnings().collect::<Vec<_>>(), expected);
+    }
+}

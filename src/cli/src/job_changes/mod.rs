@@ -1,0 +1,12 @@
+//! Changes the jobs that a command selects. `operation` defines the requests, `action` applies one to a selection, and
+//! `report` prints the results.
+
+mod action;
+mod operation;
+pub mod report;
+pub mod sparing;
+
+pub use self::{
+    action::{JobAction, RequiredSelector, apply, apply_individually, count_matching},
+    operation::Operation,
+};
