@@ -9,8 +9,8 @@ use crate::source::{Source, crates, read, sources};
 const EXCEPTIONS: &[(&str, &[&str])] = &[
     // The backend and the waiters use the sessions' reservations.
     ("beanstalkd", &["backend", "protocol", "reserve", "session"]),
-    // The context owns the output and the client, and completion needs both the context and the command tree.
-    ("cli", &["commands", "context", "output", "parse", "requests"]),
+    // The context owns the output and the client, and requests and completion need the context.
+    ("cli", &["context", "output", "parse", "requests"]),
     // The in-memory node is one of the transports, and the test cluster builds a client on that transport.
     ("client", &["testing", "transport"]),
     // `NodeCore` holds the state of these components, and the components add methods to `NodeCore`.
@@ -40,6 +40,30 @@ fn modules_of_each_crate_have_no_import_cycle() {
     assert!(cycles.is_empty(), "these modules import each other:\n{}", cycles.join("\n"));
 }
 
+#[test]
+fn cli_commands_do_not_import_each_other() {
+    let imports = imports_between_commands(&sources("src/cli/src/commands"));
+    assert!(imports.is_empty(), "move what these commands share out of src/cli/src/commands:\n{}", imports.join("\n"));
+}
+
+fn imports_between_commands(files: &[Source]) -> Vec<String> {
+    let commands: BTreeSet<&str> = files.iter().filter_map(|file| module_path(file).get(1).copied()).collect();
+    let mut imports = Vec::new();
+    for file in files {
+        let Some(own) = module_path(file).get(1).copied() else { continue };
+        for path in imported_paths(file) {
+            if let [directory, command, ..] = path.as_slice()
+                && directory == "commands"
+                && command != own
+                && commands.contains(command.as_str())
+            {
+                imports.push(format!("{} imports {command}", file.path));
+            }
+        }
+    }
+    imports
+}
+
 /// The crate documentation of `raftq-core` lists the layers from the top down.
 #[test]
 fn core_layers_import_only_lower_layers() {
@@ -67,12 +91,10 @@ fn import_graph(files: &[Source]) -> Graph {
     let modules: BTreeSet<&str> = files.iter().filter_map(|file| module_path(file).first().copied()).collect();
     let mut graph = Graph::new();
     for file in files {
-        let (path, code) = (module_path(file), file.production());
-        let Some(own) = path.first() else { continue };
-        let relative_root = "super::".repeat(path.len());
-        let names = ["crate::", &relative_root].map(|prefix| names_after(&code, prefix)).concat();
-        let imports = names.into_iter().filter(|name| name != own && modules.contains(name));
-        graph.entry((*own).to_owned()).or_default().extend(imports.map(str::to_owned));
+        let Some(own) = module_path(file).first().copied() else { continue };
+        let names = imported_paths(file).into_iter().filter_map(|path| path.into_iter().next());
+        let imports = names.filter(|name| name != own && modules.contains(name.as_str()));
+        graph.entry(own.to_owned()).or_default().extend(imports);
     }
     graph
 }
@@ -83,13 +105,38 @@ fn module_path(file: &Source) -> Vec<&str> {
     segments.filter(|segment| !matches!(*segment, "mod" | "lib")).collect()
 }
 
-/// Returns the identifiers that directly follow `prefix`: `a` and `c` for `crate::{a::B, c}`.
-fn names_after<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
-    let paths =
-        code.split(prefix).skip(1).flat_map(|rest| rest.strip_prefix('{').map_or_else(|| vec![rest], group_items));
+/// Returns the paths in a file that start with `crate` or `super`, relative to the crate root.
+fn imported_paths(file: &Source) -> Vec<Vec<String>> {
+    let code = file.production();
+    let own: Vec<String> = module_path(file).into_iter().map(str::to_owned).collect();
+    let mut paths = Vec::new();
+    for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
+        if !code[..at].ends_with("::") {
+            resolve(own.clone(), &code[at..], &mut paths);
+        }
+    }
     paths
-        .filter_map(|path| path.trim_start().split(|next: char| !next.is_alphanumeric() && next != '_').next())
-        .collect()
+}
+
+/// Resolves the path or the group of paths at the start of `code`, relative to the module `base`.
+fn resolve(mut base: Vec<String>, code: &str, paths: &mut Vec<Vec<String>>) {
+    let code = code.trim_start();
+    if let Some(group) = code.strip_prefix('{') {
+        for item in group_items(group) {
+            resolve(base.clone(), item, paths);
+        }
+        return;
+    }
+    let end = code.find(|next: char| !next.is_alphanumeric() && next != '_').unwrap_or(code.len());
+    match &code[..end] {
+        "crate" => base.clear(),
+        "super" => drop(base.pop()),
+        name => base.push(name.to_owned()),
+    }
+    match code[end..].strip_prefix("::") {
+        Some(rest) => resolve(base, rest, paths),
+        None => paths.push(base),
+    }
 }
 
 /// Splits a brace group at its top-level commas. `group` starts after the opening brace.
@@ -151,7 +198,6 @@ fn parse_layers_skips_other_lines() {
 
 #[test]
 fn find_cycle_follows_grouped_relative_and_inline_paths() {
-    let file = |path: &str, text: &str| Source { path: format!("src/example/src/{path}"), text: text.to_owned() };
     let files = [
         file("a.rs", "use crate::{Root, b::{inner::B, c}};\n"),
         file("b/inner.rs", "use super::a;\nuse super::super::c::C;\n"),
@@ -159,4 +205,20 @@ fn find_cycle_follows_grouped_relative_and_inline_paths() {
     ];
     assert_eq!(find_cycle(&import_graph(&files)).expect("there is a cycle"), ["a", "b", "c"]);
     assert_eq!(find_cycle(&import_graph(&files[..2])), None);
+}
+
+#[test]
+fn find_command_imports_follows_nested_groups_and_ignores_own_modules() {
+    let files = [
+        file("commands/mod.rs", "pub use self::a::A;\n"),
+        file("commands/a.rs", "use crate::{commands::{a::A, b}, output::c};\n"),
+        file("commands/b/inner.rs", "use super::{super::{c::C}, B};\n"),
+        file("commands/c.rs", "#[cfg(test)]\nuse super::b;\nconst ID: u64 = super::a::ID;\n"),
+    ];
+    let expected = ["a.rs imports b", "b/inner.rs imports c", "c.rs imports a"];
+    assert_eq!(imports_between_commands(&files), expected.map(|import| format!("src/example/src/commands/{import}")));
+}
+
+fn file(path: &str, text: &str) -> Source {
+    Source { path: format!("src/example/src/{path}"), text: text.to_owned() }
 }
