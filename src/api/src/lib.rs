@@ -19,6 +19,7 @@
 //! - `filter` parses and evaluates the expressions that select jobs.
 //! - `json` decodes and validates JSON.
 //! - `openapi`, which only tests compile, generates `openapi.json` from the table and the doc comments.
+//! - `releases` names the release that added a feature.
 //! - `inferred_facts` interprets the reports of older workers.
 
 #[doc(hidden)]
@@ -31,6 +32,7 @@ mod messages;
 #[cfg(test)]
 mod openapi;
 mod plain_text;
+mod releases;
 pub mod spec;
 #[cfg(test)]
 mod tests;
@@ -139,6 +141,8 @@ pub use raftq_types::{
     schedule::{Missed, Overlap},
     totals::Ends as QueueTotals,
 };
+#[doc(hidden)]
+pub use releases::{ApiFeature, Release};
 pub use spec::command_key::{Inherited, command_key, does_the_same, inherited, is_first_part, job_key, whole_key};
 pub use spec::from_model::{Patch, differences};
 pub use spec::inline_environment::write_environment;

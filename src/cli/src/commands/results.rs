@@ -1,7 +1,7 @@
 //! `raftq results`: prints the results of selected jobs, or of the jobs that a job depends on.
 
 use raftq_api::{
-    Field, JobId, JobState, JobStatus, MaybeKnown, ResultRecord, Suspension,
+    ApiFeature, Field, JobId, JobState, JobStatus, MaybeKnown, ResultRecord, Suspension,
     endpoints::{JobListQuery, LeasedPageQuery, ListDependencies, ListGroupResults, ListInputs, PageQuery},
     json::big_numbers,
 };
@@ -73,7 +73,8 @@ pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
     let (mut totals, mut rows, mut after) = (Totals::default(), Vec::new(), None);
     loop {
         let page = source.read_page(context, after).await;
-        let page = page.map_err(|failure| legacy::explain_missing_route(failure, "read the results"))?;
+        let page = page
+            .map_err(|failure| legacy::explain_missing_route(failure, "read the results", ApiFeature::ResultPages))?;
         totals.add(&page);
         for mut result in page.results {
             if context.output.is_terminal() {

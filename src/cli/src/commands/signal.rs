@@ -1,6 +1,8 @@
 //! `raftq signal`: sends a signal to a workflow.
 
-use raftq_api::{Field, JobId, SignalRequest, WaitCause, endpoints::SendSignal, spec::exec_args::format_command_line};
+use raftq_api::{
+    ApiFeature, Field, JobId, SignalRequest, WaitCause, endpoints::SendSignal, spec::exec_args::format_command_line,
+};
 use raftq_types::job::{Status, is_command};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -39,7 +41,8 @@ pub async fn run(context: &CliContext, args: SignalArgs) -> CliResult {
     let key = key.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
     let request = SignalRequest { name: name.as_str().into(), value, key: Some(key.as_str().into()) };
     let response = context.request(SendSignal(JobId(id))).body(&request).send_decoded().await;
-    let response = response.map_err(|failure| legacy::explain_missing_route(failure, "send the signal"))?;
+    let response =
+        response.map_err(|failure| legacy::explain_missing_route(failure, "send the signal", ApiFeature::Signals))?;
     let status = response.job.status.0;
     if context.output.is_json() {
         context.output.json(&response.raw)?;

@@ -3,7 +3,7 @@
 //! The words `failed` and `waiting` stand for API statuses, so they also match jobs that are on hold or scheduled.
 //! Reads keep that meaning, because scripts rely on it. A change spares those jobs, unless another word names them.
 
-use raftq_api::JobState;
+use raftq_api::{ApiFeature, JobState};
 
 use super::Operation;
 use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs, requests::legacy};
@@ -34,7 +34,7 @@ pub async fn exclude(
     if spared.is_empty() {
         return Ok(selection.clone());
     }
-    let has_states = legacy::has_states(context).await?;
+    let has_states = legacy::cluster_has(context, ApiFeature::JobStates).await?;
     let condition = |state: &JobState| match has_states {
         true => format!("state != {}", state.name()),
         false => legacy::states::exclusion(*state).to_owned(),

@@ -1,7 +1,7 @@
 //! `raftq edit`: changes fields of the selected jobs.
 
 use clap::{Arg, builder::Resettable};
-use raftq_api::{BulkAnswer, endpoints::EditRequest};
+use raftq_api::{ApiFeature, BulkAnswer, endpoints::EditRequest};
 use serde_json::{Map, Value};
 
 use crate::{
@@ -66,7 +66,7 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     target.check(&action)?;
     let is_selection = target.selection.is_by_property() || target.dry_run;
     let is_one_job = !is_selection && target.selection.ids().len() == 1;
-    let in_bulk = !has_version && !is_one_job && legacy::has_states(context).await?;
+    let in_bulk = !has_version && !is_one_job && legacy::cluster_has(context, ApiFeature::BulkEdits).await?;
     // A pipe gets a result for each job, which the bulk route returns only for a list of IDs.
     if in_bulk && context.output.is_terminal() && !context.output.is_json() {
         return Box::pin(apply(context, &target, &action)).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftq_api::{
-    JobStatus, WorkerListResponse, WorkerView,
+    ApiFeature, JobStatus, WorkerListResponse, WorkerView,
     endpoints::{ListWorkers, PauseWorker, ResumeWorker, WorkerPauseRequest},
 };
 
@@ -83,7 +83,7 @@ impl Target {
 /// Interprets `name` as a worker's ID, or else as a host, which stands for all workers that are registered there.
 async fn resolve(context: &CliContext, name: &str, gpus: &[String]) -> Result<Vec<Target>, CliError> {
     if !gpus.is_empty() && !legacy::cluster_rules(context).await?.devices {
-        return Err(CliError::usage("cannot use --gpus: the cluster runs an earlier version of raftq; upgrade it"));
+        return Err(CliError::usage(legacy::upgrade_message("use --gpus", ApiFeature::GpuPauses.since())));
     }
     let list: WorkerListResponse<Decoded<WorkerView>> = context.request(ListWorkers).send_as().await?;
     let is_worker =

@@ -1,7 +1,7 @@
 //! `raftq stats -q`: the attempts of one queue over time and by job name.
 
 use raftq_api::{
-    ActivityResponse, ActivitySeries, ActivitySummary, Percentiles,
+    ActivityResponse, ActivitySeries, ActivitySummary, ApiFeature, Percentiles,
     endpoints::{ActivityQuery, ShowActivity},
 };
 
@@ -37,7 +37,9 @@ pub async fn show(context: &CliContext, queue: &str, name: Option<&str>, history
     }
     let query = ActivityQuery { queue: Some(queue.to_owned()), range: Some(range.name().to_owned()), by: None };
     let response = context.request(ShowActivity).query(&query).send_decoded().await;
-    let response = response.map_err(|failure| explain_missing_route(failure, "show the statistics of a queue"))?;
+    let response = response.map_err(|failure| {
+        explain_missing_route(failure, "show the statistics of a queue", ApiFeature::QueueActivity)
+    })?;
     let output = &context.output;
     let activity = match name {
         None if output.is_json() => {

@@ -13,7 +13,7 @@ pub mod unique_key;
 
 use std::collections::HashSet;
 
-use raftq_api::{ErrorBody, endpoints::ShowCluster};
+use raftq_api::{ApiFeature, ErrorBody, Release, endpoints::ShowCluster};
 use raftq_types::feature_level::{FeatureLevel, Rules};
 
 use crate::{context::CliContext, error::CliError};
@@ -38,14 +38,17 @@ const ADDED_FIELDS: [&[(&str, &[&str])]; 3] = [
 /// Sending the new request and falling back on an error would not work: the error is `busy`, which the client retries
 /// until the command's deadline.
 pub async fn cluster_rules(context: &CliContext) -> Result<&'static Rules, CliError> {
-    let status = context.request(ShowCluster).send().await?;
-    Ok(status.feature_level.map_or(FeatureLevel::FIRST, FeatureLevel).rules())
+    Ok(feature_level(context).await?.rules())
 }
 
-/// Returns whether every node can select and count jobs by state.
-pub async fn has_states(context: &CliContext) -> Result<bool, CliError> {
-    // Job states have no feature flag, so check a feature that was introduced at the same level.
-    Ok(cluster_rules(context).await?.sweeps)
+/// Like [`cluster_rules`], for a feature that has no rule.
+pub async fn cluster_has(context: &CliContext, feature: ApiFeature) -> Result<bool, CliError> {
+    Ok(feature.is_on_all_members(feature_level(context).await?))
+}
+
+async fn feature_level(context: &CliContext) -> Result<FeatureLevel, CliError> {
+    let status = context.request(ShowCluster).send().await?;
+    Ok(status.feature_level.map_or(FeatureLevel::FIRST, FeatureLevel))
 }
 
 /// Returns whether the node rejected this field, parameter or header.
@@ -54,11 +57,16 @@ pub fn rejects_field(failure: &CliError, name: &str) -> bool {
     field.is_some_and(|field| field == name)
 }
 
-/// Explains the response of a node that lacks a workflow route. The error for a missing job has an `id`.
-pub fn explain_missing_route(failure: CliError, action: &str) -> CliError {
+/// Says that `action` requires a newer release.
+pub fn upgrade_message(action: &str, release: Release) -> String {
+    format!("cannot {action}: a node runs an earlier version of raftq; upgrade the cluster to {release} or newer")
+}
+
+/// Explains the response of a node that lacks the route of a feature. The error for a missing job has an `id`.
+pub fn explain_missing_route(failure: CliError, action: &str, feature: ApiFeature) -> CliError {
     match failure.rejection() {
         Some(error) if error.code == "not_found" && !error.details.contains_key("id") => {
-            let message = format!("cannot {action}: the node runs an earlier version of raftq; upgrade the cluster");
+            let message = upgrade_message(action, feature.since());
             CliError::Rejected(ErrorBody { message, ..error.clone() })
         }
         _ => failure,
@@ -76,7 +84,7 @@ pub fn explain_missing_selector(failure: CliError) -> CliError {
         _ => return failure,
     };
     let hint = if flag == "state" { ", or use --status" } else { "" };
-    let message = format!("cannot use --{flag}: the node runs an earlier version of raftq; upgrade the cluster{hint}");
+    let message = upgrade_message(&format!("use --{flag}"), ApiFeature::AllSelectors.since()) + hint;
     CliError::Rejected(ErrorBody { message, ..error.clone() })
 }
 

@@ -69,7 +69,7 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
     let is_named = selection.named.is_some();
     let cursor_format = match is_named {
         true => StoredCursorFormat::Opaque,
-        false => StoredCursorFormat::for_selection(call.http.node.feature_level().rules()),
+        false => StoredCursorFormat::for_selection(call.http.node.feature_level()),
     };
     let bulk = BulkCall { call: &call, request: &request, patch, selection, cursor, cursor_format, proposals: 0 };
     let BulkOutcome { index, answer, mut results, .. } = bulk.run().await?;

@@ -8,8 +8,8 @@
 
 use std::fmt;
 
-use raftq_api::BulkRequest;
-use raftq_types::{command::Command, feature_level::Rules, ids::JobId};
+use raftq_api::{ApiFeature, BulkRequest};
+use raftq_types::{command::Command, feature_level::FeatureLevel, ids::JobId};
 
 use crate::{http::error::ApiError, views::jobs::select::IdCursor};
 
@@ -41,11 +41,13 @@ pub enum StoredCursorFormat {
 }
 
 impl StoredCursorFormat {
-    pub fn for_selection(rules: &Rules) -> Self {
-        match rules {
-            Rules { independent_wait_facts: true, .. } => Self::Plain,
-            Rules { failed_jobs_can_be_held: true, .. } => Self::Flagged,
-            _ => Self::Opaque,
+    pub fn for_selection(level: FeatureLevel) -> Self {
+        if ApiFeature::PlainBulkCursors.is_on_all_members(level) {
+            Self::Plain
+        } else if ApiFeature::FlaggedBulkCursors.is_on_all_members(level) {
+            Self::Flagged
+        } else {
+            Self::Opaque
         }
     }
 }

@@ -1,0 +1,73 @@
+//! The releases that added features to the HTTP API without changing the state machine.
+//!
+//! Such a feature has no [rule](raftq_types::feature_level::Rules). The feature level still shows whether every node has
+//! it, because version 0.N.0 was the first to support level N.
+
+use std::fmt;
+
+use raftq_types::feature_level::FeatureLevel;
+
+/// A version of raftq, identified by its minor number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Release(pub u32);
+
+/// A feature that clients or other nodes cannot use with an older node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ApiFeature {
+    /// The stored cursor of a bulk request has flags.
+    FlaggedBulkCursors,
+    /// The stored cursor of a bulk request is only a job ID.
+    PlainBulkCursors,
+    /// The stored response of a cancel lists the dependents that it ended.
+    StoredDependents,
+    /// Jobs can be selected and counted by state.
+    JobStates,
+    /// Lists and failures accept every selector.
+    AllSelectors,
+    /// The bulk route edits jobs.
+    BulkEdits,
+    /// The results of a group can be read in pages.
+    ResultPages,
+    /// The activity of a single queue can be read.
+    QueueActivity,
+    /// The route that sends a signal to a workflow.
+    Signals,
+    /// The route that pauses a worker accepts GPUs.
+    GpuPauses,
+}
+
+impl Release {
+    pub const FIRST: Self = Self(1);
+
+    /// Returns whether the members of a cluster at `level` must all run this release or a newer one.
+    pub fn is_on_all_members(self, level: FeatureLevel) -> bool {
+        level >= FeatureLevel(self.0)
+    }
+}
+
+impl fmt::Display for Release {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "0.{}.0", self.0)
+    }
+}
+
+impl ApiFeature {
+    /// Returns the first release that has the feature.
+    pub fn since(self) -> Release {
+        match self {
+            Self::FlaggedBulkCursors => Release(9),
+            Self::PlainBulkCursors | Self::StoredDependents => Release(11),
+            Self::JobStates
+            | Self::AllSelectors
+            | Self::BulkEdits
+            | Self::ResultPages
+            | Self::QueueActivity
+            | Self::Signals
+            | Self::GpuPauses => Release(12),
+        }
+    }
+
+    pub fn is_on_all_members(self, level: FeatureLevel) -> bool {
+        self.since().is_on_all_members(level)
+    }
+}
