@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
+use raftq_api::{Field, Release};
 use serde_json::{Map, Value, json};
 
 use crate::source::root;
@@ -34,6 +35,21 @@ const FIRST_MISTAKES: [&str; 2] = [
 ];
 /// Keywords whose members are user-defined names, which may be added freely.
 const NAMED: [&str; 7] = ["properties", "paths", "schemas", "headers", "parameters", "responses", "content"];
+
+#[test]
+fn job_fields_name_their_first_release() {
+    for entry in fs::read_dir(root().join("tests/fixtures/released")).expect("the directory is readable") {
+        let directory = entry.expect("the entry is readable").path();
+        let version = fs::read_to_string(directory.join("version")).expect("each release has a version");
+        let minor = version.split('.').nth(1).and_then(|minor| minor.parse().ok()).expect("a minor version");
+        let text = fs::read_to_string(directory.join("openapi.json")).expect("each release has a document");
+        let released: Value = serde_json::from_str(&text).expect("the document is JSON");
+        for field in Field::ALL {
+            let is_released = released["components"]["schemas"]["Job"]["properties"].get(field.name()).is_some();
+            assert_eq!(field.since() <= Release(minor), is_released, "`since` of {field:?} is wrong for {version}");
+        }
+    }
+}
 
 #[test]
 fn openapi_is_compatible_with_each_release() {

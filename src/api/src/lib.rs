@@ -83,6 +83,8 @@ pub use messages::job_actions::{
     QueueView, RerunRequest, StatusName, parse_status, statuses_meant,
 };
 pub use messages::job_details::JobDetails;
+#[doc(hidden)]
+pub use messages::job_fields::FieldDisplay;
 pub use messages::job_fields::{Field, JobRecord, Source};
 pub use messages::job_record::{
     AttemptRecord, BackoffRecord, BlockerRecord, NeedsRecord, OpRecord, ReasonRecord, UserJson,

@@ -1,7 +1,7 @@
 //! The releases that added features to the HTTP API without changing the state machine.
 //!
-//! Such a feature has no [rule](raftq_types::feature_level::Rules). The feature level still shows whether every node has
-//! it, because version 0.N.0 was the first to support level N.
+//! Such a feature has no [rule](raftq_types::feature_level::Rules). The feature level still shows whether every node
+//! has it, because version 0.N.0 was the first to support level N.
 
 use std::fmt;
 

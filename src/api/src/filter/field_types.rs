@@ -1,4 +1,4 @@
-//! The types of a job's fields, which decide what they can be compared with.
+//! Checks a comparison against the type of its field.
 //!
 //! A comparison that no job can satisfy is a mistake, such as comparing a number with a word or using an unknown
 //! status. An empty result would hide the mistake, so the filter is rejected with a message that lists the valid
@@ -8,180 +8,11 @@ use raftq_types::job::{JobState, Status};
 use serde_json::{Number, Value};
 
 use super::grammar::{Literal, Operator};
-use crate::{Field, parse_priority, statuses_meant};
-
-/// The type of one field. For a list, the type of its members.
-#[derive(Clone, Copy)]
-pub struct FieldType {
-    kind: ValueKind,
-    /// Whether the field of some jobs is `null`.
-    optional: bool,
-}
-
-#[derive(Clone, Copy)]
-enum ValueKind {
-    Number,
-    /// Milliseconds since 1970.
-    Time,
-    Priority,
-    Bool,
-    Text,
-    State,
-    Status,
-    /// One of these words.
-    Keyword(&'static [&'static str]),
-    /// An object that raftq defines.
-    Object(&'static [(&'static str, FieldType)]),
-    /// An object that the submitter defines.
-    UserObject,
-    /// Arbitrary user-supplied JSON.
-    Any,
-}
-
-const fn required(kind: ValueKind) -> FieldType {
-    FieldType { kind, optional: false }
-}
-
-const fn nullable(kind: ValueKind) -> FieldType {
-    FieldType { kind, optional: true }
-}
-
-static NEEDS: [(&str, FieldType); 4] = [
-    ("cores", required(ValueKind::Number)),
-    ("ram_mb", required(ValueKind::Number)),
-    ("disk_mb", required(ValueKind::Number)),
-    ("time_s", required(ValueKind::Number)),
-];
-static BACKOFF: [(&str, FieldType); 2] =
-    [("base_ms", required(ValueKind::Number)), ("cap_ms", required(ValueKind::Number))];
-static REASONS: [(&str, FieldType); 3] =
-    [("source", required(ValueKind::Text)), ("text", required(ValueKind::Text)), ("at_ms", required(ValueKind::Time))];
-static BLOCKED_BY: [(&str, FieldType); 2] =
-    [("id", required(ValueKind::Number)), ("status", nullable(ValueKind::Status))];
-static WAIT_REASONS: [(&str, FieldType); 9] = [
-    ("code", required(ValueKind::Text)),
-    ("message", required(ValueKind::Text)),
-    ("worker", nullable(ValueKind::Text)),
-    ("until", nullable(ValueKind::Time)),
-    ("job", nullable(ValueKind::Number)),
-    ("group", nullable(ValueKind::Text)),
-    ("limit", nullable(ValueKind::Text)),
-    ("max", nullable(ValueKind::Number)),
-    ("rate", nullable(ValueKind::Text)),
-];
-static OPS: [(&str, FieldType); 21] = [
-    ("index", required(ValueKind::Number)),
-    ("kind", required(ValueKind::Text)),
-    ("args", nullable(ValueKind::Any)),
-    ("body", nullable(ValueKind::Any)),
-    ("depends", nullable(ValueKind::Any)),
-    ("priority", required(ValueKind::Priority)),
-    ("status", required(ValueKind::Status)),
-    ("result", nullable(ValueKind::Any)),
-    ("attempts", required(ValueKind::Number)),
-    ("retries_left", required(ValueKind::Number)),
-    ("lost", required(ValueKind::Number)),
-    ("started_at", nullable(ValueKind::Time)),
-    ("exec_at", nullable(ValueKind::Time)),
-    ("ended_at", nullable(ValueKind::Time)),
-    ("lease", nullable(ValueKind::Number)),
-    ("worker", nullable(ValueKind::Text)),
-    ("host", nullable(ValueKind::Text)),
-    ("pid", nullable(ValueKind::Number)),
-    ("signal", nullable(ValueKind::Number)),
-    ("process_started", nullable(ValueKind::Bool)),
-    ("history", required(ValueKind::Object(&HISTORY))),
-];
-static HISTORY: [(&str, FieldType); 18] = [
-    ("attempt", required(ValueKind::Number)),
-    ("lease", nullable(ValueKind::Number)),
-    ("worker", nullable(ValueKind::Text)),
-    ("host", nullable(ValueKind::Text)),
-    ("pid", nullable(ValueKind::Number)),
-    ("started_at", nullable(ValueKind::Time)),
-    ("ended_at", nullable(ValueKind::Time)),
-    ("exit_code", nullable(ValueKind::Number)),
-    ("fail_reason", nullable(ValueKind::Text)),
-    ("error", nullable(ValueKind::Text)),
-    ("wall_ms", nullable(ValueKind::Number)),
-    ("cpu_ms", nullable(ValueKind::Number)),
-    ("peak_ram_mb", nullable(ValueKind::Number)),
-    ("stdout", nullable(ValueKind::Text)),
-    ("stderr", nullable(ValueKind::Text)),
-    ("shell", nullable(ValueKind::Text)),
-    ("signal", nullable(ValueKind::Number)),
-    ("process_started", nullable(ValueKind::Bool)),
-];
-
-/// Returns the shape of a field. Shapes are not in the field table in `job.rs`, because many fields share one match arm
-/// here.
-fn field_type(field: Field) -> FieldType {
-    match field {
-        Field::Id
-        | Field::NeedsOverride
-        | Field::LeaseMs
-        | Field::Retries
-        | Field::LostLimit
-        | Field::Attempts
-        | Field::RetriesLeft
-        | Field::Lost
-        | Field::Version
-        | Field::LogSerial
-        | Field::LogDropped
-        | Field::Releases
-        | Field::Buries
-        | Field::Kicks
-        | Field::StepCount => required(ValueKind::Number),
-        Field::NoRetryAfterMs
-        | Field::Parent
-        | Field::ExitCode
-        | Field::RunMs
-        | Field::PeakRamMb
-        | Field::MaxFails
-        | Field::GraceS
-        | Field::ReplacedBy
-        | Field::Index
-        | Field::TimeoutS
-        | Field::MaxRamMb
-        | Field::Signal => nullable(ValueKind::Number),
-        Field::ReceivedAt | Field::ChangedAt => required(ValueKind::Time),
-        Field::StartedAt | Field::RunStartedAt | Field::EndedAt | Field::FailedAt | Field::ReadyAt => {
-            nullable(ValueKind::Time)
-        }
-        Field::Priority => required(ValueKind::Priority),
-        Field::RerunOnLoss | Field::KeepOutput | Field::Archived => required(ValueKind::Bool),
-        Field::Queue | Field::Kind | Field::Groups | Field::Limits | Field::HeldBy | Field::Gpus => {
-            required(ValueKind::Text)
-        }
-        Field::Name
-        | Field::ResourceGroup
-        | Field::Unique
-        | Field::Comment
-        | Field::SubmittedBy
-        | Field::FailReason
-        | Field::ErrorLine
-        | Field::OnFailureRun
-        | Field::Tenant
-        | Field::Title
-        | Field::Worker => nullable(ValueKind::Text),
-        Field::State => required(ValueKind::State),
-        Field::Status => required(ValueKind::Status),
-        Field::OnFailure => required(ValueKind::Keyword(&["bury", "error"])),
-        Field::Needs => nullable(ValueKind::Object(&NEEDS)),
-        Field::EffectiveNeeds => required(ValueKind::Object(&NEEDS)),
-        Field::Backoff => required(ValueKind::Object(&BACKOFF)),
-        Field::Reasons => required(ValueKind::Object(&REASONS)),
-        Field::Ops => required(ValueKind::Object(&OPS)),
-        Field::BlockedBy => required(ValueKind::Object(&BLOCKED_BY)),
-        Field::WaitReasons => required(ValueKind::Object(&WAIT_REASONS)),
-        Field::Suspended => nullable(ValueKind::Keyword(&["failed", "on_hold", "unschedulable"])),
-        Field::LeasePhase => nullable(ValueKind::Keyword(&["prefetched", "reserved", "running", "canceling"])),
-        Field::ProcessStarted => nullable(ValueKind::Bool),
-        Field::Resources => required(ValueKind::UserObject),
-        Field::Meta | Field::Params => nullable(ValueKind::UserObject),
-        Field::Progress | Field::Checkpoint => nullable(ValueKind::Any),
-    }
-}
+use crate::{
+    Field,
+    messages::field_type::{FieldType, ValueKind},
+    parse_priority, statuses_meant,
+};
 
 /// A field, or a nested field, with the name that was typed.
 pub struct TypedField<'n> {
@@ -192,12 +23,14 @@ pub struct TypedField<'n> {
 impl<'n> TypedField<'n> {
     /// `path` is the part of the name after the field's own name.
     pub fn find(name: &'n str, field: Field, path: &[String]) -> Result<Self, String> {
-        let mut found = field_type(field);
+        let mut found = field.field_type();
         // If a field is optional, all fields nested in it are optional too.
         for (depth, part) in path.iter().enumerate() {
             let inner = match found.kind {
-                ValueKind::Object(parts) => parts.iter().find(|(known, _)| known == part).map(|(_, shape)| *shape),
-                ValueKind::UserObject | ValueKind::Any => Some(nullable(ValueKind::Any)),
+                ValueKind::Object(parts) => {
+                    parts().into_iter().find(|(known, _)| known == part).map(|(_, shape)| shape)
+                }
+                ValueKind::UserObject | ValueKind::Any => Some(FieldType::nullable(ValueKind::Any)),
                 _ => None,
             };
             let inner = inner.ok_or_else(|| unknown_subfield_message(name, depth, part, found))?;
@@ -208,8 +41,10 @@ impl<'n> TypedField<'n> {
 
     /// Returns whether the field refers to the future, or `None` if it is not a time.
     pub fn is_future_time(&self) -> Option<bool> {
-        matches!(self.shape.kind, ValueKind::Time)
-            .then(|| [Field::ReadyAt.name(), "wait_reasons.until"].contains(&self.name))
+        match self.shape.kind {
+            ValueKind::Time { is_future } => Some(is_future),
+            _ => None,
+        }
     }
 
     /// Returns the statuses that a word matches, if the field is a status.
@@ -238,7 +73,7 @@ impl<'n> TypedField<'n> {
         let text = literal.text();
         let is_bare = matches!(literal, Literal::Bare(_));
         match self.shape.kind {
-            ValueKind::Number | ValueKind::Time => parse_number(text).filter(|_| is_bare),
+            ValueKind::Number | ValueKind::Time { .. } => parse_number(text).filter(|_| is_bare),
             ValueKind::Priority => {
                 parse_number(text).or_else(|| parse_priority(text).ok().map(|priority| priority.0.into()))
             }
@@ -270,7 +105,7 @@ impl<'n> TypedField<'n> {
     fn is_ordered(&self) -> bool {
         matches!(
             self.shape.kind,
-            ValueKind::Number | ValueKind::Time | ValueKind::Priority | ValueKind::Text | ValueKind::Any
+            ValueKind::Number | ValueKind::Time { .. } | ValueKind::Priority | ValueKind::Text | ValueKind::Any
         )
     }
 
@@ -299,7 +134,7 @@ impl<'n> TypedField<'n> {
         let name = self.name;
         match self.shape.kind {
             ValueKind::Number => "expected a number, with = != < <= > >= or in".to_owned(),
-            ValueKind::Time => {
+            ValueKind::Time { .. } => {
                 "expected a time, such as yesterday, 06:10, 2h, 2026-12-24, or milliseconds since 1970".to_owned()
             }
             ValueKind::Priority => {
@@ -311,7 +146,7 @@ impl<'n> TypedField<'n> {
             ValueKind::State => one_of(&JobState::ALL.map(JobState::name)),
             ValueKind::Status => one_of(&Status::ALL.map(Status::name)),
             ValueKind::Keyword(words) => one_of(words),
-            ValueKind::Object(parts) => format!("expected a nested field: {}", inside(name, parts)),
+            ValueKind::Object(parts) => format!("expected a nested field: {}", inside(name, &parts())),
             ValueKind::UserObject => {
                 format!("expected a nested field, as in {name}.NAME = x, or a match on the JSON text with =~")
             }
@@ -331,7 +166,9 @@ fn inside(name: &str, parts: &[(&str, FieldType)]) -> String {
 fn unknown_subfield_message(name: &str, depth: usize, part: &str, around: FieldType) -> String {
     let outer = name.split('.').take(depth + 1).collect::<Vec<_>>().join(".");
     match around.kind {
-        ValueKind::Object(parts) => format!("there is no `{part}` in `{outer}`; there are {}", inside(&outer, parts)),
+        ValueKind::Object(parts) => {
+            format!("there is no `{part}` in `{outer}`; there are {}", inside(&outer, &parts()))
+        }
         _ => format!("`{outer}` has no nested fields; remove `.{part}`"),
     }
 }

@@ -15,12 +15,13 @@ use serde::{
     ser::{SerializeMap, SerializeSeq},
 };
 
-use super::{job_actions::StatusName, job_fields::Field, job_record::BackoffRecord, op::OpDoc, title::title};
-use crate::{
-    NeedsSpec, WaitReasonView, attempt_error_line, attempt_process_started, attempt_signal,
-    json::{number::to_seconds, raw::RawJson},
-    to_amounts,
+use super::{
+    job_actions::StatusName,
+    job_fields::{Field, FieldDisplay},
+    op::OpDoc,
+    title::title,
 };
+use crate::{WaitReasonView, attempt_error_line, json::number::to_seconds};
 
 /// The data of one job, limited to what the client requested and what has been read so far.
 #[derive(Clone, Debug)]
@@ -59,9 +60,9 @@ pub struct Blocker {
 }
 
 #[derive(Default, Deserialize)]
-struct OpLimits {
-    timeout_s: Option<serde_json::Number>,
-    max_ram_mb: Option<u64>,
+pub(super) struct OpLimits {
+    pub timeout_s: Option<serde_json::Number>,
+    pub max_ram_mb: Option<u64>,
 }
 
 impl JobParts {
@@ -86,8 +87,8 @@ impl JobParts {
 
 /// The chosen fields of a job, as JSON.
 pub struct JobDoc<'a> {
-    parts: &'a JobParts,
-    wait_reasons: &'a [WaitReasonView],
+    pub(super) parts: &'a JobParts,
+    pub(super) wait_reasons: &'a [WaitReasonView],
     fields: &'a [Field],
     similar: Option<u64>,
 }
@@ -112,13 +113,13 @@ impl<'a> JobDoc<'a> {
 impl Serialize for JobDoc<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.fields.len()))?;
-        // Few jobs have these counts, so a full job omits zeros. A caller that selects the field explicitly gets the
-        // zero.
+        // A caller that selects a count explicitly gets the zero.
         let is_whole = self.fields.len() == Field::ALL.len();
-        let is_left_out = |field: &&Field| is_whole && self.parts.count(**field) == Some(0);
-        for field in self.fields.iter().filter(|field| !is_left_out(field)) {
-            map.serialize_key(field.name())?;
-            self.parts.write(*field, self.wait_reasons, &mut map)?;
+        for &field in self.fields {
+            let value = FieldValue { doc: self, field };
+            if !(is_whole && value.is_omitted_zero()) {
+                map.serialize_entry(field.name(), &value)?;
+            }
         }
         if let Some(similar) = self.similar {
             map.serialize_entry("similar", &similar)?;
@@ -127,105 +128,26 @@ impl Serialize for JobDoc<'_> {
     }
 }
 
+struct FieldValue<'a> {
+    doc: &'a JobDoc<'a>,
+    field: Field,
+}
+
+impl FieldValue<'_> {
+    fn is_omitted_zero(&self) -> bool {
+        self.field.display().contains(&FieldDisplay::OmitZero)
+            && serde_json::to_value(self).is_ok_and(|count| count == 0)
+    }
+}
+
+impl Serialize for FieldValue<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.field.write(self.doc, serializer)
+    }
+}
+
 impl JobParts {
-    fn write<M: SerializeMap>(
-        &self,
-        field: Field,
-        wait_reasons: &[WaitReasonView],
-        map: &mut M,
-    ) -> Result<(), M::Error> {
-        let (job, policy) = (&self.job, &*self.job.policy);
-        match field {
-            Field::Id => map.serialize_value(&job.id),
-            Field::Queue => map.serialize_value(&job.shape.queue),
-            Field::Status => map.serialize_value(&StatusName(job.status())),
-            Field::State => map.serialize_value(&job.state()),
-            Field::Gpus => map.serialize_value(self.gpus()),
-            Field::Kind => map.serialize_value(&job.current_op().kind),
-            Field::Priority => map.serialize_value(&job.priority()),
-            Field::ResourceGroup => map.serialize_value(&policy.resource_group),
-            Field::Unique => map.serialize_value(&job.extras().unique),
-            Field::Limits => map.serialize_value(job.limits()),
-            Field::EffectiveNeeds => map.serialize_value(&NeedsSpec::from(self.needs)),
-            Field::NeedsOverride => map.serialize_value(&policy.needs_override),
-            Field::LeaseMs => map.serialize_value(&policy.lease_ms),
-            Field::OnFailure => map.serialize_value(&policy.on_failure.action()),
-            Field::OnFailureRun => map.serialize_value(&policy.on_failure.command()),
-            Field::RerunOnLoss => map.serialize_value(&policy.rerun_on_loss),
-            Field::Retries => map.serialize_value(&policy.retries),
-            Field::LostLimit => map.serialize_value(&policy.lost_limit),
-            Field::Backoff => {
-                map.serialize_value(&BackoffRecord { base_ms: policy.backoff_base_ms, cap_ms: policy.backoff_cap_ms })
-            }
-            Field::NoRetryAfterMs => map.serialize_value(&policy.no_retry_after_ms),
-            Field::Attempts => map.serialize_value(&job.current_op().runs().attempts),
-            Field::RetriesLeft => map.serialize_value(&job.retries_left(job.current())),
-            Field::Lost => map.serialize_value(&job.current_op().runs().lost),
-            Field::Worker => map.serialize_value(&job.lease().map(|lease| &lease.holder.worker)),
-            Field::ReceivedAt => map.serialize_value(&job.received_at),
-            Field::StartedAt => map.serialize_value(&job.started_at.time()),
-            Field::RunStartedAt => map.serialize_value(&job.current_op().run_started_at()),
-            Field::RunMs => map.serialize_value(&self.run_ms()),
-            Field::PeakRamMb => map.serialize_value(&self.last_run().and_then(|attempt| attempt.peak_ram_mb)),
-            Field::EndedAt => map.serialize_value(&job.ended_at.time()),
-            Field::ChangedAt => map.serialize_value(&job.changed_at),
-            Field::Archived => map.serialize_value(&job.archived),
-            Field::Version => map.serialize_value(&job.version),
-            Field::LogSerial => map.serialize_value(&job.extras().log_serial),
-            Field::LogDropped => map.serialize_value(&job.extras().log_dropped),
-            Field::Ops => map.serialize_value(&OpsDoc(self)),
-            Field::Reasons => map.serialize_value(&ReasonsDoc(self)),
-            Field::Progress => map.serialize_value(&self.progress.as_ref().map(RawJson)),
-            Field::Checkpoint => map.serialize_value(&self.checkpoint.as_ref().map(RawJson)),
-            Field::ExitCode => map.serialize_value(&self.last_attempt().and_then(|attempt| attempt.exit_code)),
-            Field::FailReason => {
-                map.serialize_value(&self.last_attempt().and_then(|attempt| attempt.fail_reason.as_deref()))
-            }
-            Field::ErrorLine => map.serialize_value(&self.error_summary()),
-            Field::BlockedBy => map.serialize_value(&self.blocked_by),
-            Field::HeldBy => map.serialize_value(&self.held_by),
-            Field::Tenant => map.serialize_value(&job.shape.tenant),
-            Field::Resources => map.serialize_value(&to_amounts(&job.shape.resources)),
-            Field::MaxFails => map.serialize_value(&policy.max_fails),
-            Field::GraceS => map.serialize_value(&policy.grace_ms.and_then(to_seconds)),
-            Field::WaitReasons => map.serialize_value(wait_reasons),
-            Field::Suspended => map.serialize_value(&job.wait.suspension),
-            Field::FailedAt => map.serialize_value(&job.failed_at()),
-            Field::ReplacedBy => map.serialize_value(&job.extras().replaced_by),
-            Field::LeasePhase => map.serialize_value(&job.lease_phase()),
-            Field::Signal => map.serialize_value(&self.last_attempt().and_then(attempt_signal)),
-            Field::ProcessStarted => map.serialize_value(&self.last_attempt().and_then(attempt_process_started)),
-            Field::ReadyAt => map.serialize_value(&self.ready_at),
-            Field::Releases | Field::Buries | Field::Kicks | Field::StepCount => {
-                map.serialize_value(&self.count(field))
-            }
-            Field::Name
-            | Field::Title
-            | Field::TimeoutS
-            | Field::MaxRamMb
-            | Field::Index
-            | Field::Params
-            | Field::Groups
-            | Field::Needs
-            | Field::Meta
-            | Field::Comment
-            | Field::SubmittedBy
-            | Field::Parent
-            | Field::KeepOutput => self.write_spec(field, map),
-        }
-    }
-
-    fn count(&self, field: Field) -> Option<u32> {
-        match field {
-            Field::Releases => Some(self.counts.releases),
-            Field::Buries => Some(self.counts.buries),
-            Field::Kicks => Some(self.counts.kicks),
-            Field::StepCount => Some(self.job.workflow().map_or(0, |workflow| workflow.steps)),
-            _ => None,
-        }
-    }
-
-    fn gpus(&self) -> &[Arc<str>] {
+    pub(super) fn gpus(&self) -> &[Arc<str>] {
         let leased = self.job.lease().map(|lease| &lease.gpus);
         leased.or_else(|| self.last_attempt().map(|attempt| &attempt.gpus)).map_or(&[], Vec::as_slice)
     }
@@ -243,12 +165,12 @@ impl JobParts {
     }
 
     /// Returns the last attempt, unless another one is in progress.
-    fn last_run(&self) -> Option<&Attempt> {
+    pub(super) fn last_run(&self) -> Option<&Attempt> {
         self.last_attempt().filter(|_| self.job.lease().is_none())
     }
 
     /// Returns the duration of the last attempt. Only the workers that run commands measure it themselves.
-    fn run_ms(&self) -> Option<u64> {
+    pub(super) fn run_ms(&self) -> Option<u64> {
         let attempt = self.last_run()?;
         attempt.wall_ms.or_else(|| Some(attempt.ended_at?.0.saturating_sub(attempt.started_at?.0)))
     }
@@ -270,7 +192,7 @@ impl JobParts {
     }
 
     /// Returns the limits of the current op. A command has them in its arguments.
-    fn op_limits(&self, spec: &Spec) -> OpLimits {
+    pub(super) fn op_limits(&self, spec: &Spec) -> OpLimits {
         let current = self.job.current();
         let mut limits: OpLimits = match spec.ops.get(current) {
             Some(OpSpec { kind, payload: Payload::Args(args), .. }) if is_command(kind) => {
@@ -282,27 +204,6 @@ impl JobParts {
         limits.timeout_s = limits.timeout_s.or_else(|| to_seconds(*limit_ms?));
         limits
     }
-
-    /// Fields that come from the spec alone.
-    fn write_spec<M: SerializeMap>(&self, field: Field, map: &mut M) -> Result<(), M::Error> {
-        let Some(spec) = self.spec.as_deref() else { return map.serialize_value(&()) };
-        match field {
-            Field::Name => map.serialize_value(&spec.name),
-            Field::Title => map.serialize_value(&title(spec)),
-            Field::TimeoutS => map.serialize_value(&self.op_limits(spec).timeout_s),
-            Field::MaxRamMb => map.serialize_value(&self.op_limits(spec).max_ram_mb),
-            Field::Index => map.serialize_value(&spec.index),
-            Field::Params => map.serialize_value(&spec.params.as_ref().map(RawJson)),
-            Field::Groups => map.serialize_value(&spec.groups),
-            Field::Needs => map.serialize_value(&spec.needs.map(NeedsSpec::from)),
-            Field::Meta => map.serialize_value(&spec.meta.as_ref().map(RawJson)),
-            Field::Comment => map.serialize_value(&spec.comment),
-            Field::SubmittedBy => map.serialize_value(&spec.submitted_by),
-            Field::Parent => map.serialize_value(&spec.parent),
-            Field::KeepOutput => map.serialize_value(&spec.keep_output),
-            _ => map.serialize_value(&()),
-        }
-    }
 }
 
 /// The last line that is not empty.
@@ -310,7 +211,7 @@ pub fn last_line(text: &str) -> Option<&str> {
     text.lines().map(str::trim_end).rfind(|line| !line.trim().is_empty())
 }
 
-struct OpsDoc<'a>(&'a JobParts);
+pub(super) struct OpsDoc<'a>(pub &'a JobParts);
 
 impl Serialize for OpsDoc<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -322,7 +223,7 @@ impl Serialize for OpsDoc<'_> {
     }
 }
 
-struct ReasonsDoc<'a>(&'a JobParts);
+pub(super) struct ReasonsDoc<'a>(pub &'a JobParts);
 
 #[derive(Serialize)]
 struct ReasonDoc<'a> {

@@ -10,6 +10,7 @@ pub mod cluster_changes;
 pub mod cluster_status;
 pub mod demand;
 pub mod failures;
+pub mod field_type;
 pub mod groups;
 pub mod health;
 pub mod job;

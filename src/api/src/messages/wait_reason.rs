@@ -2,9 +2,11 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
+use super::field_type::{DueMs, FieldType, Filterable, NestedFields, ValueKind, field_type_of, filterable};
 #[cfg(test)]
 use crate::openapi::schema;
-use serde::{Deserialize, Serialize};
 
 /// One reason why a job is not running. The other fields depend on `code`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,120 +19,139 @@ pub struct WaitReasonView {
     pub message: String,
 }
 
-/// What keeps a job from running. Later releases can add codes. Only `why` reports `queue_position` and the codes after
-/// it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "code", rename_all = "snake_case")]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(transform = schema::open_enum))]
-pub enum WaitCause {
-    /// This worker holds the job.
-    Worker {
-        worker: String,
-    },
-    /// A delay or a retry backoff has not expired.
-    Delay {
-        /// When the wait ends, in milliseconds since 1970.
-        until: Option<u64>,
-    },
-    StartTime {
-        until: Option<u64>,
-    },
-    Dependency {
-        job: u64,
-    },
-    /// The job waits for a job that the caller's token cannot see.
-    HiddenDependency,
-    Group {
-        group: String,
-    },
-    Failed,
-    OnHold,
-    /// The job is suspended because no known worker has the requested resources.
-    Unschedulable,
-    /// This worker failed to start the job.
-    ExcludedWorker {
-        worker: String,
-    },
-    QueuePaused,
-    AllPaused,
-    LimitFull {
-        /// The limit group.
-        limit: String,
-        max: u32,
-    },
-    RateLimited {
-        limit: String,
-        /// Null if the group has no rate and was delayed.
-        rate: Option<String>,
-        until: u64,
-    },
-    /// The next slot of this limit group is reserved for another job.
-    LimitReserved {
-        limit: String,
-    },
-    /// This worker reserves capacity for the job.
-    WorkerReserved {
-        worker: String,
-    },
-    WorkerPaused,
-    PoolInactive,
-    NoWorker,
-    NoFittingWorker,
-    /// The job has suspended itself until the children of this step have ended.
-    Children {
-        step: String,
-        /// The number of children that have not ended.
-        pending: u32,
-    },
-    /// The job has suspended itself for a time.
-    Sleep {
-        step: String,
-        until: Option<u64>,
-    },
-    /// The job has suspended itself until it receives this signal.
-    Signal {
-        step: String,
-        signal: String,
-        until: Option<u64>,
-    },
-    /// raftq postponed the job after a panic.
-    InternalError,
-    /// Other jobs come first. Only `why` reports this cause and the following causes.
-    QueuePosition {
-        /// The number of jobs that come first.
-        ahead: u64,
-    },
-    /// The queue is fair, so the job waits for its tenant's turn.
-    TenantTurn {
-        tenant: Option<String>,
-    },
-    /// Running jobs use the named resources that the job requests.
-    ResourcesBusy {
-        resources: Vec<String>,
-    },
-    /// All slots that could run the job are in use.
-    SlotsBusy {
-        slots: u32,
-    },
-    /// No known worker has enough of this resource.
-    InsufficientResource {
-        resource: String,
-    },
-    /// The job is on hold because one of its groups has this many failed jobs.
-    MaxFails {
-        /// The job's failure limit.
-        max_fails: u32,
-    },
-    /// The pool is not allowed to run commands.
-    ExecDisabled,
-    /// `raftq runners` reports the status of its batch system.
-    BatchSystem {
-        status: String,
-    },
-    /// A newer release sent the cause. Nodes never send this value.
-    #[serde(other)]
-    #[cfg_attr(test, schemars(skip))]
-    Unknown,
+filterable! {
+    /// What keeps a job from running. Later releases can add codes. Only `why` reports `queue_position` and the codes
+    /// after it.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(tag = "code", rename_all = "snake_case")]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(transform = schema::open_enum))]
+    pub enum WaitCause {
+        /// This worker holds the job.
+        Worker {
+            worker: String,
+        },
+        /// A delay or a retry backoff has not expired.
+        Delay {
+            /// When the wait ends, in milliseconds since 1970.
+            until: Option<u64> as DueMs,
+        },
+        StartTime {
+            until: Option<u64> as DueMs,
+        },
+        Dependency {
+            job: u64,
+        },
+        /// The job waits for a job that the caller's token cannot see.
+        HiddenDependency,
+        Group {
+            group: String,
+        },
+        Failed,
+        OnHold,
+        /// The job is suspended because no known worker has the requested resources.
+        Unschedulable,
+        /// This worker failed to start the job.
+        ExcludedWorker {
+            worker: String,
+        },
+        QueuePaused,
+        AllPaused,
+        LimitFull {
+            /// The limit group.
+            limit: String,
+            max: u32,
+        },
+        RateLimited {
+            limit: String,
+            /// Null if the group has no rate and was delayed.
+            rate: Option<String>,
+            until: u64 as DueMs,
+        },
+        /// The next slot of this limit group is reserved for another job.
+        LimitReserved {
+            limit: String,
+        },
+        /// This worker reserves capacity for the job.
+        WorkerReserved {
+            worker: String,
+        },
+        WorkerPaused,
+        PoolInactive,
+        NoWorker,
+        NoFittingWorker,
+        /// The job has suspended itself until the children of this step have ended.
+        Children {
+            step: String,
+            /// The number of children that have not ended.
+            pending: u32,
+        },
+        /// The job has suspended itself for a time.
+        Sleep {
+            step: String,
+            until: Option<u64> as DueMs,
+        },
+        /// The job has suspended itself until it receives this signal.
+        Signal {
+            step: String,
+            signal: String,
+            until: Option<u64> as DueMs,
+        },
+        /// raftq postponed the job after a panic.
+        InternalError,
+        /// Other jobs come first. Only `why` reports this cause and the following causes.
+        QueuePosition {
+            /// The number of jobs that come first.
+            ahead: u64,
+        },
+        /// The queue is fair, so the job waits for its tenant's turn.
+        TenantTurn {
+            tenant: Option<String>,
+        },
+        /// Running jobs use the named resources that the job requests.
+        ResourcesBusy {
+            resources: Vec<String>,
+        },
+        /// All slots that could run the job are in use.
+        SlotsBusy {
+            slots: u32,
+        },
+        /// No known worker has enough of this resource.
+        InsufficientResource {
+            resource: String,
+        },
+        /// The job is on hold because one of its groups has this many failed jobs.
+        MaxFails {
+            /// The job's failure limit.
+            max_fails: u32,
+        },
+        /// The pool is not allowed to run commands.
+        ExecDisabled,
+        /// `raftq runners` reports the status of its batch system.
+        BatchSystem {
+            status: String,
+        },
+        /// A newer release sent the cause. Nodes never send this value.
+        #[serde(other)]
+        #[cfg_attr(test, schemars(skip))]
+        Unknown,
+    }
+}
+
+impl Filterable for WaitReasonView {
+    fn field_type() -> FieldType {
+        FieldType::required(ValueKind::Object(reason_fields))
+    }
+}
+
+/// A reason has only the fields of its own cause, so all others are null.
+fn reason_fields() -> NestedFields {
+    let mut fields = vec![("code", String::field_type()), ("message", String::field_type())];
+    for (name, field) in WaitCause::variant_fields() {
+        if fields.iter().all(|(known, _)| *known != name) {
+            fields.push((name, FieldType::nullable(field.kind)));
+        }
+    }
+    fields
 }
 
 impl From<WaitCause> for WaitReasonView {

@@ -123,6 +123,11 @@ pub fn truncated(field: &mut Schema) {
     field.insert("x-truncated".into(), true.into());
 }
 
+/// Marks a property of a listed job that describes the list entry, and that cannot be selected or filtered.
+pub fn list_marker(field: &mut Schema) {
+    field.insert("x-list-marker".into(), true.into());
+}
+
 /// Adds the fields of `T` to an object, as optional fields.
 pub fn add_fields<T: JsonSchema>(object: &mut Schema) {
     for (name, field) in fields(&mut T::json_schema(&mut generator(Contract::Deserialize))) {

@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod job_record;
 #[cfg(test)]
+mod job_schema;
+#[cfg(test)]
 mod lenient;
 #[cfg(test)]
 mod size;

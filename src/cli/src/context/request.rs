@@ -35,7 +35,7 @@ impl CliContext {
     /// Reads some fields of a job.
     pub async fn read_job(&self, id: u64, fields: &[Field]) -> Result<JobJson, CliError> {
         let read = |fields| self.request(ShowJob(JobId(id))).query(&JobQuery { fields }).send_as();
-        retry_with_released_fields(Some(Field::join(fields)), read).await
+        legacy::fields::read_with_substitutes(Some(Field::join(fields)), read).await
     }
 
     /// Reads one page of jobs. `J` is `JobRecord`, or [`JobJson`] if the command prints the node's JSON.
@@ -48,7 +48,9 @@ impl CliContext {
             let request = self.request(ListJobs).query(&JobListQuery { fields, ..query.clone() });
             request.map_call(|call| call.deadline(self.deadline() + wait).waiting(wait)).send_as()
         };
-        retry_with_released_fields(query.fields.clone(), read).await.map_err(legacy::explain_missing_selector)
+        legacy::fields::read_with_substitutes(query.fields.clone(), read)
+            .await
+            .map_err(legacy::explain_missing_selector)
     }
 }
 
@@ -98,19 +100,5 @@ impl<'a, E: Endpoint> Request<'a, E> {
     /// Decodes the response as a variant of the endpoint's type, such as a list of [`Decoded`] items.
     pub async fn send_as<T: DeserializeOwned>(self) -> Result<T, CliError> {
         self.context.send_json(self.into_call()?).await
-    }
-}
-
-/// Reads jobs, and repeats the read without the fields that a released node rejects.
-async fn retry_with_released_fields<T, F: Future<Output = Result<T, CliError>>>(
-    mut fields: Option<String>,
-    read: impl Fn(Option<String>) -> F,
-) -> Result<T, CliError> {
-    loop {
-        let earlier = fields.as_deref().and_then(legacy::earlier_fields);
-        match read(fields).await {
-            Err(failure) if earlier.is_some() && legacy::rejects_field(&failure, "fields") => fields = earlier,
-            outcome => return outcome,
-        }
     }
 }

@@ -4,15 +4,15 @@ use serde_json::{Value, json};
 
 use super::{details::Details, humanize};
 
-/// Adds the fields of a job or spec that differ from their defaults, except for those in `omitted`.
-pub fn add_settings(details: &mut Details, job: &Value, omitted: &[&str]) {
+/// Adds the fields of a job or spec that differ from their defaults, except for the omitted ones.
+pub fn add_settings(details: &mut Details, job: &Value, is_omitted: impl Fn(&str) -> bool) {
     add_fields(details, job, |name, value| {
         let is_implied = match name {
             "priority" => *value == 0,
             "effective_needs" => humanize::capacity(value) == humanize::capacity(&job["needs"]),
             _ => is_default(name, value),
         };
-        !is_implied && !omitted.contains(&name)
+        !is_implied && !is_omitted(name)
     });
 }
 

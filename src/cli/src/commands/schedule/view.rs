@@ -74,7 +74,7 @@ fn describe_spec(details: &mut Details, spec: &Value) {
         details.add("Command", command(&[OpRecord::deserialize(record).unwrap_or_default()]));
         details.add_optional("Directory", op["cwd"].as_str());
     }
-    job_settings::add_settings(details, spec, &["ops"]);
+    job_settings::add_settings(details, spec, |name| name == "ops");
 }
 
 fn timing(schedule: &ScheduleView) -> String {

@@ -5,7 +5,7 @@ mod steps;
 mod view;
 
 use raftq_api::{
-    JobId, OpRecord,
+    Field, FieldDisplay, JobId, OpRecord,
     endpoints::{ShowJob, SummarizeSteps},
 };
 
@@ -94,4 +94,9 @@ async fn print_job(context: &CliContext, id: u64, is_later_job: bool, args: &Sho
 fn describe_result(op: &OpRecord) -> Option<String> {
     let result = op.result.to_value();
     (!result.is_null() && result != 0).then(|| output::format_cell("result", &result))
+}
+
+/// A field that only a newer node knows has no flags, and therefore gets a generic entry.
+fn has_display(name: &str, flag: FieldDisplay) -> bool {
+    Field::parse(name).is_some_and(|field| field.display().contains(&flag))
 }

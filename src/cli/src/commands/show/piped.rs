@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use raftq_api::{AttemptRecord, JobStatus, OpRecord, spec::exec_args::output_files};
+use raftq_api::{AttemptRecord, FieldDisplay, JobStatus, OpRecord, spec::exec_args::output_files};
 use serde_json::Value;
 
-use super::{DetailMode, describe_result};
+use super::{DetailMode, describe_result, has_display};
 use crate::{
     output::{self, job_settings::is_default, job_text::describe_op},
     parse::units,
@@ -15,29 +15,12 @@ use crate::{
 /// These fields come first, in this order. The remaining fields follow in API order.
 const LEADING_FIELDS: [&str; 8] = ["id", "name", "status", "queue", "priority", "groups", "blocked_by", "held_by"];
 
-/// Scripts rely on the first release's output, so only `--all` adds these fields.
-const DERIVED_FIELDS: [&str; 14] = [
-    "state",
-    "title",
-    "index",
-    "params",
-    "gpus",
-    "timeout_s",
-    "max_ram_mb",
-    "wait_reasons",
-    "suspended",
-    "failed_at",
-    "replaced_by",
-    "lease_phase",
-    "signal",
-    "process_started",
-];
-
 pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
     let Some(fields) = job.raw.as_object() else { return Vec::new() };
     let is_shown = |name: &str, value: &Value| {
         let is_set = !value.is_null() && *value != Value::Array(Vec::new());
-        let is_derived = DERIVED_FIELDS.contains(&name) || (name == "tenant" && *value == job.raw["submitted_by"]);
+        let is_derived =
+            has_display(name, FieldDisplay::Derived) || (name == "tenant" && *value == job.raw["submitted_by"]);
         is_set && (mode == DetailMode::All || !(is_derived || is_default(name, value)))
     };
     let first = LEADING_FIELDS.iter().filter_map(|name| fields.get_key_value(*name));

@@ -1,12 +1,12 @@
 //! The terminal view of `raftq show`: the job's state and what to do about it, its settings, and then each op.
 
 use raftq_api::{
-    AttemptRecord, JobState, JobStatus, OpRecord, ReasonRecord, Suspension, spec::exec_args::output_files,
+    AttemptRecord, FieldDisplay, JobState, JobStatus, OpRecord, ReasonRecord, Suspension, spec::exec_args::output_files,
 };
 use raftq_types::job::is_command;
 use serde_json::Value;
 
-use super::DetailMode;
+use super::{DetailMode, has_display};
 use crate::{
     output::{
         control_lines::{visible_text, without_control_lines},
@@ -25,49 +25,6 @@ use crate::{
     },
 };
 
-/// The fields that have a dedicated entry, or that duplicate the ops. Any other field gets a generic entry.
-const DEDICATED_FIELDS: &[&str] = &[
-    "id",
-    "name",
-    "status",
-    "state",
-    "title",
-    "index",
-    "params",
-    "gpus",
-    "timeout_s",
-    "max_ram_mb",
-    "suspended",
-    "lease_phase",
-    "wait_reasons",
-    "held_by",
-    "blocked_by",
-    "reasons",
-    "progress",
-    "ops",
-    "submitted_by",
-    "received_at",
-    "ready_at",
-    "started_at",
-    "run_started_at",
-    "ended_at",
-    "failed_at",
-    "attempts",
-    "exit_code",
-    "fail_reason",
-    "error_line",
-    "signal",
-    "process_started",
-    "worker",
-    "run_ms",
-    "peak_ram_mb",
-    "retries_left",
-    "lost",
-    "buries",
-    "kicks",
-    "releases",
-    "step_count",
-];
 /// The number of lines of a JSON value that are shown without `--all`.
 const JSON_LINES_MAX: usize = 40;
 const PROGRESS_BAR_WIDTH: usize = 20;
@@ -81,8 +38,8 @@ pub fn describe(job: &JobJson, mode: DetailMode, now: u64) -> Details {
     add_state(&mut details, job, now);
     add_times(&mut details, job, now);
     match mode {
-        DetailMode::All => add_fields(&mut details, &job.raw, |name, _| !DEDICATED_FIELDS.contains(&name)),
-        DetailMode::Brief => add_settings(&mut details, &job.raw, DEDICATED_FIELDS),
+        DetailMode::All => add_fields(&mut details, &job.raw, |name, _| !is_dedicated(name)),
+        DetailMode::Brief => add_settings(&mut details, &job.raw, is_dedicated),
     }
     let current = job.ops.iter().position(|op| !op.status.is_final());
     for (index, op) in job.ops.iter().enumerate() {
@@ -94,6 +51,10 @@ pub fn describe(job: &JobJson, mode: DetailMode, now: u64) -> Details {
         add_op(&mut details, op, job, mode);
     }
     details
+}
+
+fn is_dedicated(name: &str) -> bool {
+    has_display(name, FieldDisplay::Dedicated)
 }
 
 fn add_state(details: &mut Details, job: &JobJson, now: u64) {

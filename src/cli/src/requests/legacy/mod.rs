@@ -5,33 +5,17 @@
 
 pub mod bulk;
 pub mod evict_worker;
+pub mod fields;
 pub mod group;
 pub mod rerun;
 pub mod sentences;
 pub mod states;
 pub mod unique_key;
 
-use std::collections::HashSet;
-
 use raftq_api::{ApiFeature, ErrorBody, Release, endpoints::ShowCluster};
 use raftq_types::feature_level::{FeatureLevel, Rules};
 
 use crate::{context::CliContext, error::CliError};
-
-/// The job fields that releases added, newest release first, each with the older fields to request instead.
-const ADDED_FIELDS: [&[(&str, &[&str])]; 3] = [
-    &[
-        ("state", &["status", "suspended"]),
-        ("title", &["ops"]),
-        ("index", &[]),
-        ("params", &[]),
-        ("gpus", &[]),
-        ("timeout_s", &[]),
-        ("max_ram_mb", &[]),
-    ],
-    &[("suspended", &["held_by"]), ("wait_reasons", &["held_by"]), ("signal", &[])],
-    &[("run_ms", &[]), ("run_started_at", &[]), ("peak_ram_mb", &[]), ("error_line", &[])],
-];
 
 /// Returns the features that the cluster supports now.
 ///
@@ -86,34 +70,4 @@ pub fn explain_missing_selector(failure: CliError) -> CliError {
     let hint = if flag == "state" { ", or use --status" } else { "" };
     let message = upgrade_message(&format!("use --{flag}"), ApiFeature::AllSelectors.since()) + hint;
     CliError::Rejected(ErrorBody { message, ..error.clone() })
-}
-
-/// Rewrites the `fields` parameter for the newest release that lacks any of the fields. Returns `None` if all releases
-/// have them.
-pub fn earlier_fields(fields: &str) -> Option<String> {
-    let is_requested = |(added, _): &(&str, &[&str])| fields.split(',').any(|field| field == *added);
-    let added = ADDED_FIELDS.into_iter().find(|added| added.iter().any(is_requested))?;
-    let mut earlier: Vec<&str> = Vec::new();
-    for field in fields.split(',') {
-        match added.iter().find(|(added, _)| *added == field) {
-            Some((_, substitutes)) => earlier.extend(*substitutes),
-            None => earlier.push(field),
-        }
-    }
-    let mut seen = HashSet::new();
-    earlier.retain(|field| seen.insert(*field));
-    Some(if earlier.is_empty() { "id".to_owned() } else { earlier.join(",") })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn earlier_fields_steps_back_one_release_at_a_time() {
-        let steps = std::iter::successors(Some("id,state,index,wait_reasons".to_owned()), |it| earlier_fields(it));
-        assert_eq!(steps.skip(1).collect::<Vec<_>>(), ["id,status,suspended,wait_reasons", "id,status,held_by"]);
-        assert_eq!(earlier_fields("index").as_deref(), Some("id"));
-        assert_eq!(earlier_fields("id,bogus"), None);
-    }
 }

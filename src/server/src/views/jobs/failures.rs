@@ -79,7 +79,8 @@ pub fn group_failures(view: &StateView, query: &FailureQuery) -> AtIndex<Failure
     let is_visible = |job: &Job| selection.scope.as_ref().is_none_or(|scope| scope.includes_queue(&job.shape.queue));
     let mut grouper = FailureGrouper {
         query,
-        can_filter_failed_at: view.with_state(|reading| reading.state().level().rules().independent_wait_facts),
+        can_filter_failed_at: view
+            .with_state(|reading| Field::FailedAt.since().is_on_all_members(reading.state().level())),
         blocking: BTreeSet::new(),
         groups: BTreeMap::new(),
         added: BTreeSet::new(),
