@@ -1,5 +1,6 @@
 // Converts what the user types and the parameters of the URL into a selection of jobs.
 
+import { FILTER_FIELDS } from "./job-fields.js";
 import { withFilter } from "./job-queries.js";
 import { STATES, toneOf } from "./job-state.js";
 import { ended, timeOf } from "./range.js";
@@ -7,15 +8,6 @@ import { href } from "./routes.js";
 
 /** The URL parameters that can be typed as `NAME:VALUE`. */
 export const QUALIFIERS = ["state", "queue", "group", "worker", "name", "tenant", "index"];
-
-/** The job fields that a filter can compare. A browser test checks this list against the server. */
-export const FILTER_FIELDS =
-  `id queue name status kind priority groups resource_group unique limits needs effective_needs
-  needs_override lease_ms on_failure on_failure_run rerun_on_loss retries lost_limit backoff no_retry_after_ms meta
-  comment reasons submitted_by parent keep_output ops attempts retries_left lost exit_code fail_reason error_line run_ms
-  peak_ram_mb worker received_at started_at run_started_at ended_at changed_at archived version log_serial log_dropped
-  progress checkpoint blocked_by held_by ready_at tenant resources max_fails wait_reasons suspended failed_at replaced_by
-  lease_phase signal process_started grace_s state title index params gpus timeout_s max_ram_mb`.split(/\s+/);
 
 const QUALIFIER = new RegExp(`(?:^|\\s)(status|${QUALIFIERS.join("|")}):(?:"((?:[^"\\\\]|\\\\.)+)"|(\\S+))`, "g");
 const COMPARISON = /^\s*(?:not\b\s*|\(\s*)*([a-z]\w*)[\w.]*\s*(?:[=<>~]|!=|!~|in\s*\()/i;

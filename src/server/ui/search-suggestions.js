@@ -2,9 +2,10 @@
 
 import { ask, plain } from "./api.js";
 import { QueryCache } from "./cache.js";
+import { FILTER_FIELDS } from "./job-fields.js";
 import { fetchPage, quote } from "./job-queries.js";
 import { STATES } from "./job-state.js";
-import { FILTER_FIELDS, isFilter, jobIdIn, QUALIFIERS } from "./search-query.js";
+import { isFilter, jobIdIn, QUALIFIERS } from "./search-query.js";
 
 const MAX_SUGGESTIONS = 8;
 const RECENT_JOBS = 500;

@@ -62,8 +62,11 @@ def test_search_words_filters_and_ids_find_jobs(page: Page, node: Node) -> None:
 def test_search_filter_fields_match_server(page: Page, node: Node) -> None:
     job = node.submit_delayed()
     page.open("jobs")
-    fields = page.browser.run("return import('/ui/search-query.js').then((module) => module.FILTER_FIELDS)")
-    assert set(fields) == set(node.get(f"jobs/{job}")), "update FILTER_FIELDS in src/server/ui/search-query.js"
+    fields = page.browser.run("return import('/ui/job-fields.js').then((module) => module.FILTER_FIELDS)")
+    # A full job omits the counts that are 0.
+    assert set(fields) == set(node.get(f"jobs/{job}")) | {"releases", "buries", "kicks", "step_count"}
+    page.search(f"step_count = 0 and id = {job}")
+    page.see_jobs(job)
 
 
 def test_search_typing_suggests_known_values(page: Page, node: Node) -> None:
