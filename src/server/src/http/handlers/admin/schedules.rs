@@ -18,7 +18,7 @@ use raftq_types::{
 use crate::{
     http::{
         error::ApiError,
-        handlers::jobs::submit::store_environment,
+        handlers::jobs::environments::store_environment,
         request::{
             ApiRequest,
             body::WithBody,

@@ -9,8 +9,7 @@ use std::{
 };
 
 use raftq_api::{
-    Inherited, Submission, SubmitResult, differences, does_the_same, hide_values, inherited, is_first_part, run_as,
-    whole_key,
+    Inherited, Submission, SubmitResult, differences, does_the_same, hide_values, inherited, is_first_part, whole_key,
 };
 use raftq_core::{
     State,
@@ -40,15 +39,9 @@ struct FullKey {
 
 /// Expands partial keys into full keys. If an equivalent existing job has only the partial key, the new spec keeps the
 /// partial key so that the existing job is found.
-pub async fn expand_keys(call: &ApiRequest, mut submission: Submission) -> Result<Submission, ApiError> {
-    // Jobs are compared as they are stored.
-    if let Some(user) = call.principal.run_as() {
-        submission.jobs.iter_mut().flatten().for_each(|spec| run_as(spec, user));
-    }
+pub async fn expand_keys(call: &ApiRequest, submission: Submission) -> Result<Submission, ApiError> {
     let has_first_part = |spec: &Arc<Spec>| spec.unique.as_deref().is_some_and(is_first_part);
-    // Members running older versions would submit a duplicate of a job that has a completed key.
-    let completes_keys = call.http.node.feature_level().rules().nodes_complete_unique_keys;
-    if !completes_keys || !submission.jobs.iter().flatten().any(has_first_part) {
+    if !submission.jobs.iter().flatten().any(has_first_part) {
         return Ok(submission);
     }
     let (submission, keys) = run_blocking(move || {

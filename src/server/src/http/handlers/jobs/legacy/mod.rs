@@ -1,4 +1,5 @@
 //! Submission options that take several log entries until the cluster reaches the level at which the core has them.
 
-pub mod resubmit;
-pub mod until_start;
+mod resubmit;
+pub mod submit;
+mod until_start;

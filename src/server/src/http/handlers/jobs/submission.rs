@@ -1,0 +1,91 @@
+//! Proposes a submission and builds its response, at any feature level.
+
+use std::sync::Arc;
+
+use raftq_api::{Submission, SubmitAnswer, SubmitResult, status_of};
+use raftq_raft::CommittedResponse;
+use raftq_types::{applied::CommandResponse, command::Command, job::Spec, refusal::Refusal};
+
+use super::{environments::inline_environments, limit_differences::RequestedLimits, unique_keys};
+use crate::http::{
+    error::ApiError,
+    request::{ApiRequest, response::JsonResponse},
+};
+
+/// Builds the command for a submission.
+pub type CommandBuilder = fn(Submission) -> Command;
+
+/// A committed submission.
+pub struct SubmittedJobs {
+    /// The log index of the last result.
+    pub index: u64,
+    pub results: Vec<SubmitResult>,
+    /// The specs that have a unique key, by position.
+    pub keyed_specs: Vec<Option<Arc<Spec>>>,
+    limits: RequestedLimits,
+    is_lone: bool,
+}
+
+/// Submits the jobs, whose environments must already be stored.
+pub async fn propose(
+    call: &ApiRequest,
+    submission: Submission,
+    build: CommandBuilder,
+) -> Result<SubmittedJobs, ApiError> {
+    let is_lone = submission.lone;
+    let keyed_specs = unique_keys::with_unique_keys(&submission);
+    let limits = RequestedLimits::of(&submission);
+    let committed = propose_or_inline(call, submission, build).await?;
+    let CommandResponse::Submitted(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
+    let results = results.into_iter().map(Into::into).collect();
+    Ok(SubmittedJobs { index: committed.index, results, keyed_specs, limits, is_lone })
+}
+
+impl SubmittedJobs {
+    /// A rejected single job gets the error's HTTP status. A batch gets status 200, regardless of the results of the
+    /// individual jobs.
+    pub async fn into_response(self, call: &ApiRequest) -> JsonResponse<SubmitAnswer> {
+        let Self { index, mut results, keyed_specs, limits, is_lone } = self;
+        unique_keys::report_differences(call, index, keyed_specs, &mut results).await;
+        limits.report(call, index, &mut results).await;
+        let error = results.first().and_then(|result| result.error.clone()).filter(|_| is_lone);
+        let status = error.as_ref().map_or(200, |error| status_of(&error.code));
+        JsonResponse::json(&SubmitAnswer { results, error }).with_status_code(status).at_index(index)
+    }
+}
+
+/// New environments can evict environments that no job refers to yet. If that happened to an environment of this
+/// submission, the jobs are resubmitted with the environment inlined in each spec.
+async fn propose_or_inline(
+    call: &ApiRequest,
+    mut submission: Submission,
+    build: CommandBuilder,
+) -> Result<CommittedResponse, ApiError> {
+    if submission.environments.is_empty() {
+        return propose_once(call, submission, build).await;
+    }
+    match propose_once(call, submission.clone(), build).await {
+        Err(ApiError::Rejected(Refusal::EnvironmentGone)) => {
+            let environments = std::mem::take(&mut submission.environments);
+            propose_once(call, inline_environments(submission, environments).await?, build).await
+        }
+        outcome => outcome,
+    }
+}
+
+async fn propose_once(
+    call: &ApiRequest,
+    submission: Submission,
+    build: CommandBuilder,
+) -> Result<CommittedResponse, ApiError> {
+    let companions = call.http.waiters.claims.companions_for(submission.jobs.iter().flatten(), &call.http.node);
+    let command = build(submission);
+    call.check_level(&command)?;
+    call.propose_with_companions(command, companions).await
+}
+
+/// The current [`CommandBuilder`]. With `once`, one command updates, replaces and submits the jobs.
+pub fn atomic_command(submission: Submission) -> Command {
+    let Submission { jobs, atomic, once, earlier, .. } = submission;
+    if once { Command::SubmitAgain { jobs, atomic, earlier } } else { Command::Submit { jobs, atomic } }
+}
