@@ -67,10 +67,7 @@ pub async fn run(context: &CliContext, options: BulkOptions) -> CliResult {
         list if list.input().is_some_and(InputFile::is_stream) => None,
         _ => Some(validate_file(context, &options)?),
     };
-    let omits_sweep_fields = options.jobs.is_sweep() && !legacy::cluster_rules(context).await?.sweeps;
-    if omits_sweep_fields && matches!(options.jobs, JobList::Table { .. }) {
-        context.output.note("the cluster runs an earlier version, so it cannot list these jobs by index or parameter");
-    }
+    let omits_sweep_fields = lacks_sweep_fields(context, &options.jobs).await?;
     let progress = context.output.progress(job_count, "submitted");
     let mut tally = SubmitProgress::default();
     let mut batches = BatchReader { omits_sweep_fields, ..BatchReader::open(&options)? };
@@ -102,6 +99,17 @@ pub async fn run(context: &CliContext, options: BulkOptions) -> CliResult {
         _ => return Ok(tally.exit()),
     };
     Ok(if tally.refused > 0 { ExitKind::Failed } else { exit })
+}
+
+/// Returns whether these jobs have an index or parameters that the cluster cannot store.
+async fn lacks_sweep_fields(context: &CliContext, jobs: &JobList) -> Result<bool, CliError> {
+    if !jobs.is_sweep() || legacy::cluster_rules(context).await?.sweeps {
+        return Ok(false);
+    }
+    if matches!(jobs, JobList::Table { .. }) {
+        context.output.note("the cluster runs an earlier version, so it cannot list these jobs by index or parameter");
+    }
+    Ok(true)
 }
 
 /// Validates the flags that all jobs share, so that an invalid flag is reported once instead of once per job.
@@ -171,19 +179,17 @@ struct Batch {
 }
 
 async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> Result<SubmitAnswer, CliError> {
-    let send = async |more: String| {
-        let body = format!("{{{more}{fields}}}");
-        let call = super::from_running_job(context.client.endpoint(SubmitJobs));
-        call.encoded_body(body).deadline(context.deadline()).send().await
-    };
-    let answer = match send(earlier.map(|id| format!(r#""earlier":{id},"#)).unwrap_or_default()).await {
+    let Some(earlier) = earlier else { return send(context, fields).await };
+    match send(context, &format!(r#""earlier":{earlier},{fields}"#)).await {
         // Older nodes do not support `earlier`.
-        Err(ClientError::Refused(error)) if error.details.get("field").is_some_and(|field| field == "earlier") => {
-            send(String::new()).await
-        }
+        Err(failure) if legacy::rejects_field(&failure, "earlier") => send(context, fields).await,
         answer => answer,
-    };
-    Ok(answer?)
+    }
+}
+
+async fn send(context: &CliContext, fields: &str) -> Result<SubmitAnswer, CliError> {
+    let call = super::from_running_job(context.client.endpoint(SubmitJobs));
+    Ok(call.encoded_body(format!("{{{fields}}}")).deadline(context.deadline()).send().await?)
 }
 
 /// Splits the jobs of a file into requests, each as large as possible.
@@ -241,7 +247,8 @@ impl<'p> BatchReader<'p> {
                     self.groups.add(spec);
                     let mut linked = self.links.resolve(spec, lines.len());
                     if self.omits_sweep_fields {
-                        (linked.index, linked.params) = (None, None);
+                        linked.index = None;
+                        linked.params = None;
                     }
                     self.options.conflict.apply(&mut linked);
                     if (self.once || self.options.conflict.needs_key()) && spec.unique.is_none() {
