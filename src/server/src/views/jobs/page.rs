@@ -5,22 +5,23 @@ pub const PAGE_ENTRIES_MAX: usize = 1_000;
 const PAGE_BYTES_MAX: u64 = 4 << 20;
 
 /// What a page can still hold.
-pub struct PageRoom {
+pub struct PageBudget {
     pub entries: usize,
     pub bytes: u64,
 }
 
-impl PageRoom {
+impl PageBudget {
     pub fn new(entries: usize) -> Self {
         Self { entries, bytes: PAGE_BYTES_MAX }
     }
 
-    /// Takes the room for one entry, if the entry fits.
-    pub fn take(&mut self, bytes: u64) -> bool {
-        let fits = self.entries > 0 && bytes <= self.bytes;
-        if fits {
-            (self.entries, self.bytes) = (self.entries - 1, self.bytes - bytes);
+    /// Counts one entry against the budget. Returns false, and counts nothing, if the entry does not fit.
+    pub fn try_add(&mut self, bytes: u64) -> bool {
+        if self.entries == 0 || bytes > self.bytes {
+            return false;
         }
-        fits
+        self.entries -= 1;
+        self.bytes -= bytes;
+        true
     }
 }

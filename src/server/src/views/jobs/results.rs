@@ -13,7 +13,7 @@ use raftq_types::{
     job::{JobRef, Status},
 };
 
-use super::{page::PageRoom, read};
+use super::{page::PageBudget, read};
 use crate::views::read_scope::ReadScope;
 
 /// The number of group members that are read at a time.
@@ -51,7 +51,7 @@ pub struct ResultReader<'a> {
     dependent: Option<JobId>,
     /// The user whose batches the names of groups refer to.
     user: Option<Box<str>>,
-    room: PageRoom,
+    budget: PageBudget,
     examined: usize,
     page: ResultPage,
 }
@@ -63,7 +63,7 @@ impl<'a> ResultReader<'a> {
             scope,
             dependent: None,
             user: None,
-            room: PageRoom::new(limit),
+            budget: PageBudget::new(limit),
             examined: 0,
             page: ResultPage::default(),
         }
@@ -158,7 +158,7 @@ impl<'a> ResultReader<'a> {
 
     fn push(&mut self, record: ResultRecord) -> bool {
         let bytes = record.result.as_ref().map_or(0, |result| result.get().len());
-        let fits = self.room.take((bytes + record.error.as_ref().map_or(0, String::len)) as u64);
+        let fits = self.budget.try_add((bytes + record.error.as_ref().map_or(0, String::len)) as u64);
         self.page.results.extend(fits.then_some(record));
         fits
     }

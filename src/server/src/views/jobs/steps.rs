@@ -15,7 +15,7 @@ use raftq_types::{
     workflow::{Child, ChildOutcome, Step, Workflow, value_bytes},
 };
 
-use super::page::{PAGE_ENTRIES_MAX, PageRoom};
+use super::page::{PAGE_ENTRIES_MAX, PageBudget};
 
 /// The position of the next entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,15 +63,15 @@ pub enum StepReader {
 /// Returns the steps that a grant includes. The page can be empty, so that a claim's size stays bounded.
 pub fn granted_steps(rows: &dyn RowReader, job: &Job) -> Option<StepPage> {
     let workflow = job.workflow().filter(|workflow| workflow.has_steps())?;
-    let room = PageRoom { entries: PAGE_ENTRIES_MAX, bytes: limits::GRANTED_STEP_BYTES_MAX };
+    let budget = PageBudget { entries: PAGE_ENTRIES_MAX, bytes: limits::GRANTED_STEP_BYTES_MAX };
     let reader = StepReader::LeaseHolder;
-    Some(PageBuilder { rows, job, workflow, reader, room, page: StepPage::default() }.build(StepCursor::default()))
+    Some(PageBuilder { rows, job, workflow, reader, budget, page: StepPage::default() }.build(StepCursor::default()))
 }
 
 pub fn read_page(rows: &dyn RowReader, job: &Job, reader: StepReader, from: StepCursor, limit: usize) -> StepPage {
     let Some(workflow) = job.workflow() else { return StepPage::default() };
-    let room = PageRoom::new(limit);
-    PageBuilder { rows, job, workflow, reader, room, page: StepPage::default() }.build(from)
+    let budget = PageBudget::new(limit);
+    PageBuilder { rows, job, workflow, reader, budget, page: StepPage::default() }.build(from)
 }
 
 struct PageBuilder<'a> {
@@ -79,7 +79,7 @@ struct PageBuilder<'a> {
     job: &'a Job,
     workflow: &'a Workflow,
     reader: StepReader,
-    room: PageRoom,
+    budget: PageBudget,
     page: StepPage,
 }
 
@@ -90,8 +90,9 @@ impl PageBuilder<'_> {
             StepReader::LeaseHolder => self.workflow.first_step,
         };
         let next = match from {
-            StepCursor::Step(position) => self.add_steps(position.max(first)).or_else(|| self.add_children((first, 0))),
-            StepCursor::Child(position, index) => self.add_children((position, index).max((first, 0))),
+            StepCursor::Step(position) => self.add_steps(position.max(first)).or_else(|| self.add_children(first, 0)),
+            StepCursor::Child(position, _) if position < first => self.add_children(first, 0),
+            StepCursor::Child(position, index) => self.add_children(position, index),
         };
         StepPage { next: next.map(|cursor| cursor.to_string()), ..self.page }
     }
@@ -106,7 +107,7 @@ impl PageBuilder<'_> {
         scan_steps(self.rows, self.id(from), |position, step| {
             let Some(step) = self.as_seen(step) else { return true };
             let texts = step.name.len() + step.error.as_ref().map_or(0, |error| error.len());
-            match self.room.take(texts as u64 + value_bytes(step.result.as_ref())) {
+            match self.budget.try_add(texts as u64 + value_bytes(step.result.as_ref())) {
                 true => self.page.steps.push(self.describe_step(step)),
                 false => next = Some(StepCursor::Step(position)),
             }
@@ -115,27 +116,51 @@ impl PageBuilder<'_> {
         next
     }
 
-    /// Returns the first child that did not fit. Each scan covers one step, so hidden children are never read.
-    fn add_children(&mut self, from: (u32, u32)) -> Option<StepCursor> {
-        let (mut resume, mut next) = (Some(from), None);
-        while let Some((position, index)) = resume.take() {
-            let step = read_step(self.rows, self.id(position)).and_then(|step| self.as_seen(*step));
-            let step = step.filter(|step| matches!(self.reader, StepReader::Viewer(_)) || step.order.is_some());
-            scan_children(self.rows, (self.id(position), index), |(of, index), child, outcome| {
-                match &step {
-                    _ if of != position => resume = Some((of, 0)),
-                    None => resume = position.checked_add(1).map(|position| (position, 0)),
-                    Some(step)
-                        if self.room.take(step.name.len() as u64 + outcome.as_ref().map_or(0, |it| it.bytes())) =>
-                    {
-                        self.page.children.push(describe_child(step, index, child, outcome));
-                        return true;
-                    }
-                    Some(_) => next = Some(StepCursor::Child(position, index)),
-                }
-                false
-            });
+    /// Adds children, starting at one child of the step at `position`. Returns the first child that did not fit.
+    fn add_children(&mut self, mut position: u32, mut index: u32) -> Option<StepCursor> {
+        loop {
+            if let Some(step) = self.step_with_visible_children(position)
+                && let Some(next) = self.add_children_of(&step, position, index)
+            {
+                return Some(next);
+            }
+            // Seeking to the next step avoids reading hidden children.
+            position = self.next_step_with_children(position)?;
+            index = 0;
         }
+    }
+
+    /// A lease holder sees the children of a step only together with the step's outcome.
+    fn step_with_visible_children(&self, position: u32) -> Option<Step> {
+        let step = self.as_seen(*read_step(self.rows, self.id(position))?)?;
+        (matches!(self.reader, StepReader::Viewer(_)) || step.order.is_some()).then_some(step)
+    }
+
+    /// Adds the children of one step. Returns the first child that did not fit.
+    fn add_children_of(&mut self, step: &Step, position: u32, first_index: u32) -> Option<StepCursor> {
+        let mut next = None;
+        scan_children(self.rows, (self.id(position), first_index), |(step_position, index), child, outcome| {
+            if step_position != position {
+                return false;
+            }
+            let bytes = step.name.len() as u64 + outcome.as_ref().map_or(0, |outcome| outcome.bytes());
+            if !self.budget.try_add(bytes) {
+                next = Some(StepCursor::Child(position, index));
+                return false;
+            }
+            self.page.children.push(describe_child(step, index, child, outcome));
+            true
+        });
+        next
+    }
+
+    /// Returns the position of the first step after `position` that has children.
+    fn next_step_with_children(&self, position: u32) -> Option<u32> {
+        let mut next = None;
+        scan_children(self.rows, (self.id(position.checked_add(1)?), 0), |(step_position, _), _, _| {
+            next = Some(step_position);
+            false
+        });
         next
     }
 
