@@ -3,7 +3,12 @@
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{JobState, MaybeKnown};
+#[cfg(test)]
+use raftq_types::job::Status;
 use serde::{Deserialize, Serialize};
+
+#[cfg(test)]
+const FAILURE_STATUSES: [Status; 3] = [Status::Buried, Status::Error, Status::Delayed];
 
 /// Failed jobs in groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +34,7 @@ pub struct FailureGroupView {
     /// `failed` or `retrying`. Older nodes omit this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<MaybeKnown<JobState>>,
-    #[cfg_attr(test, schemars(extend("enum" = ["buried", "error", "delayed"])))]
+    #[cfg_attr(test, schemars(extend("enum" = FAILURE_STATUSES.map(Status::name))))]
     pub status: String,
     pub fail_reason: String,
     pub exit_code: Option<i32>,

@@ -128,8 +128,8 @@ fn prefix(text: &str, bytes_max: usize) -> &str {
 /// Decodes a JSON string, which can be cut off anywhere.
 fn string(json: &str) -> Option<String> {
     let completed = |dropped: usize| {
-        let kept = json.get(..json.len().checked_sub(dropped)?)?;
-        serde_json::from_str(&format!("{kept}{ELLIPSIS}\"")).ok()
+        let prefix = json.get(..json.len().checked_sub(dropped)?)?;
+        serde_json::from_str(&format!("{prefix}{ELLIPSIS}\"")).ok()
     };
     serde_json::from_str(json).ok().or_else(|| (0..ESCAPE_BYTES_MAX).find_map(completed))
 }

@@ -67,9 +67,9 @@ struct PoolQueuesArgs {
 
 impl PoolQueuesArgs {
     fn apply_to(&self, current: &[Arc<str>]) -> Vec<Arc<str>> {
-        let kept = current.iter().filter(|_| self.queues.is_empty()).map(|name| &**name);
+        let retained = current.iter().filter(|_| self.queues.is_empty()).map(|name| &**name);
         let mut queues: Vec<Arc<str>> = Vec::new();
-        for name in kept.chain(self.queues.iter().chain(&self.add).map(String::as_str)) {
+        for name in retained.chain(self.queues.iter().chain(&self.add).map(String::as_str)) {
             if !self.remove.iter().any(|removed| removed == name) && !queues.iter().any(|queue| **queue == *name) {
                 queues.push(name.into());
             }

@@ -71,7 +71,7 @@ pub fn report_result(
 fn state_after_recall(operation: &Operation, status: &JobStatus) -> Option<&'static str> {
     match (operation, status) {
         (Operation::Bury(_), JobStatus::Running) => Some("put on hold"),
-        (Operation::Cancel(request), JobStatus::Running) if !request.after_op => Some("canceled"),
+        (Operation::Cancel(request), JobStatus::Running) if !request.after_op => Some(JobState::Canceled.label()),
         _ => None,
     }
 }

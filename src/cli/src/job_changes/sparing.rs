@@ -3,7 +3,7 @@
 //! The words `failed` and `waiting` stand for API statuses, so they also match jobs that are on hold or scheduled.
 //! Reads keep that meaning, because scripts rely on it. A change spares those jobs, unless another word names them.
 
-use raftq_api::{ApiFeature, JobState};
+use raftq_api::{ApiFeature, JobState, JobStatus};
 
 use super::Operation;
 use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs, requests::legacy};
@@ -14,14 +14,16 @@ pub fn spared_by_operation(selection: &SelectorArgs, operation: &Operation) -> V
     let skips_holds = matches!(operation, Operation::Retry) && selection.ids.is_empty();
     let starts_jobs = matches!(operation, Operation::Retry | Operation::Kick);
     let names_waiting = has_word(selection, |word| matches!(word, "waiting" | "pending"));
-    let spares_scheduled = starts_jobs && names_waiting && !has_word(selection, |word| word == "delayed");
+    let spares_scheduled =
+        starts_jobs && names_waiting && !has_word(selection, |word| word == JobStatus::Delayed.name());
     let holds = spared_holds(selection).filter(|_| !skips_holds);
     holds.into_iter().chain(spares_scheduled.then_some(JobState::Scheduled)).collect()
 }
 
 /// Returns [`JobState::OnHold`] if `--status` matches jobs on hold only through the word `failed`.
 pub fn spared_holds(selection: &SelectorArgs) -> Option<JobState> {
-    let names_holds = has_word(selection, |word| word == "buried" || JobState::parse(word) == Some(JobState::OnHold));
+    let names_holds =
+        has_word(selection, |word| word == JobStatus::Buried.name() || JobState::parse(word) == Some(JobState::OnHold));
     (has_word(selection, |word| word == "failed") && !names_holds).then_some(JobState::OnHold)
 }
 

@@ -23,14 +23,14 @@ const MEGABYTE: u64 = 1 << 20;
 pub struct Size {
     pub megabytes: u64,
     /// Whether the unit was `B`, which every release has read as MB.
-    looks_like_bytes: bool,
+    has_byte_suffix: bool,
 }
 
 impl Size {
     /// Returns a warning if the user probably meant another size.
     pub fn warning(self, flag: &str) -> Option<String> {
         let megabytes = self.megabytes;
-        self.looks_like_bytes
+        self.has_byte_suffix
             .then(|| format!("{flag} {megabytes}B means {megabytes} MB, not bytes; use one of the units K, M, G or T"))
     }
 }
@@ -107,12 +107,12 @@ pub fn parse_size(text: &str) -> Result<Size, String> {
         .trim()
         .parse()
         .map_err(|_| format!("invalid size '{text}': expected a value such as 500, 500M or 2G"))?;
-    let looks_like_bytes = unit.eq_ignore_ascii_case("b");
-    let unit_bytes = if unit.is_empty() || looks_like_bytes { Some(MEGABYTE) } else { units::size_unit_bytes(unit) };
+    let has_byte_suffix = unit.eq_ignore_ascii_case("b");
+    let unit_bytes = if unit.is_empty() || has_byte_suffix { Some(MEGABYTE) } else { units::size_unit_bytes(unit) };
     let unit_bytes = unit_bytes.ok_or_else(|| format!("invalid size unit '{unit}': expected K, M, G or T"))?;
     let megabytes = number * (unit_bytes as f64 / MEGABYTE as f64);
     if (0.0..9e15).contains(&megabytes) {
-        Ok(Size { megabytes: megabytes.ceil() as u64, looks_like_bytes })
+        Ok(Size { megabytes: megabytes.ceil() as u64, has_byte_suffix })
     } else {
         Err(format!("invalid size '{text}': the value is out of range"))
     }

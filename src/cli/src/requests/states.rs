@@ -6,8 +6,8 @@ use raftq_api::{GroupCountsView, GroupView, JobRecord, JobState, JobStatus, Mayb
 
 use super::legacy;
 
-/// The order of counts in a summary. Trouble comes first, so that truncation cannot hide it.
-pub const TROUBLE_FIRST: [JobState; 8] = [
+/// The order of counts in a summary. Failures come first, so that truncation cannot hide them.
+pub const FAILURES_FIRST: [JobState; 8] = [
     JobState::Failed,
     JobState::Retrying,
     JobState::Waiting,

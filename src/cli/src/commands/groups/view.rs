@@ -9,7 +9,7 @@ use crate::{
         humanize,
         vocabulary::state_label,
     },
-    requests::states::{self, Counts, TROUBLE_FIRST},
+    requests::states::{self, Counts, FAILURES_FIRST},
 };
 
 /// The minimum terminal width for one column per state.
@@ -46,7 +46,7 @@ pub fn render_list(groups: &[GroupView], render_context: RenderContext) -> Strin
         if is_wide {
             row.extend(states.iter().map(|state| Cell::count(counts.get(*state), Style::for_state(Some(*state)))));
         } else {
-            row.push(counts.describe(&TROUBLE_FIRST).into());
+            row.push(counts.describe(&FAILURES_FIRST).into());
         }
         row
     };
@@ -59,7 +59,7 @@ pub fn describe(group: &GroupView, now: u64) -> Details {
     details.add_styled("Progress", progress_bar(group.progress, DETAIL_BAR_WIDTH), progress_style(group));
     details.add("Total", group.total.to_string());
     let counts = Counts::of_group(group);
-    details.add("Jobs", counts.describe(&TROUBLE_FIRST));
+    details.add("Jobs", counts.describe(&FAILURES_FIRST));
     details.add_optional("Time left", time_left(group).map(|time| format!("about {time}")));
     if let Some(outcome) = &group.outcome {
         let state = states::of_status(&outcome.0.into());

@@ -1,7 +1,7 @@
 //! The steps and children of a workflow in `raftq show`.
 
 use raftq_api::{
-    ChildSummary, GroupCountsView, JobStatus, MaybeKnown, StepStatus, StepSummary, StepType, WorkflowSummary,
+    ChildSummary, GroupCountsView, JobState, JobStatus, MaybeKnown, StepStatus, StepSummary, StepType, WorkflowSummary,
 };
 use serde_json::json;
 
@@ -70,12 +70,12 @@ pub fn record(workflow: &WorkflowSummary) -> Vec<(&'static str, String)> {
 
 fn step_row(name: String, step: &StepSummary, now: u64) -> Vec<Cell> {
     let (state, style) = match step.status {
-        StepStatus::Success => ("succeeded", Style::Good),
-        StepStatus::Error => ("failed", Style::Bad),
+        StepStatus::Success => (JobState::Succeeded.label(), Style::Good),
+        StepStatus::Error => (JobState::Failed.label(), Style::Bad),
         StepStatus::Timeout => ("timed out", Style::Bad),
-        StepStatus::Canceled => ("canceled", Style::Dim),
-        StepStatus::Reopened => ("retrying", Style::Plain),
-        _ => ("waiting", Style::Plain),
+        StepStatus::Canceled => (JobState::Canceled.label(), Style::Dim),
+        StepStatus::Reopened => (JobState::Retrying.label(), Style::Plain),
+        _ => (JobState::Waiting.label(), Style::Plain),
     };
     let ms = step.ended_at.map_or(now, |end| end.0).saturating_sub(step.started_at.0);
     let event = if step.step_type == StepType::Sleep { "ends" } else { "times out" };
@@ -107,7 +107,7 @@ fn child_row(child: &ChildSummary) -> Vec<Cell> {
 fn step_outcome(step: &StepSummary) -> Option<String> {
     let Some(counts) = &step.counts else { return step.error.clone().or_else(|| step.result_preview.clone()) };
     let counts = by_state(counts).into_iter().filter(|(count, _)| *count > 0);
-    Some(counts.map(|(count, state)| format!("{count} {state}")).collect::<Vec<_>>().join(", "))
+    Some(counts.map(|(count, state)| format!("{count} {}", state.label())).collect::<Vec<_>>().join(", "))
 }
 
 fn child_outcome(child: &ChildSummary) -> Option<String> {
@@ -122,13 +122,13 @@ fn count_unlisted(step: &StepSummary) -> u64 {
     total.saturating_sub(step.children.len() as u64)
 }
 
-fn by_state(counts: &GroupCountsView) -> [(u64, &'static str); 6] {
+fn by_state(counts: &GroupCountsView) -> [(u64, JobState); 6] {
     [
-        (counts.failed, "failed"),
-        (counts.on_hold, "on hold"),
-        (counts.canceled, "canceled"),
-        (counts.running, "running"),
-        (counts.waiting, "waiting"),
-        (counts.succeeded, "succeeded"),
+        (counts.failed, JobState::Failed),
+        (counts.on_hold, JobState::OnHold),
+        (counts.canceled, JobState::Canceled),
+        (counts.running, JobState::Running),
+        (counts.waiting, JobState::Waiting),
+        (counts.succeeded, JobState::Succeeded),
     ]
 }

@@ -2,6 +2,7 @@
 //! from retrying jobs.
 
 use raftq_api::{JobRecord, JobState, JobStatus, QueueView, StatsResponse, Suspension};
+use raftq_types::job::Status;
 
 use crate::requests::{
     job_json,
@@ -21,7 +22,7 @@ pub fn infer(status: &JobStatus, suspension: Option<Suspension>) -> Option<JobSt
 }
 
 pub fn queue_counts(queue: &QueueView) -> Counts {
-    let totals = [("success", queue.totals.success), ("canceled", queue.totals.canceled)];
+    let totals = [(Status::Success.name(), queue.totals.success), (Status::Canceled.name(), queue.totals.canceled)];
     let live = queue.counts.iter().map(|(status, count)| (&**status, *count));
     counts(&live.chain(totals).collect::<Vec<_>>(), queue.aside)
 }

@@ -99,9 +99,9 @@ impl GraphSearch<'_> {
         let mut jobs: Vec<JobDetails> = value.into_iter().flatten().collect();
         jobs.retain_mut(|parts| self.scope.is_none_or(|scope| scope.is_visible(&*rows, parts)));
         jobs.sort_by_key(|parts| attention_rank(parts.job.state()));
-        let room = NEIGHBORS_MAX.min(JOBS_MAX - self.jobs.len());
-        self.truncated |= jobs.len() > room;
-        for mut parts in jobs.into_iter().take(room) {
+        let capacity = NEIGHBORS_MAX.min(JOBS_MAX - self.jobs.len());
+        self.truncated |= jobs.len() > capacity;
+        for mut parts in jobs.into_iter().take(capacity) {
             read::load_fields(&*rows, &mut parts, &[Field::Title]);
             self.unvisited.push_back(parts.job.id);
             self.jobs.insert(parts.job.id, parts);

@@ -8,7 +8,7 @@ use serde_json::{json, value::RawValue};
 
 use super::{
     Cell, CellValue, Row, Table,
-    placeholders::{self, Piece, VARIABLE_PREFIX, is_name_char, shell_text_position, variable_name},
+    placeholders::{self, Segment, VARIABLE_PREFIX, is_name_char, shell_text_position, variable_name},
 };
 use crate::{
     error::CliError,
@@ -140,9 +140,9 @@ impl TableJobs {
         map_literal: impl Fn(&str) -> String,
         map_value: impl Fn(&str) -> String,
     ) -> Result<String, String> {
-        let fill = |piece: Piece<'_>| match piece {
-            Piece::Literal(text) => Ok(map_literal(text)),
-            Piece::Column(column) => match row.cells.iter().find(|cell| cell.column == column) {
+        let fill = |segment: Segment<'_>| match segment {
+            Segment::Literal(text) => Ok(map_literal(text)),
+            Segment::Column(column) => match row.cells.iter().find(|cell| cell.column == column) {
                 Some(cell) => Ok(map_value(cell.value.text())),
                 None => Err(format!("the row has no value for `{{{}}}`", self.table.columns[column])),
             },

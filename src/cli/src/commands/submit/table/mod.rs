@@ -73,12 +73,12 @@ impl Table {
     fn parse(bytes: &[u8], file_name: &str) -> Result<Self, SyntaxError> {
         let text = decode(bytes)?;
         let extension = Path::new(file_name).extension().map(|extension| extension.to_string_lossy().to_lowercase());
-        let looks_like_json = text.trim_start().trim_start_matches('[').trim_start().starts_with('{');
+        let starts_with_object = text.trim_start().trim_start_matches('[').trim_start().starts_with('{');
         match extension.as_deref() {
             Some("jsonl" | "ndjson" | "json") => json_rows::parse(&text),
             Some("tsv" | "tab") => delimited::parse(&text, b"\t"),
             Some("csv") => delimited::parse(&text, delimited::DELIMITERS),
-            _ if looks_like_json => json_rows::parse(&text),
+            _ if starts_with_object => json_rows::parse(&text),
             _ => delimited::parse(&text, delimited::DELIMITERS),
         }
     }

@@ -9,23 +9,24 @@ pub const VARIABLE_PREFIX: &str = "RAFTQ_PARAM_";
 const SHELLS: [&str; 9] = ["sh", "ash", "bash", "dash", "ksh", "zsh", "csh", "tcsh", "fish"];
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Piece<'t> {
+pub enum Segment<'t> {
     Literal(&'t str),
     /// The position of a column.
     Column(usize),
 }
 
 /// Splits a text at its placeholders. Braces around anything but an exact column name are literal text.
-pub fn split<'t>(text: &'t str, columns: &[String]) -> Vec<Piece<'t>> {
-    let (mut pieces, mut end) = (Vec::new(), 0);
+pub fn split<'t>(text: &'t str, columns: &[String]) -> Vec<Segment<'t>> {
+    let mut segments = Vec::new();
+    let mut end = 0;
     for (start, name) in braced_names(text) {
         if let Some(column) = columns.iter().position(|column| column == name).filter(|_| start >= end) {
-            pieces.extend([Piece::Literal(&text[end..start]), Piece::Column(column)]);
+            segments.extend([Segment::Literal(&text[end..start]), Segment::Column(column)]);
             end = start + name.len() + "{}".len();
         }
     }
-    pieces.push(Piece::Literal(&text[end..]));
-    pieces
+    segments.push(Segment::Literal(&text[end..]));
+    segments
 }
 
 /// Returns the offset of each opening brace, and the text up to the next closing brace.

@@ -93,8 +93,8 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
 
 fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody) -> Result<Spec, Refusal> {
     let original = read_original(call, view, id)?;
-    let is_kept = |depends: &Depends| is_still_satisfied(view, &call.context.principal, id, &original, depends);
-    let mut copy = copy_spec(id, &original, |op| RerunSet::default().translate(id, op, is_kept));
+    let is_retained = |depends: &Depends| is_still_satisfied(view, &call.context.principal, id, &original, depends);
+    let mut copy = copy_spec(id, &original, |op| RerunSet::default().translate(id, op, is_retained));
     if let Some(set) = &request.set {
         let inherited = read::inherited_digest(&*read::query_and_pin(view, |_| ()).rows, &copy);
         copy = Spec { origin: copy.origin, ..Patch::read_set(set)?.over(&copy, inherited)? };
@@ -122,8 +122,9 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
         }
         let batch_name = named.insert(id).then(|| batch_name(id));
         let copy = |original: Arc<Spec>| {
-            let is_kept = |depends: &Depends| is_still_satisfied(view, &call.context.principal, id, &original, depends);
-            Arc::new(Spec { batch_name, ..copy_spec(id, &original, |op| set.translate(id, op, is_kept)) })
+            let is_retained =
+                |depends: &Depends| is_still_satisfied(view, &call.context.principal, id, &original, depends);
+            Arc::new(Spec { batch_name, ..copy_spec(id, &original, |op| set.translate(id, op, is_retained)) })
         };
         jobs.push(originals[&id].clone().map(copy));
     }

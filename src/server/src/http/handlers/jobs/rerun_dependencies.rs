@@ -106,8 +106,8 @@ impl RerunSet {
     }
 
     /// Returns the dependencies for the copy of an op of job `id`.
-    /// `is_kept` decides about the dependencies that refer to no job of the set.
-    pub fn translate(&self, id: JobId, op: &OpSpec, is_kept: impl Fn(&Depends) -> bool) -> Vec<Depends> {
+    /// `is_retained` decides about the dependencies that refer to no job of the set.
+    pub fn translate(&self, id: JobId, op: &OpSpec, is_retained: impl Fn(&Depends) -> bool) -> Vec<Depends> {
         let mut targets = op.depends.iter().flat_map(|depends| self.targets(id, &depends.on));
         let can_list_all = targets.nth(DEPENDS_MAX).is_none();
         let mut translated = Vec::new();
@@ -120,7 +120,7 @@ impl RerunSet {
             };
             match accept {
                 _ if self.targets(id, &depends.on).next().is_none() => {
-                    translated.extend(is_kept(depends).then(|| depends.clone()));
+                    translated.extend(is_retained(depends).then(|| depends.clone()));
                 }
                 Some(accept) => translated.extend(copies.map(|on| Depends { on, accept })),
                 None => translated.extend(copies.next().map(|_| depends.clone())),
