@@ -5,11 +5,12 @@
 
 use std::{slice, sync::Arc};
 
+use super::workflow::NewSteps;
 use crate::{
     access::{AuthMode, Role, permissions::AccessAction},
     command::{Claim, Command, LeaseAction, LeaseItem, PolicyChange, ScheduleChange, TokenChange, WorkerChange},
     feature_level::Rules,
-    workflow::{NewSteps, value_bytes},
+    job::workflow::value_bytes,
 };
 
 /// The size above which a result, a signal, the steps of one call or the contents of one touch are a large payload.
