@@ -13,6 +13,7 @@ import typing
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from .._introspection import own_annotations
 from .base import SCALARS, Converter, Unresolved, Untyped, enumeration, literal
 from .containers import Deferred, Dictionary, Field, FixedTuple, Items, Model, Nullable, OneOf, Record
 
@@ -114,7 +115,7 @@ def _dataclass_fields(kind: Any, variables: Variables) -> dict[str, Field]:
 
 def _typed_dict_fields(kind: Any, variables: Variables) -> dict[str, Field]:
     fields = {}
-    for name, annotation in kind.__annotations__.items():
+    for name, annotation in own_annotations(kind).items():
         # `__required_keys__` ignores the qualifiers in postponed annotations.
         is_required = name in kind.__required_keys__ and "NotRequired[" not in getattr(annotation, "__forward_arg__", "")
         fields[name] = Field(converter_for(annotation, _namespace_of(kind), variables), is_required)
@@ -124,20 +125,13 @@ def _typed_dict_fields(kind: Any, variables: Variables) -> dict[str, Field]:
 def _member(kind: type, name: str, variables: Variables) -> Converter:
     """Returns the converter for an attribute, whose annotation may be in a base class from another module."""
     for owner in kind.__mro__:
-        annotations = _own_annotations(owner)
+        annotations = own_annotations(owner)
         if name in annotations:
             nested = {key: value for key, value in vars(owner).items() if isinstance(value, type)}
             parameters = {parameter.__name__: parameter for parameter in getattr(owner, "__type_params__", ())}
             namespace = {**_namespace_of(owner), owner.__name__: owner, **nested, **parameters}
             return converter_for(annotations[name], namespace, variables)
     return Untyped()
-
-
-def _own_annotations(kind: type) -> Mapping[str, Any]:
-    if hasattr(inspect, "get_annotations"):
-        return inspect.get_annotations(kind)
-    annotations: Mapping[str, Any] = vars(kind).get("__annotations__", {})  # Python 3.9
-    return annotations
 
 
 def _namespace_of(definition: Any) -> dict[str, Any]:

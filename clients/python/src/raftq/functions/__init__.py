@@ -23,6 +23,7 @@ from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overload
 
 from .. import _results
+from .._introspection import signature
 from .._legacy import UniqueCallSubmitter
 from .._transport.request import encoder
 from ..errors import NotFound, ResultDiscarded
@@ -222,7 +223,7 @@ class Function(Generic[P, T]):
     def _signature(self) -> inspect.Signature | None:
         with suppress(ValueError):  # Some C functions have no signature.
             # Use the wrapper's signature, because a decorator may supply some of the wrapped function's arguments.
-            return inspect.signature(self.body, follow_wrapped=False)
+            return signature(self.body, follow_wrapped=False)
         return None
 
     def _check_name(self) -> None:

@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from .. import _results
+from .._introspection import signature
 from ..worker.task import Task
 from .options import Invocation, arguments
 
@@ -113,9 +114,9 @@ class FunctionValues:
     @functools.cached_property
     def _signature(self) -> inspect.Signature:
         try:
-            own = inspect.signature(self._body, follow_wrapped=False)
+            own = signature(self._body, follow_wrapped=False)
             # A wrapper that only forwards its arguments has the signature of the wrapped function.
-            return inspect.signature(self._body) if all(one.kind in VARIADIC for one in own.parameters.values()) else own
+            return signature(self._body) if all(one.kind in VARIADIC for one in own.parameters.values()) else own
         except ValueError:  # Some C functions have no signature.
             return inspect.Signature()
 
