@@ -138,6 +138,8 @@ for (const [name, createClient] of Object.entries(clients)) {
       assert.match(lines[0], new RegExp(`^raftq: job ${job.id} \\(task\\) failed on attempt 2: .*busy`));
       assert.match(lines[1], /attempt 3: Error: down\n +at /);
       assert.doesNotMatch(lines[1], /secret/);
+      const fields = { jobId: job.id, kind: "task", attempt: 3, reason: "error", isFinal: true };
+      assert.deepEqual(log.mock.calls[1].arguments[1], fields);
     });
 
     test("fail_with_a_broken_hook_still_reports_the_outcome", async (t) => {
@@ -248,9 +250,13 @@ for (const [name, createClient] of Object.entries(clients)) {
         if (attempt < 3) throw attempt === 1 ? signal.reason : new Snooze(HOUR_MS);
         return signal.reason.cause;
       };
-      work(handler, { onFailed: (error) => failures.push(error.name) });
+      work(handler, { onFailed: (error, _, facts) => failures.push([error.name, facts]) });
       assert.equal(await (await raftq.submit(task, null, { gracePeriodMs: HOUR_MS })).result(), "timeout");
-      assert.deepEqual(failures, ["AbortError", "Snooze"]);
+      const facts = { reason: "time", isFinal: false };
+      assert.deepEqual(failures, [
+        ["AbortError", facts],
+        ["Snooze", facts],
+      ]);
       await assert.rejects((await raftq.submit(task, null, { retries: 0 })).result(), { reason: "time" });
       await assert.rejects(raftq.submit(task, null, { timeLimitMs: "1s" }), isInvalid({ field: "timeLimitMs" }));
     });

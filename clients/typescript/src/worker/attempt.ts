@@ -17,7 +17,7 @@ import { readHistory, type RecordedStep } from "../workflow/history.js";
 import { type WorkflowHost, WorkflowRun } from "../workflow/run.js";
 import type { ActiveJob, Handler, WorkerMiddleware } from "./handler.js";
 import { type AbortCause, JobAbortedError, PermanentError, RetryError, Snooze } from "./outcomes.js";
-import type { Outcome, RunMessage, SessionMessage } from "./protocol.js";
+import type { AttemptData, Outcome, SessionMessage } from "./protocol.js";
 import { describeFailure, truncate } from "./text.js";
 
 const MAX_BYTES = { progress: 4 * 1024, checkpoint: 256 * 1024 };
@@ -71,7 +71,7 @@ export class Attempt implements ActiveJob {
   #abortReason: JobAbortedError | undefined;
   #finished = false;
 
-  constructor({ slot, grant, attempt, supportsSteps }: RunMessage, link: KeeperLink, client: ClientServices) {
+  constructor({ slot, grant, attempt, supportsSteps }: AttemptData, link: KeeperLink, client: ClientServices) {
     const { job, op, lease } = grant;
     this.id = job.id;
     this.kind = op.kind;

@@ -65,8 +65,15 @@ export interface ActiveJob<Payload = unknown> {
 
 export type Handler<Payload, Result> = (payload: Payload, job: ActiveJob<Payload>) => Result | Promise<Result>;
 
-/** Receives what a handler or its middleware threw, or why the result could not be encoded. */
-export type FailureListener = (error: unknown, job: ActiveJob) => unknown;
+export interface FailureFacts {
+  /** The attempt's `fail_reason`, such as `error`, `time` or `invalid_result`. */
+  readonly reason: string;
+  /** Whether the error is permanent, or the job has no retry left. */
+  readonly isFinal: boolean;
+}
+
+/** Receives what a handler or its middleware threw, or else why the attempt failed. */
+export type FailureListener = (error: unknown, job: ActiveJob, facts: FailureFacts) => unknown;
 
 /** Wraps each handler. The value that the middleware returns becomes the job's result. */
 export type WorkerMiddleware = (job: ActiveJob, next: () => Promise<unknown>) => Promise<unknown>;

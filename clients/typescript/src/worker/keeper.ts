@@ -131,6 +131,7 @@ export class LeaseKeeper {
     for (const lease of this.#leases.values()) {
       if (now >= lease.timesOutAt) this.#requestStop(lease, "timeout");
       if (now >= lease.lostAt) this.#lose(lease, "expired");
+      if (now >= lease.overdueAt) this.#reportOverdue(lease);
       if (lease.end === "revoked" && lease.stepsJson !== undefined) this.#finishRecord(lease, REVOKED);
     }
     while (this.#sendDueCalls(now));
@@ -185,7 +186,7 @@ export class LeaseKeeper {
   #nextWakeUp(now: number): number {
     let next = Math.min(this.#closeDeadline ?? Infinity, this.#sessionStuck ? Infinity : this.#watchdog.wakeUpAt);
     for (const lease of this.#leases.values()) {
-      for (const time of [lease.dueAt, lease.renewalDueAt, lease.lostAt, lease.timesOutAt])
+      for (const time of [lease.dueAt, lease.renewalDueAt, lease.lostAt, lease.timesOutAt, lease.overdueAt])
         if (time > now) next = Math.min(next, time);
     }
     return next;
@@ -272,14 +273,25 @@ export class LeaseKeeper {
   #applyResult(lease: Lease | undefined, result: LeaseResult, sentAt: number): void {
     if (!lease || !this.#leases.has(lease.slot)) return;
     const previousStop = lease.stopCause;
+    const previousOutcome = lease.outcome;
     const event = lease.applyResult(result, sentAt);
     if (event.type === "done") this.#leases.delete(lease.slot);
     else if (event.type === "lost") this.#lose(lease, "revoked");
     else if (event.type === "recorded") this.#finishRecord(lease, event.error);
-    else if (event.type === "rejected")
-      this.#report("warning", `update job ${lease.grant.job.id}`, errorFromWire(event.error));
+    else if (event.type === "rejected") this.#reportRejection(lease, previousOutcome, event.error);
     else if (!lease.running) this.#dispatch(lease);
     else if (lease.stopCause && !previousStop) this.#abort(lease, lease.stopCause);
+  }
+
+  #reportRejection({ slot, grant, attempt, outcome }: Lease, sent: Outcome | undefined, cause: WireError): void {
+    this.#report("warning", `update job ${grant.job.id}`, errorFromWire(cause));
+    if (outcome?.type !== "failure" || outcome === sent) return;
+    this.#outbox.push({ type: "failed", slot, grant, attempt, supportsSteps: false, failure: outcome, cause });
+  }
+
+  #reportOverdue(lease: Lease): void {
+    lease.isOverdue = true;
+    this.#outbox.push({ type: "overdue", slot: lease.slot });
   }
 
   #finishRecord(lease: Lease, error: WireError | undefined): void {

@@ -50,6 +50,8 @@ export class Lease {
   inFlight: Verb | undefined;
   /** Set after a merged request was rejected as a whole, to find the call at fault. */
   isSuspect = false;
+  /** Whether the session was told that the handler has outlasted its time limit and its lease. */
+  isOverdue = false;
 
   #leaseMs: number;
   #renewedAt: number;
@@ -83,6 +85,12 @@ export class Lease {
   /** When to stop the handler because its lease has run out. */
   get lostAt(): number {
     return this.running && !this.end ? this.expiresAt : Infinity;
+  }
+
+  /** When the cluster fails the attempt of a handler that ignores its time limit. */
+  get overdueAt(): number {
+    if (!this.running || this.stopCause !== "timeout" || this.isOverdue) return Infinity;
+    return this.end === "revoked" ? 0 : this.expiresAt;
   }
 
   get renewalIntervalMs(): number {

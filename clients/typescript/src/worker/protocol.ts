@@ -34,9 +34,18 @@ export type StopCause = "canceled" | "timeout";
 
 export type ReleaseCause = "unstarted" | "snoozed" | "interrupted";
 
+export interface FailureOutcome {
+  type: "failure";
+  reason: string;
+  error: string;
+  retryable: boolean;
+  delayMs?: number;
+  failedSteps?: string[];
+}
+
 export type Outcome =
   | { type: "success"; resultJson: string }
-  | { type: "failure"; reason: string; error: string; retryable: boolean; delayMs?: number; failedSteps?: string[] }
+  | FailureOutcome
   | { type: "suspension"; stepsJson: string }
   | { type: "release"; cause: ReleaseCause; delayMs?: number; limit?: string | boolean };
 
@@ -53,22 +62,30 @@ export type SessionMessage =
   /** Send the pending outcomes and exit. The handlers in `abandoned` are still running. */
   | { type: "close"; abandoned: number[] };
 
-export interface RunMessage {
-  type: "run";
+/** What the session needs to describe an attempt. */
+export interface AttemptData {
   slot: number;
-  /** The job can start only if the `Handoff` accepts this ticket. */
-  ticket: number;
   grant: Grant;
   attempt: number;
+  supportsSteps: boolean;
+}
+
+export interface RunMessage extends AttemptData {
+  type: "run";
+  /** The job can start only if the `Handoff` accepts this ticket. */
+  ticket: number;
   /** False if the cluster would treat the release of this job as an interruption, even before its handler starts. */
   isReturnable: boolean;
-  supportsSteps: boolean;
 }
 
 export type KeeperMessage =
   | RunMessage
   | { type: "abort"; slot: number; cause: StopCause | "lost" }
   | { type: "recorded"; slot: number; error: WireError | undefined }
+  /** The handler has outlasted its time limit and then its lease, so the cluster fails the attempt. */
+  | { type: "overdue"; slot: number }
+  /** The cluster has rejected the handler's outcome, and the keeper reports this failure instead. */
+  | ({ type: "failed"; failure: FailureOutcome; cause: WireError } & AttemptData)
   | { type: "ping" }
   /** The response to `stop`: no further job has to run. */
   | { type: "stopped" }

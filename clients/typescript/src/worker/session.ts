@@ -10,7 +10,8 @@ import { errorFromWire } from "../wire.js";
 import { Attempt, type ClientServices, type KeeperLink, type Registration } from "./attempt.js";
 import type { FailureListener, WorkerMiddleware } from "./handler.js";
 import { Handoff } from "./handoff.js";
-import type { KeeperMessage, KeeperSettings, RunMessage, SessionMessage } from "./protocol.js";
+import { JobAbortedError } from "./outcomes.js";
+import type { FailureOutcome, KeeperMessage, KeeperSettings, RunMessage, SessionMessage } from "./protocol.js";
 
 export interface SessionSettings {
   keeper: KeeperSettings;
@@ -27,6 +28,8 @@ interface RunningJob {
   attempt: Attempt;
   gracePeriodMs: number;
   finished: Promise<void>;
+  /** The failure that was announced while the handler was still running. */
+  overdue?: FailureOutcome;
 }
 
 export class Session implements KeeperLink {
@@ -118,6 +121,11 @@ export class Session implements KeeperLink {
         (this.#running.get(message.slot)?.attempt ?? this.#waiting.get(message.slot))?.abort(message.cause);
       } else if (message.type === "recorded") {
         this.#running.get(message.slot)?.attempt.onRecorded(message.error);
+      } else if (message.type === "overdue") {
+        this.#failOverdue(message.slot);
+      } else if (message.type === "failed") {
+        const attempt = new Attempt(message, this, this.settings.client);
+        void this.#announceFailure(attempt, errorFromWire(message.cause), message.failure);
       } else if (message.type === "ping") {
         setImmediate(() => this.send({ type: "pong" }));
       } else if (message.type === "stopped") {
@@ -162,18 +170,30 @@ export class Session implements KeeperLink {
   }
 
   async #execute(slot: number, attempt: Attempt): Promise<void> {
-    const outcome = await attempt.execute(this.settings.registrations.get(attempt.kind), this.settings.middleware);
+    const own = await attempt.execute(this.settings.registrations.get(attempt.kind), this.settings.middleware);
+    const overdue = this.#running.get(slot)?.overdue;
+    const outcome = overdue ?? own;
     this.#running.delete(slot);
     // Outcomes from the same turn of the event loop share a message, and therefore a request.
     const isFirst = this.#outbox.push({ type: "outcome", slot, outcome }) === 1;
     if (isFirst && !this.#startingBatch) afterCurrentTurn(() => this.#flush());
     this.#checkDrained();
-    if (outcome.type === "failure") void this.#announceFailure(attempt);
+    if (!overdue && own.type === "failure") void this.#announceFailure(attempt, attempt.failureCause, own);
   }
 
-  async #announceFailure(attempt: Attempt): Promise<void> {
+  /** The handler might never return, so the application hears of the failure now. */
+  #failOverdue(slot: number): void {
+    const job = this.#running.get(slot);
+    if (!job) return;
+    const error = new JobAbortedError("timeout");
+    job.overdue = { type: "failure", reason: "time", error: error.message, retryable: true };
+    void this.#announceFailure(job.attempt, error, job.overdue);
+  }
+
+  async #announceFailure(attempt: Attempt, error: unknown, { reason, retryable }: FailureOutcome): Promise<void> {
+    const isFinal = !retryable || (attempt.failures ?? 0) >= (attempt.retries ?? 0);
     try {
-      await this.settings.onFailed(attempt.failureCause, attempt);
+      await this.settings.onFailed(error, attempt, { reason, isFinal });
     } catch (cause) {
       this.#warn(
         new RaftqError("internal", `cannot run onFailed for job ${attempt.id}: ${messageOf(cause)}`, { cause }),

@@ -8,7 +8,7 @@ import type { RaftqError } from "../errors.js";
 import { onAbort } from "../signals.js";
 import { checkOptionNames, checkRange, invalid, MAX_TIMER_MS } from "../validate.js";
 import type { ClientServices, Registration } from "./attempt.js";
-import type { ActiveJob, FailureListener, Handler, WorkerMiddleware } from "./handler.js";
+import type { ActiveJob, FailureFacts, FailureListener, Handler, WorkerMiddleware } from "./handler.js";
 import { Handoff } from "./handoff.js";
 import { Session, type SessionSettings } from "./session.js";
 import { describeError } from "./text.js";
@@ -51,7 +51,7 @@ export interface WorkerOptions {
   removeOnSuccess?: boolean | undefined;
   /** Receives the problems that the worker recovers from, such as an outage. Defaults to `process.emitWarning`. */
   onError?: ((error: RaftqError) => void) | undefined;
-  /** Called for each failed attempt, including one that will be retried. Defaults to a message on `console.error`. */
+  /** Called once for each failed attempt, including one that will be retried. Defaults to a message on `console.error`. */
   onFailed?: FailureListener | undefined;
 }
 
@@ -169,8 +169,11 @@ export class Worker {
   }
 }
 
-function logFailure(error: unknown, { id, kind, attempt }: ActiveJob): void {
-  console.error(`raftq: job ${id} (${kind}) failed on attempt ${attempt}: ${describeError(error)}`);
+function logFailure(error: unknown, { id, kind, attempt }: ActiveJob, facts: FailureFacts): void {
+  const fields = { jobId: id, kind, attempt, ...facts };
+  // A `%` in the error must not consume the fields as a format argument.
+  const message = `raftq: job ${id} (${kind}) failed on attempt ${attempt}: ${describeError(error)}`;
+  console.error(message.replaceAll("%", "%%"), fields);
 }
 
 function checkOptions(options: WorkerOptions): void {
