@@ -126,7 +126,9 @@ def test_failure_with_huge_message_keeps_traceback_and_both_ends(
 
 def test_snooze_requeues_without_a_failure() -> None:
     holder = Mock()
-    with raftq.Task({"job": {"id": 1}, "op": {}, "lease": 2, "lease_ms": 1000}, float("inf"), holder):
+    with raftq.Task(
+        {"job": {"id": 1}, "op": {"kind": "body", "attempts": 1}, "lease": 2, "lease_ms": 1000}, float("inf"), holder
+    ):
         raise raftq.Snooze(datetime.timedelta(minutes=1))
     assert holder.end.call_args.args[1] == b'{"job":1,"lease":2,"do":"release","delay_ms":60000}'
 

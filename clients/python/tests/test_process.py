@@ -198,7 +198,7 @@ def test_module_that_is_not_there_is_named(run: Run, options: tuple[str, ...]) -
 
 @pytest.mark.parametrize("words", [[7], [[]], [["done"]], [["news"]], [["news", 1, {}, {}, {}]]])
 def test_process_that_writes_nonsense_ends_only_its_function(words: list[Any]) -> None:
-    task = raftq.Task({"job": {"id": 1}, "op": {}, "lease": 1, "lease_ms": 1000}, 0, Mock())
+    task = raftq.Task({"job": {"id": 1}, "op": {"kind": "body", "attempts": 1}, "lease": 1, "lease_ms": 1000}, 0, Mock())
     run = Execution(task, 1.0, Mock(arrived=lambda: words), Mock(), Mock(), Mock())
     run.read_messages()
     assert (run.is_over, run.has_exited, run.is_reusable) == (True, True, False)

@@ -57,7 +57,13 @@ def start_worker(run: Run, tmp_path: pathlib.Path, queue: str) -> Run:
 def reported(cause: StopCause | None, handle: Callable[[raftq.Task], object]) -> str:
     """Runs a handler in a task that must stop, and summarizes the lease call."""
     holder = Mock()
-    grant = {"job": {"id": 1}, "op": {}, "lease": 1, "lease_ms": 1000, "capabilities": ["release_causes"]}
+    grant = {
+        "job": {"id": 1},
+        "op": {"kind": "body", "attempts": 1},
+        "lease": 1,
+        "lease_ms": 1000,
+        "capabilities": ["release_causes"],
+    }
     with raftq.Task(grant, math.inf, holder) as task:
         if cause == "lost":
             task.gone = True

@@ -64,6 +64,7 @@ from .events import Event
 from .functions import ChildCall, Function, Pending, current_task
 from .group import Group
 from .worker import Worker
+from .worker.failures import Failure
 from .worker.task import Fail, Snooze, Task
 
 if TYPE_CHECKING:
@@ -93,6 +94,7 @@ __all__ = [
     "Error",
     "Event",
     "Fail",
+    "Failure",
     "Finished",
     "Forbidden",
     "Function",

@@ -32,6 +32,7 @@ def main(arguments: list[str] | None = None) -> int:
     worker.add_argument("-q", "--queue", help="comma-separated queues to serve (default: the queues of the functions)")
     worker.add_argument("--slots", type=int, default=8, help="the number of concurrent functions (default: %(default)s)")
     worker.add_argument("--threads", action="store_true", help="run functions in threads instead of child processes")
+    worker.add_argument("--preload", action="store_true", help="import the modules once, and fork the child processes")
     worker.add_argument(
         "--grace", type=float, default=5, help="seconds to let functions finish after SIGTERM (default: %(default)s)"
     )
@@ -53,10 +54,7 @@ def main(arguments: list[str] | None = None) -> int:
     # Marks the process that `--reload` starts.
     worker.add_argument("--loaded", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args(arguments)
-    if len(dict(args.resource)) < len(args.resource):
-        parser.error("invalid --resource: expected each name only once")
-    if os.name == "nt":
-        parser.error("cannot start a worker on Windows: workers require Linux or macOS; use WSL or a container")
+    _check_arguments(parser, args)
     if args.threads and (args.loaded or not args.reload):
         log_setup.install_fallback_handler()
     else:
@@ -82,6 +80,15 @@ def main(arguments: list[str] | None = None) -> int:
         return 130
 
 
+def _check_arguments(parser: argparse.ArgumentParser, args: argparse.Namespace) -> None:
+    if len(dict(args.resource)) < len(args.resource):
+        parser.error("invalid --resource: expected each name only once")
+    if args.preload and (args.threads or args.gpus):
+        parser.error("cannot combine --preload with --threads or --gpus: remove --preload")
+    if os.name == "nt":
+        parser.error("cannot start a worker on Windows: workers require Linux or macOS; use WSL or a container")
+
+
 def _reduce_logging_cost() -> None:
     """Makes the per-job log line cheaper. This process runs no user code, so no format needs thread or source information."""
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
@@ -90,7 +97,7 @@ def _reduce_logging_cost() -> None:
 
 def _run_in_processes(args: argparse.Namespace) -> int:
     replace = RecyclePolicy(args.jobs_per_process, args.ram_per_process)
-    with closing(ProcessPool(args.modules, args.slots, replace, has_gpus=bool(args.gpus))) as pool:
+    with closing(ProcessPool(args.modules, args.slots, replace, has_gpus=bool(args.gpus), preloads=args.preload)) as pool:
         found = pool.found
         client = Client(**found["client"])
         with _worker(client, args, found["queues"], found["kinds"], in_processes=True) as worker:

@@ -30,6 +30,7 @@ from ..errors import NotFound, ResultDiscarded
 from ..job import SETTLED
 from ..spec import FunctionOptions, Spec
 from ..worker.coroutine_watch import CoroutineWatch
+from ..worker.failures import F, FailureHooks
 from ..worker.lifespan import Lifespan
 from ..worker.middleware import A, Pipeline
 from ..worker.task import NEVER_RUNS, Fail, Task, discard_result, is_generator_function
@@ -78,10 +79,11 @@ def clients_with_functions() -> set[Client]:
 
 def current_task() -> Task:
     """Returns the task of the running function, which provides `progress`, `log`, `canceled` and more."""
-    try:
-        return _running.get()
-    except LookupError:
-        raise RuntimeError("cannot get the current task: no job is running in this thread or context") from None
+    task = _running.get(None)
+    # An asyncio task, and in free-threaded Python also a thread, retains the context of the job that started it.
+    if task is None or task.reporting.is_closed:
+        raise RuntimeError("cannot get the current task: no job is running in this thread or context")
+    return task
 
 
 class Function(Generic[P, T]):
@@ -336,6 +338,7 @@ class FunctionRegistry:
         self._definitions: dict[str, Definition] = {}
         self._shadowed: list[Callable[..., Any]] = []
         self.pipeline = Pipeline()
+        self.failure_hooks = FailureHooks(self.pipeline)
         self.lifespan = Lifespan(self.pipeline)
         self.workers = WorkerDirectory(lambda: client.request("GET", "/v1/workers")["workers"])
 
@@ -380,6 +383,14 @@ class FunctionRegistry:
     def around(self, hook: A) -> A:
         """Registers middleware for all functions."""
         self.pipeline.add(hook)
+        return hook
+
+    def on_failed(self, hook: F) -> F:
+        """Registers a function that receives a `Failure` for each failed attempt in this client's workers.
+
+        The hook can be an `async def`. It can't change the outcome, and its own exceptions are only logged.
+        """
+        self.failure_hooks.add(hook)
         return hook
 
     def plain(self, value: Any) -> Any:

@@ -274,6 +274,7 @@ class LeaseKeeper:
         for task in [task for task in self._held.values() if not task.ended and task.touch_at < math.inf]:
             if task.is_lost:
                 log.warning("job %s must stop: its lease expired before it could be renewed", task.id)
+                task.reporting.announce_if_overdue(task)
                 task.touch_at = math.inf
             elif task.touch_at <= current:
                 self._outbox.append(LeaseCall(task, task.touch(), False, 0))
@@ -347,9 +348,7 @@ class LeaseKeeper:
         outcome = outcome_of_rejection(ApiError.of(error))
         item = task.release_item("interrupted")
         if isinstance(outcome, Fail):
-            log.warning("job %s failed: %s", task.id, outcome.error)
-            failure = {"do": "finish", "outcome": "failure", "fail_reason": outcome.reason, "error": outcome.error}
-            item = task.item(to_json({**failure, "retryable": outcome.retryable})[1:-1].decode())
+            item = _replacement_failure(task, outcome.reason, outcome.error, retryable=outcome.retryable)
         return self._outbox.append(LeaseCall(task, item, True, 0))
 
     def _on_renewed(self, call: LeaseCall, result: dict[str, Any], sent: float) -> None:
@@ -378,6 +377,7 @@ class LeaseKeeper:
         if error["code"] == "stale_lease" and not call.ends and task.stop.cause is not None:
             # After the grace period, the cluster rejects renewals but still accepts an outcome.
             task.gone, task.touch_at = True, math.inf
+            task.reporting.announce_if_overdue(task)
             return None
         if error["code"] in LEASE_LOST_CODES:
             return self._lose(task, error["message"])
@@ -393,10 +393,7 @@ class LeaseKeeper:
                 self._outbox.append(LeaseCall(task, task.touch(), False, 0))
             return
         # A job without its outcome data has not succeeded, so report a visible failure instead.
-        reported = to_json(
-            {"do": "finish", "outcome": "failure", "fail_reason": "refused", "retryable": False, "error": error["message"]}
-        )
-        plain = task.item(reported[1:-1].decode())
+        plain = _replacement_failure(task, "refused", error["message"], retryable=False)
         if call.item == plain:
             return self._lose(task, error["message"])
         self._outbox.append(LeaseCall(task, plain, True, 0))
@@ -406,3 +403,10 @@ class LeaseKeeper:
         log.warning("job %s is lost: %s", task.id, why)
         task.gone = task.is_revoked = True
         self._held.pop(task.lease, None)
+
+
+def _replacement_failure(task: Task, reason: str, error: str, *, retryable: bool) -> bytes:
+    """Announces and encodes the failure that replaces an outcome that the cluster has rejected."""
+    fields = {"do": "finish", "outcome": "failure", "fail_reason": reason, "retryable": retryable, "error": error}
+    task.reporting.announce_in_background(task, fields)
+    return task.item(to_json(fields)[1:-1].decode())

@@ -5,7 +5,14 @@ from __future__ import annotations
 import contextvars
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack, asynccontextmanager, contextmanager
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    ExitStack,
+    asynccontextmanager,
+    closing,
+    contextmanager,
+)
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, Union
 
@@ -55,6 +62,11 @@ class Pipeline:
                 raise
             raise watch.outcome from error
 
+    def wait_for(self, awaitable: Awaitable[T]) -> T:
+        """Awaits application code outside a handler, on the event loop that the handlers use."""
+        with closing(Awaiter(owns_process=self.owns_process)) as awaiter:
+            return awaiter.run(awaitable)
+
     def _run(self, handle: Callable[[Task], object], task: Task, watch: CoroutineWatch | None) -> Any:
         for variable, value in self.variables.items():
             variable.set(value)
@@ -62,18 +74,27 @@ class Pipeline:
         awaiter = Awaiter(owns_process=self.owns_process)
         with ExitStack() as stack:
             stack.callback(awaiter.close)
-            for hook in self._hooks:
-                stack.enter_context(SyncContext(hook(task), awaiter))
             try:
-                result = handle(task)
-                if inspect.iscoroutine(result):
-                    result = awaiter.run(_cancelable_by_steps(result, task), None if watch is None else watch.should_cancel)
-                task.result = result
-            except BaseException as error:
-                if task.ending is None or isinstance(error, (SystemExit, KeyboardInterrupt)):
-                    raise
-            task.raise_ending()
+                for hook in self._hooks:
+                    stack.enter_context(SyncContext(hook(task), awaiter))
+                _call_handler(handle, task, watch, awaiter)
+            finally:
+                # A worker's own pipeline surrounds that of the functions, and must not replace the inner context.
+                if task.reporting.context is None:
+                    task.reporting.context = contextvars.copy_context()
         return task.result
+
+
+def _call_handler(handle: Callable[[Task], object], task: Task, watch: CoroutineWatch | None, awaiter: Awaiter) -> None:
+    try:
+        result = handle(task)
+        if inspect.iscoroutine(result):
+            result = awaiter.run(_cancelable_by_steps(result, task), None if watch is None else watch.should_cancel)
+        task.result = result
+    except BaseException as error:
+        if task.ending is None or isinstance(error, (SystemExit, KeyboardInterrupt)):
+            raise
+    task.raise_ending()
 
 
 async def _cancelable_by_steps(handler: Awaitable[T], task: Task) -> T:

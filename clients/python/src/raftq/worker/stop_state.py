@@ -41,6 +41,11 @@ class StopState:
             self.limit_s, self.limit_at = seconds, deadline
 
     @property
+    def timeout_message(self) -> str:
+        limit = f" of {self.limit_s:g} s" if math.isfinite(self.limit_s) else ""
+        return f"the job took longer than its timeout_s{limit}"
+
+    @property
     def cause(self) -> StopCause | None:
         if self._cause is None and now() >= self.limit_at:
             self.request("timeout")

@@ -5,12 +5,11 @@ from __future__ import annotations
 import contextlib
 import inspect
 import logging
-import math
 import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timezone
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Union
 
@@ -19,6 +18,11 @@ from .._transport.clock import now
 from .._transport.request import to_json
 from ..spec import INDEX_KEY, Priority, Spec, decode_body, serialize_spec
 from .error_text import ERROR_BYTES_MAX, MESSAGE_BYTES_MAX, format_traceback, head, printable, shorten
+from .failures import FailureReporting
+from .outcomes import DELAY_REQUIRED, DelayLimit, _seconds
+from .outcomes import Fail as Fail  # noqa: PLC0414  Other modules import the outcomes together with the task.
+from .outcomes import Interrupted as Interrupted  # noqa: PLC0414
+from .outcomes import Snooze as Snooze  # noqa: PLC0414
 from .signals import Stopped
 from .stop_state import StopCause, StopState
 from .workflow.methods import Suspended, WorkflowMethods, has_step_failure
@@ -41,55 +45,10 @@ SUCCESS = '"do":"finish","outcome":"success"'
 SUSPEND = '"do":"suspend"'
 
 NEVER_RUNS = "has a `yield`, so its code would never run; return a list instead"
-DELAY_REQUIRED = "cannot delay a limit group without a duration: also pass `delay`"
 
 
 Exceptions = Union[type[BaseException], tuple[type[BaseException], ...]]
-#: The name of the limit group to delay along with a job, or `True` for all of the job's limit groups.
-DelayLimit = Union[str, bool]
 ReleaseCause = Literal["unstarted", "snoozed", "interrupted"]
-
-
-class Fail(Exception):
-    """Fails the current task with a custom reason. `retryable=False` makes the failure permanent.
-
-    With `delay_limit`, the other jobs of that limit group also wait for `delay`.
-    """
-
-    delay_limit: DelayLimit = False
-
-    def __init__(
-        self, reason: object, error: object = "", *, retryable: bool = True, delay: Any = None, delay_limit: DelayLimit = False
-    ) -> None:
-        self.reason = str(reason)
-        self.error = str(error)
-        super().__init__(self.reason, self.error)
-        self.retryable = retryable
-        #: The seconds before the retry, which override the job's backoff. The constructor also accepts a `timedelta`.
-        self.delay: float | None = None if delay is None else _seconds(delay)
-        if delay_limit and delay is None:
-            raise ValueError(DELAY_REQUIRED)
-        self.delay_limit = delay_limit
-
-
-class Snooze(Exception):
-    """Requeues the current job without using a retry. `delay` is a number of seconds or a `timedelta`.
-
-    With `delay_limit`, the other jobs of that limit group also wait, for example after an HTTP 429 response.
-    """
-
-    delay_limit: DelayLimit = False
-
-    def __init__(self, delay: float | timedelta, *, delay_limit: DelayLimit = False) -> None:
-        self.delay_limit = delay_limit
-        self.delay = _seconds(delay)
-        if not math.isfinite(self.delay):
-            raise ValueError(f"cannot snooze for {delay!r}: expected a finite number of seconds")
-        super().__init__(self.delay)
-
-
-class Interrupted(Exception):
-    """The worker stopped the task's code partway."""
 
 
 class LeaseHolder(Protocol):
@@ -134,6 +93,7 @@ class Task(WorkflowMethods):
         "is_revoked",
         "lease",
         "left",
+        "reporting",
         "result",
         "retry_on",
         "stop",
@@ -166,6 +126,7 @@ class Task(WorkflowMethods):
         self.is_removed = False
         #: The exceptions that permit a retry.
         self.retry_on: Exceptions = BaseException
+        self.reporting = FailureReporting(None if client is None else client.functions.failure_hooks)
         #: Whether the lease holder has stopped renewing the lease.
         self.left = False
         #: The field names and JSON values for the next renewal. Any thread can append.
@@ -344,7 +305,7 @@ class Task(WorkflowMethods):
             more["failed_steps"] = self._workflow.failed_steps
         if signal is not None and self._supports("attempt_facts"):
             more["signal"] = signal
-        self._end({**fields, **more, **_delay_limit_field(delay_limit, delay)})
+        self._end_with_failure({**fields, **more, **_delay_limit_field(delay_limit, delay)})
 
     def release(self, delay: float | None = None, priority: Priority | None = None, *, delay_limit: DelayLimit = False) -> None:
         """Requeues the job without using a retry, optionally with a new priority.
@@ -364,10 +325,9 @@ class Task(WorkflowMethods):
         """Reports that the work was stopped partway."""
         if self.stop.cause != "timeout":
             return self.requeue("interrupted")
-        limit = f" of {self.stop.limit_s:g} s" if math.isfinite(self.stop.limit_s) else ""
         # The last line becomes the job's `error_line`.
-        error = shorten(f"{details.rstrip()}\nthe job took longer than its timeout_s{limit}".lstrip(), ERROR_BYTES_MAX)
-        self._end({"do": "finish", "outcome": "failure", "fail_reason": "time", "error": error})
+        error = shorten(f"{details.rstrip()}\n{self.stop.timeout_message}".lstrip(), ERROR_BYTES_MAX)
+        self._end_with_failure({"do": "finish", "outcome": "failure", "fail_reason": "time", "error": error})
 
     def release_item(self, cause: ReleaseCause, delay: float = 0, fields: Mapping[str, Any] | None = None) -> bytes:
         """Encodes a release."""
@@ -379,12 +339,20 @@ class Task(WorkflowMethods):
 
     def bury(self, reason: object = "", priority: Priority | None = None) -> None:
         """Puts the job on hold until a user kicks it, optionally with a new priority."""
-        self._end({"do": "bury", "reason": head(str(reason), ERROR_BYTES_MAX) or None, **_priority_field(priority)})
+        self._end_with_failure({"do": "bury", "reason": head(str(reason), ERROR_BYTES_MAX) or None, **_priority_field(priority)})
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> bool:
+        self.reporting.raised = error
+        try:
+            return self._conclude(error)
+        finally:
+            self.reporting.close()
+
+    def _conclude(self, error: BaseException | None) -> bool:
+        """Reports the outcome of the handler. Returns false if `error` must propagate."""
         # A step that ends the run unwinds the handler, for example by canceling it.
         is_unwinding = self._workflow is not None and self._workflow.ending is not None
         is_exit = isinstance(error, (SystemExit, KeyboardInterrupt))
@@ -402,6 +370,7 @@ class Task(WorkflowMethods):
 
     def _report_ending(self, ending: BaseException) -> None:
         self._run.decides_outcome = False
+        self.reporting.raised = ending
         if isinstance(ending, Suspended):
             self._send(self._run.suspension())
         else:
@@ -428,8 +397,7 @@ class Task(WorkflowMethods):
                 return self.fail(
                     error.reason, error.error, retryable=error.retryable, delay=error.delay, delay_limit=error.delay_limit
                 )
-        log.warning("job %s failed: %r", self.id, error, exc_info=error)
-        reason = "step_failed" if has_step_failure(error) else type(error).__name__
+        reason = "step_failed" if has_step_failure(error) else self.reporting.reason_for(error)
         return self.fail(reason, format_traceback(error), retryable=self.is_retryable(error))
 
     def is_retryable(self, error: BaseException) -> bool:
@@ -498,7 +466,7 @@ class Task(WorkflowMethods):
 
     def send(self, item: bytes) -> None:
         """Completes the task with a JSON-encoded lease call."""
-        if self.ended:
+        if self.ended or self.reporting.is_in_hook:
             raise RuntimeError(f"cannot complete job {self.id}: it already has an outcome")
         if self.ending is not None:
             return self._report_ending(self.ending)
@@ -508,6 +476,16 @@ class Task(WorkflowMethods):
         if self._workflow is not None:
             self._workflow.notify()
         return self._holder.end(self, item)
+
+    def _end_with_failure(self, fields: dict[str, Any]) -> None:
+        """Tells the application first, so that the lease is still renewed while its hooks run."""
+        item = self.item(to_json(fields)[1:-1].decode())
+        if self.ended or self.ending is not None or self.reporting.is_in_hook:
+            return self.send(item)  # This failure is not the task's outcome.
+        try:
+            self.reporting.announce(self, fields, self.reporting.raised)
+        finally:
+            self.send(item)
 
     def _end(self, fields: dict[str, Any]) -> None:
         self._send(to_json(fields)[1:-1].decode())
@@ -527,9 +505,14 @@ def invoke_handler(handle: Callable[[Task], object], task: Task) -> object:
         raise
     except SystemExit as error:
         why = f"the job called sys.exit({error.code!r})"
-        raise Fail("SystemExit", why, retryable=isinstance(error, task.retry_on)) from None
+        raise Fail("SystemExit", why, retryable=isinstance(error, task.retry_on)) from error
     except GeneratorExit as error:
-        raise Fail("GeneratorExit", format_traceback(error), retryable=isinstance(error, task.retry_on)) from None
+        raise as_fail(task, error) from error
+
+
+def as_fail(task: Task, error: BaseException) -> Fail:
+    """Converts an exception that would otherwise stop the worker."""
+    return Fail(task.reporting.reason_for(error), format_traceback(error), retryable=isinstance(error, task.retry_on))
 
 
 def discard_result(task: Task, cause: Exception) -> object:
@@ -585,11 +568,6 @@ def _delay_limit_field(limit: DelayLimit, delay: float | None) -> dict[str, Any]
     if delay is None:
         raise ValueError(DELAY_REQUIRED)
     return {"delay_limit": {"delay_ms": _ms(delay), **({} if limit is True else {"name": limit})}}
-
-
-def _seconds(time: Any) -> float:
-    """Converts a number or a `timedelta` to seconds."""
-    return float(time.total_seconds() if hasattr(time, "total_seconds") else time)
 
 
 def _ms(time: Any) -> int:

@@ -9,6 +9,7 @@ because a service manager signals all of a worker's processes and the worker mus
 
 from __future__ import annotations
 
+import atexit
 import logging
 import math
 import os
@@ -24,14 +25,16 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from ...functions.loader import LoadError, load
 from .. import log_setup
 from ..error_text import format_traceback
+from ..failures import Failure
 from ..lease_keeper import LEASE_ENDED
 from ..signals import Stopped, on_fork
 from ..slots import TOO_DEEP, default_loan
-from ..task import Fail, Task, invoke_handler
+from ..task import Task, as_fail, invoke_handler
 from .channel import RESULTS_VARIABLE, Channel
 from .orphans import Orphans, become_subreaper
 
 if TYPE_CHECKING:
+    from ...client import Client
     from ...functions import FunctionRegistry
 
 try:
@@ -73,8 +76,8 @@ class ChildRunner:
         self._directory = os.getcwd()
         self._has_alarm = any(signal.getitimer(signal.ITIMER_REAL))
 
-    def run(self) -> None:
-        """Runs functions until the worker closes the channel or requests a shutdown."""
+    def run(self) -> bool:
+        """Runs functions until the worker closes the channel or requests a shutdown. Returns true in the latter case."""
         signal.signal(signal.SIGTERM, self._signal)
         on_fork(self._after_fork)
         default_loan.lend = self._lent
@@ -83,9 +86,21 @@ class ChildRunner:
             while True:
                 message = self._deferring_signals(self._receive_while_idle)
                 if message == ["shutdown"]:
-                    return
+                    return True
                 if message and message[0] == "run":
                     self._run(message[1])
+                elif message and message[0] == "announce":
+                    self._announce(*message[1:])
+        return False
+
+    def _announce(self, claimed: dict[str, Any], reason: str, details: str, is_final: bool) -> None:
+        """Tells the application of an attempt whose own process could not do that."""
+        task = Task(claimed, math.inf, self, self._functions.client)
+        task.ended = True
+        self._functions.failure_hooks.announce(Failure.of(task, reason, details, is_final=is_final))
+        task.reporting.close()
+        flush_output()
+        self._deferring_signals(self._channel.send, "announced")
 
     def _receive_while_idle(self) -> list[Any] | None:
         """Waits for a message while the event loop runs, so that pools and connections can maintain themselves."""
@@ -100,6 +115,7 @@ class ChildRunner:
             claimed["capabilities"] = [name for name in claimed.get("capabilities", ()) if name != "steps"]
         # The worker enforces the lease deadline.
         task = Task(claimed, math.inf, self, self._functions.client)
+        task.reporting.deliver = self._deliver_failure
         self._watched = frozenset()
         self._item = where = ""
         try:
@@ -118,7 +134,7 @@ class ChildRunner:
             signal.signal(signal.SIGTERM, self._signal)
         with suppress(OSError):  # A deployment may have deleted the directory.
             os.chdir(self._directory)
-        _flush()
+        flush_output()
         is_clean = task.is_success(self._item) or task.is_suspension(self._item.encode())
         clean_up = self._orphans.clean_up_after_success if is_clean else self._orphans.clean_up_after_failure
         self._deferring_signals(self._channel.send, "done", self._item, where, clean_up())
@@ -128,7 +144,14 @@ class ChildRunner:
             return invoke_handler(self._functions.run, task)
         except KeyboardInterrupt as error:
             # This process has no terminal, so the function raised the exception itself.
-            raise Fail("KeyboardInterrupt", format_traceback(error), retryable=isinstance(error, task.retry_on)) from None
+            raise as_fail(task, error) from error
+
+    def _deliver_failure(self, failure: Failure) -> None:
+        """Tells the worker first, so that it gives the hooks time, and doesn't announce the attempt again."""
+        if os.getpid() == self._process:
+            with suppress(OSError):
+                self._notify("failed", failure.task.lease)
+            self._functions.failure_hooks.announce(failure)
 
     def end(self, task: Task, item: bytes) -> None:
         self._item = item.decode()
@@ -215,7 +238,7 @@ class ChildRunner:
                 task.gone = True
             elif payload or verb == "cancel":  # A worker that started before an upgrade sends no cause.
                 task.stop.request(payload[0] if payload else "canceled")
-            if verb == "stop" and not task.ended:
+            if verb == "stop" and not (task.ended or task.reporting.is_announced):
                 self._notify("heard", lease)
                 raise Stopped("the worker stopped this function")
             if verb == "refuse":
@@ -229,7 +252,7 @@ class ChildRunner:
             self._results.close()
 
 
-def _flush() -> None:
+def flush_output() -> None:
     for stream in (sys.stdout, sys.stderr):
         with suppress(Exception):
             stream.flush()
@@ -240,8 +263,11 @@ def _event_loop() -> ModuleType | None:
     return sys.modules.get("raftq.worker.event_loop")
 
 
-def _serve(channel: Channel, results: Channel | None, functions: FunctionRegistry, found: dict[str, Any]) -> None:
+def serve(channel: Channel, results: Channel | None, client: Client) -> None:
     """Runs functions inside the lifespan hooks."""
+    functions = client.functions
+    found = {"client": client.settings, "queues": functions.queues, "kinds": functions.kinds, "limits": functions.limits}
+    found.update(schedules=functions.schedules, kind_limits=functions.kind_limits)
     process = os.getpid()
     functions.pipeline.owns_process = True
     with ExitStack() as lifespan:
@@ -254,43 +280,49 @@ def _serve(channel: Channel, results: Channel | None, functions: FunctionRegistr
         # The runner treats the processes that exist now as shared, including those that a hook has started.
         runner = ChildRunner(channel, functions, results)
         channel.send("ready", found)
-        runner.run()
+        will_be_killed = runner.run()
         if os.getpid() != process:  # A function forked and returned in both processes. The resources belong to the parent.
-            _flush()
+            flush_output()
             os._exit(0)
     event_loop = _event_loop()
     if event_loop is not None:
         event_loop.cancel_remaining_tasks()
-    _flush()
+    if will_be_killed:
+        atexit._run_exitfuncs()  # noqa: SLF001  No public function runs the handlers without exiting.
+    flush_output()
     # After a requested shutdown, stay alive until the worker kills this process, so that no orphan can escape.
     with suppress(EOFError, OSError):
         channel.send("closed")
         channel.receive()
 
 
-def _inherited_channel(descriptor: str) -> Channel:
+def inherited_socket(descriptor: str | int) -> socket.socket:
     end = socket.socket(fileno=int(descriptor))
     end.set_inheritable(False)
-    return Channel(end)
+    return end
+
+
+def load_application(channel: Channel, modules: list[str]) -> Client | None:
+    """Imports the modules, or tells the worker why that is impossible."""
+    log_setup.install_fallback_handler()
+    try:
+        client = load(modules)
+    except LoadError as error:
+        channel.send("wrong", str(error))
+        return None
+    log_setup.set_default_levels()
+    return client
 
 
 def main() -> None:
     """The entry point: `python -m raftq.worker.prefork.child FD MODULE...`."""
-    number, *names = sys.argv[1:]
-    channel = _inherited_channel(number)
-    results = _inherited_channel(os.environ.pop(RESULTS_VARIABLE)) if RESULTS_VARIABLE in os.environ else None
+    number, *modules = sys.argv[1:]
+    channel = Channel(inherited_socket(number))
+    results = Channel(inherited_socket(os.environ.pop(RESULTS_VARIABLE))) if RESULTS_VARIABLE in os.environ else None
     become_subreaper()
-    log_setup.install_fallback_handler()
-    try:
-        client = load(names)
-    except LoadError as error:
-        channel.send("wrong", str(error))
-        return
-    log_setup.set_default_levels()
-    functions = client.functions
-    found = {"client": client.settings, "queues": functions.queues, "kinds": functions.kinds, "limits": functions.limits}
-    found.update(schedules=functions.schedules, kind_limits=functions.kind_limits)
-    _serve(channel, results, functions, found)
+    client = load_application(channel, modules)
+    if client is not None:
+        serve(channel, results, client)
 
 
 if __name__ == "__main__":

@@ -22,6 +22,7 @@ from .execution import Execution
 
 if TYPE_CHECKING:
     from .. import Worker
+    from ..failures import Failure
     from ..task import Task
     from .pool import ChildProcess, ProcessPool
 
@@ -116,10 +117,16 @@ class Dispatcher:
         child = self._pool.take_idle(task.claimed.get("gpus"))
         if child.gpus != task.claimed.get("gpus"):
             return self._in_background(lambda: self._restart_for(task, child))
+        task.reporting.deliver = self._forward_failure
         execution = Execution(task, limit_s, child, self._worker, self._pool.allow, self._worker.lender.new_loan)
         self._executions[child.fileno()] = execution
         self._poll.register(child, select.POLLIN)
         return execution.begin()
+
+    def _forward_failure(self, failure: Failure) -> None:
+        """Hands a failure that this process has detected to a process that has the application's configuration."""
+        self._pool.unannounced.append(failure)
+        self._in_background(self._pool.announce_failures)
 
     def _restart_for(self, task: Task, child: ChildProcess) -> None:
         """Replaces a child that has other devices than `task`, because GPU libraries read the device list only once."""

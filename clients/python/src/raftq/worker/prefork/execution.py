@@ -60,6 +60,8 @@ class Execution:
         #: Whether the function has received the interrupt.
         self._has_heard = False
         self._has_sent = False
+        #: Until when the child's failure hooks can run, even if the function's own time is up.
+        self._hooks_end_at = -math.inf
         #: When to call `check` next.
         self.check_at = self._next_check(now())
         #: The outcome that the function reported, and the traceback of an interruption.
@@ -137,8 +139,8 @@ class Execution:
         self._loan.close()
         self._allow(self.child, math.inf)
 
-    def report(self, code: int = 0) -> None:
-        """Reports the task's outcome. `code` is the child's exit code, if the child exited."""
+    def report(self, code: int | None = 0) -> None:
+        """Reports the task's outcome. `code` is the child's exit code if the child exited, or `None` if that code is unknown."""
         task = self.task
         # A function that catches the interrupt and returns has still not finished its work.
         was_cut_short = self._has_heard and self._reason in ("timeout", "lost")
@@ -146,6 +148,8 @@ class Execution:
             task.send(self._item.encode())
         elif self._reason or self._worker.stopping or task.is_lost:
             task.interrupt(self._where)
+        elif code is None:
+            task.fail("exited", "the function's process terminated with an unknown exit code")
         elif code < 0:
             # Most real-time signals have no name.
             name = next((known.name for known in signal.Signals if known == -code), f"signal {-code}")
@@ -172,6 +176,9 @@ class Execution:
             self.task.stop.watched = frozenset(payload)
         elif verb == "heard":
             self._has_heard = True
+        elif verb == "failed":
+            self.task.reporting.is_announced = True
+            self._hooks_end_at = now() + CLEAN_UP_S
         elif verb == "waits":
             try:
                 self._loan.begin()
@@ -224,7 +231,7 @@ class Execution:
             deadline = self._interrupted_at + (CLEAN_UP_S if self._has_heard else ACKNOWLEDGE_S)
         else:
             deadline = max(stop.grace_ends, self._interrupted_at + ACKNOWLEDGE_S)
-        return min(deadline, self._lost_at + self._lease_margin_s / 3)
+        return min(max(deadline, self._hooks_end_at), self._lost_at + self._lease_margin_s / 3)
 
     @property
     def _lease_margin_s(self) -> float:

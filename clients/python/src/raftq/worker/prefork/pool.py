@@ -19,21 +19,26 @@ import struct
 import subprocess
 import sys
 import tempfile
+import threading
 import time
-from contextlib import suppress
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from ...functions.loader import LoadError
 from ...functions.options import time_limit
 from .. import Worker
+from ..failures import Failure
 from ..lender import waiting_max
 from ..lifespan import SHUTDOWN_S
-from ..resources import device_environment
 from ..task import Task
 from . import watchdog
-from .channel import RESULTS_VARIABLE, Channel
+from .channel import Channel
 from .execution import POLL_INTERVAL_S, Execution
+from .launch import Launch, Preloader, SpawnedProcess
 from .orphans import TERM_WAIT_S
 
 log = logging.getLogger("raftq")
@@ -44,26 +49,22 @@ RETIRE_S = 5.0
 SEND_S = 2
 # The delay before retrying a failed import, for example while a deployment is replacing the modules.
 RESTART_S = 2.0
+# How long the hooks for one failure can take in a new process, and how long an extra process for them can take to start.
+ANNOUNCE_S = 30.0
+ANNOUNCER_START_S = 120.0
 
 
 class ChildProcess:
     """The worker's handle to a child process."""
 
-    def __init__(self, modules: list[str], gpus: list[str] | None = None) -> None:
-        """Starts the process, which begins by importing the modules. With `gpus`, the process sees only those devices."""
+    def __init__(self, launch: Launch, gpus: list[str] | None = None) -> None:
+        """Starts the process. `gpus` lists the devices that `launch` lets it see."""
         self.gpus = gpus
-        environment = {**os.environ, **({} if gpus is None else device_environment(gpus))}
         ours, theirs = socket.socketpair()
-        our_results, their_results = socket.socketpair()
-        self._results = Channel(our_results)
+        self.results_socket, their_results = socket.socketpair()
+        self._results = Channel(self.results_socket)
         with theirs, their_results:
-            environment[RESULTS_VARIABLE] = str(their_results.fileno())
-            descriptors = [theirs.fileno(), their_results.fileno()]
-            command = [sys.executable, "-m", "raftq.worker.prefork.child", str(theirs.fileno()), *modules]
-            # A separate session prevents Ctrl-C from reaching the child.
-            self._process = subprocess.Popen(
-                command, pass_fds=descriptors, stdin=subprocess.DEVNULL, env=environment, start_new_session=True
-            )
+            self._process = launch(theirs.fileno(), their_results.fileno())
         self.id = self._process.pid
         #: The number of functions that the child has run.
         self.jobs = 0
@@ -75,13 +76,15 @@ class ChildProcess:
         self.receive = self._channel.receive
         self.arrived = self._channel.arrived
 
-    def ready(self, worker: Worker | None) -> dict[str, Any]:
+    def ready(self, worker: Worker | None, deadline: float = math.inf) -> dict[str, Any]:
         """Waits for the imports and returns the discovered configuration. Raises `LoadError` on failure or if `worker` stops."""
         message = None
         try:
             while message is None:
                 if worker is not None and worker.stopping:
                     raise LoadError("the worker is stopping")
+                if time.monotonic() >= deadline:
+                    raise LoadError("cannot import the modules: that takes too long")
                 message = self.receive(POLL_INTERVAL_S)
         except EOFError:
             raise LoadError("cannot import the modules") from None
@@ -106,6 +109,16 @@ class ChildProcess:
         with suppress(OSError):
             self._results.send(lease, result)
 
+    def announce(self, failure: Failure) -> None:
+        """Makes an idle child log a failure and call the hooks. Raises `LoadError` if the child doesn't survive that."""
+        with suppress(EOFError, OSError, ValueError):
+            self.send("announce", failure.task.claimed, failure.reason, failure.details, failure.is_final)
+            end = time.monotonic() + ANNOUNCE_S
+            while message := self.receive(end - time.monotonic()):
+                if message == ["announced"]:
+                    return
+        raise LoadError(f"the failure hooks of job {failure.task.id} did not return")
+
     def retire(self) -> None:
         """Tells an idle child to exit gracefully."""
         with suppress(OSError):
@@ -121,17 +134,25 @@ class ChildProcess:
     def wait(self, seconds: float) -> None:
         """Waits up to `seconds` for the child to exit. The child is not reaped, so its PID can't be reused yet."""
         end = time.monotonic() + seconds
-        while not watchdog.has_exited(self.id):
+        while not self._process.has_exited():
             if time.monotonic() >= end:
                 return
             time.sleep(0.005)
 
-    def end(self) -> int:
-        """Kills the child and its descendants. Returns the exit code, or the negated signal number."""
+    def end_alone(self) -> None:
+        """Kills the process, but not its descendants."""
+        os.kill(self.id, signal.SIGKILL)
+        self._release()
+
+    def end(self) -> int | None:
+        """Kills the child and its descendants. Returns the exit code or the negated signal number, if known."""
         watchdog.kill_tree(self.id)
+        return self._release()
+
+    def _release(self) -> int | None:
         self._channel.close()
         self._results.close()
-        return self._process.wait()
+        return self._process.reap()
 
     @property
     def ram_mb(self) -> int:
@@ -192,14 +213,22 @@ class RecyclePolicy(NamedTuple):
 class ProcessPool:
     """One child process per slot. A child is reused until a function leaves it unusable."""
 
-    def __init__(self, modules: list[str], slots: int, replace: RecyclePolicy, *, has_gpus: bool = False) -> None:
+    def __init__(
+        self, modules: list[str], slots: int, replace: RecyclePolicy, *, has_gpus: bool = False, preloads: bool = False
+    ) -> None:
         """Starts the first child. Raises `LoadError` if the modules can't be loaded."""
         self._modules = modules
         self._policy = replace
         #: The devices of a child that no job has needed yet.
         self._default_gpus: list[str] | None = [] if has_gpus else None
-        # A replacement can start while its predecessor is exiting.
-        self._watchdog = Watchdog(2 * (slots + waiting_max(slots)))
+        self._preloads = preloads
+        self._preloader: Preloader | None = None
+        self._preloader_lock = threading.Lock()
+        #: The failures that the next new child must announce.
+        self.unannounced: deque[Failure] = deque()
+        self._announcer_lock = threading.Lock()
+        # A replacement can start while its predecessor is exiting. The other two rows are for the preloader and an announcer.
+        self._watchdog = Watchdog(2 * (slots + waiting_max(slots)) + 2)
         self.allow = self._watchdog.allow
         #: The idle children. The list is used as a stack, so a light load reuses the same few processes.
         self.idle: list[ChildProcess] = []
@@ -207,7 +236,7 @@ class ProcessPool:
             #: The configuration that the first child discovered.
             first, self.found = self._start(None, self._default_gpus)
         except LoadError:
-            self._watchdog.close()
+            self.close()
             raise
         self.idle.append(first)
         self._unopened = [None]
@@ -215,18 +244,60 @@ class ProcessPool:
     def close(self) -> None:
         """Stops all processes."""
         self.retire(self.idle)
+        self.announce_failures()
+        if self._preloader is not None:
+            self.retire([self._preloader.process])
         self._watchdog.close()
 
-    def _start(self, worker: Worker | None, gpus: list[str] | None) -> tuple[ChildProcess, dict[str, Any]]:
+    def announce_failures(self) -> None:
+        """Starts a process for the failures that no replacement has announced. Any other child may be busy for days."""
+        with self._announcer_lock:
+            while waiting := self.unannounced.copy():
+                try:
+                    self.retire([self._start(None, self._default_gpus, time.monotonic() + ANNOUNCER_START_S)[0]])
+                except (LoadError, OSError) as error:
+                    log.error("cannot tell the application of a failure: %s", error)
+                    if waiting[0] in self.unannounced.copy():  # The process never got to the hooks.
+                        for failure in _drain(self.unannounced):
+                            failure.log()
+
+    def _start(
+        self, worker: Worker | None, gpus: list[str] | None, deadline: float = math.inf
+    ) -> tuple[ChildProcess, dict[str, Any]]:
         """Starts a child, waits until it is ready, and returns the child with the configuration that it discovered."""
-        child = ChildProcess(self._modules, gpus)
+        if self._preloads:
+            child = ChildProcess(self._running_preloader(worker, deadline).fork)
+        else:
+            child = ChildProcess(partial(SpawnedProcess, "child", self._modules, gpus), gpus)
+        with self._ending_on_error(child):
+            found = child.ready(worker, deadline)
+            for failure in _drain(self.unannounced):
+                child.announce(failure)
+        return child, found
+
+    def _running_preloader(self, worker: Worker | None, deadline: float) -> Preloader:
+        with self._preloader_lock:
+            if self._preloader is not None and not self._preloader.is_usable:
+                log.warning("replacing the preloading process %s: it stopped responding", self._preloader.process.id)
+                self._preloader.abandon()
+                self._watchdog.remove(self._preloader.process)
+                self._preloader = None
+            if self._preloader is None:
+                process = ChildProcess(partial(SpawnedProcess, "preloader", self._modules, None))
+                with self._ending_on_error(process):
+                    process.ready(worker, deadline)
+                self._preloader = Preloader(process)
+            return self._preloader
+
+    @contextmanager
+    def _ending_on_error(self, child: ChildProcess) -> Iterator[None]:
+        """Supervises a new process, and ends the process if its startup fails."""
         self._watchdog.enter(child)
         try:
-            found = child.ready(worker)
+            yield
         except LoadError:
             self._end(child)
             raise
-        return child, found
 
     def open(self, worker: Worker) -> None:
         """Opens a slot once a child is ready, so that a claimed job never waits for imports."""
@@ -261,6 +332,16 @@ class ProcessPool:
 
     def replace(self, execution: Execution, worker: Worker) -> None:
         """Stops the child of a finished execution, reports the outcome and starts a replacement."""
+        # The replacement also announces the failure, so that a crash costs one import instead of two.
+        reporting = execution.task.reporting
+        forward, reporting.deliver = reporting.deliver, self.unannounced.append
+        try:
+            self._replace(execution, worker)
+        finally:
+            reporting.deliver = forward
+            self.announce_failures()
+
+    def _replace(self, execution: Execution, worker: Worker) -> None:
         log.info("replacing process %s: %s", execution.child.id, execution.replacement_reason)
         if not execution.task.is_borrowed:
             worker.close_slot()
@@ -309,7 +390,14 @@ class ProcessPool:
             child.wait(end - time.monotonic())
             self._end(child)
 
-    def _end(self, child: ChildProcess) -> int:
+    def _end(self, child: ChildProcess) -> int | None:
         code = child.end()
         self._watchdog.remove(child)
         return code
+
+
+def _drain(failures: deque[Failure]) -> Iterator[Failure]:
+    """Yields each failure to only one of several concurrent callers."""
+    with suppress(IndexError):
+        while True:
+            yield failures.popleft()

@@ -79,6 +79,11 @@ def has_exited(child: int) -> bool:
     return os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
 
 
+def is_running(pid: int) -> bool:
+    """Returns whether any process, not necessarily a child, has this PID and has not exited."""
+    return any(process == pid and not is_dead for process, _, _, is_dead in _processes())
+
+
 def has_procfs() -> bool:
     """Returns whether the system describes processes in /proc, as Linux does."""
     return os.path.exists("/proc/self/stat")
