@@ -30,26 +30,13 @@ FILES = [
     "training.py",
     "loop.py",
     "half.py",
-    "tracing.py",
+    "alerts.py",
+    "monitoring.py",
     "test_tasks.py",
     "web.py",
     "board.py",
 ]
 
-TRACED = """
-from opentelemetry import trace
-from tracing import client
-
-@client.task(queue="traced")
-def trace_id():
-    return format(trace.get_current_span().get_span_context().trace_id, "032x")
-"""
-TRACED_CALL = """
-from opentelemetry import context, propagate
-from traced import trace_id
-context.attach(propagate.extract({"traceparent": "00-" + "ab" * 16 + "-" + "cd" * 8 + "-01"}))
-print(trace_id.delay().get(60))
-"""
 REQUEST = """
 import asyncio, web
 print(asyncio.run(web.mail("ann")), [route.path for route in web.app.routes if route.path == "/mail"])
@@ -149,16 +136,6 @@ def test_outbox_relay_submits_each_row_once(client: raftq.Client, manual: pathli
     assert [job.fields["unique"] for job in client.jobs(queue="default", fields="id,unique")].count(key) == 1
 
 
-def test_tracing_example_continues_trace_in_worker(manual: pathlib.Path, environment: dict[str, str], start: Start) -> None:
-    pytest.importorskip("opentelemetry.propagate")
-    (manual / "traced.py").write_text(TRACED)
-    with start("-m", "raftq", "worker", "traced", "--slots", "1") as process:
-        try:
-            assert run(sys.executable, "-c", TRACED_CALL, cwd=manual, env=environment) == "ab" * 16 + "\n"
-        finally:
-            end(process)
-
-
 def test_functions_of_the_manual_need_no_cluster(manual: pathlib.Path, environment: dict[str, str]) -> None:
     run(sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_tasks.py", cwd=manual, env=environment)
     program = """
@@ -172,6 +149,11 @@ with numbers.client.testing() as jobs:
     assert printed == ["job 1, half:half: attempt 1", "returned 2", "2", "job 2, half:half: attempt 1", "bad value 1"]
 
 
+def test_failure_hook_of_the_manual_hears_of_a_final_failure(manual: pathlib.Path, environment: dict[str, str]) -> None:
+    program = "from alerts import client\nwith client.testing(): client.task('divide', retries=1)(lambda: 1 / 0).delay()"
+    assert run(sys.executable, "-c", program, cwd=manual, env=environment) == "job 1 gave up: ZeroDivisionError\n"
+
+
 def test_fastapi_calls_functions(manual: pathlib.Path, environment: dict[str, str], start: Start) -> None:
     pytest.importorskip("fastapi")
     with start("-m", "raftq", "worker", "tasks") as process:
@@ -183,7 +165,9 @@ def test_programs_of_the_manual_are_typed(manual: pathlib.Path) -> None:
     for package in ("mypy", "fastapi", "opentelemetry.propagate"):
         pytest.importorskip(package)
     environment = {**os.environ, "MYPYPATH": str(PACKAGE / "src")}
-    options = ["--config-file", "", "--cache-dir", str(manual / "cache")]
+    # ../frameworks has Sentry's SDK, and runs the example that needs it.
+    (manual / "mypy.ini").write_text("[mypy]\n[mypy-sentry_sdk.*]\nignore_missing_imports = True\n")
+    options = ["--config-file", "mypy.ini", "--cache-dir", str(manual / "cache")]
     run(sys.executable, "-m", "mypy", "--strict", *options, *FILES[:-1], cwd=manual, env=environment)
 
 

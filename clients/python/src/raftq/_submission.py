@@ -10,8 +10,8 @@ from .spec import Spec
 
 H = TypeVar("H", bound=Callable[[Spec], object])
 
-#: The keys of `meta` that contain the W3C trace context.
-TRACE_FIELDS = ("traceparent", "tracestate", "baggage")
+#: The keys of `meta` that contain the trace context of W3C and of Sentry.
+TRACE_FIELDS = ("traceparent", "tracestate", "baggage", "sentry_trace")
 
 
 class SubmitHooks:
