@@ -6,6 +6,7 @@ import asyncio
 import os
 import subprocess
 import sys
+import unittest
 import uuid
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, suppress
@@ -20,12 +21,13 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
 from django.db import connections, transaction
 from django.tasks import TaskResultStatus, default_task_backend
-from django.tasks.exceptions import TaskResultDoesNotExist
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
+from django.test import TestCase
 from django.utils import timezone
 
 import raftq
-from raftq.django import get_client
-from raftq.django.backend import RaftqBackend
+from raftq.django import delay_on_commit, get_client
+from raftq.django.backend import RaftqBackend, with_options
 
 MANAGE = str(HERE / "shop/manage.py")
 
@@ -93,11 +95,17 @@ def test_pooled_connection_is_reused_and_replaced_after_it_is_closed(tasks: Any,
 
 def test_worker_after_misbehaving_tasks_runs_task_of_another_backend(tasks: Any) -> None:
     value = {"text": "\0\U0001f600", "number": 2**70}
-    with worker():
-        failures = [finished(tasks.misbehave.enqueue(how)) for how in ("exit", "binary message", "huge result")]
+    with worker("--preload"):
+        ways = ("exit", "binary message", "huge result", "surrogate", "crash")
+        failures = [finished(tasks.misbehave.enqueue(how)) for how in ways]
+        failures.append(finished(with_options(tasks.misbehave, timeout_s=0.5).enqueue("hang")))
         assert finished(tasks.echo.using(backend="default", queue_name="default").enqueue(value)).return_value == value
         workers = get_client().request("GET", "/v1/workers")["workers"]
-    assert [(result.status, len(result.errors)) for result in failures] == [(TaskResultStatus.FAILED, 1)] * 3
+    assert [(result.status, len(result.errors)) for result in failures] == [(TaskResultStatus.FAILED, 1)] * 6
+    classes = [SystemExit, ValueError, TypeError, TypeError, raftq.JobFailed, raftq.JobFailed]
+    assert [result.errors[0].exception_class for result in failures] == classes
+    assert failures[0].errors[0].traceback.endswith("SystemExit: 3\n")
+    assert [tasks.Event.objects.get(task_id=result.id).status for result in failures] == ["FAILED"] * 6
     served = {queue for one in workers for queue in one.get("metadata", {}).get("queues", ())}
     assert served == {"default", "idle", "urgent"}
 
@@ -134,7 +142,7 @@ def test_worker_logs_the_exception_of_a_failed_task(tasks: Any, capfd: pytest.Ca
     with worker():
         result = finished(tasks.reserve.enqueue(failures=1))
     log = capfd.readouterr().err
-    assert f"(result {result.id}) failed" in log
+    assert log.count(f"result {result.id}) failed") == 1
     assert "OutOfStock: attempt 1" in log
 
 
@@ -165,6 +173,86 @@ def test_enqueue_in_transaction_submits_only_after_every_commit(tasks: Any) -> N
             read.enqueue(float("nan"))
     assert [exists(result) for result in (committed, savepoint, other_database)] == [True, False, False]
     job_of(committed).delete()
+
+
+def test_enqueue_that_the_cluster_would_reject_raises_before_the_commit(tasks: Any) -> None:
+    with transaction.atomic():
+        with pytest.raises(raftq.TooLarge):
+            tasks.read.enqueue("x" * 1_100_000)
+        with pytest.raises(UnicodeEncodeError):
+            tasks.read.enqueue("\ud800")
+        with pytest.raises(InvalidTask, match="invalid queue name"):
+            tasks.read.using(backend="retrying", queue_name="billing:high")
+        assert connections["default"].run_on_commit == []
+
+
+def test_rejection_after_the_commit_is_raised_after_the_other_tasks_and_callbacks(tasks: Any, caplog: Any) -> None:
+    read = tasks.read.using(queue_name="idle")
+    results, callbacks = [], []
+
+    @transaction.atomic
+    def check_out() -> None:
+        results.extend([with_options(read, retries=-1).enqueue(1), with_options(read, lease_ms=1).enqueue(2), read.enqueue(3)])
+        with suppress(ZeroDivisionError), transaction.atomic():
+            raise ZeroDivisionError
+        transaction.on_commit(lambda: callbacks.append("called"))
+
+    with pytest.raises(raftq.Invalid, match="retries"):
+        check_out()
+    assert ([exists(result) for result in results], callbacks) == ([False, False, True], ["called"])
+    (logged,) = caplog.messages
+    assert "lease_ms" in logged
+    job_of(results[2]).delete()
+
+
+def test_options_of_task_and_call_override_those_of_the_backend(tasks: Any) -> None:
+    insist = with_options(tasks.insist, tenant="ann", unique="order-1").using(backend="retrying", queue_name="default")
+    first, duplicate = insist.enqueue(failures=2), insist.enqueue(failures=0)
+    assert (job_of(first).fields["tenant"], duplicate.id) == ("ann", first.id)
+    with worker("--backend", "retrying", "--threads"):
+        assert finished(first).return_value == 3
+        assert finished(insist.enqueue(failures=0)).return_value == 1, "a finished job no longer holds the key"
+    with pytest.raises(ValueError, match="unknown option 'retry'"):
+        with_options(retry=1)
+    with pytest.raises(TypeError, match="above @task"):
+        with_options(retries=1)(print)
+
+
+def test_fetched_result_equals_the_enqueued_result(tasks: Any) -> None:
+    result = with_options(tasks.read, retries=1).using(queue_name="idle").enqueue(1)
+    assert default_task_backend.get_result(result.id) == result
+    job_of(result).delete()
+
+
+def test_test_switch_runs_both_apis_inside_a_test_case(tasks: Any) -> None:
+    client = get_client()
+    divide = client.task("divide")(lambda number: 1 / number)
+    stored = client.count()
+
+    class Case(TestCase):
+        def runTest(self) -> None:  # noqa: N802
+            with raftq.django.testing() as jobs:
+                order = tasks.Order.objects.create(item="tea").pk
+                assert finished(tasks.read.enqueue(order)).return_value[0] == "tea"
+                assert finished(tasks.insist.enqueue(failures=2)).return_value == 3
+                failed = finished(tasks.reserve.using(backend="retrying").enqueue(failures=2))
+                assert (failed.errors[1].exception_class, tasks.Event.objects.get(task_id=failed.id).status) == (
+                    tasks.OutOfStock,
+                    "FAILED",
+                )
+                delay_on_commit(divide, 2)
+                assert jobs[-1].result == 0.5
+            with raftq.django.testing(propagate=True):
+                assert finished(tasks.insist.enqueue(failures=2)).return_value == 3
+                with pytest.raises(tasks.OutOfStock, match="attempt 3"):
+                    tasks.insist.enqueue(failures=3)
+                with pytest.raises(ZeroDivisionError):
+                    divide.delay(0)
+            with raftq.django.testing(run=False):
+                assert tasks.read.get_result(tasks.read.enqueue(1).id).status == TaskResultStatus.READY
+
+    outcome = unittest.TestSuite([Case()]).run(unittest.TestResult())
+    assert (outcome.testsRun, outcome.errors, outcome.failures, client.count()) == (1, [], [], stored)
 
 
 def test_waiting_task_has_djangos_priority_start_time_and_status(tasks: Any) -> None:

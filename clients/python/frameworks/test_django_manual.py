@@ -36,9 +36,17 @@ print([welcome.get_result(result.id).return_value for result in results], remind
 
 def test_examples_with_minimal_tokens_run(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> None:
     tmp_path = tmp_path_factory.mktemp("project")
-    settings, tasks, functions = re.findall(r"```python\n(.*?)```", (HERE.parent / "django.md").read_text(), re.DOTALL)
+    settings, tasks, exports, functions, tests = re.findall(
+        r"```python\n(.*?)```", (HERE.parent / "django.md").read_text(), re.DOTALL
+    )
     (tmp_path / "shop").mkdir()
-    for name, text in {"settings": BASE_SETTINGS + settings, "tasks": tasks, "reminders": functions}.items():
+    for name, text in {
+        "settings": BASE_SETTINGS + settings,
+        "tasks": tasks,
+        "exports": exports,
+        "reminders": functions,
+        "tests": tests,
+    }.items():
         (tmp_path / f"shop/{name}.py").write_text(text)
     # The node puts its data, and therefore its socket, in this directory.
     data = tmp_path_factory.mktemp("node")
@@ -58,3 +66,13 @@ def test_examples_with_minimal_tokens_run(tmp_path_factory: pytest.TempPathFacto
             environment["RAFTQ_TOKEN"] = tokens["submit"]
             printed = subprocess.check_output([sys.executable, "-c", PROGRAM], cwd=tmp_path, env=environment, timeout=PATIENCE_S)
     assert printed == b"['welcome, ann', 'welcome, ann'] come back, bob\n"
+    # The node has stopped, so a job that escaped from the test switch would fail the test.
+    tested = subprocess.run(
+        [sys.executable, "-m", "django", "test", "shop.tests"],
+        cwd=tmp_path,
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (tested.returncode, "Ran 1 test" in tested.stderr) == (0, True), tested.stderr

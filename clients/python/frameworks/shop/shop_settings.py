@@ -1,5 +1,3 @@
-"""The only file of the project that mentions raftq."""
-
 SECRET_KEY = "test"
 INSTALLED_APPS = ["orders", "raftq.django"]
 ROOT_URLCONF = "orders.urls"
@@ -14,6 +12,7 @@ TASKS = {
     "default": {"BACKEND": "raftq.django.backend.RaftqBackend", "QUEUES": ["default", "urgent", "idle"]},
     "retrying": {
         "BACKEND": "raftq.django.backend.RaftqBackend",
+        "QUEUES": [],
         "OPTIONS": {"ENQUEUE_ON_COMMIT": False, "JOB": {"retries": 1, "backoff": {"base_ms": 1, "cap_ms": 1}}},
     },
 }

@@ -1,6 +1,7 @@
 import asyncio
 import os
 import sys
+import time
 from typing import Any
 
 from asgiref.sync import sync_to_async
@@ -8,6 +9,8 @@ from django.db import connections
 from django.dispatch import receiver
 from django.tasks import TaskContext, TaskResult, task
 from django.tasks.signals import task_finished
+
+from raftq.django.backend import with_options
 
 from .models import Event, Order
 
@@ -53,7 +56,19 @@ def misbehave(how: str) -> str:
         sys.exit(3)
     if how == "binary message":
         raise ValueError("\0\ud800" * 10_000)
-    return "x" * 20_000_000
+    if how == "crash":
+        os._exit(3)
+    if how == "hang":
+        time.sleep(600)
+    return "\ud800" if how == "surrogate" else "x" * 3_000_000
+
+
+@with_options(retries=2, backoff={"base_ms": 0, "cap_ms": 0})
+@task(takes_context=True)
+def insist(context: TaskContext, *, failures: int) -> int:
+    if context.attempt <= failures:
+        raise OutOfStock(f"attempt {context.attempt}")
+    return context.attempt
 
 
 @task(takes_context=True)
@@ -76,5 +91,5 @@ def return_a_set() -> set[int]:
 
 @receiver(task_finished)
 def record(task_result: TaskResult, **_: object) -> None:
-    if task_result.task.name == "reserve":
+    if task_result.task.name in ("reserve", "misbehave"):
         Event.objects.create(task_id=task_result.id, status=task_result.status)

@@ -8,5 +8,6 @@ Only the backend requires Django 6. The other parts also work with the functions
 
 from ._commit import delay_on_commit
 from ._settings import get_client
+from ._testing import testing
 
-__all__ = ["delay_on_commit", "get_client"]
+__all__ = ["delay_on_commit", "get_client", "testing"]

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Iterator
 from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from django.db import close_old_connections, connections, reset_queries
 
+from ..worker.failures import Failure
 from ..worker.task import Task
 
 
@@ -21,6 +22,19 @@ def clean_up_job_thread(_: Task) -> Iterator[None]:
     finally:
         reset_queries()  # With `DEBUG`, Django records every query.
         close_old_connections()
+
+
+def clean_up_around_hooks(_: Failure) -> None:
+    """Like `clean_up_job_thread`, for the failure hooks, which run after all middleware."""
+    close_old_connections()
+
+
+def close_all() -> None:
+    """Closes this thread's connections, and their pools."""
+    for connection in connections.all(initialized_only=True):
+        connection.close()
+        if hasattr(connection, "close_pool"):
+            connection.close_pool()
 
 
 async def clean_up_orm_thread(_: Task) -> AsyncIterator[None]:

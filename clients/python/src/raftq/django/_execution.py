@@ -2,30 +2,32 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import socket
 from collections.abc import Iterator
 from contextlib import suppress
 from contextvars import ContextVar
+from functools import partial
 from typing import Any
 
 from django.tasks import TaskContext, TaskResultStatus, task_backends
-from django.tasks.base import TaskError
 from django.tasks.signals import task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
 from ..client import Client
 from ..errors import Error
-from ..worker.error_text import format_traceback
-from ..worker.task import Fail, Snooze, Task
+from ..worker.failures import Failure
+from ..worker.signals import Stopped
+from ..worker.task import Fail, Task, as_fail
 from ._discovery import defined_tasks
-from ._results import to_datetime, update, update_from_job
+from ._limits import check_result, is_valid_queue
+from ._results import task_error, to_datetime, update, update_from_job
 
-log = logging.getLogger("raftq")
-
-_result: ContextVar[Any] = ContextVar("result")
+#: The running job and its `TaskResult`.
+_running: ContextVar[tuple[Task, Any]] = ContextVar("running")
+#: The clients that send Django's signals.
+_signaling_clients: set[Client] = set()
 
 
 def register_tasks(client: Client, alias: str) -> None:
@@ -33,70 +35,110 @@ def register_tasks(client: Client, alias: str) -> None:
     queues = task_backends[alias].queues
     for task in list(defined_tasks.values()):
         # The worker must not serve the queues of another backend.
-        _register(client, task, task.queue_name if not queues or task.queue_name in queues else min(queues))
+        is_served = task.queue_name in queues if queues else is_valid_queue(task.queue_name)
+        _register(client, task, task.queue_name if is_served else min(queues, default="default"))
+    _send_signals(client, alias)
 
-    @client.around
-    def report(job: Task) -> Iterator[None]:
-        if job.title in defined_tasks and "django" in job.args:
-            yield from _report(client, task_backends[alias], job)
-        else:
-            yield
+
+def register_for_test(client: Client, task: Any) -> None:
+    """Lets the in-memory fake run a task that is being enqueued."""
+    if not client.functions.knows({"function": task.module_path}):
+        _register(client, task, task.queue_name)
+    _send_signals(client, task.backend)
 
 
 def _register(client: Client, task: Any, queue: str) -> None:
     # The worker awaits a returned coroutine, so this function serves both kinds of task.
     @client.task(task.module_path, queue=queue)
     def run(*args: Any, **kwargs: Any) -> Any:
-        context = [TaskContext(task_result=_result.get())] if task.takes_context else []
+        context = [TaskContext(task_result=_running.get()[1])] if task.takes_context else []
         return task.func(*context, *args, **kwargs)
 
 
-def _report(client: Client, backend: Any, job: Task) -> Iterator[None]:
+def _send_signals(client: Client, alias: str) -> None:
+    if client in _signaling_clients:
+        return
+    _signaling_clients.add(client)
+
+    @client.around
+    def report(job: Task) -> Iterator[None]:
+        if _is_django_task(job):
+            yield from _report_start_and_success(client, task_backends[alias], job)
+        else:
+            yield
+
+    client.functions.failure_hooks.add(partial(_report_failure, client, alias))
+    client.functions.failure_hooks.alias_of = _result_name
+
+
+def _is_django_task(job: Task) -> bool:
+    return job.title in defined_tasks and "django" in job.args
+
+
+def _result_name(job: Task) -> str | None:
+    return f"result {job.args['django']['id']}" if _is_django_task(job) else None
+
+
+def _report_start_and_success(client: Client, backend: Any, job: Task) -> Iterator[None]:
+    job.reporting.qualifies_reasons = True  # Django imports the class of a failed task's exception.
     result = _running_result(client, backend, job)
-    _result.set(result)
+    _running.set((job, result))
     task_started.send(type(backend), task_result=result)
     try:
         yield
-        if job.stop.noticed not in (None, "canceled") and not job.ended:
-            return  # The task stopped partway, so it has no result.
-        job.result = _return_value(client, job.result)
-    except Snooze:
+    except Stopped:
         raise
-    except Exception as error:
-        path = f"{type(error).__module__}.{type(error).__qualname__}"
-        failure = error if isinstance(error, Fail) else Fail(path, format_traceback(error), retryable=job.is_retryable(error))
-        if not failure.retryable or job.failures == job.retries:
-            result.errors.append(TaskError(exception_class_path=path, traceback=failure.error))
-            _finish(backend, result, TaskResultStatus.FAILED)
-        if failure is error:
-            raise
-        # The worker does not log a `Fail`, and Django's own logger is silent unless `DEBUG` is set.
-        log.warning("job %s (result %s) failed: %r", job.id, result.id, error, exc_info=error)
-        raise failure from error
+    except SystemExit as error:
+        raise as_fail(job, error) from error
+    if job.reporting.is_announced or (job.stop.noticed not in (None, "canceled") and not job.ended):
+        return  # The task reported a failure or stopped partway, so it has no result.
+    job.result = _return_value(client, job)
     update(result, _return_value=job.result)
     _finish(backend, result, TaskResultStatus.SUCCESSFUL)
 
 
+def _report_failure(client: Client, alias: str, failure: Failure) -> None:
+    job = failure.task
+    if not (failure.is_final and _is_django_task(job)):
+        return
+    backend = task_backends[alias]
+    running = _running.get(None)
+    # The task may have run in another process, which was killed.
+    result = running[1] if running is not None and running[0] is job else _running_result(client, backend, job)
+    result.errors.append(task_error(failure.reason, failure.details))
+    _finish(backend, result, TaskResultStatus.FAILED)
+
+
 def _running_result(client: Client, backend: Any, job: Task) -> Any:
     result = backend._restore_result(job.args, job.job)  # noqa: SLF001  The method is private to this package.
-    now = timezone.now()
-    workers = [""] * (job.attempt - 1) + [f"{socket.gethostname()}:{os.getpid()}"]
-    update(result, status=TaskResultStatus.RUNNING, enqueued_at=to_datetime(job.job.get("scheduled_at")))
-    update(result, started_at=now, last_attempted_at=now, worker_ids=workers)
-    # A claim lacks the earlier attempts and the submission time of a delayed job. The task can run without these details, and a
-    # token that has only the role `work` can't read them.
-    if job.attempt > 1 or result.task.run_after is not None:
+    # A claim lacks the earlier attempts. The task can run without them, and a token with only the role `work` can't read them.
+    if job.attempt > 1:
         with suppress(Error):
             update_from_job(result, client.job(job.id))
+        if result.status == TaskResultStatus.FAILED:
+            result.errors.pop()  # The cluster has already recorded this attempt's failure.
+    now = timezone.now()
+    workers = (result.worker_ids + [""] * job.attempt)[: job.attempt - 1]
+    update(
+        result,
+        status=TaskResultStatus.RUNNING,
+        enqueued_at=result.enqueued_at or to_datetime(job.job.get("scheduled_at")),
+        started_at=result.started_at or now,
+        last_attempted_at=now,
+        finished_at=None,
+        worker_ids=[*workers, f"{socket.gethostname()}:{os.getpid()}"],
+    )
     return result
 
 
-def _return_value(client: Client, value: object) -> Any:
-    """Django's backends fail a task whose return value is not JSON. A retry would only repeat the work."""
+def _return_value(client: Client, job: Task) -> Any:
+    """Django's backends fail a task whose return value can't be stored. A retry would only repeat the work."""
     try:
-        return client.functions.plain(normalize_json(value))
+        value = client.functions.plain(normalize_json(job.result))
+        check_result(value, job.args)
     except (TypeError, ValueError) as error:
         raise Fail("builtins.TypeError", f"cannot store the return value: {error}", retryable=False) from error
+    return value
 
 
 def _finish(backend: Any, result: Any, status: Any) -> None:

@@ -26,7 +26,7 @@ def new_result(task: Any, call: Mapping[str, Any]) -> Any:
         task=task,
         id=call["django"]["id"],
         status=TaskResultStatus.READY,
-        enqueued_at=None,
+        enqueued_at=to_datetime(call["django"].get("enqueued_at")),
         started_at=None,
         finished_at=None,
         last_attempted_at=None,
@@ -48,17 +48,18 @@ def update_from_job(result: Any, job: Job) -> None:
     """Copies the state of a job that was fetched with all its fields."""
     fields, op = job.fields, job.fields["ops"][0]
     status = _status(job)
-    errors = [_error(attempt) for attempt in op["history"] if attempt.get("fail_reason") not in NOT_FAILURES]
+    failed = [attempt for attempt in op["history"] if attempt.get("fail_reason") not in NOT_FAILURES]
+    errors = [task_error(attempt["fail_reason"], attempt.get("error")) for attempt in failed]
     if job.status == "canceled" or (status == TaskResultStatus.FAILED and not errors):
         errors.append(TaskError(exception_class_path=GENERIC_ERROR, traceback=f"job {job.id} is {job.status}"))
     workers = [attempt["worker"] for attempt in op["history"] if attempt.get("worker")]
     if status == TaskResultStatus.RUNNING:
-        workers.append(fields["worker"])
+        workers.append(fields.get("worker", ""))
     is_finished = status in (TaskResultStatus.SUCCESSFUL, TaskResultStatus.FAILED)
     update(
         result,
         status=status,
-        enqueued_at=to_datetime(fields["received_at"]),
+        enqueued_at=result.enqueued_at or to_datetime(fields.get("received_at")),
         started_at=to_datetime(fields.get("started_at")),
         last_attempted_at=to_datetime(fields.get("run_started_at")),
         finished_at=to_datetime(fields.get("ended_at") or fields.get("failed_at")) if is_finished else None,
@@ -85,7 +86,6 @@ def _status(job: Job) -> Any:
     return TaskResultStatus.RUNNING if job.status in RUNNING else TaskResultStatus.READY
 
 
-def _error(attempt: Mapping[str, Any]) -> Any:
-    # The worker reports an exception under the dotted path of its class. raftq's own reasons are single words.
-    reason = attempt["fail_reason"]
-    return TaskError(exception_class_path=reason if "." in reason else GENERIC_ERROR, traceback=attempt.get("error") or reason)
+def task_error(reason: str, details: str | None) -> Any:
+    """The worker reports an exception under the dotted path of its class. raftq's own reasons are single words."""
+    return TaskError(exception_class_path=reason if "." in reason else GENERIC_ERROR, traceback=details or reason)

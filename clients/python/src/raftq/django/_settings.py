@@ -29,6 +29,8 @@ JOB_OPTIONS = (
     "groups",
     "tenant",
 )
+#: The job fields that one task or one call can set.
+TASK_OPTIONS = (*JOB_OPTIONS, "gpus", "resources", "meta", "unique", "on_conflict")
 
 _clients: dict[tuple[str, str], Client] = {}
 
@@ -52,8 +54,8 @@ def get_client(alias: str = "default") -> Client:
 def parse_options(alias: str, options: Mapping[str, Any]) -> BackendOptions:
     """Raises `ImproperlyConfigured` if an option is unknown or invalid."""
     try:
-        _reject_unknown(options, OPTIONS)
-        _reject_unknown(options.get("JOB", {}), JOB_OPTIONS)
+        reject_unknown(options, OPTIONS)
+        reject_unknown(options.get("JOB", {}), JOB_OPTIONS)
         job = function_options.validate(options.get("JOB", {}))
         arguments = {name.lower(): options[name] for name in CLIENT_OPTIONS if name in options}
         # The key includes the arguments, because tests can override the settings.
@@ -64,7 +66,7 @@ def parse_options(alias: str, options: Mapping[str, Any]) -> BackendOptions:
     return BackendOptions(client, job, bool(options.get("ENQUEUE_ON_COMMIT", True)))
 
 
-def _reject_unknown(options: Mapping[str, Any], known: tuple[str, ...]) -> None:
+def reject_unknown(options: Mapping[str, Any], known: tuple[str, ...]) -> None:
     for name in options:
         if name not in known:
             raise ValueError(f"unknown option {name!r}: expected one of {', '.join(known)}")

@@ -9,11 +9,12 @@ from typing import NamedTuple
 
 import django
 from django.conf import settings
+from django.core.cache import close_caches
 
 from ..client import Client
 from ..functions import clients_with_functions
 from ..functions.loader import LoadError
-from ._connections import clean_up_job_thread, clean_up_orm_thread
+from ._connections import clean_up_around_hooks, clean_up_job_thread, clean_up_orm_thread, close_all
 from ._discovery import defined_tasks, import_project
 from ._settings import get_client
 
@@ -71,6 +72,11 @@ def start_worker_process() -> None:
     project = Project.from_environment()
     sys.path[:] = dict.fromkeys([*project.path, *sys.path])
     django.setup()
-    pipeline = project.load().functions.pipeline
-    pipeline.add_outermost(clean_up_orm_thread)
-    pipeline.add_outermost(clean_up_job_thread)
+    functions = project.load().functions
+    functions.pipeline.add_outermost(clean_up_orm_thread)
+    functions.pipeline.add_outermost(clean_up_job_thread)
+    hooks = functions.failure_hooks.hooks
+    hooks[:] = [clean_up_around_hooks, *hooks, clean_up_around_hooks]
+    # With `--preload`, the children would share the connections that the imports have opened.
+    close_all()
+    close_caches()

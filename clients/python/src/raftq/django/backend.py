@@ -2,27 +2,31 @@
 
 from __future__ import annotations
 
+import time
 import uuid
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
 from django.tasks.backends.base import BaseTaskBackend
-from django.tasks.exceptions import TaskResultDoesNotExist
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
-from django.utils import timezone
 from django.utils.json import normalize_json
 
+from ..client import Job
 from ..errors import NotFound
 from ..functions import options as function_options
 from ..functions.naming import job_name
 from ..functions.routing import kind_of
 from ._commit import after_commit
 from ._discovery import defined_tasks, import_project
-from ._results import new_result, update, update_from_job
+from ._execution import register_for_test
+from ._limits import QUEUE_RULE, check_spec, is_valid_queue
+from ._results import new_result, to_datetime, update, update_from_job
 from ._settings import parse_options
+from ._task import RaftqTask, with_options
 
-__all__ = ["RaftqBackend"]
+__all__ = ["RaftqBackend", "with_options"]
 
 #: Precedes a result's ID in the job's unique key. The job ID can't serve as that ID, because it is unknown before the commit.
 KEY_PREFIX = "django:"
@@ -31,6 +35,7 @@ KEY_PREFIX = "django:"
 class RaftqBackend(BaseTaskBackend):
     """Stores each enqueued task as a job. `manage.py raftq_worker` runs the jobs."""
 
+    task_class = RaftqTask
     supports_defer = True
     supports_async_task = True
     supports_get_result = True
@@ -43,24 +48,33 @@ class RaftqBackend(BaseTaskBackend):
     def validate_task(self, task: Any) -> None:
         """Also records the task, because this is the only hook that Django calls when a task is defined."""
         super().validate_task(task)
+        if not is_valid_queue(task.queue_name):
+            raise InvalidTask(f"invalid queue name {task.queue_name!r}: {QUEUE_RULE}")
         defined_tasks.setdefault(task.module_path, task)
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """Submits the task. In a transaction, the submission happens on commit, unless `ENQUEUE_ON_COMMIT` is false."""
         self.validate_task(task)
         client = self._options.client
+        options = {**self._options.job, **getattr(task, "job_options", {})}
         run_after = task.run_after and task.run_after.isoformat()
         call = {
             "function": task.module_path,
             # Invalid arguments must raise now, while the transaction can still roll back.
             **client.functions.plain(normalize_json({"args": args, "kwargs": kwargs})),
-            "django": {"id": uuid.uuid4().hex, "run_after": run_after},
+            "django": {"id": _result_id(task, options.get("unique")), "run_after": run_after},
         }
-        spec, result = self._spec(task, call), new_result(task, call)
+        spec = _spec(task, call, options)
+        check_spec(spec)
+        result = new_result(task, call)
 
         def submit() -> None:
+            if client.fake_cluster is not None:
+                register_for_test(client, task)
+            # The job carries this time, so that every copy of the result has the same value.
+            call["django"]["enqueued_at"] = enqueued_at = time.time_ns() // 1_000_000
             client.submit(**spec)
-            update(result, enqueued_at=timezone.now())
+            update(result, enqueued_at=to_datetime(enqueued_at))
             task_enqueued.send(type(self), task_result=result)
 
         if self._options.enqueue_on_commit:
@@ -72,13 +86,18 @@ class RaftqBackend(BaseTaskBackend):
     def get_result(self, result_id: str) -> Any:
         """Raises `TaskResultDoesNotExist` before the transaction has committed, and after raftq has deleted the job."""
         try:
-            key = KEY_PREFIX + uuid.UUID(str(result_id)).hex
-            job = next(self._options.client.jobs(unique=key, archived=True, fields="id")).refresh()
+            job = self._newest_job(KEY_PREFIX + uuid.UUID(str(result_id)).hex)
         except (ValueError, StopIteration, NotFound):
             raise TaskResultDoesNotExist(result_id) from None
         result = self._restore_result(job.fields["ops"][0]["args"], job.fields)
         update_from_job(result, job)
         return result
+
+    def _newest_job(self, key: str) -> Job:
+        client = self._options.client
+        if client.fake_cluster is not None:  # The fake can't filter by key.
+            return next(job for job in client.jobs(order="newest") if job.fields.get("unique") == key)
+        return next(client.jobs(unique=key, archived=True, order="newest", fields="id")).refresh()
 
     def _restore_result(self, call: Mapping[str, Any], job: Mapping[str, Any]) -> Any:
         """Returns the result as it was when `call` was enqueued."""
@@ -96,17 +115,23 @@ class RaftqBackend(BaseTaskBackend):
         )
         return new_result(task, call)
 
-    def _spec(self, task: Any, call: dict[str, Any]) -> dict[str, Any]:
-        function_options.write(self._options.job, call)
-        spec = {name: value for name, value in self._options.job.items() if name not in function_options.CLIENT_OPTIONS}
-        spec.update(
-            kind=kind_of(task.module_path),
-            args=call,
-            name=job_name(task.module_path),
-            unique=KEY_PREFIX + call["django"]["id"],
-            queue=task.queue_name,
-            priority=-int(task.priority),  # Django runs higher values first, and raftq runs lower values first.
-        )
-        if task.run_after is not None:
-            spec["run_at_ms"] = task.run_after
-        return spec
+
+def _result_id(task: Any, unique: str | None) -> str:
+    """The result's ID is also the job's unique key, so calls with the same `unique` option share an ID."""
+    return uuid.uuid4().hex if unique is None else uuid.uuid5(uuid.NAMESPACE_URL, f"{task.module_path}:{unique}").hex
+
+
+def _spec(task: Any, call: dict[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
+    function_options.write(options, call)
+    spec = {name: value for name, value in options.items() if name not in function_options.CLIENT_OPTIONS}
+    spec.update(
+        kind=kind_of(task.module_path),
+        args=call,
+        name=job_name(task.module_path),
+        unique=KEY_PREFIX + call["django"]["id"],
+        queue=task.queue_name,
+        priority=-int(task.priority),  # Django runs higher values first, and raftq runs lower values first.
+    )
+    if task.run_after is not None:
+        spec["run_at_ms"] = task.run_after
+    return spec

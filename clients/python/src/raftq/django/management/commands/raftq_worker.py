@@ -44,7 +44,7 @@ class Command(BaseCommand):
         if not self._called_from_command_line:
             raise CommandError(
                 "cannot start the worker with call_command: it would replace this process; "
-                "run `manage.py raftq_worker`, or use Django's ImmediateBackend in tests"
+                "run `manage.py raftq_worker`, or use raftq.django.testing() in tests"
             )
         project = Project(options["backend"], options["modules"], [os.path.abspath(entry) for entry in sys.path])
         try:
