@@ -60,7 +60,7 @@ impl RetentionBudget {
         Self { jobs, size: SizeLimit::None }
     }
 
-    fn has_room(&self) -> bool {
+    fn has_size_left(&self) -> bool {
         match self.size {
             SizeLimit::None => true,
             SizeLimit::Entry(left) => Cost::default().is_below(left),
@@ -69,7 +69,7 @@ impl RetentionBudget {
     }
 
     fn admit(&mut self, job: &Job, action: RetentionAction) -> bool {
-        if !self.has_room() {
+        if !self.has_size_left() {
             return false;
         }
         match (&mut self.size, action) {
@@ -119,7 +119,7 @@ fn delete_due(context: &mut ApplyContext, place: FinishedPlace, cutoff: WallMs, 
     let mut is_plain = context.plain_job_filter();
     let (mut plain, others): (Vec<_>, Vec<_>) = due.into_iter().partition(move |(_, id)| is_plain(*id));
     read_and_process(context, action, &others, budget);
-    if !budget.has_room() {
+    if !budget.has_size_left() {
         let last_deleted = others[..limit - budget.jobs].last();
         plain.retain(|job| Some(job) < last_deleted);
     }
@@ -151,7 +151,7 @@ fn read_and_process(
     budget: &mut RetentionBudget,
 ) {
     for batch in due.chunks(BATCH_JOBS) {
-        if !budget.has_room() {
+        if !budget.has_size_left() {
             break;
         }
         let finished: Vec<FinishedJob> =

@@ -24,7 +24,7 @@ use crate::{
 
 /// How long a job waits before it is protected from later jobs of its own priority. Until then, filling the workers
 /// matters more than the exact order.
-const PATIENCE_MS: u64 = 60_000;
+const PROTECTED_AFTER_MS: u64 = 60_000;
 const RESERVATION_MS: u64 = 60_000;
 /// How long a slot waits for a worker that was available a moment ago.
 const HANDOVER_MS: u64 = 2_000;
@@ -187,7 +187,7 @@ impl<'a> ReservationPlanner<'a> {
 
 /// Returns whether `job` is protected from being overtaken by `next`.
 fn precedes(state: &State, job: &Job, next: &Job) -> bool {
-    let has_waited = || state.position().clocks.wall.0.saturating_sub(job.changed_at.0) >= PATIENCE_MS;
+    let has_waited = || state.position().clocks.wall.0.saturating_sub(job.changed_at.0) >= PROTECTED_AFTER_MS;
     let is_earlier = || match job.shape.queue == next.shape.queue {
         true => state.rank(job) < state.rank(next),
         false => job.id < next.id,

@@ -51,7 +51,7 @@ impl State {
 
     /// Returns whether the jobs need no named resource, and no shared group that this claim alone could fill.
     fn is_plentiful(&self, profile: &JobProfile, claim: &Claim) -> bool {
-        let has_room = |limit| self.unreserved_slots(limit).is_none_or(|slots| slots > claim.max);
-        profile.resources.is_empty() && profile.shared_limits.iter().all(|limit| has_room(limit))
+        let has_free_slots = |limit| self.unreserved_slots(limit).is_none_or(|slots| slots > claim.max);
+        profile.resources.is_empty() && profile.shared_limits.iter().all(|limit| has_free_slots(limit))
     }
 }

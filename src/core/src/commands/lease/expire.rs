@@ -138,8 +138,8 @@ fn end_without_report(context: &mut ApplyContext, id: JobId) {
         }
         let started = !matches!(job.current_op().status, OpStatus::Reserved(_));
         if started {
-            let was_told = job.lease().is_some_and(|lease| lease.renewable_until.is_some());
-            let reason = if was_told { fail_reason::KILLED } else { fail_reason::LOST_CONTACT };
+            let has_stop_request = job.lease().is_some_and(|lease| lease.renewable_until.is_some());
+            let reason = if has_stop_request { fail_reason::KILLED } else { fail_reason::LOST_CONTACT };
             attempt::record(job, writer, Some(reason), &FinishReport::default());
         }
         let canceling = is_canceling(job);

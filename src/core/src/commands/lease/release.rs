@@ -59,8 +59,8 @@ pub fn requeue(job: &mut Job, writer: &mut JobRowWriter, ending: &LeaseRelease) 
     let started = !matches!(job.current_op().status, OpStatus::Reserved(_));
     let lost = started && ending.cause == ReleaseCause::Interrupted && !job.policy.rerun_on_loss;
     if started {
-        let was_told_to_stop = canceling && writer.rules.enforced_stops;
-        let reason = if lost && !was_told_to_stop { fail_reason::LOST_CONTACT } else { ending.reason };
+        let has_stop_request = canceling && writer.rules.enforced_stops;
+        let reason = if lost && !has_stop_request { fail_reason::LOST_CONTACT } else { ending.reason };
         attempt::record(job, writer, Some(reason), ending.report);
     }
     let lease = job.end_lease(ending.ended_by, writer.clocks.wall);

@@ -1,4 +1,5 @@
-//! Claims before feature level 11, which examine every class of the requested queues and throttle unhealthy workers.
+//! Claims before feature level 12. Before level 11, they examine every class of the requested queues and throttle
+//! unhealthy workers.
 
 use std::{
     cmp::Reverse,
@@ -18,7 +19,10 @@ use crate::{
             reservation::{self, ReservationStatus},
             start_failure,
         },
-        placement::claim_context::{ClaimContext, can_prefetch},
+        placement::{
+            self,
+            claim_context::{ClaimContext, can_prefetch},
+        },
     },
     context::ApplyContext,
     scheduler::{legacy::needs, placement::claim_accepts},
@@ -28,7 +32,22 @@ use crate::{
 /// The first job of each class with the position of the class, ordered by priority and then by ID.
 type ClassHeads = BinaryHeap<Reverse<(Priority, JobId, usize)>>;
 
-pub fn claim_for_slots(
+pub fn claim_from_queues(
+    context: &mut ApplyContext,
+    claim_context: &mut ClaimContext,
+    queues: &[Arc<str>],
+) -> Vec<ClaimGrant> {
+    let is_level_11 = context.state.rules().unified_placement;
+    let fill_slots = if is_level_11 { reservation::claim_for_slots } else { claim_for_slots };
+    let prefetch_jobs = if is_level_11 { placement::claim::prefetch } else { prefetch };
+    let mut claimed = fill_slots(context, claim_context, queues, claim_context.slots());
+    if let Some(max) = claim_context.begin_prefetch(context, claimed.len()) {
+        claimed.extend(prefetch_jobs(context, claim_context, queues, max));
+    }
+    claimed
+}
+
+fn claim_for_slots(
     context: &mut ApplyContext,
     claim_context: &mut ClaimContext,
     queues: &[Arc<str>],
@@ -43,7 +62,7 @@ pub fn claim_for_slots(
     claimed
 }
 
-pub fn prefetch(
+fn prefetch(
     context: &mut ApplyContext,
     claim_context: &mut ClaimContext,
     queues: &[Arc<str>],

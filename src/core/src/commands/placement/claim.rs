@@ -14,7 +14,7 @@ use raftq_types::{
     applied::{ClaimGrant, CommandResponse},
     command::{Claim, ClaimTarget, panic_record},
     ids::JobId,
-    job::{Job, LeaseOwner, Status, dependency},
+    job::{Job, Status, dependency},
     refusal::{ClaimCause, Refusal},
     remainder::POSTPONED,
 };
@@ -55,15 +55,8 @@ pub fn claim_jobs(context: &mut ApplyContext, claim: &Claim) -> Result<Vec<Resul
             ids.iter().map(|id| claim_by_id(context, &mut claim_context, *id)).collect()
         }
         _ if context.state.is_worker_paused(&claim.worker) => Vec::new(),
-        ClaimTarget::Queues(queues) => {
-            claim_for_slots(context, &mut claim_context, queues, claim.max).into_iter().map(Ok).collect()
-        }
-        ClaimTarget::Ahead { queues, slots } => {
-            let mut claimed = claim_for_slots(context, &mut claim_context, queues, claim.max.min(*slots));
-            if claimed.len() == *slots as usize {
-                claimed.extend(prefetch(context, &mut claim_context, queues, claim.max - slots));
-            }
-            claimed.into_iter().map(Ok).collect()
+        ClaimTarget::Queues(queues) | ClaimTarget::Ahead { queues, .. } => {
+            claim_from_queues(context, &mut claim_context, queues).into_iter().map(Ok).collect()
         }
     };
     if claimed.is_empty() && claim_context.has_run_out_of_budget(context) {
@@ -73,19 +66,24 @@ pub fn claim_jobs(context: &mut ApplyContext, claim: &Claim) -> Result<Vec<Resul
     Ok(claimed)
 }
 
-fn claim_for_slots(
+fn claim_from_queues(
     context: &mut ApplyContext,
     claim_context: &mut ClaimContext,
     queues: &[Arc<str>],
-    max: u32,
 ) -> Vec<ClaimGrant> {
-    if !context.state.rules().unified_placement {
-        return legacy::claim::claim_for_slots(context, claim_context, queues, max);
-    }
     if !context.state.rules().backfilling {
-        return legacy::reservation::claim_for_slots(context, claim_context, queues, max);
+        return legacy::claim::claim_from_queues(context, claim_context, queues);
     }
-    let (mut planner, mut claimed) = (ReservationPlanner::new(context.state, claim_context.claim), Vec::new());
+    let mut claimed = claim_for_slots(context, claim_context, claim_context.slots());
+    if let Some(max) = claim_context.begin_prefetch(context, claimed.len()) {
+        claimed.extend(prefetch(context, claim_context, queues, max));
+    }
+    claimed
+}
+
+fn claim_for_slots(context: &mut ApplyContext, claim_context: &mut ClaimContext, max: u32) -> Vec<ClaimGrant> {
+    let mut planner = ReservationPlanner::new(context.state, claim_context.claim);
+    let mut claimed = Vec::new();
     while claimed.len() < max as usize && !claim_context.is_full(context) {
         context.state.refresh_ready();
         let Some(next) = Search::new(context.state, claim_context.claim, &claim_context.capacity).next_job() else {
@@ -103,17 +101,12 @@ fn claim_for_slots(
 }
 
 /// Prefetches jobs. Stops at the first job that cannot be prefetched, whether or not that job fits.
-fn prefetch(
+pub(in crate::commands) fn prefetch(
     context: &mut ApplyContext,
     claim_context: &mut ClaimContext,
     queues: &[Arc<str>],
     max: u32,
 ) -> Vec<ClaimGrant> {
-    let prefetched = context.state.rules().worker_prefetch;
-    claim_context.holder = Arc::new(LeaseOwner { pid: 0, prefetched, ..(*claim_context.holder).clone() });
-    if !context.state.rules().unified_placement {
-        return legacy::claim::prefetch(context, claim_context, queues, max);
-    }
     let mut claimed = Vec::new();
     while claimed.len() < max as usize
         && !claim_context.is_full(context)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::ClaimGrant,
-    command::{Claim, panic_record::BackgroundTask},
+    command::{Claim, ClaimTarget, panic_record::BackgroundTask},
     ids::JobId,
     job::{Lease, LeaseOwner, Needs, WaitState},
     limits,
@@ -37,6 +37,26 @@ impl<'a> ClaimContext<'a> {
             LeaseOwner { worker, host, pid: claim.pid, leader_term, prefetched: false, instance: claim.instance };
         let holder = context.state.indexes.shared_holder(holder);
         Self { claim, holder, capacity: Capacity::of_claim(claim), granted_bytes: 0, has_canceled_orphans: false }
+    }
+
+    /// Returns how many jobs the claim wants to start now.
+    pub fn slots(&self) -> u32 {
+        match self.claim.wanted {
+            ClaimTarget::Ahead { slots, .. } => slots.min(self.claim.max),
+            _ => self.claim.max,
+        }
+    }
+
+    /// Returns how many jobs to prefetch, if the claim prefetches and has filled all of its slots. Further grants then
+    /// count as prefetched.
+    pub fn begin_prefetch(&mut self, context: &ApplyContext, granted: usize) -> Option<u32> {
+        let ClaimTarget::Ahead { slots, .. } = self.claim.wanted else { return None };
+        if granted != slots as usize {
+            return None;
+        }
+        let prefetched = context.state.rules().worker_prefetch;
+        self.holder = Arc::new(LeaseOwner { pid: 0, prefetched, ..(*self.holder).clone() });
+        Some(self.claim.max - slots)
     }
 
     /// Whether the remaining jobs are left for the next claim, because the response is large or the budget is spent.
