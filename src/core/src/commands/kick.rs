@@ -79,9 +79,12 @@ fn dependency_order(context: &ApplyContext, ids: &[JobId]) -> Vec<JobId> {
 }
 
 fn dependency_ids(context: &ApplyContext, id: JobId) -> impl DoubleEndedIterator<Item = JobId> + use<> {
-    let deps = match context.read(&RowKey::Dependencies(id)) {
-        Some(Row::Dependencies(deps)) => deps.into_vec(),
-        _ => Vec::new(),
+    let deps = if context.live_job(id).is_some() {
+        context.state.dependencies.for_job(id).to_vec()
+    } else if let Some(Row::Dependencies(deps)) = context.read(&RowKey::Dependencies(id)) {
+        deps.into_vec()
+    } else {
+        Vec::new()
     };
     deps.into_iter().filter(|dep| dep.group_position().is_none()).map(|dep| dep.on)
 }
@@ -163,7 +166,7 @@ fn kick_live(context: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Ref
         check_key(context, job)?;
     }
     let not_before = job.wait.not_before.filter(|time| job.wait.suspension.is_some() && is_future(context, *time));
-    if context.state.rules().retry_in_dependency_order && job.extras().waits {
+    if context.state.rules().retry_in_dependency_order && job.extras().waits && !has_current_deps(context, job) {
         let deps = satisfiable_deps(context, job)?;
         context.replace_dependencies(id, deps);
     }
@@ -178,6 +181,14 @@ fn kick_live(context: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Ref
     reopen::reopen_failed_steps(context, id);
     counts::update(context, id, |counts| counts.kicks += 1);
     Ok(())
+}
+
+/// Returns whether refreshing the job's dependencies would change nothing. A job on hold keeps receiving outcomes, so
+/// only an outcome that it has already received can be outdated.
+fn has_current_deps(context: &ApplyContext, job: &Job) -> bool {
+    context.state.rules().entry_budget
+        && job.is_on_hold()
+        && context.state.dependencies.for_job(job.id).iter().all(Dependency::is_pending)
 }
 
 /// Kicks a buried job and returns whether the job can run. The caller must have authorized the request.
