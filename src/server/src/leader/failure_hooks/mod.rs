@@ -113,6 +113,7 @@ fn notification_job(state: &State, report: &FailureReport) -> Option<Spec> {
     spec.parent = report.job;
     spec.priority = Some(PRIORITY);
     (spec.environment, spec.submitted_by) = (environment, submitted_by);
+    spec.forced_user = own.and_then(|_| report.forced_user.clone());
     spec.reasons = vec![Reason { source: REASON_SOURCE.into(), text: report.headline().into(), at: WallMs(0) }];
     // A failed notification job must not trigger another notification.
     spec.policy.on_failure = FailureRule::BuryAndRun("".into());

@@ -35,6 +35,7 @@ pub struct FailureReport {
     pub environment: Option<u128>,
     /// The `run_as` user of a command in the failed job.
     pub run_as: Option<String>,
+    pub forced_user: Option<Arc<str>>,
     /// The user who submitted the failed job.
     pub submitted_by: Option<Box<str>>,
     /// The size of the spec that was read.
@@ -93,6 +94,7 @@ impl FailureReport {
             directory: args["cwd"].as_str().filter(|path| path.len() < PATH_BYTES_MAX).map(str::to_owned),
             environment: spec.environment,
             run_as: spec.ops.iter().find_map(user),
+            forced_user: spec.forced_user.clone(),
             submitted_by: spec.submitted_by.clone(),
             spec_bytes: spec.bytes(),
             schedule: None,
