@@ -9,4 +9,10 @@ impl State {
     pub fn awaited_children(&self, id: JobId) -> impl Iterator<Item = Child> {
         self.waits.children_of(id)
     }
+
+    /// Returns whether a child is canceled once the jobs for which `has_ended` holds have ended.
+    pub fn is_orphaned_by(&self, child: JobId, has_ended: impl Fn(JobId) -> bool) -> bool {
+        let is_abandoned = || self.waits.slots_of(child).all(|(step, _)| has_ended(step.job));
+        self.waits.is_step_child(child) && is_abandoned()
+    }
 }

@@ -10,6 +10,7 @@ use raftq_types::{
     command::CancelHow,
     ids::JobId,
     job::{Dependency, FinalStatuses, Job, Spec, Status, dependency::group_dependencies},
+    workflow::Child,
 };
 
 use super::read::{read_submitter, stored_spec};
@@ -96,8 +97,14 @@ impl CancelCascade<'_> {
     /// Marks and returns the jobs that this job's steps created, and that are canceled with it.
     fn cancel_children_of(&mut self, id: JobId, how: CancelHow) -> Vec<JobId> {
         let state = self.state;
-        let owned = state.awaited_children(id).filter(|child| child.is_owned).filter_map(|child| state.job(child.id));
-        owned.filter(|job| is_canceled_by(job, how)).map(|job| job.id).filter(|id| self.canceled.insert(*id)).collect()
+        let is_orphaned = |child: &Child| match state.rules().settles_before_claims {
+            true => state.is_orphaned_by(child.id, |parent| parent == id || self.canceled.contains(&parent)),
+            false => child.is_owned,
+        };
+        let orphans = state.awaited_children(id).filter(is_orphaned).filter_map(|child| state.job(child.id));
+        let mut ended: Vec<JobId> = orphans.filter(|job| is_canceled_by(job, how)).map(|job| job.id).collect();
+        ended.retain(|child| self.canceled.insert(*child));
+        ended
     }
 
     /// Marks and returns the jobs that finish because this job is canceled.
