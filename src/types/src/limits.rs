@@ -114,7 +114,7 @@ pub const AUTOARCHIVE_CHUNK: u32 = 10_000;
 pub const TICK_CHUNK: usize = 2_048;
 /// The number of jobs that one tick archives, and deletes, by retention policy below feature level 12.
 pub const RETENTION_CHUNK: usize = 256;
-/// The rows and bytes that an entry can read and write, separately for its requests, for its tick and for their
+/// The rows and bytes that an entry can read and write, separately for its requests, their checks, its tick and the
 /// consequences. Later entries wait for this work, which takes about a tenth of a second.
 pub const ENTRY_ROWS: u64 = 25_000;
 pub const ENTRY_BYTES: u64 = 16 << 20;

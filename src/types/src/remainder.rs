@@ -16,19 +16,19 @@ use crate::{
 pub const POSTPONED: Refusal = Refusal::State(StateCause::BudgetSpent);
 
 impl LeaseAction {
-    /// Returns whether the call runs even if the budget is spent. A postponed renewal could lose the race with the
-    /// lease's expiry, and a renewal costs no more than its own size.
+    /// Returns whether the call runs even if the budget is spent. Such a call costs no more than its own size.
     pub fn is_urgent(&self) -> bool {
         matches!(self, Self::Start { .. } | Self::Touch { .. })
     }
 }
 
 impl Command {
-    /// Returns whether the command begins even if the budget of the entry's requests is spent.
+    /// Returns whether the command begins even if the budget of the entry's requests is spent. Lease calls are
+    /// postponed individually.
     pub fn is_urgent(&self) -> bool {
         match self {
             Self::As(_, command) | Self::Anonymous(command) => command.is_urgent(),
-            Self::Leases { items, .. } => items.iter().any(|item| item.action.is_urgent()),
+            Self::Leases { items, .. } => !items.is_empty(),
             Self::Tick { .. } => true,
             _ => false,
         }

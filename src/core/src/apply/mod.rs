@@ -155,12 +155,12 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::As(token, command) => authorize::run_authorized(context, token, command, dispatch),
         Command::Anonymous(command) => return dispatch(context, command),
         Command::Chunk { command, ids, versions, next } => {
-            let changed = commands::bulk::changed_jobs(context, ids, versions);
-            let answer = match changed.is_empty() {
+            let skipped = commands::bulk::skipped_jobs(context, ids, versions);
+            let answer = match skipped.is_empty() {
                 true => dispatch(context, command),
-                false => dispatch(context, &command.without(&changed)),
+                false => dispatch(context, &command.without(&skipped.keys().copied().collect())),
             };
-            commands::bulk::merge_results(ids, &changed, answer, *next)
+            commands::bulk::merge_results(ids, &skipped, answer, *next)
         }
         Command::IfVersion { id, version, command } => match commands::edit::check_version(context, *id, *version) {
             Ok(()) => dispatch(context, command),

@@ -1,39 +1,59 @@
 //! Applies a command to jobs that a filter selected. The filter ran before the entry was proposed, so a job may have
 //! changed since then.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use raftq_types::{
     applied::CommandResponse,
     ids::{Index, JobId},
     refusal::Refusal,
+    remainder::POSTPONED,
 };
 
-use crate::context::ApplyContext;
+use crate::context::{ApplyContext, budget::Account};
 
-/// Returns the jobs whose versions have changed since they were selected.
-pub fn changed_jobs(context: &ApplyContext, ids: &[JobId], versions: &[Index]) -> BTreeSet<JobId> {
-    let has_changed = |(id, chosen): &(&JobId, &Index)| match context.find_authorized(**id) {
-        Ok(found) => found.job().version != **chosen,
-        // The command itself reports that the token cannot change this job.
-        Err(Refusal::Denied(_)) => false,
-        Err(_) => **chosen != Index(0),
-    };
-    ids.iter().zip(versions).filter(has_changed).map(|(id, _)| *id).collect()
+/// The jobs to which the command must not be applied, each with its result.
+pub type SkippedJobs = BTreeMap<JobId, Refusal>;
+
+/// Returns the jobs whose versions have changed since they were selected, and the jobs from the first one that the
+/// budget did not allow to read.
+pub fn skipped_jobs(context: &mut ApplyContext, ids: &[JobId], versions: &[Index]) -> SkippedJobs {
+    context.charge_to(Account::Checks, |context| {
+        let mut skipped = SkippedJobs::new();
+        let mut is_cut = false;
+        for (at, (id, version)) in ids.iter().zip(versions).enumerate() {
+            is_cut |= at > 0 && !context.has_budget() && context.live_job(*id).is_none();
+            if is_cut {
+                skipped.insert(*id, POSTPONED);
+            } else if has_changed(context, *id, *version) {
+                skipped.insert(*id, Refusal::Changed { id: *id });
+            }
+        }
+        skipped
+    })
 }
 
-/// Merges the command's results with errors for the jobs in `changed`, which the command skipped.
+fn has_changed(context: &ApplyContext, id: JobId, selected_at: Index) -> bool {
+    match context.find_authorized(id) {
+        Ok(found) => found.job().version != selected_at,
+        // The command itself reports that the token cannot change this job.
+        Err(Refusal::Denied(_)) => false,
+        Err(_) => selected_at != Index(0),
+    }
+}
+
+/// Merges the command's results with those of the jobs that it skipped.
 pub fn merge_results(
     ids: &[JobId],
-    changed: &BTreeSet<JobId>,
+    skipped: &SkippedJobs,
     answer: CommandResponse,
     next: Option<JobId>,
 ) -> CommandResponse {
     let CommandResponse::Jobs(results) = answer else { return answer };
     let mut results = results.into_iter();
-    let result = |id: &JobId| match changed.contains(id) {
-        true => Some(Err(Refusal::Changed { id: *id })),
-        false => results.next(),
+    let result = |id: &JobId| match skipped.get(id) {
+        Some(refusal) => Some(Err(refusal.clone())),
+        None => results.next(),
     };
     CommandResponse::Chunk { ids: ids.to_vec(), results: ids.iter().map_while(result).collect(), next }
 }

@@ -7,6 +7,7 @@ use raftq_types::{
     ids::{JobId, WallMs},
     job::{Job, Status},
     refusal::Refusal,
+    remainder::POSTPONED,
 };
 
 use crate::{
@@ -15,16 +16,14 @@ use crate::{
         ApplyContext,
         authorized_job::{AuthorizedJob, FoundJob},
         brief,
-        budget::deletion_cost,
+        budget::{Account, deletion_cost},
     },
     rows::{JobSpan, RowKey},
 };
 
 pub fn delete(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
-    let mut verdicts = check_deletions(context, ids);
-    // A dependent must not outlive a job that it waits for, so its deletion is never left to a later entry.
-    let can_postpone = |context: &ApplyContext, id| !context.state.dependencies.has_pending(id);
-    super::apply_to_each_or_postpone(context, ids, None, can_postpone, |context, id| match verdicts.remove(&id) {
+    let mut verdicts = context.charge_to(Account::Checks, |context| check_deletions(context, ids));
+    super::apply_to_each(context, ids, None, |context, id| match verdicts.remove(&id) {
         Some(Ok(found)) => {
             remove_loaded(context, found.named, found.ended);
             Ok(found.brief)
@@ -50,7 +49,12 @@ struct DeletableJob {
 
 /// Decides which jobs can be deleted. A dependency of an unfinished job can only be deleted together with that job.
 fn check_deletions(context: &ApplyContext, ids: &[JobId]) -> DeletionChecks {
-    let mut verdicts: DeletionChecks = ids.iter().map(|id| (*id, check_deletable(context, *id))).collect();
+    let mut verdicts = DeletionChecks::new();
+    for id in ids {
+        // Only a finished job has to be read, and no other job's deletion depends on it.
+        let must_wait = !verdicts.is_empty() && !context.has_budget() && context.live_job(*id).is_none();
+        verdicts.entry(*id).or_insert_with(|| if must_wait { Err(POSTPONED) } else { check_deletable(context, *id) });
+    }
     let mut stays: Vec<JobId> = verdicts.keys().copied().collect();
     while let Some(id) = stays.pop() {
         if verdicts.get(&id).is_none_or(Result::is_err) {

@@ -46,17 +46,6 @@ fn apply_to_each(
     context: &mut ApplyContext,
     ids: &[JobId],
     reason: Option<&str>,
-    verb: impl FnMut(&mut ApplyContext, JobId) -> Result<JobBrief, Refusal>,
-) -> CommandResponse {
-    apply_to_each_or_postpone(context, ids, reason, |_, _| true, verb)
-}
-
-/// Like [`apply_to_each`], but a spent budget postpones only the jobs for which `can_postpone` holds.
-fn apply_to_each_or_postpone(
-    context: &mut ApplyContext,
-    ids: &[JobId],
-    reason: Option<&str>,
-    can_postpone: impl Fn(&ApplyContext, JobId) -> bool,
     mut verb: impl FnMut(&mut ApplyContext, JobId) -> Result<JobBrief, Refusal>,
 ) -> CommandResponse {
     let checked = limits::check_count("ids", ids.len(), limits::JOBS_PER_REQUEST_MAX)
@@ -71,6 +60,14 @@ fn apply_to_each_or_postpone(
         results.push(if must_wait { Err(POSTPONED) } else { run_job_unit(context, |context| verb(context, *id)) });
     }
     CommandResponse::Jobs(results)
+}
+
+/// A job that waits for an earlier job of the request could start before its own turn came, or outlive a job that it
+/// depends on.
+fn can_postpone(context: &ApplyContext, id: JobId) -> bool {
+    let waits = &context.state.waits;
+    let has_ended_child = || waits.children_of(id).any(|child| waits.outcome(child.id).is_some());
+    !context.state.dependencies.has_pending(id) && !has_ended_child()
 }
 
 /// Runs the part of a request that concerns one job, so that a panic rejects only that part.

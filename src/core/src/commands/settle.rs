@@ -12,6 +12,8 @@ pub fn settle(context: &mut ApplyContext) {
     if !context.state.rules().settles_before_claims {
         return super::legacy::settle::after_request(context);
     }
+    // This cannot be left to a later entry, so the request pays for it and later requests wait instead.
+    context.recheck_callbacks();
     // Earlier changes decide the consequences, so the token of the current request must not restrict them.
     let rights = context.rights.take();
     context.charge_to(Account::Consequences, run_work_lists);
@@ -27,7 +29,6 @@ pub fn settle_before_claim(context: &mut ApplyContext) {
 
 /// Orphans come first, so that neither an outcome nor a dependency starts a job that is about to be canceled.
 fn run_work_lists(context: &mut ApplyContext) {
-    context.recheck_callbacks();
     loop {
         while context.has_budget() && (orphans::cancel_next(context) || context.deliver_next_outcome()) {}
         wake::dependents(context);

@@ -19,6 +19,9 @@ const BASE: Cost = Cost { rows: limits::ENTRY_ROWS, bytes: limits::ENTRY_BYTES }
 #[derive(Clone, Copy, Debug)]
 pub enum Account {
     Requests,
+    /// The reads with which a bulk command checks its jobs before it changes any. If they could spend the budget for
+    /// the changes, each entry would read all jobs to change one.
+    Checks,
     Tick,
     /// The work lists of [`crate::commands::settle`].
     Consequences,
@@ -30,14 +33,14 @@ pub(super) struct Budget<'a> {
     request_limit: OnceCell<Cost>,
     account: Account,
     /// The cost of each account up to the last change of `account`.
-    spent: [Cost; 3],
+    spent: [Cost; 4],
     /// The meter's total at the last change of `account`.
     booked: Cost,
 }
 
 impl<'a> Budget<'a> {
     pub fn new(entry: &'a QueueEntry) -> Self {
-        let spent = [Cost::default(); 3];
+        let spent = [Cost::default(); 4];
         Self { entry, request_limit: OnceCell::new(), account: Account::Requests, spent, booked: Cost::default() }
     }
 

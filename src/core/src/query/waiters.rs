@@ -7,7 +7,10 @@ use std::{
 
 use raftq_types::ids::JobId;
 
-use crate::{rows::batches::BatchId, state::State};
+use crate::{
+    rows::{Cost, batches::BatchId},
+    state::State,
+};
 
 const LAST_JOB: JobId = JobId(u64::MAX);
 
@@ -45,6 +48,7 @@ impl Waiters {
                 unvisited.extend(batches.callbacks(membership.batch, JobId(rank.0 + 1)..=visited).map(|(id, _)| id));
             }
         }
+        state.changes.meter.charge(Cost::rows(waiters.jobs.len() as u64));
         waiters
     }
 }

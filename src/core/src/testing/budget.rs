@@ -4,7 +4,7 @@
 
 use raftq_types::{
     applied::CommandResponse,
-    command::{Command, CommandRequest, IdempotencyKey, LeaseAction, LeaseActionModifier, PolicyChange},
+    command::{Command, CommandRequest, FinishReport, IdempotencyKey, LeaseAction, LeaseActionModifier, PolicyChange},
     ids::JobId,
     job::{Json, Status},
     limits,
@@ -13,7 +13,10 @@ use raftq_types::{
 
 use crate::{
     rows::{Cost, RowKey},
-    testing::leader::{TestLeader, await_children, cancel, claim, fail, jobs, succeed},
+    testing::{
+        apply_completely,
+        leader::{TestLeader, await_children, cancel, claim, fail, jobs, succeed},
+    },
 };
 
 /// Enough jobs that changing all of them exceeds one entry's budget.
@@ -152,6 +155,48 @@ fn spent_budget_postpones_later_requests_but_no_renewal_and_no_tick() {
     let responses = leader.replica.apply_all(requests.into()).answers;
     assert_eq!(responses.iter().map(CommandResponse::is_partial).collect::<Vec<_>>(), [true, true, false, false]);
     assert_eq!(leader.status(delayed[0]), Status::Queued);
+}
+
+#[test]
+fn tick_does_not_expire_the_lease_of_a_postponed_finish() {
+    let mut leader = TestLeader::default();
+    leader.submit(&["queue=running lease=1000"]);
+    let running = leader.claim("queues=running");
+    let ids = leader.submit(&vec!["name=row"; MANY]);
+    leader.replica.advance(1_000);
+    let commands = [cancel(&ids), leader.calls(&running, &succeed(None), None), Command::Tick { hold_wall: false }];
+    let requests = commands.map(|command| CommandRequest { principal: "tester".into(), key: None, command });
+
+    assert!(leader.replica.apply_all(requests.into()).answers[1].has_not_begun());
+    leader.call(&running, &succeed(None));
+}
+
+#[test]
+fn split_cancellation_starts_none_of_its_jobs() {
+    let mut leader = TestLeader::default();
+    let mut specs = vec!["name=row"; MANY];
+    specs.push("queue=cleanup depends=0:1:success+error+canceled");
+    let ids = leader.submit(&specs);
+    assert!(leader.apply_once(cancel(&ids)).is_partial());
+    assert_eq!(leader.status(ids[MANY]), Status::Canceled);
+}
+
+#[test]
+fn deletion_of_jobs_with_large_outputs_reads_each_job_only_a_few_times() {
+    const JOBS: usize = 800;
+    let mut leader = TestLeader::default();
+    let ids = leader.submit(&["name=row"; JOBS]);
+    leader.claim("max=1000");
+    let report = Box::new(FinishReport { stdout: Some("x".repeat(60_000).into()), ..FinishReport::default() });
+    leader.call(&ids, &LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report });
+
+    let mut entries = 0;
+    apply_completely(Command::Delete { ids }, |part| {
+        entries += 1;
+        leader.apply_once(part)
+    });
+    assert_eq!(leader.replica.state.counters.ended, 0);
+    assert!((2..=5).contains(&entries), "{entries} entries");
 }
 
 #[test]

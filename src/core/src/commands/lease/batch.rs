@@ -35,6 +35,9 @@ use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
+/// How long a postponed call can take to reach its next entry.
+const POSTPONED_CALL_MS: u64 = 5_000;
+
 pub fn apply_lease_calls(context: &mut ApplyContext, items: &[LeaseItem], wanted: Option<&Claim>) -> CommandResponse {
     if let Err(refusal) = limits::check_count("items", items.len(), limits::JOBS_PER_REQUEST_MAX) {
         return CommandResponse::Refused(refusal);
@@ -46,10 +49,14 @@ pub fn apply_lease_calls(context: &mut ApplyContext, items: &[LeaseItem], wanted
         let must_wait = !context.has_budget() && (!item.action.is_urgent() || postponed_jobs.contains(&item.job));
         if must_wait {
             postponed_jobs.insert(item.job);
+            protect_lease(context, item);
             results.push(Err(POSTPONED));
         } else {
             results.push(run_job_unit(context, |context| apply_lease_call(context, item)));
         }
+    }
+    if !items.is_empty() && results.iter().all(|result| result.as_ref().is_err_and(|refusal| *refusal == POSTPONED)) {
+        return CommandResponse::Refused(POSTPONED);
     }
     legacy::settle::after_lease_calls(context);
     let claimed = match wanted {
@@ -59,6 +66,17 @@ pub fn apply_lease_calls(context: &mut ApplyContext, items: &[LeaseItem], wanted
         Some(wanted) => claim::claim_jobs(context, wanted),
     };
     CommandResponse::Leases { results, claimed: claimed.unwrap_or_else(|refusal| vec![Err(refusal)]) }
+}
+
+/// Keeps a lease from expiring before its postponed call continues. The call arrived in time, but a tick can now
+/// overtake it.
+fn protect_lease(context: &mut ApplyContext, item: &LeaseItem) {
+    let earliest = context.now().after(POSTPONED_CALL_MS);
+    let lease = context.live_job(item.job).and_then(Job::lease).filter(|lease| lease.id == item.lease);
+    if lease.and_then(|lease| lease.deadline).is_some_and(|deadline| deadline < earliest) {
+        let job = AuthorizedJob::system(item.job);
+        context.change_silently(job, |job, _| touch::current_lease(job).deadline = Some(earliest));
+    }
 }
 
 fn apply_lease_call(context: &mut ApplyContext, item: &LeaseItem) -> Result<LeaseState, Refusal> {

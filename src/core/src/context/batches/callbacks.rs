@@ -71,7 +71,6 @@ impl ApplyContext<'_> {
             return;
         }
         let waiters = Waiters::of_all(self.state, ids);
-        self.charge_visits(waiters.jobs.len());
         for batch in waiters.batches.into_keys() {
             self.state.dependencies.batches.mark_due(batch);
         }
