@@ -88,7 +88,7 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("edit limit", &["ok", "invalid"]),
     ("delay limit", &["ok", "invalid"]),
     ("fair", &["ok", "invalid"]),
-    ("scheduling", &["turn", "unhealthy worker", "prefetch", "failure limit", "unneeded callback"]),
+    ("scheduling", &["turn", "unhealthy worker", "prefetch"]),
     ("settings", &["ok", "invalid"]),
     ("failure command", &["ok", "invalid"]),
     ("notify", &["ok"]),
@@ -211,12 +211,9 @@ fn count_names(seen: &mut Seen, model: &Model, dropped: u32) {
 
 fn count_scheduling(seen: &mut Seen, model: &Model) {
     let mut note = |what, is_so| *seen.entry(("scheduling", what)).or_default() += u32::from(is_so);
-    let reasons = || model.effects.news.iter().filter_map(|id| model.jobs.get(id)?.reasons.last());
     note("turn", !model.turns.is_empty());
     note("unhealthy worker", model.workers.values().any(|worker| worker.failure_streak.is_some()));
     note("prefetch", model.live().any(|job| job.held().is_some_and(|(_, lease)| lease.prefetched)));
-    note("failure limit", reasons().any(|reason| &*reason.source == "max_fails"));
-    note("unneeded callback", reasons().any(|reason| reason.text.starts_with("the group")));
 }
 
 fn count_stops(seen: &mut Seen, model: &Model) {

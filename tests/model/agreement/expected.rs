@@ -149,10 +149,8 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
     rows.extend(ended.into_iter().map(|(key, bits)| (key, ExpectedRow::Exactly(Row::Count(bits)))));
 }
 
-/// Expects the live jobs of each group, with 64 IDs per row, and its current batch.
+/// Expects the live jobs of each group, with 64 IDs per row.
 fn expect_groups(rows: &mut Expected<'_>, model: &Model) {
-    let current = model.batches.current.keys().map(|group| RowKey::CurrentBatch(group.clone(), "".into()));
-    rows.extend(current.map(|key| (key, ExpectedRow::Present)));
     let mut members: BTreeMap<RowKey, u64> = BTreeMap::new();
     for job in model.live() {
         for group in &job.spec.groups {

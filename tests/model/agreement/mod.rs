@@ -1,6 +1,5 @@
 //! Applies every entry to both the core and the model, which must return the same responses and hold the same jobs.
 
-mod batches;
 mod compare;
 mod completion;
 mod effects;

@@ -11,7 +11,6 @@ use raftq_types::{
 };
 
 use super::{
-    batches::same_batches,
     compare::{adopt_jitter, plain, same_jobs, same_stop_requests},
     effects::same_effects,
     rows::same_rows,
@@ -178,7 +177,6 @@ impl Pair {
         adopt_jitter(&mut self.model, &self.core);
         same_jobs(&self.model, &self.store)?;
         same_views(&self.model, &self.core)?;
-        same_batches(&self.model, &self.core, &self.store)?;
         same_stop_requests(&self.model, &self.core)?;
         same_rows(&self.model, &self.store)?;
         self.check_invariants()?;

@@ -71,11 +71,13 @@ fn as_ordinary(key: &RowKey, row: &Row) -> Option<[(RowKey, Row); 2]> {
 }
 
 /// A name's ring buffer retains expired responses until their slots are reused. Notices are compared with the core's
-/// state instead, ignoring the numbers in their keys, and batches are compared by their counts. A job that is
+/// state instead, ignoring the numbers in their keys, and the model has no batches. A job that is
 /// wrongly taken for plain leaves other rows behind when it is deleted.
 fn may_be_left(model: &Model, key: &RowKey, row: &Row) -> bool {
     match key {
-        RowKey::Memberships(id) | RowKey::AwaitedBatches(id) => return model.jobs.contains_key(id),
+        RowKey::Memberships(id) | RowKey::AwaitedBatches(id) | RowKey::Guest(_, id) => {
+            return model.jobs.contains_key(id);
+        }
         RowKey::NotPlain(span) => {
             let exist = |bits| id_bitmap::ids(*span, bits).all(|id| model.jobs.contains_key(&id));
             return matches!(row, Row::Count(bits) if *bits != 0 && exist(*bits));
@@ -83,6 +85,7 @@ fn may_be_left(model: &Model, key: &RowKey, row: &Row) -> bool {
         RowKey::Notice(_)
         | RowKey::PlainJobsFrom
         | RowKey::Batch(_)
+        | RowKey::CurrentBatch(..)
         | RowKey::BatchSpan(_)
         | RowKey::BatchFailure(..)
         | RowKey::FailedKey(..)

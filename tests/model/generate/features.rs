@@ -47,6 +47,33 @@ pub fn extend(command: &mut Command, random: &mut StdRng) {
     }
 }
 
+/// Removes whatever depends on the outcome of a batch.
+pub fn remove_batches(command: &mut Command) {
+    if let Command::EndBatch { .. } = command {
+        *command = Command::Fair { queue: "default".into(), fair: true };
+    }
+    for_each_spec(command, &mut |spec| {
+        let spec = Arc::make_mut(spec);
+        // A limit that is never reached still keeps a job from being prefetched.
+        spec.policy.max_fails = spec.policy.max_fails.map(|_| 10_000);
+        let depends = spec.ops.iter_mut().flat_map(|op| &mut op.depends);
+        depends.filter(|it| matches!(it.on, JobRef::Group(_))).for_each(|it| it.accept = FinalStatuses::default());
+    });
+}
+
+fn for_each_spec(command: &mut Command, each: &mut dyn FnMut(&mut Arc<Spec>)) {
+    match command {
+        Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } | Command::SubmitAgain { jobs, .. } => {
+            jobs.iter_mut().flatten().for_each(each);
+        }
+        Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => edit.spec.iter_mut().flatten().for_each(each),
+        Command::Schedule(ScheduleChange::Put { definition, .. }) => each(&mut definition.spec),
+        Command::Leases { items, .. } => items.iter_mut().flat_map(|it| it.action.jobs_mut()).flatten().for_each(each),
+        Command::IfVersion { command, .. } => for_each_spec(command, each),
+        _ => {}
+    }
+}
+
 /// Returns a command that changes fairness, a limit group, a batch or a worker.
 pub fn command(random: &mut StdRng) -> Command {
     let worker: Arc<str> = format!("worker{}", random.random_range(0..4)).into();

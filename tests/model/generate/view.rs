@@ -19,6 +19,8 @@ use crate::{
 
 pub trait StateView {
     fn rules(&self) -> &'static Rules;
+    /// Whether the commands can refer to the outcome of a batch. The model has no batches.
+    fn has_batches(&self) -> bool;
     fn index(&self) -> Index;
     fn last_job(&self) -> JobId;
     fn last_lease(&self) -> LeaseId;
@@ -50,6 +52,10 @@ pub struct JobSummary {
 impl StateView for Model {
     fn rules(&self) -> &'static Rules {
         FeatureLevel::NEWEST.rules()
+    }
+
+    fn has_batches(&self) -> bool {
+        false
     }
 
     fn index(&self) -> Index {
@@ -96,6 +102,10 @@ impl StateView for Model {
 impl StateView for Replica {
     fn rules(&self) -> &'static Rules {
         self.state.level().rules()
+    }
+
+    fn has_batches(&self) -> bool {
+        true
     }
 
     fn index(&self) -> Index {

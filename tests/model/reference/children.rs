@@ -37,9 +37,7 @@ impl Model {
         }
         let adopted: Vec<Member> =
             jobs.iter().map(|job| job.clone().map(|spec| self.adopt(parent, op, &spec))).collect();
-        self.batches.parent = Some(self.positions(parent));
         let verdicts = self.submit_batch(&adopted, atomic);
-        self.batches.parent = None;
         let fault =
             verdicts.iter().filter_map(|verdict| verdict.as_ref().err()).find(|fault| **fault != Refusal::Aborted);
         match fault {
@@ -82,9 +80,6 @@ impl Model {
         };
         let answers = vec![result; deferred.len()];
         self.deferred_jobs.insert((parent, op as u32), deferred);
-        for (batch, rank) in self.positions(parent) {
-            self.batches.all[batch].deferred.insert((parent, rank));
-        }
         Ok(answers)
     }
 
@@ -122,10 +117,7 @@ impl Model {
             self.drop_deleted_references(&rewrite_references(&jobs[*at], *at, &on[*at], &now, &BTreeMap::new()))
         });
         let part: Vec<Member> = part.collect();
-        let ranks = self.batches.all.iter().map(|batch| batch.deferred.iter().find(|(of, _)| *of == parent));
-        self.batches.parent = Some(ranks.enumerate().filter_map(|(batch, it)| Some((batch, it?.1))).collect());
         let answers = self.submit_batch(&part, false).into_iter().map(child);
-        self.batches.parent = None;
         let mut results: BTreeMap<usize, ChildResult> = now.iter().copied().zip(answers).collect();
         self.deferred_jobs = others;
         let next_rejected = |results: &BTreeMap<usize, ChildResult>| {
@@ -143,9 +135,6 @@ impl Model {
             left.iter().map(|at| rewrite_references(&jobs[*at], *at, &on[*at], &left, &ids)).collect();
         if !deferred.is_empty() {
             self.deferred_jobs.insert((parent, op), deferred);
-        }
-        if self.deferred_jobs.keys().all(|(of, _)| *of != parent) {
-            self.batches.all.iter_mut().for_each(|batch| batch.deferred.retain(|(of, _)| *of != parent));
         }
         if let Some(job) = self.jobs.get_mut(&parent) {
             let result = Arc::make_mut(&mut job.ops[op as usize].result);

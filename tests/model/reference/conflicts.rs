@@ -75,14 +75,16 @@ pub fn without_conflict_options(spec: &Spec) -> Spec {
 }
 
 impl Model {
-    /// Marks the started job whose key the job `successor` is about to take.
-    pub(super) fn take_key(&mut self, new: &Spec, successor: JobId) {
+    /// Returns the started job whose key a new job with this spec takes.
+    pub(super) fn superseded_by(&self, new: &Spec) -> Option<JobId> {
         let holder = self.holder_of(new.unique.as_ref()).filter(|_| new.on_conflict == Some(OnConflict::Replace));
-        if let Some(id) = holder.filter(|id| !new.awaited().any(|on| *on == JobRef::Id(*id))) {
-            self.job_mut(id).superseded_by = Some(successor);
-            self.changed(id);
-            self.check_changed_jobs();
-        }
+        holder.filter(|id| !new.awaited().any(|on| *on == JobRef::Id(*id)))
+    }
+
+    pub(super) fn supersede(&mut self, id: JobId, successor: JobId) {
+        self.job_mut(id).superseded_by = Some(successor);
+        self.changed(id);
+        self.check_changed_jobs();
     }
 
     /// Applies an edit that a client sent. A different start time is measured from now.

@@ -48,8 +48,7 @@ impl Dependency {
         let (accepted, outcome) = (self.accepted(), self.outcome?);
         let all = [(accepted.success, "success"), (accepted.error, "error"), (accepted.canceled, "canceled")];
         let required: Vec<&str> = all.into_iter().filter(|(accepts, _)| *accepts).map(|(_, name)| name).collect();
-        let subject = if self.group.is_some() { "the group".to_owned() } else { format!("job {}", self.on) };
-        Some(format!("{subject} ended as {}, required was {}", outcome.name(), required.join(" or ")))
+        Some(format!("job {} ended as {}, required was {}", self.on, outcome.name(), required.join(" or ")))
     }
 
     pub fn has_failed(&self) -> bool {
@@ -117,8 +116,7 @@ impl Model {
         let op = job.current();
         let Some(failed) = job.depends[op].iter().find(|dependency| dependency.has_failed()) else { return };
         let why = failed.mismatch().expect("the dependency has an outcome");
-        // A dependent of a group is a callback, and a callback that is not needed has not failed.
-        if failed.outcome == Some(Status::Canceled) || failed.group.is_some() {
+        if failed.outcome == Some(Status::Canceled) {
             self.give_reason(id, "dependency", &why);
             self.job_mut(id).end_unfinished(&OpStatus::Canceled);
         } else {
@@ -157,24 +155,23 @@ impl Model {
         }
     }
 
-    /// Wakes the next job whose group has finished or failed. Returns false if there is no such job.
+    /// Returns the outcome of a dependency of job `id` on a group, once all earlier jobs of the group have finished.
+    pub(super) fn group_outcome(&self, group: &str, id: JobId) -> Option<Status> {
+        self.live().all(|job| job.id >= id || !job.spec.groups.contains(group)).then_some(Status::Success)
+    }
+
+    /// Wakes the next job whose group has finished. Returns false if there is no such job.
     pub(super) fn wake_for_group(&mut self) -> bool {
         let mut due = Vec::new();
         for job in self.live() {
-            for dependency in job.depends.iter().flatten().filter(|dependency| dependency.outcome.is_none()) {
-                let (Some(group), accept) = (&dependency.group, dependency.accept) else { continue };
-                let batch = self.awaited_batch(group, job.id).filter(|_| !accept.is_empty());
-                let finished = self.group_outcome(group, job.id, accept);
-                let has_failed = || wants_failure(accept) && batch.is_some_and(|it| self.has_batch_failed(it, job.id));
-                let outcome = finished.or_else(|| has_failed().then_some(Status::Error));
-                due.extend(outcome.map(|it| (batch, group.clone(), finished.is_none(), job.id, dependency.on, it)));
+            let pending = job.depends.iter().flatten().filter(|dependency| dependency.outcome.is_none());
+            for group in pending.filter_map(|dependency| dependency.group.as_ref()) {
+                due.extend(self.group_outcome(group, job.id).map(|outcome| (group.clone(), job.id, outcome)));
             }
         }
-        let Some((batch, group, _, id, on, outcome)) = due.into_iter().min() else { return false };
+        let Some((group, id, outcome)) = due.into_iter().min() else { return false };
         self.wakes_left -= 1;
-        batch.inspect(|batch| self.note_delivery(*batch, id));
-        let is_alike = |it: &Dependency| batch.is_none() && it.accept.is_empty() && it.group.as_ref() == Some(&group);
-        self.resolve(id, |dependency| (dependency.on == on || is_alike(dependency)).then_some(outcome));
+        self.resolve(id, |dependency| (dependency.group.as_ref() == Some(&group)).then_some(outcome));
         true
     }
 
@@ -190,7 +187,6 @@ impl Model {
         }
         self.settle(id);
         self.check_changed_jobs();
-        self.halt_batches();
     }
 
     /// Recomputes the dependencies of a kicked job. The job waits for unfinished dependencies, even if they had
@@ -203,7 +199,7 @@ impl Model {
             let job = self.jobs.get(&dependency.on);
             let other = job.map(Job::status);
             let outcome = match &dependency.group {
-                Some(group) => self.group_outcome(group, id, dependency.accept),
+                Some(group) => self.group_outcome(group, id),
                 None if other.is_some_and(|status| !status.is_final()) => Self::outcome_for(job?, dependency.accept),
                 None if dependency.is_met() => dependency.outcome,
                 None => Some(other.or(dependency.outcome)?),

@@ -233,12 +233,11 @@ impl Model {
         job.version = index;
         job.changed_at = wall;
         let (status, spec) = (job.status(), job.spec.clone());
-        if !status.is_final() && job.ended_at.take().is_some() {
-            self.rejoin_batches(id);
-        } else if status.is_final() && job.ended_at.is_none() {
+        if !status.is_final() {
+            job.ended_at = None;
+        } else if job.ended_at.is_none() {
             job.ended_at = Some(wall);
             *self.totals.entry(spec.queue.clone()).or_default().entry(status).or_default() += 1;
-            self.finish_in_batches(id, status);
             self.ended.insert(id, status);
         }
         self.note_burial(id);
@@ -255,7 +254,6 @@ impl Model {
             self.ended.retain(|ended, status| *ended != id || *status != Status::Buried);
         } else if self.buried.insert(id) && job.has_failed() {
             self.ended.insert(id, Status::Buried);
-            self.note_failure(id);
         }
     }
 

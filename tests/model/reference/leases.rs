@@ -414,7 +414,6 @@ impl Model {
     }
 
     pub(super) fn end_lease(&mut self, id: JobId, op: usize, lease: &Lease, how: LeaseEnd) -> &mut Job {
-        self.batches.arrivals.insert(id);
         let wall = self.now.wall;
         let job = self.job_mut(id);
         (job.ops[op].last, job.ops[op].lease_ended_at) = (Some((lease.id, how)), Some(wall));

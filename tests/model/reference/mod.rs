@@ -3,12 +3,11 @@
 //! Jobs are in a plain map, and every query scans all of them without indexes or caches. The model shares plain data
 //! types with the core, and the arithmetic of rate windows and device shares, which `features` tests separately. If the
 //! docs leave a value unspecified, such as the jitter of a backoff, the model accepts a range and then adopts the core's
-//! value. The model has no tokens.
+//! value. The model has no tokens, steps or batches.
 //!
 //! If the model and the core disagree, the docs determine which has the bug.
 
 mod attempts;
-mod batches;
 mod cancel;
 mod children;
 mod claim;
@@ -16,7 +15,6 @@ mod conflicts;
 mod dependencies;
 mod effects;
 mod exclusions;
-mod groups;
 mod job;
 mod keys;
 mod leases;
@@ -90,7 +88,6 @@ pub struct Model {
     pub turns: BTreeMap<order::Tenant, Vec<raftq_core::rows::PriorityTurn>>,
     /// The limit groups that several tenants of a fair queue use, by queue.
     pub shared_limits: BTreeSet<(Arc<str>, Arc<str>)>,
-    pub batches: batches::Batches,
     pub paused_workers: BTreeSet<Arc<str>>,
     pub schedules: BTreeMap<Arc<str>, Schedule>,
     pub workers: BTreeMap<Arc<str>, Worker>,
@@ -161,7 +158,6 @@ impl Model {
     }
 
     fn wake_all(&mut self) {
-        self.halt_batches();
         while self.wakes_left > 0 {
             if let Some((id, status)) = self.ended.first_key_value() {
                 self.wake_dependents(*id, *status);
@@ -226,7 +222,7 @@ impl Model {
             Command::ForgetQueue { queue } => self.forget_queue(queue),
             Command::Worker(change) => respond(self.change_worker(change)),
             Command::PauseWorker { id, paused } => respond(self.pause_worker(id, *paused)),
-            Command::EndBatch { group } => self.end_batch(group),
+            Command::EndBatch { .. } => unreachable!("properties/ has the tests of batches"),
             Command::PauseDevices { .. } => unreachable!("features/devices.rs has the tests of GPUs"),
             Command::Signal { .. } => unreachable!("workflows/ has the tests of steps"),
             Command::As(..) | Command::Anonymous(_) | Command::Token(_) | Command::AuthMode(_) => {

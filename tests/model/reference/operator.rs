@@ -75,9 +75,6 @@ impl Model {
             return Err(conflict());
         }
         let (depends, start, spec) = (self.refreshed_dependencies(id), self.start_after_kick(job), job.spec.clone());
-        if was_final || job.has_failed() {
-            self.batches.arrivals.insert(id);
-        }
         if was_final {
             self.create_limits(&spec);
         }
@@ -87,9 +84,6 @@ impl Model {
         for op in job.ops.iter_mut().skip_while(|op| op.status == OpStatus::Success) {
             (op.status, op.retries_used, op.lost, op.start_failures) = (OpStatus::Queued, 0, 0, 0);
         }
-        let job = job.clone();
-        self.bind(&job);
-        self.rejoin_batches(id);
         self.changed(id);
         self.count(id, |counts| counts.kicks += 1);
         Ok(self.jobs[&id].brief(true))
@@ -208,10 +202,6 @@ impl Model {
     }
 
     pub(super) fn remove(&mut self, id: JobId) {
-        let job = &self.jobs[&id];
-        if !job.status().is_final() {
-            self.finish_in_batches(id, if job.has_failed() { Status::Error } else { Status::Canceled });
-        }
         let outcome = self.jobs.remove(&id).map(|job| job.status());
         // Deferred jobs record that the deleted job did not finish as they require. Job 0 never exists.
         for deferred in self.deferred_jobs.values_mut().flatten() {
@@ -261,7 +251,6 @@ impl Model {
         self.check_edit(id, spec)?;
         self.create_limits(spec);
         self.create_resource_group(spec);
-        self.change_groups(id, spec);
         let job = self.job(id)?;
         let written =
             |spec: &Spec| spec.ops.iter().map(|op| op.priority.or(spec.priority).unwrap_or_default()).collect();

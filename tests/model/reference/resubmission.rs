@@ -15,7 +15,7 @@ use super::{
     dependencies::{Dependency, has_batch_name},
     job::Job,
     plan::Plan,
-    submit::is_aborted,
+    submit::{Verdict, is_aborted},
 };
 
 type Plans = [Result<Plan, Refusal>];
@@ -28,16 +28,15 @@ impl Model {
             let outdated = List { model, jobs, plans: &lines, earlier, replaceable: &|_| true }.replaced();
             let plans = model.plan(jobs, POLICY, &outdated);
             let mut updated = Vec::new();
-            for (at, new) in model.future_ids(&plans).into_iter().enumerate().filter(|_| !is_aborted(&plans, atomic)) {
-                match &plans[at] {
-                    Ok(Plan::Existing(spec, id)) if !updated.contains(id) => {
-                        updated.push(*id);
-                        model.take_settings(*id, spec);
-                    }
-                    _ => model.replace_if_outdated(&lines[at], new, &outdated),
+            for plan in plans.iter().filter(|_| !is_aborted(&plans, atomic)) {
+                if let Ok(Plan::Existing(spec, id)) = plan
+                    && !updated.contains(id)
+                {
+                    updated.push(*id);
+                    model.take_settings(*id, spec);
                 }
             }
-            let verdicts = model.submit_unless_aborted(plans, atomic, POLICY);
+            let verdicts = model.submit_and_replace(plans, &lines, &outdated, atomic, POLICY);
             let has_options = jobs.iter().flatten().any(|spec| spec.on_conflict.is_some() || spec.unique_until_start);
             let plans = model.plan(jobs, POLICY, &[]);
             if !has_options
@@ -51,13 +50,13 @@ impl Model {
         })
     }
 
-    /// Plans a submission. A failed job cannot take new dependencies, so `retry_failed` replaces such a job.
-    pub(super) fn plan_retries(
+    /// Submits a list. A failed job cannot take new dependencies, so `retry_failed` replaces such a job.
+    pub(super) fn submit_with_retries(
         &mut self,
         jobs: &[BatchItem],
         atomic: bool,
         default: OnConflict,
-    ) -> Vec<Result<Plan, Refusal>> {
+    ) -> Vec<Verdict> {
         let lines = self.plan(jobs, default, &[]);
         let is_retried = |job: &Job| {
             let retries = |spec: &Spec| spec.on_conflict == Some(OnConflict::RetryFailed);
@@ -67,15 +66,27 @@ impl Model {
                     .any(|line| matches!(line, Ok(Plan::Existing(spec, id)) if *id == job.id && retries(spec)))
         };
         if !self.live().any(is_retried) {
-            return lines;
+            return self.submit_unless_aborted(lines, atomic, default);
         }
         let outdated =
             List { model: self, jobs, plans: &lines, earlier: JobId(0), replaceable: &is_retried }.replaced();
         let plans = self.plan(jobs, default, &outdated);
-        for (line, new) in lines.iter().zip(self.future_ids(&plans)).filter(|_| !is_aborted(&plans, atomic)) {
-            self.replace_if_outdated(line, new, &outdated);
-        }
-        plans
+        self.submit_and_replace(plans, &lines, &outdated, atomic, default)
+    }
+
+    /// Creates the new jobs, and then cancels the outdated jobs whose lines they took.
+    fn submit_and_replace(
+        &mut self,
+        plans: Vec<Result<Plan, Refusal>>,
+        lines: &Plans,
+        outdated: &[JobId],
+        atomic: bool,
+        default: OnConflict,
+    ) -> Vec<Verdict> {
+        let ids = if is_aborted(&plans, atomic) { Vec::new() } else { self.future_ids(&plans) };
+        let verdicts = self.submit_unless_aborted(plans, atomic, default);
+        lines.iter().zip(ids).for_each(|(line, new)| self.replace_if_outdated(line, new, outdated));
+        verdicts
     }
 
     fn replace_if_outdated(&mut self, line: &Result<Plan, Refusal>, new: Option<JobId>, outdated: &[JobId]) {

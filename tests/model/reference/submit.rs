@@ -23,15 +23,12 @@ use super::{
 };
 
 type Member = Result<Arc<Spec>, Refusal>;
-type Verdict = Result<Submitted, Refusal>;
+pub(super) type Verdict = Result<Submitted, Refusal>;
 
 impl Model {
     /// `default` applies to the jobs that specify no conflict policy.
     pub(super) fn submit(&mut self, jobs: &[Member], atomic: bool, default: OnConflict) -> CommandResponse {
-        self.if_open(jobs, |model| {
-            let plans = model.plan_retries(jobs, atomic, default);
-            model.submit_unless_aborted(plans, atomic, default)
-        })
+        self.if_open(jobs, |model| model.submit_with_retries(jobs, atomic, default))
     }
 
     pub(super) fn if_open(
@@ -81,16 +78,11 @@ impl Model {
 
     pub(super) fn submit_each(&mut self, plans: Vec<Result<Plan, Refusal>>, default: OnConflict) -> Vec<Verdict> {
         let ids = self.future_ids(&plans);
-        let skipped = |plan: &Plan| if let Plan::Done(spec, id) = plan { Some((*id, spec.clone())) } else { None };
-        let skipped: Vec<_> = plans.iter().flatten().filter_map(skipped).collect();
         let submit = |(plan, id): (Result<Plan, Refusal>, &Option<JobId>)| {
             let (plan, id) = (plan?, id.expect("an accepted job has an ID"));
             Ok(Submitted { id, outcome: self.carry_out(plan, id, &ids, default)? })
         };
-        let verdicts = plans.into_iter().zip(&ids).map(submit).collect();
-        // A later job may have started a new batch.
-        skipped.iter().for_each(|(id, spec)| self.join_batches_by_key(*id, spec));
-        verdicts
+        plans.into_iter().zip(&ids).map(submit).collect()
     }
 
     fn carry_out(
@@ -102,18 +94,17 @@ impl Model {
     ) -> Result<SubmitOutcome, Refusal> {
         let (policy, spec) = match plan {
             Plan::New(spec, targets) => {
-                self.take_key(&spec, id);
+                let superseded = self.superseded_by(&spec);
                 self.last_job = id;
                 self.create_limits(&spec);
                 self.create_resource_group(&spec);
                 let job = self.new_job(&spec, &targets, ids);
-                self.bind(&job);
-                self.join_batches(id, &job.spec, spec.origin);
                 self.jobs.insert(id, job);
                 self.settle(id);
                 self.unchecked.insert(id);
                 self.effects.news.insert(id);
                 self.check_changed_jobs();
+                superseded.into_iter().for_each(|old| self.supersede(old, id));
                 return Ok(SubmitOutcome::Created);
             }
             Plan::Existing(spec, _) => (spec.on_conflict.unwrap_or(default), spec),
@@ -121,7 +112,6 @@ impl Model {
             Plan::Duplicate(spec, _) | Plan::Done(spec, _) => (OnConflict::Keep, spec),
         };
         self.join(id, &spec);
-        self.join_batches_by_key(id, &spec);
         self.resolve_conflict(id, &spec, policy)
     }
 
@@ -169,7 +159,7 @@ impl Model {
                 (Target::Job(id), _) => *id,
                 (Target::Member(at), _) => ids[*at].expect("a job that waits for a refused one is refused"),
                 (Target::Group, JobRef::Group(group)) => {
-                    let outcome = self.group_outcome(group, self.last_job, depends.accept);
+                    let outcome = self.group_outcome(group, self.last_job);
                     return Dependency {
                         on: on_group(position),
                         accept: depends.accept,

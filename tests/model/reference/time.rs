@@ -55,7 +55,6 @@ impl Model {
             }
             self.check_changed_jobs();
             self.apply_retention();
-            self.expire_batches();
         }
         self.submit_deferred_children();
         self.expire_limits();

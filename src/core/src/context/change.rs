@@ -292,6 +292,7 @@ impl ApplyContext<'_> {
                     notices::record_job_failure(self, id, &policy, status);
                 }
                 if has_failed {
+                    self.hand_over_batches(id);
                     self.state.dependencies.on_buried(&mut self.state.changes, id);
                     self.state.dependencies.batches.on_failure(id);
                     self.report_to_parents(id);

@@ -71,6 +71,9 @@ impl ApplyContext<'_> {
     /// Stores a child's outcome with its step, and ends the wait if this was the last child.
     pub(super) fn deliver_outcome(&mut self, slot: ChildSlot, pending: PendingOutcome) {
         let (id, at) = slot;
+        if pending.outcome.status != Status::Success && self.follow_successor(slot) {
+            return;
+        }
         let child = self.state.waits.remove_child(&mut self.state.changes, slot);
         let PendingOutcome { outcome, shared_bytes } = self.fit_into_parent(id.job, pending);
         let mut wait = self.state.waits.get(id).expect("an awaited child has an open wait").clone();

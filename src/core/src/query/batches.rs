@@ -1,16 +1,17 @@
 //! Decides which batches a group's name means to a user.
 
-use std::sync::Arc;
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     access::{AuthMode, Role},
     ids::{Index, JobId},
+    job::Job,
 };
 
 use crate::{
     rows::{
-        Row, RowKey, RowReader,
-        batches::{Batch, BatchId, BatchRole, SHARED_OWNER, read_memberships},
+        Row, RowChanges, RowKey, RowReader,
+        batches::{Batch, BatchId, Membership, SHARED_OWNER, read_memberships},
     },
     state::{State, group_counts::GroupCounts},
 };
@@ -31,18 +32,29 @@ pub struct ResultMembers {
 }
 
 impl ResultMembers {
+    /// Returns the next `limit` jobs that can be members, in the order of their IDs. [`Self::contains`] decides.
+    pub fn candidates_after(&self, rows: &dyn RowReader, after: JobId, limit: usize) -> Vec<JobId> {
+        let from = self.first.max(JobId(after.0.saturating_add(1)));
+        let mut ids = BTreeSet::new();
+        rows.scan(&RowKey::Group(self.group.clone(), from), &mut |key, _| match key {
+            RowKey::Group(group, id) if group == self.group => ids.insert(id) && ids.len() < limit,
+            _ => false,
+        });
+        for batch in &self.batches {
+            ids.extend(read_guests(&RowChanges::default(), rows, *batch, from, limit));
+        }
+        ids.into_iter().take(limit).collect()
+    }
+
     /// Returns whether a job of the group is one of these members.
     pub fn contains(&self, rows: &dyn RowReader, id: JobId, is_live: bool) -> bool {
         let memberships = read_memberships(rows, id);
-        let is_member = memberships.iter().any(|it| {
-            it.is_counted()
-                && it.role == BatchRole::Member
-                && self.batches.contains(&it.batch)
-                && it.rank(id) < self.end
-        });
+        let is_member = memberships
+            .iter()
+            .any(|it| it.is_counted() && it.has_result() && self.batches.contains(&it.batch) && it.rank(id) < self.end);
         let is_legacy_member = || match rows.get(&RowKey::Group(self.group.clone(), id)) {
             Some(Row::CountedIn(batch)) => self.counted_in.contains(&batch),
-            _ => is_live && memberships.is_empty(),
+            _ => is_live && self.batches.is_empty(),
         };
         is_member || (id < self.end && is_legacy_member())
     }
@@ -155,6 +167,39 @@ impl State {
         batch.finished.keys().chain(self.dependencies.batches.live_counts(batch.id).map(|(queue, _)| queue))
     }
 
+    /// Corrects the sum of several batches' counts, so that a job that they share is counted once. The cost grows only
+    /// with the number of guests.
+    pub(crate) fn uncount_duplicates(
+        &self,
+        rows: &dyn RowReader,
+        batches: &[Batch],
+        in_scope: impl Fn(&str) -> bool,
+        counts: &mut GroupCounts,
+    ) {
+        if batches.len() < 2 {
+            return;
+        }
+        let guests = batches.iter().flat_map(|batch| read_guests(&self.changes, rows, batch.id, JobId(0), usize::MAX));
+        for id in guests.collect::<BTreeSet<JobId>>() {
+            let Some((job, memberships)) = self.read_member(rows, id) else { continue };
+            let counted = memberships.iter().filter(|it| it.is_counted() && it.is_in_group());
+            let copies = counted.filter(|it| batches.iter().any(|batch| batch.id == it.batch)).count() as u64;
+            if copies > 1 && in_scope(&job.shape.queue) {
+                counts.update(&job, |count| *count -= copies - 1);
+            }
+        }
+    }
+
+    fn read_member(&self, rows: &dyn RowReader, id: JobId) -> Option<(Cow<'_, Job>, Vec<Membership>)> {
+        if let Some(job) = self.job(id) {
+            return Some((Cow::Borrowed(job), self.dependencies.batches.memberships(id)));
+        }
+        let read = |key: RowKey| self.changes.read(rows, &key);
+        let finished = read(RowKey::Ended(id)).or_else(|| read(RowKey::Archived(id)))?.into_finished()?;
+        let Row::Memberships(memberships) = read(RowKey::Memberships(id))? else { return None };
+        Some((Cow::Owned(*finished.job), memberships))
+    }
+
     /// Counts the batch's members in the queues that `in_scope` accepts.
     pub(crate) fn batch_counts(&self, batch: &Batch, in_scope: impl Fn(&str) -> bool) -> GroupCounts {
         let mut counts = GroupCounts::default();
@@ -163,4 +208,16 @@ impl State {
         batch.finished.iter().filter(|(queue, _)| in_scope(queue)).for_each(|(_, ends)| counts.add_finished(ends));
         counts
     }
+}
+
+fn read_guests(changes: &RowChanges, rows: &dyn RowReader, batch: BatchId, from: JobId, limit: usize) -> Vec<JobId> {
+    let mut ids = Vec::new();
+    changes.scan(rows, &RowKey::Guest(batch, from), &mut |key, _| match *key {
+        RowKey::Guest(of, id) if of == batch => {
+            ids.push(id);
+            ids.len() < limit
+        }
+        _ => false,
+    });
+    ids
 }

@@ -43,17 +43,17 @@ impl State {
         in_scope: impl Fn(&str) -> bool,
     ) -> Option<GroupSummary> {
         let (name, has_jobs) = (Arc::from(name), |summary: &GroupSummary| summary.counts.total() > 0);
-        Some(self.summarize(&self.batches_for(rows, &name, user), &in_scope)).filter(has_jobs).or_else(|| {
+        Some(self.summarize(rows, &self.batches_for(rows, &name, user), &in_scope)).filter(has_jobs).or_else(|| {
             // A newer batch that is out of scope must not hide an older batch that is in scope.
             let summary = match &*self.current_batches(rows, &name) {
                 [] => self.legacy_group(rows, &name, &in_scope),
-                batches => self.summarize(batches, &in_scope),
+                batches => self.summarize(rows, batches, &in_scope),
             };
             Some(summary).filter(has_jobs)
         })
     }
 
-    fn summarize(&self, batches: &[Batch], in_scope: impl Fn(&str) -> bool) -> GroupSummary {
+    fn summarize(&self, rows: &dyn RowReader, batches: &[Batch], in_scope: impl Fn(&str) -> bool) -> GroupSummary {
         let mut summary = GroupSummary::default();
         for batch in batches {
             let counts = self.batch_counts(batch, &in_scope);
@@ -65,6 +65,7 @@ impl State {
                 summary.last_finished_at = summary.last_finished_at.max(Some(batch.last_finished_at));
             }
         }
+        self.uncount_duplicates(rows, batches, in_scope, &mut summary.counts);
         summary
     }
 

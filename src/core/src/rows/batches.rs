@@ -78,6 +78,9 @@ pub enum BatchRole {
     Callback,
     /// A job outside the group, such as a member's child. It affects callbacks, but not the group's counts.
     Outsider,
+    /// A member whose spec does not name the group, or that another user's batch of the group also counts. A
+    /// [`RowKey::Guest`] row lets views list it, and count it only once. Requires feature level 13.
+    Guest,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -131,6 +134,11 @@ impl Membership {
 
     pub fn is_in_group(self) -> bool {
         self.role != BatchRole::Outsider
+    }
+
+    /// Returns whether the batch's results list the job.
+    pub fn has_result(self) -> bool {
+        matches!(self.role, BatchRole::Member | BatchRole::Guest)
     }
 
     pub fn failure_key(self, id: JobId, status: Status) -> RowKey {

@@ -159,6 +159,8 @@ macro_rules! row_keys {
             SharedResult(child: JobId) = JOBS 12 Independent;
             /// The number of parents and pending outcomes that refer to a `SharedResult`.
             SharedResultUses(child: JobId) = INDEX 33 Independent;
+            /// Indexes the [guests](crate::rows::batches::BatchRole::Guest) of a batch.
+            Guest(batch: u64, job: JobId) = INDEX 25 Independent;
         }
     };
 }

@@ -165,6 +165,8 @@ pub enum Row {
     /// the following variants.
     ChildWithSharedResult(Child, Box<ChildOutcome>),
     PendingOutcome(Box<workflow::PendingOutcome>),
+    /// Like [`Row::FailedKey`], for failures in several batches of a group.
+    FailedKeys(Vec<(JobId, batches::Membership)>),
 }
 
 /// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.

@@ -94,7 +94,7 @@ impl GroupCounts {
     }
 
     /// Updates the counters that include this job.
-    pub(super) fn update(&mut self, job: &Job, update: impl Fn(&mut u64)) {
+    pub(crate) fn update(&mut self, job: &Job, update: impl Fn(&mut u64)) {
         update(self.of(job));
         match job.state() {
             JobState::Scheduled => update(&mut self.scheduled),

@@ -222,6 +222,7 @@ impl State {
                 | RowKey::Memberships(_)
                 | RowKey::BatchFailure(..)
                 | RowKey::FailedKey(..)
+                | RowKey::Guest(..)
                 | RowKey::BatchExpiry(..)
         )
     }

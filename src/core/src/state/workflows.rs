@@ -124,6 +124,10 @@ impl WaitIndex {
         child
     }
 
+    pub fn child(&self, slot: ChildSlot) -> Child {
+        self.children[&slot]
+    }
+
     /// Returns the places at which steps wait for this job.
     pub fn slots_of(&self, child: JobId) -> impl Iterator<Item = ChildSlot> {
         let first = (child, (StepId { job: JobId(0), position: 0 }, 0));

@@ -4,6 +4,8 @@ mod boundaries;
 mod descendants;
 mod guarantee;
 mod halting;
+mod members;
+mod successors;
 mod upgrade;
 mod users;
 

@@ -52,10 +52,29 @@ pub fn supersedes(context: &ApplyContext, holder: &Job, spec: &Spec) -> bool {
         && context.can_change(holder.id)
 }
 
+/// Runs `create`, which creates job `id`, and lets that job supersede the job that had its key, if any.
+pub fn create_successor(
+    context: &mut ApplyContext,
+    old: Option<JobId>,
+    id: JobId,
+    create: impl FnOnce(&mut ApplyContext),
+) {
+    let Some(old) = old else { return create(context) };
+    // The old job can end immediately, and only a job that exists can take its place.
+    if context.state.rules().successors_take_places {
+        create(context);
+        supersede(context, old, id);
+    } else {
+        supersede(context, old, id);
+        create(context);
+    }
+}
+
 /// Lets a job finish its attempt, but keeps it from running again after its successor.
-pub fn supersede(context: &mut ApplyContext, id: JobId, successor: JobId) {
+fn supersede(context: &mut ApplyContext, id: JobId, successor: JobId) {
     if context.live_job(id).is_some() {
         context.change(AuthorizedJob::system(id), |job, _| job.extras_mut().superseded_by = Some(successor));
+        context.hand_over_batches(id);
     }
 }
 

@@ -38,7 +38,7 @@ use raftq_types::{
 
 use crate::query::deferred_children::reserved_capacity;
 use crate::{
-    commands::submit::cardinality::NewNames,
+    commands::submit::{cardinality::NewNames, resubmit::Replacements},
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob},
     query::{
         once,
@@ -60,6 +60,7 @@ pub fn submit(
     cardinality::evict_unused_groups(context, jobs);
     let mut plans = plan(context, jobs, reserved_capacity(context.state), default_policy);
     let retried: BTreeSet<JobId> = plans.iter().flatten().filter_map(|plan| retried_job(context, plan)).collect();
+    let mut replacements = Replacements::default();
     if !retried.is_empty() {
         // A failed job cannot take new dependencies, so a new job replaces it.
         let lines: Vec<LineOutcome> = plans.iter().map(line).collect();
@@ -67,10 +68,12 @@ pub fn submit(
             resubmitted_list::outdated_jobs(context.state, jobs, &lines, JobId(0), |id| retried.contains(&id));
         plans = plan_without(context, jobs, reserved_capacity(context.state), default_policy, &outdated);
         if !is_aborted(&plans, atomic) {
-            replace_outdated(context, &plans, &lines, outdated);
+            replacements = replace_outdated(context, &plans, &lines, outdated);
         }
     }
-    CommandResponse::Submitted(execute_unless_aborted(context, plans, atomic, default_policy))
+    let results = execute_unless_aborted(context, plans, atomic, default_policy);
+    replacements.finish(context);
+    CommandResponse::Submitted(results)
 }
 
 /// Submits a list that may have been submitted before. Only accepted lines change the existing jobs with their keys.
@@ -89,16 +92,19 @@ pub fn resubmit(context: &mut ApplyContext, jobs: &[BatchItem], atomic: bool, ea
     }
     let is_accepted = !is_aborted(&plans, atomic);
     let mut renewed = BTreeSet::new();
+    let mut replacements = Replacements::default();
     for ((plan, line), new) in plans.iter().zip(lines).zip(assign_ids(context, &plans)).filter(|_| is_accepted) {
         match (plan, line, new) {
             (Ok(JobPlan::Existing(spec, id)), ..) if renewed.insert(*id) => {
                 resubmit::update_settings(context, *id, spec);
             }
-            (Ok(_), LineOutcome::Job(id), Some(new)) if outdated.remove(&id) => resubmit::replace(context, id, new),
+            (Ok(_), LineOutcome::Job(id), Some(new)) if outdated.remove(&id) => replacements.add(context, id, new),
             _ => {}
         }
     }
-    CommandResponse::Submitted(execute_unless_aborted(context, plans, atomic, default_policy))
+    let results = execute_unless_aborted(context, plans, atomic, default_policy);
+    replacements.finish(context);
+    CommandResponse::Submitted(results)
 }
 
 /// Returns the failed job that a plan with `retry_failed` would retry.
@@ -113,14 +119,16 @@ fn replace_outdated(
     plans: &JobPlans,
     lines: &[LineOutcome],
     mut outdated: BTreeSet<JobId>,
-) {
+) -> Replacements {
+    let mut replacements = Replacements::default();
     for (line, new) in lines.iter().zip(assign_ids(context, plans)) {
         if let (LineOutcome::Job(id), Some(new)) = (*line, new)
             && outdated.remove(&id)
         {
-            resubmit::replace(context, id, new);
+            replacements.add(context, id, new);
         }
     }
+    replacements
 }
 
 fn is_aborted(plans: &JobPlans, atomic: bool) -> bool {
@@ -381,9 +389,9 @@ fn execute_plans(
             Err(refusal) => Err(refusal),
             Ok(JobPlan::New(spec, targets, template, superseded)) => {
                 let id = ids[results.len()].expect("a new job has an ID");
-                superseded.into_iter().for_each(|old| conflict::supersede(context, old, id));
                 let on: Vec<JobId> = targets.iter().map(|target| target.id(&ids)).collect();
-                Ok(Submitted { id: create(context, spec, template, &on), outcome: SubmitOutcome::Created })
+                conflict::create_successor(context, superseded, id, |context| create(context, spec, template, &on));
+                Ok(Submitted { id, outcome: SubmitOutcome::Created })
             }
             Ok(JobPlan::Existing(spec, id)) => {
                 merge_groups(context, &spec, id);
@@ -476,7 +484,7 @@ fn set_spec_size(context: &mut ApplyContext, id: JobId, spec_bytes: usize) {
     context.state.changes.put(key, ended.into());
 }
 
-fn create(context: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[JobId]) -> JobId {
+fn create(context: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[JobId]) {
     let id = context.next_job_id();
     let mut spec = depend::with_ids(spec, on);
     let origin = spec.origin.and_then(|_| Arc::make_mut(&mut spec).origin.take());
@@ -503,7 +511,6 @@ fn create(context: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate
     }
     context.put_first_spec(id, spec, submitted_at);
     context.admit(Box::new(job), deps);
-    id
 }
 
 /// Returns the dependencies of all ops, with the outcomes that are already known.

@@ -15,8 +15,29 @@ use crate::{
     query::resubmitted_list,
 };
 
+/// The jobs that a list replaces, each with its successor. A job is canceled only once its successor exists and can take
+/// its place.
+#[derive(Default)]
+pub struct Replacements(Vec<(JobId, JobId)>);
+
+impl Replacements {
+    /// Call this before the list's jobs are created. Older feature levels cancel the job immediately.
+    pub fn add(&mut self, context: &mut ApplyContext, id: JobId, new: JobId) {
+        if context.state.rules().successors_take_places {
+            self.0.push((id, new));
+        } else {
+            replace(context, id, new);
+        }
+    }
+
+    /// Call this after the list's jobs were created.
+    pub fn finish(self, context: &mut ApplyContext) {
+        self.0.into_iter().for_each(|(id, new)| replace(context, id, new));
+    }
+}
+
 /// Cancels job `id` because job `new` takes over its unique key.
-pub fn replace(context: &mut ApplyContext, id: JobId, new: JobId) {
+fn replace(context: &mut ApplyContext, id: JobId, new: JobId) {
     let reason = resubmitted_list::replacement_reason(new);
     let Ok(named) = context.check_change(id).and_then(|()| Ok(context.find_authorized(id)?.authorized())) else {
         return;

@@ -18,7 +18,7 @@ use crate::{
 impl ApplyContext<'_> {
     /// Call this when something stops referring to a batch. New references leave the row alone, because
     /// [`Self::expire_batches`] checks again.
-    pub(super) fn schedule_expiry(&mut self, id: BatchId) {
+    pub(in crate::context) fn schedule_expiry(&mut self, id: BatchId) {
         let batch = self.batch(id);
         let Some(at) = self.expiry(&batch).filter(|at| batch.expires_at.is_none_or(|old| *at < old)) else { return };
         batch.expires_at.inspect(|old| self.state.changes.delete(RowKey::BatchExpiry(*old, id)));

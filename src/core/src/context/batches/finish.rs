@@ -12,7 +12,7 @@ use crate::{
     context::ApplyContext,
     rows::{
         Row, RowKey,
-        batches::{BatchFailure, BatchRole, Membership, Standing},
+        batches::{BatchFailure, Membership, Standing},
     },
 };
 
@@ -33,7 +33,7 @@ impl ApplyContext<'_> {
     /// Records that a job has finished with this status, or is being deleted. The job must not be counted, and must
     /// still have its dependencies.
     pub fn finish_in_batches(&mut self, job: &Job, status: Status) {
-        let memberships = self.batch_memberships(job.id);
+        let mut memberships = self.batch_memberships(job.id);
         if memberships.is_empty() {
             return;
         }
@@ -41,12 +41,13 @@ impl ApplyContext<'_> {
             self.state.dependencies.batches.on_failure(job.id);
         }
         memberships.iter().for_each(|membership| self.state.dependencies.batches.remove(job.id, *membership));
-        let Some(successor) = job.extras().replaced_by else {
-            return self.record_outcome(job, status, Vec::new(), &memberships);
-        };
-        memberships.iter().for_each(|membership| self.schedule_expiry(membership.batch));
-        let counted = memberships.into_iter().filter(|it| it.is_counted());
-        self.batches.bequests.insert(successor, counted.map(|it| it.inherited_from(job.id)).collect());
+        if let Some(successor) = job.extras().replaced_by.filter(|_| !self.state.rules().successors_take_places) {
+            return self.bequeath(job.id, memberships, successor);
+        }
+        if let Some(successor) = self.successor(job) {
+            memberships = self.hand_over(job.id, memberships, successor);
+        }
+        self.record_outcome(job, status, Vec::new(), &memberships);
     }
 
     /// Adds a finished job to the batches of `new`. `recorded` lists its other memberships.
@@ -89,7 +90,7 @@ impl ApplyContext<'_> {
     ) {
         let unique = job.extras().unique.clone().filter(|_| membership.is_in_group());
         if let Some(key) = &unique {
-            self.state.changes.put(RowKey::FailedKey(group.clone(), key.clone()), Row::FailedKey(job.id, membership));
+            self.add_failed_key(group, key, job.id, membership);
         }
         let failure = BatchFailure { queue: job.shape.queue.clone(), unique, awaited_callbacks };
         self.state.changes.put(membership.failure_key(job.id, status), Row::BatchFailure(Box::new(failure)));
@@ -101,14 +102,23 @@ impl ApplyContext<'_> {
             return;
         }
         let memberships = self.finished_memberships(job, spec);
-        for membership in &memberships {
-            self.remove_failure(job.id, *membership);
-            self.edit_batch(membership.batch, |batch| batch.references -= 1);
-        }
+        memberships.iter().for_each(|membership| self.withdraw_from_batch(job, *membership));
         if !memberships.is_empty() {
             self.state.changes.delete(RowKey::Memberships(job.id));
         }
         self.rejoin_batches(job.id, spec, memberships);
+    }
+
+    /// Reverses [`Self::record_outcome`] for one batch. The caller stores the job's remaining memberships.
+    pub(super) fn withdraw_from_batch(&mut self, job: &Job, membership: Membership) {
+        self.remove_failure(job.id, membership);
+        self.index_guests(job.id, &[membership], &[]);
+        self.edit_batch(membership.batch, |batch| {
+            batch.references -= 1;
+            if job.status() == Status::Success && membership.is_counted() && membership.is_in_group() {
+                batch.finished.get_mut(&job.shape.queue).expect("the job was counted").uncount(Status::Success);
+            }
+        });
     }
 
     /// Removes what refers to jobs that are being deleted, which must be sorted by ID. Their outcomes remain.
@@ -129,11 +139,12 @@ impl ApplyContext<'_> {
     }
 
     /// Records that the result of a finished job is no longer available to these batches.
-    pub(super) fn release_memberships(&mut self, id: JobId, memberships: &[Membership]) {
+    pub(in crate::context) fn release_memberships(&mut self, id: JobId, memberships: &[Membership]) {
+        self.index_guests(id, memberships, &[]);
         for membership in memberships {
             self.edit_batch(membership.batch, |batch| {
                 batch.references -= 1;
-                if membership.is_counted() && membership.role == BatchRole::Member {
+                if membership.is_counted() && membership.has_result() {
                     batch.deleted += 1;
                     batch.first_deleted = batch.first_deleted.into_iter().chain([membership.rank(id)]).min();
                 }
@@ -142,7 +153,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    pub(super) fn finished_memberships(&mut self, job: &Job, spec: &Spec) -> Vec<Membership> {
+    pub(in crate::context) fn finished_memberships(&mut self, job: &Job, spec: &Spec) -> Vec<Membership> {
         self.adopt_legacy_member(job, spec);
         self.stored_memberships(job.id)
     }
@@ -155,7 +166,7 @@ impl ApplyContext<'_> {
     }
 
     /// Supersedes the original of a rerun if it failed or was canceled, and returns the memberships for the copy.
-    pub(super) fn supersede_original(&mut self, id: JobId) -> Vec<Membership> {
+    pub(in crate::context) fn supersede_original(&mut self, id: JobId) -> Vec<Membership> {
         let Some(job) = self.find_unchecked(id).map(|found| found.job().clone()) else { return Vec::new() };
         if !(job.has_failed() || job.status() == Status::Canceled) || !self.can_change_job(&job) {
             return Vec::new();
@@ -166,33 +177,14 @@ impl ApplyContext<'_> {
         memberships.into_iter().filter(|it| it.is_counted()).map(|it| self.supersede(id, it)).collect()
     }
 
-    /// Supersedes the failure with this unique key in a current batch, and returns the membership for the new job.
-    /// Older batches are left alone, because a recurring batch reuses its keys.
-    pub(super) fn supersede_key(&mut self, group: &Arc<str>, key: &Arc<str>) -> Option<Membership> {
-        let holder = self.state.indexes.job_with_unique_key(key).filter(|id| self.state.live[id].has_failed());
-        let live = holder.into_iter().flat_map(|id| {
-            let counted = self.state.dependencies.batches.counted_memberships(id);
-            counted.into_iter().filter(|it| it.is_in_group()).map(move |membership| (id, membership))
-        });
-        let finished = match self.read(&RowKey::FailedKey(group.clone(), key.clone())) {
-            Some(Row::FailedKey(id, membership)) => Some((id, membership)),
-            _ => None,
-        };
-        let (id, membership) = live.chain(finished).find(|(_, membership)| {
-            let batch = self.batch(membership.batch);
-            batch.group == *group && !batch.is_replaced && self.can_change_batch(&batch)
-        })?;
-        Some(self.supersede(id, membership))
-    }
-
     /// Drops a failure from a batch, and returns the membership for the job that takes its place.
-    fn supersede(&mut self, id: JobId, membership: Membership) -> Membership {
+    pub(in crate::context) fn supersede(&mut self, id: JobId, membership: Membership) -> Membership {
         let is_live = self.live_job(id).is_some();
         let mut memberships = if is_live { self.batch_memberships(id) } else { self.stored_memberships(id) };
         self.remove_failure(id, membership);
         match memberships.iter_mut().find(|it| **it == membership) {
             Some(own) => own.standing = Standing::Dropped,
-            None if membership.role == BatchRole::Member => {
+            None if membership.has_result() => {
                 self.edit_batch(membership.batch, |batch| batch.deleted -= 1);
             }
             None => {}
@@ -223,13 +215,8 @@ impl ApplyContext<'_> {
     }
 
     pub(super) fn delete_failure_rows(&mut self, key: RowKey, failure: &BatchFailure, group: &Arc<str>) {
-        // The key's row belongs to a newer failure if there is one.
-        if let Some(unique) = failure.unique.clone().map(|unique| RowKey::FailedKey(group.clone(), unique))
-            && let (Some(Row::FailedKey(id, membership)), RowKey::BatchFailure(batch, .., failed)) =
-                (self.read(&unique), &key)
-            && (membership.batch, id) == (*batch, *failed)
-        {
-            self.state.changes.delete(unique);
+        if let (Some(unique), RowKey::BatchFailure(batch, .., failed)) = (&failure.unique, &key) {
+            self.remove_failed_key(group, unique, *failed, *batch);
         }
         self.state.changes.delete(key);
     }

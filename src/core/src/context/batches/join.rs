@@ -1,6 +1,6 @@
 //! Decides which batches a job joins, and when a new batch starts.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     ids::JobId,
@@ -13,7 +13,7 @@ use crate::{
     context::ApplyContext,
     rows::{
         Row, RowKey,
-        batches::{Batch, BatchId, BatchRole, Membership, Standing},
+        batches::{Batch, BatchId, BatchRole, Membership, SHARED_OWNER, Standing},
     },
 };
 
@@ -31,12 +31,24 @@ impl ApplyContext<'_> {
         if !self.state.rules().batches {
             return;
         }
+        if !self.state.rules().membership_defines_batches {
+            return self.join_batches_by_spec(id, spec, origin);
+        }
         let mut inherited = self.inherit_from_parent(spec, origin);
-        inherited.extend(self.supersede_predecessors(id, spec, origin));
-        // In each batch, the lowest rank applies. A generation of children can add groups, so keep the newest batches.
-        inherited.sort_by_key(|it| (std::cmp::Reverse(it.batch), it.standing, it.inherited_rank));
-        inherited.dedup_by_key(|it| it.batch);
-        inherited.truncate(limits::INHERITED_BATCHES_MAX);
+        for membership in inherited.iter_mut().filter(|it| !spec.groups.contains(&self.batch(it.batch).group)) {
+            membership.role = BatchRole::Outsider;
+        }
+        if let Some(Origin::Rerun(original)) = origin {
+            inherited.extend(self.supersede_original(original));
+        }
+        if let Some(key) = &spec.unique {
+            for group in &spec.groups {
+                // A job that repairs another user's batch is a guest there, so that it also joins its submitter's batch.
+                let places = self.supersede_failures(group, key, id);
+                inherited.extend(places.into_iter().map(|place| Membership { role: BatchRole::Guest, ..place }));
+            }
+        }
+        keep_lowest_ranks(&mut inherited);
         self.complete_memberships(id, spec, inherited);
     }
 
@@ -45,11 +57,20 @@ impl ApplyContext<'_> {
         if !self.state.rules().batches || old.groups == new.groups {
             return;
         }
-        let is_kept = |it: &Membership| !it.is_in_group() || new.groups.contains(&self.batch(it.batch).group);
-        let (kept, left): (Vec<_>, Vec<_>) = self.batch_memberships(id).into_iter().partition(is_kept);
+        let is_left = |it: &Membership| it.is_in_group() && self.edit_leaves(&self.batch(it.batch), old, new);
+        let (left, kept): (Vec<_>, Vec<_>) = self.batch_memberships(id).into_iter().partition(is_left);
         self.complete_memberships(id, &Spec { submitted_by: old.submitted_by.clone(), ..new.clone() }, kept);
         left.iter().for_each(|membership| self.schedule_expiry(membership.batch));
         self.note_waiting_again(id);
+    }
+
+    /// Returns whether an edit removes a member from this batch. A user cannot take a job away from another user.
+    fn edit_leaves(&self, batch: &Batch, old: &Spec, new: &Spec) -> bool {
+        if new.groups.contains(&batch.group) {
+            return false;
+        }
+        let may_change = *batch.owner == *SHARED_OWNER || self.can_change_batch(batch);
+        !self.state.rules().membership_defines_batches || (old.groups.contains(&batch.group) && may_change)
     }
 
     /// Counts a retried job in the batches in which it failed.
@@ -66,63 +87,6 @@ impl ApplyContext<'_> {
         if memberships.iter().any(|it| it.standing == Standing::Dropped) {
             let (spec, _) = self.spec(id).expect("a live job has a spec");
             self.rejoin_batches(id, &spec, memberships);
-        }
-    }
-
-    /// Adds job `id`, which has the unique key of a submitted spec, to the submitter's batches in the groups of that
-    /// spec. The submitter's callbacks then wait for the job, even if the submitter may not change its groups.
-    pub fn join_batches_by_key(&mut self, id: JobId, submitted: &Spec) {
-        if !self.state.rules().batches || submitted.groups.is_empty() {
-            return;
-        }
-        let (stored, _) = self.spec(id).expect("each job has a spec");
-        let user = submitted.submitted_by.as_deref().unwrap_or(&self.principal);
-        let owner: Arc<str> = self.state.batch_owner(Some(user)).into();
-        let exempt = self.inherit_from_parent(submitted, None).into_iter().filter(|it| !it.is_counted());
-        let exempt: Vec<Arc<str>> = exempt.map(|it| self.batch(it.batch).group).collect();
-        for group in submitted.groups.iter().filter(|group| !exempt.contains(group)) {
-            self.enroll(id, &stored, group, &owner, arrival(&stored, group));
-        }
-    }
-
-    /// Adds an existing job to the owner's batch, unless it is in that batch.
-    pub(in crate::context) fn enroll(
-        &mut self,
-        id: JobId,
-        spec: &Spec,
-        group: &Arc<str>,
-        owner: &Arc<str>,
-        how: Arrival,
-    ) {
-        let finished = self.live_job(id).is_none().then(|| self.finished_job(id)).flatten();
-        let mut memberships = match &finished {
-            Some(job) => self.finished_memberships(job, spec),
-            None => self.batch_memberships(id),
-        };
-        let batches = memberships.iter().map(|it| (*it, self.batch(it.batch)));
-        let (own, others): (Vec<_>, Vec<_>) =
-            batches.filter(|(_, batch)| batch.group == *group).partition(|(_, batch)| batch.owner == *owner);
-        let is_abandoned = |batch: &Batch| finished.is_some() && batch.is_reset && self.is_over(batch, how);
-        if own.iter().any(|(_, batch)| !batch.is_replaced && !is_abandoned(batch)) {
-            return;
-        }
-        // A view can combine the batches of several users, and must count the job once.
-        let is_counted_elsewhere = others.iter().any(|(it, batch)| it.is_in_group() && !batch.is_replaced);
-        let role = if is_counted_elsewhere { BatchRole::Outsider } else { role(spec, group) };
-        let membership = Membership::new(self.open_batch(id, group, owner, how), role);
-        if let Some(job) = finished {
-            // A list can be resubmitted indefinitely, so a finished job leaves its older batches.
-            let older: Vec<Membership> = own.iter().map(|(it, _)| *it).collect();
-            memberships.retain(|it| !older.contains(it));
-            self.release_memberships(id, &older);
-            return self.record_outcome(&job, job.status(), memberships, &[membership]);
-        }
-        memberships.push(membership);
-        self.set_memberships(id, &memberships);
-        self.note_arrival(id);
-        self.note_waiting_again(id);
-        if self.state.live[&id].has_failed() {
-            self.state.dependencies.batches.on_failure(id);
         }
     }
 
@@ -146,30 +110,55 @@ impl ApplyContext<'_> {
         }
     }
 
-    pub(super) fn batch_memberships(&self, id: JobId) -> Vec<Membership> {
+    pub(in crate::context) fn batch_memberships(&self, id: JobId) -> Vec<Membership> {
         self.state.dependencies.batches.memberships(id)
     }
 
     /// Gives a job these memberships, and a membership in each of its other groups.
     fn complete_memberships(&mut self, id: JobId, spec: &Spec, mut memberships: Vec<Membership>) {
-        let mut joined = Vec::new();
-        for membership in &mut memberships {
-            let mut batch = self.batch(membership.batch);
-            membership.role = role(spec, &batch.group);
-            joined.push(batch.group.clone());
-            if std::mem::take(&mut batch.is_outdated) {
-                self.save_batch(batch);
+        if !self.state.rules().membership_defines_batches {
+            return self.complete_memberships_by_spec(id, spec, memberships);
+        }
+        let owner: Arc<str> = self.state.batch_owner(spec.submitted_by.as_deref()).into();
+        let mut missing = spec.groups.clone();
+        let mut places = Vec::new();
+        for membership in memberships.drain(..) {
+            let batch = self.reactivate_batch(membership.batch);
+            if batch.owner == owner || membership.role != BatchRole::Guest {
+                missing.remove(&batch.group);
             }
+            places.push((membership, batch));
         }
-        for group in spec.groups.iter().filter(|group| !joined.contains(group)) {
-            let owner = self.state.batch_owner(spec.submitted_by.as_deref()).into();
+        for group in &missing {
             let batch = self.open_batch(id, group, &owner, arrival(spec, group));
-            memberships.push(Membership::new(batch, role(spec, group)));
+            places.push((Membership::new(batch, BatchRole::Member), self.batch(batch)));
         }
+        // In each group, only one current batch can count the job as a `Member`. The submitter's batch is preferred.
+        places.sort_by_key(|(_, batch)| batch.owner != owner);
+        let mut groups = BTreeSet::new();
+        for (membership, batch) in places {
+            let role = match role(spec, &batch.group) {
+                BatchRole::Outsider if !membership.is_in_group() => BatchRole::Outsider,
+                _ if awaits_group(spec, &batch.group) => BatchRole::Callback,
+                BatchRole::Member if batch.is_replaced || groups.insert(batch.group) => BatchRole::Member,
+                _ => BatchRole::Guest,
+            };
+            memberships.push(Membership { role, ..membership });
+        }
+        memberships.sort_unstable();
         self.set_memberships(id, &memberships);
     }
 
-    fn inherit_from_parent(&self, spec: &Spec, origin: Option<Origin>) -> Vec<Membership> {
+    /// Returns a batch that a job rejoins, which other users can then see again.
+    pub(in crate::context) fn reactivate_batch(&mut self, id: BatchId) -> Batch {
+        let mut batch = self.batch(id);
+        if std::mem::take(&mut batch.is_outdated) {
+            self.save_batch(batch.clone());
+        }
+        batch
+    }
+
+    pub(in crate::context) fn inherit_from_parent(&self, spec: &Spec, origin: Option<Origin>) -> Vec<Membership> {
         let index = &self.state.dependencies.batches;
         let is_in_same_group = |it: &Membership| spec.groups.contains(&self.batch(it.batch).group);
         match (self.batches.parent, origin) {
@@ -198,31 +187,16 @@ impl ApplyContext<'_> {
         self.has_queue_access(&job.shape.queue) && self.can_change(job.id)
     }
 
-    /// Returns the memberships that a new job takes over from the jobs that it replaces, reruns or resubmits.
-    fn supersede_predecessors(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) -> Vec<Membership> {
-        let mut inherited = Vec::new();
-        for membership in self.batches.bequests.remove(&id).unwrap_or_default() {
-            if !membership.is_in_group() || spec.groups.contains(&self.batch(membership.batch).group) {
-                inherited.push(membership);
-            }
-        }
-        if let Some(Origin::Rerun(original)) = origin {
-            inherited.extend(self.supersede_original(original));
-        }
-        if let Some(key) = &spec.unique {
-            spec.groups.iter().for_each(|group| inherited.extend(self.supersede_key(group, key)));
-        }
-        inherited
-    }
-
     /// Returns the batch for job `id`, which rejoins no batch.
-    fn open_batch(&mut self, id: JobId, group: &Arc<str>, owner: &Arc<str>, how: Arrival) -> BatchId {
+    pub(in crate::context) fn open_batch(
+        &mut self,
+        id: JobId,
+        group: &Arc<str>,
+        owner: &Arc<str>,
+        how: Arrival,
+    ) -> BatchId {
         self.adopt_legacy_totals(group);
-        let current = match self.read(&RowKey::CurrentBatch(group.clone(), owner.clone())) {
-            Some(Row::Count(batch)) => Some(self.batch(batch)),
-            _ => None,
-        };
-        let current = current.filter(|batch| !self.is_over(batch, how));
+        let current = self.current_batch(group, owner).filter(|batch| !self.is_over(batch, how));
         let mut batch = current.unwrap_or_else(|| self.start_batch(id, group, owner));
         (batch.first_member, batch.is_outdated) = (batch.first_member.min(id), false);
         if how == Arrival::Work {
@@ -233,7 +207,14 @@ impl ApplyContext<'_> {
         batch_id
     }
 
-    fn is_over(&self, batch: &Batch, how: Arrival) -> bool {
+    pub(super) fn current_batch(&self, group: &Arc<str>, owner: &Arc<str>) -> Option<Batch> {
+        match self.read(&RowKey::CurrentBatch(group.clone(), owner.clone())) {
+            Some(Row::Count(batch)) => Some(self.batch(batch)),
+            _ => None,
+        }
+    }
+
+    pub(in crate::context) fn is_over(&self, batch: &Batch, how: Arrival) -> bool {
         let has_ended = (batch.has_ended && how == Arrival::Work) || batch.is_idle(self.wall());
         has_ended && !self.state.dependencies.batches.is_live(batch.id)
     }
@@ -255,15 +236,26 @@ impl ApplyContext<'_> {
     }
 }
 
+/// Returns the role that a job's own spec gives it in a group.
 pub(in crate::context) fn role(spec: &Spec, group: &Arc<str>) -> BatchRole {
     if !spec.groups.contains(group) {
         return BatchRole::Outsider;
     }
-    let is_callback = spec.awaited().any(|on| matches!(on, JobRef::Group(awaited) if awaited == group));
-    if is_callback { BatchRole::Callback } else { BatchRole::Member }
+    if awaits_group(spec, group) { BatchRole::Callback } else { BatchRole::Member }
 }
 
-fn arrival(spec: &Spec, group: &Arc<str>) -> Arrival {
+pub(super) fn awaits_group(spec: &Spec, group: &Arc<str>) -> bool {
+    spec.awaited().any(|on| matches!(on, JobRef::Group(awaited) if awaited == group))
+}
+
+/// Keeps one membership per batch. A generation of children can add groups, so only the newest batches remain.
+pub(in crate::context) fn keep_lowest_ranks(inherited: &mut Vec<Membership>) {
+    inherited.sort_by_key(|it| (std::cmp::Reverse(it.batch), it.standing, it.inherited_rank));
+    inherited.dedup_by_key(|it| it.batch);
+    inherited.truncate(limits::INHERITED_BATCHES_MAX);
+}
+
+pub(in crate::context) fn arrival(spec: &Spec, group: &Arc<str>) -> Arrival {
     let mut with_status = spec.ops.iter().flat_map(|op| &op.depends).filter(|depends| !depends.accept.is_empty());
     let is_callback = with_status.any(|depends| matches!(&depends.on, JobRef::Group(awaited) if awaited == group));
     if is_callback { Arrival::Continuation } else { Arrival::Work }

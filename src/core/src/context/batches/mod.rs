@@ -3,30 +3,33 @@
 //! | Module | Decides |
 //! |---|---|
 //! | `join` | Which batches a job joins, and when a new batch starts |
+//! | `enroll` | How a job that already exists becomes a member |
+//! | `succession` | Which job takes the place of a replaced job |
+//! | `keys` | Which failures a resubmission supersedes |
 //! | `finish` | What a job leaves behind when it finishes, and what a retry or a deletion changes about that |
 //! | `callbacks` | Which batches a dependency waits for |
 //! | `halt` | Which jobs `max_fails` puts on hold |
 //! | `expiry` | When the rows of a batch are deleted |
 
 mod callbacks;
+mod enroll;
 mod expiry;
 mod finish;
 mod halt;
 mod join;
+mod keys;
+mod succession;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{access::Role, ids::JobId};
 
-pub(super) use self::join::{Arrival, role};
+pub(super) use self::join::{Arrival, arrival, keep_lowest_ranks, role};
 use crate::{
-    context::ApplyContext,
+    context::{ApplyContext, legacy::batch_members::Bequests},
     rows::{
         Row, RowKey,
-        batches::{Batch, BatchId, Membership},
+        batches::{Batch, BatchId, BatchRole, Membership},
     },
 };
 
@@ -44,8 +47,7 @@ pub enum Parent {
 #[derive(Default)]
 pub struct BatchContext {
     parent: Option<Parent>,
-    /// The memberships that replaced jobs pass on to successors that do not exist yet.
-    bequests: BTreeMap<JobId, Vec<Membership>>,
+    pub(super) bequests: Bequests,
     /// Jobs with a failure limit that have begun to wait.
     arrivals: BTreeSet<JobId>,
 }
@@ -103,5 +105,18 @@ impl ApplyContext<'_> {
         old.iter().for_each(|membership| index.remove(id, *membership));
         new.iter().for_each(|membership| index.add(id, *membership));
         job.inspect(|job| index.count(job));
+        self.index_guests(id, &old, new);
     }
+
+    /// Keeps a [`RowKey::Guest`] row for each of a job's memberships with that role.
+    fn index_guests(&mut self, id: JobId, old: &[Membership], new: &[Membership]) {
+        let old = guest_batches(old);
+        let new = guest_batches(new);
+        old.difference(&new).for_each(|batch| self.state.changes.delete(RowKey::Guest(*batch, id)));
+        new.difference(&old).for_each(|batch| self.state.changes.put(RowKey::Guest(*batch, id), Row::Mark));
+    }
+}
+
+fn guest_batches(memberships: &[Membership]) -> BTreeSet<BatchId> {
+    memberships.iter().filter(|it| it.role == BatchRole::Guest).map(|it| it.batch).collect()
 }

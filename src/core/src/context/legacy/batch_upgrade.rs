@@ -73,10 +73,12 @@ impl ApplyContext<'_> {
 
     /// Gives a job that finished at level 11 a membership in each batch whose counts include the job.
     pub(in crate::context) fn adopt_legacy_member(&mut self, job: &Job, spec: &Spec) {
-        for group in &spec.groups {
-            if let Some(Row::CountedIn(counted_in)) = self.read(&RowKey::Group(group.clone(), job.id)) {
-                self.adopt_counted_member(job, group, counted_in, role(spec, group));
-            }
+        spec.groups.iter().for_each(|group| self.adopt_legacy_member_of(job, spec, group));
+    }
+
+    pub(in crate::context) fn adopt_legacy_member_of(&mut self, job: &Job, spec: &Spec, group: &Arc<str>) {
+        if let Some(Row::CountedIn(counted_in)) = self.read(&RowKey::Group(group.clone(), job.id)) {
+            self.adopt_counted_member(job, group, counted_in, role(spec, group));
         }
     }
 

@@ -329,6 +329,10 @@ async fn batches(leader: &Node) {
     let descendant = submit(member(Some(JobRef::Id(callback)), origin)).await;
     propose_ok(leader, Command::Cancel { ids: vec![descendant], how: CancelHow::Waiting, reason: None }).await;
     call(leader, parent, lease, LeaseAction::Release { delay_ms: 0, reason: None }).await;
+    // A job that has the maximum number of groups joins another batch as a guest.
+    let keyed = |groups| spec(|spec| (spec.groups, spec.unique) = (groups, Some("guest".into())));
+    submit(keyed((0..raftq_types::limits::GROUPS_MAX).map(|number| number.to_string().into()).collect())).await;
+    submit(keyed([Arc::from("night")].into())).await;
 }
 
 /// Leaves a suspected GPU, a paused GPU, and a job that is retried on another GPU after a newer job took its key.

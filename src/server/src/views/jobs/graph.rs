@@ -12,10 +12,7 @@ use raftq_api::{
     Field, JobDetails,
     endpoints::{GraphEdge, GraphJob, JobGraph},
 };
-use raftq_core::{
-    query::batches::ResultMembers,
-    rows::{RowKey, RowReader},
-};
+use raftq_core::{query::batches::ResultMembers, rows::RowKey};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::{
     ids::JobId,
@@ -122,15 +119,8 @@ impl GraphSearch<'_> {
     }
 
     fn awaited_members(&mut self, dependent: JobId, group: &Arc<str>) -> Vec<JobId> {
-        let first = self.members_for(dependent, group).first;
-        let mut ids = Vec::new();
-        self.rows.scan(&RowKey::Group(group.clone(), first), &mut |key, _| match key {
-            RowKey::Group(of, id) if of == *group => {
-                ids.push(id);
-                ids.len() < CANDIDATES_MAX
-            }
-            _ => false,
-        });
+        let rows = Arc::clone(&self.rows);
+        let mut ids = self.members_for(dependent, group).candidates_after(&*rows, JobId(0), CANDIDATES_MAX);
         self.truncated |= ids.len() >= CANDIDATES_MAX;
         self.examined += ids.len();
         ids.retain(|id| self.awaits_member(dependent, group, *id));

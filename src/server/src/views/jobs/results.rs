@@ -3,10 +3,7 @@
 use std::{fmt, str::FromStr, sync::Arc};
 
 use raftq_api::{Field, JobDetails, ResultPage, ResultRecord, raw_value};
-use raftq_core::{
-    query::batches::ResultMembers,
-    rows::{RowKey, RowReader},
-};
+use raftq_core::{query::batches::ResultMembers, rows::RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
     ids::JobId,
@@ -109,9 +106,8 @@ impl<'a> ResultReader<'a> {
     /// Returns the last member that was examined, if the page is full.
     fn add_group(&mut self, name: &Arc<str>, mut after: JobId) -> Option<JobId> {
         let members = self.members(name);
-        after = after.max(JobId(members.first.0.saturating_sub(1)));
         loop {
-            let ids = members_after(&*read::query_and_pin(self.view, |_| ()).rows, name, after);
+            let ids = members.candidates_after(&*read::query_and_pin(self.view, |_| ()).rows, after, MEMBERS_PER_READ);
             if ids.is_empty() {
                 // Count last and only once, because members can be deleted while the pages are read.
                 self.page.deleted += self.members(name).deleted;
@@ -162,19 +158,6 @@ impl<'a> ResultReader<'a> {
         self.page.results.extend(fits.then_some(record));
         fits
     }
-}
-
-/// Returns the next members of a group.
-fn members_after(rows: &dyn RowReader, name: &Arc<str>, after: JobId) -> Vec<JobId> {
-    let mut ids = Vec::new();
-    rows.scan(&RowKey::Group(name.clone(), JobId(after.0.saturating_add(1))), &mut |key, _| match key {
-        RowKey::Group(group, id) if group == *name => {
-            ids.push(id);
-            ids.len() < MEMBERS_PER_READ
-        }
-        _ => false,
-    });
-    ids
 }
 
 fn describe(rows: &dyn RowReader, mut parts: JobDetails) -> ResultRecord {

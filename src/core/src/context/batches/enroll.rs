@@ -1,0 +1,160 @@
+//! Gives a job that already exists a place in a batch, because a submission found it or because it succeeds another
+//! job. The cost does not grow with the number of batches that the job has been in.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    ids::JobId,
+    job::{Job, Spec},
+    limits,
+};
+
+use super::join::{Arrival, arrival, awaits_group};
+use crate::{
+    context::ApplyContext,
+    rows::batches::{Batch, BatchId, BatchRole, Membership, Standing},
+};
+
+/// How many of a finished job's newest batches are examined to find the previous run of a group.
+const RECENT_BATCHES: usize = 8;
+
+impl ApplyContext<'_> {
+    /// Adds job `id`, which has the unique key of a submitted spec, to the submitter's batches in the groups of that
+    /// spec. The job is a member there even if the submitter may not change its groups.
+    pub fn join_batches_by_key(&mut self, id: JobId, submitted: &Spec) {
+        if !self.state.rules().batches || submitted.groups.is_empty() {
+            return;
+        }
+        let (stored, _) = self.spec(id).expect("each job has a spec");
+        let user = submitted.submitted_by.as_deref().unwrap_or(&self.principal);
+        let owner: Arc<str> = self.state.batch_owner(Some(user)).into();
+        let exempt = self.inherit_from_parent(submitted, None).into_iter().filter(|it| !it.is_counted());
+        let exempt: Vec<Arc<str>> = exempt.map(|it| self.batch(it.batch).group).collect();
+        for group in submitted.groups.iter().filter(|group| !exempt.contains(group)) {
+            if self.state.rules().membership_defines_batches {
+                self.repair_failures(id, &stored, group);
+            }
+            self.enroll(id, &stored, group, &owner, arrival(&stored, group));
+        }
+    }
+
+    /// Makes an existing job a member of the owner's current batch.
+    pub(in crate::context) fn enroll(
+        &mut self,
+        id: JobId,
+        spec: &Spec,
+        group: &Arc<str>,
+        owner: &Arc<str>,
+        how: Arrival,
+    ) {
+        if !self.state.rules().membership_defines_batches {
+            return self.enroll_by_spec(id, spec, group, owner, how);
+        }
+        let (finished, memberships) = self.read_member(id, spec, group);
+        let in_batch = |batch: BatchId| memberships.iter().find(|it| it.batch == batch);
+        if let Some(batch) = self.current_batch(group, owner) {
+            let is_abandoned = finished.is_some() && batch.is_reset && self.is_over(&batch, how);
+            if !is_abandoned && in_batch(batch.id).is_some_and(|it| it.is_counted() && it.is_in_group()) {
+                return;
+            }
+        }
+        let batch = self.open_batch(id, group, owner, how);
+        // The job that has superseded this job already does its work in the batch.
+        if in_batch(batch).is_none_or(|it| it.standing != Standing::Dropped) {
+            self.take_place(id, spec, Membership::new(batch, BatchRole::Member));
+        }
+    }
+
+    /// Gives an existing job this place. If the job is already in the batch, the earlier of its two ranks applies.
+    pub(super) fn take_place(&mut self, id: JobId, spec: &Spec, place: Membership) {
+        let group = self.batch(place.batch).group;
+        let (finished, mut others) = self.read_member(id, spec, &group);
+        let old = others.iter().position(|it| it.batch == place.batch).map(|position| others.remove(position));
+        let role = match old {
+            Some(old) if old.is_in_group() => old.role,
+            _ if place.is_in_group() => self.member_role(spec, &group, &others),
+            _ => BatchRole::Outsider,
+        };
+        let earliest = old.filter(|old| old.rank(id) <= place.rank(id)).unwrap_or(place);
+        let new = Membership { inherited_rank: earliest.inherited_rank, role, ..place };
+        if old == Some(new) {
+            return;
+        }
+        self.edit_batch(place.batch, |batch| {
+            batch.first_member = batch.first_member.min(id);
+            batch.is_outdated &= batch.is_replaced;
+        });
+        match finished {
+            Some(job) => self.place_finished_job(&job, others, old, new),
+            None => self.place_live_job(id, others, new),
+        }
+    }
+
+    pub(in crate::context) fn place_live_job(&mut self, id: JobId, mut others: Vec<Membership>, new: Membership) {
+        others.push(new);
+        self.set_memberships(id, &others);
+        self.note_arrival(id);
+        self.note_waiting_again(id);
+        if self.state.live[&id].has_failed() {
+            self.state.dependencies.batches.on_failure(id);
+        }
+    }
+
+    fn place_finished_job(&mut self, job: &Job, mut others: Vec<Membership>, old: Option<Membership>, new: Membership) {
+        match old {
+            Some(old) => self.withdraw_from_batch(job, old),
+            None => {
+                let left = self.batches_to_leave(&mut others, new.batch);
+                self.release_memberships(job.id, &left);
+            }
+        }
+        self.index_guests(job.id, &[], &[new]);
+        self.record_outcome(job, job.status(), others, &[new]);
+        self.state.dependencies.batches.mark_due(new.batch);
+    }
+
+    /// Removes and returns the memberships that a finished job gives up to join another batch. A list can be
+    /// resubmitted indefinitely, so the job leaves the previous run of the same group, or else its oldest batch.
+    fn batches_to_leave(&self, memberships: &mut Vec<Membership>, joined: BatchId) -> Vec<Membership> {
+        let joined = self.batch(joined);
+        let is_previous =
+            |batch: Batch| batch.id < joined.id && batch.group == joined.group && batch.owner == joined.owner;
+        memberships.sort_unstable();
+        let recent = memberships.len().saturating_sub(RECENT_BATCHES);
+        let mut left: Vec<Membership> =
+            memberships.extract_if(recent.., |it| is_previous(self.batch(it.batch))).collect();
+        let excess = (memberships.len() + 1).saturating_sub(limits::INHERITED_BATCHES_MAX);
+        left.extend(memberships.drain(..excess));
+        left
+    }
+
+    /// Lets an existing job take the places of older jobs that failed with its unique key.
+    fn repair_failures(&mut self, id: JobId, spec: &Spec, group: &Arc<str>) {
+        let Some(key) = &spec.unique else { return };
+        for place in self.supersede_failures(group, key, id) {
+            self.take_place(id, spec, place);
+        }
+    }
+
+    fn member_role(&self, spec: &Spec, group: &Arc<str>, others: &[Membership]) -> BatchRole {
+        if awaits_group(spec, group) {
+            return BatchRole::Callback;
+        }
+        let is_member_of = |batch: &Batch| others.iter().any(|it| it.batch == batch.id && it.role == BatchRole::Member);
+        if spec.groups.contains(group) && !self.state.current_batches(self.rows, group).iter().any(is_member_of) {
+            BatchRole::Member
+        } else {
+            BatchRole::Guest
+        }
+    }
+
+    /// Returns the job if it is finished, and its memberships. These are complete for the batches of this group.
+    fn read_member(&mut self, id: JobId, spec: &Spec, group: &Arc<str>) -> (Option<Box<Job>>, Vec<Membership>) {
+        if self.live_job(id).is_some() {
+            return (None, self.batch_memberships(id));
+        }
+        let job = self.finished_job(id).expect("a job that is not live has finished");
+        self.adopt_legacy_member_of(&job, spec, group);
+        (Some(job), self.stored_memberships(id))
+    }
+}

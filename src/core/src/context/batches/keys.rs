@@ -1,0 +1,74 @@
+//! Finds the failures that a resubmission supersedes, by group and unique key.
+
+use std::sync::Arc;
+
+use raftq_types::ids::JobId;
+
+use crate::{
+    context::ApplyContext,
+    rows::{
+        Row, RowKey,
+        batches::{BatchId, Membership},
+    },
+};
+
+impl ApplyContext<'_> {
+    /// Supersedes the failures with this unique key that are older than job `successor`, and returns their places.
+    pub(super) fn supersede_failures(&mut self, group: &Arc<str>, key: &Arc<str>, successor: JobId) -> Vec<Membership> {
+        let older = self.failures_with_key(group, key).into_iter().filter(|(failed, _)| *failed < successor);
+        older.map(|(failed, membership)| self.supersede(failed, membership)).collect()
+    }
+
+    /// Returns the failures with this unique key in the current batches that the request may change. Older batches are
+    /// left alone, because a recurring batch reuses its keys.
+    pub(in crate::context) fn failures_with_key(&self, group: &Arc<str>, key: &Arc<str>) -> Vec<(JobId, Membership)> {
+        let mut failures = Vec::new();
+        if let Some(id) = self.state.indexes.job_with_unique_key(key).filter(|id| self.state.live[id].has_failed()) {
+            let counted = self.state.dependencies.batches.counted_memberships(id);
+            failures.extend(counted.into_iter().filter(|it| it.is_in_group()).map(|membership| (id, membership)));
+        }
+        failures.extend(self.read_failed_key(group, key));
+        failures.retain(|(_, membership)| {
+            let batch = self.batch(membership.batch);
+            batch.group == *group && !batch.is_replaced && self.can_change_batch(&batch)
+        });
+        failures
+    }
+
+    /// Records the newest finished failure with this key in a batch. Feature level 12 keeps only one per group.
+    pub(super) fn add_failed_key(&mut self, group: &Arc<str>, key: &Arc<str>, id: JobId, membership: Membership) {
+        let mut failures = Vec::new();
+        if self.state.rules().membership_defines_batches {
+            failures = self.read_failed_key(group, key);
+            failures.retain(|(_, other)| other.batch != membership.batch && !self.batch(other.batch).is_replaced);
+        }
+        failures.push((id, membership));
+        self.write_failed_key(group, key, failures);
+    }
+
+    /// Forgets the failure of job `id` in a batch. A newer failure with the same key remains.
+    pub(super) fn remove_failed_key(&mut self, group: &Arc<str>, key: &Arc<str>, id: JobId, batch: BatchId) {
+        let mut failures = self.read_failed_key(group, key);
+        if let Some(position) = failures.iter().position(|(failed, it)| *failed == id && it.batch == batch) {
+            failures.remove(position);
+            self.write_failed_key(group, key, failures);
+        }
+    }
+
+    fn read_failed_key(&self, group: &Arc<str>, key: &Arc<str>) -> Vec<(JobId, Membership)> {
+        match self.read(&RowKey::FailedKey(group.clone(), key.clone())) {
+            Some(Row::FailedKey(id, membership)) => vec![(id, membership)],
+            Some(Row::FailedKeys(failures)) => failures,
+            _ => Vec::new(),
+        }
+    }
+
+    fn write_failed_key(&mut self, group: &Arc<str>, key: &Arc<str>, failures: Vec<(JobId, Membership)>) {
+        let row_key = RowKey::FailedKey(group.clone(), key.clone());
+        match *failures {
+            [] => self.state.changes.delete(row_key),
+            [(id, membership)] => self.state.changes.put(row_key, Row::FailedKey(id, membership)),
+            _ => self.state.changes.put(row_key, Row::FailedKeys(failures)),
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The batches of feature level 12, in which a job's stored spec decides whether the job is a member, and a replaced
+//! job can pass its place only to a successor that the same entry creates.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use raftq_types::{
+    ids::JobId,
+    job::{Origin, Spec},
+};
+
+use crate::{
+    context::{
+        ApplyContext,
+        batches::{Arrival, arrival, keep_lowest_ranks, role},
+    },
+    rows::batches::{Batch, BatchRole, Membership},
+};
+
+/// The memberships that replaced jobs pass on to successors that do not exist yet.
+#[derive(Default)]
+pub struct Bequests(BTreeMap<JobId, Vec<Membership>>);
+
+impl ApplyContext<'_> {
+    pub(in crate::context) fn join_batches_by_spec(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
+        let mut inherited = self.inherit_from_parent(spec, origin);
+        for membership in self.batches.bequests.0.remove(&id).unwrap_or_default() {
+            if !membership.is_in_group() || spec.groups.contains(&self.batch(membership.batch).group) {
+                inherited.push(membership);
+            }
+        }
+        if let Some(Origin::Rerun(original)) = origin {
+            inherited.extend(self.supersede_original(original));
+        }
+        if let Some(key) = &spec.unique {
+            for group in &spec.groups {
+                if let Some(&(failed, membership)) = self.failures_with_key(group, key).first() {
+                    inherited.push(self.supersede(failed, membership));
+                }
+            }
+        }
+        keep_lowest_ranks(&mut inherited);
+        self.complete_memberships_by_spec(id, spec, inherited);
+    }
+
+    pub(in crate::context) fn bequeath(&mut self, id: JobId, memberships: Vec<Membership>, successor: JobId) {
+        memberships.iter().for_each(|membership| self.schedule_expiry(membership.batch));
+        let counted = memberships.into_iter().filter(|it| it.is_counted());
+        self.batches.bequests.0.insert(successor, counted.map(|it| it.inherited_from(id)).collect());
+    }
+
+    pub(in crate::context) fn enroll_by_spec(
+        &mut self,
+        id: JobId,
+        spec: &Spec,
+        group: &Arc<str>,
+        owner: &Arc<str>,
+        how: Arrival,
+    ) {
+        let finished = self.live_job(id).is_none().then(|| self.finished_job(id)).flatten();
+        let mut memberships = match &finished {
+            Some(job) => self.finished_memberships(job, spec),
+            None => self.batch_memberships(id),
+        };
+        let batches = memberships.iter().map(|it| (*it, self.batch(it.batch)));
+        let (own, others): (Vec<_>, Vec<_>) =
+            batches.filter(|(_, batch)| batch.group == *group).partition(|(_, batch)| batch.owner == *owner);
+        let is_abandoned = |batch: &Batch| finished.is_some() && batch.is_reset && self.is_over(batch, how);
+        if own.iter().any(|(_, batch)| !batch.is_replaced && !is_abandoned(batch)) {
+            return;
+        }
+        let is_counted_elsewhere = others.iter().any(|(it, batch)| it.is_in_group() && !batch.is_replaced);
+        let role = if is_counted_elsewhere { BatchRole::Outsider } else { role(spec, group) };
+        let membership = Membership::new(self.open_batch(id, group, owner, how), role);
+        let Some(job) = finished else { return self.place_live_job(id, memberships, membership) };
+        let older: Vec<Membership> = own.iter().map(|(it, _)| *it).collect();
+        memberships.retain(|it| !older.contains(it));
+        self.release_memberships(id, &older);
+        self.record_outcome(&job, job.status(), memberships, &[membership]);
+    }
+
+    pub(in crate::context) fn complete_memberships_by_spec(
+        &mut self,
+        id: JobId,
+        spec: &Spec,
+        mut memberships: Vec<Membership>,
+    ) {
+        let mut joined = Vec::new();
+        for membership in &mut memberships {
+            let batch = self.reactivate_batch(membership.batch);
+            membership.role = role(spec, &batch.group);
+            joined.push(batch.group);
+        }
+        for group in spec.groups.iter().filter(|group| !joined.contains(group)) {
+            let owner = self.state.batch_owner(spec.submitted_by.as_deref()).into();
+            let batch = self.open_batch(id, group, &owner, arrival(spec, group));
+            memberships.push(Membership::new(batch, role(spec, group)));
+        }
+        self.set_memberships(id, &memberships);
+    }
+}

@@ -1,0 +1,95 @@
+//! A job that a unique key finds is a member like any other.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    access::Role,
+    command::{Command, JobEdit},
+    ids::JobId,
+    job::{OnConflict, Spec, Status},
+    limits::INHERITED_BATCHES_MAX,
+};
+
+use super::{
+    GROUP, callback, member,
+    users::{submit, two_users},
+};
+use crate::{generate::StateView, replica::Replica};
+
+#[test]
+fn fail_job_that_two_users_submitted_fails_both_batches_until_each_resubmits() {
+    for anns_groups in [keyed().groups, [].into()] {
+        let (mut replica, ann, bob) = two_users(Role::Submit, "*");
+        let anns_job = Spec { groups: anns_groups, ..keyed() };
+        let shared = submit(&mut replica, &ann, anns_job.clone());
+        bob.submit(&mut replica, keyed());
+        let own = submit(&mut replica, &bob, member());
+        replica.run_to_success(own);
+        assert_eq!(outcome(&replica, "bob"), None);
+        assert_eq!(results(&replica, GROUP, Some("bob")), [shared, own]);
+        assert_eq!(replica.counts().total(), 2, "a view of both batches counts the shared job once");
+
+        replica.run_to_failure(shared);
+        replica.reload();
+        assert_eq!((outcome(&replica, "bob"), replica.counts().errors), (Some(Status::Error), 1));
+
+        let again = submit(&mut replica, &ann, anns_job);
+        assert_eq!(outcome(&replica, "bob"), Some(Status::Error));
+        bob.submit(&mut replica, keyed());
+        replica.run_to_success(again);
+        assert_eq!([outcome(&replica, "ann"), outcome(&replica, "bob")], [Some(Status::Success); 2]);
+        assert_eq!(results(&replica, GROUP, Some("bob")), [own, again]);
+    }
+}
+
+#[test]
+fn edit_groups_of_shared_job_leaves_only_the_editors_batch() {
+    let (mut replica, ann, bob) = two_users(Role::Submit, "*");
+    let id = submit(&mut replica, &ann, keyed());
+    bob.submit(&mut replica, keyed());
+    let on_success = submit(&mut replica, &bob, callback(Status::Success));
+    let edited = Spec { groups: [].into(), ..Spec::clone(replica.spec(id).expect("the job exists")) };
+    let edit = Box::new(JobEdit { spec: Ok(Some(Arc::new(edited))), read_at: None });
+    ann.run(&mut replica, Command::Edit { id, edit });
+    assert_eq!(results(&replica, GROUP, Some("ann")), []);
+    assert_eq!((results(&replica, GROUP, Some("bob")), replica.status(on_success)), (vec![id], Status::Blocked));
+}
+
+#[test]
+fn resubmit_succeeded_job_under_dated_names_lists_it_in_every_run() {
+    let mut replica = Replica::new();
+    replica.checks_every_entry = false;
+    let daily = |day: usize| Spec {
+        groups: [format!("day-{day}").into()].into(),
+        on_conflict: Some(OnConflict::SkipSucceeded),
+        ..keyed()
+    };
+    let id = replica.submit(daily(0));
+    replica.run_to_success(id);
+    for day in 1..=INHERITED_BATCHES_MAX {
+        replica.submit(daily(day));
+        let group = format!("day-{day}");
+        let counts = replica.state.group(&replica.store, &group, |_| true).expect("the group has a batch").counts;
+        assert_eq!((counts.succeeded, results(&replica, &group, None)), (1, vec![id]), "{group}");
+    }
+    let deleted = |group: &str| replica.state.group_members(&replica.store, &group.into(), None).deleted;
+    assert_eq!([deleted("day-0"), deleted("day-1")], [1, 0]);
+
+    replica.accept(Command::Delete { ids: vec![id] });
+    assert!(replica.store.rows.keys().all(|key| !matches!(key, raftq_core::rows::RowKey::Guest(..))));
+}
+
+fn keyed() -> Spec {
+    Spec { unique: Some("key".into()), ..member() }
+}
+
+fn outcome(replica: &Replica, user: &str) -> Option<Status> {
+    replica.state.group_for(&replica.store, GROUP, Some(user), |_| true)?.counts.outcome()
+}
+
+fn results(replica: &Replica, group: &str, user: Option<&str>) -> Vec<JobId> {
+    let members = replica.state.group_members(&replica.store, &group.into(), user);
+    let mut ids = members.candidates_after(&replica.store, JobId(0), usize::MAX);
+    ids.retain(|id| members.contains(&replica.store, *id, false));
+    ids
+}
