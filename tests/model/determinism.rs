@@ -57,7 +57,7 @@ fn apply_across_upgrade_with_any_batching_and_restarts_is_deterministic() {
     for_each_seed(4, |seed| check_replays(seed, &RandomRun::complete(SEEDS.end + 2 * seed + 1, ENTRIES).1));
 }
 
-fn check_replays(seed: u64, log: &[LogStep]) {
+pub fn check_replays(seed: u64, log: &[LogStep]) {
     let once = replay(log, || After::Nothing);
     same(seed, "stored after each entry", &once, &replay(log, || After::Store));
     same(seed, "restarted after each entry", &once, &replay(log, || After::Restart));

@@ -3,6 +3,7 @@
 mod agreement;
 mod chunking;
 mod contention;
+mod cost;
 mod coverage;
 mod determinism;
 mod downgrades;
@@ -14,6 +15,7 @@ mod job_size;
 mod log;
 mod long_logs;
 mod outcomes;
+mod properties;
 mod random;
 mod reference;
 mod regressions;

@@ -4,12 +4,14 @@ use std::{collections::VecDeque, sync::Arc};
 
 use raftq_core::{
     RestorePoint, State,
-    rows::{Row, RowKey},
+    rows::{Row, RowChanges, RowKey},
     state::invariants,
 };
 use raftq_types::{
     applied::{ApplyResult, ClaimGrant, CommandResponse, Effect, Submitted},
-    command::{Claim, Command, CommandRequest, EntryClocks, LeaseAction, LeaseItem, QueueEntry},
+    command::{
+        Claim, Command, CommandRequest, EntryClocks, LeaseAction, LeaseItem, LimitChange, PolicyChange, QueueEntry,
+    },
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, WallMs},
     job::{Job, LeaderTerm, Spec, Status},
@@ -17,6 +19,7 @@ use raftq_types::{
 
 use crate::{
     agreement::{same_memory, short},
+    cost::{EntryCost, MeteredRows},
     encoded_sizes,
     log::request,
     store::Store,
@@ -69,21 +72,42 @@ impl Replica {
     }
 
     pub fn apply(&mut self, entry: &QueueEntry) -> ApplyResult {
+        let index = self.begin_entry(entry);
+        let applied = self.state.apply(&self.store, index, entry);
+        let changes = self.state.take_changes();
+        self.finish_entry(entry, &applied, changes);
+        applied
+    }
+
+    /// Like [`Self::apply`], and also measures the rows that the entry reads and writes.
+    pub fn apply_metered(&mut self, entry: &QueueEntry) -> (ApplyResult, EntryCost) {
+        let index = self.begin_entry(entry);
+        let rows = MeteredRows::new(&self.store);
+        let applied = self.state.apply(&rows, index, entry);
+        let changes = self.state.take_changes();
+        let cost = rows.total_with(&changes);
+        self.finish_entry(entry, &applied, changes);
+        (applied, cost)
+    }
+
+    fn begin_entry(&mut self, entry: &QueueEntry) -> Index {
         let index = Index(self.state.position().index.0 + 1);
-        (self.clocks, self.leader_term) = (entry.clocks, entry.leader_term);
+        self.clocks = entry.clocks;
+        self.leader_term = entry.leader_term;
         if self.trace.len() == TRACE_ENTRIES {
             self.trace.pop_front();
         }
         self.trace.push_back((index, entry.clone(), Vec::new()));
-        let applied = self.state.apply(&self.store, index, entry);
-        self.trace.back_mut().expect("the entry was just added").2 = applied.answers.clone();
-        let changes = self.state.take_changes();
+        index
+    }
+
+    fn finish_entry(&mut self, entry: &QueueEntry, applied: &ApplyResult, changes: RowChanges) {
+        self.trace.back_mut().expect("the entry has begun").2 = applied.answers.clone();
         if self.checks_every_entry {
-            encoded_sizes::check(entry, &applied, &changes).unwrap_or_else(|problem| panic!("{problem}"));
+            encoded_sizes::check(entry, applied, &changes).unwrap_or_else(|problem| panic!("{problem}"));
             invariants::check(&self.state);
         }
         self.store.take(changes);
-        applied
     }
 
     pub fn send(&mut self, request: CommandRequest) -> CommandResponse {
@@ -157,7 +181,7 @@ impl Replica {
         self.set_time(end);
     }
 
-    fn set_time(&mut self, cluster_ms: u64) {
+    pub fn set_time(&mut self, cluster_ms: u64) {
         let wall = WallMs(self.clocks.wall.0 + (cluster_ms - self.now()));
         self.clocks = EntryClocks { cluster: ClusterMs(cluster_ms), wall };
     }
@@ -177,6 +201,16 @@ impl Replica {
         self.store.take(self.state.take_changes());
     }
 
+    /// Returns the commands that end all pauses and limits, and that let jobs wait for a worker.
+    pub fn commands_that_lift_restrictions(&self) -> Vec<Command> {
+        let paused = self.state.paused_queues().cloned().map(Some).chain([None]);
+        let resume = paused.map(|queue| Command::Pause { queue, paused: false });
+        let change = LimitChange { max: Some(None), rate: Some(None), delay_ms: Some(0) };
+        let unlimit = self.state.limits().into_keys().map(|name| Command::EditLimit { name: name.clone(), change });
+        let policy = Command::Policy(PolicyChange { bury_impossible: Some(false), ..PolicyChange::default() });
+        resume.chain(unlimit).chain([policy]).collect()
+    }
+
     pub fn live_jobs(&self) -> impl Iterator<Item = &Job> {
         self.state.jobs_after(JobId(0))
     }
@@ -191,9 +225,17 @@ impl Replica {
         self.live_jobs().chain(finished)
     }
 
+    pub fn find_job(&self, id: JobId) -> Option<&Job> {
+        let finished = [RowKey::Ended(id), RowKey::Archived(id)].into_iter().find_map(|key| self.store.rows.get(&key));
+        match finished {
+            Some(Row::Job(job) | Row::Done(job, _)) => Some(job),
+            _ => self.state.job(id),
+        }
+    }
+
     #[track_caller]
     pub fn job(&self, id: JobId) -> &Job {
-        self.state.job(id).or_else(|| self.all_jobs().find(|job| job.id == id)).expect("the job exists")
+        self.find_job(id).expect("the job exists")
     }
 
     #[track_caller]

@@ -4,7 +4,7 @@
 //! entry, a restart must load the same state, and every job must be able to finish.
 
 use raftq_types::{
-    command::{CancelHow, Command, CommandRequest, LimitChange, PolicyChange, QueueEntry},
+    command::{CancelHow, Command, CommandRequest, QueueEntry},
     feature_level::FeatureLevel,
     ids::JobId,
     job::{Job, Status},
@@ -102,7 +102,7 @@ impl RandomRun {
             if replica.state.live_count() == 0 {
                 return replica.reload();
             }
-            lift_restrictions(replica);
+            replica.commands_that_lift_restrictions().into_iter().for_each(|command| replica.accept(command));
             replica.advance(DAY_MS);
             let canceling = ids(replica, |job| job.status() == Status::Canceling);
             replica.run(Command::Cancel { ids: canceling, how: CancelHow::Kill, reason: None });
@@ -120,15 +120,4 @@ impl RandomRun {
         let left: Vec<_> = replica.live_jobs().map(|job| (job.id, replica.state.wait_reasons(job.id))).collect();
         panic!("P12: these jobs never finish: {left:?}");
     }
-}
-
-fn lift_restrictions(replica: &mut Replica) {
-    let state = &replica.state;
-    let paused = state.paused_queues().cloned().map(Some).chain([None]);
-    let resume = paused.map(|queue| Command::Pause { queue, paused: false });
-    let change = LimitChange { max: Some(None), rate: Some(None), delay_ms: Some(0) };
-    let unlimit = state.limits().into_keys().map(|name| Command::EditLimit { name: name.clone(), change });
-    let policy = Command::Policy(PolicyChange { bury_impossible: Some(false), ..PolicyChange::default() });
-    let commands: Vec<Command> = resume.chain(unlimit).chain([policy]).collect();
-    commands.into_iter().for_each(|command| replica.accept(command));
 }

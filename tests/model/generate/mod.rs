@@ -18,4 +18,5 @@ mod view;
 
 pub use builder::RequestBuilder;
 pub use entries::{EntrySeed, attempts_log, log};
+pub use steps::{Step, step};
 pub use view::StateView;

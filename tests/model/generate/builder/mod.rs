@@ -118,6 +118,13 @@ impl RequestBuilder {
         request
     }
 
+    /// Builds one command for a log whose entries come from elsewhere.
+    pub fn command_at(&mut self, state: &dyn StateView, clocks: EntryClocks, seed: u64, step: &Step) -> Command {
+        self.clocks = clocks;
+        self.features = Some(StdRng::seed_from_u64(seed));
+        self.extended_command(state, step)
+    }
+
     /// Records the leases that a response granted.
     pub fn answered(&mut self, answer: &CommandResponse) {
         let claimed = match answer {

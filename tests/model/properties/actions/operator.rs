@@ -1,0 +1,68 @@
+//! The operator manages tokens and devices, and lifts the restrictions that other actions impose.
+
+use raftq_types::{
+    access::{AuthMode, Role, Roles},
+    command::{Command, NewToken, PolicyChange, TokenChange, TokenEdit},
+    settings::ClusterPolicy,
+};
+use rand::RngExt;
+
+use super::{
+    token_of,
+    workers::{GPU_ID, GPU_QUEUES, WORKER_USER},
+};
+use crate::{properties::run::Run, random::pick};
+
+pub fn require_tokens(run: &mut Run) {
+    let users: [(&str, &[Role]); 4] = [
+        ("ann", &[Role::Submit, Role::Read]),
+        ("bob", &[Role::Submit]),
+        ("ops", &[Role::Admin]),
+        (WORKER_USER, &[Role::Work]),
+    ];
+    for (user, roles) in users {
+        let token = NewToken {
+            name: user.into(),
+            user: user.into(),
+            roles: Roles::from_roles(roles.iter().copied()),
+            queues: Vec::new(),
+            speaks_for_others: false,
+            run_as: None,
+            digest: [user.as_bytes()[0]; 32],
+            expires_at: None,
+        };
+        run.send_as_node(Command::Token(TokenChange::Create { id: token_of(user), token: Box::new(token) }));
+    }
+    run.send_as_node(Command::AuthMode(AuthMode::RequireApart));
+}
+
+/// Changes what one user may do, while that user's jobs are live.
+pub fn change_token(run: &mut Run) {
+    let roles = pick(&mut run.random, &[&[Role::Submit][..], &[Role::Submit, Role::Read], &[Role::Operate]]);
+    let queues = pick(&mut run.random, &[&[][..], &["default"]]);
+    let edit = TokenEdit {
+        roles: Some(Roles::from_roles(roles.iter().copied())),
+        queues: Some(queues.iter().map(|queue| (*queue).into()).collect()),
+        ..TokenEdit::default()
+    };
+    run.send("ops", Command::Token(TokenChange::Edit { id: token_of("bob"), edit: Box::new(edit) }));
+}
+
+pub fn pause_device(run: &mut Run) {
+    let worker = pick(&mut run.random, &GPU_QUEUES).into();
+    let paused = run.random.random_bool(0.5);
+    run.send("ops", Command::PauseDevices { worker, gpus: vec![GPU_ID.into()], paused });
+}
+
+pub fn lift_restrictions(run: &mut Run) {
+    let live_jobs_max = Some(ClusterPolicy::default().live_jobs_max);
+    let mut commands = run.replica.commands_that_lift_restrictions();
+    commands.push(Command::Drain { drained: false, reason: None });
+    commands.push(Command::Policy(PolicyChange { live_jobs_max, ..PolicyChange::default() }));
+    for worker in GPU_QUEUES.into_iter().filter(|worker| run.replica.state.is_device_paused(worker, GPU_ID)) {
+        commands.push(Command::PauseDevices { worker: worker.into(), gpus: vec![GPU_ID.into()], paused: false });
+    }
+    for command in commands {
+        run.send_as_node(command);
+    }
+}

@@ -1,0 +1,187 @@
+//! Every job that a submission returned is a member of the submitter's batch. A success callback and a successful
+//! `wait --group` therefore imply that each of these jobs has succeeded, or that its replacement has.
+//!
+//! A client cannot see where a batch ends. The check assumes that a batch ends as early as the documentation allows,
+//! so it requires a subset of the actual members.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use raftq_types::{
+    applied::{Effect, Submitted},
+    command::Command,
+    ids::{JobId, WallMs},
+    job::{FinalStatuses, JobRef, Spec, Status},
+    limits::GROUP_IDLE_MS,
+};
+
+use super::{Fault, Observation, Property, Violation};
+use crate::properties::history::{Exchange, History};
+
+const ONLY_SUCCESS: FinalStatuses = FinalStatuses { success: true, error: false, canceled: false };
+
+/// A group and a user. Without tokens, all users share the empty name.
+type BatchName = (Arc<str>, Arc<str>);
+
+#[derive(Default)]
+pub struct SubmittedJobsAreMembers {
+    batches: BTreeMap<BatchName, KnownBatch>,
+    /// The jobs that each success callback must wait for.
+    callbacks: BTreeMap<JobId, BTreeSet<JobId>>,
+}
+
+#[derive(Default)]
+struct KnownBatch {
+    members: BTreeSet<JobId>,
+    /// Whether the batch is known to be open until it is idle.
+    is_open: bool,
+    last_live_at: WallMs,
+    has_live_member: bool,
+}
+
+impl Property for SubmittedJobsAreMembers {
+    fn check(&mut self, entry: &Observation, violations: &mut Vec<Violation>) {
+        let now = entry.entry.clocks.wall;
+        self.batches.values_mut().for_each(|batch| batch.forget_if_over(now));
+        entry.exchanges.iter().for_each(|exchange| self.record(entry, exchange));
+        self.check_callbacks(entry, violations);
+        for (name, batch) in self.batches.iter_mut().filter(|(_, batch)| !batch.members.is_empty()) {
+            check_views(entry, name, &batch.members, violations);
+            batch.has_live_member = batch.members.iter().any(|id| is_certainly_live(entry.history, *id));
+            if batch.has_live_member {
+                batch.last_live_at = now;
+            }
+        }
+    }
+}
+
+impl SubmittedJobsAreMembers {
+    fn record(&mut self, entry: &Observation, exchange: &Exchange) {
+        let owner: Arc<str> = if entry.requires_tokens { exchange.user.clone() } else { "".into() };
+        for (spec, submitted) in exchange.submitted() {
+            self.record_callback(&owner, spec, submitted);
+            // A rerun or a descendant can belong to an older batch.
+            for group in spec.groups.iter().filter(|_| spec.origin.is_none()) {
+                let batch = self.batches.entry((group.clone(), owner.clone())).or_default();
+                batch.members.insert(submitted.id);
+                // A job with a key can be a repair, which does not reopen a batch.
+                batch.is_open |= spec.unique.is_none() && spec.awaited().next().is_none();
+            }
+        }
+        match exchange.command {
+            Command::EndBatch { group } => self.close(group),
+            Command::Edit { id, .. } | Command::EditNeeds { id, .. } => self.forget_edited(entry.history, *id),
+            _ => {}
+        }
+        // Any callback can end the batch, including one that a job submitted or that a user retried.
+        for event in entry.events {
+            let Effect::Changed { job, .. } = event else { continue };
+            for on in entry.history.jobs[job].spec.awaited() {
+                if let JobRef::Group(group) = on {
+                    self.close(group);
+                }
+            }
+        }
+    }
+
+    fn record_callback(&mut self, owner: &Arc<str>, spec: &Spec, submitted: &Submitted) {
+        for depends in spec.ops[0].depends.iter().filter(|it| it.accept == ONLY_SUCCESS && !submitted.existed()) {
+            if let JobRef::Group(group) = &depends.on
+                && let Some(batch) = self.batches.get(&(group.clone(), owner.clone()))
+            {
+                self.callbacks.entry(submitted.id).or_default().extend(&batch.members);
+            }
+        }
+    }
+
+    fn close(&mut self, group: &Arc<str>) {
+        for (_, batch) in self.batches.iter_mut().filter(|((name, _), _)| name == group) {
+            batch.is_open = false;
+        }
+    }
+
+    /// An edit can remove a job from its groups, and with it the jobs that it has replaced.
+    fn forget_edited(&mut self, history: &History, edited: JobId) {
+        let batches = self.batches.values_mut().map(|batch| &mut batch.members);
+        for members in batches.chain(self.callbacks.values_mut()) {
+            members.retain(|id| !with_replacements(history, *id).contains(&edited));
+        }
+    }
+
+    fn check_callbacks(&mut self, entry: &Observation, violations: &mut Vec<Violation>) {
+        for event in entry.events {
+            if let Effect::Changed { job, status: Status::Queued | Status::Reserved | Status::Running, .. } = event
+                && let Some(members) = self.callbacks.remove(job)
+            {
+                violations.extend(check_success(entry.history, &members, &format!("callback {job} runs")));
+            }
+        }
+    }
+}
+
+impl KnownBatch {
+    fn forget_if_over(&mut self, now: WallMs) {
+        let is_idle = now.0 - self.last_live_at.0 >= GROUP_IDLE_MS;
+        if !self.has_live_member && (!self.is_open || is_idle) {
+            *self = Self::default();
+        }
+    }
+}
+
+fn check_views(entry: &Observation, name: &BatchName, members: &BTreeSet<JobId>, violations: &mut Vec<Violation>) {
+    let (group, user) = name;
+    let counts = entry.api.group(group, user);
+    if counts.outcome() == Some(Status::Success) {
+        violations.extend(check_success(entry.history, members, &format!("{name:?} has succeeded")));
+    }
+    let results = entry.api.results(group, user);
+    for id in members.iter().filter(|id| !results.jobs.contains(id) && entry.api.job(**id).is_some()) {
+        let job = &entry.history.jobs[id];
+        if !job.was_unsuccessful && !job.has_dependencies() {
+            violations.push(Fault::MemberNotListed.because(format!("the results of {name:?} lack job {id}")));
+        }
+    }
+    // The counts also include deleted members, and the callbacks in the group.
+    let is_callback = |spec: &Spec| spec.awaited().any(|on| *on == JobRef::Group(group.clone()));
+    let callbacks = entry.history.jobs.values().filter(|job| is_callback(&job.spec)).count() as u64;
+    let listed = results.jobs.len() as u64 + results.deleted;
+    if !(listed..=listed + callbacks).contains(&counts.total()) {
+        let details = format!("{name:?} has {counts:?}, but lists {:?} and {} deleted", results.jobs, results.deleted);
+        violations.push(Fault::CountsDifferFromResults.because(details));
+    }
+}
+
+fn check_success(history: &History, members: &BTreeSet<JobId>, claim: &str) -> Option<Violation> {
+    let id = members.iter().find(|id| !is_done(history, **id))?;
+    let job = &history.jobs[id];
+    let fault = if job.replaced_by.is_some() { Fault::SuccessBeforeReplacement } else { Fault::SuccessBeforeMember };
+    Some(fault.because(format!("{claim}, but job {id} is {}", job.status.name())))
+}
+
+/// Returns whether a job's work has succeeded, or is exempt. A canceled job with dependencies can be a callback that
+/// was not needed, and a replacement with dependencies can wait for the callback itself.
+fn is_done(history: &History, id: JobId) -> bool {
+    with_replacements(history, id).into_iter().any(|other| {
+        let job = &history.jobs[&other];
+        job.status == Status::Success || (job.has_dependencies() && (other != id || job.was_unsuccessful))
+    })
+}
+
+/// A failed job can have been superseded, and then no longer keeps its batch open.
+fn is_certainly_live(history: &History, id: JobId) -> bool {
+    let job = &history.jobs[&id];
+    !job.status.is_final() && (!job.was_unsuccessful || history.replacements(id).next().is_none())
+}
+
+fn with_replacements(history: &History, id: JobId) -> BTreeSet<JobId> {
+    let mut found = BTreeSet::new();
+    let mut unvisited = vec![id];
+    while let Some(id) = unvisited.pop() {
+        if found.insert(id) {
+            unvisited.extend(history.replacements(id));
+        }
+    }
+    found
+}

@@ -1,0 +1,76 @@
+//! The properties that must hold after every entry. [`super::completion`] checks the end of the log.
+
+mod batches;
+mod cost;
+mod failure_limits;
+mod steps;
+
+use raftq_types::{applied::Effect, command::QueueEntry};
+
+use super::{
+    api::Api,
+    history::{Exchange, History},
+};
+use crate::cost::EntryCost;
+
+pub trait Property {
+    fn check(&mut self, entry: &Observation, violations: &mut Vec<Violation>);
+}
+
+/// Everything that clients can observe about one entry.
+pub struct Observation<'a> {
+    pub entry: &'a QueueEntry,
+    pub exchanges: &'a [Exchange<'a>],
+    pub events: &'a [Effect],
+    pub cost: EntryCost,
+    /// Includes this entry.
+    pub history: &'a History,
+    /// Reads the state after this entry.
+    pub api: Api<'a>,
+    pub requires_tokens: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    /// A success callback ran, or a group reported success, although a submitted job had not succeeded.
+    SuccessBeforeMember,
+    /// The same, for a job that was replaced.
+    SuccessBeforeReplacement,
+    MemberNotListed,
+    CountsDifferFromResults,
+    FailureLimitIgnored,
+    /// A job was granted after the step that created it was canceled.
+    OrphanGranted,
+    /// A job that no user stopped was canceled while a step waited for it.
+    AwaitedJobCanceled,
+    StepIgnoresReplacement,
+    JobNeverFinishes,
+    UnboundedEntry,
+}
+
+pub struct Violation {
+    pub fault: Fault,
+    pub details: String,
+}
+
+pub fn all() -> Vec<Box<dyn Property>> {
+    vec![
+        Box::new(batches::SubmittedJobsAreMembers::default()),
+        Box::new(failure_limits::NewMembersAreHeld),
+        Box::new(steps::OrphansDoNotStart::default()),
+        Box::new(steps::AwaitedJobsSurvive::default()),
+        Box::new(cost::EntriesAreBounded),
+    ]
+}
+
+impl Fault {
+    pub fn because(self, details: String) -> Violation {
+        Violation { fault: self, details }
+    }
+}
+
+impl std::fmt::Display for Violation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?}: {}", self.fault, self.details)
+    }
+}
