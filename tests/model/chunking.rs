@@ -6,7 +6,7 @@ use raftq_types::{
     job::{Spec, StartTime, Status},
 };
 
-use crate::log::{Log, request, spec};
+use crate::harness::log::{Log, request, spec};
 
 /// How many deadlines one tick handles.
 const CHUNK: usize = 2_048;

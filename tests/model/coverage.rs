@@ -11,9 +11,9 @@ use raftq_types::{
     schedule::SlotOutcome,
 };
 
-use crate::{
+use crate::harness::{
     agreement::Pair,
-    long_logs::{ENTRIES, log},
+    generate::{ENTRIES, seeded_log},
     reference::{Effects, Job, Model},
 };
 
@@ -115,7 +115,7 @@ fn generate_logs_covers_every_command_and_rejection() {
     let mut seen = BTreeMap::new();
     for seed in 0..SEEDS {
         let mut pair = Pair::new();
-        for step in log(seed, ENTRIES) {
+        for step in seeded_log(seed, ENTRIES) {
             let dropped = pair.model.names_dropped;
             let (requests, answers) = pair.model_only(&step);
             for (request, answer) in requests.iter().zip(&answers) {

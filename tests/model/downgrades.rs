@@ -8,7 +8,7 @@ use raftq_types::{
     job::{Json, OpSpec, Payload, RunPolicy, Spec},
 };
 
-use crate::{agreement::Pair, log::spec, long_logs::log, random::for_each_seed};
+use crate::harness::{agreement::Pair, generate::seeded_log, log::spec, random::for_each_seed};
 
 const LEVEL: FeatureLevel = FeatureLevel(11);
 /// How the data of level 12 appears in debug output. Unlike a traversal, a search cannot overlook a nested spec.
@@ -19,7 +19,7 @@ fn downgrade_random_commands_leaves_no_newer_data() {
     let mut seen = BTreeSet::new();
     for_each_seed(3, |seed| {
         let mut pair = Pair::new();
-        for request in log(seed, 400).iter().flat_map(|entry| pair.model_only(entry).0) {
+        for request in seeded_log(seed, 400).iter().flat_map(|entry| pair.model_only(entry).0) {
             let carrier = carrier(&request.command);
             seen.extend(newer_data(&request.command).map(|data| (carrier, data)));
             if let Some(command) = prepare(request.command) {

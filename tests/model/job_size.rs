@@ -9,7 +9,7 @@ use raftq_types::{
     job::{Json, Needs, Spec, Status},
 };
 
-use crate::{
+use crate::harness::{
     log::{Log, cancel, claim, spec, success},
     reference::Job,
 };

@@ -10,7 +10,7 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use crate::log::{Log, after, cancel, claim, request, spec, success};
+use crate::harness::log::{Log, after, cancel, claim, request, spec, success};
 
 /// Regression: until its batch was stored, a deleted job was still visible and could be deleted, kicked or depended on.
 #[test]

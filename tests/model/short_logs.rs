@@ -9,7 +9,7 @@ use proptest::{
     test_runner::{Config, RngSeed},
 };
 
-use crate::{agreement::Pair, generate};
+use crate::harness::{agreement::Pair, generate};
 
 /// Small enough for a regular test run. `PROPTEST_CASES` overrides this value.
 const CASES: u32 = 500;

@@ -4,24 +4,19 @@
 //! The steps are meaningful only in the state for which they were generated. The log therefore also runs without
 //! tokens, and the core with tokens is reset to that state every few entries.
 
-use std::{
-    collections::BTreeMap,
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_core::{State, state::invariants};
 use raftq_types::{
     access::{AuthMode, Role, Roles},
     applied::CommandResponse,
     command::{Command, CommandRequest, NewToken, QueueEntry, TokenChange, TokenEdit},
     feature_level::FeatureLevel,
-    ids::{Index, WallMs},
+    ids::WallMs,
     refusal::Refusal,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use crate::{long_logs::log, store::Store, upgrades::RandomRun};
+use crate::harness::{generate::seeded_log, random_run::RandomRun, replica::Replica};
 
 const SEEDS: u64 = 36;
 const ENTRIES: usize = 200;
@@ -37,8 +32,8 @@ fn apply_with_random_tokens_preserves_invariants() {
     for seed in 0..SEEDS {
         let level = FeatureLevel(OLDEST + seed as u32 % (FeatureLevel::NEWEST.0 - OLDEST + 1));
         let (mut run, mut random) = (RandomRun::at(level), StdRng::seed_from_u64(seed));
-        for steps in log(seed, ENTRIES).chunks(BRANCH) {
-            let mut branch = Branch::of(&run.replica.state, &run.replica.store, &mut random);
+        for steps in seeded_log(seed, ENTRIES).chunks(BRANCH) {
+            let mut branch = Branch::of(&run.replica, &mut random);
             for log_step in steps.iter().flat_map(|step| run.step(step)) {
                 branch.apply(log_step.entry, &mut random, &mut seen);
             }
@@ -53,26 +48,22 @@ fn apply_with_random_tokens_preserves_invariants() {
 }
 
 /// The core with tokens, starting at some entry.
-struct Branch {
-    level: FeatureLevel,
-    state: State,
-    store: Store,
-}
+struct Branch(Replica);
 
 impl Branch {
-    fn of(state: &State, store: &Store, random: &mut StdRng) -> Self {
-        let level = state.level();
-        let mut branch = Self { level, state: state.clone(), store: store.clone() };
-        let clocks = branch.state.position().clocks;
+    fn of(replica: &Replica, random: &mut StdRng) -> Self {
+        let mut replica = replica.clone();
+        let level = replica.state.level();
+        let clocks = replica.clocks;
         let mut commands: Vec<Command> = (0..TOKENS).map(|number| create(number, clocks.wall, random)).collect();
         commands.push(Command::Token(TokenChange::Revoke { id: id(0) }));
         let modes = [AuthMode::Require, AuthMode::Observe, AuthMode::RequireApart, AuthMode::RequireSameUser];
         let known = if level.rules().command_isolation { &modes[..] } else { &modes[..2] };
         commands.push(Command::AuthMode(*known.choose(random).expect("there are modes")));
-        let requests = commands.into_iter().map(by_root);
-        let (requests, leader_term) = (requests.collect(), branch.state.position().leader_term);
-        branch.run(&QueueEntry { clocks, leader_term, requests });
-        branch
+        let requests = commands.into_iter().map(by_root).collect();
+        let entry = QueueEntry { clocks, leader_term: replica.leader_term, requests };
+        replica.apply(&entry);
+        Self(replica)
     }
 
     fn apply(&mut self, mut entry: QueueEntry, random: &mut StdRng, seen: &mut Seen) {
@@ -83,31 +74,15 @@ impl Branch {
             }
         }
         if random.random_bool(0.2) {
-            entry.requests.push(by_root(Command::Token(change(self.level, entry.clocks.wall, random))));
+            entry.requests.push(by_root(Command::Token(change(self.0.state.level(), entry.clocks.wall, random))));
         }
-        let answers = self.run(&entry);
+        let answers = self.0.apply(&entry).answers;
+        self.0.reload();
         for (request, answer) in entry.requests.iter().zip(&answers) {
             if let Command::As(_, command) = &request.command {
                 note(seen, command, answer);
             }
         }
-    }
-
-    fn run(&mut self, entry: &QueueEntry) -> Vec<CommandResponse> {
-        let index = Index(self.state.position().index.0 + 1);
-        let apply = AssertUnwindSafe(|| {
-            let answers = self.state.apply(&self.store, index, entry).answers;
-            self.store.take(self.state.take_changes());
-            invariants::check(&self.state);
-            let mut loaded = State::load(&self.store);
-            loaded.set_level(self.level);
-            assert!(loaded.is_same(&self.state), "a restart would load another state");
-            answers
-        });
-        catch_unwind(apply).unwrap_or_else(|panic| {
-            eprintln!("level {}: {entry:#?}", self.level);
-            resume_unwind(panic)
-        })
     }
 }
 

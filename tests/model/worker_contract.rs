@@ -13,10 +13,9 @@ use raftq_types::{
     refusal::{Refusal, StateCause},
 };
 
-use crate::{
-    generate::{EntrySeed, RequestBuilder, attempts_log},
+use crate::harness::{
+    generate::{EntrySeed, RequestBuilder, attempts_log, draw, seeded_log},
     log::{claim, request, spec},
-    long_logs::{draw, log},
     random::for_each_seed,
     replica::Replica,
 };
@@ -41,7 +40,7 @@ struct Run<'a> {
 fn apply_random_requests_keeps_worker_contract() {
     let mut reached = BTreeMap::new();
     for_each_seed(24, |seed| {
-        let entries = if seed.is_multiple_of(6) { log(seed, 250) } else { draw(seed, &attempts_log(8)) };
+        let entries = if seed.is_multiple_of(6) { seeded_log(seed, 250) } else { draw(seed, &attempts_log(8)) };
         let (replica, builder) = (Replica::new(), RequestBuilder::new());
         let mut run = Run { replica, builder, grace_ends: BTreeMap::new(), reached: &mut reached };
         run.replica.checks_every_entry = false;
@@ -73,7 +72,7 @@ impl Run<'_> {
             }
             let leased = self.replica.live_jobs().filter(|job| job.lease().is_some());
             let before: Leased = leased.map(|job| (job.id, job.clone())).collect();
-            let is_retry = self.replica.state.may_have_response(&self.replica.store, &request);
+            let is_retry = self.replica.state.may_have_response(&self.replica.rows, &request);
             let response = self.replica.send(request.clone());
             self.builder.answered(&response);
             match (&request.command, &response) {
@@ -95,14 +94,14 @@ impl Run<'_> {
 
     /// A claim that the leader keeps out of the log would have granted nothing and written only the log position.
     fn check_idle_claim(&mut self, request: &CommandRequest) {
-        let Replica { state, store, clocks, .. } = &self.replica;
-        let is_idle = state.is_idle_claim(store, request, clocks.wall);
+        let state = &self.replica.state;
+        let is_idle = state.is_idle_claim(&self.replica.rows, request, self.replica.clocks.wall);
         let mut copy = self.replica.clone();
         (copy.clocks.cluster, copy.leader_term) = (state.position().clocks.cluster, state.position().leader_term);
         let is_empty = copy.send(request.clone()) == CommandResponse::Claimed(Vec::new());
         let has_same_jobs = copy.live_jobs().eq(self.replica.live_jobs());
         if is_idle {
-            let rows = |replica: &Replica| replica.store.rows.keys().filter(|key| **key != RowKey::Counters).count();
+            let rows = |replica: &Replica| replica.rows.rows.keys().filter(|key| **key != RowKey::Counters).count();
             assert!(is_empty && has_same_jobs && rows(&copy) == rows(&self.replica), "{request:?} is not idle");
             self.note("idle claim");
         } else if is_empty && !has_same_jobs {

@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 
 use raftq_types::{feature_level::FeatureLevel, job::Spec};
 
-use super::cluster::{Cluster, Task, Worker};
-use crate::log::success;
+use crate::harness::{
+    cluster::{Cluster, Task, Worker},
+    log::success,
+};
 
 /// `RAFTQ_JOBS=100000` measures a larger queue. The number must be a multiple of 1,000.
 fn jobs() -> usize {
@@ -22,7 +24,7 @@ fn cost(spec: impl Fn(usize) -> Spec) -> Duration {
     for first in (0..jobs()).step_by(1_000) {
         cluster.replica.submit_all((first..first + 1_000).map(&spec));
     }
-    let (claim, mut replica) = (cluster.offer(0).expect("the worker is idle"), cluster.replica);
+    let (claim, mut replica) = (cluster.workers[0].offer().expect("the worker is idle"), cluster.replica);
     let round = |_| {
         let began = Instant::now();
         for _ in 0..2 {

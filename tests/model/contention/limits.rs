@@ -4,12 +4,11 @@
 use raftq_types::{command::Command, feature_level::FeatureLevel, job::Status};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::{
-    assert_holds_only_now, assert_holds_only_now_for_seeds,
+use crate::harness::{
     cluster::{Cluster, Task, Worker},
-    require,
+    levels::{assert_holds_only_now, assert_holds_only_now_for_seeds, require},
+    random::pick,
 };
-use crate::random::pick;
 
 #[test]
 fn slot_in_random_cluster_never_goes_to_a_lower_priority_than_an_available_worker_could_run() {
@@ -41,7 +40,7 @@ fn slot_in_random_cluster_never_goes_to_a_lower_priority_than_an_available_worke
 fn slot_is_not_left_for_an_urgent_job_whose_worker_is_busy_paused_or_dead() {
     let make_unavailable: [fn(&mut Cluster); 3] = [
         |cluster| _ = cluster.submit(1, &Task::new("hi", 1_000).priority(-2)),
-        |cluster| cluster.workers[1].is_dead = true,
+        |cluster| cluster.silence_worker("w1"),
         |cluster| {
             cluster.submit(1, &Task::new("hi", 1).priority(-2));
             cluster.run_for_s(0);
@@ -65,10 +64,10 @@ fn slot_that_was_left_for_a_worker_that_died_returns_after_two_seconds() {
     cluster.define_limit("db", "1");
     let bulk = cluster.submit(1, &Task::new("lo", 1).limit("db"));
     cluster.submit(1, &Task::new("hi", 1).priority(-1).limit("db"));
-    let mut claim = cluster.offer(0).expect("the worker is idle");
-    claim.rivals.extend(cluster.offer(1));
+    let mut claim = cluster.workers[0].offer().expect("the worker is idle");
+    claim.rivals.extend(cluster.workers[1].offer());
     assert_eq!(cluster.replica.claim(claim), []);
-    cluster.workers[1].is_dead = true;
+    cluster.silence_worker("w1");
     assert_eq!(cluster.wait_s(bulk, 10), Some(2));
 }
 

@@ -3,12 +3,11 @@
 use raftq_types::{command::Command, feature_level::FeatureLevel, ids::JobId};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::{
-    assert_holds_only_now, assert_holds_only_now_for_seeds,
+use crate::harness::{
     cluster::{Cluster, Task, Worker},
-    require,
+    levels::{assert_holds_only_now, assert_holds_only_now_for_seeds, require},
+    random::pick,
 };
-use crate::random::pick;
 
 /// Almost a day. A simulated worker does not renew its leases, which last one day.
 const DAY_S: u64 = 86_000;
@@ -138,7 +137,7 @@ fn reservation_moves_to_the_worker_that_is_free_sooner() {
 fn reservation_on_a_worker_that_is_paused_or_dies_moves_to_another_worker() {
     let remove: [fn(&mut Cluster); 2] = [
         |cluster| cluster.replica.accept(Command::PauseWorker { id: "w0".into(), paused: true }),
-        |cluster| cluster.workers[0].is_dead = true,
+        |cluster| cluster.silence_worker("w0"),
     ];
     for remove in remove {
         let mut cluster = busy_cluster(FeatureLevel::NEWEST, 2, &Task::new("g", 800).declares_s(800));

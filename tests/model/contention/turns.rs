@@ -3,12 +3,11 @@
 use raftq_types::{feature_level::FeatureLevel, ids::Priority, job::Spec, resources::GPU};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
-use super::{
-    PREVIOUS_LEVEL, Verdict, assert_holds_only_now, assert_holds_only_now_for_seeds,
+use crate::harness::{
     cluster::{Cluster, Task, Worker},
-    require,
+    levels::{PREVIOUS_LEVEL, Verdict, assert_holds_only_now, assert_holds_only_now_for_seeds, require},
+    random::pick,
 };
-use crate::random::pick;
 
 const TENANTS: [&str; 3] = ["ann", "bob", "cy"];
 
@@ -33,10 +32,9 @@ fn tenants_with_random_other_work_get_equal_turns_at_the_contended_thing() {
             cluster.define_limit(tenant, "5");
             let own = [contended(task()), contended(task()).limit(tenant)];
             let other = [task(), task().kind("etl"), task().limit("wide"), task().kind("etl").priority(1)];
-            tasks.push(Task {
-                spec: Spec { comment: Some("contended".into()), ..pick(random, &own).spec },
-                run_ms: 3_000,
-            });
+            let mut task = Task { run_ms: 3_000, ..pick(random, &own) };
+            task.spec.comment = Some("contended".into());
+            tasks.push(task);
             tasks.extend(other.into_iter().filter(|_| random.random_bool(0.4)));
         }
         tasks.shuffle(random);

@@ -8,8 +8,7 @@ use raftq_types::{
     rate::Rate,
 };
 
-use super::rates::with_rate;
-use crate::replica::Replica;
+use crate::harness::{jobs::with_rate, replica::Replica};
 
 const CUSTOMERS: u64 = 20_000;
 const BATCH: u64 = 5_000;

@@ -12,8 +12,8 @@ use raftq_types::{
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::rates::is_announced;
-use crate::{
+use crate::harness::{
+    jobs::is_announced,
     log::{claim, spec, success},
     random::{for_each_seed, pick},
     replica::{PREVIOUS_SCHEDULER_LEVEL, Replica},

@@ -9,9 +9,9 @@ use raftq_types::{
     job::{JobRef, OnConflict, Payload, Spec, StartTime, Status},
 };
 
-use super::failure;
-use crate::{
+use crate::harness::{
     generate::StateView,
+    jobs::failure,
     log::{after, cancel, spec, success},
     replica::Replica,
 };
@@ -76,7 +76,7 @@ fn replace_started_job_never_runs_the_old_payload_last() {
         assert_eq!((replica.status(old), replica.job(old).extras().replaced_by), (Status::Canceled, Some(new)));
         replica.advance(DELAY_MS + 1);
         replica.run_to_success(new);
-        let group = replica.state.group(&replica.store, "index", |_| true).expect("the group has a job");
+        let group = replica.state.group(&replica.rows, "index", |_| true).expect("the group has a job");
         assert_eq!(group.counts.outcome(), Some(Status::Success));
     }
 }

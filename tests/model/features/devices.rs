@@ -10,8 +10,8 @@ use raftq_types::{
     resources::{GPU, Supplies, Supply, UNIT_MILLI},
 };
 
-use super::failure;
-use crate::{
+use crate::harness::{
+    jobs::failure,
     log::{claim, spec, success},
     replica::Replica,
 };

@@ -2,19 +2,18 @@
 
 use raftq_types::{
     applied::CommandResponse,
-    command::{Claim, Command, LeaseAction, LeaseItem, WorkerChange},
+    command::{Claim, Command, LeaseAction, LeaseItem},
     ids::JobId,
-    job::{Json, LEASE_MS_MAX, Status},
+    job::{LEASE_MS_MAX, Status},
     limits::WORKER_SILENCE_MS,
     refusal::Refusal,
 };
 
-use crate::{
+use crate::harness::{
+    jobs::{TTL_MS, evict, register},
     log::{claim, spec, success},
     replica::Replica,
 };
-
-const TTL_MS: u64 = 60_000;
 
 #[test]
 fn evict_silent_worker_requeues_its_jobs_and_fences_its_leases() {
@@ -65,14 +64,6 @@ fn pause_worker_lets_its_jobs_finish_and_outlasts_its_registration() {
     assert_eq!(replica.take(1), []);
     replica.accept(Command::PauseWorker { id: "w".into(), paused: false });
     assert_eq!(replica.take(1), [waiting]);
-}
-
-pub fn register() -> Command {
-    Command::Worker(WorkerChange::Put { id: "w".into(), info: Json("{}".into()), ttl_ms: TTL_MS, resources: None })
-}
-
-pub fn evict(force: bool) -> Command {
-    Command::Worker(WorkerChange::Evict { id: "w".into(), force })
 }
 
 fn with_busy_worker() -> (Replica, JobId) {

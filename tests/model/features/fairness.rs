@@ -12,7 +12,7 @@ use raftq_types::{
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use crate::{
+use crate::harness::{
     log::{spec, success},
     random::{for_each_seed, pick},
     replica::Replica,

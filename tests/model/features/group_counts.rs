@@ -11,9 +11,9 @@ use raftq_types::{
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::{failure, in_group};
-use crate::{
+use crate::harness::{
     generate::StateView,
+    jobs::{failure, in_group},
     log::{after, spec, success},
     random::{for_each_seed, pick},
     replica::{GROUP_TOTALS_LEVEL, PREVIOUS_SCHEDULER_LEVEL, Replica},
@@ -86,7 +86,7 @@ fn check_counts(replica: &Replica) {
 }
 
 fn counts(replica: &Replica, group: &str, queues: &[&str]) -> GroupCounts {
-    let summary = replica.state.group(&replica.store, group, |queue| queues.contains(&queue));
+    let summary = replica.state.group(&replica.rows, group, |queue| queues.contains(&queue));
     summary.map(|summary| summary.counts).unwrap_or_default()
 }
 

@@ -6,8 +6,8 @@ use raftq_types::{
     job::{FailureRule, FinalStatuses, JobRef, Spec, StartTime, Status},
 };
 
-use super::in_group;
-use crate::{
+use crate::harness::{
+    jobs::in_group,
     log::{after, cancel, success},
     replica::Replica,
 };
@@ -137,5 +137,5 @@ fn submit_callbacks(replica: &mut Replica) -> Vec<(JobId, Option<Status>)> {
 }
 
 fn group_outcome(replica: &Replica) -> Option<Status> {
-    replica.state.group(&replica.store, "batch", |_| true).expect("the group has jobs").counts.outcome()
+    replica.state.group(&replica.rows, "batch", |_| true).expect("the group has jobs").counts.outcome()
 }

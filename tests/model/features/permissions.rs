@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    access::{AuthMode, Role, Roles},
+    access::Role,
     applied::CommandResponse,
     command::{
-        Command, CommandRequest, JobEdit, LeaseAction, LeaseActionModifier, LeaseItem, LimitChange, NewToken,
-        PolicyChange, TokenChange, TokenEdit,
+        Command, JobEdit, LeaseAction, LeaseActionModifier, LeaseItem, LimitChange, PolicyChange, TokenChange,
+        TokenEdit,
     },
     ids::JobId,
     job::{OnConflict, Payload, Spec, Status},
@@ -15,21 +15,13 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::{
-    eviction::{evict, register},
-    in_group, in_limit_group,
-};
-use crate::{
+use crate::harness::{
+    clients::{Client, with_tokens},
     generate::StateView,
+    jobs::{evict, in_group, in_limit_group, register},
     log::{claim, spec},
     replica::Replica,
 };
-
-/// A token and its user.
-pub struct Client {
-    id: Arc<str>,
-    user: &'static str,
-}
 
 #[test]
 fn change_scheduler_settings_requires_role_and_scope() {
@@ -86,7 +78,7 @@ fn delay_limit_by_worker_is_capped_by_the_policy() {
         let job = replica.submit(in_limit_group("smtp"));
         replica.start(job);
         let delay = LeaseActionModifier::DelayLimit { name: None, delay_ms: DELAY_MS_MAX };
-        replica.call(job, LeaseAction::With(Box::new(super::failure()), delay));
+        replica.call(job, LeaseAction::With(Box::new(crate::harness::jobs::failure()), delay));
         let until = replica.state.limit("smtp").blocked_until.expect("the group is delayed");
         assert_eq!(until.0 - replica.state.position().clocks.wall.0, expected_ms);
     }
@@ -168,40 +160,4 @@ fn release_with_delay_limit_cannot_delay_unrelated_group() {
     let action = LeaseAction::With(Box::new(LeaseAction::Release { delay_ms: 0, reason: None }), delay);
     worker.run(&mut replica, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None });
     assert_eq!(replica.state.limit("sms").blocked_until, None);
-}
-
-pub fn with_tokens() -> Replica {
-    let mut replica = Replica::new();
-    Client::new(&mut replica, "ops", Role::Admin, "*");
-    replica.accept(Command::AuthMode(AuthMode::RequireApart));
-    replica
-}
-
-impl Client {
-    /// Creates a token for a user whose name has three letters.
-    pub fn new(replica: &mut Replica, user: &'static str, role: Role, queue: &str) -> Self {
-        let token = NewToken {
-            name: user.into(),
-            user: user.into(),
-            roles: Roles::from_roles([role]),
-            queues: if queue == "*" { Vec::new() } else { vec![queue.into()] },
-            speaks_for_others: false,
-            run_as: None,
-            digest: [user.as_bytes()[0]; 32],
-            expires_at: None,
-        };
-        let id: Arc<str> = format!("token{user}").into();
-        replica.accept(Command::Token(TokenChange::Create { id: id.clone(), token: Box::new(token) }));
-        Self { id, user }
-    }
-
-    pub fn run(&self, replica: &mut Replica, command: Command) -> CommandResponse {
-        let command = Command::As(self.id.clone(), Box::new(command));
-        replica.send(CommandRequest { principal: self.user.into(), key: None, command })
-    }
-
-    pub fn submit(&self, replica: &mut Replica, spec: Spec) {
-        let spec = Spec { submitted_by: Some(self.user.into()), ..spec };
-        self.run(replica, Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false });
-    }
 }

@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 
 use raftq_types::{
-    applied::Effect,
     command::{LeaseAction, LeaseActionModifier, LimitChange},
-    job::Spec,
     rate::Rate,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::{failure, in_limit_group};
-use crate::{
-    log::{spec, success},
+use crate::harness::{
+    jobs::{failure, in_limit_group, is_announced, with_rate},
+    log::success,
     random::{for_each_seed, pick},
     replica::Replica,
 };
@@ -142,10 +140,6 @@ fn claim_that_expires_old_claims_announces_the_freed_slots() {
     assert_eq!(replica.take(10).len(), 2);
 }
 
-pub fn with_rate(name: &str, rate: Rate) -> Spec {
-    Spec { limits: vec![(name.into(), None)], rates: [(name.into(), rate)].into(), ..spec() }
-}
-
 /// Ticks at the state's deadlines until an effect wakes the waiting claims.
 fn wait_for_announcement(replica: &mut Replica) {
     replica.effects.clear();
@@ -153,8 +147,4 @@ fn wait_for_announcement(replica: &mut Replica) {
         let at = replica.next_tick().expect("a deadline wakes the waiting jobs");
         replica.advance(at - replica.now());
     }
-}
-
-pub fn is_announced(replica: &Replica) -> bool {
-    replica.effects.iter().any(|effect| matches!(effect, Effect::Ready { .. }))
 }

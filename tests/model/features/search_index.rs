@@ -12,12 +12,12 @@ use raftq_types::{
     limits::RETENTION_CHUNK,
 };
 
-use crate::{
+use crate::harness::{
     generate::StateView,
     log::spec,
     random::for_each_seed,
+    random_run::RandomRun,
     replica::{PREVIOUS_SCHEDULER_LEVEL, Replica},
-    upgrades::RandomRun,
 };
 
 #[test]
@@ -134,5 +134,5 @@ fn stored_index(replica: &Replica) -> BTreeMap<(SearchTerm, u64), u64> {
         (RowKey::Search(term, span), Row::Count(bits)) => Some(((term.clone(), *span), *bits)),
         _ => None,
     };
-    replica.store.rows.iter().filter_map(index_row).collect()
+    replica.rows.rows.iter().filter_map(index_row).collect()
 }

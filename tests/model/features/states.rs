@@ -9,8 +9,8 @@ use raftq_types::{
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::failure;
-use crate::{
+use crate::harness::{
+    jobs::failure,
     log::{cancel, spec},
     random::{for_each_seed, pick},
     replica::Replica,

@@ -5,17 +5,14 @@ use raftq_types::{
     feature_level::FeatureLevel,
     ids::Priority,
     job::{Needs, StartTime},
-    rate::Rate,
     resources::{GPU, Supplies, Supply},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::{
-    cluster::Cluster,
-    task::Task,
-    worker::{Machine, POOL},
+use crate::harness::{
+    cluster::{Cluster, POOL, Task, Worker},
+    random::{for_each_seed, pick},
 };
-use crate::random::{for_each_seed, pick};
 
 const EVENTS: usize = 80;
 const NAMES: [&str; 4] = ["a", "b", "c", POOL];
@@ -29,9 +26,9 @@ fn run_random_cluster_starts_every_job_that_fits_an_idle_worker() {
         let machines = NAMES.map(|name| machine(name, random));
         let mut cluster = Cluster::at(FeatureLevel::NEWEST);
         cluster.replica.checks_every_entry = false;
-        cluster.define_limit("db", Some(1), None);
-        cluster.define_limit("smtp", None, Some(Rate { count: 2, per_ms: 20_000 }));
-        cluster.define_limit("api", Some(2), Some(Rate { count: 3, per_ms: 10_000 }));
+        cluster.define_limit("db", "1");
+        cluster.define_limit("smtp", "2/20s");
+        cluster.define_limit("api", "2 3/10s");
         let bury_impossible = Some(random.random());
         cluster.replica.accept(Command::Policy(PolicyChange { bury_impossible, ..PolicyChange::default() }));
         for _ in 0..EVENTS {
@@ -52,10 +49,10 @@ fn run_for(cluster: &mut Cluster, ms: u64) {
     }
 }
 
-fn event(cluster: &mut Cluster, machines: &[Machine], random: &mut StdRng) {
+fn event(cluster: &mut Cluster, machines: &[Worker], random: &mut StdRng) {
     let machine = pick(random, machines);
-    let name = machine.name;
-    let is_up = cluster.workers.get(name).is_some_and(|worker| worker.left_at.is_none());
+    let name = &*machine.claim.worker.clone();
+    let is_up = cluster.worker(name).is_some_and(|worker| worker.left_at.is_none());
     match random.random_range(0..20) {
         0..4 => cluster.start_worker(machine),
         4 | 5 if is_up => cluster.stop_worker(name),
@@ -72,7 +69,7 @@ fn event(cluster: &mut Cluster, machines: &[Machine], random: &mut StdRng) {
         11 | 12 => cluster.replica.reload(),
         _ => {
             for _ in 0..random.random_range(1..4) {
-                cluster.submit(task(random));
+                cluster.submit(1, &task(random));
             }
         }
     }
@@ -81,15 +78,13 @@ fn event(cluster: &mut Cluster, machines: &[Machine], random: &mut StdRng) {
 /// Adds a worker that has everything. Every job must then succeed or fail, and no job can wait forever.
 fn finish_all_jobs(cluster: &mut Cluster) {
     for name in cluster.paused_workers.clone() {
-        cluster.pause_worker(name, false);
+        cluster.pause_worker(&name, false);
     }
     QUEUES.into_iter().for_each(|queue| cluster.pause_queue(queue, false));
     let supplies = Supplies(all_supplies(4).into_iter().map(|(name, supply)| (name.into(), supply)).collect());
-    cluster.start_worker(Machine {
-        supplies,
-        programs: vec!["sh", "ffmpeg"],
-        ..Machine::new("last", &QUEUES, 8, 16_000)
-    });
+    let mut last = Worker { programs: vec!["sh", "ffmpeg"], ..Worker::named("last", &QUEUES, 8, 16_000) };
+    last.claim.named_resources = supplies;
+    cluster.start_worker(last);
     run_for(cluster, 900_000);
     let waiting = cluster.replica.live_jobs().filter(|job| !job.has_failed());
     let waiting: Vec<_> = waiting.map(|job| (job, cluster.replica.state.wait_reasons(job.id))).collect();
@@ -101,20 +96,20 @@ fn all_supplies(gpus: usize) -> [(&'static str, Supply); 3] {
     [(GPU, Supply::Devices(vec![1_000; gpus])), ("io", Supply::Amount(3_000)), ("avx512", Supply::Label)]
 }
 
-fn machine(name: &'static str, random: &mut StdRng) -> Machine {
+fn machine(name: &str, random: &mut StdRng) -> Worker {
     let supplies = all_supplies(random.random_range(1..4)).into_iter().filter(|_| random.random());
     let supplies = Supplies(supplies.map(|(name, supply)| (name.into(), supply)).collect());
     let queues = pick(random, &[&QUEUES[..], &QUEUES[..], &QUEUES[..1], &QUEUES[1..]]);
-    Machine {
-        supplies,
-        programs: pick(random, &[&["sh"][..], &["sh", "ffmpeg"]]).to_vec(),
-        largest_first: random.random_bool(0.3),
-        ..Machine::new(name, queues, random.random_range(1..5), pick(random, &[1_000, 1_500, 4_000]))
-    }
+    let mut worker = Worker::named(name, queues, random.random_range(1..5), pick(random, &[1_000, 1_500, 4_000]));
+    worker.programs = pick(random, &[&["sh"][..], &["sh", "ffmpeg"]]).to_vec();
+    worker.claim.named_resources = supplies;
+    worker.claim.largest_first = random.random_bool(0.3);
+    worker
 }
 
 fn task(random: &mut StdRng) -> Task {
-    let mut task = Task::new(pick(random, &QUEUES), pick(random, &["sh", "sh", "sh", "ffmpeg", "ffmpeg", "mistyped"]));
+    let mut task =
+        Task::command(pick(random, &QUEUES), pick(random, &["sh", "sh", "sh", "ffmpeg", "ffmpeg", "mistyped"]));
     task.run_ms = pick(random, &[1_000, 5_000, 20_000]);
     let spec = &mut task.spec;
     spec.priority = Some(Priority(random.random_range(-1..2)));

@@ -8,12 +8,10 @@ use raftq_types::{
     job::{LEASE_MS_MAX, Needs, Status},
 };
 
-use super::{
-    cluster::{Cluster, Starvation},
-    task::Task,
-    worker::{Machine, POOL},
+use crate::harness::{
+    cluster::{Cluster, POOL, Starvation, Task, Worker},
+    replica::PREVIOUS_SCHEDULER_LEVEL,
 };
-use crate::replica::PREVIOUS_SCHEDULER_LEVEL;
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -54,7 +52,7 @@ fn raise_level_with_starving_job_starts_the_job() {
         cluster.replica.state.set_level(FeatureLevel::NEWEST);
         cluster.replica.advance(0);
         // A waiting claim times out eventually, and the worker sends a new claim.
-        cluster.workers.values_mut().for_each(|worker| worker.has_news = true);
+        cluster.workers.iter_mut().for_each(|worker| worker.has_news = true);
         assert_eq!(cluster.run_for(2 * MINUTE_MS), Ok(()));
         assert_eq!(cluster.replica.status(job), Status::Success);
     }
@@ -63,7 +61,7 @@ fn raise_level_with_starving_job_starts_the_job() {
 #[test]
 fn restart_worker_with_installed_program_runs_excluded_job() {
     let (mut cluster, job) = job_excluded_from_idle_worker();
-    cluster.start_worker(Machine { programs: vec!["sh", "ffmpeg"], ..Machine::new("idle", &["q"], 4, 1_000) });
+    cluster.start_worker(Worker { programs: vec!["sh", "ffmpeg"], ..Worker::named("idle", &["q"], 4, 1_000) });
     assert_eq!(cluster.run_for(MINUTE_MS), Ok(()));
     assert_eq!(cluster.replica.status(job), Status::Success);
 }
@@ -90,11 +88,11 @@ fn stop_last_untried_worker_while_excluded_job_is_on_hold_fails_job_after_unhold
 #[test]
 fn crash_last_untried_worker_while_it_holds_excluded_job_fails_job_after_lease_expires() {
     let mut cluster = Cluster::at(FeatureLevel::NEWEST);
-    cluster.start_worker(Machine::new("idle", &["q"], 1, 1_000));
-    cluster.start_worker(Machine { programs: vec!["ffmpeg"], ..Machine::new("other", &["q"], 1, 1_000) });
-    let mut task = Task::new("q", "ffmpeg");
+    cluster.start_worker(Worker::named("idle", &["q"], 1, 1_000));
+    cluster.start_worker(Worker { programs: vec!["ffmpeg"], ..Worker::named("other", &["q"], 1, 1_000) });
+    let mut task = Task::command("q", "ffmpeg");
     task.spec.policy.lease_ms = 10 * MINUTE_MS;
-    let job = cluster.submit(task);
+    let job = cluster.submit(1, &task);
     assert_eq!(cluster.run_for(1_000), Ok(()));
     assert_eq!((cluster.replica.status(job), cluster.tasks[&job].grants), (Status::Running, 2));
     cluster.crash_worker("other");
@@ -105,19 +103,19 @@ fn crash_last_untried_worker_while_it_holds_excluded_job_fails_job_after_lease_e
 #[test]
 fn restart_worker_with_orphaned_lease_reserves_nothing_for_job_that_cannot_fit() {
     let with_ram = |ram_mb| {
-        let mut task = Task::new("q", "sh");
+        let mut task = Task::command("q", "sh");
         task.spec.needs = Some(Needs { ram_mb, ..Needs::default() });
         task
     };
     let mut cluster = Cluster::at(FeatureLevel::NEWEST);
-    cluster.submit(with_ram(1_500));
+    cluster.submit(1, &with_ram(1_500));
     assert_eq!(cluster.run_for(5 * MINUTE_MS), Ok(()));
-    cluster.start_worker(Machine::new("idle", &["q"], 2, 1_000));
-    cluster.submit(with_ram(800));
+    cluster.start_worker(Worker::named("idle", &["q"], 2, 1_000));
+    cluster.submit(1, &with_ram(800));
     assert_eq!(cluster.run_for(1_000), Ok(()));
     cluster.crash_worker("idle");
-    cluster.start_worker(Machine::new("idle", &["q"], 2, 1_000));
-    let job = cluster.submit(with_ram(100));
+    cluster.start_worker(Worker::named("idle", &["q"], 2, 1_000));
+    let job = cluster.submit(1, &with_ram(100));
     assert_eq!(cluster.run_for(10_000), Ok(()));
     assert_eq!(cluster.replica.status(job), Status::Success);
 }
@@ -128,7 +126,7 @@ fn run_excluded_job_elsewhere_marks_first_worker_unhealthy() {
     let is_unhealthy =
         |cluster: &Cluster| cluster.replica.state.unhealthy(&cluster.replica.state.workers()["idle"]).is_some();
     assert!(!is_unhealthy(&cluster));
-    cluster.start_worker(Machine { programs: vec!["ffmpeg"], ..Machine::new("other", &["q"], 1, 1_000) });
+    cluster.start_worker(Worker { programs: vec!["ffmpeg"], ..Worker::named("other", &["q"], 1, 1_000) });
     assert_eq!(cluster.run_for(MINUTE_MS), Ok(()));
     assert_eq!(cluster.replica.status(job), Status::Success);
     assert!(is_unhealthy(&cluster));
@@ -150,12 +148,12 @@ fn run_job_that_crashes_its_worker_fails_only_that_job() {
 /// Runs 20 jobs on a worker with 20 slots, which restarts after each crash. Returns the job that causes the crashes.
 fn crash_among_twenty_jobs(level: FeatureLevel, position: usize) -> (Cluster, JobId) {
     let mut cluster = Cluster::at(level);
-    let machine = Machine::new("worker", &["q"], 20, 1_000);
-    let jobs: Vec<JobId> = (0..20).map(|_| cluster.submit(Task::new("q", "sh"))).collect();
+    let machine = Worker::named("worker", &["q"], 20, 1_000);
+    let jobs: Vec<JobId> = (0..20).map(|_| cluster.submit(1, &Task::command("q", "sh"))).collect();
     cluster.start_worker(machine.clone());
     for _ in 0..10 * 60 {
         assert_eq!(cluster.run_for(1_000), Ok(()));
-        if cluster.workers["worker"].runs.contains_key(&jobs[position]) {
+        if cluster.workers[0].runs.contains_key(&jobs[position]) {
             cluster.crash_worker("worker");
             cluster.start_worker(machine.clone());
         }
@@ -166,7 +164,7 @@ fn crash_among_twenty_jobs(level: FeatureLevel, position: usize) -> (Cluster, Jo
 fn assert_starves_under_previous_rules(scenario: Scenario) {
     let mut cluster = Cluster::at(PREVIOUS_SCHEDULER_LEVEL);
     let job = scenario(&mut cluster);
-    assert_eq!(cluster.run_for(10 * MINUTE_MS), Err(Starvation { job, worker: "idle" }));
+    assert_eq!(cluster.run_for(10 * MINUTE_MS), Err(Starvation { job, worker: "idle".into() }));
 }
 
 fn assert_succeeds_under_newest_rules(scenario: Scenario) -> Cluster {
@@ -181,43 +179,43 @@ fn assert_succeeds_under_newest_rules(scenario: Scenario) -> Cluster {
 fn mistyped_commands(cluster: &mut Cluster) -> JobId {
     start_idle_and_busy_workers(cluster);
     for _ in 0..100 {
-        cluster.submit(Task::new("q", "mistyped"));
+        cluster.submit(1, &Task::command("q", "mistyped"));
     }
-    cluster.submit(Task::new("q", "sh"))
+    cluster.submit(1, &Task::command("q", "sh"))
 }
 
 /// A job runs out of memory on the only worker. The pool's machine is larger, but the pool is off.
 fn disabled_pool(cluster: &mut Cluster) -> JobId {
-    cluster.start_worker(Machine::new(POOL, &["default"], 4, 16_000));
+    cluster.start_worker(Worker::named(POOL, &["default"], 4, 16_000));
     cluster.stop_worker(POOL);
-    cluster.start_worker(Machine::new("idle", &["default"], 1, 1_000));
-    cluster.submit(Task::new("default", "sh").exceeding_memory())
+    cluster.start_worker(Worker::named("idle", &["default"], 1, 1_000));
+    cluster.submit(1, &Task::command("default", "sh").exceeding_memory())
 }
 
 /// A job runs out of memory and then requests more than the remaining worker has. Nothing else causes a tick.
 fn departed_large_worker(cluster: &mut Cluster) -> JobId {
-    cluster.start_worker(Machine::new("large", &["q"], 1, 16_000));
-    let job = cluster.submit(Task::new("q", "sh").exceeding_memory());
+    cluster.start_worker(Worker::named("large", &["q"], 1, 16_000));
+    let job = cluster.submit(1, &Task::command("q", "sh").exceeding_memory());
     assert_eq!(cluster.run_for(3_000), Ok(()));
     cluster.stop_worker("large");
-    cluster.start_worker(Machine::new("idle", &["q"], 1, 1_000));
+    cluster.start_worker(Worker::named("idle", &["q"], 1, 1_000));
     job
 }
 
 fn job_excluded_from_idle_worker() -> (Cluster, JobId) {
     let mut cluster = Cluster::at(FeatureLevel::NEWEST);
     start_idle_and_busy_workers(&mut cluster);
-    let job = cluster.submit(Task::new("q", "ffmpeg"));
+    let job = cluster.submit(1, &Task::command("q", "ffmpeg"));
     assert_eq!(cluster.run_for(2 * MINUTE_MS), Ok(()));
     assert_eq!((cluster.replica.status(job), cluster.tasks[&job].grants), (Status::Queued, 1));
     (cluster, job)
 }
 
 fn start_idle_and_busy_workers(cluster: &mut Cluster) {
-    cluster.start_worker(Machine::new("idle", &["q"], 4, 1_000));
-    cluster.start_worker(Machine::new("busy", &["q", "long"], 1, 1_000));
-    let mut long = Task { run_ms: 60 * MINUTE_MS, ..Task::new("long", "sh") };
+    cluster.start_worker(Worker::named("idle", &["q"], 4, 1_000));
+    cluster.start_worker(Worker::named("busy", &["q", "long"], 1, 1_000));
+    let mut long = Task { run_ms: 60 * MINUTE_MS, ..Task::command("long", "sh") };
     long.spec.policy.lease_ms = LEASE_MS_MAX;
-    cluster.submit(long);
+    cluster.submit(1, &long);
     assert_eq!(cluster.run_for(1_000), Ok(()));
 }

@@ -12,7 +12,7 @@ use raftq_types::{
     workflow::StepStatus,
 };
 
-use crate::{generate::StateView, replica::Replica};
+use crate::harness::{generate::StateView, replica::Replica};
 
 #[derive(Clone, Copy)]
 pub struct Api<'a>(&'a Replica);
@@ -52,11 +52,11 @@ impl<'a> Api<'a> {
 
     /// Returns what `raftq wait --group` reads.
     pub fn group(self, name: &str, user: &str) -> GroupCounts {
-        self.0.state.group_for(&self.0.store, name, Some(user), |_| true).unwrap_or_default().counts
+        self.0.state.group_for(&self.0.rows, name, Some(user), |_| true).unwrap_or_default().counts
     }
 
     pub fn results(self, name: &Arc<str>, user: &str) -> GroupResults {
-        let rows = &self.0.store;
+        let rows = &self.0.rows;
         let members = self.0.state.group_members(rows, name, Some(user));
         let mut jobs = members.candidates_after(rows, JobId(0), usize::MAX);
         jobs.retain(|id| members.contains(rows, *id, self.0.state.job(*id).is_some()));
@@ -67,12 +67,12 @@ impl<'a> Api<'a> {
     pub fn children(self, job: JobId) -> Vec<StepChild> {
         let first = StepId { job, position: 0 };
         let mut statuses = Vec::new();
-        scan_steps(&self.0.store, first, |_, step| {
+        scan_steps(&self.0.rows, first, |_, step| {
             statuses.push(step.status);
             true
         });
         let mut children = Vec::new();
-        scan_children(&self.0.store, (first, 0), |(position, _), child, outcome| {
+        scan_children(&self.0.rows, (first, 0), |(position, _), child, outcome| {
             let step_status = statuses[position as usize];
             let outcome = outcome.map(|outcome| outcome.status);
             children.push(StepChild { id: child.id, is_owned: child.is_owned, step_status, outcome });

@@ -15,7 +15,7 @@ use super::{
     checks::{Fault, Violation},
     run::Run,
 };
-use crate::log::success;
+use crate::harness::log::success;
 
 const ROUND_MS: u64 = 120_000;
 /// How long no job may finish. This exceeds every wait that the scheduler itself imposes.

@@ -94,12 +94,13 @@ impl History {
         }
     }
 
-    /// Returns the jobs that may have taken the place of this job: newer jobs with its key, and its copies.
+    /// Returns the jobs that may have taken the place of this job: its successor, newer jobs with its key, and its
+    /// copies.
     pub fn replacements(&self, id: JobId) -> impl Iterator<Item = JobId> {
         let job = &self.jobs[&id];
         let newer = self.jobs.range(JobId(id.0 + 1)..).filter(|_| job.was_unsuccessful);
         let replacing = newer.filter(move |(_, new)| new.rerun_of == Some(id) || !new.keys.is_disjoint(&job.keys));
-        replacing.map(|(id, _)| *id)
+        replacing.map(|(id, _)| *id).chain(job.replaced_by)
     }
 
     fn record_event(&mut self, event: &Effect, api: Api) {

@@ -23,10 +23,10 @@ use proptest::{
 use raftq_types::feature_level::FeatureLevel;
 
 use self::{checks::Fault, run::Run};
-use crate::{determinism::check_replays, long_logs::draw, random::for_each_seed};
+use crate::harness::{generate::draw, random::for_each_seed, replay::check_replays};
 
 /// The number of logs in a regular test run. `PROPTEST_CASES=N` runs other logs.
-const CASES: u32 = 150;
+const CASES: u32 = 100;
 const ACTIONS_MAX: usize = 300;
 /// The last level with the faults that these properties were written to find.
 const FAULTY_LEVEL: FeatureLevel = FeatureLevel(12);

@@ -16,7 +16,7 @@ use super::{
     completion,
     history::{Exchange, History},
 };
-use crate::{
+use crate::harness::{
     agreement::{LogStep, short},
     replica::Replica,
 };

@@ -13,10 +13,10 @@ use raftq_types::{
     workflow::StepStatus,
 };
 
-use super::{all, child, fail, fail_at, json, succeed};
-use crate::{
+use crate::harness::{
     log::{cancel, spec},
     replica::Replica,
+    workflows::{all, child, fail, fail_at, json, succeed},
 };
 
 fn keyed(key: &str) -> Spec {
@@ -104,7 +104,7 @@ fn delete_parents_of_more_children_than_one_entry_cancels_leaves_no_rows() {
     let is_workflow = |key: &RowKey| {
         matches!(key, RowKey::Workflow(..) | RowKey::OpenWait(..) | RowKey::AwaitedChild(..) | RowKey::Orphan(_))
     };
-    assert_eq!((replica.live_jobs().count(), replica.store.rows.keys().find(|key| is_workflow(key))), (0, None));
+    assert_eq!((replica.live_jobs().count(), replica.rows.rows.keys().find(|key| is_workflow(key))), (0, None));
 }
 
 #[test]

@@ -14,11 +14,11 @@ use raftq_types::{
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
-use super::{all, child, fail_at, failed_run, run, signal, sleep, succeed, wait_for};
-use crate::{
+use crate::harness::{
     log::{cancel, claim, spec},
     random::{for_each_seed, pick},
     replica::Replica,
+    workflows::{all, child, fail_at, failed_run, run, signal, sleep, succeed, wait_for},
 };
 
 /// The program of every job. A job in the queue `leaf` runs only the first step.

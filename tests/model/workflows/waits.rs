@@ -13,11 +13,11 @@ use raftq_types::{
     workflow::{NewSteps, StepStatus},
 };
 
-use super::{fail, fail_at, failed_run, json, run, signal, sleep, succeed, wait_for};
-use crate::{
+use crate::harness::{
     generate::StateView,
     log::{cancel, claim, spec},
     replica::Replica,
+    workflows::{fail, fail_at, failed_run, json, run, signal, sleep, succeed, wait_for},
 };
 
 const DAY_MS: u64 = 86_400_000;

@@ -9,6 +9,7 @@ mod budget;
 mod chunks;
 #[cfg(test)]
 mod cluster_limits;
+mod cost;
 #[cfg(test)]
 mod leader;
 mod memory;
@@ -49,8 +50,11 @@ use raftq_types::{
 
 use crate::{
     commands::admin::restore::RestorePoint,
+    rows::RowChanges,
     state::{State, invariants},
+    testing::cost::MeteredRows,
 };
+pub use cost::EntryCost;
 pub use memory::MemoryRows;
 
 /// Applies a command and then its postponed parts, as the leader does. `apply` applies one entry.
@@ -66,6 +70,7 @@ pub fn apply_completely(mut command: Command, mut apply: impl FnMut(Command) -> 
 }
 
 /// One replica.
+#[derive(Clone)]
 pub struct TestReplica {
     pub state: State,
     pub rows: MemoryRows,
@@ -96,11 +101,32 @@ impl TestReplica {
     }
 
     pub fn apply_all(&mut self, requests: Vec<CommandRequest>) -> ApplyResult {
-        self.index.0 += 1;
         let entry = QueueEntry { clocks: self.clocks, leader_term: self.leader_term, requests };
-        let applied = self.state.apply(&self.rows, self.index, &entry);
+        let applied = self.apply_entry(&entry);
         self.store();
         applied
+    }
+
+    /// Applies an entry without storing its rows or checking anything.
+    pub fn apply_entry(&mut self, entry: &QueueEntry) -> ApplyResult {
+        self.begin_entry(entry);
+        self.state.apply(&self.rows, self.index, entry)
+    }
+
+    /// Like [`Self::apply_entry`], and also returns the rows to store and the cost of all reads and writes.
+    pub fn apply_entry_metered(&mut self, entry: &QueueEntry) -> (ApplyResult, RowChanges, EntryCost) {
+        self.begin_entry(entry);
+        let rows = MeteredRows::new(&self.rows);
+        let applied = self.state.apply(&rows, self.index, entry);
+        let changes = self.state.take_changes();
+        let cost = rows.total_with(&changes);
+        (applied, changes, cost)
+    }
+
+    fn begin_entry(&mut self, entry: &QueueEntry) {
+        self.index.0 += 1;
+        self.clocks = entry.clocks;
+        self.leader_term = entry.leader_term;
     }
 
     /// Restores the state as a node does when it starts from a backup.
@@ -124,6 +150,13 @@ impl TestReplica {
         let loaded = State::load(&self.rows);
         invariants::check(&loaded);
         assert!(loaded.is_same(&self.state), "loaded:\n{loaded:#?}\nlive:\n{:#?}", self.state);
+    }
+
+    /// Replaces the state with the state that a restart loads from the rows.
+    pub fn restart(&mut self) {
+        let level = self.state.level();
+        self.state = State::load(&self.rows);
+        self.state.set_level(level);
     }
 
     pub fn advance(&mut self, ms: u64) {

@@ -9,8 +9,12 @@ use raftq_types::{
     limits::GROUP_IDLE_MS,
 };
 
-use super::{GROUP, callback, member};
-use crate::{generate::StateView, log::cancel, replica::Replica};
+use crate::harness::{
+    batches::{GROUP, callback, member},
+    generate::StateView,
+    log::cancel,
+    replica::Replica,
+};
 
 #[test]
 fn submit_to_empty_group_starts_new_batch_only_after_its_end() {

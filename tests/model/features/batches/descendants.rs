@@ -9,10 +9,10 @@ use raftq_types::{
     workflow::{NewStep, NewSteps, StepAction},
 };
 
-use super::{GROUP, callback, member, success_with};
-use crate::{
-    features::failure,
+use crate::harness::{
+    batches::{GROUP, callback, member, success_with},
     generate::StateView,
+    jobs::failure,
     log::{after, cancel, claim, spec, success},
     replica::Replica,
 };

@@ -13,13 +13,11 @@ use raftq_types::{
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::{
-    GROUP, callback, delete_after, member, success_with,
-    users::{submit, two_users},
-};
-use crate::{
-    features::{failure, permissions::Client},
+use crate::harness::{
+    batches::{GROUP, callback, delete_after, member, success_with},
+    clients::{Client, submit, two_users},
     generate::StateView,
+    jobs::failure,
     log::cancel,
     random::{for_each_seed, pick},
     replica::Replica,

@@ -5,8 +5,7 @@ use raftq_types::{
     job::{FailureRule, Spec, Status},
 };
 
-use super::member;
-use crate::replica::Replica;
+use crate::harness::{batches::member, replica::Replica};
 
 #[test]
 fn reach_limit_by_bury_holds_waiting_late_and_requeued_members() {
@@ -27,7 +26,7 @@ fn retry_failures_runs_them_only_if_batch_falls_below_limit() {
     let mut replica = Replica::new();
     let ids = [(); 3].map(|()| replica.submit(limited(1)));
     ids.into_iter().for_each(|id| replica.start(id));
-    ids.into_iter().for_each(|id| replica.call(id, crate::features::failure()));
+    ids.into_iter().for_each(|id| replica.call(id, crate::harness::jobs::failure()));
     replica.accept(Command::Kick { ids: ids[..1].into() });
     assert!(replica.job(ids[0]).is_on_hold());
     replica.accept(Command::Kick { ids: ids[1..].into() });

@@ -10,11 +10,12 @@ use raftq_types::{
     limits::INHERITED_BATCHES_MAX,
 };
 
-use super::{
-    GROUP, callback, member,
-    users::{submit, two_users},
+use crate::harness::{
+    batches::{GROUP, callback, member},
+    clients::{submit, two_users},
+    generate::StateView,
+    replica::Replica,
 };
-use crate::{generate::StateView, replica::Replica};
 
 #[test]
 fn fail_job_that_two_users_submitted_fails_both_batches_until_each_resubmits() {
@@ -69,14 +70,14 @@ fn resubmit_succeeded_job_under_dated_names_lists_it_in_every_run() {
     for day in 1..=INHERITED_BATCHES_MAX {
         replica.submit(daily(day));
         let group = format!("day-{day}");
-        let counts = replica.state.group(&replica.store, &group, |_| true).expect("the group has a batch").counts;
+        let counts = replica.state.group(&replica.rows, &group, |_| true).expect("the group has a batch").counts;
         assert_eq!((counts.succeeded, results(&replica, &group, None)), (1, vec![id]), "{group}");
     }
-    let deleted = |group: &str| replica.state.group_members(&replica.store, &group.into(), None).deleted;
+    let deleted = |group: &str| replica.state.group_members(&replica.rows, &group.into(), None).deleted;
     assert_eq!([deleted("day-0"), deleted("day-1")], [1, 0]);
 
     replica.accept(Command::Delete { ids: vec![id] });
-    assert!(replica.store.rows.keys().all(|key| !matches!(key, raftq_core::rows::RowKey::Guest(..))));
+    assert!(replica.rows.rows.keys().all(|key| !matches!(key, raftq_core::rows::RowKey::Guest(..))));
 }
 
 fn keyed() -> Spec {
@@ -84,12 +85,12 @@ fn keyed() -> Spec {
 }
 
 fn outcome(replica: &Replica, user: &str) -> Option<Status> {
-    replica.state.group_for(&replica.store, GROUP, Some(user), |_| true)?.counts.outcome()
+    replica.state.group_for(&replica.rows, GROUP, Some(user), |_| true)?.counts.outcome()
 }
 
 fn results(replica: &Replica, group: &str, user: Option<&str>) -> Vec<JobId> {
-    let members = replica.state.group_members(&replica.store, &group.into(), user);
-    let mut ids = members.candidates_after(&replica.store, JobId(0), usize::MAX);
-    ids.retain(|id| members.contains(&replica.store, *id, false));
+    let members = replica.state.group_members(&replica.rows, &group.into(), user);
+    let mut ids = members.candidates_after(&replica.rows, JobId(0), usize::MAX);
+    ids.retain(|id| members.contains(&replica.rows, *id, false));
     ids
 }

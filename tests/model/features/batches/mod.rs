@@ -9,23 +9,19 @@ mod successors;
 mod upgrade;
 mod users;
 
-use std::sync::Arc;
-
 use raftq_core::query::groups::GroupCounts;
 use raftq_types::{
-    command::{Command, LeaseAction, LeaseActionModifier, PolicyChange},
-    ids::JobId,
-    job::{FailureRule, FinalStatuses, JobRef, Origin, Spec, Status},
+    command::{Command, LeaseAction, LeaseActionModifier},
+    job::{JobRef, Origin, Spec, Status},
 };
 
-use super::in_group;
-use crate::{
+use crate::harness::{
+    batches::{GROUP, callback, delete_after, member},
     generate::StateView,
+    jobs::in_group,
     log::{after, success},
     replica::Replica,
 };
-
-const GROUP: &str = "batch";
 
 #[test]
 fn delete_failed_members_by_retention_keeps_outcome() {
@@ -60,11 +56,11 @@ fn finish_with_remove_keeps_progress_until_batch_expires() {
         replica.call(id, LeaseAction::With(Box::new(success(None)), LeaseActionModifier::Remove));
         assert_eq!((replica.counts().total(), replica.counts().succeeded), (10, done));
     }
-    assert_eq!(replica.state.group_members(&replica.store, &GROUP.into(), None).deleted, 10);
+    assert_eq!(replica.state.group_members(&replica.rows, &GROUP.into(), None).deleted, 10);
     replica.advance(6 * 3_600_000);
     replica.run(Command::Tick { hold_wall: false });
     let is_batch_row = |key: &&_| format!("{key:?}").contains("Batch(") || format!("{key:?}").contains("Expiry");
-    assert_eq!(replica.store.rows.keys().find(is_batch_row), None);
+    assert_eq!(replica.rows.rows.keys().find(is_batch_row), None);
 }
 
 #[test]
@@ -83,8 +79,8 @@ fn resubmit_key_supersedes_only_that_failure_even_after_its_deletion() {
             replica.run_to_success(again);
             assert_eq!(replica.counts(), GroupCounts { succeeded: 2 - errors, errors, ..GroupCounts::default() });
         }
-        let members = replica.state.group_members(&replica.store, &GROUP.into(), None);
-        assert_eq!((members.deleted, members.contains(&replica.store, failed[0], false)), (0, false));
+        let members = replica.state.group_members(&replica.rows, &GROUP.into(), None);
+        assert_eq!((members.deleted, members.contains(&replica.rows, failed[0], false)), (0, false));
         assert_eq!(replica.outcome_for_new_callback(), Status::Queued);
     }
 }
@@ -126,50 +122,9 @@ fn fail_later_member_does_not_affect_earlier_callback() {
     replica.run_to_failure(later);
     replica.run_to_success(earlier);
     assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Queued, Status::Canceled]);
-    let inputs = replica.state.awaited_members(&replica.store, &GROUP.into(), callbacks[0], None);
-    assert_eq!([earlier, later].map(|id| inputs.contains(&replica.store, id, false)), [true, false]);
+    let inputs = replica.state.awaited_members(&replica.rows, &GROUP.into(), callbacks[0], None);
+    assert_eq!([earlier, later].map(|id| inputs.contains(&replica.rows, id, false)), [true, false]);
     // That failure has reached no callback, so the batch continues.
     replica.submit(member());
     assert_eq!(replica.counts().errors, 1);
-}
-
-impl Replica {
-    /// Submits a success callback and an error callback.
-    fn submit_callbacks(&mut self) -> [JobId; 2] {
-        [Status::Success, Status::Error].map(|status| self.submit(callback(status)))
-    }
-
-    /// Returns the status of a new success callback.
-    fn outcome_for_new_callback(&mut self) -> Status {
-        let id = self.submit(callback(Status::Success));
-        self.status(id)
-    }
-
-    fn counts(&self) -> GroupCounts {
-        self.state.group(&self.store, GROUP, |_| true).expect("the group has a batch").counts
-    }
-}
-
-/// A member that finishes when it fails.
-fn member() -> Spec {
-    let mut spec = in_group(GROUP);
-    spec.policy.on_failure = FailureRule::Error;
-    spec
-}
-
-fn callback(status: Status) -> Spec {
-    let mut spec = after(JobRef::Group(GROUP.into()));
-    spec.ops[0].depends[0].accept =
-        FinalStatuses { success: status == Status::Success, error: status == Status::Error, canceled: false };
-    spec
-}
-
-fn success_with(children: Vec<Spec>) -> LeaseAction {
-    let jobs = children.into_iter().map(|spec| Ok(Arc::new(spec))).collect();
-    LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() }
-}
-
-fn delete_after(ms: u64) -> Command {
-    let age = Some(Some(ms));
-    Command::Policy(PolicyChange { archive_after_ms: age, delete_after_ms: age, ..PolicyChange::default() })
 }

@@ -9,8 +9,7 @@ use raftq_types::{
     workflow::{NewStep, NewSteps, StepAction},
 };
 
-use super::member;
-use crate::{features::failure, log::spec, replica::Replica};
+use crate::harness::{batches::member, jobs::failure, log::spec, replica::Replica};
 
 #[test]
 fn end_attempt_of_debounced_member_keeps_callback_waiting_for_successor() {

@@ -2,8 +2,8 @@
 
 use raftq_types::{command::Command, feature_level::FeatureLevel, job::Status};
 
-use super::{member, success_with};
-use crate::{
+use crate::harness::{
+    batches::{member, success_with},
     generate::StateView,
     replica::{GROUP_TOTALS_LEVEL, Replica},
 };
@@ -39,8 +39,8 @@ fn upgrade_with_finished_group_keeps_its_outcome() {
     replica.run_to_failure(failed);
     replica.state.set_level(FeatureLevel::NEWEST);
     assert_eq!(replica.counts().errors, 1);
-    assert!(replica.state.group_members(&replica.store, &super::GROUP.into(), None).contains(
-        &replica.store,
+    assert!(replica.state.group_members(&replica.rows, &crate::harness::batches::GROUP.into(), None).contains(
+        &replica.rows,
         failed,
         false
     ));

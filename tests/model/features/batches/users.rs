@@ -4,16 +4,14 @@ use raftq_types::{
     access::Role,
     applied::CommandResponse,
     command::{CancelHow, Command},
-    ids::JobId,
     job::{Origin, Spec, Status},
 };
 
-use super::{GROUP, callback, member};
-use crate::{
-    features::permissions::{Client, with_tokens},
+use crate::harness::{
+    batches::{GROUP, callback, member},
+    clients::{submit, two_users},
     generate::StateView,
     log::cancel,
-    replica::Replica,
 };
 
 #[test]
@@ -32,10 +30,10 @@ fn fail_job_of_another_user_affects_batch_only_if_that_user_may_change_it() {
         let on_success = submit(&mut replica, &ann, callback(Status::Success));
         assert_eq!(replica.job(waiting).is_on_hold(), may_change, "{role:?} on {queue}");
         replica.accept(Command::Kick { ids: vec![waiting] });
-        replica.call(running, crate::log::success(None));
+        replica.call(running, crate::harness::log::success(None));
         replica.run_to_success(waiting);
         assert_eq!(replica.status(on_success) == Status::Canceled, may_change, "{role:?} on {queue}");
-        let view = replica.state.group_for(&replica.store, GROUP, Some("ann"), |_| true).expect("she has members");
+        let view = replica.state.group_for(&replica.rows, GROUP, Some("ann"), |_| true).expect("she has members");
         assert_eq!(view.counts.errors, u64::from(may_change));
     }
 }
@@ -65,16 +63,4 @@ fn submit_key_of_another_user_waits_for_that_job_without_changing_its_groups() {
     assert_eq!(replica.status(on_success), Status::Blocked);
     replica.run_to_success(job);
     assert_eq!(replica.status(on_success), Status::Queued);
-}
-
-pub fn two_users(bobs_role: Role, bobs_queue: &str) -> (Replica, Client, Client) {
-    let mut replica = with_tokens();
-    let ann = Client::new(&mut replica, "ann", Role::Submit, "default");
-    let bob = Client::new(&mut replica, "bob", bobs_role, bobs_queue);
-    (replica, ann, bob)
-}
-
-pub fn submit(replica: &mut Replica, user: &Client, spec: Spec) -> JobId {
-    user.submit(replica, spec);
-    replica.last_job()
 }

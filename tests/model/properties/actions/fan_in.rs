@@ -10,7 +10,7 @@ use raftq_types::{
 
 use super::{users::items, workers::lease_item};
 use crate::{
-    log::{claim, spec},
+    harness::log::{claim, spec},
     properties::run::Run,
 };
 

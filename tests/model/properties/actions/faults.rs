@@ -4,7 +4,7 @@ use raftq_types::{job::LEASE_MS_DEFAULT, limits::GROUP_IDLE_MS};
 use rand::{RngExt, seq::IteratorRandom};
 
 use super::workers;
-use crate::{properties::run::Run, random::pick};
+use crate::{harness::random::pick, properties::run::Run};
 
 /// Most pauses end only sleeps and backoffs. Some also expire all leases, or make all batches idle.
 pub fn pass_time(run: &mut Run) {

@@ -24,10 +24,7 @@ use rand::{
 };
 
 use super::run::Run;
-use crate::{
-    generate::{self, RequestBuilder, Step},
-    long_logs::draw,
-};
+use crate::harness::generate::{self, RequestBuilder, Step, draw};
 
 type Action = fn(&mut Run);
 

@@ -11,7 +11,7 @@ use super::{
     token_of,
     workers::{GPU_ID, GPU_QUEUES, WORKER_USER},
 };
-use crate::{properties::run::Run, random::pick};
+use crate::{harness::random::pick, properties::run::Run};
 
 pub fn require_tokens(run: &mut Run) {
     let users: [(&str, &[Role]); 4] = [

@@ -9,7 +9,10 @@ use raftq_types::{
 use rand::RngExt;
 
 use super::workers::GPU_QUEUES;
-use crate::{log::spec, properties::run::Run, random::pick};
+use crate::{
+    harness::{log::spec, random::pick},
+    properties::run::Run,
+};
 
 const POLICIES: [OnConflict; 5] = [
     OnConflict::Keep,

@@ -11,7 +11,10 @@ use raftq_types::{
 use rand::{RngExt, seq::IndexedRandom};
 
 use super::{choose_live_job, choose_recent_job, specs};
-use crate::{log::spec, properties::run::Run, random::pick};
+use crate::{
+    harness::{log::spec, random::pick},
+    properties::run::Run,
+};
 
 /// `ops` may change every job, and the others only their own.
 pub const USERS: [&str; 3] = ["ann", "bob", "ops"];

@@ -15,7 +15,10 @@ use raftq_types::{
 use rand::RngExt;
 
 use super::{choose_live_job, specs, users};
-use crate::{agreement::claim_everything, log::success, properties::run::Run, random::pick};
+use crate::{
+    harness::{agreement::claim_everything, log::success, random::pick},
+    properties::run::Run,
+};
 
 /// The user whose token all workers have.
 pub const WORKER_USER: &str = "wrk";

@@ -147,7 +147,8 @@ fn check_views(entry: &Observation, name: &BatchName, members: &BTreeSet<JobId>,
     let is_callback = |spec: &Spec| spec.awaited().any(|on| *on == JobRef::Group(group.clone()));
     let callbacks = entry.history.jobs.values().filter(|job| is_callback(&job.spec)).count() as u64;
     let listed = results.jobs.len() as u64 + results.deleted;
-    if !(listed..=listed + callbacks).contains(&counts.total()) {
+    // If the current batches have no jobs, the counts are those of an earlier batch.
+    if listed > 0 && !(listed..=listed + callbacks).contains(&counts.total()) {
         let details = format!("{name:?} has {counts:?}, but lists {:?} and {} deleted", results.jobs, results.deleted);
         violations.push(Fault::CountsDifferFromResults.because(details));
     }

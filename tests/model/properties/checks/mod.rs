@@ -5,13 +5,13 @@ mod cost;
 mod failure_limits;
 mod steps;
 
+use raftq_core::testing::EntryCost;
 use raftq_types::{applied::Effect, command::QueueEntry};
 
 use super::{
     api::Api,
     history::{Exchange, History},
 };
-use crate::cost::EntryCost;
 
 pub trait Property {
     fn check(&mut self, entry: &Observation, violations: &mut Vec<Violation>);

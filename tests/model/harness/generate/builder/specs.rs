@@ -14,7 +14,7 @@ use raftq_types::{
 };
 
 use super::{KINDS, QUEUES, RequestBuilder, calls::text, free, job_ids::id, limit_group};
-use crate::generate::{
+use crate::harness::generate::{
     StateView,
     schedules::ScheduleSeed,
     settings::Amounts,

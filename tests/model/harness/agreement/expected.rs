@@ -12,7 +12,7 @@ use raftq_types::{
 };
 
 use super::{rows::ExpectedRow, views::as_stored};
-use crate::reference::{self, Job, Model};
+use crate::harness::reference::{self, Job, Model};
 
 const RING_OF_ATTEMPTS: usize = 10;
 const RING_OF_REASONS: usize = 100;
@@ -107,7 +107,7 @@ fn expect_for_next_attempt(rows: &mut Expected<'_>, job: &Job, is_final: bool) {
 
 fn expect_dependencies(rows: &mut Expected<'_>, job: &Job) {
     let of_op = |(op, dependencies): (u32, &Vec<_>)| {
-        let dep = |dependency: &crate::reference::Dependency| Dependency {
+        let dep = |dependency: &crate::harness::reference::Dependency| Dependency {
             op,
             on: dependency.on,
             accept: dependency.accept,

@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use raftq_types::{
     command::{AttemptFacts, FinishReport, LeaseAction},
     fail_reason,
+    ids::Priority,
     job::{Needs, Spec},
+    resources::GPU,
 };
 
-use crate::log::{spec, success};
+use crate::harness::log::{spec, success};
 
 #[derive(Clone)]
 pub struct Task {
@@ -24,16 +26,60 @@ pub struct Task {
 }
 
 impl Task {
-    pub fn new(queue: &str, program: &'static str) -> Self {
+    pub fn new(queue: &str, run_s: u64) -> Self {
         Self {
             spec: Spec { queue: queue.into(), ..spec() },
-            program,
-            run_ms: 2_000,
+            program: "sh",
+            run_ms: run_s * 1_000,
             exceeds_memory: false,
             ran_out_of_memory: false,
             missing_on: BTreeSet::new(),
             grants: 0,
         }
+    }
+
+    /// Returns a short job that needs this program.
+    pub fn command(queue: &str, program: &'static str) -> Self {
+        Self { program, ..Self::new(queue, 2) }
+    }
+
+    pub fn tenant(mut self, tenant: &str) -> Self {
+        self.spec.tenant = Some(tenant.into());
+        self
+    }
+
+    pub fn kind(mut self, kind: &str) -> Self {
+        self.spec.ops[0].kind = kind.into();
+        self
+    }
+
+    pub fn priority(mut self, priority: i64) -> Self {
+        self.spec.priority = Some(Priority(priority));
+        self
+    }
+
+    pub fn limit(mut self, name: &str) -> Self {
+        self.spec.limits.push((name.into(), None));
+        self
+    }
+
+    pub fn gpus_milli(mut self, milli: u64) -> Self {
+        self.spec.resources.insert(GPU.into(), milli);
+        self
+    }
+
+    pub fn gpus(self, count: u64) -> Self {
+        self.gpus_milli(count * 1_000)
+    }
+
+    pub fn cores(mut self, cores: u32) -> Self {
+        self.spec.needs.get_or_insert_default().cores_milli = cores * 1_000;
+        self
+    }
+
+    pub fn declares_s(mut self, time_s: u64) -> Self {
+        self.spec.needs.get_or_insert_default().time_s = time_s;
+        self
     }
 
     /// Makes the first run exceed its memory limit, and allows retries.

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use raftq_core::rows::{KeyNameRecord, Row, RowKey, StoredResponse};
+use raftq_core::{
+    rows::{KeyNameRecord, Row, RowKey, StoredResponse},
+    testing::MemoryRows,
+};
 use raftq_types::{
     applied::CommandResponse,
     id_bitmap,
@@ -15,10 +18,7 @@ use super::{
     compare::{plain, same},
     expected::expected,
 };
-use crate::{
-    reference::{Model, Name, USE_STEP_MS},
-    store::Store,
-};
+use crate::harness::reference::{Model, Name, USE_STEP_MS};
 
 /// The exclusive bound on how far the number in a name's row can lag behind the highest number, if the row is marked as
 /// lagging.
@@ -43,7 +43,7 @@ pub enum ExpectedRow<'a> {
     Answer(u64, u128, &'a CommandResponse),
 }
 
-pub fn same_rows(model: &Model, store: &Store) -> Result<(), String> {
+pub fn same_rows(model: &Model, store: &MemoryRows) -> Result<(), String> {
     let mut expected: BTreeMap<RowKey, ExpectedRow> = expected(model);
     let singles: Vec<_> = store.rows.iter().filter_map(|(key, row)| as_ordinary(key, row)).flatten().collect();
     let others = store.rows.iter().filter(|(key, _)| !matches!(key, RowKey::SingleKey(..)));

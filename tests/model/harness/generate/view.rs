@@ -12,7 +12,7 @@ use raftq_types::{
     schedule::NextSlot,
 };
 
-use crate::{
+use crate::harness::{
     reference::{self, Model},
     replica::Replica,
 };
@@ -131,7 +131,7 @@ impl StateView for Replica {
     }
 
     fn spec(&self, id: JobId) -> Option<&Arc<Spec>> {
-        match self.store.rows.get(&RowKey::Spec(id))? {
+        match self.rows.rows.get(&RowKey::Spec(id))? {
             Row::Born(spec, _) | Row::Spec(spec) => Some(spec),
             other => panic!("the spec row of job {id} contains {other:?}"),
         }

@@ -9,7 +9,7 @@ use raftq_types::{
 };
 
 use super::compare::same;
-use crate::reference::{Effects, Model};
+use crate::harness::reference::{Effects, Model};
 
 /// The effects of one entry, sorted by kind.
 struct Reported<'a> {

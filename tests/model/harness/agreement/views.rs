@@ -10,6 +10,7 @@ use raftq_core::{
     State,
     query::wait_reasons::WaitReason,
     rows::{Row, RowKey},
+    testing::MemoryRows,
 };
 use raftq_types::{
     ids::{Index, JobId, Priority},
@@ -20,9 +21,9 @@ use raftq_types::{
 };
 
 use super::{compare::same, expected::as_ends};
-use crate::{
+use crate::harness::{
     reference::{Model, Schedule},
-    store::Store,
+    store::stored_jobs,
 };
 
 const ANY: usize = 100_000;
@@ -129,7 +130,7 @@ fn order(model: &Model, queue: &str) -> Vec<(Priority, JobId)> {
     order
 }
 
-fn in_pool(job: &crate::reference::Job) -> bool {
+fn in_pool(job: &crate::harness::reference::Job) -> bool {
     job.held().is_some_and(|(_, lease)| lease.deadline.is_none())
 }
 
@@ -146,8 +147,8 @@ fn limits(model: &Model) -> BTreeMap<Arc<str>, (Option<u32>, u32)> {
 }
 
 /// Compares the ring buffer of each op's attempts, read as the API reads it.
-pub fn same_histories(model: &Model, store: &Store) -> Result<(), String> {
-    for (_, job) in store.jobs() {
+pub fn same_histories(model: &Model, store: &MemoryRows) -> Result<(), String> {
+    for (_, job) in stored_jobs(store) {
         let mine = &model.jobs[&job.id];
         for (number, op) in (0..).zip(&job.ops) {
             let slots = RowKey::Attempt(job.id, number, 0)..=RowKey::Attempt(job.id, number, u32::MAX);
@@ -175,7 +176,7 @@ fn attempt(row: &Row) -> Option<&Attempt> {
 }
 
 /// Checks that memory is a function of the rows: a restart would load the same state.
-pub fn same_memory(core: &State, store: &Store) -> Result<(), String> {
+pub fn same_memory(core: &State, store: &MemoryRows) -> Result<(), String> {
     let mut loaded = State::load(store);
     loaded.set_level(core.level());
     // The text also shows where classes are parked, which a restart can change, so it serves only for the report.

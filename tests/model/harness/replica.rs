@@ -1,11 +1,16 @@
-//! The core and its rows, without the reference model.
+//! Adds a leader's ticks, a trace and short forms for requests to the core's [`TestReplica`].
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    ops::{Deref, DerefMut},
+    sync::Arc,
+};
 
 use raftq_core::{
-    RestorePoint, State,
+    RestorePoint,
     rows::{Row, RowChanges, RowKey},
     state::invariants,
+    testing::{EntryCost, TestReplica},
 };
 use raftq_types::{
     applied::{ApplyResult, ClaimGrant, CommandResponse, Effect, Submitted},
@@ -17,12 +22,10 @@ use raftq_types::{
     job::{Job, LeaderTerm, Spec, Status},
 };
 
-use crate::{
+use crate::harness::{
     agreement::{same_memory, short},
-    cost::{EntryCost, MeteredRows},
     encoded_sizes,
     log::request,
-    store::Store,
 };
 
 /// The last level of the previous scheduler, from which tests upgrade.
@@ -36,11 +39,7 @@ const TICKS_AT_ONCE_MAX: usize = 1_000;
 
 #[derive(Clone)]
 pub struct Replica {
-    pub state: State,
-    pub store: Store,
-    /// The timestamps of the next entry.
-    pub clocks: EntryClocks,
-    pub leader_term: LeaderTerm,
+    core: TestReplica,
     /// The effects that the test has not consumed yet.
     pub effects: Vec<Effect>,
     /// Whether to check sizes and invariants after every entry. These checks take time proportional to the state.
@@ -54,17 +53,7 @@ impl Replica {
     }
 
     pub fn at(level: FeatureLevel) -> Self {
-        let mut state = State::default();
-        state.set_level(level);
-        Self {
-            state,
-            store: Store::default(),
-            clocks: EntryClocks { cluster: ClusterMs(1_000), wall: WallMs(1_700_000_000_000) },
-            leader_term: LeaderTerm { term: 1, node: 1, incarnation: 1 },
-            effects: Vec::new(),
-            checks_every_entry: true,
-            trace: VecDeque::new(),
-        }
+        Self { core: empty_core(level), effects: Vec::new(), checks_every_entry: true, trace: VecDeque::new() }
     }
 
     pub fn now(&self) -> u64 {
@@ -72,8 +61,8 @@ impl Replica {
     }
 
     pub fn apply(&mut self, entry: &QueueEntry) -> ApplyResult {
-        let index = self.begin_entry(entry);
-        let applied = self.state.apply(&self.store, index, entry);
+        self.add_to_trace(entry);
+        let applied = self.core.apply_entry(entry);
         let changes = self.state.take_changes();
         self.finish_entry(entry, &applied, changes);
         applied
@@ -81,24 +70,17 @@ impl Replica {
 
     /// Like [`Self::apply`], and also measures the rows that the entry reads and writes.
     pub fn apply_metered(&mut self, entry: &QueueEntry) -> (ApplyResult, EntryCost) {
-        let index = self.begin_entry(entry);
-        let rows = MeteredRows::new(&self.store);
-        let applied = self.state.apply(&rows, index, entry);
-        let changes = self.state.take_changes();
-        let cost = rows.total_with(&changes);
+        self.add_to_trace(entry);
+        let (applied, changes, cost) = self.core.apply_entry_metered(entry);
         self.finish_entry(entry, &applied, changes);
         (applied, cost)
     }
 
-    fn begin_entry(&mut self, entry: &QueueEntry) -> Index {
-        let index = Index(self.state.position().index.0 + 1);
-        self.clocks = entry.clocks;
-        self.leader_term = entry.leader_term;
+    fn add_to_trace(&mut self, entry: &QueueEntry) {
         if self.trace.len() == TRACE_ENTRIES {
             self.trace.pop_front();
         }
-        self.trace.push_back((index, entry.clone(), Vec::new()));
-        index
+        self.trace.push_back((Index(self.core.index.0 + 1), entry.clone(), Vec::new()));
     }
 
     fn finish_entry(&mut self, entry: &QueueEntry, applied: &ApplyResult, changes: RowChanges) {
@@ -107,7 +89,7 @@ impl Replica {
             encoded_sizes::check(entry, applied, &changes).unwrap_or_else(|problem| panic!("{problem}"));
             invariants::check(&self.state);
         }
-        self.store.take(changes);
+        self.core.rows.store(changes);
     }
 
     pub fn send(&mut self, request: CommandRequest) -> CommandResponse {
@@ -188,17 +170,14 @@ impl Replica {
 
     /// Replaces the state with the state that a restart loads, which must be identical.
     pub fn reload(&mut self) {
-        let mut loaded = State::load(&self.store);
-        loaded.set_level(self.state.level());
-        assert!(loaded.is_same(&self.state), "{:?}", same_memory(&self.state, &self.store));
+        same_memory(&self.state, &self.rows).unwrap_or_else(|problem| panic!("{problem}"));
         invariants::check(&self.state);
-        self.state = loaded;
+        self.core.restart();
     }
 
     pub fn restore(&mut self, point: &RestorePoint) {
         self.reload();
-        self.state.restore(&self.store, point);
-        self.store.take(self.state.take_changes());
+        self.core.restore(point);
     }
 
     /// Returns the commands that end all pauses and limits, and that let jobs wait for a worker.
@@ -217,7 +196,7 @@ impl Replica {
 
     /// Returns the live, finished and archived jobs.
     pub fn all_jobs(&self) -> impl Iterator<Item = &Job> {
-        let rows = |key: fn(JobId) -> RowKey| self.store.rows.range(key(JobId(0))..=key(JobId(u64::MAX)));
+        let rows = |key: fn(JobId) -> RowKey| self.rows.rows.range(key(JobId(0))..=key(JobId(u64::MAX)));
         let finished = rows(RowKey::Ended).chain(rows(RowKey::Archived)).map(|(key, row)| match row {
             Row::Job(job) | Row::Done(job, _) => &**job,
             other => panic!("row {key:?} contains {other:?}"),
@@ -226,7 +205,7 @@ impl Replica {
     }
 
     pub fn find_job(&self, id: JobId) -> Option<&Job> {
-        let finished = [RowKey::Ended(id), RowKey::Archived(id)].into_iter().find_map(|key| self.store.rows.get(&key));
+        let finished = [RowKey::Ended(id), RowKey::Archived(id)].into_iter().find_map(|key| self.rows.rows.get(&key));
         match finished {
             Some(Row::Job(job) | Row::Done(job, _)) => Some(job),
             _ => self.state.job(id),
@@ -241,6 +220,26 @@ impl Replica {
     #[track_caller]
     pub fn status(&self, id: JobId) -> Status {
         self.job(id).status()
+    }
+}
+
+/// Returns a core without jobs.
+pub fn empty_core(level: FeatureLevel) -> TestReplica {
+    let clocks = EntryClocks { cluster: ClusterMs(1_000), wall: WallMs(1_700_000_000_000) };
+    TestReplica::at_level(level, clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 })
+}
+
+impl Deref for Replica {
+    type Target = TestReplica;
+
+    fn deref(&self) -> &TestReplica {
+        &self.core
+    }
+}
+
+impl DerefMut for Replica {
+    fn deref_mut(&mut self) -> &mut TestReplica {
+        &mut self.core
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
-use raftq_core::State;
+use raftq_core::{State, testing::MemoryRows};
 use raftq_types::{
     applied::{CommandResponse, LeaseState},
     ids::JobId,
@@ -10,9 +10,9 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use crate::{
+use crate::harness::{
     reference::{Job, Lease, Model, Op, OpStatus, rejections},
-    store::{Place, Store},
+    store::{Place, stored_jobs},
 };
 
 /// Strips the parts of a response that can differ: causes, the order of evicted jobs, and the duration of a lease.
@@ -62,9 +62,9 @@ fn plain_refusal(refusal: Refusal) -> Refusal {
 }
 
 /// Compares every job, field by field. The error describes the first difference.
-pub fn same_jobs(model: &Model, store: &Store) -> Result<(), String> {
+pub fn same_jobs(model: &Model, store: &MemoryRows) -> Result<(), String> {
     let mut theirs: BTreeMap<JobId, (Place, Cow<'_, job::Job>)> = BTreeMap::new();
-    for (place, job) in store.jobs() {
+    for (place, job) in stored_jobs(store) {
         let id = job.id;
         if let Some((other, _)) = theirs.insert(id, (place, job)) {
             return Err(format!("job {id} stands in two places: {other:?} and {place:?}"));

@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use raftq_core::{RestorePoint, State, state::invariants};
+use raftq_core::{RestorePoint, state::invariants, testing::TestReplica};
 use raftq_types::{
     applied::{ApplyResult, CommandResponse},
     command::{CommandRequest, QueueEntry},
@@ -16,18 +16,17 @@ use super::{
     rows::same_rows,
     views::{same_histories, same_memory, same_views},
 };
-use crate::{
+use crate::harness::{
     encoded_sizes,
     generate::{EntrySeed, RequestBuilder},
     guarantees::Guarantees,
     reference::Model,
-    store::Store,
+    replica::empty_core,
 };
 
 pub struct Pair {
     pub model: Model,
-    pub core: State,
-    pub store: Store,
+    pub core: TestReplica,
     pub builder: RequestBuilder,
     guarantees: Guarantees,
     index: Index,
@@ -44,12 +43,9 @@ pub struct LogStep {
 
 impl Pair {
     pub fn new() -> Self {
-        let mut core = State::default();
-        core.set_level(FeatureLevel::NEWEST);
         Self {
             model: Model::default(),
-            core,
-            store: Store::default(),
+            core: empty_core(FeatureLevel::NEWEST),
             builder: RequestBuilder::new(),
             guarantees: Guarantees::default(),
             index: Index(0),
@@ -103,23 +99,17 @@ impl Pair {
     fn restore(&mut self, restore_point: &RestorePoint) -> Result<(), String> {
         self.trace.push(format!("{restore_point:?}"));
         self.index = restore_point.index;
-        self.load();
-        let restore = AssertUnwindSafe(|| self.core.restore(&self.store, restore_point));
+        self.core.restart();
+        let restore = AssertUnwindSafe(|| self.core.restore(restore_point));
         catch_unwind(restore).map_err(|panic| format!("the core panicked: {}", panic_message(&*panic)))?;
-        self.store.take(self.core.take_changes());
         self.guarantees.restored();
         self.agree()
-    }
-
-    fn load(&mut self) {
-        self.core = State::load(&self.store);
-        self.core.set_level(FeatureLevel::NEWEST);
     }
 
     /// Reloads the core from the stored rows.
     pub fn restart(&mut self) -> Result<(), String> {
         self.trace.push("a restart".to_owned());
-        self.load();
+        self.core.restart();
         self.agree().map_err(|what| self.with_trace(&what))
     }
 
@@ -129,7 +119,8 @@ impl Pair {
 
     /// Checks that a restart would load the current state.
     pub fn check_memory(&self) -> Result<(), String> {
-        let same = same_memory(&self.core, &self.store).and_then(|()| same_histories(&self.model, &self.store));
+        let same =
+            same_memory(&self.core.state, &self.core.rows).and_then(|()| same_histories(&self.model, &self.core.rows));
         same.map_err(|what| self.with_trace(&what))
     }
 
@@ -154,14 +145,14 @@ impl Pair {
             "entry {}: cluster {cluster}, wall {wall}, node {node}, term {}",
             self.index, leader_term.term
         ));
-        let apply = AssertUnwindSafe(|| self.core.apply(&self.store, self.index, entry));
+        let apply = AssertUnwindSafe(|| self.core.apply_entry(entry));
         let applied = catch_unwind(apply).map_err(|panic| {
             self.trace.extend(requests.iter().map(describe));
             format!("the core panicked: {}", panic_message(&*panic))
         })?;
-        let changes = self.core.take_changes();
+        let changes = self.core.state.take_changes();
         encoded_sizes::check(entry, &applied, &changes)?;
-        self.store.take(changes);
+        self.core.rows.store(changes);
         for (request, answer) in requests.iter().zip(&applied.answers) {
             self.trace.push(format!("{}\n    -> {}", describe(request), short(&format!("{answer:?}"))));
         }
@@ -169,19 +160,19 @@ impl Pair {
     }
 
     fn check_invariants(&self) -> Result<(), String> {
-        let check = AssertUnwindSafe(|| invariants::check(&self.core));
+        let check = AssertUnwindSafe(|| invariants::check(&self.core.state));
         catch_unwind(check).map_err(|panic| format!("an invariant is broken: {}", panic_message(&*panic)))
     }
 
     fn agree(&mut self) -> Result<(), String> {
-        adopt_jitter(&mut self.model, &self.core);
-        same_jobs(&self.model, &self.store)?;
-        same_views(&self.model, &self.core)?;
-        same_stop_requests(&self.model, &self.core)?;
-        same_rows(&self.model, &self.store)?;
+        adopt_jitter(&mut self.model, &self.core.state);
+        same_jobs(&self.model, &self.core.rows)?;
+        same_views(&self.model, &self.core.state)?;
+        same_stop_requests(&self.model, &self.core.state)?;
+        same_rows(&self.model, &self.core.rows)?;
         self.check_invariants()?;
         // The core chooses the numbers of the notices.
-        self.model.failures.notices = self.core.notices().clone();
+        self.model.failures.notices = self.core.state.notices().clone();
         Ok(())
     }
 
@@ -197,7 +188,7 @@ impl Pair {
         }
         self.agree()?;
         same_effects(&self.model, &applied.effects)?;
-        self.guarantees.check(entry, applied, self.core.next_deadline(), &self.store)
+        self.guarantees.check(entry, applied, self.core.state.next_deadline(), &self.core.rows)
     }
 }
 

@@ -12,7 +12,7 @@ use super::{
     KINDS, QUEUES, RequestBuilder, free,
     job_ids::{id, ids, recent},
 };
-use crate::generate::{
+use crate::harness::generate::{
     StateView,
     leases::{
         ActionSeed, ClaimSeed, FreeSeed, ItemSeed, LeaseChoice, Oversized, RefusedChildren, ReportSeed, ResultSeed,

@@ -12,7 +12,7 @@ use raftq_types::{
     job::{Depends, FinalStatuses, JobRef, Json, LeaderTerm, OpSpec, Payload, Spec, Status},
 };
 
-use crate::agreement::Pair;
+use crate::harness::agreement::Pair;
 
 /// One log for the core and the model. Every step is compared.
 pub struct Log {

@@ -2,7 +2,7 @@
 
 use raftq_types::ids::JobId;
 
-use crate::generate::{StateView, picks::Pick, view::JobSummary};
+use crate::harness::generate::{StateView, picks::Pick, view::JobSummary};
 
 pub fn ids(state: &dyn StateView, picks: &[Pick]) -> Vec<JobId> {
     picks.iter().flat_map(|pick| all(state, *pick)).collect()

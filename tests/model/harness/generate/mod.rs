@@ -10,6 +10,7 @@ mod features;
 mod leases;
 mod picks;
 mod schedules;
+mod seeds;
 mod sequences;
 mod settings;
 mod specs;
@@ -18,5 +19,6 @@ mod view;
 
 pub use builder::RequestBuilder;
 pub use entries::{EntrySeed, attempts_log, log};
+pub use seeds::{ENTRIES, draw, seeded_log};
 pub use steps::{Step, step};
 pub use view::StateView;

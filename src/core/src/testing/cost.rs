@@ -2,8 +2,9 @@
 
 use std::cell::Cell;
 
-use raftq_core::rows::{Row, RowChanges, RowKey, RowReader};
 use raftq_types::codec;
+
+use crate::rows::{Row, RowChanges, RowKey, RowReader};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct EntryCost {

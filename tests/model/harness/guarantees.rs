@@ -3,7 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftq_core::rows::{Row, RowKey};
+use raftq_core::{
+    rows::{Row, RowKey},
+    testing::MemoryRows,
+};
 use raftq_types::{
     applied::{ApplyResult, CommandResponse, NextDeadline, SubmitOutcome},
     command::{Claim, ClaimTarget, Command, CommandRequest, IdempotencyKey, LeaseAction, QueueEntry},
@@ -13,7 +16,7 @@ use raftq_types::{
     settings::Pool,
 };
 
-use crate::store::{Place, Store};
+use crate::harness::store::{Place, stored_jobs};
 
 const KEY_UNUSED_MS: u64 = 15 * 60 * 1000;
 const KEY_WINDOW: u64 = 1024;
@@ -80,7 +83,13 @@ fn unwrapped(entry: &QueueEntry, applied: &ApplyResult) -> (QueueEntry, Vec<Comm
 
 impl Guarantees {
     /// Checks one applied entry and the resulting rows.
-    pub fn check(&mut self, entry: &QueueEntry, applied: &ApplyResult, next: NextDeadline, store: &Store) -> Verdict {
+    pub fn check(
+        &mut self,
+        entry: &QueueEntry,
+        applied: &ApplyResult,
+        next: NextDeadline,
+        store: &MemoryRows,
+    ) -> Verdict {
         let (entry, answers) = &unwrapped(entry, applied);
         self.new_leader(entry);
         for (request, answer) in entry.requests.iter().zip(answers) {
@@ -90,7 +99,7 @@ impl Guarantees {
                 Novelty::Unknown => self.lose_track(&request.command, answer),
             }
         }
-        let live: Vec<_> = store.jobs().filter(|(place, _)| *place == Place::Live).map(|(_, job)| job).collect();
+        let live: Vec<_> = stored_jobs(store).filter(|(place, _)| *place == Place::Live).map(|(_, job)| job).collect();
         let live: BTreeMap<JobId, &Job> = live.iter().map(|job| (job.id, &**job)).collect();
         self.p3_one_lease_per_op(&live)?;
         self.p4_canceled_never_starts(entry, store)?;
@@ -276,10 +285,10 @@ impl Guarantees {
     }
 
     /// A canceled job never starts, unless an operator reverts the cancellation with a kick.
-    fn p4_canceled_never_starts(&mut self, entry: &QueueEntry, store: &Store) -> Verdict {
+    fn p4_canceled_never_starts(&mut self, entry: &QueueEntry, store: &MemoryRows) -> Verdict {
         let kicked = named(entry, |command| if let Command::Kick { ids } = command { Some(ids) } else { None });
         self.canceled.retain(|id| !kicked.contains(id));
-        match store.jobs().find(|(_, job)| self.canceled.contains(&job.id) && job.status() != Status::Canceled) {
+        match stored_jobs(store).find(|(_, job)| self.canceled.contains(&job.id) && job.status() != Status::Canceled) {
             Some((_, job)) => Err(format!("P4: job {} was canceled and is {}", job.id, job.status().name())),
             None => Ok(()),
         }

@@ -15,7 +15,7 @@ use raftq_types::{
 };
 use rand::{RngExt, rngs::StdRng};
 
-use crate::random::pick;
+use crate::harness::random::pick;
 
 const POLICIES: [OnConflict; 5] = [
     OnConflict::Keep,
