@@ -10,7 +10,7 @@
 //! | Test an application | [`testing::TestNode`], [`testing::TestCluster`] |
 //! | Call any other route | [`Client::get`], [`Client::request`], [`Client::call`], [`api`] |
 //!
-//! The crate's README is the manual.
+//! The manual is `docs/clients/rust.md` in the repository.
 //!
 //! # Retries
 //!
