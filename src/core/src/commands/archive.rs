@@ -29,17 +29,17 @@ fn archive_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusa
         return answer;
     }
     let found = context.find_authorized(id)?;
-    let named = found.authorized();
+    let target = found.authorized();
     match found {
         FoundJob::Live(job) => return Err(Refusal::NotFinal { status: job.status() }),
         FoundJob::Ended(job) if job.archived => return Ok(brief(&job, false)),
-        FoundJob::Ended(_) => move_to_archive(context, named),
+        FoundJob::Ended(_) => move_to_archive(context, target),
     }
     Ok(context.brief(id, true))
 }
 
-fn move_to_archive(context: &mut ApplyContext, named: AuthorizedJob) {
-    let ended = context.finished_row(named.id()).expect("only jobs that have ended are archived");
+fn move_to_archive(context: &mut ApplyContext, target: AuthorizedJob) {
+    let ended = context.finished_row(target.id()).expect("only jobs that have ended are archived");
     move_all_to_archive(context, vec![ended]);
 }
 

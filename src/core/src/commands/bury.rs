@@ -24,9 +24,9 @@ pub fn bury(context: &mut ApplyContext, ids: &[JobId], reason: Option<&str>) -> 
 
 fn bury_one(context: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
     let found = context.find_authorized(id)?;
-    let named = found.authorized();
+    let target = found.authorized();
     if recall::can_recall(context, id) {
-        let changed = recall::recall(context, named, |lease| &mut lease.hold_after, reason);
+        let changed = recall::recall(context, target, |lease| &mut lease.hold_after, reason);
         return Ok(context.brief(id, changed));
     }
     let job = found.require_waiting()?;
@@ -38,7 +38,7 @@ fn bury_one(context: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Resu
     }
     let suspension = if context.state.rules().holds { Suspension::OnHold } else { Suspension::Failed };
     let who = context.principal.clone();
-    context.change(named, |job, writer| {
+    context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         attempt::suspend(job, writer, suspension);
     });
@@ -46,9 +46,9 @@ fn bury_one(context: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Resu
 }
 
 /// Buries a job on behalf of its lease holder.
-pub fn bury_leased(context: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
+pub fn bury_leased(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
     let who = context.principal.clone();
-    context.change(named, |job, writer| {
+    context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         if !matches!(job.current_op().status, OpStatus::Reserved(_)) {
             attempt::record(job, writer, Some("buried"), &FinishReport::default());

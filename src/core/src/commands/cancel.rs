@@ -25,37 +25,37 @@ pub fn cancel_one(
     reason: Option<&str>,
 ) -> Result<JobBrief, Refusal> {
     let found = context.find_authorized(id)?;
-    let named = found.authorized();
+    let target = found.authorized();
     let status = found.require_live()?.status();
     if how != CancelHow::Waiting || recall::can_recall(context, id) {
         orphans::confirm_cancellation(context, id);
     }
     if how == CancelHow::Kill && context.state.live[&id].has_steps() {
-        context.change_silently(named, |job, _| job.workflow_mut().kills_children = true);
+        context.change_silently(target, |job, _| job.workflow_mut().kills_children = true);
     }
     let changed = match status {
         Status::Queued | Status::Delayed | Status::Blocked | Status::Buried => {
-            cancel_waiting(context, named, reason);
+            cancel_waiting(context, target, reason);
             true
         }
         Status::Reserved => {
-            cancel_reserved(context, named, reason);
+            cancel_reserved(context, target, reason);
             true
         }
         Status::Running if how != CancelHow::Kill && recall::can_recall(context, id) => {
-            recall::recall(context, named, |lease| &mut lease.cancel_after, reason)
+            recall::recall(context, target, |lease| &mut lease.cancel_after, reason)
         }
-        Status::Running => cancel_running(context, named, how, reason)?,
-        Status::Canceling => escalate(context, named, how),
+        Status::Running => cancel_running(context, target, how, reason)?,
+        Status::Canceling => escalate(context, target, how),
         Status::Success | Status::Error | Status::Canceled => panic!("job {id} is final and not live"),
     };
     Ok(context.brief(id, changed))
 }
 
-fn cancel_waiting(context: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
+fn cancel_waiting(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
     let who = context.principal.clone();
-    let had_failed = context.live_job(named.id()).is_some_and(Job::awaits_retry);
-    let queue = context.change(named, |job, writer| {
+    let had_failed = context.live_job(target.id()).is_some_and(Job::awaits_retry);
+    let queue = context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         job.cancel_rest(writer.clocks.wall);
         job.shape.queue.clone()
@@ -67,51 +67,51 @@ fn cancel_waiting(context: &mut ApplyContext, named: AuthorizedJob, reason: Opti
     }
 }
 
-fn cancel_reserved(context: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
+fn cancel_reserved(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
     let who = context.principal.clone();
-    let lease = context.change(named, |job, writer| {
+    let lease = context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         let lease = job.end_lease(LeaseEnd::Canceled, writer.clocks.wall);
         job.cancel_rest(writer.clocks.wall);
         lease.id
     });
-    context.emit(Effect::LeaseEnded { job: named.id(), lease, expired: false });
+    context.emit(Effect::LeaseEnded { job: target.id(), lease, expired: false });
 }
 
 fn cancel_running(
     context: &mut ApplyContext,
-    named: AuthorizedJob,
+    target: AuthorizedJob,
     how: CancelHow,
     reason: Option<&str>,
 ) -> Result<bool, Refusal> {
     match how {
         CancelHow::Waiting => Err(Refusal::NotCancelable { status: Status::Running }),
         CancelHow::Kill => {
-            request_stop(context, named, CancelSignal::Term, reason);
+            request_stop(context, target, CancelSignal::Term, reason);
             Ok(true)
         }
-        CancelHow::AfterOp => Ok(cancel_after(context, named, reason)),
+        CancelHow::AfterOp => Ok(cancel_after(context, target, reason)),
     }
 }
 
-fn request_stop(context: &mut ApplyContext, named: AuthorizedJob, signal: CancelSignal, reason: Option<&str>) {
+fn request_stop(context: &mut ApplyContext, target: AuthorizedJob, signal: CancelSignal, reason: Option<&str>) {
     let who = context.principal.clone();
-    let lease = context.change(named, |job, writer| {
+    let lease = context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         job.request_stop(signal);
         job.lease().expect("a running op has a lease").id
     });
-    context.emit(Effect::Stop { job: named.id(), lease, signal });
+    context.emit(Effect::Stop { job: target.id(), lease, signal });
 }
 
-fn cancel_after(context: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) -> bool {
+fn cancel_after(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) -> bool {
     let stop_requested =
-        context.live_job(named.id()).and_then(|job| job.lease()).is_some_and(|lease| lease.cancel_after);
+        context.live_job(target.id()).and_then(|job| job.lease()).is_some_and(|lease| lease.cancel_after);
     if stop_requested {
         return false;
     }
     let who = context.principal.clone();
-    context.change(named, |job, writer| {
+    context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         job.current_op_mut().status.lease_mut().expect("a running op has a lease").cancel_after = true;
     });
@@ -119,11 +119,11 @@ fn cancel_after(context: &mut ApplyContext, named: AuthorizedJob, reason: Option
 }
 
 /// Handles a job that is already canceling. A second `kill` escalates to KILL, and any other request has no effect.
-fn escalate(context: &mut ApplyContext, named: AuthorizedJob, how: CancelHow) -> bool {
-    let op_status = &context.live_job(named.id()).expect("its status was read above").current_op().status;
+fn escalate(context: &mut ApplyContext, target: AuthorizedJob, how: CancelHow) -> bool {
+    let op_status = &context.live_job(target.id()).expect("its status was read above").current_op().status;
     let harder = how == CancelHow::Kill && matches!(op_status, OpStatus::Canceling(_, CancelSignal::Term));
     if harder {
-        request_stop(context, named, CancelSignal::Kill, None);
+        request_stop(context, target, CancelSignal::Kill, None);
     }
     harder
 }

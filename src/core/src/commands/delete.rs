@@ -25,7 +25,7 @@ pub fn delete(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
     let mut verdicts = context.charge_to(Account::Checks, |context| check_deletions(context, ids));
     super::apply_to_each(context, ids, None, |context, id| match verdicts.remove(&id) {
         Some(Ok(found)) => {
-            remove_loaded(context, found.named, found.ended);
+            remove_loaded(context, found.target, found.ended);
             Ok(found.brief)
         }
         Some(Err(refusal)) => {
@@ -41,7 +41,7 @@ type DeletionChecks = BTreeMap<JobId, Result<DeletableJob, Refusal>>;
 
 /// A job that passed the checks for deletion.
 struct DeletableJob {
-    named: AuthorizedJob,
+    target: AuthorizedJob,
     brief: JobBrief,
     /// The job, if it is finished and was therefore already read from its row.
     ended: Option<Box<Job>>,
@@ -78,22 +78,22 @@ fn check_deletable(context: &ApplyContext, id: JobId) -> Result<DeletableJob, Re
     }
     found.check_not_leased()?;
     deferred_children::check_deletion(context, job)?;
-    let (named, brief) = (found.authorized(), brief(job, true));
+    let (target, brief) = (found.authorized(), brief(job, true));
     let ended = match found {
         FoundJob::Live(_) => None,
         FoundJob::Ended(job) => Some(job),
     };
-    Ok(DeletableJob { named, brief, ended })
+    Ok(DeletableJob { target, brief, ended })
 }
 
 /// Deletes a job and every row that refers to the job.
-pub fn remove(context: &mut ApplyContext, named: AuthorizedJob) {
-    remove_loaded(context, named, None);
+pub fn remove(context: &mut ApplyContext, target: AuthorizedJob) {
+    remove_loaded(context, target, None);
 }
 
 /// Deletes a job, using `ended` to avoid a second read if the caller has already loaded the finished job.
-fn remove_loaded(context: &mut ApplyContext, named: AuthorizedJob, ended: Option<Box<Job>>) {
-    let id = named.id();
+fn remove_loaded(context: &mut ApplyContext, target: AuthorizedJob, ended: Option<Box<Job>>) {
+    let id = target.id();
     if let Some(job) = context.state.live.remove(&id) {
         remove_live(context, &job);
         return remove_rows(context, &[&job]);

@@ -59,7 +59,7 @@ pub fn check_version(context: &ApplyContext, id: JobId, version: Index) -> Resul
 
 pub fn edit_one(context: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: bool) -> Result<JobBrief, Refusal> {
     let found = context.find_authorized(id)?;
-    let named = found.authorized();
+    let target = found.authorized();
     if edit.read_at.is_some_and(|version| version != found.job().version) {
         return Err(Refusal::Changed { id });
     }
@@ -71,7 +71,7 @@ pub fn edit_one(context: &mut ApplyContext, id: JobId, edit: &JobEdit, says_need
     let Some(spec) = spec else { return Ok(context.brief(id, false)) };
     check_spec(context, job, spec)?;
     let (old, submitted_at) = context.spec(id).expect("a live job has a spec");
-    replace(context, named, (&old, submitted_at), spec, says_needs);
+    replace(context, target, (&old, submitted_at), spec, says_needs);
     Ok(context.brief(id, true))
 }
 
@@ -123,12 +123,12 @@ fn check(context: &ApplyContext, job: &Job, old: &Spec, new: &Spec) -> Result<()
 
 fn replace(
     context: &mut ApplyContext,
-    named: AuthorizedJob,
+    target: AuthorizedJob,
     (old, submitted_at): (&Spec, SubmittedAt),
     new: &Arc<Spec>,
     says_needs: bool,
 ) {
-    let id = named.id();
+    let id = target.id();
     for group in old.groups.difference(&new.groups) {
         context.state.changes.delete(RowKey::Group(group.clone(), id));
     }
@@ -165,7 +165,7 @@ fn replace(
     let asks_anew = asks_anew || says_needs || (*old == **new && context.state.rules().repeated_needs_reset_floors);
     let forgets_failures = asks_anew && context.state.rules().raised_needs_have_ceiling;
     let may_go_anywhere = context.state.rules().edit_clears_exclusions;
-    context.reshape(named, |job, writer| {
+    context.reshape(target, |job, writer| {
         let written = before.ops.into_iter().zip(draft.ops);
         for (op, (old, new)) in job.ops.iter_mut().zip(written).filter(|(op, _)| op.status == OpStatus::Queued) {
             op.kind = new.kind;

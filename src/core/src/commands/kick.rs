@@ -92,14 +92,14 @@ fn dependency_ids(context: &ApplyContext, id: JobId) -> impl DoubleEndedIterator
 fn kick_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
     let is_together = context.state.rules().retry_in_dependency_order;
     let found = context.find_authorized(id)?;
-    let named = found.authorized();
+    let target = found.authorized();
     let job = match found {
         FoundJob::Live(job) if is_held_back(context, job) => {
-            kick_live(context, named)?;
+            kick_live(context, target)?;
             return Ok(context.brief(id, true));
         }
         FoundJob::Live(job) if job.lease().is_some_and(|lease| lease.hold_after) => {
-            context.change(named, |job, _| current_lease(job).hold_after = false);
+            context.change(target, |job, _| current_lease(job).hold_after = false);
             return Ok(context.brief(id, true));
         }
         FoundJob::Live(job) => return Ok(brief(job, false)),
@@ -155,8 +155,8 @@ fn is_future(context: &ApplyContext, time: NotBefore) -> bool {
     }
 }
 
-fn kick_live(context: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Refusal> {
-    let id = named.id();
+fn kick_live(context: &mut ApplyContext, target: AuthorizedJob) -> Result<(), Refusal> {
+    let id = target.id();
     let job = context.live_job(id).expect("the caller has found it");
     if let Some(id) = job.extras().superseded_by.filter(|_| job.awaits_retry() && !job.has_steps()) {
         return Err(StateCause::Replaced { id }.into());
@@ -174,7 +174,7 @@ fn kick_live(context: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Ref
         context.note_arrival(id);
     }
     context.rejoin_batches_if_superseded(id);
-    context.change(named, |job, _| {
+    context.change(target, |job, _| {
         reset(job);
         job.wait = WaitState::until(not_before);
     });

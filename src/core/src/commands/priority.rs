@@ -22,13 +22,13 @@ pub fn set_priority(context: &mut ApplyContext, ids: &[JobId], priority: Priorit
 pub fn set_one(context: &mut ApplyContext, id: JobId, priority: Priority) -> Result<JobBrief, Refusal> {
     let level = context.state.level;
     let found = context.find_authorized(id)?;
-    let named = found.authorized();
+    let target = found.authorized();
     match found {
         FoundJob::Live(job) if job.ops.iter().any(|op| would_change(op, priority, level)) => {}
         FoundJob::Live(job) => return Ok(brief(job, false)),
         FoundJob::Ended(job) => return Ok(brief(&job, false)),
     }
-    context.change(named, |job: &mut Job, _| {
+    context.change(target, |job: &mut Job, _| {
         for op in job.ops.iter_mut().filter(|op| would_change(op, priority, level)) {
             op.priority = priority;
         }

@@ -22,19 +22,19 @@ pub fn can_recall(context: &ApplyContext, id: JobId) -> bool {
 /// Sets one of the lease's flags and asks its holder to return the job. Returns false if the flag was already set.
 pub fn recall(
     context: &mut ApplyContext,
-    named: AuthorizedJob,
+    target: AuthorizedJob,
     flag: fn(&mut Lease) -> &mut bool,
     reason: Option<&str>,
 ) -> bool {
-    let mut lease = context.live_job(named.id()).and_then(|job| job.lease()).expect("the job is prefetched").clone();
+    let mut lease = context.live_job(target.id()).and_then(|job| job.lease()).expect("the job is prefetched").clone();
     if *flag(&mut lease) {
         return false;
     }
     let who = context.principal.clone();
-    context.change(named, |job, writer| {
+    context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         *flag(current_lease(job)) = true;
     });
-    context.emit(Effect::Recall { job: named.id(), lease: lease.id });
+    context.emit(Effect::Recall { job: target.id(), lease: lease.id });
     true
 }

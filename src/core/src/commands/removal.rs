@@ -17,12 +17,12 @@ use crate::{
 };
 
 /// Deletes the job unless it has another op to run. Dependents are woken as for any finished job.
-pub fn remove_if_ended(context: &mut ApplyContext, named: AuthorizedJob, lease: LeaseId) {
-    let id = named.id();
+pub fn remove_if_ended(context: &mut ApplyContext, target: AuthorizedJob, lease: LeaseId) {
+    let id = target.id();
     if context.live_job(id).is_some() {
         return;
     }
-    delete::remove(context, named);
+    delete::remove(context, target);
     context.state.changes.put(slot(lease), Row::Removal(id, lease));
 }
 

@@ -35,8 +35,8 @@ use crate::{
 
 impl ApplyContext<'_> {
     /// Changes a live job. If the change finishes the job, the job is removed from memory.
-    pub fn change<T>(&mut self, named: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T) -> T {
-        let id = named.id();
+    pub fn change<T>(&mut self, target: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T) -> T {
+        let id = target.id();
         // The job's row is written once for all entries that are stored together, so it is charged here.
         self.charge_visits(1);
         let mut writer = JobRowWriter::new(&mut self.state.changes, self.rows, self.clocks, self.state.level.rules());
@@ -109,12 +109,12 @@ impl ApplyContext<'_> {
 
     /// Like [`Self::change`], but for a claim. A job that was unchanged since its submission does not need a separate
     /// row, unless the lease has a time limit or GPUs.
-    pub fn grant<T>(&mut self, named: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T) -> T {
-        let was_fresh = self.state.live_rows.submitted.contains(named.id());
-        let answer = self.change(named, edit);
-        let lease = self.state.live[&named.id()].lease();
+    pub fn grant<T>(&mut self, target: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T) -> T {
+        let was_fresh = self.state.live_rows.submitted.contains(target.id());
+        let answer = self.change(target, edit);
+        let lease = self.state.live[&target.id()].lease();
         if was_fresh && lease.is_some_and(|lease| lease.time_limit.is_none() && lease.gpus.is_empty()) {
-            self.state.live_rows.mark_granted(named.id());
+            self.state.live_rows.mark_granted(target.id());
         }
         answer
     }
@@ -122,10 +122,10 @@ impl ApplyContext<'_> {
     /// Changes a live job without updating its version or emitting an effect.
     pub fn change_silently<T>(
         &mut self,
-        named: AuthorizedJob,
+        target: AuthorizedJob,
         edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T,
     ) -> T {
-        let id = named.id();
+        let id = target.id();
         self.charge_visits(1);
         let State { level, live, indexes, changes, .. } = &mut *self.state;
         let job = live.get_mut(&id).expect("a verb changes a job that it found");
@@ -140,8 +140,8 @@ impl ApplyContext<'_> {
     }
 
     /// Changes fields of a live job that it shares with other jobs.
-    pub fn reshape(&mut self, named: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter)) {
-        let id = named.id();
+    pub fn reshape(&mut self, target: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter)) {
+        let id = target.id();
         let mut job = self.state.live.remove(&id).expect("a verb changes a job that it found");
         self.state.indexes.remove(&job);
         self.state.dependencies.uncount(&job);

@@ -87,7 +87,7 @@ fn apply_lease_call(context: &mut ApplyContext, item: &LeaseItem) -> Result<Leas
     context.check_holder(found.job(), item.lease)?;
     let caller = classify_caller(found.job(), item.lease, &item.action)
         .map_err(|refusal| context.redact_holder(found.job(), refusal))?;
-    let named = found.authorized();
+    let target = found.authorized();
     drop(found);
     item.action.check()?;
     item.action.check_checkpoint(context.state.level())?;
@@ -95,10 +95,10 @@ fn apply_lease_call(context: &mut ApplyContext, item: &LeaseItem) -> Result<Leas
         LeaseCaller::Retry => Ok(LeaseState::default()),
         LeaseCaller::Holder => {
             if item.action.renews_lease() {
-                stop::check_renewal(context, named)?;
+                stop::check_renewal(context, target)?;
             }
             let state = lease_state(context.live_job(item.job).expect("a job under a lease is live"));
-            apply_action(context, named, &item.action).map(|()| state)
+            apply_action(context, target, &item.action).map(|()| state)
         }
     }
 }
@@ -112,53 +112,53 @@ fn lease_state(job: &Job) -> LeaseState {
     }
 }
 
-fn apply_action(context: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAction) -> Result<(), Refusal> {
+fn apply_action(context: &mut ApplyContext, target: AuthorizedJob, action: &LeaseAction) -> Result<(), Refusal> {
     match action {
-        LeaseAction::Start { host, pid } => touch::start(context, named, host.as_deref(), *pid),
+        LeaseAction::Start { host, pid } => touch::start(context, target, host.as_deref(), *pid),
         LeaseAction::Touch { .. } => {
-            start_failure::record_renewal(context, named.id());
-            touch::touch(context, named, action);
+            start_failure::record_renewal(context, target.id());
+            touch::touch(context, target, action);
         }
         LeaseAction::Success { result, jobs, atomic_children, report } => {
             let on_refusal =
                 if *atomic_children { ChildRejectionPolicy::RejectFinish } else { ChildRejectionPolicy::Report };
-            return success::finish_with_success(context, named, &SuccessReport { result, jobs, on_refusal, report });
+            return success::finish_with_success(context, target, &SuccessReport { result, jobs, on_refusal, report });
         }
         LeaseAction::SuccessKeepingJobs { result, jobs, report } => {
             let on_refusal = ChildRejectionPolicy::Defer;
-            return success::finish_with_success(context, named, &SuccessReport { result, jobs, on_refusal, report });
+            return success::finish_with_success(context, target, &SuccessReport { result, jobs, on_refusal, report });
         }
         LeaseAction::Failure { fail_reason, retryable, delay_ms, report } => {
             let failed = FailureDetails { reason: fail_reason, retryable: *retryable, delay_ms: *delay_ms, report };
-            failure::finish_with_failure(context, named, &failed, LeaseEnd::FinishedFailure);
+            failure::finish_with_failure(context, target, &failed, LeaseEnd::FinishedFailure);
         }
         LeaseAction::Release { delay_ms, reason } => {
-            release::release(context, named, None, *delay_ms, reason.as_deref());
+            release::release(context, target, None, *delay_ms, reason.as_deref());
         }
         LeaseAction::ReleaseWithCause { cause, delay_ms, reason } => {
-            release::release(context, named, Some(*cause), *delay_ms, reason.as_deref());
+            release::release(context, target, Some(*cause), *delay_ms, reason.as_deref());
         }
-        LeaseAction::Bury { reason } => bury::bury_leased(context, named, reason.as_deref()),
-        LeaseAction::Record(new) => return record::record(context, named, new),
-        LeaseAction::Suspend(new) => return record::suspend(context, named, new),
+        LeaseAction::Bury { reason } => bury::bury_leased(context, target, reason.as_deref()),
+        LeaseAction::Record(new) => return record::record(context, target, new),
+        LeaseAction::Suspend(new) => return record::suspend(context, target, new),
         LeaseAction::With(action, LeaseActionModifier::FailedSteps(names)) => {
-            reopen::mark_failed_steps(context, named, names);
-            apply_action(context, named, action)?;
+            reopen::mark_failed_steps(context, target, names);
+            apply_action(context, target, action)?;
         }
         LeaseAction::With(action, LeaseActionModifier::Remove) => {
-            let lease = context.live_job(named.id()).and_then(Job::lease).expect("a job under a lease is live").id;
-            apply_action(context, named, action)?;
-            removal::remove_if_ended(context, named, lease);
+            let lease = context.live_job(target.id()).and_then(Job::lease).expect("a job under a lease is live").id;
+            apply_action(context, target, action)?;
+            removal::remove_if_ended(context, target, lease);
         }
         LeaseAction::With(action, LeaseActionModifier::DelayLimit { name, delay_ms }) => {
-            let shape = &context.live_job(named.id()).expect("a job under a lease is live").shape;
+            let shape = &context.live_job(target.id()).expect("a job under a lease is live").shape;
             let groups = limit::groups_to_delay(shape, name.as_ref())?;
-            apply_action(context, named, action)?;
+            apply_action(context, target, action)?;
             groups.iter().for_each(|group| limit::delay(context, group, *delay_ms));
         }
         LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
-            apply_action(context, named, action)?;
-            priority::set_one(context, named.id(), *priority)?;
+            apply_action(context, target, action)?;
+            priority::set_one(context, target.id(), *priority)?;
         }
     }
     Ok(())

@@ -68,23 +68,23 @@ impl RetryRule {
 
 pub fn finish_with_failure(
     context: &mut ApplyContext,
-    named: AuthorizedJob,
+    target: AuthorizedJob,
     failed: &FailureDetails,
     ended_by: LeaseEnd,
 ) {
     // A holder that was told to stop reports whatever error the interruption caused.
-    let reason = if stop::has_timed_out(context, named.id()) { fail_reason::TIME } else { failed.reason };
+    let reason = if stop::has_timed_out(context, target.id()) { fail_reason::TIME } else { failed.reason };
     let failed = &FailureDetails { reason, ..*failed };
     let mut rule = RetryRule::of(effective_reason(context, failed), failed.retryable);
     if matches!(failed.reason, fail_reason::RAM | fail_reason::TIME) {
-        learn::record_usage(context, named.id(), failed.report);
+        learn::record_usage(context, target.id(), failed.report);
     }
-    let raised = learn::raised_needs(context, named.id(), failed);
+    let raised = learn::raised_needs(context, target.id(), failed);
     if raised.is_hopeless {
         rule = RetryRule { attempt: true, then: RetryAction::Lost };
     }
-    let relocation = start_failure::plan_relocation(context, named.id(), failed);
-    context.change(named, |job, writer| {
+    let relocation = start_failure::plan_relocation(context, target.id(), failed);
+    context.change(target, |job, writer| {
         count_attempt(job, writer, rule);
         touch::add_log(job, writer, &failed.report.log, failed.report.log_seq);
         raised.apply(job);

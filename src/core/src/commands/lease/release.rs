@@ -24,16 +24,16 @@ pub struct LeaseRelease<'a> {
 /// Without a stated cause, the release of a started job is an interruption.
 pub fn release(
     context: &mut ApplyContext,
-    named: AuthorizedJob,
+    target: AuthorizedJob,
     stated: Option<ReleaseCause>,
     delay_ms: u64,
     reason: Option<&str>,
 ) {
     let cause = stated.unwrap_or(ReleaseCause::Interrupted);
-    if cause == ReleaseCause::Interrupted && stop::has_timed_out(context, named.id()) {
-        return stop::fail_as_timed_out(context, named, LeaseEnd::Released);
+    if cause == ReleaseCause::Interrupted && stop::has_timed_out(context, target.id()) {
+        return stop::fail_as_timed_out(context, target, LeaseEnd::Released);
     }
-    context.change(named, |job, writer| {
+    context.change(target, |job, writer| {
         // Like a finish, a cause that says the job ran implies a start.
         let has_run = stated.is_some_and(|cause| cause != ReleaseCause::Unstarted);
         if has_run && matches!(job.current_op().status, OpStatus::Reserved(_)) {
@@ -44,7 +44,7 @@ pub fn release(
         let report = &FinishReport::default();
         requeue(job, writer, &LeaseRelease { ended_by: LeaseEnd::Released, cause, delay_ms, reason, report });
     });
-    counts::update(context, named.id(), |counts| counts.releases += 1);
+    counts::update(context, target.id(), |counts| counts.releases += 1);
 }
 
 /// Requeues or delays the job. An interrupted job that must not run twice is treated as lost instead.

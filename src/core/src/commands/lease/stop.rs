@@ -28,8 +28,8 @@ pub fn start_time_limit(job: &mut Job, now: ClusterMs) {
 }
 
 /// Rejects a renewal after the grace period. The first renewal whose result says to stop begins that period.
-pub fn check_renewal(context: &mut ApplyContext, named: AuthorizedJob) -> Result<(), Refusal> {
-    let (now, job) = (context.now(), context.live_job(named.id()).expect("a job under a lease is live"));
+pub fn check_renewal(context: &mut ApplyContext, target: AuthorizedJob) -> Result<(), Refusal> {
+    let (now, job) = (context.now(), context.live_job(target.id()).expect("a job under a lease is live"));
     let lease = job.lease().expect("the caller holds the lease");
     if !context.state.rules().enforced_stops || lease.holder.leader_term.is_some() {
         return Ok(());
@@ -45,7 +45,7 @@ pub fn check_renewal(context: &mut ApplyContext, named: AuthorizedJob) -> Result
         _ => return Ok(()),
     };
     let until = lease.renewable_until.unwrap_or(ClusterMs::NEVER).min(now.after(grace_ms));
-    context.change_silently(named, |job, _| {
+    context.change_silently(target, |job, _| {
         let lease = current_lease(job);
         lease.renewable_until = Some(until);
         if is_overdue {
@@ -62,10 +62,10 @@ pub fn has_timed_out(context: &ApplyContext, id: JobId) -> bool {
 
 /// Fails an attempt that has timed out and whose holder reported no failure of its own. After an expiry, the outcome is
 /// unknown, so a job that must not run twice is not retried.
-pub fn fail_as_timed_out(context: &mut ApplyContext, named: AuthorizedJob, ended_by: LeaseEnd) {
+pub fn fail_as_timed_out(context: &mut ApplyContext, target: AuthorizedJob, ended_by: LeaseEnd) {
     let report = FinishReport { error: Some("the job exceeded its time limit".into()), ..FinishReport::default() };
-    let can_rerun = context.live_job(named.id()).is_some_and(|job| job.policy.rerun_on_loss);
+    let can_rerun = context.live_job(target.id()).is_some_and(|job| job.policy.rerun_on_loss);
     let retryable = (ended_by == LeaseEnd::Expired && !can_rerun).then_some(false);
     let failed = FailureDetails { reason: fail_reason::TIME, retryable, delay_ms: None, report: &report };
-    failure::finish_with_failure(context, named, &failed, ended_by);
+    failure::finish_with_failure(context, target, &failed, ended_by);
 }

@@ -28,17 +28,17 @@ pub struct SuccessReport<'a> {
 
 pub fn finish_with_success(
     context: &mut ApplyContext,
-    named: AuthorizedJob,
+    target: AuthorizedJob,
     done: &SuccessReport,
 ) -> Result<(), Refusal> {
-    let id = named.id();
+    let id = target.id();
     let job = context.live_job(id).expect("a job under a lease is live");
     let canceling = is_canceling(job);
     let jobs = if canceling { Vec::new() } else { submit_children(context, id, done)? };
     learn::record_usage(context, id, done.report);
     start_failure::record_success(context, id);
     devices::record_success(context, id);
-    context.change(named, |job, writer| {
+    context.change(target, |job, writer| {
         if matches!(job.current_op().status, OpStatus::Reserved(_)) {
             job.start(writer.clocks.wall);
         }

@@ -17,17 +17,17 @@ use crate::{
 
 /// Moves a reserved op to running. For a running op, the call reports the start of a prefetched job, or updates the
 /// host and process ID. Below feature level 12, it then does not renew the lease.
-pub fn start(context: &mut ApplyContext, named: AuthorizedJob, host: Option<&str>, pid: Option<u32>) {
-    let job = context.live_job(named.id()).expect("a job under a lease is live");
+pub fn start(context: &mut ApplyContext, target: AuthorizedJob, host: Option<&str>, pid: Option<u32>) {
+    let job = context.live_job(target.id()).expect("a job under a lease is live");
     if matches!(job.current_op().status, OpStatus::Reserved(_)) {
-        context.change(named, |job, writer| {
+        context.change(target, |job, writer| {
             job.start(writer.clocks.wall);
             set_holder(job, host, pid);
             renew(current_lease(job), writer.clocks.cluster);
             stop::start_time_limit(job, writer.clocks.cluster);
         });
     } else if context.state.rules().offers {
-        context.change_silently(named, |job, writer| {
+        context.change_silently(target, |job, writer| {
             let was_prefetched = current_lease(job).is_prefetched();
             set_holder(job, host, pid);
             renew(current_lease(job), writer.clocks.cluster);
@@ -36,7 +36,7 @@ pub fn start(context: &mut ApplyContext, named: AuthorizedJob, host: Option<&str
             }
         });
     } else if host.is_some() || pid.is_some() || job.lease().is_some_and(|lease| lease.holder.prefetched) {
-        context.change_silently(named, |job, _| set_holder(job, host, pid));
+        context.change_silently(target, |job, _| set_holder(job, host, pid));
     }
 }
 
@@ -56,10 +56,10 @@ fn set_holder(job: &mut Job, host: Option<&str>, pid: Option<u32>) {
 }
 
 /// Renews the lease. The new deadline is measured from now, not from the old deadline.
-pub fn touch(context: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAction) {
-    let id = named.id();
+pub fn touch(context: &mut ApplyContext, target: AuthorizedJob, action: &LeaseAction) {
+    let id = target.id();
     let LeaseAction::Touch { log, log_seq, progress, checkpoint } = action else { panic!("only touches come here") };
-    let news = context.change_silently(named, |job, writer| {
+    let news = context.change_silently(target, |job, writer| {
         renew(current_lease(job), writer.clocks.cluster);
         add_log(job, writer, log, *log_seq)
     });

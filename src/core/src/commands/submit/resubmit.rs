@@ -39,11 +39,11 @@ impl Replacements {
 /// Cancels job `id` because job `new` takes over its unique key.
 fn replace(context: &mut ApplyContext, id: JobId, new: JobId) {
     let reason = resubmitted_list::replacement_reason(new);
-    let Ok(named) = context.check_change(id).and_then(|()| Ok(context.find_authorized(id)?.authorized())) else {
+    let Ok(target) = context.check_change(id).and_then(|()| Ok(context.find_authorized(id)?.authorized())) else {
         return;
     };
     if context.state.rules().independent_wait_facts && context.live_job(id).is_some() {
-        context.change_silently(named, |job, _| job.extras_mut().replaced_by = Some(new));
+        context.change_silently(target, |job, _| job.extras_mut().replaced_by = Some(new));
     }
     cancel::cancel_one(context, id, CancelHow::Waiting, Some(&reason)).ok();
 }

@@ -30,23 +30,23 @@ pub(super) struct PlannedStep<'a> {
     pub old: Option<Box<Step>>,
 }
 
-pub fn record(context: &mut ApplyContext, named: AuthorizedJob, new: &NewSteps) -> Result<(), Refusal> {
-    let planned = plan(context, named.id(), new)?;
-    if is_ending(&context.state.live[&named.id()]) && planned.iter().any(|planned| !planned.jobs.is_empty()) {
+pub fn record(context: &mut ApplyContext, target: AuthorizedJob, new: &NewSteps) -> Result<(), Refusal> {
+    let planned = plan(context, target.id(), new)?;
+    if is_ending(&context.state.live[&target.id()]) && planned.iter().any(|planned| !planned.jobs.is_empty()) {
         return Err(Refusal::Canceling);
     }
-    store(context, named, &planned)
+    store(context, target, &planned)
 }
 
 /// Ends the lease without a failure or a loss. No attempt is stored, so that suspensions do not evict failures from the
 /// job's history.
-pub fn suspend(context: &mut ApplyContext, named: AuthorizedJob, new: &NewSteps) -> Result<(), Refusal> {
-    let mut planned = plan(context, named.id(), new)?;
-    let is_ending = is_ending(&context.state.live[&named.id()]);
+pub fn suspend(context: &mut ApplyContext, target: AuthorizedJob, new: &NewSteps) -> Result<(), Refusal> {
+    let mut planned = plan(context, target.id(), new)?;
+    let is_ending = is_ending(&context.state.live[&target.id()]);
     planned.retain(|planned| !is_ending || planned.new.action.step_type() == StepType::Run);
-    store(context, named, &planned)?;
-    let has_waits = context.state.waits.of_job(named.id()).next().is_some();
-    context.change(named, |job, writer| {
+    store(context, target, &planned)?;
+    let has_waits = context.state.waits.of_job(target.id()).next().is_some();
+    context.change(target, |job, writer| {
         job.end_lease(LeaseEnd::Suspended, writer.clocks.wall);
         match is_ending {
             true => job.cancel_rest(writer.clocks.wall),
@@ -90,16 +90,16 @@ fn plan<'a>(context: &ApplyContext, job: JobId, new: &'a NewSteps) -> Result<Vec
     }
 }
 
-fn store(context: &mut ApplyContext, named: AuthorizedJob, planned: &[PlannedStep]) -> Result<(), Refusal> {
+fn store(context: &mut ApplyContext, target: AuthorizedJob, planned: &[PlannedStep]) -> Result<(), Refusal> {
     // Only this can still fail, so it comes before any other change.
-    let awaited = children::submit(context, named.id(), planned)?;
-    if context.state.live[&named.id()].lease_phase() == Some(LeasePhase::Reserved) {
-        touch::start(context, named, None, None);
+    let awaited = children::submit(context, target.id(), planned)?;
+    if context.state.live[&target.id()].lease_phase() == Some(LeasePhase::Reserved) {
+        touch::start(context, target, None, None);
     }
     if planned.is_empty() {
         return Ok(());
     }
-    context.change(named, |job, writer| {
+    context.change(target, |job, writer| {
         // Progress resets these counts, so that a long workflow survives occasional errors and crashes.
         let runs = job.current_op_mut().runs_mut();
         (runs.retries_used, runs.lost) = (0, 0);

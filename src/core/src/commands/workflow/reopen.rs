@@ -14,8 +14,8 @@ use crate::{
 };
 
 /// Remembers the failed steps among these names until the job's next grant.
-pub fn mark_failed_steps(context: &mut ApplyContext, named: AuthorizedJob, names: &[Arc<str>]) {
-    let mut found: Vec<StepId> = names.iter().filter_map(|name| find_step(context, named.id(), name)).collect();
+pub fn mark_failed_steps(context: &mut ApplyContext, target: AuthorizedJob, names: &[Arc<str>]) {
+    let mut found: Vec<StepId> = names.iter().filter_map(|name| find_step(context, target.id(), name)).collect();
     if context.state.rules().entry_budget {
         // A step can be large, so a repeated name must not read it again.
         found.sort_unstable();
@@ -23,7 +23,7 @@ pub fn mark_failed_steps(context: &mut ApplyContext, named: AuthorizedJob, names
     }
     let failed = found.into_iter().filter(|id| context.read_step(*id).status.is_failure());
     let failed: Vec<u32> = failed.map(|id| id.position).collect();
-    context.change_silently(named, |job, _| job.update_workflow(|workflow| workflow.failed_steps = failed));
+    context.change_silently(target, |job, _| job.update_workflow(|workflow| workflow.failed_steps = failed));
 }
 
 /// Makes the outcomes of the marked steps void, so that the next run sends those steps again.

@@ -28,7 +28,7 @@ fn send_to_job(context: &mut ApplyContext, id: JobId, signal: &Signal) -> Result
     if received.as_ref().is_some_and(|key| context.read(key).is_some()) {
         return Ok(brief(found.job(), false));
     }
-    let named = found.authorized();
+    let target = found.authorized();
     let workflow = found.require_live()?.workflow().cloned().unwrap_or_default();
     if workflow.signals >= limits::STEPS_MAX {
         return Err(StateCause::TooManySignals { max: limits::STEPS_MAX.into() }.into());
@@ -36,7 +36,7 @@ fn send_to_job(context: &mut ApplyContext, id: JobId, signal: &Signal) -> Result
     if !workflow.has_room_for(signal.bytes()) {
         return Err(StateCause::WorkflowTooLarge { max: limits::WORKFLOW_BYTES_MAX }.into());
     }
-    context.change_silently(named, |job, _| {
+    context.change_silently(target, |job, _| {
         let workflow = job.workflow_mut();
         workflow.signals += 1;
         workflow.bytes += signal.bytes();
