@@ -76,6 +76,26 @@ def test_report_is_kept_while_the_disks_are_full(mock: Mock) -> None:
     assert queue.ends() == [(1, "success")]
 
 
+def test_running_task_is_renewed_while_the_disks_reject_another_result(mock: Mock) -> None:
+    queue = Queue(mock, jobs=2, lease_ms=6_000)
+
+    def reject_outcomes(request: Request) -> tuple[int, Any]:
+        has_outcome = request.path == "/v1/leases" and any(item["do"] == "finish" for item in request.body["items"])
+        return refusal("no_space", 507) if has_outcome else queue.answer(request)
+
+    mock.otherwise = reject_outcomes
+    with raftq.Client(mock.address, timeout=60).worker("q", slots=2) as worker:
+        finished = next(worker)
+        running = next(worker)
+        finished.succeed()
+        try:
+            eventually(lambda: any(item["do"] == "touch" and item["job"] == running.id for item in queue.calls))
+        finally:
+            mock.otherwise = queue.answer
+        running.succeed()
+    assert sorted(queue.ends()) == [(1, "success"), (2, "success")]
+
+
 def test_success_after_lost_response_and_full_disk_stays_a_success(mock: Mock) -> None:
     queue = Queue(mock, jobs=1)
     queue.refusals = [refusal("outcome_unknown", 504), refusal("no_space", 507)] * 2

@@ -297,6 +297,8 @@ class LeaseKeeper:
                 )
                 return
             self._outbox.extendleft(reversed(batch))
+            if error.code == "no_space":
+                self._renew_separately(batch)
             if error.code in TRANSIENT_CODES:
                 raise
             self._isolated = len(batch)
@@ -306,6 +308,16 @@ class LeaseKeeper:
         else:
             self.capabilities = jobs.capabilities
             self._on_response(batch, results, jobs, sent)
+
+    def _renew_separately(self, rejected: list[LeaseCall]) -> None:
+        """Renews the running tasks of a batch that the disks have no room for. Otherwise they would stop at their deadlines."""
+        running = {call.task.lease: call.task for call in rejected if call.on_started is None and not call.task.ended}
+        calls = [LeaseCall(task, task.item('"do":"touch"'), False, 0) for task in running.values() if not task.is_lost]
+        if not calls:
+            return
+        sent = now()
+        results, jobs = self._session.call(endpoints.leases([call.item for call in calls], None), math.inf)
+        self._on_response(calls, results, jobs, sent)
 
     def _next_batch(self) -> list[LeaseCall]:
         """Removes and returns as many calls as fit in one request."""
