@@ -174,9 +174,8 @@ fn tick_does_not_expire_the_lease_of_a_postponed_finish() {
 #[test]
 fn split_cancellation_starts_none_of_its_jobs() {
     let mut leader = TestLeader::default();
-    let mut specs = vec!["name=row"; MANY];
-    specs.push("queue=cleanup depends=0:1:success+error+canceled");
-    let ids = leader.submit(&specs);
+    let mut ids = leader.submit(&vec!["name=row"; MANY]);
+    ids.extend(leader.submit(&["queue=cleanup depends=0:1:success+error+canceled"]));
     assert!(leader.apply_once(cancel(&ids)).is_partial());
     assert_eq!(leader.status(ids[MANY]), Status::Canceled);
 }

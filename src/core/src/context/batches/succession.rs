@@ -81,12 +81,8 @@ impl ApplyContext<'_> {
     /// A parent must not receive a result that is hidden from its submitter, or wait for a job that waits for it.
     fn can_await(&mut self, parent: JobId, id: JobId) -> bool {
         let can_wait = self.state.dependencies.has_pending(id) || self.state.waits.of_job(id).next().is_some();
-        if can_wait {
-            let waiters = Waiters::of(self.state, parent).jobs;
-            self.charge_visits(waiters.len());
-            if waiters.contains(&id) {
-                return false;
-            }
+        if can_wait && Waiters::of(self.state, parent).jobs.contains(&id) {
+            return false;
         }
         let submitter = self.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
         self.with_permissions_of(submitter.as_deref(), |context| context.is_visible(id))
