@@ -1,13 +1,13 @@
-//! Tests when the children of a workflow that has ended are canceled.
+//! Tests what happens to the children of a workflow when it ends or is retried.
 
 use raftq_types::{
     applied::CommandResponse,
-    command::{Command, LeaseAction},
+    command::{Command, LeaseAction, LeaseActionModifier},
     ids::JobId,
     job::Status,
 };
 
-use crate::testing::leader::{TestLeader, await_children, cancel, children_step, claim, granted_ids, succeed};
+use crate::testing::leader::{TestLeader, await_children, cancel, children_step, claim, fail, granted_ids, succeed};
 
 /// Starts a workflow that is suspended until these children have ended.
 fn start_parent(leader: &mut TestLeader, children: &[&str]) -> JobId {
@@ -121,4 +121,24 @@ fn running_orphan_continues_only_while_another_workflow_waits_for_it() {
     assert_eq!(leader.status(child), Status::Blocked);
     leader.run(cancel(&[other]));
     assert_eq!(leader.replica.state.live_count(), 0);
+}
+
+#[test]
+fn retry_uses_a_shared_child_that_was_repaired_meanwhile() {
+    let mut leader = TestLeader::default();
+    let shared = leader.submit(&["unique=catalog"]);
+    let parent = start_parent(&mut leader, &["unique=catalog"]);
+    leader.claim("max=1");
+    leader.call(&shared, &fail());
+    leader.claim("queues=parents");
+    let failed_steps = LeaseActionModifier::FailedSteps(vec!["children".into()]);
+    leader.call(&[parent], &LeaseAction::With(Box::new(fail()), failed_steps));
+    leader.run(Command::Kick { ids: shared.clone() });
+    leader.claim("max=1");
+    leader.call(&shared, &succeed(None));
+
+    retry_parent(&mut leader, parent, &["unique=catalog"]);
+    let (child, outcome) = leader.children(parent).remove(0);
+    assert_eq!(child, shared[0]);
+    assert_eq!(outcome.map(|outcome| outcome.status), Some(Status::Success));
 }

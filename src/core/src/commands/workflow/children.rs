@@ -95,9 +95,16 @@ fn plan_child(context: &ApplyContext, planned: &PlannedStep, index: u32, job: &B
         status if (child.is_owned || status.is_none()) && context.find_unchecked(child.id).is_some() => {
             ChildPlan::Await(child)
         }
+        // Submitting the job again would repeat its work, because a finished job no longer holds its unique key.
+        _ if is_repaired(context, child.id) => ChildPlan::Await(child),
         _ if job.as_ref().is_ok_and(|spec| spec.awaited().any(refers_to_siblings)) => ChildPlan::KeepFailure,
         _ => ChildPlan::Submit,
     }
+}
+
+fn is_repaired(context: &ApplyContext, child: JobId) -> bool {
+    context.state.rules().repaired_children_are_reused
+        && context.finished_job(child).is_some_and(|job| job.status() == Status::Success)
 }
 
 /// Submits an atomic batch. An error includes the position of the rejected job.
