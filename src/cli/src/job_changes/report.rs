@@ -207,9 +207,10 @@ pub async fn note_running_children(context: &CliContext, selection: &SelectorArg
         let ranges = IdRange::covering(&ids).iter().map(IdRange::to_string).collect::<Vec<_>>().join(" ");
         let (verb, pronoun) = if ids.len() == 1 { ("keeps", "it") } else { ("keep", "them") };
         let children = pluralize(ids.len() as u64, "child job");
-        context
-            .output
-            .note(&format!("{children} {verb} running; to stop {pronoun}, run `raftq cancel --kill {ranges}`"));
+        context.output.note(&format!(
+            "{children} {verb} running; to stop {pronoun}, run `raftq cancel --kill {ranges}`, \
+             which also fails the step of any other workflow that waits for {pronoun}"
+        ));
     }
 }
 
