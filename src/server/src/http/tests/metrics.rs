@@ -13,6 +13,10 @@ const GENERATED_CLIENT: &str = "raftq_api";
 /// The key in `meta` under which the Python client stores the index of an array job.
 const ARRAY_INDEX_KEY: &str = "raftq_index";
 const DJANGO_COMMAND: &str = "raftq_worker";
+const RUST_CLIENT: &str = "raftq_client";
+/// The attributes of the Python worker's log record for a failed attempt.
+const FAILURE_FIELDS: [&str; 6] =
+    ["raftq_attempt", "raftq_function", "raftq_is_final", "raftq_job_id", "raftq_queue", "raftq_reason"];
 /// The crates that the manual names as examples of log targets.
 const LOG_TARGETS: [&str; 2] = ["raftq_raft", "raftq_server"];
 
@@ -116,7 +120,8 @@ async fn every_documented_metric_is_exported() {
     for path in pages {
         let page = fs::read_to_string(&path).expect("the page can be read");
         let words = page.split(|char: char| !(char.is_ascii_alphanumeric() || char == '_'));
-        let other_names = [GENERATED_CLIENT, ARRAY_INDEX_KEY, DJANGO_COMMAND];
+        let other_names =
+            [&[GENERATED_CLIENT, ARRAY_INDEX_KEY, DJANGO_COMMAND, RUST_CLIENT][..], &FAILURE_FIELDS].concat();
         let words = words.filter(|word| !other_names.contains(word) && !LOG_TARGETS.contains(word));
         // In package names, a digit follows the prefix.
         let is_metric =
