@@ -1,8 +1,8 @@
 //! Continues a request whose entry ran out of budget (docs/internals/design-decisions.md, One budget per entry).
 //!
-//! The state machine answers the work that it has not begun with [`StateCause::BudgetSpent`], and the leader proposes
-//! the request again. With an idempotency key, the state machine finds the partial response and continues by itself,
-//! so a client's retry after a failover repeats nothing. Without a key, the leader proposes only the remainder.
+//! The state machine marks unprocessed work with [`StateCause::BudgetSpent`], and the leader proposes the request
+//! again. With an idempotency key, the state machine resumes from the stored partial response, so a client's retry
+//! after a failover does not repeat completed work. Without a key, the leader proposes only the remainder.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::{
 pub const POSTPONED: Refusal = Refusal::State(StateCause::BudgetSpent);
 
 impl LeaseAction {
-    /// Returns whether the call runs even if the budget is spent. Such a call costs no more than its own size.
+    /// Returns whether the call runs even if the budget is spent. The cost of these calls is proportional to their size.
     pub fn is_urgent(&self) -> bool {
         matches!(self, Self::Start { .. } | Self::Touch { .. })
     }
@@ -81,7 +81,7 @@ impl CommandResponse {
         matches!(self, Self::Refused(refusal) if *refusal == POSTPONED)
     }
 
-    /// Fills the gaps of a partial response with the response to its [remainder](Command::remainder).
+    /// Replaces the postponed results with the results of the [remainder](Command::remainder).
     pub fn completed_by(mut self, rest: Self) -> Self {
         match (&mut self, rest) {
             (Self::Jobs(results), Self::Jobs(rest))

@@ -28,8 +28,8 @@ pub fn renewal_for(request: &CommandRequest) -> Option<CommandRequest> {
 
 /// Rejects a request for lack of disk space, after renewing its leases.
 ///
-/// A lease cannot be renewed for long once its holder has been told to stop. The outcome of such a lease is stored now,
-/// because it would otherwise be lost. The holder learns that from a later retry.
+/// After a stop request, a lease is renewable only for the grace period. The outcome of such a lease is therefore stored
+/// immediately, and the holder receives the acknowledgment on a later retry.
 pub async fn reject_for_lack_of_space(
     proposals: ProposalSender,
     request: CommandRequest,

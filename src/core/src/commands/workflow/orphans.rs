@@ -1,7 +1,7 @@
 //! Cancels the children of jobs that have ended.
 //!
-//! A child becomes an orphan when the step that created it stops waiting. Its cancellation is due once no other step
-//! waits for it either.
+//! A child becomes an orphan when the step that created the child stops waiting. An orphan is canceled once no other
+//! step waits for it.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub fn cancel_next(context: &mut ApplyContext) -> bool {
     true
 }
 
-/// Cancels a job that a claim is about to grant, if only the budget has kept the job from being canceled so far.
+/// Cancels a job that a claim is about to grant, if the job's cancellation was postponed for lack of budget.
 /// Rejected alternative: holding back all claims would stop unrelated work during a large cancellation.
 pub fn cancel_if_due(context: &mut ApplyContext, id: JobId) -> bool {
     let Some(how) = due_cancellation(context, id) else { return false };
@@ -39,7 +39,7 @@ pub fn cancel_if_due(context: &mut ApplyContext, id: JobId) -> bool {
     true
 }
 
-/// Returns how the job will be canceled, if every chain of steps that waits for it starts at an orphan.
+/// Returns how the job will be canceled, if every chain of waiting parents leads to an orphan.
 fn due_cancellation(context: &ApplyContext, id: JobId) -> Option<CancelHow> {
     let rules = context.state.rules();
     let waits = &context.state.waits;
@@ -52,7 +52,7 @@ fn due_cancellation(context: &ApplyContext, id: JobId) -> Option<CancelHow> {
         if !seen.insert(id) {
             continue;
         }
-        // A running job keeps its children until it has stopped.
+        // The children of a running job are canceled only after that job stops.
         let is_running = matches!(context.live_job(id)?.status(), Status::Running | Status::Canceling);
         if is_running || !waits.is_step_child(id) {
             return None;
@@ -74,7 +74,7 @@ fn cancel(context: &mut ApplyContext, id: JobId, how: CancelHow) {
     }
 }
 
-/// Lets a running child continue because a step waits for it again, unless a user has also canceled the child.
+/// Withdraws the cancellation of a running child that a step awaits again, unless a user has also canceled the child.
 pub fn adopt(context: &mut ApplyContext, child: Child) {
     let Some(lease) = last_lease(context, child.id) else { return };
     if context.read(&parent_stop_key(child.id)) != Some(Row::Count(lease.0)) {
@@ -87,7 +87,7 @@ pub fn adopt(context: &mut ApplyContext, child: Child) {
     }
 }
 
-/// Makes a job's cancellation final, even if the end of its parent has already requested it.
+/// Makes a job's cancellation final, so that [`adopt`] cannot withdraw the cancellation.
 pub fn confirm_cancellation(context: &mut ApplyContext, id: JobId) {
     if context.state.rules().settles_before_claims && last_lease(context, id).is_some() {
         context.state.changes.delete(parent_stop_key(id));

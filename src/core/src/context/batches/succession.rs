@@ -1,6 +1,6 @@
-//! Lets one job take the place of another, in batches and in waiting steps. Applies since feature level 13.
+//! Transfers a replaced job's batch memberships and waiting steps to the successor. Applies since feature level 13.
 //!
-//! A job hands over its places when it stops doing its work, and not when its successor is submitted. Otherwise, a
+//! The transfer happens when the replaced job fails or is canceled, not when the successor is submitted. Otherwise, a
 //! steady stream of debounced submissions would keep a callback waiting although every job succeeds.
 
 use raftq_types::{ids::JobId, job::Job, workflow::Child};
@@ -15,11 +15,11 @@ use crate::{
     state::workflows::ChildSlot,
 };
 
-/// How many replacements are followed to find the job that does the work now. Beyond that, the job counts as gone.
+/// The maximum length of a chain of replacements. A job with a longer chain is treated as having no successor.
 const SUCCESSORS_MAX: usize = 64;
 
 impl ApplyContext<'_> {
-    /// Gives the places of a live job to its successor, if the job has one.
+    /// Transfers a live job's memberships to the job's successor, if there is one.
     pub fn hand_over_batches(&mut self, id: JobId) {
         if let Some(successor) = self.live_job(id).and_then(|job| self.successor(job)) {
             let memberships = self.hand_over(id, self.batch_memberships(id), successor);
@@ -27,7 +27,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Gives the places of job `id` to its successor, and returns the memberships that job `id` is left with.
+    /// Transfers the counted memberships of job `id` to `successor`, and returns the updated memberships of job `id`.
     pub(super) fn hand_over(
         &mut self,
         id: JobId,
@@ -66,7 +66,7 @@ impl ApplyContext<'_> {
         true
     }
 
-    /// Returns the job that does this job's work now. Returns `None` if there is none, or if it was deleted.
+    /// Returns the last job in the chain of replacements, or `None` if there is no successor or one was deleted.
     pub(super) fn successor(&self, job: &Job) -> Option<JobId> {
         let mut id = direct_successor(job).filter(|_| self.state.rules().successors_take_places)?;
         for _ in 0..SUCCESSORS_MAX {
@@ -78,7 +78,7 @@ impl ApplyContext<'_> {
         None
     }
 
-    /// A parent must not receive a result that is hidden from its submitter, or wait for a job that waits for it.
+    /// Returns whether the parent's submitter can see job `id`, and waiting for that job would not create a cycle.
     fn can_await(&mut self, parent: JobId, id: JobId) -> bool {
         let can_wait = self.state.dependencies.has_pending(id) || self.state.waits.of_job(id).next().is_some();
         if can_wait && Waiters::of(self.state, parent).jobs.contains(&id) {
