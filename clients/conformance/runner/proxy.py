@@ -1,6 +1,7 @@
 """An HTTP/1.1 proxy that records every request, and lets a scenario drop, delay or replace requests and responses.
 
 Each node has a separate listener. The proxy rewrites node addresses in responses, so redirects lead to those listeners.
+It removes the list of members, which would lead a client past the addresses that a scenario has chosen.
 """
 
 import http.client
@@ -21,6 +22,7 @@ from .messages import Json, Request, Response
 from .polling import until
 
 HOP_HEADERS = ("connection", "content-length", "transfer-encoding", "expect", "host")
+MEMBERS_HEADER = "raftq-members"
 
 Match = Callable[[Request], object]
 #: Passes a request to the next rule or to the node. Returns `None` if there is no response.
@@ -71,6 +73,8 @@ class Proxy:
         """Listens on `host`. With a `name`, the proxy's addresses and redirects use that hostname."""
         #: The address of each node's listener, by the node's own address.
         self.addresses: dict[str, str] = {}
+        #: If set, responses list the members, each with the address that this maps the node's own address to.
+        self.member_addresses: dict[str, str] | None = None
         self._tls = tls
         self._lock = threading.Lock()
         self._requests: list[Request] = []
@@ -202,7 +206,9 @@ class Proxy:
                 return None
             response = upstream.getresponse()
             end_to_end = [(name.lower(), value) for name, value in response.getheaders() if name.lower() not in HOP_HEADERS]
-            headers = {name: self._rewrite(value.encode()).decode() for name, value in end_to_end}
+            headers = {name: self._rewrite(value.encode()).decode() for name, value in end_to_end if name != MEMBERS_HEADER}
+            if self.member_addresses and (members := response.getheader(MEMBERS_HEADER)):
+                headers[MEMBERS_HEADER] = ",".join(self.member_addresses[member] for member in members.split(","))
             return Response(response.status, self._rewrite(response.read()), headers)
         return None
 

@@ -84,10 +84,10 @@ class Scenario:
         self._resources.callback(driver.close)
         return driver
 
-    def worker(self, slots: int = 1, *, grace_ms: int = LONG_LEASE_MS, driver: Driver | None = None) -> Driver:
+    def worker(self, slots: int = 1, *, grace_ms: int = LONG_LEASE_MS, driver: Driver | None = None, **options: int) -> Driver:
         """Starts a worker for the scenario's queue."""
         driver = driver or self.driver()
-        driver.ok("work", queue=self.queue, slots=slots, grace_ms=grace_ms)
+        driver.ok("work", queue=self.queue, slots=slots, grace_ms=grace_ms, **options)
         return driver
 
     def idle_worker(self, slots: int = 1) -> Driver:

@@ -1,10 +1,13 @@
 """Finding the leader, and finding the next leader after a failure."""
 
+from contextlib import closing
+
 import pytest
 
-from runner.messages import Response, is_submission
-from runner.polling import PATIENCE_S, until
-from runner.scenario import Scenario
+from runner.messages import Request, Response, is_offer, is_submission
+from runner.polling import PATIENCE_S, let_time_pass, until
+from runner.proxy import MEMBERS_HEADER, Forward, Proxy
+from runner.scenario import Scenario, timing_sensitive
 
 
 def test_submit_to_follower_redirects_and_remembers_leader(scenario: Scenario) -> None:
@@ -72,3 +75,40 @@ def test_submit_with_frozen_leader_reaches_new_leader(scenario: Scenario) -> Non
     driver.ok("submit", job=scenario.spec())
     scenario.cluster.start()
     assert len(scenario.jobs()) == 2
+
+
+def test_client_and_worker_without_any_configured_node_use_learned_members(scenario: Scenario) -> None:
+    def corrupt_members(_request: Request, forward: Forward) -> Response | None:
+        if response := forward():
+            response.headers[MEMBERS_HEADER] = "no port,/:x"
+        return response
+
+    configured = scenario.enter(closing(Proxy(scenario.cluster.addresses.values())))
+    configured.member_addresses = scenario.proxy.addresses
+    submitter = scenario.driver(configured.addresses.values())
+    scenario.worker(driver=scenario.driver(configured.addresses.values()))
+    scenario.finished_job(submitter.ok("submit", job=scenario.spec())["job"])
+    configured.intercept(bool, corrupt_members)
+    scenario.finished_job(submitter.ok("submit", job=scenario.spec())["job"])
+
+    configured.close()
+    assert scenario.finished_job(submitter.ok("submit", job=scenario.spec())["job"])["status"] == "success"
+    assert scenario.proxy.requests(is_submission)
+
+
+@timing_sensitive
+def test_worker_without_leader_reports_loss_of_contact_once_and_recovers(scenario: Scenario) -> None:
+    worker = scenario.worker(contact_ms=scenario.short_ms // 2)
+    until("an offer", lambda: scenario.proxy.requests(is_offer))
+    let_time_pass(scenario.short_ms)
+    assert worker.events("contact_lost") == []
+
+    outage = scenario.proxy.respond(bool, Response.error(503, "no_leader"))
+    scenario.proxy.break_connections()
+    worker.wait_for_event("contact_lost")
+    let_time_pass(scenario.short_ms)
+    assert worker.events("contact_restored") == []
+    outage.remove()
+    assert scenario.finished_job(scenario.enqueue())["status"] == "success"
+    worker.wait_for_event("contact_restored")
+    assert len(worker.events("contact_lost")) == 1

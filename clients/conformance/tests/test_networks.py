@@ -199,3 +199,48 @@ def test_ca_file_with_only_intermediate_ca_is_accepted(scenario: Scenario) -> No
     assert_submits_one_job(
         scenario, scenario.driver(proxy.addresses.values(), timeout_ms=2 * scenario.short_ms, environment=environment)
     )
+
+
+@timing_sensitive
+def test_ca_file_is_reloaded_unless_it_is_empty(scenario: Scenario) -> None:
+    def start_proxy(name: str) -> tuple[Proxy, str]:
+        directory = scenario.directory / f"{name}-{scenario.queue}"
+        directory.mkdir()
+        context, ca = certificate_chain(directory, HOST)
+        return scenario.enter(closing(Proxy(scenario.cluster.addresses.values(), tls=context))), ca.read_text()
+
+    def install(certificates: str) -> None:
+        replacement = scenario.directory / "ca.new"
+        replacement.write_text(certificates)
+        replacement.replace(ca_file)
+
+    old_proxy, old_ca = start_proxy("old")
+    new_proxy, new_ca = start_proxy("new")
+    ca_file = scenario.directory / "ca.pem"
+    install(old_ca)
+    servers = [*old_proxy.addresses.values(), *new_proxy.addresses.values()]
+    driver = scenario.driver(servers, timeout_ms=3 * scenario.short_ms, environment={"RAFTQ_CA": str(ca_file)})
+    driver.ok("submit", job=scenario.spec())
+
+    install("")
+    # The retry needs a new connection.
+    old_proxy.drop_requests(is_submission, times=1)
+    driver.ok("submit", job=scenario.spec())
+
+    install(new_ca)
+    old_proxy.close()
+    until("the client to trust the new CA", lambda: "ok" in driver.send("submit", job=scenario.spec()).response())
+    assert new_proxy.requests(is_submission)
+
+
+@every_transport
+@timing_sensitive
+def test_read_with_slow_node_among_refusing_addresses_names_slow_node(scenario: Scenario) -> None:
+    scenario.proxy.hold(is_read)
+    slow = scenario.address(1)
+    # The deadline outlasts the first try, so that later tries meet the refusing addresses.
+    driver = scenario.driver([slow, scenario.closed_address(), scenario.closed_address()], timeout_ms=3 * scenario.short_ms)
+    error = driver.error("get", job=1)
+    assert error["code"] == "timeout"
+    assert slow in error["message"]
+    assert "slow" in error["message"]

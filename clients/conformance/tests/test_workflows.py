@@ -8,26 +8,13 @@ import pytest
 from runner.clients import Client
 from runner.driver import Driver
 from runner.markers import function_workers
-from runner.messages import Json
 from runner.polling import PATIENCE_S, until
 from runner.scenario import FINAL_STATUSES, Scenario
+from runner.workflows import DAY_MS, enqueue, result_of, step_names, wait_until_suspended
 
-DAY_MS = 86_400_000
 WAIT_MS = int(PATIENCE_S * 1000)
-
-
-def enqueue(scenario: Scenario, *steps: Json, **fields: object) -> int:
-    return scenario.enqueue("workflow", list(steps), **fields)
-
-
-def result_of(scenario: Scenario, job_id: int) -> object:
-    job = scenario.finished_job(job_id)
-    assert job["status"] == "success", job
-    return job["ops"][0]["result"]
-
-
-def wait_until_suspended(scenario: Scenario, job_id: int, code: str) -> Json:
-    return scenario.wait_for_job(job_id, f"to wait for {code}", lambda job: code in (it["code"] for it in job["wait_reasons"]))
+#: A sleep of more than a second suspends the job.
+LONG_SLEEP_MS = 1200
 
 
 @function_workers
@@ -63,7 +50,7 @@ def test_signals_sent_early_and_twice_arrive_once_in_order(scenario: Scenario) -
 
 def test_failing_step_uses_retries_and_then_replays_its_error(scenario: Scenario) -> None:
     failing = [{"run": name, "fail": "retryable", "catch": True} for name in ("pay", "pay-otherwise")]
-    job_id = enqueue(scenario, *failing, {"sleep": "replay", "ms": 1}, retries=1)
+    job_id = enqueue(scenario, *failing, {"sleep": "replay", "ms": LONG_SLEEP_MS}, retries=1)
     worker = scenario.worker()
     errors = [{"failed": step["run"], "timed_out": False, "children": []} for step in failing]
     assert result_of(scenario, job_id) == [*errors, None]
@@ -84,15 +71,34 @@ def test_retry_continues_from_failed_step_and_failed_child(scenario: Scenario) -
     assert len(scenario.jobs()) == 3
 
 
-def test_retry_after_compensation_keeps_failure(scenario: Scenario) -> None:
+def test_retry_after_compensation_keeps_failure_unless_it_names_the_step(scenario: Scenario) -> None:
     ship = {"run": "ship", "fail": "permanent", "unless": str(scenario.release_file), "compensate": "refund"}
-    job_id = enqueue(scenario, ship)
+    job_id = enqueue(scenario, {"run": "charge", "result": 5}, ship | {"result": "shipped"})
     worker = scenario.worker()
     assert scenario.finished_job(job_id)["status"] == "buried"
     scenario.release()
     scenario.cluster.request("POST", f"/v1/jobs/{job_id}/retry")
     assert scenario.finished_job(job_id)["status"] == "buried"
-    assert [event["name"] for event in worker.events("step")] == ["ship", "refund"]
+    assert step_names(worker, job_id) == ["charge", "ship", "refund"]
+    # The same worker continues, so it has to forget the reopened steps.
+    worker.ok("retry", job=job_id, from_step="ship")
+    assert result_of(scenario, job_id) == [5, "shipped"]
+    assert step_names(worker, job_id) == ["charge", "ship", "refund", "ship"]
+
+
+def test_signal_by_unique_key_submits_job_only_if_none_is_live(scenario: Scenario) -> None:
+    driver = scenario.driver()
+    target = {"unique": scenario.queue, "name": "item"}
+    assert driver.error("signal_unique", **target, value="lost")["code"] == "not_found"
+    cart = scenario.spec("workflow", [{"wait": f"item-{number}", "signal": "item"} for number in range(3)])
+    first = driver.ok("signal_unique", **target, value="tea", job=cart)
+    assert first["created"]
+    scenario.proxy.drop_response(lambda request: request.path == "/v1/signals")
+    assert driver.ok("signal_unique", **target, value="milk", job=cart) == {"job": first["job"], "created": False}
+    assert driver.ok("signal_unique", **target, value="jam") == {"job": first["job"], "created": False}
+    scenario.worker(driver=driver)
+    assert result_of(scenario, first["job"]) == ["tea", "milk", "jam"]
+    assert len(scenario.jobs()) == 1
 
 
 def test_failed_child_reports_every_outcome(scenario: Scenario) -> None:

@@ -1,0 +1,105 @@
+"""What a replay fetches and shows, and workflows that move between versions of the protocol."""
+
+import json
+
+from runner.markers import function_workers
+from runner.messages import Request, Response
+from runner.proxy import Forward
+from runner.scenario import Scenario
+from runner.workflows import enqueue, log_lines, result_of, send_signal, step_names, wait_until_suspended_at
+
+#: A history with this result is too large for a grant.
+LARGE_RESULT = "0123456789" * 3000
+
+
+def has_large_result(request: Request) -> bool:
+    """Whether the response has the large result, other than in the job's own instructions."""
+    if not (request.response and request.succeeded):
+        return False
+    body = request.response.json()
+    histories = [body.get("steps"), body.get("results"), *(grant["job"].get("steps") for grant in body.get("jobs", []))]
+    return LARGE_RESULT in json.dumps(histories)
+
+
+def hide_step_outcomes(_request: Request, forward: Forward) -> Response | None:
+    response = forward()
+    if response and "capabilities" in (body := response.json()):
+        body["capabilities"] = [name for name in body["capabilities"] if name != "step_outcomes"]
+        response.body = json.dumps(body).encode()
+    return response
+
+
+def test_replay_on_same_worker_fetches_only_new_steps(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, {"run": "draft", "result": LARGE_RESULT}, {"wait": "first"}, {"wait": "second"})
+    worker = scenario.worker()
+    wait_until_suspended_at(scenario, job_id, "first")
+    send_signal(scenario, job_id, "first", 1)
+    wait_until_suspended_at(scenario, job_id, "second")
+    assert scenario.proxy.requests(has_large_result) == []
+    worker.send("stop")
+    worker.assert_stops_cleanly()
+
+    send_signal(scenario, job_id, "second", 2)
+    successor = scenario.worker()
+    assert result_of(scenario, job_id) == [LARGE_RESULT, 1, 2]
+    assert (step_names(successor, job_id), bool(scenario.proxy.requests(has_large_result))) == ([], True)
+
+
+@function_workers
+def test_replay_repeats_no_log_line_or_progress_and_sees_same_error(scenario: Scenario) -> None:
+    pay = {"run": "pay", "fail": "permanent", "reason": "declined", "data": {"code": [51]}, "catch": True}
+    job_id = enqueue(scenario, {"log": "begin"}, pay, {"log": "declined"}, {"wait": "card"}, {"log": "end"}, {"run": "ship"})
+    worker = scenario.worker()
+    wait_until_suspended_at(scenario, job_id, "card")
+    earlier_calls = len(scenario.proxy.lease_calls())
+    send_signal(scenario, job_id, "card")
+    result_of(scenario, job_id)
+
+    lines = ["begin", "declined", "end"]
+    # A client can also log the original error of the step.
+    assert [line for line in log_lines(scenario, job_id) if line in lines] == lines
+    assert {call["progress"] for call in scenario.proxy.lease_calls()[earlier_calls:] if "progress" in call} <= {"end"}
+    original, replayed = worker.events("caught")
+    assert original == replayed
+    assert (original["reason"], original["data"]) == ("declined", {"code": [51]})
+    assert "the step failed" in original["error"]
+    assert original["error_type"]
+
+
+def test_workflow_that_released_worker_suspended_resumes(scenario: Scenario) -> None:
+    job_id = enqueue(
+        scenario, {"run": "charge"}, {"run": "pay", "catch": True}, {"wait": "approval"}, {"run": "ship", "result": 2}
+    )
+    claim = {"worker": {"id": scenario.queue}, "queues": [scenario.queue], "kinds": ["workflow"], "start": True, "steps": True}
+    (grant,) = scenario.cluster.request("POST", "/v1/claim", claim)["jobs"]
+    calls = {
+        "record": [{"name": "charge", "type": "run", "result": 1}, {"name": "pay", "type": "run", "error": "declined"}],
+        "suspend": [{"name": "approval", "type": "signal", "signal": "approval"}],
+    }
+    for verb, steps in calls.items():
+        item = {"job": job_id, "lease": grant["lease"], "do": verb, "steps": steps}
+        assert scenario.cluster.request("POST", "/v1/leases", {"items": [item]})["results"][0]["ok"]
+
+    send_signal(scenario, job_id, "approval", True)
+    worker = scenario.worker()
+    assert result_of(scenario, job_id) == [1, {"failed": "pay", "timed_out": False, "children": []}, True, 2]
+    assert step_names(worker, job_id) == ["ship"]
+
+
+def test_worker_without_step_outcomes_resumes_workflow_and_rejects_race(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, {"run": "charge", "result": 1}, {"wait": "approval"}, {"sleep": "nap", "ms": 1}, {"run": "ship"})
+    current = scenario.worker(driver=scenario.driver(scenario.cluster.addresses.values()))
+    wait_until_suspended_at(scenario, job_id, "approval")
+    current.send("stop")
+    current.assert_stops_cleanly()
+
+    scenario.proxy.intercept(bool, hide_step_outcomes)
+    send_signal(scenario, job_id, "approval")
+    racing = enqueue(scenario, {"race": [{"run": "card"}, {"wait": "skip"}]}, retries=3)
+    older = scenario.worker()
+    result_of(scenario, job_id)
+    assert step_names(older, job_id) == ["ship"]
+    job = scenario.finished_job(racing)
+    assert (job["status"], job["attempts"], step_names(older, racing)) == ("buried", 1, [])
+    assert "13" in job["ops"][0]["history"][-1]["error"]
+    assert scenario.proxy.requests(lambda request: (request.claim or {}).get("step_outcomes")) == []

@@ -1,0 +1,79 @@
+"""When a run suspends, and when it continues."""
+
+from runner.markers import function_workers
+from runner.messages import Json
+from runner.polling import let_time_pass, until
+from runner.scenario import Scenario, timing_sensitive
+from runner.workflows import enqueue, held_step, log_lines, result_of, send_signal, step_names, step_statuses
+
+#: Longer than the second for which a run lingers.
+BEYOND_LINGERING_MS = 1500
+
+
+def ask_and_wait(scenario: Scenario) -> Json:
+    """Waits for an answer while other work, outside any step, has yet to send the question."""
+    return {"parallel": [[{"wait": "answer"}], [{"pause": str(scenario.release_file)}, {"run": "ask", "result": "sent"}]]}
+
+
+@function_workers
+@timing_sensitive
+def test_waits_that_end_within_a_second_do_not_suspend(scenario: Scenario) -> None:
+    job_id = enqueue(
+        scenario,
+        {"sleep": "none", "ms": 0},
+        {"wait": "early"},
+        {"sleep": "brief", "ms": 50},
+        {"all": "part", "jobs": [scenario.spec(args=1)]},
+        {"wait": "objection", "timeout_ms": 50, "catch": True},
+    )
+    send_signal(scenario, job_id, "early", "stored")
+    worker = scenario.worker(slots=2)
+    assert result_of(scenario, job_id) == [None, "stored", None, [1], {"failed": "objection", "timed_out": True, "children": []}]
+    assert (len(worker.events("started", job=job_id)), scenario.proxy.lease_calls("suspend")) == (1, [])
+
+
+def test_pending_work_that_finishes_keeps_run_from_suspending(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, ask_and_wait(scenario))
+    worker = scenario.worker()
+    until("the wait to open", lambda: step_statuses(scenario, job_id))
+    let_time_pass(BEYOND_LINGERING_MS)
+    assert scenario.job(job_id)["status"] == "running"
+    scenario.release()
+    worker.wait_for_event("step", name="ask")
+    send_signal(scenario, job_id, "answer", "yes")
+    assert result_of(scenario, job_id) == [[["yes"], [None, "sent"]]]
+    assert step_names(worker, job_id) == ["ask"]
+
+
+def test_pending_work_that_never_finishes_is_reported(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, ask_and_wait(scenario))
+    scenario.worker(pending_work_ms=BEYOND_LINGERING_MS)
+    job = scenario.wait_for_job(job_id, "to fail or suspend", lambda job: job["status"] in ("buried", "blocked"))
+    if job["status"] == "buried":
+        assert job["fail_reason"] == "pending_work"
+        assert "step" in job["ops"][0]["history"][-1]["error"]
+    else:
+        # A client that can't tell pending work from a handler that only waits must not fail the job.
+        assert any("step" in line for line in log_lines(scenario, job_id))
+
+
+@function_workers
+@timing_sensitive
+def test_stop_commits_running_step_and_starts_no_other(scenario: Scenario) -> None:
+    options = {"retries": 1, "rerun_on_loss": False}
+    unfinished = enqueue(scenario, held_step(scenario, "first", result=1), {"run": "second", "result": 2}, **options)
+    at_last_step = enqueue(scenario, held_step(scenario, "only", result=1), **options)
+    stopping = scenario.worker(slots=2)
+    stopping.wait_for_events("step", 2)
+    stopping.ok("stop")
+    # Nothing on the wire shows when the worker has noticed the stop.
+    let_time_pass(scenario.short_ms / 4)
+    scenario.release()
+    stopping.assert_stops_cleanly()
+    job = scenario.job(unfinished)
+    assert (job["status"], job["retries_left"], job["lost"]) == ("queued", 1, 0)
+    assert scenario.job(at_last_step)["status"] == "success"
+
+    successor = scenario.worker()
+    assert result_of(scenario, unfinished) == [1, 2]
+    assert (step_names(stopping, unfinished), step_names(successor, unfinished)) == (["first"], ["second"])
