@@ -26,6 +26,18 @@ async fn upgrade(cluster: &mut TestCluster, id: u64, level: u32) {
     cluster.restart(id).await;
 }
 
+/// Retries like a client, because a follower may not have heard of the current leader yet.
+async fn propose_through(node: &Node, request: impl Fn() -> CommandRequest) -> CommandResponse {
+    let deadline = test_deadline();
+    loop {
+        match node.propose_or_forward(request(), deadline).await {
+            Ok(committed) => return committed.answer,
+            Err(error) => assert!(Instant::now() < deadline, "through node {}: {error:?}", node.id()),
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn level_rises_once_all_members_support_it_and_never_falls() {
     let mut cluster = TestCluster::bootstrapped(3, knowing(1)).await;
@@ -142,13 +154,13 @@ async fn data_unreadable_by_old_member_never_enters_log() {
     let job = || request(Command::Submit { jobs: vec![Ok(Arc::new(Spec::of_ops(vec![op.clone()])))], atomic: false });
     let pause = || request(Command::PauseFor { queue: None, for_ms: 1_000 });
     for node in [cluster.node(1), cluster.node(2), cluster.node(3)] {
-        let answer = node.propose_or_forward(job(), test_deadline()).await.expect("answered").answer;
+        let answer = propose_through(node, job).await;
         assert!(
             matches!(&answer, CommandResponse::Submitted(jobs) if jobs[0].is_err()),
             "through node {}: {answer:?}",
             node.id()
         );
-        let answer = node.propose_or_forward(pause(), test_deadline()).await.expect("answered").answer;
+        let answer = propose_through(node, pause).await;
         assert!(matches!(&answer, CommandResponse::Refused(_)), "through node {}: {answer:?}", node.id());
     }
     cluster.wait_for_convergence().await;

@@ -226,9 +226,12 @@ impl TestCluster {
         self.node(id).clone()
     }
 
+    /// Returns a follower that knows the leader, and can therefore forward requests.
     async fn follower(&self) -> Node {
         let leader = self.leader().await.id();
-        self.running().find(|node| node.id() != leader).expect("there are several").clone()
+        let follower = self.running().find(|node| node.id() != leader).expect("there are several").clone();
+        wait_until("the follower knows a leader", async || follower.status().leader.is_some()).await;
+        follower
     }
 
     /// Waits until all running nodes have the same index and the same hash.
