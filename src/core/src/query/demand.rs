@@ -1,7 +1,7 @@
 //! Computes the worker capacity that queued jobs need, for programs that start workers.
 //!
 //! Demand is computed from the ready shapes, so its cost does not depend on the
-//! number of jobs. Needs are rounded up, so that a few worker sizes cover all jobs.
+//! number of jobs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,6 +21,14 @@ const RAM_STEP_MB: u64 = 1024;
 const DISK_STEP_MB: u64 = 1024;
 const TIME_STEP_S: u64 = 1800;
 
+#[derive(Clone, Copy, Debug, Default)]
+pub enum DemandPrecision {
+    /// Needs are rounded up, so that a few worker sizes cover all jobs.
+    #[default]
+    Rounded,
+    Exact,
+}
+
 /// The first job of a shape, the shape, and how many jobs it has.
 type ReadyShape<'a> = ((Priority, JobId), &'a JobClass, u64);
 
@@ -32,7 +40,12 @@ impl State {
     /// Returns the jobs of these queues and kinds that could run now if there were workers, highest priority first.
     /// `None` matches everything. Each slot in a limit group is allocated only once, so all returned jobs can run
     /// concurrently.
-    pub fn demand(&self, queues: Option<&[Arc<str>]>, kinds: Option<&[Arc<str>]>) -> Vec<Demand> {
+    pub fn demand(
+        &self,
+        queues: Option<&[Arc<str>]>,
+        kinds: Option<&[Arc<str>]>,
+        precision: DemandPrecision,
+    ) -> Vec<Demand> {
         let mut ready = self.ready_shapes(queues, kinds);
         ready.sort_unstable_by_key(|(head, ..)| *head);
         let mut free_slots = LimitSlots::default();
@@ -44,7 +57,10 @@ impl State {
                 continue;
             }
             let exact = self.needs(&self.live[&head]);
-            let needs = rounded(exact);
+            let needs = match precision {
+                DemandPrecision::Rounded => rounded(exact),
+                DemandPrecision::Exact => exact,
+            };
             let place = *places.entry((&shape.queue, &shape.limits, needs, &shape.resources)).or_insert_with(|| {
                 let (queue, limits) = (shape.queue.clone(), shape.limits.clone());
                 demands.push(Demand { queue, limits, needs, resources: shape.resources.clone(), jobs: 0, work_s: 0 });

@@ -4,7 +4,7 @@ pub mod batches;
 mod callbacks;
 mod deadline;
 pub mod deferred_children;
-pub(crate) mod demand;
+pub mod demand;
 pub mod groups;
 pub mod jobs;
 pub mod limits;

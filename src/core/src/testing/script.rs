@@ -20,7 +20,7 @@ use raftq_types::{
 
 use crate::{
     commands::admin::restore::RestorePoint,
-    query::{jobs::LiveJobFilter, limits::LimitStatus},
+    query::{demand::DemandPrecision, jobs::LiveJobFilter, limits::LimitStatus},
     rows::{Row, RowKey, RowReader},
     testing::{
         TestReplica, schedules,
@@ -218,7 +218,7 @@ impl Script {
         let names = |arg: Option<&Argument>| arg.map(|arg| arg.value.split(',').map(Arc::from).collect::<Vec<_>>());
         let (queues, kinds) = (names(args.lookup("queues")), names(args.lookup("kinds")));
         let holders: Vec<_> = self.bench.state.busy_workers(&text(args).unwrap_or_default()).collect();
-        let demand = self.bench.state.demand(queues.as_deref(), kinds.as_deref());
+        let demand = self.bench.state.demand(queues.as_deref(), kinds.as_deref(), DemandPrecision::Rounded);
         let lines = demand.iter().map(|Demand { queue, limits, needs, jobs, work_s, .. }| {
             let Needs { cores_milli, ram_mb, disk_mb, time_s } = needs;
             format!("{queue} {limits:?} {cores_milli}/{ram_mb}/{disk_mb}/{time_s}: {jobs} jobs, {work_s} s\n")

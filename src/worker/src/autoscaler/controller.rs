@@ -18,7 +18,7 @@ use super::{
     backend::{Backend, BackendKind, exec::BackendError, local},
     backoff::Backoff,
     heartbeat::StatusHeartbeat,
-    launch::{BatchJob, BatchJobState, WorkerTemplate},
+    launch::{BatchJob, BatchJobState, Obstacle, WorkerTemplate},
     leader_lock::{self, LeaderLock},
     packing::Packer,
     partition::{Allocation, largest},
@@ -27,7 +27,7 @@ use super::{
     state::ControllerState,
     status::{format_status, missing_gpus, workers_by_size},
 };
-use crate::KINDS;
+use crate::{KINDS, older_nodes::rejects_field};
 
 /// The user's settings for the dispatcher.
 #[derive(Clone, Debug)]
@@ -37,6 +37,8 @@ pub struct AutoscalerConfig {
     pub max_waiting: u32,
     /// The time limit to request for jobs that do not specify a duration.
     pub unknown: Duration,
+    /// The total duration of jobs that justifies one worker.
+    pub work_per_worker: Duration,
     /// The interval between rounds while there is work. An idle dispatcher is woken as soon as a job arrives.
     pub every: Duration,
 }
@@ -166,14 +168,14 @@ impl<'a> Autoscaler<'a> {
             match self.reconcile(&mut state).await {
                 Ok(round) => {
                     backoff = Backoff::default();
-                    self.heartbeat.publish(&round.text, &largest(state.partitions())).await;
+                    self.heartbeat.publish(&round.text, &largest(state.partitions(), self.system.fixed_time_s())).await;
                     self.wait_for_next_round(round_started_at, round.is_calm).await;
                 }
                 Err(error) => {
                     let pause = backoff.record_failure();
                     let text = format!("{error} (retrying in {} s)", pause.as_secs());
                     self.report(&text);
-                    self.heartbeat.publish(&text, &largest(state.partitions())).await;
+                    self.heartbeat.publish(&text, &largest(state.partitions(), self.system.fixed_time_s())).await;
                     tokio::time::sleep(pause).await;
                 }
             }
@@ -209,13 +211,24 @@ impl<'a> Autoscaler<'a> {
         state.record_existing(&existing);
         self.check_gpu_counts(&existing, state).await;
         let allocation_for = |size| self.allocation_for(state, size);
-        let packer = Packer { launch: &self.system.launch, existing: &existing, allocation_for: &allocation_for };
+        let preferred_size =
+            |size| state.preferred_size(size, &self.system.allocation_request(size, self.config.unknown));
+        let packer = Packer {
+            launch: &self.system.launch,
+            existing: &existing,
+            allocation_for: &allocation_for,
+            preferred_size: &preferred_size,
+        };
         let mut wanted = packer.pack(&answer.demand);
         let is_calm = wanted.is_empty() && state.surplus.is_empty();
         wanted.iter_mut().for_each(|one| one.is_refused = state.is_backing_off(one.size));
         let sizes: Vec<WorkerSize> = wanted.iter().map(|one| one.size).collect();
         wanted.retain(|one| self.allocation_for(state, one.size).is_some());
-        let limits = WorkerLimits { max: self.config.max.into(), max_waiting: self.config.max_waiting.into() };
+        let limits = WorkerLimits {
+            max: self.config.max.into(),
+            max_waiting: self.config.max_waiting.into(),
+            work_per_worker_s: self.config.work_per_worker.as_secs(),
+        };
         let plan = plan(&wanted, &existing, &state.surplus, limits);
         let withdrawn = self.withdraw(&entries, &plan.withdraw).await;
         for (size, count) in &plan.submit {
@@ -290,7 +303,10 @@ impl<'a> Autoscaler<'a> {
                 Some(obstacle) => {
                     state.restrict(size, (&allocation.partition, allocation.time_s), obstacle, text);
                     if self.allocation_for(state, size).is_none_or(|next| next == allocation) {
-                        state.lift_restrictions(size);
+                        // A remembered time limit makes the next round try the jobs' exact time.
+                        if obstacle != Obstacle::TimeLimit {
+                            state.lift_restrictions(size);
+                        }
                         break submitted;
                     }
                 }
@@ -351,21 +367,23 @@ impl<'a> Autoscaler<'a> {
     /// Fetches the runnable jobs and our busy workers. If there are no jobs, waits up to `wait` for the first job.
     async fn demand(&self, wait: Duration) -> Result<DemandAnswer, ClientError> {
         let WorkerTemplate { queues, prefix, .. } = &self.system.launch;
-        let query = DemandQuery {
+        let mut query = DemandQuery {
             queues: Some(queues.join(",")),
             kinds: Some(KINDS.join(",")),
             workers: Some(prefix.clone()),
             wait_ms: Some(wait.as_millis() as u64),
-            after: None,
-            limit: None,
+            exact: true,
+            ..DemandQuery::default()
         };
-        self.client
-            .endpoint(ShowDemand)
-            .query(&query)
-            .waiting(wait)
-            .deadline(self.client.deadline() + wait)
-            .send()
-            .await
+        loop {
+            let call = self.client.endpoint(ShowDemand).query(&query).waiting(wait);
+            match call.deadline(self.client.deadline() + wait).send().await {
+                Err(ClientError::Refused(error)) if query.exact && rejects_field(&error, "exact") => {
+                    query.exact = false;
+                }
+                answer => return answer,
+            }
+        }
     }
 
     /// Reports a message to the operator, suppressing consecutive duplicates.

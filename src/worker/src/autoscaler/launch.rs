@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use raftq_api::spec::exec_args::format_command_line;
 use raftq_types::resources::{GPU, ResourceRequests, Supplies, Supply, format_milli};
 
-use super::{partition::SHUTDOWN_MARGIN_S, setup, shape::WorkerShape, size::WorkerSize};
+use super::{allocation_time::worker_lifetime_s, setup, shape::WorkerShape, size::WorkerSize};
 
 /// How long an idle worker waits for more jobs, which is cheaper than starting a new worker.
 const IDLE_S: u64 = 30;
@@ -135,8 +135,9 @@ impl WorkerTemplate {
         for (flag, amount) in [("--slots", size.slots), ("--cores", size.cores), ("--ram", size.ram_mb)] {
             words.extend([flag.to_owned(), amount.to_string()]);
         }
-        // Otherwise, a large worker would run small jobs while the job that it was started for waits.
-        words.push("--largest-first".to_owned());
+        // Otherwise, the job that the worker was started for would keep waiting, and cause more workers of its size.
+        // In a shape, a reservation protects such a job.
+        words.extend(size.shape.is_none().then(|| "--start-with-largest".to_owned()));
         words.extend((size.gpus > 0).then(|| "--gpu-jobs-only".to_owned()));
         for (name, supply) in &self.resources_of(size).0 {
             let amount =
@@ -145,7 +146,7 @@ impl WorkerTemplate {
         }
         words.extend(self.pass_env.iter().map(|name| format!("--pass-env={name}")));
         if let Some(time_s) = time_s {
-            words.extend(["--max-time".to_owned(), format!("{}s", time_s.saturating_sub(SHUTDOWN_MARGIN_S).max(1))]);
+            words.extend(["--max-time".to_owned(), format!("{}s", worker_lifetime_s(time_s))]);
         }
         words.extend(["--exit-when-idle".to_owned(), "--idle-time".to_owned(), format!("{IDLE_S}s")]);
         words
@@ -196,7 +197,7 @@ mod tests {
         };
         let size = "c2m4096t60".parse().expect("a size");
         let expected = "#!/bin/sh\nexec '/opt/it'\"'\"'s/raftq' worker --server n1:7401,n2:7401 --queue 'etl,x$y' --ca /etc/ca.pem --token-file /etc/token \
-                        --slots 1 --cores 2 --ram 4096 --largest-first --max-time 5400s --exit-when-idle --idle-time 30s --name \"raftq-12ab-c2m4096t60-$ID\"\n";
+                        --slots 1 --cores 2 --ram 4096 --start-with-largest --max-time 5400s --exit-when-idle --idle-time 30s --name \"raftq-12ab-c2m4096t60-$ID\"\n";
         assert_eq!(launch.script(size, 5520, "$ID"), expected);
         for (name, expected) in [
             ("raftq-12ab-c2m4096t60", Some(size)),

@@ -16,6 +16,7 @@
 //! `packing` turns the demand into worker sizes, and `plan` decides how many workers of each size to submit. Workers
 //! exit when idle, so they need no supervision.
 
+mod allocation_time;
 mod backend;
 mod backoff;
 mod controller;
@@ -32,7 +33,7 @@ mod size;
 mod state;
 mod status;
 
-pub use backend::{Backend, BackendKind};
+pub use backend::{Backend, BackendKind, lifetime_in_allocation};
 pub use controller::{Autoscaler, AutoscalerConfig};
 pub use launch::WorkerTemplate;
 pub use shape::WorkerShape;

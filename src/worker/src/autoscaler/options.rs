@@ -15,6 +15,8 @@ pub struct BatchOptions {
     pub unconditional_gpus: u64,
     /// Slurm's generic resources other than GPUs, or LSF's GPU settings other than the count and the model.
     pub related_settings: Vec<String>,
+    /// The time limit that an option in `others` sets.
+    pub time_s: Option<u64>,
     /// The options that are passed on unchanged.
     pub others: Vec<String>,
 }
@@ -33,6 +35,9 @@ impl BatchOptions {
         }
         if let Some(request) = take_option(&mut words, &["--gpus", "--gpus-per-node", "--gpus-per-task", "-G"]) {
             self.set_slurm_gpus(&request);
+        }
+        if let Some(time) = take_option(&mut words.clone(), &["--time", "-t"]) {
+            self.time_s = parse_slurm_time(&time);
         }
         self.others.extend(words);
     }
@@ -53,6 +58,7 @@ impl BatchOptions {
             }
             self.set_gpus(model, count);
         }
+        self.time_s = take_option(&mut words.clone(), &["-W"]).and_then(|time| parse_lsf_time(&time)).or(self.time_s);
         self.others.extend(words);
     }
 
@@ -91,6 +97,26 @@ impl BatchOptions {
         self.unconditional_gpus = if model.is_some() { 0 } else { count };
         self.select(&[], model);
     }
+}
+
+/// Reads `M`, `M:S`, `H:M:S`, `D-H`, `D-H:M` or `D-H:M:S`. Slurm rounds up to minutes, and 0 means no limit.
+fn parse_slurm_time(text: &str) -> Option<u64> {
+    let numbers: Vec<u32> = text.split(['-', ':']).map(|part| part.parse().ok()).collect::<Option<_>>()?;
+    let units: &[u64] = match numbers.len() {
+        _ if text.contains('-') => &[86_400, 3600, 60, 1],
+        1 | 2 => &[60, 1],
+        _ => &[3600, 60, 1],
+    };
+    let time_s: u64 = numbers.iter().zip(units).map(|(number, unit)| u64::from(*number) * unit).sum();
+    (time_s > 0).then(|| time_s.next_multiple_of(60))
+}
+
+/// Reads `[H:]M[/HOST]`.
+pub fn parse_lsf_time(text: &str) -> Option<u64> {
+    let clock = text.split('/').next()?;
+    let (hours, minutes) = clock.split_once(':').unwrap_or(("0", clock));
+    let number = |text: &str| text.parse::<u32>().ok().map(u64::from);
+    Some(number(hours)? * 3600 + number(minutes)? * 60)
 }
 
 /// Removes each occurrence of an option, as in `--name=VALUE`, `--name VALUE`, `-nVALUE` or `-n VALUE`, and returns the
@@ -139,6 +165,26 @@ mod tests {
             assert_eq!((options.gpu_model.as_deref(), options.gpus_to_request(0)), (model, for_cpu_worker), "{line}");
             assert_eq!((options.gpus_to_request(2), options.others.len()), (2, 0), "{line}");
         }
+    }
+
+    #[test]
+    fn time_option_is_read_and_passed_on() {
+        for (line, minutes) in [
+            ("--time=2", Some(2)),
+            ("-t 2:30", Some(3)),
+            ("--time 1:02:00", Some(62)),
+            ("-t1-2", Some(1560)),
+            ("--time=1-0:30", Some(1470)),
+            ("--time=0", None),
+            ("--time=UNLIMITED", None),
+            ("--time-min=5", None),
+        ] {
+            let options = parse(BatchOptions::add_slurm, line);
+            assert_eq!(options.time_s, minutes.map(|minutes| minutes * 60), "{line}");
+            assert_eq!(options.others.join(" "), line);
+        }
+        assert_eq!(parse(BatchOptions::add_lsf, "-W 1:30/hostA").time_s, Some(5400));
+        assert_eq!(parse(BatchOptions::add_lsf, "-We 10").time_s, None);
     }
 
     #[test]

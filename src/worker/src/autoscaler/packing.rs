@@ -12,8 +12,9 @@ use raftq_api::{DemandView, NeedsSpec, to_requests};
 use raftq_types::resources::{GPU, ResourceRequests, Supplies, UNIT_MILLI};
 
 use super::{
+    allocation_time::job_time_s,
     launch::WorkerTemplate,
-    partition::{Allocation, TIME_OVERHEAD_S},
+    partition::Allocation,
     plan::{SizeDemand, WorkerCounts},
     size::WorkerSize,
 };
@@ -25,6 +26,8 @@ pub struct Packer<'a> {
     pub existing: &'a BTreeMap<WorkerSize, WorkerCounts>,
     /// Returns what the batch system would be asked for, or `None` if no partition has room.
     pub allocation_for: &'a dyn Fn(WorkerSize) -> Option<Allocation>,
+    /// Rounds an exact size up, as far as that loses no partition.
+    pub preferred_size: &'a dyn Fn(WorkerSize) -> WorkerSize,
 }
 
 /// Waiting jobs with equal requests.
@@ -34,7 +37,7 @@ struct JobGroup {
     needs: NeedsSpec,
     resources: ResourceRequests,
     jobs: u64,
-    /// The mean duration, which is not rounded up like `needs`.
+    /// The mean duration, which is exact even if an older node has rounded `needs`.
     length_s: u64,
 }
 
@@ -66,7 +69,7 @@ impl Packer<'_> {
     pub fn pack(&self, demand: &[DemandView]) -> Vec<SizeDemand> {
         let mut groups = job_groups(demand);
         // The longest jobs determine the time limits, and shorter jobs fill the gaps. An unknown duration is longest.
-        // Among equally long jobs, the largest come first, as they do in the workers' claims.
+        // Among equally long jobs, the largest come first.
         groups.sort_by_key(|JobGroup { needs, resources, .. }| {
             let amounts = (resources.get(GPU).copied(), needs.cores.milli, needs.ram_mb);
             (needs.time_s > 0, Reverse(needs.time_s), Reverse(amounts))
@@ -106,7 +109,7 @@ impl Packer<'_> {
     /// A shape without a partition is chosen only if no other shape fits, so that the problem is reported. Falling back
     /// to one allocation per job would hide a misspelled partition.
     fn shape_size(&self, group: &JobGroup) -> Option<WorkerSize> {
-        let sizes = self.launch.shapes.iter().map(|shape| shape.size(group.needs.time_s));
+        let sizes = self.launch.shapes.iter().map(|shape| (self.preferred_size)(shape.size(group.needs.time_s)));
         let fitting = sizes.filter(|size| self.capacity(*size).fits(group));
         fitting.min_by_key(|size| (self.allocation_for)(*size).is_none())
     }
@@ -116,7 +119,7 @@ impl Packer<'_> {
         if !self.launch.provides(&group.resources) {
             return None;
         }
-        let single = WorkerSize::for_request(&group.needs, &group.resources);
+        let single = (self.preferred_size)(WorkerSize::for_request(&group.needs, &group.resources));
         let per_gpu = group.resources.get(GPU).map_or(1, |milli| (UNIT_MILLI / (*milli).max(1)).max(1));
         let useful = per_gpu.min(jobs);
         // A pending worker would lose its place in the batch system's queue if a smaller worker replaced it.
@@ -128,7 +131,7 @@ impl Packer<'_> {
 
     fn capacity(&self, size: WorkerSize) -> FreeCapacity {
         let time_s = match size.time_s {
-            0 => (self.allocation_for)(size).map_or(u64::MAX, |one| one.time_s.saturating_sub(TIME_OVERHEAD_S)),
+            0 => (self.allocation_for)(size).map_or(u64::MAX, |one| job_time_s(one.time_s)),
             time_s => time_s,
         };
         FreeCapacity {
@@ -196,7 +199,10 @@ mod tests {
     use raftq_types::resources::Supply;
 
     use super::*;
-    use crate::autoscaler::shape::WorkerShape;
+    use crate::autoscaler::{
+        partition::{AllocationRequest, Partition, round_up},
+        shape::WorkerShape,
+    };
 
     fn shape(cores: u64, gpus: u64) -> WorkerShape {
         WorkerShape { cores, ram_mb: cores * 1024, gpus, slots: cores, ..WorkerShape::default() }
@@ -216,7 +222,7 @@ mod tests {
     }
 
     fn timed(count: u64, minutes: u64) -> DemandView {
-        let needs = NeedsSpec { time_s: (minutes * 60).next_multiple_of(1800), ..NeedsSpec::default() };
+        let needs = NeedsSpec { time_s: minutes * 60, ..NeedsSpec::default() };
         DemandView { needs, jobs: count, work_s: count * minutes * 60, ..DemandView::default() }
     }
 
@@ -233,7 +239,14 @@ mod tests {
                 is_ram_known: true,
             })
         };
-        let wanted = Packer { launch: &launch, existing: &existing, allocation_for: &allocation_for }.pack(demand);
+        let preferred_size = |size| round_up(&[Partition::default()], size, &AllocationRequest::default());
+        let packer = Packer {
+            launch: &launch,
+            existing: &existing,
+            allocation_for: &allocation_for,
+            preferred_size: &preferred_size,
+        };
+        let wanted = packer.pack(demand);
         wanted.iter().map(|one| format!("{} {}", one.loads, WorkerSize { shape: None, ..one.size })).collect()
     }
 

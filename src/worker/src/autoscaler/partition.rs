@@ -2,7 +2,10 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use super::size::WorkerSize;
+use super::{
+    allocation_time::{TIME_OVERHEAD_S, job_time_s},
+    size::WorkerSize,
+};
 
 /// A Slurm partition, an LSF queue, or the local machine. A heterogeneous partition has one value per machine type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,16 +43,15 @@ pub struct AllocationRequest {
     pub gpu_model: Option<String>,
     /// The time limit to request if the size has no duration.
     pub default_time_s: u64,
+    /// The time limit in the user's batch options, which overrides every other value.
+    pub fixed_time_s: Option<u64>,
 }
 
 /// The memory overhead of the worker's processes, in addition to the job.
 const WORKER_RAM_MB: u64 = 100;
-/// The time between the worker's deadline and the expiry of its allocation, in which the worker stops its job and
-/// reports to the cluster. Slurm signals a worker up to two minutes before its allocation expires, and that signal
-/// should not interrupt the last job.
-pub const SHUTDOWN_MARGIN_S: u64 = 120;
-/// The total time overhead of a worker: shutdown plus startup.
-pub const TIME_OVERHEAD_S: u64 = SHUTDOWN_MARGIN_S + 60;
+/// The steps in which sizes are rounded up, so that a few sizes cover all jobs.
+const RAM_STEP_MB: u64 = 1024;
+const TIME_STEP_S: u64 = 1800;
 /// How long a worker accepts new jobs. With a shorter period, each short job would pay for a worker startup.
 const ACCEPT_PERIOD_S: u64 = 1800;
 
@@ -62,40 +64,76 @@ impl Partition {
     }
 }
 
-/// Returns the best partition for a worker of this size, or `None` if none has room. A worker without GPUs goes to a
-/// GPU partition only as a last resort. A size without a duration accepts a shorter time limit than the default.
+/// Returns the allocation for a worker of this size, or `None` if no partition has room.
 pub fn choose(partitions: &[Partition], size: WorkerSize, request: &AllocationRequest) -> Option<Allocation> {
-    let (needed_s, wished_s) = match size.time_s {
-        0 => (request.default_time_s, request.default_time_s),
-        time_s => (time_s + TIME_OVERHEAD_S, time_s + ACCEPT_PERIOD_S + TIME_OVERHEAD_S),
+    let best = best_partition(partitions, size, request)?;
+    let preferred_s = match size.time_s {
+        0 => request.default_time_s,
+        time_s => time_s + ACCEPT_PERIOD_S + TIME_OVERHEAD_S,
     };
-    let ram_mb = size.ram_mb + WORKER_RAM_MB;
+    Some(Allocation {
+        partition: best.name.clone(),
+        ram_mb: size.ram_mb + WORKER_RAM_MB,
+        time_s: request.fixed_time_s.unwrap_or(preferred_s).min(best.time_s.unwrap_or(u64::MAX)),
+        is_ram_known: best.ram_mb.is_some(),
+    })
+}
+
+/// Rounds an exact size up to whole gigabytes and half hours, but only as far as its best partition allows. The memory
+/// of a shape stays as the user wrote it.
+pub fn round_up(partitions: &[Partition], exact: WorkerSize, request: &AllocationRequest) -> WorkerSize {
+    let mut rounded = exact;
+    let best = best_partition(partitions, exact, request);
+    if exact.shape.is_none() {
+        let most_mb = best.and_then(|best| best.ram_mb).map_or(u64::MAX, |ram_mb| ram_mb - WORKER_RAM_MB);
+        rounded.ram_mb = exact.ram_mb.next_multiple_of(RAM_STEP_MB).min(most_mb);
+    }
+    if let Some(best) = best {
+        // A worker's name has its time in minutes.
+        let most_s = job_time_s(time_limit_s(best, request)) / 60 * 60;
+        rounded.time_s = exact.time_s.next_multiple_of(TIME_STEP_S).min(most_s);
+    }
+    rounded
+}
+
+/// A worker without GPUs goes to a GPU partition only as a last resort. A size without a duration accepts a shorter
+/// time limit than the default.
+fn best_partition<'a>(
+    partitions: &'a [Partition],
+    size: WorkerSize,
+    request: &AllocationRequest,
+) -> Option<&'a Partition> {
     let has = |limit: Option<u64>, need: u64| limit.is_none_or(|limit| need <= limit);
-    let limit = |one: &Partition| one.time_s.unwrap_or(u64::MAX);
     let fitting = partitions.iter().filter(|one| {
         (request.partitions.is_empty() || request.partitions.contains(&one.name))
             && has(one.cores, size.cores)
-            && has(one.ram_mb, ram_mb)
+            && has(one.ram_mb, size.ram_mb + WORKER_RAM_MB)
             && has(one.gpus_of(request.gpu_model.as_deref()), request.gpus)
-            && (size.time_s == 0 || has(one.time_s, needed_s))
+            && has(one.time_s, request.fixed_time_s.unwrap_or(0))
+            && size.time_s <= job_time_s(time_limit_s(one, request))
     });
-    let best = fitting.min_by_key(|one| {
+    let useful_s = if size.time_s == 0 { request.default_time_s } else { 0 };
+    fitting.min_by_key(|one| {
         let is_for_other_jobs = one.is_for_gpus != (request.gpus > 0);
-        (is_for_other_jobs, Reverse(limit(one).min(needed_s)), !one.is_default, limit(one))
-    })?;
-    let (time_s, is_ram_known) = (wished_s.min(limit(best)), best.ram_mb.is_some());
-    Some(Allocation { partition: best.name.clone(), ram_mb, time_s, is_ram_known })
+        let granted_s = time_limit_s(one, request).min(useful_s);
+        (is_for_other_jobs, Reverse(granted_s), !one.is_default, one.time_s.unwrap_or(u64::MAX))
+    })
 }
 
-/// Returns the maximum cores, GPUs, memory and time available to a worker. The maximums may come from different partitions.
-pub fn largest(partitions: &[Partition]) -> Partition {
+fn time_limit_s(partition: &Partition, request: &AllocationRequest) -> u64 {
+    request.fixed_time_s.or(partition.time_s).unwrap_or(u64::MAX)
+}
+
+/// Returns the maximum cores, GPUs, memory and time available to a worker. The maximums may come from different
+/// partitions. `fixed_time_s` is the longest time limit in the user's batch options, if all workers have one.
+pub fn largest(partitions: &[Partition], fixed_time_s: Option<u64>) -> Partition {
     let most =
         |of: fn(&Partition) -> Option<u64>| partitions.iter().map(of).collect::<Option<Vec<_>>>()?.into_iter().max();
     Partition {
         cores: most(|one| one.cores),
         gpus: most(|one| one.gpus),
         ram_mb: most(|one| one.ram_mb.map(|ram_mb| ram_mb.saturating_sub(WORKER_RAM_MB))),
-        time_s: most(|one| one.time_s.map(|time_s| time_s.saturating_sub(TIME_OVERHEAD_S))),
+        time_s: fixed_time_s.or_else(|| most(|one| one.time_s)).map(job_time_s),
         ..Partition::default()
     }
 }
@@ -126,11 +164,42 @@ mod tests {
     fn choose_for(all: &[Partition], size: &str, gpu_model: Option<&str>) -> Option<Allocation> {
         let size: WorkerSize = size.parse().expect("a size");
         let gpu_model = gpu_model.map(str::to_owned);
-        choose(
-            all,
-            size,
-            &AllocationRequest { partitions: Vec::new(), gpus: size.gpus, gpu_model, default_time_s: 43_200 },
-        )
+        choose(all, size, &AllocationRequest { gpus: size.gpus, gpu_model, ..request() })
+    }
+
+    fn request() -> AllocationRequest {
+        AllocationRequest { default_time_s: 43_200, ..AllocationRequest::default() }
+    }
+
+    #[test]
+    fn exact_request_decides_the_partition_and_limits_the_rounding() {
+        let all = [partition("short", 4, 8, Some(1)), partition("day", 4, 16, Some(24))];
+        for (exact, expected) in [
+            ("c1m1t5", "c1m1024t30 short 60"),
+            ("c1m1t35", "c1m1024t57 short 60"),
+            ("c1m1t58", "c1m1024t60 day 93"),
+            ("c1m8000t0", "c1m8192t0 day 720"),
+            ("c1m8000t5", "c1m8092t30 short 60"),
+            ("c1m16284t1437", "c1m16284t1437 day 1440"),
+            ("c1m1500t5s2x1", "c1m1500t30s2x1 short 60"),
+        ] {
+            let size = round_up(&all, exact.parse().expect("a size"), &request());
+            let allocation = choose(&all, size, &request()).expect("the exact size fits");
+            assert_eq!(format!("{size} {} {}", allocation.partition, allocation.time_s / 60), expected);
+        }
+    }
+
+    #[test]
+    fn time_limit_in_batch_options_decides_what_fits() {
+        let all = [partition("short", 4, 8, Some(1)), partition("day", 4, 8, Some(24))];
+        let chosen = |size: &str, minutes: u64| {
+            let request = AllocationRequest { fixed_time_s: Some(minutes * 60), ..request() };
+            choose(&all, size.parse().expect("a size"), &request).map(|one| (one.partition, one.time_s / 60))
+        };
+        assert_eq!(chosen("c1m1024t0", 2), Some(("short".into(), 2)));
+        assert_eq!(chosen("c1m1024t5", 90), Some(("day".into(), 90)));
+        assert_eq!(chosen("c1m1024t5", 2), None);
+        assert_eq!(largest(&all, Some(120)).time_s, Some(75));
     }
 
     #[test]
@@ -190,7 +259,7 @@ mod tests {
     #[test]
     fn largest_is_unlimited_if_any_partition_is() {
         let all = [partition("short", 4, 8, Some(1)), partition("big", 64, 2, None)];
-        let largest = largest(&all);
+        let largest = largest(&all, None);
         assert_eq!((largest.cores, largest.ram_mb, largest.time_s), (Some(64), Some(8092), None));
     }
 }

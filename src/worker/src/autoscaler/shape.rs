@@ -34,7 +34,7 @@ impl WorkerShape {
     /// Returns the size of this shape's workers for jobs that take `job_time_s`.
     pub(super) fn size(&self, job_time_s: u64) -> WorkerSize {
         let Self { cores, ram_mb, gpus, slots, .. } = *self;
-        let time_s = if self.time_s.is_some() { 0 } else { job_time_s };
+        let time_s = if self.time_s.is_some() { 0 } else { job_time_s.next_multiple_of(60) };
         WorkerSize { cores, ram_mb, time_s, gpus, slots, shape: Some(self.id()) }
     }
 }

@@ -1,12 +1,9 @@
-//! Worker sizes. A few sizes cover all jobs, because the cluster rounds up resource requests.
+//! Worker sizes. A few sizes cover all jobs, because [`super::partition::round_up`] rounds their requests.
 
 use std::{fmt, str::FromStr};
 
 use raftq_api::NeedsSpec;
 use raftq_types::resources::{GPU, ResourceRequests, UNIT_MILLI};
-
-/// The minimum worker memory, which also applies to jobs that do not request memory.
-const RAM_MIN_MB: u64 = 1024;
 
 /// The resources that a worker offers to its jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,12 +19,13 @@ pub struct WorkerSize {
 }
 
 impl WorkerSize {
-    /// Returns the size for a resource request. Batch systems do not allocate disk space, so the worker handles that.
-    /// They allocate only whole GPUs.
+    /// Returns the smallest size for a resource request. Batch systems do not allocate disk space, so the worker handles
+    /// that. They allocate only whole cores, GPUs and minutes.
     pub fn for_request(needs: &NeedsSpec, resources: &ResourceRequests) -> Self {
         let gpus = resources.get(GPU).map_or(0, |milli| milli.div_ceil(UNIT_MILLI));
         let cores = needs.cores.milli.div_ceil(1000).max(1);
-        Self { cores, ram_mb: needs.ram_mb.max(RAM_MIN_MB), time_s: needs.time_s, gpus, slots: 1, shape: None }
+        let time_s = needs.time_s.next_multiple_of(60);
+        Self { cores, ram_mb: needs.ram_mb.max(1), time_s, gpus, slots: 1, shape: None }
     }
 
     /// Returns the size for this many jobs of this size that share their GPU.
@@ -99,7 +97,8 @@ mod tests {
         let needs = NeedsSpec { cores: Cores { milli: 4000 }, ram_mb: 8192, disk_mb: 5, time_s: 3600 };
         let size = WorkerSize::for_request(&needs, &ResourceRequests::new());
         assert_eq!((size.to_string().as_str(), size.to_string().parse()), ("c4m8192t60", Ok(size)));
-        let half_gpu = WorkerSize::for_request(&NeedsSpec::default(), &[(GPU.into(), 500)].into());
+        let one_gigabyte = NeedsSpec { ram_mb: 1024, ..NeedsSpec::default() };
+        let half_gpu = WorkerSize::for_request(&one_gigabyte, &[(GPU.into(), 500)].into());
         assert_eq!((half_gpu.to_string().as_str(), half_gpu.to_string().parse()), ("c1m1024t0g1", Ok(half_gpu)));
         let shaped = WorkerSize { shape: Some(0xc1), ..half_gpu.times(2) };
         assert_eq!((shaped.to_string().as_str(), shaped.to_string().parse()), ("c2m2048t0g1s2xc1", Ok(shaped)));

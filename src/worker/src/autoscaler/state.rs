@@ -5,10 +5,11 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use super::{
+    allocation_time::TIME_OVERHEAD_S,
     backend::exec::BackendError,
     backoff::Backoff,
     launch::Obstacle,
-    partition::{Allocation, AllocationRequest, Partition, TIME_OVERHEAD_S, choose},
+    partition::{Allocation, AllocationRequest, Partition, choose, round_up},
     plan::WorkerCounts,
     size::{WorkerSize, describe},
 };
@@ -70,6 +71,14 @@ impl ControllerState {
             Some(Partition { time_s: Some(time_s), ..partition.clone() })
         };
         choose(&self.partitions.iter().filter_map(restricted).collect::<Vec<_>>(), size, request)
+    }
+
+    /// Returns the size to request for jobs that need exactly this size. The rounded time is given up if the site's
+    /// limits allow only the exact time.
+    pub fn preferred_size(&self, exact: WorkerSize, request: &AllocationRequest) -> WorkerSize {
+        let rounded = round_up(&self.partitions, exact, request);
+        let shorter = WorkerSize { time_s: exact.time_s, ..rounded };
+        [rounded, shorter].into_iter().find(|size| self.allocation_for(*size, request).is_some()).unwrap_or(rounded)
     }
 
     /// Records that a partition refused a worker with the limit `time_s`. The next worker of this size requests half of
@@ -224,6 +233,17 @@ mod tests {
 
     fn request() -> AllocationRequest {
         AllocationRequest { default_time_s: 43_200, ..AllocationRequest::default() }
+    }
+
+    #[test]
+    fn refused_rounded_time_falls_back_to_the_exact_time() {
+        let mut state = ControllerState::default();
+        state.set_partitions(vec![Partition { name: "lab".into(), ..Partition::default() }]);
+        let exact = "c1m1t5".parse().expect("a size");
+        let rounded = state.preferred_size(exact, &request());
+        assert_eq!(rounded.to_string(), "c1m1024t30");
+        state.restrict(rounded, ("lab", 33 * 60), Obstacle::TimeLimit, "QOSMaxWallDurationPerJobLimit");
+        assert_eq!(state.preferred_size(exact, &request()).to_string(), "c1m1024t5");
     }
 
     #[tokio::test(start_paused = true)]

@@ -24,6 +24,8 @@ pub struct RemoteWorkerConfig {
     pub disk_mb: Option<u64>,
     /// Whether to claim the largest jobs that fit before smaller jobs.
     pub largest_first: bool,
+    /// Like `largest_first`, but only until the worker has received a job.
+    pub start_with_largest: bool,
     /// Whether to leave jobs without GPUs to other workers.
     pub gpu_jobs_only: bool,
     /// The lifetime of the worker. The worker claims no job that needs more than the remaining time.

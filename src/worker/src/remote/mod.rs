@@ -233,7 +233,7 @@ impl<'a> RemoteWorker<'a> {
             pending_withdrawal: None,
             pending_stops: None,
             stops: StopList::default(),
-            largest_first: config.largest_first,
+            largest_first: config.largest_first || config.start_with_largest,
             capabilities: None,
             not_before: now,
             reported_at: now,

@@ -45,6 +45,7 @@ impl RemoteWorker<'_> {
                 continue;
             };
             self.idle = false;
+            self.largest_first &= self.config.largest_first;
             let is_prefetched = position >= terms.slots;
             // The cluster prefetches only jobs that can be rerun.
             grant.reruns |= is_prefetched;

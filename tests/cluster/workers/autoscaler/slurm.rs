@@ -218,3 +218,79 @@ fn autoscale_on_restricted_slurm_replaces_held_workers() {
         (waiting.lines().count() == 5 && waiting.lines().all(is_new)).then_some(())
     });
 }
+
+/// Configures a site whose only partition allows half an hour.
+fn half_hour(site: String) -> String {
+    let lines = site.lines().filter(|line| !line.starts_with("PartitionName=long"));
+    lines.map(|line| line.replace("MaxTime=60", "MaxTime=30") + "\n").collect()
+}
+
+#[test]
+fn autoscale_on_slurm_fits_exact_requests_and_follows_work_per_worker() {
+    let cluster = Cluster::of_one();
+    let slurm = match Slurm::start(cluster.directory(), half_hour) {
+        Ok(slurm) => slurm,
+        Err(reason) => return skip(Tier::Release, &reason),
+    };
+    let world = World::new(&cluster, "etl");
+    let _runners = slurm.runners(&cluster, &[], &["--work-per-worker", "0s"]);
+    let long_job = |needs: Value| json!({"queue": "etl", "shell": "sleep 600", "needs": needs});
+    // Rounded up, neither request would fit.
+    world.wait_status(world.submit(&long_job(json!({"ram_mb": 7500, "time_s": 1500}))), "running");
+    for id in world.submit_each(&vec![long_job(json!({"time_s": 300})); 4]) {
+        world.wait_status(id, "running");
+    }
+
+    let unserved = world.submit(&json!({"queue": "other", "shell": "true"}));
+    let why = world.get(&format!("/v1/jobs/{unserved}/why")).ok().to_string();
+    assert!(why.contains("no known worker serves"), "{why}");
+}
+
+#[test]
+fn allocation_on_slurm_runs_jobs_by_priority_and_turn() {
+    for flags in [&["--shape", "cores=2,ram=2G,slots=1"][..], &[]] {
+        let cluster = Cluster::of_one();
+        let slurm = match Slurm::start(cluster.directory(), |site| site) {
+            Ok(slurm) => slurm,
+            Err(reason) => return skip(Tier::Release, &reason),
+        };
+        let world = World::new(&cluster, "etl");
+        assert_eq!(Process::output(&cluster, &["queue", "set", "etl", "--fair"]).0, Some(0));
+        let submit = |tenant: &str, cores: u64, priority: i64| {
+            let shell = format!("echo {tenant} >> order; until test -e go; do sleep 0.05; done");
+            let needs = json!({"cores": cores});
+            let directory = cluster.directory();
+            world.submit(&json!({"queue": "etl", "shell": shell, "cwd": directory, "tenant": tenant, "needs": needs, "priority": priority}))
+        };
+        let mut ids = vec![submit("big", 2, 10), submit("big", 2, 10), submit("big", 2, 10)];
+        let _runners = slurm.runners(&cluster, &[], &[flags, &["--max", "1"]].concat());
+        world.wait_status(ids[0], "running");
+        ids.extend([submit("small", 1, 10), submit("small", 1, 10), submit("urgent", 1, -20)]);
+        fs::write(cluster.directory().join("go"), "").expect("writable");
+        for id in ids {
+            world.wait_status(id, "success");
+        }
+        let order = fs::read_to_string(cluster.directory().join("order")).expect("the jobs have run");
+        let order: Vec<&str> = order.lines().collect();
+        assert_eq!(order[..2], ["big", "urgent"], "{flags:?}");
+        assert!(order[2] != order[3] && order[4] != order[5], "{flags:?}: {order:?}");
+    }
+}
+
+#[test]
+fn worker_on_slurm_learns_its_deadline_and_expiry_counts() {
+    let cluster = Cluster::of_one();
+    let slurm = match Slurm::start(cluster.directory(), |site| site) {
+        Ok(slurm) => slurm,
+        Err(reason) => return skip(Tier::Release, &reason),
+    };
+    let world = World::new(&cluster, "etl");
+    // The autoscaler cannot know that the allocation shrinks to a minute.
+    let _runners = slurm.runners(&cluster, &[], &["--setup", "scontrol update JobId=$SLURM_JOB_ID TimeLimit=1"]);
+    let id = world.submit(&json!({"queue": "etl", "shell": "sleep 600"}));
+    eventually("the job requests more time", 3 * SOON, || {
+        let demand = world.get("/v1/demand?exact=true&queues=etl").ok();
+        (demand["demand"][0]["needs"]["time_s"].as_u64()? > 0).then_some(())
+    });
+    assert_eq!(world.job(id)["ops"][0]["history"][0]["fail_reason"], "interrupted");
+}

@@ -59,6 +59,9 @@ pub struct RunnersArgs {
     /// Lifetime of a worker whose jobs have no time estimate
     #[arg(long, value_name = "TIME", default_value = "12h", value_parser = units::parse_duration)]
     max_time: Duration,
+    /// Total --time of the waiting jobs for which one worker is started. 0s starts a worker for each job
+    #[arg(long, value_name = "TIME", default_value = "30m", value_parser = units::parse_duration)]
+    work_per_worker: Duration,
     /// Maximum interval between checks for waiting jobs, up to 20s
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = units::parse_duration)]
     every: Duration,
@@ -140,5 +143,11 @@ fn worker_template(context: &CliContext, args: &RunnersArgs) -> Result<WorkerTem
 }
 
 fn autoscaler_config(args: &RunnersArgs) -> AutoscalerConfig {
-    AutoscalerConfig { max: args.max, max_waiting: args.max_pending, unknown: args.max_time, every: args.every }
+    AutoscalerConfig {
+        max: args.max,
+        max_waiting: args.max_pending,
+        unknown: args.max_time,
+        work_per_worker: args.work_per_worker,
+        every: args.every,
+    }
 }

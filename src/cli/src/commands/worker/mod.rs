@@ -29,7 +29,9 @@ use std::{
 use raftq_api::Cores;
 use raftq_output::OutputLimits;
 use raftq_worker::{
-    OutputSink, RunAsPolicy, SupervisorHandle, SupervisorOptions, parse_variable_name,
+    OutputSink, RunAsPolicy, SupervisorHandle, SupervisorOptions,
+    autoscaler::lifetime_in_allocation,
+    parse_variable_name,
     remote::{self, RemoteWorkerConfig, SLOTS_MAX, WorkerContext},
     resources::{GpuSelection, NamedSupply, ResourceConfig},
     set_non_dumpable,
@@ -76,8 +78,11 @@ pub struct WorkerArgs {
     /// Claim the largest jobs that fit before smaller jobs
     #[arg(help_heading = "Capacity", long)]
     largest_first: bool,
+    /// Claim the largest job that fits as the first job, and later jobs in the usual order
+    #[arg(help_heading = "Capacity", long)]
+    start_with_largest: bool,
     /// Exit after this time. The worker skips jobs whose estimate exceeds the remaining time, and requeues running jobs
-    /// on exit [default: unlimited]
+    /// on exit [default: until shortly before a Slurm or LSF allocation expires, or unlimited]
     #[arg(help_heading = "Lifetime", long, value_name = "TIME", value_parser = units::parse_duration)]
     max_time: Option<Duration>,
     /// Exit when there are no jobs to run
@@ -135,6 +140,7 @@ impl WorkerArgs {
             ram_mb: self.ram.map(|size| size.megabytes),
             disk_mb: self.disk.map(|size| size.megabytes),
             largest_first: self.largest_first,
+            start_with_largest: self.start_with_largest,
             gpu_jobs_only: self.gpu_jobs_only,
             max_time: self.max_time,
             exit_when_idle: self.exit_when_idle,
@@ -147,7 +153,7 @@ impl WorkerArgs {
 /// Runs the worker. Call this before any thread is started, because the supervisor must come first.
 pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
     set_non_dumpable();
-    let config = args.config();
+    let mut config = args.config();
     let resources = ResourceConfig::new(args.gpus.clone(), &args.resource).map_err(CliError::usage)?;
     let users = RunAsPolicy { default: args.run_as.clone(), others: args.run_as_allowed.clone() };
     users.check().map_err(|error| CliError::usage(format!("--run-as: {error}")))?;
@@ -167,6 +173,10 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
         let sizes = [("--ram", args.ram), ("--disk", args.disk)];
         let mut warnings: Vec<String> = sizes.into_iter().filter_map(|(flag, size)| size?.warning(flag)).collect();
         let resources = resources.try_detect(&mut warnings).await;
+        match lifetime_in_allocation().await {
+            Ok(lifetime) => config.max_time = config.max_time.into_iter().chain(lifetime).min(),
+            Err(problem) => warnings.push(problem),
+        }
         warnings.iter().for_each(|warning| context.output.note(warning));
         let resources = resources.map_err(|error| CliError::usage(error.to_string()))?;
         let observer = ProgressPrinter::new(context.output);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_api::DemandAnswer;
-use raftq_core::State;
+use raftq_core::{State, query::demand::DemandPrecision};
 
 use crate::views::read_scope::ReadScope;
 
@@ -14,6 +14,7 @@ pub struct DemandFilter {
     pub kinds: Option<Vec<Arc<str>>>,
     /// The name prefix of the workers that the program started.
     pub workers: Option<String>,
+    pub precision: DemandPrecision,
     /// The number of entries on earlier pages.
     pub skipped: usize,
     pub limit: Option<usize>,
@@ -21,8 +22,8 @@ pub struct DemandFilter {
 
 /// Returns the demand in the queues that the token can access, and which of the program's workers are busy.
 pub fn demand(state: &State, wanted: &DemandFilter, scope: Option<&ReadScope>) -> DemandAnswer {
-    let DemandFilter { queues, kinds, workers, skipped, limit } = wanted;
-    let demand = state.demand(queues.as_deref(), kinds.as_deref()).into_iter();
+    let DemandFilter { queues, kinds, workers, precision, skipped, limit } = wanted;
+    let demand = state.demand(queues.as_deref(), kinds.as_deref(), *precision).into_iter();
     let mut seen = demand.filter(|demand| scope.is_none_or(|scope| scope.includes_queue(&demand.queue))).skip(*skipped);
     let page: Vec<_> = seen.by_ref().take(limit.unwrap_or(usize::MAX)).map(Into::into).collect();
     let next = seen.next().map(|_| (skipped + page.len()).to_string());
@@ -49,6 +50,9 @@ mod tests {
         let needs = json!({ "cores": 2, "ram_mb": 1024, "disk_mb": 0, "time_s": 1800 });
         let expected = json!([{ "queue": "a", "limits": ["db"], "needs": needs, "jobs": 2, "work_s": 120 }]);
         assert_eq!(demand_json(&queue, &DemandFilter::default()), json!({ "demand": expected }));
+        let exact = DemandFilter { precision: DemandPrecision::Exact, ..DemandFilter::default() };
+        let needs = json!({ "cores": 1.5, "ram_mb": 100, "disk_mb": 0, "time_s": 60 });
+        assert_eq!(demand_json(&queue, &exact)["demand"][0]["needs"], needs);
         queue.claim(&json!({ "worker": { "id": "raftq-1-c1-7" }, "queues": ["a"] }));
         let own = DemandFilter {
             queues: Some(vec!["a".into(), "b".into()]),

@@ -8,6 +8,7 @@ mod slurm;
 use std::{fmt, time::Duration};
 
 use super::{
+    allocation_time::worker_lifetime_s,
     backend::exec::BackendError,
     launch::{BatchJob, Obstacle, WorkerTemplate},
     options::BatchOptions,
@@ -32,6 +33,17 @@ impl fmt::Display for BackendKind {
     }
 }
 
+/// Returns how long this process can run as a worker, if it is in an allocation that has a time limit. Only the batch
+/// system knows that limit, because a site or the user's options can override the requested one.
+pub async fn lifetime_in_allocation() -> Result<Option<Duration>, String> {
+    let left_s = match slurm::own_time_left_s().await {
+        Ok(None) => lsf::own_time_left_s().await,
+        known => known,
+    };
+    let left_s = left_s.map_err(|error| format!("cannot read the time limit of this allocation: {error}"))?;
+    Ok(left_s.map(|left_s| Duration::from_secs(worker_lifetime_s(left_s))))
+}
+
 /// A batch system, and how it starts workers.
 pub struct Backend {
     pub via: BackendKind,
@@ -41,9 +53,7 @@ pub struct Backend {
 impl Backend {
     /// Returns the partitions that currently accept jobs.
     pub async fn partitions(&self) -> Result<Vec<Partition>, BackendError> {
-        let sizes = [0, 1].map(|gpus| WorkerSize { gpus, ..WorkerSize::default() });
-        let sizes = sizes.into_iter().chain(self.launch.shapes.iter().map(|shape| shape.size(0)));
-        let options: Vec<BatchOptions> = sizes.map(|size| self.options(size)).collect();
+        let options = self.all_options();
         let named: Vec<&str> = options.iter().flat_map(|one| &one.partitions).map(String::as_str).collect();
         let mut partitions = match self.via {
             BackendKind::Slurm => slurm::partitions(&self.launch, &named).await?,
@@ -62,6 +72,18 @@ impl Backend {
             partition.is_for_gpus |= self.launch.gpu_partitions.contains(&partition.name);
         }
         Ok(partitions)
+    }
+
+    /// Returns the longest time limit in the user's batch options, if they set one for every worker.
+    pub(super) fn fixed_time_s(&self) -> Option<u64> {
+        self.all_options().iter().try_fold(0, |longest_s, options| Some(options.time_s?.max(longest_s)))
+    }
+
+    /// Returns the settings of workers with and without GPUs, and of each shape.
+    fn all_options(&self) -> Vec<BatchOptions> {
+        let sizes = [0, 1].map(|gpus| WorkerSize { gpus, ..WorkerSize::default() });
+        let sizes = sizes.into_iter().chain(self.launch.shapes.iter().map(|shape| shape.size(0)));
+        sizes.map(|size| self.options(size)).collect()
     }
 
     /// Combines the user's settings for a worker of this size. The more specific settings win.
@@ -91,6 +113,7 @@ impl Backend {
             gpus: options.gpus_to_request(size.gpus),
             partitions: options.partitions,
             gpu_model: options.gpu_model,
+            fixed_time_s: options.time_s,
             default_time_s: self.launch.shape(size).and_then(|shape| shape.time_s).unwrap_or(default_time.as_secs()),
         }
     }

@@ -1,9 +1,10 @@
 //! Slurm: `sinfo`, `squeue`, `sbatch`, `scancel`.
 
-use std::{collections::BTreeMap, iter};
+use std::{collections::BTreeMap, env, iter, time::SystemTime};
 
 use super::exec::{BackendError, run};
 use crate::autoscaler::{
+    allocation_time::has_room_for_warning,
     launch::{BatchJob, BatchJobState, Obstacle, WorkerTemplate},
     options::BatchOptions,
     partition::{Allocation, Partition},
@@ -68,6 +69,23 @@ fn parse_time_limit(text: &str) -> Option<u64> {
     let parts: Option<Vec<u64>> = clock.split(':').map(|part| part.parse().ok()).collect();
     let clock = parts?.into_iter().fold(0, |sum, part| sum * 60 + part);
     Some(days.parse::<u64>().ok()? * 86_400 + clock)
+}
+
+/// Returns the time until this process's allocation expires, or `None` without an allocation or a limit.
+pub async fn own_time_left_s() -> Result<Option<u64>, BackendError> {
+    let Ok(id) = env::var("SLURM_JOB_ID") else { return Ok(None) };
+    // Slurm sets this variable from version 23.02, which saves a request to the controller.
+    if let Some(end_s) = env::var("SLURM_JOB_END_TIME").ok().and_then(|end| end.parse::<u64>().ok()) {
+        let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        return Ok(end_s.checked_sub(now_s));
+    }
+    // One task of an array has the array's ID, which selects all of the tasks.
+    let id = match (env::var("SLURM_ARRAY_JOB_ID"), env::var("SLURM_ARRAY_TASK_ID")) {
+        (Ok(array), Ok(task)) => format!("{array}_{task}"),
+        _ => id,
+    };
+    let arguments = ["--all", "--noheader", "--format=%L", "--jobs", &id].map(str::to_owned);
+    Ok(parse_time_limit(run("squeue", &arguments, "").await?.trim()))
 }
 
 /// Queries only this user's entries, which is cheap for Slurm regardless of the queue length.
@@ -152,10 +170,10 @@ fn arguments(
         format!("--cpus-per-task={}", size.cores),
         format!("--time={}", time_s / 60),
         format!("--partition={}", options.partition_argument.as_ref().unwrap_or(partition)),
-        "--signal=B:TERM@60".to_owned(),
         "--open-mode=append".to_owned(),
         format!("--output={log}"),
     ];
+    words.extend(has_room_for_warning(*time_s).then(|| "--signal=B:TERM@60".to_owned()));
     // Slurm rejects any memory request if the machines' memory is not configured.
     words.extend(is_ram_known.then(|| format!("--mem={ram_mb}M")));
     let gpus = match (options.gpus_to_request(size.gpus), &options.gpu_model) {
@@ -195,7 +213,7 @@ fn clusters_option(options: &[String]) -> Option<String> {
         "-M" | "--clusters" | "--cluster" => next(at),
         _ => ["--clusters=", "--cluster=", "-M"].iter().find_map(|flag| Some(option.strip_prefix(flag)?.to_owned())),
     });
-    let last = named.next_back().or_else(|| std::env::var("SBATCH_CLUSTERS").ok());
+    let last = named.next_back().or_else(|| env::var("SBATCH_CLUSTERS").ok());
     last.map(|names| format!("--clusters={names}"))
 }
 

@@ -4,9 +4,6 @@ use std::collections::BTreeMap;
 
 use super::size::WorkerSize;
 
-/// The amount of work that justifies one worker. The plan never requests more workers than the jobs can fill.
-const WORK_PER_WORKER_S: u64 = 1800;
-
 /// Jobs that could run now on a worker of this size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SizeDemand {
@@ -35,6 +32,8 @@ pub struct WorkerLimits {
     pub max: u64,
     /// The maximum number of pending workers.
     pub max_waiting: u64,
+    /// The amount of work that justifies one worker. The plan never requests more workers than the jobs can fill.
+    pub work_per_worker_s: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,7 +63,7 @@ pub fn plan(
     for one in wanted {
         let current = existing.get(&one.size).copied().unwrap_or_default();
         let needed_max = if one.is_refused { current.free().min(useful) } else { useful };
-        let workers = additional_workers(one, current.busy).min(needed_max);
+        let workers = additional_workers(one, current.busy, limits.work_per_worker_s).min(needed_max);
         useful -= workers;
         needed.insert(one.size, workers);
         let missing = workers.saturating_sub(current.free()).min(workers_left).min(pending_left);
@@ -90,13 +89,13 @@ pub fn plan(
 
 /// Returns the number of workers needed in addition to the `busy` workers, which will soon be free if the jobs are
 /// short. A size without a duration might be busy with much longer jobs.
-fn additional_workers(wanted: &SizeDemand, busy: u64) -> u64 {
+fn additional_workers(wanted: &SizeDemand, busy: u64, work_per_worker_s: u64) -> u64 {
     let busy = if wanted.size.time_s == 0 { 0 } else { busy };
     let length_s = wanted.work_s.div_ceil(wanted.loads.max(1));
-    let done_by_busy_s = busy.saturating_mul(WORK_PER_WORKER_S.saturating_sub(length_s));
+    let done_by_busy_s = busy.saturating_mul(work_per_worker_s.saturating_sub(length_s));
     match wanted.work_s.saturating_sub(done_by_busy_s) {
         0 if busy > 0 => 0,
-        left_s => left_s.div_ceil(WORK_PER_WORKER_S).clamp(1, wanted.loads.max(1)),
+        left_s => left_s.div_ceil(work_per_worker_s.max(1)).clamp(1, wanted.loads.max(1)),
     }
 }
 

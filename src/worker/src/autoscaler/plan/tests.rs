@@ -2,7 +2,7 @@ use proptest::{collection::vec, prelude::*};
 
 use super::*;
 
-const BOUNDS: WorkerLimits = WorkerLimits { max: 20, max_waiting: 10 };
+const BOUNDS: WorkerLimits = WorkerLimits { max: 20, max_waiting: 10, work_per_worker_s: 1800 };
 
 fn size(cores: u64) -> WorkerSize {
     WorkerSize { cores, ram_mb: 1024, time_s: 1800, gpus: 0, slots: 1, shape: None }
@@ -19,6 +19,15 @@ fn existing(all: &[(u64, u64, u64, u64)]) -> BTreeMap<WorkerSize, WorkerCounts> 
 
 fn at(waiting: u64, running: u64, busy: u64) -> WorkerCounts {
     WorkerCounts { waiting, running, busy }
+}
+
+#[test]
+fn plan_with_less_work_per_worker_submits_more_workers() {
+    let wanted = [SizeDemand { work_s: 4 * 300, ..long(1, 4) }];
+    for (work_per_worker_s, workers) in [(1800, 1), (600, 2), (0, 4)] {
+        let plan = plan(&wanted, &BTreeMap::new(), &BTreeMap::new(), WorkerLimits { work_per_worker_s, ..BOUNDS });
+        assert_eq!(plan.submit, [(size(1), workers)], "{work_per_worker_s}");
+    }
 }
 
 #[test]
@@ -86,7 +95,7 @@ fn plan_leaves_rejected_size_unchanged() {
 #[test]
 fn plan_frees_capacity_for_higher_priority_jobs() {
     let current = existing(&[(1, 10, 0, 0)]);
-    let limits = WorkerLimits { max: 10, max_waiting: 10 };
+    let limits = WorkerLimits { max: 10, ..BOUNDS };
     let wanted = [long(2, 4), long(1, 10)];
     let first = plan(&wanted, &current, &BTreeMap::new(), limits);
     assert_eq!((&first.submit, first.surplus[&size(1)]), (&vec![], 4));
@@ -116,7 +125,7 @@ proptest! {
         max in 0..60u64,
         max_waiting in 0..30u64,
     ) {
-        let limits = WorkerLimits { max, max_waiting };
+        let limits = WorkerLimits { max, max_waiting, ..BOUNDS };
         let mut current: BTreeMap<WorkerSize, WorkerCounts> = (1..).map(size).zip(current).collect();
         let wish = |(size, (jobs, work_s, is_refused))| SizeDemand { size, loads: jobs, work_s, is_refused };
         let mut wanted: Vec<SizeDemand> = (1..).map(size).zip(wishes).map(wish).collect();

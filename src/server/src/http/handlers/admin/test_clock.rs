@@ -5,6 +5,7 @@ use raftq_api::{
     endpoints::{AdvanceClockRequest, AdvanceClockResponse, IdleResponse},
 };
 use raftq_core::State;
+use raftq_core::query::demand::DemandPrecision;
 use raftq_types::ids::{JobId, WallMs};
 use tokio::time::timeout_at;
 
@@ -56,6 +57,6 @@ fn require_test_clock(call: &ApiRequest) -> Result<&TestClock, ApiError> {
 
 fn describe_activity(state: &State) -> IdleResponse {
     let running = state.jobs_after(JobId(0)).filter(|job| job.lease().is_some()).count() as u64;
-    let ready = state.demand(None, None).iter().map(|demand| demand.jobs).sum();
+    let ready = state.demand(None, None, DemandPrecision::Rounded).iter().map(|demand| demand.jobs).sum();
     IdleResponse { idle: running == 0 && ready == 0 && is_settled(state), running, ready }
 }

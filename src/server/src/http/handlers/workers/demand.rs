@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raftq_api::{DemandAnswer, WAIT_MS_MAX, endpoints::DemandQuery};
+use raftq_core::query::demand::DemandPrecision;
 use raftq_raft::Consistency;
 use tokio::time::Instant;
 
@@ -36,7 +37,8 @@ pub async fn demand(QueryParams(params): QueryParams<DemandQuery>, call: ApiRequ
     if params.limit == Some(0) {
         return Err(ApiError::invalid("limit", "expected at least 1"));
     }
-    let wanted = DemandFilter { queues, kinds, workers: params.workers, skipped, limit: params.limit };
+    let precision = if params.exact { DemandPrecision::Exact } else { DemandPrecision::Rounded };
+    let wanted = DemandFilter { queues, kinds, workers: params.workers, precision, skipped, limit: params.limit };
     let scope = call.read_scope();
     let mut newest = call.http.waiters.events.subscribe();
     let mut view = call.view().await?;

@@ -5,7 +5,7 @@ mod site;
 use super::exec::{BackendError, run};
 use crate::autoscaler::{
     launch::{BatchJob, BatchJobState, WorkerTemplate},
-    options::BatchOptions,
+    options::{BatchOptions, parse_lsf_time},
     partition::{Allocation, Partition},
     size::WorkerSize,
 };
@@ -103,6 +103,17 @@ fn parse_batch_job(launch: &WorkerTemplate, line: &str) -> Option<BatchJob> {
     let index = name.find('[').filter(|_| !id.contains('[')).map_or("", |at| &name[at..]);
     let reason = (state == BatchJobState::Held).then(|| "suspended while pending".to_owned());
     Some(BatchJob { reason, ..BatchJob::new(format!("{id}{index}"), size, state) })
+}
+
+/// Returns the time until this process's allocation expires, or `None` without an allocation or a limit.
+pub async fn own_time_left_s() -> Result<Option<u64>, BackendError> {
+    let Ok(mut id) = std::env::var("LSB_JOBID") else { return Ok(None) };
+    if let Some(index) = std::env::var("LSB_JOBINDEX").ok().filter(|index| index != "0") {
+        id = format!("{id}[{index}]");
+    }
+    let answer = run("bjobs", &["-noheader", "-o", "time_left", &id].map(str::to_owned), "").await?;
+    // `L` marks a run limit, as in `1:30 L`. Other letters mark an estimate or a limit that has passed.
+    Ok(answer.trim().strip_suffix(" L").and_then(parse_lsf_time))
 }
 
 pub async fn submit(
