@@ -136,9 +136,13 @@ impl Gpus {
         }
         let ids: Vec<&str> =
             positions.iter().filter_map(|position| self.ids.get(*position)).map(String::as_str).collect();
-        let value = |name: &str| match name == self.list {
-            true => Some(ids.join(",")),
-            false => self.context.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone()),
+        let value = |name: &str| match name {
+            _ if name == self.list => Some(ids.join(",")),
+            // Ray reads only HIP's list, whose indexes are relative to ROCm's.
+            HIP_LIST if self.list == ROCR_LIST => {
+                Some((0..ids.len()).map(|index| index.to_string()).collect::<Vec<_>>().join(","))
+            }
+            _ => self.context.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone()),
         };
         DEVICE_LISTS.into_iter().chain([DEVICE_ORDER]).map(|name| (name, value(name))).collect()
     }
@@ -302,14 +306,49 @@ mod tests {
         (gpus, warnings.join("; "))
     }
 
-    fn nvidia(own: &[(&str, &str)], flag: &str) -> Result<Gpus, GpuError> {
-        resolve(false, Hardware::Listed(cards(4)), own, flag).0
+    /// Expands the abbreviations in a cell such as `` `CUDA=0 ORDER=PCI_BUS_ID` ``.
+    fn variables(cell: &str) -> Vec<(&'static str, &str)> {
+        let names = [("CUDA", CUDA_LIST), ("HIP", HIP_LIST), ("ROCR", ROCR_LIST), ("ORDER", DEVICE_ORDER)];
+        let full_name = |short| names.iter().find(|(known, _)| *known == short).expect("a known abbreviation").1;
+        let pairs = cell.split_whitespace().map(|pair| pair.split_once('=').expect("NAME=VALUE"));
+        pairs.map(|(short, value)| (full_name(short), value)).collect()
     }
 
-    /// Returns the variables that a job on the first device has.
-    fn first_assignment(gpus: &Gpus) -> String {
-        let set = gpus.restrict_to(&[0]).into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?)));
-        set.collect::<Vec<_>>().join(" ")
+    fn hardware(machine: &str) -> Hardware {
+        let mut cards = cards(4);
+        match machine {
+            "Broken" => return Hardware::Broken("mismatch".into()),
+            "MIG" => cards[0].instances = ["MIG-x", "MIG-y"].map(str::to_owned).to_vec(),
+            _ => {}
+        }
+        Hardware::Listed(cards)
+    }
+
+    #[test]
+    fn resolve_follows_the_table_in_the_reference() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/gpu-devices.md");
+        let page = std::fs::read_to_string(path).expect("the page exists").replace('`', "");
+        let table = page.lines().skip_while(|line| !line.starts_with("| Machine |")).skip(2);
+        let rows: Vec<&str> = table.take_while(|line| line.starts_with('|')).collect();
+        assert!(rows.len() > 20, "{rows:?}");
+        for row in rows {
+            let cells: Vec<&str> = row.split('|').map(str::trim).collect();
+            let ["", machine, inherited, flag, devices, expected, ""] = cells[..] else { panic!("{row}") };
+            let (gpus, warnings) = resolve(machine == "AMD", hardware(machine), &variables(inherited), flag);
+            if devices == "Error" {
+                assert!(gpus.expect_err(row).to_string().contains(expected), "{row}");
+                continue;
+            }
+            let gpus = gpus.expect(row);
+            assert_eq!(gpus.ids.join(" "), devices.replace("None", ""), "{row}");
+            if let Some(warning) = expected.strip_prefix("Warning: ") {
+                assert!(warnings.contains(warning), "{row}: {warnings}");
+            } else if !gpus.ids.is_empty() {
+                let assigned = gpus.restrict_to(&[0]);
+                let set = assigned.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
+                assert_eq!(set.collect::<Vec<_>>(), variables(expected), "{row}");
+            }
+        }
     }
 
     #[test]
@@ -319,58 +358,6 @@ mod tests {
         for invalid in ["", "0,", "0,00", "-1", "0.5", "3-0", "0-2,2", "0-4000000000", "all", "auto,1", "GPU-"] {
             assert!(invalid.parse::<GpuSelection>().is_err(), "{invalid}");
         }
-    }
-
-    #[test]
-    fn auto_with_inherited_list_stops_at_first_invalid_entry() {
-        for (text, expected) in [
-            ("2,3,2", "2 3"),
-            ("", ""),
-            ("NoDevFiles", ""),
-            ("1,-1,0", "1"),
-            ("1,7,0", "1"),
-            ("GPU-a2,2,0", "GPU-a2 0"),
-        ] {
-            assert_eq!(nvidia(&[(CUDA_LIST, text)], "auto").unwrap().ids.join(" "), expected, "{text}");
-        }
-    }
-
-    #[test]
-    fn assignment_uses_bus_order_unless_list_or_order_is_inherited() {
-        for (own, expected) in [
-            (&[][..], "CUDA_VISIBLE_DEVICES=0 CUDA_DEVICE_ORDER=PCI_BUS_ID"),
-            (&[(DEVICE_ORDER, "FASTEST_FIRST")], "CUDA_VISIBLE_DEVICES=0 CUDA_DEVICE_ORDER=FASTEST_FIRST"),
-            (&[(CUDA_LIST, "2,3")], "CUDA_VISIBLE_DEVICES=2"),
-        ] {
-            assert_eq!(first_assignment(&nvidia(own, "auto").unwrap()), expected);
-        }
-    }
-
-    #[test]
-    fn select_devices_outside_inherited_list_or_twice_fails() {
-        let own = [(CUDA_LIST, "2,3")];
-        assert!(matches!(nvidia(&own, "0,1"), Err(GpuError::NotInherited { id, .. }) if id == "0"));
-        assert_eq!(nvidia(&own, "3,GPU-a2").unwrap().uuids(), ["GPU-a3", "GPU-a2"]);
-        assert_eq!(nvidia(&[], "1,GPU-a1"), Err(GpuError::Repeated("GPU-a1".into())));
-        assert_eq!(nvidia(&[], "GPU-a"), Err(GpuError::Ambiguous("GPU-a".into())));
-    }
-
-    #[test]
-    fn card_with_mig_instances_stands_for_its_instances() {
-        let mut cards = cards(2);
-        cards[0].instances = ["MIG-x", "MIG-y"].map(str::to_owned).to_vec();
-        for (flag, expected) in [("auto", "MIG-x MIG-y GPU-a1"), ("0", "MIG-x MIG-y"), ("MIG-y", "MIG-y")] {
-            assert_eq!(resolve(false, Hardware::Listed(cards.clone()), &[], flag).0.unwrap().ids.join(" "), expected);
-        }
-    }
-
-    #[test]
-    fn driver_error_is_reported_and_leaves_only_explicit_devices() {
-        for (flag, count) in [("auto", 0), ("0,1", 2)] {
-            let (gpus, warning) = resolve(false, Hardware::Broken("mismatch".into()), &[(CUDA_LIST, "0,1")], flag);
-            assert_eq!((gpus.unwrap().ids.len(), warning.as_str()), (count, "cannot query the GPUs: mismatch"));
-        }
-        assert!(resolve(false, Hardware::Listed(cards(1)), &[], "0,1").1.contains("does not list GPU 1"));
     }
 
     #[test]
@@ -385,12 +372,9 @@ mod tests {
     }
 
     #[test]
-    fn amd_hip_list_is_relative_to_rocm_list() {
-        let amd = |own| resolve(true, Hardware::Listed(cards(4)), own, "auto").0.unwrap();
-        assert_eq!(first_assignment(&amd(&[])), "ROCR_VISIBLE_DEVICES=0");
-        let stacked = amd(&[(ROCR_LIST, "2,3"), (HIP_LIST, "1")]);
-        assert_eq!(first_assignment(&stacked), "HIP_VISIBLE_DEVICES=1 ROCR_VISIBLE_DEVICES=2,3");
-        assert_eq!(stacked.uuids(), ["GPU-a3"]);
-        assert!(stacked.restrict_to(&[]).iter().all(|(_, value)| value.as_deref() == Some("")));
+    fn identities_follow_the_ids_through_both_lists() {
+        let uuids = |is_amd, own, flag| resolve(is_amd, Hardware::Listed(cards(4)), own, flag).0.unwrap().uuids();
+        assert_eq!(uuids(false, &[(CUDA_LIST, "2,3")][..], "3,GPU-a2"), ["GPU-a3", "GPU-a2"]);
+        assert_eq!(uuids(true, &[(ROCR_LIST, "2,3"), (HIP_LIST, "1")], "auto"), ["GPU-a3"]);
     }
 }
