@@ -24,7 +24,7 @@ def has_large_result(request: Request) -> bool:
 def hide_step_outcomes(_request: Request, forward: Forward) -> Response | None:
     response = forward()
     if response and "capabilities" in (body := response.json()):
-        body["capabilities"] = [name for name in body["capabilities"] if name != "step_outcomes"]
+        body["capabilities"].pop("step_outcomes", None)
         response.body = json.dumps(body).encode()
     return response
 
@@ -86,7 +86,7 @@ def test_workflow_that_released_worker_suspended_resumes(scenario: Scenario) -> 
     assert step_names(worker, job_id) == ["ship"]
 
 
-def test_worker_without_step_outcomes_resumes_workflow_and_rejects_race(scenario: Scenario) -> None:
+def test_worker_without_step_outcomes_resumes_workflow_and_rejects_new_option(scenario: Scenario) -> None:
     job_id = enqueue(scenario, {"run": "charge", "result": 1}, {"wait": "approval"}, {"sleep": "nap", "ms": 1}, {"run": "ship"})
     current = scenario.worker(driver=scenario.driver(scenario.cluster.addresses.values()))
     wait_until_suspended_at(scenario, job_id, "approval")
@@ -95,11 +95,11 @@ def test_worker_without_step_outcomes_resumes_workflow_and_rejects_race(scenario
 
     scenario.proxy.intercept(bool, hide_step_outcomes)
     send_signal(scenario, job_id, "approval")
-    racing = enqueue(scenario, {"race": [{"run": "card"}, {"wait": "skip"}]}, retries=3)
     older = scenario.worker()
     result_of(scenario, job_id)
     assert step_names(older, job_id) == ["ship"]
-    job = scenario.finished_job(racing)
-    assert (job["status"], job["attempts"], step_names(older, racing)) == ("buried", 1, [])
+    limited = enqueue(scenario, {"run": "card", "retries": 1}, retries=3)
+    job = scenario.finished_job(limited)
+    assert (job["status"], job["attempts"], step_names(older, limited)) == ("buried", 1, [])
     assert "13" in job["ops"][0]["history"][-1]["error"]
     assert scenario.proxy.requests(lambda request: (request.claim or {}).get("step_outcomes")) == []

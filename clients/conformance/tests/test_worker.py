@@ -7,7 +7,7 @@ from runner.messages import Request, Response, api_error, has_grant
 from runner.polling import until
 from runner.scenario import Scenario
 
-KINDS = {"echo", "fail", "crash", "snooze", "hold", "report", "block", "exit", "workflow"}
+KINDS = {"echo", "fail", "crash", "snooze", "hold", "report", "block", "exit", "workflow", "compensating_workflow"}
 
 
 def reject_lease_calls(scenario: Scenario, field: str) -> None:
@@ -26,7 +26,8 @@ def test_worker_claims_only_its_kinds(scenario: Scenario) -> None:
     scenario.worker()
     assert scenario.finished_job(known)["status"] == "success"
     assert (scenario.job(foreign)["status"], scenario.job(foreign)["attempts"]) == ("queued", 0)
-    assert all(set(request.claim["kinds"]) == KINDS for request in scenario.proxy.requests() if request.claim)
+    # A claim without any kind only asks for the capabilities.
+    assert all(set(request.claim["kinds"]) in (KINDS, set()) for request in scenario.proxy.requests() if request.claim)
 
 
 @function_workers
