@@ -49,7 +49,6 @@ const EXPECTED: &[(&str, &[&str])] = &[
             "delay",
             "run_at",
             "job",
-            "group",
             "buried",
             "on hold",
             "excluded",

@@ -295,6 +295,9 @@ def operate(contract: Contract) -> None:
     ask("showGroup", "unknown", expect=404)
     ask("resetGroup", "sweep")
     ask("resetGroup", "unknown", expect=404)
+    ask("replaceMembers", "sweep", body={"jobs": [{"old": 1, "new": 2}]})
+    ask("startBatch", "empty", body={"only_for_run": False})
+    ask("listJobs", group="empty", members="batch")
     ask("setQueue", "sweep", body={"fair": True})
     ask("setLimit", "smtp", body={"rate": "100/m", "delay_ms": 1000})
     ask("removeWorker", "another")
@@ -339,6 +342,7 @@ def schedule(contract: Contract) -> None:
     ask("showSchedule", "daily", whole="true")
     ask("resumeSchedule", "daily")
     ask("runSchedule", "daily")
+    ask("backfillSchedule", "daily", body={"from": 1_600_000_000_000, "to": 1_600_086_400_000})
     while not ask("showSchedule", "soon")["last"]:
         time.sleep(0.1)
     ask("listSchedules")

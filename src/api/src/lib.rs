@@ -60,6 +60,7 @@ pub use messages::access_responses::{
 };
 #[doc(hidden)]
 pub use messages::activity::*;
+pub use messages::backfill::{BackfillRequest, BackfillResponse, BackfillRun};
 pub use messages::bulk::{BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, decode_bulk};
 pub use messages::claim::{
     Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,
@@ -74,7 +75,10 @@ pub use messages::cluster_status::{
 };
 pub use messages::demand::{DemandAnswer, DemandView};
 pub use messages::failures::{FailureGroupView, FailureSelector, FailuresResponse};
-pub use messages::groups::{GroupCountsView, GroupListResponse, GroupResetResponse, GroupView};
+pub use messages::groups::{
+    GroupCountsView, GroupListResponse, GroupResetResponse, GroupView, ReplaceMembersRequest, ReplaceMembersResponse,
+    ReplacedMember, StartBatchRequest, StartBatchResponse,
+};
 pub use messages::health::{HealthLevel, HealthProblemView, HealthResponse, LivenessResponse, ReadinessResponse};
 pub use messages::job::{Blocker, JobDoc, JobParts, last_line};
 pub use messages::job_actions::{

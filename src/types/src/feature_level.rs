@@ -300,9 +300,12 @@ rules! {
         /// A retried step uses a shared child that has succeeded since it failed the step.
         repaired_children_are_reused,
         /// A job that a submission returns is a member of the submitter's batch, whatever the job's own groups are.
+        /// Every dependency on a group waits for members, and retention spares the inputs of a live callback.
         membership_defines_batches,
-        /// The successor of a replaced job takes that job's place in batches and in waiting steps.
+        /// A rerun or a replacement takes a job's place in batches and in waiting steps, whatever that job's status is.
         successors_take_places,
+        /// A request can start a batch, and each run of a schedule has its own batches.
+        runs_own_batches,
     }
 }
 

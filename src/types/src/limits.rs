@@ -89,8 +89,12 @@ pub const LIMIT_GROUPS_MAX: usize = 10_000;
 pub const GROUP_IDLE_MS: u64 = 6 * 3_600_000;
 /// How long a batch with failures is retained after its last job finished, if all of its jobs were deleted.
 pub const FAILED_BATCH_KEPT_MS: u64 = 30 * 86_400_000;
-/// The number of batches that a job can inherit from its ancestors, or remain in after it has finished.
+/// The number of batches of which a job can be a member.
 pub const INHERITED_BATCHES_MAX: usize = 2 * GROUPS_MAX;
+/// The number of members that one request replaces.
+pub const REPLACEMENTS_PER_REQUEST_MAX: usize = 1_000;
+/// The number of runs that one backfill submits.
+pub const BACKFILL_RUNS_MAX: usize = 1_000;
 /// Each pattern is compared with the queue of every job that the token's requests reference.
 pub const TOKEN_QUEUES_MAX: usize = 100;
 /// More frequent work belongs in a loop inside a worker.

@@ -13,6 +13,7 @@ mod input_forms;
 mod local_node;
 mod logs;
 mod retry_and_cancel;
+mod runs;
 mod states;
 mod submit_options;
 mod sweeps;

@@ -89,6 +89,7 @@ pub fn task(lease: u64, kind: &str, args: Value) -> Task {
         results: None,
         keep_output: false,
         needs_ram_mb: 0,
+        scheduled_at: None,
         grace_ms: None,
         permit: RunPermit::Leadership,
     }

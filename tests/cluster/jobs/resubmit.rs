@@ -530,10 +530,7 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
     let unchanged = format!("{0}; raftq wait 1 >&2; {0}; raftq wait 1 >&2", list("false"));
     assert_eq!(bash(&cluster, &unchanged).stdout, "1\n2\n1\n2\n");
     let printed = bash(&cluster, &list("echo part >> ran")).stdout;
-    assert!(
-        printed.starts_with("3\n4\n") && printed.contains("blocks group `p`") && printed.contains("`raftq delete 1`"),
-        "{printed}"
-    );
+    assert!(printed.starts_with("3\n4\n") && printed.contains("1 failed job outside this list (1)"), "{printed}");
     let live = bash(&cluster, "raftq kick 2 2>&1");
     assert!(live.code != 0 && live.stdout.contains("job 4 has replaced this job"), "{}", live.stdout);
     assert_eq!(
@@ -545,6 +542,6 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
         bash(&cluster, "raftq delete 1 >&2; raftq wait -g p >&2; raftq wait 4 >&2; cat ran").stdout,
         "part\nmerge\n"
     );
-    let again = format!("raftq groups p --reset; {}; raftq wait -g p", list("echo part >> ran"));
+    let again = format!("raftq groups p --new-batch; {}; raftq wait -g p", list("echo part >> ran"));
     assert_eq!(bash(&cluster, &again).code, 0);
 }

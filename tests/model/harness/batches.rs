@@ -6,7 +6,7 @@ use raftq_core::query::groups::GroupCounts;
 use raftq_types::{
     command::{Command, LeaseAction, PolicyChange},
     ids::JobId,
-    job::{FailureRule, FinalStatuses, JobRef, Spec, Status},
+    job::{FailureRule, FinalStatuses, JobRef, Origin, Spec, Status},
 };
 
 use crate::harness::{jobs::in_group, log::after, replica::Replica};
@@ -23,6 +23,22 @@ impl Replica {
     pub fn outcome_for_new_callback(&mut self) -> Status {
         let id = self.submit(callback(Status::Success));
         self.status(id)
+    }
+
+    /// Submits a copy of a job with this spec.
+    pub fn rerun(&mut self, original: JobId, spec: Spec) -> JobId {
+        self.submit(Spec { origin: Some(Origin::Rerun(original)), ..spec })
+    }
+
+    /// Returns the jobs whose results the group lists, or that a callback has as inputs.
+    pub fn results(&self, callback: Option<JobId>) -> Vec<JobId> {
+        let members = match callback {
+            Some(id) => self.state.awaited_members(&self.rows, &GROUP.into(), id, None),
+            None => self.state.group_members(&self.rows, &GROUP.into(), None),
+        };
+        let mut ids = members.candidates_after(&self.rows, JobId(0), usize::MAX);
+        ids.retain(|id| members.contains(&self.rows, *id, false));
+        ids
     }
 
     pub fn counts(&self) -> GroupCounts {

@@ -38,6 +38,7 @@ pub struct JobHistory {
     /// Every unique key that the job has had.
     pub keys: BTreeSet<Arc<str>>,
     pub replaced_by: Option<JobId>,
+    pub place_taken_by: Option<JobId>,
     pub rerun_of: Option<JobId>,
 }
 
@@ -84,6 +85,12 @@ impl History {
             for (spec, submitted) in exchange.submitted() {
                 if let Some(Origin::Rerun(original)) = spec.origin {
                     self.job_mut(submitted.id, api).rerun_of.get_or_insert(original);
+                    self.refresh_successors(api);
+                }
+            }
+            if let Command::ReplaceMembers { replacements, .. } = exchange.command {
+                for replacement in replacements {
+                    self.jobs.entry(replacement.old).and_modify(|job| job.was_stopped = true);
                 }
             }
             if let Command::Cancel { ids, .. } | Command::Delete { ids } = exchange.command {
@@ -98,9 +105,18 @@ impl History {
     /// copies.
     pub fn replacements(&self, id: JobId) -> impl Iterator<Item = JobId> {
         let job = &self.jobs[&id];
-        let newer = self.jobs.range(JobId(id.0 + 1)..).filter(|_| job.was_unsuccessful);
-        let replacing = newer.filter(move |(_, new)| new.rerun_of == Some(id) || !new.keys.is_disjoint(&job.keys));
-        replacing.map(|(id, _)| *id).chain(job.replaced_by)
+        let replacing = self.jobs.range(JobId(id.0 + 1)..).filter(move |(_, new)| {
+            new.rerun_of == Some(id) || (job.was_unsuccessful && !new.keys.is_disjoint(&job.keys))
+        });
+        replacing.map(|(id, _)| *id).chain(job.replaced_by).chain(job.place_taken_by)
+    }
+
+    /// The rerun of a job that was already rerun replaces the earlier copy, for which there is no event.
+    fn refresh_successors(&mut self, api: Api) {
+        for (id, history) in &mut self.jobs {
+            history.place_taken_by =
+                api.job(*id).and_then(|job| job.extras().place_taken_by).or(history.place_taken_by);
+        }
     }
 
     fn record_event(&mut self, event: &Effect, api: Api) {
@@ -131,6 +147,7 @@ impl History {
             was_stopped: false,
             keys: BTreeSet::new(),
             replaced_by: None,
+            place_taken_by: None,
             rerun_of: None,
         });
         if let Some((job, spec)) = api.job(id).zip(api.spec(id)) {

@@ -67,6 +67,7 @@ fn apply_all_commands_under_previous_rules_finds_their_faults() {
         Fault::SuccessBeforeMember,
         Fault::SuccessBeforeReplacement,
         Fault::MemberNotListed,
+        Fault::RowListedTwice,
         Fault::StepIgnoresReplacement,
         Fault::AwaitedJobCanceled,
         Fault::OrphanGranted,

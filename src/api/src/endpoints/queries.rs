@@ -23,6 +23,10 @@ pub struct JobListQuery {
     pub queue: Option<String>,
     /// Selects the jobs in this group.
     pub group: Option<String>,
+    /// With `group`, selects by membership instead of the jobs' own groups. `batch` lists the current jobs of the
+    /// current batch, `current` adds those of earlier batches, and `all` adds the jobs that were replaced.
+    #[cfg_attr(test, schemars(extend("enum" = ["batch", "current", "all"])))]
+    pub members: Option<String>,
     /// Jobs with this name.
     pub name: Option<String>,
     /// Jobs that this worker holds.

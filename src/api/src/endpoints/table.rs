@@ -141,6 +141,19 @@ endpoints! {
         ResetGroup(String) = Post "/groups/{name}/reset", ChangeJobs,
             optional_body: api::Nothing => api::GroupResetResponse;
 
+        /// Starts a new, empty batch in a group.
+        ///
+        /// The previous batch keeps its jobs and callbacks. A run of a schedule starts only one batch in each group.
+        #[openapi(request_header("raftq-parent-job", "The ID of the running job that sends the request."))]
+        StartBatch(String) = Post "/groups/{name}/batches", Submit,
+            optional_body: api::StartBatchRequest => api::StartBatchResponse;
+
+        /// Replaces or removes members of a group's current batch.
+        ///
+        /// An old job is canceled unless it is running or something else waits for it.
+        ReplaceMembers(String) = Post "/groups/{name}/replace", ChangeJobs,
+            body: api::ReplaceMembersRequest => api::ReplaceMembersResponse;
+
         /// Lists the results of a group's jobs, by ID.
         ListGroupResults(String) = Get "/groups/{name}/results", ReadJobs, query: queries::PageQuery => api::ResultPage;
     }
@@ -325,6 +338,10 @@ endpoints! {
 
         /// Submits a schedule's job now, regardless of the timing.
         RunSchedule(String) = Post "/schedules/{name}/run", Operate, optional_body: api::Nothing => api::RunAnswer;
+
+        /// Submits a schedule's job for each occurrence in a past range.
+        BackfillSchedule(String) = Post "/schedules/{name}/backfill", Operate,
+            body: api::BackfillRequest => api::BackfillResponse;
     }
 
     "access" {

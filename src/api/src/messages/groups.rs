@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::StatusName;
 #[cfg(test)]
 use crate::openapi::schema;
+use crate::{JobId, StatusName};
 
 /// One page of groups, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -24,6 +24,53 @@ pub struct GroupListResponse {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "GroupReset"))]
 pub struct GroupResetResponse {
     pub name: String,
+}
+
+/// Starts a new batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "StartBatch"))]
+pub struct StartBatchRequest {
+    /// Does nothing unless the header `raftq-parent-job` names the running job of a schedule.
+    #[cfg_attr(test, schemars(extend("default" = false)))]
+    pub only_for_run: bool,
+}
+
+/// The group that has a new batch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BatchStarted"))]
+pub struct StartBatchResponse {
+    pub name: String,
+}
+
+/// Replaces or removes members of the user's current batch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ReplaceMembers"))]
+pub struct ReplaceMembersRequest {
+    #[cfg_attr(test, schemars(length(max = raftq_types::limits::REPLACEMENTS_PER_REQUEST_MAX)))]
+    pub jobs: Vec<ReplacedMember>,
+}
+
+/// A member that leaves its batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ReplacedMember {
+    pub old: JobId,
+    /// The member that takes its place. Callbacks that were waiting for the old job wait for this job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub new: Option<JobId>,
+}
+
+/// The outcome of replacing members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "MembersReplaced"))]
+pub struct ReplaceMembersResponse {
+    /// The jobs that have left the batch. An entry is skipped unless its jobs are members of the batch.
+    pub replaced: Vec<JobId>,
 }
 
 /// The progress of a group's current batch, including jobs that were deleted.

@@ -6,7 +6,9 @@ use crate::{
     context::CliContext,
     error::CliResult,
     job_output::{self, OutputFilter},
+    parse::selector::Members,
     parse::selector::SelectorArgs,
+    requests::batches,
     requests::output_reader::StreamName,
 };
 
@@ -65,12 +67,14 @@ pub async fn run(context: &CliContext, args: LogsArgs) -> CliResult {
     if args.follow {
         return follow(context, args).await;
     }
-    job_output::print_selection(context, &args.select, &args.output_filter(), args.head).await
+    let selection = batches::with_members(context, &args.select, Members::Current).await?;
+    job_output::print_selection(context, &selection, &args.output_filter(), args.head).await
 }
 
 /// `raftq logs -f` and `raftq tail`.
 pub async fn follow(context: &CliContext, args: LogsArgs) -> CliResult {
-    job_output::follow_selection(context, &args.select, &args.output_filter()).await
+    let selection = batches::with_members(context, &args.select, Members::Current).await?;
+    job_output::follow_selection(context, &selection, &args.output_filter()).await
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! `raftq rerun`: submits copies of jobs regardless of their outcome. Several jobs are rerun in one log entry, and
-//! keep the dependencies among them.
+//! `raftq rerun`: submits copies of jobs regardless of their outcome. Each copy takes its original's place in its
+//! batch. Several jobs are rerun in one log entry, and keep the dependencies among them.
 
 use raftq_api::{BulkAnswer, JobId, RerunJobsRequest, RerunResult, endpoints::RerunJobs};
 use raftq_types::limits::JOBS_PER_REQUEST_MAX;
@@ -10,8 +10,8 @@ use crate::{
     error::{CliError, CliResult, ExitKind, exit_for_code},
     job_changes::{RequiredSelector, sparing},
     output::{error_messages, summary::bulk_summary},
-    parse::selector::SelectorArgs,
-    requests::{legacy, resolve_selector},
+    parse::selector::{Members, SelectorArgs},
+    requests::{batches, legacy, resolve_selector},
 };
 
 #[derive(Debug, clap::Args)]
@@ -53,7 +53,7 @@ pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
 /// Without IDs or a state, selects only jobs that have ended, because a copy of a waiting or running job would
 /// do the same work twice.
 async fn select_jobs(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<JobId>, CliError> {
-    let mut selection = selection.clone();
+    let mut selection = batches::with_members(context, selection, Members::Batch).await?;
     if selection.ids.is_empty() && !selection.restricts_state() {
         selection.status = Some("succeeded,failed,canceled".to_owned());
     }

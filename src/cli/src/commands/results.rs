@@ -15,8 +15,8 @@ use crate::{
         format::{Cell, ColumnWidth, Style, pluralize, render_columns, truncate_to_width},
         vocabulary::{describe_error, state_cell},
     },
-    parse::selector::SelectorArgs,
-    requests::{decoded::Decoded, job_json::JobJson, legacy},
+    parse::selector::{Members, SelectorArgs},
+    requests::{batches, decoded::Decoded, job_json::JobJson, legacy},
 };
 
 const COLUMNS: [(&str, ColumnWidth); 4] = [
@@ -68,7 +68,10 @@ struct Totals {
 
 /// Exits with 1 unless every result is available, so that a script cannot mistake a partial list for a complete list.
 pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
-    let source = Source::select(&args.select)?;
+    let source = match Source::select(&args.select)? {
+        Source::Selection(_) => Source::select(&batches::with_members(context, &args.select, Members::Batch).await?)?,
+        source => source,
+    };
     let render_context = context.output.render_context();
     let (mut totals, mut rows, mut after) = (Totals::default(), Vec::new(), None);
     loop {

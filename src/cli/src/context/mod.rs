@@ -147,3 +147,8 @@ impl CliContext {
 pub fn current_user() -> Option<String> {
     nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten().map(|user| user.name)
 }
+
+/// Returns the job whose command runs this CLI.
+pub fn running_job() -> Option<u64> {
+    std::env::var("RAFTQ_JOB_ID").ok()?.parse().ok()
+}

@@ -11,7 +11,7 @@ use raftq_client::{Call, EndpointCall};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use super::CliContext;
+use super::{CliContext, running_job};
 use crate::{
     error::CliError,
     requests::{decoded::Decoded, job_json::JobJson, legacy},
@@ -28,8 +28,12 @@ impl CliContext {
     /// Starts a request with the command's deadline. `--local` applies to reads.
     pub fn request<E: Endpoint>(&self, endpoint: E) -> Request<'_, E> {
         let call = self.client.endpoint(endpoint).deadline(self.deadline());
-        let is_local = self.local && E::ROUTE.method == Method::Get;
-        Request { context: self, call: if is_local { call.local() } else { call } }
+        if E::ROUTE.method != Method::Get {
+            return Request { context: self, call };
+        }
+        // A run of a schedule reads its own batches, even if a later run has started.
+        let call = call.map_call(|call| call.sent_by_job(running_job()));
+        Request { context: self, call: if self.local { call.local() } else { call } }
     }
 
     /// Reads some fields of a job.

@@ -41,7 +41,7 @@ const IDS_PER_CALL_MAX: usize = 1000;
 pub struct RequiredSelector {
     #[command(flatten)]
     pub selection: SelectorArgs,
-    /// Count the matching jobs without changing them
+    /// Count the jobs that would change, without changing them
     #[arg(long)]
     pub dry_run: bool,
     /// Skip the confirmation prompt for multiple jobs. Scripts are never prompted
@@ -371,6 +371,9 @@ fn add_counts(mut total: BulkAnswer, chunk: BulkAnswer) -> BulkAnswer {
     total.refused += chunk.refused;
     if let Some(skipped) = chunk.skipped_on_hold {
         *total.skipped_on_hold.get_or_insert(0) += skipped;
+    }
+    if let Some(count) = chunk.would_change {
+        *total.would_change.get_or_insert(0) += count;
     }
     total.refusals.extend(chunk.refusals);
     total.dependents.extend(chunk.dependents);

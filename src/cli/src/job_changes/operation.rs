@@ -1,5 +1,7 @@
 //! The changes that commands make to jobs, and the request for each change.
 
+use std::collections::BTreeMap;
+
 use raftq_api::{
     BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobState, JobStatus, PriorityRequest,
     endpoints::{ArchiveJob, BuryJob, CancelJob, DeleteJob, EditJob, EditRequest, KickJob, SetPriority},
@@ -18,6 +20,9 @@ pub enum Operation {
     Cancel(CancelRequest),
     Delete,
     Edit(EditRequest),
+    /// A separate edit for each job, which the bulk route cannot express.
+    #[serde(skip)]
+    EditEach(BTreeMap<JobId, EditRequest>),
     Kick,
     Priority(PriorityRequest),
     Retry,
@@ -61,6 +66,7 @@ impl Operation {
             Self::Cancel(request) => context.request(CancelJob(id)).body(request).into_call(),
             Self::Delete => context.request(DeleteJob(id)).into_call(),
             Self::Edit(request) => context.request(EditJob(id)).body(request).into_call(),
+            Self::EditEach(requests) => context.request(EditJob(id)).body(&requests[&id]).into_call(),
             Self::Kick => context.request(KickJob(id)).into_call(),
             Self::Priority(request) => context.request(SetPriority(id)).body(request).into_call(),
             Self::Retry | Self::Unhold => unreachable!("only the bulk route has this operation"),

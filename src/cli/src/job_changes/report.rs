@@ -145,7 +145,8 @@ pub fn print_counts(
             ("unchanged", total.unchanged),
             ("refused", total.refused),
         ];
-        context.output.record(&counts.map(|(name, count)| (name, count.to_string())))?;
+        let counts = counts.into_iter().chain(total.would_change.map(|count| ("would_change", count)));
+        context.output.record(&counts.map(|(name, count)| (name, count.to_string())).collect::<Vec<_>>())?;
     }
     match target.dry_run {
         true => note_dependents_at_risk(context, &total.dependents),

@@ -12,6 +12,7 @@ pub mod details;
 pub mod error_messages;
 pub mod failure_groups;
 pub mod format;
+pub mod formulas;
 pub mod humanize;
 pub mod job_settings;
 pub mod job_text;

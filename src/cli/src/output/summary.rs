@@ -10,12 +10,14 @@ pub fn bulk_summary(verb: &str, counts: &BulkAnswer, is_dry_run: bool) -> String
         return "No jobs match.".to_owned();
     }
     let (infinitive, past) = conjugate(verb);
-    // A dry run only counts the matches.
+    // In a dry run, an older node only counts the matches.
+    let would_change = counts.would_change.unwrap_or(counts.matched);
+    let unchanged = if is_dry_run { counts.matched.saturating_sub(would_change) } else { counts.unchanged };
     let action = match is_dry_run {
-        true => format!("Would {infinitive} {}", pluralize(counts.matched, "job")),
+        true => format!("Would {infinitive} {}", pluralize(would_change, "job")),
         false => format!("{past} {}", pluralize(counts.changed, "job")),
     };
-    let others = [(counts.unchanged, "unchanged"), (counts.refused, "rejected")];
+    let others = [(unchanged, "unchanged"), (counts.refused, "rejected")];
     let others: Vec<String> =
         others.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
     if others.is_empty() { format!("{action}.") } else { format!("{action} ({}).", others.join(", ")) }
@@ -45,6 +47,8 @@ mod tests {
         assert_eq!(bulk_summary("cancel", &counts(13, 12, 1), false), "Canceled 12 jobs (1 rejected).");
         assert_eq!(bulk_summary("kick", &counts(1, 1, 0), false), "Retried 1 job.");
         assert_eq!(bulk_summary("delete", &counts(2, 0, 0), true), "Would delete 2 jobs.");
+        let forecast = BulkAnswer { would_change: Some(1), ..counts(3, 0, 0) };
+        assert_eq!(bulk_summary("retry", &forecast, true), "Would retry 1 job (2 unchanged).");
         assert_eq!(bulk_summary("cancel", &counts(0, 0, 0), true), "No jobs match.");
     }
 }

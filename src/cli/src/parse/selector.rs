@@ -55,6 +55,30 @@ pub struct SelectorArgs {
     /// the syntax
     #[arg(help_heading = HELP_HEADING, long, value_name = "EXPRESSION")]
     pub filter: Option<String>,
+    /// Only for commands that read jobs.
+    #[arg(skip)]
+    pub members: Option<Members>,
+}
+
+/// The members that `--group` selects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Members {
+    /// The current jobs of the current batch.
+    Batch,
+    /// The current jobs of all batches.
+    Current,
+    /// Also the jobs that were replaced.
+    All,
+}
+
+impl Members {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Batch => "batch",
+            Self::Current => "current",
+            Self::All => "all",
+        }
+    }
 }
 
 impl SelectorArgs {
@@ -102,8 +126,21 @@ impl SelectorArgs {
 
     /// Returns the name and value of each property flag that is set.
     fn flags(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let Self { status, queue, group, name, index, tenant, search, worker, unique, filter, state: _, ids: _ } =
-            self.clone();
+        let Self {
+            status,
+            queue,
+            group,
+            name,
+            index,
+            tenant,
+            search,
+            worker,
+            unique,
+            filter,
+            state: _,
+            ids: _,
+            members: _,
+        } = self.clone();
         let values = [self.state_names(), status, queue, group, name, index, tenant, search, worker, unique, filter];
         Self::PROPERTIES.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?)))
     }
@@ -114,10 +151,24 @@ impl SelectorArgs {
 
     /// Returns the query for the selected properties, without the IDs.
     pub fn properties(&self) -> JobListQuery {
-        let Self { status, queue, group, name, index, tenant, search, worker, unique, filter, state: _, ids: _ } =
-            self.clone().with_api_statuses();
+        let Self {
+            status,
+            queue,
+            group,
+            name,
+            index,
+            tenant,
+            search,
+            worker,
+            unique,
+            filter,
+            state: _,
+            ids: _,
+            members: _,
+        } = self.clone().with_api_statuses();
         JobListQuery {
             state: self.state_names(),
+            members: self.members.map(|members| members.name().to_owned()),
             status,
             queue,
             group,

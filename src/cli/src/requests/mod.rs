@@ -1,5 +1,6 @@
 //! API requests that several commands share.
 
+pub mod batches;
 pub mod cluster_id_check;
 pub mod decoded;
 pub mod failures;

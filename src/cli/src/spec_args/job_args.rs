@@ -6,7 +6,10 @@ use clap::ValueEnum;
 use raftq_api::{Amount, Backoff, Cores, Depends, OnFailure, Priority, parse_priority};
 use serde_json::value::RawValue;
 
-use super::values::{TimeEstimate, parse_assignment, parse_backoff, parse_depends, parse_json};
+use super::{
+    row_requests::{PerRow, per_row},
+    values::{TimeEstimate, parse_assignment, parse_backoff, parse_depends, parse_json},
+};
 use crate::parse::{
     resources,
     units::{self, Size},
@@ -96,8 +99,8 @@ pub struct JobArgs {
     /// Read standard input from this file on the worker [default: empty input]
     #[arg(help_heading = "Command environment", long, value_name = "FILE", value_parser = units::parse_path_string())]
     pub(super) stdin_file: Option<String>,
-    /// Write standard output to this file on the worker. `%j` expands to the job ID, and `%a` to the index in an array
-    /// or table [default: store the output for `raftq logs`]
+    /// Write standard output to this file on the worker, and create its directory. `%j` expands to the job ID, and `%a`
+    /// to the index in an array or table [default: store the output for `raftq logs`]
     #[arg(help_heading = "Command environment", long, value_name = "FILE")]
     pub(super) stdout: Option<String>,
     /// Write standard error to this file on the worker, with the placeholders of --stdout [default: store the output
@@ -105,15 +108,15 @@ pub struct JobArgs {
     #[arg(help_heading = "Command environment", long, value_name = "FILE")]
     pub(super) stderr: Option<String>,
     /// Stop each attempt after this time. Also applies to jobs for a custom worker [default: unlimited]
-    #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = units::parse_duration)]
-    pub(super) time_limit: Option<Duration>,
+    #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = per_row(units::parse_duration))]
+    pub(super) time_limit: Option<PerRow<Duration>>,
     /// Time that the job gets to stop after its time limit, a cancellation or a worker's shutdown, up to 24h. A command
     /// receives SIGTERM, and SIGKILL after this time [default: 5s]
     #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = units::parse_duration)]
     pub(super) grace: Option<Duration>,
     /// Kill the command if it uses more memory than this [default: unlimited]
-    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = units::parse_size)]
-    pub(super) ram_limit: Option<Size>,
+    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = per_row(units::parse_size))]
+    pub(super) ram_limit: Option<PerRow<Size>>,
 
     /// Priority in the queue, where lower numbers run first. An integer, or very-high (-20), high (-10), normal (0),
     /// low (10) or very-low (20) [default: 0]
@@ -203,26 +206,27 @@ pub struct JobArgs {
         long,
         alias = "cpus-per-task",
         value_name = "N",
-        value_parser = units::parse_cores
+        value_parser = per_row(units::parse_cores)
     )]
-    pub(super) cores: Option<Cores>,
+    pub(super) cores: Option<PerRow<Cores>>,
     /// Number of GPUs to reserve, such as 2, or a share of one GPU, such as 0.5.
     /// 0 requests no GPU [default: none]
-    #[arg(help_heading = "Resources", long, value_name = "N", allow_negative_numbers = true)]
-    pub(super) gpus: Option<Amount>,
+    #[arg(help_heading = "Resources", long, value_name = "N", allow_negative_numbers = true, value_parser = per_row(str::parse::<Amount>))]
+    pub(super) gpus: Option<PerRow<Amount>>,
     /// Reserve a named resource that workers provide with `raftq worker --resource`. Without an amount, requests 1, or
     /// a worker with this label. Repeatable [default: none]
-    #[arg(help_heading = "Resources", long, value_name = "NAME[=AMOUNT]", value_parser = resources::parse_request)]
-    pub(super) resource: Vec<(String, Amount)>,
+    #[arg(help_heading = "Resources", long, value_name = "NAME[=AMOUNT]")]
+    #[arg(value_parser = per_row(resources::parse_request))]
+    pub(super) resource: Vec<PerRow<(String, Amount)>>,
     /// Memory to reserve. To enforce a maximum, use --ram-limit [default: 0]
-    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = units::parse_size)]
-    pub(super) ram: Option<Size>,
+    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = per_row(units::parse_size))]
+    pub(super) ram: Option<PerRow<Size>>,
     /// Disk space to reserve [default: 0]
-    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = units::parse_size)]
-    pub(super) disk: Option<Size>,
+    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = per_row(units::parse_size))]
+    pub(super) disk: Option<PerRow<Size>>,
     /// Estimated run time, used only for scheduling. To enforce a maximum, use --time-limit [default: none]
-    #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = TimeEstimate::parse)]
-    pub(super) time: Option<TimeEstimate>,
+    #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = per_row(TimeEstimate::parse))]
+    pub(super) time: Option<PerRow<TimeEstimate>>,
     /// Learn memory and time requests from earlier jobs in this resource group [default: none]
     #[arg(help_heading = "Resources", long, value_name = "NAME")]
     pub(super) resource_group: Option<String>,

@@ -5,7 +5,9 @@ pub mod cwd;
 mod env_file;
 mod job_args;
 mod patch;
+pub mod placeholders;
 pub mod resolve_program;
+mod row_requests;
 mod script;
 mod template;
 mod values;
@@ -22,12 +24,14 @@ use raftq_types::{
 
 use self::{
     cwd::resolve_working_dir,
+    row_requests::{PerRow, fixed},
     script::Script,
     values::{TimeEstimate, inherited_environment, milliseconds, parse_body, seconds, with_short_rate},
     warnings::References,
 };
 pub use self::{
     job_args::JobArgs,
+    row_requests::RowRequest,
     template::{INDEX_VARIABLE, SpecTemplate, expand_index},
 };
 use crate::error::CliError;
@@ -78,6 +82,19 @@ pub fn flags() -> Vec<clap::Id> {
 impl SpecArgs {
     /// The spec of a job with one op. Commands run in the directory of the submission, unless `--cwd` names another.
     pub fn into_spec(self) -> Result<Spec, CliError> {
+        if let Some(RowRequest { flag, template, .. }) = self.job.row_requests().first() {
+            return Err(CliError::usage(format!("cannot use `{flag} {template}`: a placeholder requires --table")));
+        }
+        self.into_shared_spec()
+    }
+
+    /// Returns what all rows of a table share, and the requests that differ between them.
+    pub fn into_table_spec(self) -> Result<(Spec, Vec<RowRequest>), CliError> {
+        let requests = self.job.row_requests();
+        Ok((self.into_shared_spec()?, requests))
+    }
+
+    fn into_shared_spec(self) -> Result<Spec, CliError> {
         let (work, directory) = self.build_work()?;
         let unique = match self.unique_command {
             true => Some(command_key(&work, directory.as_deref())),
@@ -146,7 +163,7 @@ impl SpecArgs {
         if job.kind.is_some() || body.is_some() {
             // The arguments of a built-in kind already describe the whole op.
             let is_built_in = job.kind.as_deref().is_some_and(|kind| is_command(kind) || kind == KIND_SLEEP);
-            let timeout_s = job.time_limit.filter(|_| !is_built_in).map(seconds);
+            let timeout_s = fixed(job.time_limit.as_ref()).filter(|_| !is_built_in).map(seconds);
             let (kind, args) = (job.kind.as_deref().map(Into::into), job.args.clone());
             return Ok((Spec { kind, args, body, timeout_s, ..Spec::default() }, None));
         }
@@ -169,10 +186,14 @@ impl JobArgs {
         let hints = [
             warnings::program_hint(&self.command, cwd),
             warnings::body_hint(self.body.as_deref()),
-            self.time.filter(|_| self.time_limit.is_none()).and_then(TimeEstimate::slurm_warning),
+            fixed(self.time.as_ref()).filter(|_| self.time_limit.is_none()).and_then(TimeEstimate::slurm_warning),
             (self.max_fails.is_some() && has_retries).then(|| MAX_FAILS_WARNING.to_owned()),
         ];
-        let sizes = [("--ram", self.ram), ("--disk", self.disk), ("--ram-limit", self.ram_limit)];
+        let sizes = [
+            ("--ram", fixed(self.ram.as_ref())),
+            ("--disk", fixed(self.disk.as_ref())),
+            ("--ram-limit", fixed(self.ram_limit.as_ref())),
+        ];
         let mut hints: Vec<String> = hints.into_iter().flatten().collect();
         hints.extend(sizes.into_iter().filter_map(|(flag, size)| size?.warning(flag)));
         hints.extend(self.script().iter().flat_map(Script::warnings));
@@ -208,8 +229,8 @@ impl JobArgs {
             stdin_file: self.stdin_file.clone(),
             stdout_file: self.stdout.clone(),
             stderr_file: self.stderr.clone(),
-            timeout_s: self.time_limit.map(seconds),
-            max_ram_mb: self.ram_limit.map(|size| size.megabytes),
+            timeout_s: fixed(self.time_limit.as_ref()).map(seconds),
+            max_ram_mb: fixed(self.ram_limit.as_ref()).map(|size| size.megabytes),
             ..Spec::default()
         }
     }
@@ -244,8 +265,8 @@ impl JobArgs {
 
     /// Returns the amounts of `--gpus` and `--resource`, including zeros.
     fn requested_amounts(&self) -> impl Iterator<Item = (&str, Amount)> {
-        let named = self.resource.iter().map(|(name, amount)| (name.as_str(), *amount));
-        self.gpus.map(|amount| (GPU, amount)).into_iter().chain(named)
+        let named = self.resource.iter().filter_map(PerRow::fixed).map(|(name, amount)| (name.as_str(), *amount));
+        fixed(self.gpus.as_ref()).map(|amount| (GPU, amount)).into_iter().chain(named)
     }
 
     fn resources(&self) -> Result<ResourceAmounts, CliError> {
@@ -262,10 +283,10 @@ impl JobArgs {
     fn needs(&self) -> Option<NeedsSpec> {
         let named = self.cores.is_some() || self.ram.is_some() || self.disk.is_some() || self.time.is_some();
         named.then(|| NeedsSpec {
-            cores: self.cores.unwrap_or_default(),
-            ram_mb: self.ram.map_or(0, |size| size.megabytes),
-            disk_mb: self.disk.map_or(0, |size| size.megabytes),
-            time_s: self.time.map_or(0, TimeEstimate::whole_seconds),
+            cores: fixed(self.cores.as_ref()).unwrap_or_default(),
+            ram_mb: fixed(self.ram.as_ref()).map_or(0, |size| size.megabytes),
+            disk_mb: fixed(self.disk.as_ref()).map_or(0, |size| size.megabytes),
+            time_s: fixed(self.time.as_ref()).map_or(0, TimeEstimate::whole_seconds),
         })
     }
 }

@@ -4,7 +4,7 @@ use raftq_api::{Spec, json::big_numbers};
 use raftq_common::clock::Clock;
 use serde_json::{Map, Value, json};
 
-use super::{JobArgs, resolve_working_dir, values::seconds};
+use super::{JobArgs, resolve_working_dir, row_requests::fixed, values::seconds};
 use crate::error::CliError;
 
 impl JobArgs {
@@ -41,10 +41,10 @@ impl JobArgs {
     /// A spec's `needs` would reset the requests that have no flag.
     fn needs_patch(&self) -> Map<String, Value> {
         let needs = [
-            ("cores", self.cores.map(|cores| json!(cores))),
-            ("ram_mb", self.ram.map(|size| size.megabytes.into())),
-            ("disk_mb", self.disk.map(|size| size.megabytes.into())),
-            ("time_s", self.time.map(|time| time.whole_seconds().into())),
+            ("cores", fixed(self.cores.as_ref()).map(|cores| json!(cores))),
+            ("ram_mb", fixed(self.ram.as_ref()).map(|size| size.megabytes.into())),
+            ("disk_mb", fixed(self.disk.as_ref()).map(|size| size.megabytes.into())),
+            ("time_s", fixed(self.time.as_ref()).map(|time| time.whole_seconds().into())),
         ];
         needs.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
     }

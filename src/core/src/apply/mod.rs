@@ -121,6 +121,10 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::EditNeeds { id, edit } => commands::edit::edit(context, *id, edit, true),
         Command::Signal { id, signal } => commands::workflow::signal::send(context, *id, signal),
         Command::EndBatch { group } => commands::batch::end(context, group),
+        Command::StartBatch { group, sender, only_for_run } => {
+            commands::batch::start(context, group, *sender, *only_for_run)
+        }
+        Command::ReplaceMembers { group, replacements } => commands::batch::replace(context, group, replacements),
         Command::Drain { drained, reason } => commands::admin::drain::drain(context, *drained, reason.as_deref()),
         Command::Pause { queue, paused } => commands::admin::pause::pause(context, queue.as_ref(), *paused),
         Command::PauseFor { queue, for_ms } => commands::admin::pause::pause_for(context, queue.as_ref(), *for_ms),

@@ -1,11 +1,39 @@
-//! Ends a group's batch on a user's request, so that the next member starts a new batch once no member is live.
+//! The commands that start a batch, end it, and replace its members (docs/reference/batches.md).
 
 use std::sync::Arc;
 
-use raftq_types::{applied::CommandResponse, limits, refusal::StateCause};
+use raftq_types::{
+    applied::{CommandResponse, JobBrief},
+    command::{CancelHow, MemberReplacement},
+    ids::JobId,
+    job::Job,
+    limits,
+    refusal::{Refusal, StateCause},
+};
 
-use crate::context::ApplyContext;
+use crate::{
+    commands::{cancel, kick, run_job_unit},
+    context::ApplyContext,
+};
 
+const REMOVED_REASON: &str = "its list was submitted again without this job";
+
+pub fn start(
+    context: &mut ApplyContext,
+    group: &Arc<str>,
+    sender: Option<JobId>,
+    only_for_run: bool,
+) -> CommandResponse {
+    if let Some(refusal) = limits::check_name("name", group).err().or_else(|| context.state.drain.refusal()) {
+        return CommandResponse::Refused(refusal);
+    }
+    if !context.declare_run_batch(group, sender) && !only_for_run {
+        context.declare_batch(group);
+    }
+    CommandResponse::Done
+}
+
+/// Lets the next member start a new batch once no member is live.
 pub fn end(context: &mut ApplyContext, group: &Arc<str>) -> CommandResponse {
     if let Err(refusal) = limits::check_name("name", group) {
         return CommandResponse::Refused(refusal);
@@ -13,5 +41,50 @@ pub fn end(context: &mut ApplyContext, group: &Arc<str>) -> CommandResponse {
     match context.end_batches(group) {
         true => CommandResponse::Done,
         false => CommandResponse::Refused(StateCause::NoBatch { group: (&**group).into() }.into()),
+    }
+}
+
+/// Applies all replacements in one entry, so that no callback sees only some of them.
+pub fn replace(context: &mut ApplyContext, group: &Arc<str>, replacements: &[MemberReplacement]) -> CommandResponse {
+    let checked = limits::check_name("name", group)
+        .and_then(|()| limits::check_count("jobs", replacements.len(), limits::REPLACEMENTS_PER_REQUEST_MAX));
+    if let Err(refusal) = checked {
+        return CommandResponse::Refused(refusal);
+    }
+    let results = replacements.iter().map(|it| run_job_unit(context, |context| replace_one(context, group, *it)));
+    CommandResponse::Jobs(results.collect())
+}
+
+fn replace_one(
+    context: &mut ApplyContext,
+    group: &Arc<str>,
+    replacement: MemberReplacement,
+) -> Result<JobBrief, Refusal> {
+    let MemberReplacement { old, new } = replacement;
+    let was_current = context.replace_member(group, replacement)?;
+    if was_current {
+        context.hand_over_steps(old);
+        if context.live_job(old).is_some_and(|job| is_unneeded(context, job)) {
+            cancel::cancel_one(context, old, CancelHow::Waiting, Some(REMOVED_REASON)).ok();
+        }
+        new.inspect(|new| recheck_failure_limit(context, *new));
+    }
+    Ok(context.brief(old, was_current))
+}
+
+/// Returns whether a job has not started running, and no batch, job or step waits for it.
+fn is_unneeded(context: &ApplyContext, job: &Job) -> bool {
+    let state = &*context.state;
+    job.lease().is_none()
+        && state.dependencies.batches.counted_memberships(job.id).is_empty()
+        && !state.has_dependents(job.id)
+        && !state.waits.is_awaited(job.id)
+}
+
+/// The failure that a new job replaces may have put that job on hold when it arrived.
+fn recheck_failure_limit(context: &mut ApplyContext, id: JobId) {
+    let is_halted = |job: &Job| job.policy.max_fails.is_some() && job.is_on_hold() && !job.had_leases();
+    if context.live_job(id).is_some_and(is_halted) && context.can_change(id) && kick::kick_buried(context, id) {
+        context.note_arrival(id);
     }
 }

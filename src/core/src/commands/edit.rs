@@ -153,6 +153,7 @@ fn replace(
     (stored.on_conflict, stored.unique_until_start, stored.origin) = (None, false, None);
     stored.tenant = stored.tenant.take().or_else(|| old.tenant.clone());
     stored.forced_user = stored.forced_user.take().or_else(|| old.forced_user.clone());
+    stored.schedule.clone_from(&old.schedule);
     let changes = &mut context.state.changes;
     spec.environment.inspect(|digest| context.state.environments.add_use(changes, *digest));
     old.environment.inspect(|digest| context.state.environments.remove_use(changes, *digest));

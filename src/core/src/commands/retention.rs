@@ -159,11 +159,29 @@ fn read_and_process(
         match action {
             RetentionAction::Archive => archive::move_all_to_archive(context, finished),
             RetentionAction::Delete(_) => {
+                let finished = spare_inputs(context, finished);
                 delete::remove_finished(context, &finished.iter().map(|ended| &*ended.job).collect::<Vec<_>>());
             }
         }
         budget.update(context);
     }
+}
+
+/// Archives the jobs whose results a live callback can still read, and returns the others.
+pub fn spare_inputs(context: &mut ApplyContext, finished: Vec<FinishedJob>) -> Vec<FinishedJob> {
+    let mut others = Vec::with_capacity(finished.len());
+    for ended in finished {
+        let id = ended.job.id;
+        let Some((reader, ended_at)) = context.reader_of(id).zip(ended.job.ended_at.time()) else {
+            others.push(ended);
+            continue;
+        };
+        if !ended.job.archived {
+            archive::move_all_to_archive(context, vec![ended]);
+        }
+        context.retain_input(id, ended_at, reader);
+    }
+    others
 }
 
 /// Reads the rows of these jobs, and returns them in the same order.

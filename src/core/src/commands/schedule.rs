@@ -32,9 +32,10 @@ pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> C
         ScheduleChange::Put { name, .. } => {
             context.check_schedule(name).map_err(|_| StateCause::ScheduleNameTaken.into())
         }
-        ScheduleChange::Remove { name } | ScheduleChange::Pause { name, .. } | ScheduleChange::Run { name } => {
-            context.check_schedule(name)
-        }
+        ScheduleChange::Remove { name }
+        | ScheduleChange::Pause { name, .. }
+        | ScheduleChange::Run { name }
+        | ScheduleChange::Backfill { name, .. } => context.check_schedule(name),
         ScheduleChange::Advance(_) => Ok(()),
     };
     if let Err(refusal) = named {
@@ -50,6 +51,10 @@ pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> C
             advanced.unwrap_or_else(|| Err(panic_record::panic_rejection()))
         }
         ScheduleChange::Run { name } => return run(context, name),
+        ScheduleChange::Backfill { name, slot } => {
+            return backfill(context, name, slot)
+                .map_or_else(CommandResponse::Refused, |job| CommandResponse::Submitted(vec![Ok(job)]));
+        }
     };
     changed.map_or_else(CommandResponse::Refused, |()| CommandResponse::Done)
 }
@@ -298,6 +303,16 @@ fn run(context: &mut ApplyContext, name: &Arc<str>) -> CommandResponse {
     }
 }
 
+/// Submits the job for a past slot, regardless of whether that slot has already had a job.
+fn backfill(context: &mut ApplyContext, name: &str, slot: &DueSlot) -> Result<Submitted, Refusal> {
+    let schedule = find_schedule(context, name)?;
+    if slot.at > context.wall() {
+        return Err(Constraint::SlotNotDue.at("slot"));
+    }
+    let why = format!("schedule {name}, slot {}, backfilled by {}", slot.text, context.principal);
+    submit(context, name, &schedule, Some(slot.at), &why)
+}
+
 fn submit(
     context: &mut ApplyContext,
     name: &str,
@@ -314,6 +329,7 @@ fn submit(
     job.comment.get_or_insert_with(|| format!("submitted by schedule {name}").into());
     job.submitted_by = Some(schedule.created_by.clone());
     job.slot = slot.filter(|_| context.state.rules().jobs_store_slot);
+    job.schedule = context.state.rules().runs_own_batches.then(|| name.into());
     job.reasons.truncate(limits::REASONS_KEPT as usize - 1);
     job.reasons.push(Reason { source: REASON_SOURCE.into(), text: why.into(), at: context.wall() });
     submit::submit_scheduled(context, spec)

@@ -32,6 +32,7 @@ fn run_work_lists(context: &mut ApplyContext) {
     loop {
         while context.has_budget() && (orphans::cancel_next(context) || context.deliver_next_outcome()) {}
         wake::dependents(context);
+        while context.has_budget() && context.release_next_inputs() {}
         // Waking a job can end it, which adds to the first two lists.
         if !context.has_budget() || !(orphans::cancel_next(context) || context.deliver_next_outcome()) {
             return;

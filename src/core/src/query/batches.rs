@@ -46,6 +46,18 @@ impl ResultMembers {
         ids.into_iter().take(limit).collect()
     }
 
+    /// Returns the batches whose guests are among the candidates.
+    pub fn batches(&self) -> &[BatchId] {
+        &self.batches
+    }
+
+    /// Like [`Self::contains`], but also accepts the members that have no result, such as callbacks.
+    pub fn lists(&self, rows: &dyn RowReader, job: &Job) -> bool {
+        let is_current =
+            |it: &Membership| self.batches.contains(&it.batch) && it.is_in_group() && !it.is_superseded(job);
+        read_memberships(rows, job.id).iter().any(is_current) || self.contains(rows, job.id, !job.status().is_final())
+    }
+
     /// Returns whether a job of the group is one of these members.
     pub fn contains(&self, rows: &dyn RowReader, id: JobId, is_live: bool) -> bool {
         let memberships = read_memberships(rows, id);
@@ -64,6 +76,18 @@ impl State {
     /// Returns the members of the batches that the group's name means to `user`.
     pub fn group_members(&self, rows: &dyn RowReader, group: &Arc<str>, user: Option<&str>) -> ResultMembers {
         self.result_members(rows, group, &self.batches_for(rows, group, user), JobId(u64::MAX))
+    }
+
+    /// Returns the members of the batch that the run with job `run` has in the group, if it has one.
+    pub fn run_members(&self, rows: &dyn RowReader, group: &Arc<str>, run: JobId) -> Option<ResultMembers> {
+        Some(self.result_members(rows, group, &[self.run_batch(rows, run, group)?], JobId(u64::MAX)))
+    }
+
+    pub(crate) fn run_batch(&self, rows: &dyn RowReader, run: JobId, group: &Arc<str>) -> Option<Batch> {
+        match self.changes.read(rows, &RowKey::RunBatch(run, group.clone())) {
+            Some(Row::Count(batch)) => Some(self.batch(rows, batch)),
+            _ => None,
+        }
     }
 
     /// Returns the members that job `id` of `user` waits for, or has waited for.

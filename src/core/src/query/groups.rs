@@ -34,7 +34,7 @@ impl State {
     }
 
     /// Summarizes the batches that the group's name means to `user`. Counts only the members in the queues that
-    /// `in_scope` accepts, and returns `None` if there are none.
+    /// `in_scope` accepts, and returns `None` if there are none, unless the batch was declared and is still empty.
     pub fn group_for(
         &self,
         rows: &dyn RowReader,
@@ -43,7 +43,15 @@ impl State {
         in_scope: impl Fn(&str) -> bool,
     ) -> Option<GroupSummary> {
         let (name, has_jobs) = (Arc::from(name), |summary: &GroupSummary| summary.counts.total() > 0);
-        Some(self.summarize(rows, &self.batches_for(rows, &name, user), &in_scope)).filter(has_jobs).or_else(|| {
+        let batches = self.batches_for(rows, &name, user);
+        let is_declared_empty = |batch: &Batch| {
+            self.batch_counts(batch, |_| true).total() == 0
+                && self.changes.read(rows, &RowKey::DeclaredBatch(batch.id)).is_some()
+        };
+        if !batches.is_empty() && batches.iter().all(is_declared_empty) {
+            return Some(GroupSummary::default());
+        }
+        Some(self.summarize(rows, &batches, &in_scope)).filter(has_jobs).or_else(|| {
             // A newer batch that is out of scope must not hide an older batch that is in scope.
             let summary = match &*self.current_batches(rows, &name) {
                 [] => self.legacy_group(rows, &name, &in_scope),
@@ -51,6 +59,22 @@ impl State {
             };
             Some(summary).filter(has_jobs)
         })
+    }
+
+    /// Summarizes the batch that the run with job `run` has in the group, if it has one.
+    pub fn group_of_run(
+        &self,
+        rows: &dyn RowReader,
+        name: &str,
+        run: JobId,
+        in_scope: impl Fn(&str) -> bool,
+    ) -> Option<GroupSummary> {
+        Some(self.summarize(rows, &[self.run_batch(rows, run, &name.into())?], in_scope))
+    }
+
+    /// Summarizes the batches that a job's dependency on the group is bound to.
+    pub fn awaited_group(&self, rows: &dyn RowReader, name: &Arc<str>, id: JobId, user: Option<&str>) -> GroupSummary {
+        self.summarize(rows, &self.awaited_batches(rows, name, id, user), |_| true)
     }
 
     fn summarize(&self, rows: &dyn RowReader, batches: &[Batch], in_scope: impl Fn(&str) -> bool) -> GroupSummary {

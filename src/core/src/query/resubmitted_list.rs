@@ -66,6 +66,7 @@ pub fn merged_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
     // The submission adds the new groups separately.
     (spec.groups, spec.reasons, spec.batch_name) = (old.groups.clone(), old.reasons.clone(), old.batch_name.clone());
     (spec.when, spec.submitted_by, spec.parent) = (old.when, old.submitted_by.clone(), old.parent);
+    spec.schedule.clone_from(&old.schedule);
     Some(spec)
 }
 
@@ -164,8 +165,11 @@ fn has_stale_failed_dependency(
     state.dependencies(job.id).iter().filter(|dep| dep.is_pending()).any(|dep| {
         let group = dep.group_position().and_then(|position| state.dependencies.awaited_group(job.id, position));
         let awaited = group.and_then(|group| groups.next_member(group, JobId(0))).unwrap_or(dep.on);
-        has_failed(state, awaited)
-            && !declared.contains(&(group.is_none().then_some(dep.on), group, statuses(dep.accept)))
+        let is_declared = |accept| declared.contains(&(group.is_none().then_some(dep.on), group, statuses(accept)));
+        let stands_for_none =
+            group.is_some() && dep.accept == FinalStatuses::ANY && state.rules().membership_defines_batches;
+        let is_wanted = is_declared(dep.accept) || (stands_for_none && is_declared(FinalStatuses::default()));
+        has_failed(state, awaited) && !is_wanted
     })
 }
 

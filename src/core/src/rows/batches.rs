@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use raftq_types::{
     id_bitmap,
     ids::{Index, JobId, WallMs},
-    job::Status,
+    job::{Job, Status},
     limits,
     totals::Ends,
 };
@@ -86,12 +86,15 @@ pub enum BatchRole {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Standing {
     Counted,
-    /// A superseded failure, or a callback that was not needed. The job counts again if it is retried.
+    /// A callback that was not needed, or a superseded failure at feature level 12. The job counts again if it is
+    /// retried.
     Dropped,
     /// The child of a step, which counts only through its parent.
     Exempt,
     /// Represents the job's deferred children, which have no IDs yet.
     Deferred,
+    /// Another job has taken this job's place, even if this job is retried. Requires feature level 13.
+    Replaced,
 }
 
 /// A job that failed or was canceled, and that nothing has superseded. The row outlives the job.
@@ -101,6 +104,13 @@ pub struct BatchFailure {
     pub unique: Option<Arc<str>>,
     /// The callbacks that the job was waiting for, which this failure therefore does not affect.
     pub awaited_callbacks: Vec<JobId>,
+}
+
+/// The job of one run of a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduleRun {
+    pub job: JobId,
+    pub schedule: Arc<str>,
 }
 
 impl Batch {
@@ -130,6 +140,11 @@ impl Membership {
 
     pub fn is_counted(self) -> bool {
         self.standing == Standing::Counted
+    }
+
+    /// Returns whether another job has taken the place of this job.
+    pub fn is_superseded(self, job: &Job) -> bool {
+        self.standing == Standing::Replaced || (self.standing == Standing::Dropped && job.has_failed())
     }
 
     pub fn is_in_group(self) -> bool {

@@ -161,6 +161,16 @@ macro_rules! row_keys {
             SharedResultUses(child: JobId) = INDEX 33 Independent;
             /// Indexes the [guests](crate::rows::batches::BatchRole::Guest) of a batch.
             Guest(batch: u64, job: JobId) = INDEX 25 Independent;
+            /// A batch that a request or a run of a schedule has started explicitly.
+            DeclaredBatch(batch: u64) = INDEX 50 Independent;
+            /// The batch that a run of a schedule has started in a group.
+            RunBatch(run: JobId, group: Arc<str>) = INDEX 51 Independent;
+            /// A live job that depends on a batch, and can therefore read its results.
+            BatchReader(batch: u64, reader: JobId) = INDEX 52 Independent;
+            /// An archived job that is missing from `ArchivedAt`, because a live job can still read its result.
+            RetainedInput(reader: JobId, job: JobId) = INDEX 53 Independent;
+            /// The readers that have ended, and whose `RetainedInput` rows the next tick must release.
+            EndedReaders = SETTINGS 50 Independent;
         }
     };
 }

@@ -167,6 +167,8 @@ pub enum Row {
     PendingOutcome(Box<workflow::PendingOutcome>),
     /// Like [`Row::FailedKey`], for failures in several batches of a group.
     FailedKeys(Vec<(JobId, batches::Membership)>),
+    /// The run that owns a declared batch, if any.
+    DeclaredBatch(Option<batches::ScheduleRun>),
 }
 
 /// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.

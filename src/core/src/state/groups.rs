@@ -1,5 +1,6 @@
 //! Group dependencies: the live members of each group and the jobs that wait for a group (docs/guides/pipelines.md,
-//! Dependencies). Since feature level 12, dependencies with a status are in [`super::batches`] instead.
+//! Dependencies). Dependencies with a status are in [`super::batches`] instead since feature level 12, and the others
+//! since feature level 13.
 //!
 //! A job that depends on a group waits for the live members with lower IDs. IDs increase, so cycles are impossible, and
 //! the job can run once the lowest live member's ID is not below its own. Submitting or finishing a member inspects

@@ -17,7 +17,7 @@ use super::{
     error::ApiError,
     fast_routes::FastRoute,
     handlers::{
-        admin::{backup, cluster, limits, policy, recover, schedules, settings, test_clock, tokens},
+        admin::{backfill, backup, cluster, limits, policy, recover, schedules, settings, test_clock, tokens},
         jobs::{actions, archive, bulk, edit, graph, list, output_upload, read, rerun, results, steps, wait, why},
         monitoring::{activity, events, failures, groups, health, probes, stats},
         openapi, stream, ui,
@@ -72,6 +72,8 @@ fn job_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::ListGroups, _>(groups::list)
         .route::<api::ShowGroup, _>(groups::show)
         .route::<api::ResetGroup, _>(groups::reset)
+        .route::<api::StartBatch, _>(groups::start_batch)
+        .route::<api::ReplaceMembers, _>(groups::replace_members)
         .route::<api::ListGroupResults, _>(results::group)
 }
 
@@ -124,6 +126,7 @@ fn schedule_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::PauseSchedule, _>(schedules::pause)
         .route::<api::ResumeSchedule, _>(schedules::resume)
         .route::<api::RunSchedule, _>(schedules::run)
+        .route::<api::BackfillSchedule, _>(backfill::backfill)
 }
 
 fn access_routes(router: GuardedRouter) -> GuardedRouter {

@@ -4,7 +4,7 @@ use std::{iter::successors, sync::Arc};
 
 use raftq_api::{GroupCountsView, GroupListResponse, GroupView, StatusName};
 use raftq_core::{State, rows::RowReader};
-use raftq_types::ids::WallMs;
+use raftq_types::ids::{JobId, WallMs};
 
 use super::{queues::count_by_state, read_scope::ReadScope};
 
@@ -32,19 +32,23 @@ pub struct GroupReader<'a> {
     pub scope: Option<&'a ReadScope>,
     /// The user whose batches the names refer to.
     pub user: Option<&'a str>,
+    /// The job that sends the request. A run of a schedule sees its own batches.
+    pub sender: Option<JobId>,
     pub now: WallMs,
 }
 
 impl GroupReader<'_> {
-    /// Describes a group by its jobs in the token's queues. Returns `None` if it has no such job.
+    /// Describes a group by its jobs in the token's queues. Returns `None` if it has no such job, unless its
+    /// batch was declared and is still empty.
     pub fn describe(&self, name: &str) -> Option<GroupView> {
         self.describe_if(name, |_| true)
     }
 
     fn describe_if(&self, name: &str, has_enough_live_jobs: impl Fn(u64) -> bool) -> Option<GroupView> {
         let in_scope = |queue: &str| self.scope.is_none_or(|scope| scope.includes_queue(queue));
-        let summary = self.state.group_for(self.rows, name, self.user, in_scope)?;
-        let counts = Some(summary.counts).filter(|counts| counts.total() > 0 && has_enough_live_jobs(counts.live()))?;
+        let of_run = self.sender.and_then(|run| self.state.group_of_run(self.rows, name, run, in_scope));
+        let summary = of_run.or_else(|| self.state.group_for(self.rows, name, self.user, in_scope))?;
+        let counts = Some(summary.counts).filter(|counts| has_enough_live_jobs(counts.live()))?;
         let view = GroupCountsView {
             waiting: counts.ready + counts.delayed + counts.blocked + counts.unschedulable,
             running: counts.running,
@@ -58,7 +62,10 @@ impl GroupReader<'_> {
             total: counts.total(),
             counts: view,
             states: count_by_state(&counts.states()),
-            progress: (view.succeeded + view.failed + view.canceled) as f64 / counts.total() as f64,
+            progress: match counts.total() {
+                0 => 1.0,
+                total => (view.succeeded + view.failed + view.canceled) as f64 / total as f64,
+            },
             eta_ms: summary.started_at.filter(|_| !counts.is_settled()).and_then(|at| eta_ms(&view, at, self.now)),
             started_at: summary.started_at.map(|at| at.0),
             last_finished_at: summary.last_finished_at.map(|at| at.0),
@@ -74,6 +81,8 @@ impl GroupReader<'_> {
         let exact = (query.prefix > query.after).then(|| Arc::from(&*query.prefix));
         let names = exact.into_iter().chain(self.names_after(query)).take_while(|name| name.starts_with(&query.prefix));
         let groups = names.filter_map(|name| self.describe_if(&name, |live| live > 0 || !query.only_active));
+        // An empty batch is in no queue, so a token that is limited to some queues must not learn its name.
+        let groups = groups.filter(|group| group.total > 0 || self.scope.is_none());
         let mut groups: Vec<GroupView> = groups.take(query.limit + 1).collect();
         let has_more = groups.len() > query.limit;
         groups.truncate(query.limit);
@@ -104,7 +113,7 @@ mod tests {
     use crate::views::testing::{TestQueue, reader_scope};
 
     fn reader<'a>(queue: &'a TestQueue, scope: Option<&'a ReadScope>) -> GroupReader<'a> {
-        GroupReader { state: queue.state(), rows: queue.rows(), scope, user: None, now: WallMs(0) }
+        GroupReader { state: queue.state(), rows: queue.rows(), scope, user: None, sender: None, now: WallMs(0) }
     }
 
     #[test]

@@ -87,6 +87,12 @@ impl Command {
             Self::EndBatch { .. } => {
                 facts("reset", ChangeJobs, Negligible).requires(|rules| rules.batches, "resetting a group")
             }
+            Self::StartBatch { .. } => {
+                facts("submit", Submit, Large).requires(|rules| rules.runs_own_batches, "starting a batch")
+            }
+            Self::ReplaceMembers { .. } => {
+                facts("replace", ChangeJobs, Small).requires(|rules| rules.successors_take_places, "replacing members")
+            }
             Self::Schedule(change) => change.facts(),
 
             Self::Pause { queue, .. } => pause_facts(queue.as_ref()),
@@ -179,6 +185,9 @@ impl ScheduleChange {
                 schedule(AccessAction::Operate, DiskClass::Large).in_queues(slice::from_ref(&definition.spec.queue))
             }
             Self::Run { .. } => schedule(AccessAction::Operate, DiskClass::Large),
+            Self::Backfill { .. } => {
+                schedule(AccessAction::Operate, DiskClass::Large).requires(|rules| rules.runs_own_batches, "a backfill")
+            }
             Self::Remove { .. } | Self::Pause { .. } => schedule(AccessAction::Operate, DiskClass::Negligible),
             Self::Advance(_) => schedule(AccessAction::AdministerAll, DiskClass::Large),
         }

@@ -232,6 +232,26 @@ pub enum Command {
         gpus: DeviceIds,
         paused: bool,
     },
+    /// Gives the sender a new, empty batch in the group. Requires feature level 13, as does `ReplaceMembers`.
+    StartBatch {
+        group: Arc<str>,
+        /// The running job that sends the request. A run of a schedule starts only one batch in each group.
+        sender: Option<JobId>,
+        /// Does nothing unless the sender is a run of a schedule.
+        only_for_run: bool,
+    },
+    /// Replaces or removes members of the group's current batch.
+    ReplaceMembers {
+        group: Arc<str>,
+        replacements: Vec<MemberReplacement>,
+    },
+}
+
+/// A member that leaves its batch, and the member that takes its place, if any.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberReplacement {
+    pub old: JobId,
+    pub new: Option<JobId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -406,6 +426,11 @@ pub enum ScheduleChange {
     },
     /// Proposed only by the leader.
     Advance(ScheduleAdvance),
+    /// Submits the job for a past occurrence. Requires feature level 13.
+    Backfill {
+        name: Arc<str>,
+        slot: DueSlot,
+    },
 }
 
 /// The user-supplied definition of a schedule.

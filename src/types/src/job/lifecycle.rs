@@ -38,6 +38,7 @@ static NO_EXTRAS: JobExtras = JobExtras {
     replaced_by: None,
     workflow: None,
     superseded_by: None,
+    place_taken_by: None,
 };
 
 impl OpStatus {

@@ -137,11 +137,13 @@ pub struct JobExtras {
     pub workflow: Option<Box<Workflow>>,
     /// The newer job that took this job's key after this job had started. See [`Job::end_if_superseded`].
     pub superseded_by: Option<JobId>,
+    /// The newer job that has taken this job's place in its batches, such as a rerun. Requires feature level 13.
+    pub place_taken_by: Option<JobId>,
 }
 
 extended_layout!(JobExtras {
     [unique], log_serial, log_dropped, log_bytes, output_bytes, reasons, waits
-} adds { replaced_by, workflow, superseded_by });
+} adds { replaced_by, workflow, superseded_by, place_taken_by });
 
 /// How often a job was released by its holder, buried for any reason, and kicked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -280,6 +280,7 @@ pub enum ClusterLimit {
     ResourceGroups,
     Schedules,
     Workers,
+    BatchesOfJob,
 }
 
 /// An inclusive bound of a range.

@@ -288,6 +288,7 @@ texts!(ClusterLimit {
     ResourceGroups => "resource groups already; use one of those, or forget one",
     Schedules => "schedules already; remove some",
     Workers => "workers already; remove some",
+    BatchesOfJob => "batches that wait for the job with this unique key; let it finish, or cancel it",
 });
 
 /// Returns the values of a template's placeholders, or `None` if the text does not match the template.

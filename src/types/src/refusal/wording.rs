@@ -285,6 +285,7 @@ fn describe_limit(limit: ClusterLimit) -> &'static str {
         ClusterLimit::LimitGroups => "limit groups already; remove one",
         ClusterLimit::ResourceGroups => "resource groups already; use or remove an existing group",
         ClusterLimit::Schedules => "schedules already; remove some",
+        ClusterLimit::BatchesOfJob => "batches that wait for the job with this unique key; let it finish, or cancel it",
         ClusterLimit::Workers => "workers already; remove some",
     }
 }

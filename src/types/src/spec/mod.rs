@@ -204,6 +204,8 @@ pub struct FinalStatuses {
 }
 
 impl FinalStatuses {
+    pub const ANY: Self = Self { success: true, error: true, canceled: true };
+
     /// Returns whether the dependency accepts an error but not a success.
     pub fn wants_failure(self) -> bool {
         self.error && !self.success
@@ -329,17 +331,31 @@ pub struct Spec {
     /// The user as which the submitter's token makes all commands of this job and of its descendants run. The API sets
     /// this field together with the user of each command. Requires feature level 13.
     pub forced_user: Option<Arc<str>>,
+    /// The schedule of which the job is a run. Requires feature level 13.
+    pub schedule: Option<Arc<str>>,
 }
 
 extended_layout!(Spec {
     queue, name, groups, priority, unique, limits, needs, policy, when, meta, comment, reasons, keep_output,
     batch_name, environment, ops, submitted_by, [parent]
-} adds { (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params, forced_user });
+} adds {
+    (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params, forced_user, schedule
+});
 
 impl Spec {
     /// Returns the dependency targets of all ops.
     pub fn awaited(&self) -> impl Iterator<Item = &JobRef> {
         self.ops.iter().flat_map(|op| &op.depends).map(|depends| &depends.on)
+    }
+
+    /// Returns when the job was meant to start. Retries and waiting in the queue do not change this time.
+    pub fn scheduled_at(&self, submitted_at: WallMs) -> WallMs {
+        let base = self.slot.unwrap_or(submitted_at);
+        match self.when {
+            StartTime::Now => base,
+            StartTime::Delay(delay_ms) => WallMs(base.0.saturating_add(delay_ms)),
+            StartTime::RunAt(at) => at,
+        }
     }
 
     /// Creates a spec with these ops and defaults for all other fields.
@@ -373,6 +389,7 @@ impl Spec {
             index: None,
             params: None,
             forced_user: None,
+            schedule: None,
         }
     }
 }

@@ -45,6 +45,7 @@ pub fn to_task(claimed: ClaimedJob, grant: LeaseGrant, cluster: ClusterAccess, u
         keep_output: claimed.job.keep_output,
         needs_ram_mb: grant.needs.ram_mb,
         grace_ms: claimed.job.grace_ms,
+        scheduled_at: claimed.job.scheduled_at,
         permit: RunPermit::Lease(until),
     }
 }

@@ -307,6 +307,9 @@ async fn collect_report(
     };
     // A command often writes its last checkpoint just before it dies.
     run.record_checkpoint(files.checkpoint);
+    if files.written.as_ref().is_ok_and(|written| written.had_non_finite) {
+        run.log(super::non_finite::WARNING.to_owned());
+    }
     let report = AttemptReport::from_exit(ended, || files.written);
     let cleaning = async {
         clean_scratch(shared, scratch).await;

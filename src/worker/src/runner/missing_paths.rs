@@ -123,6 +123,7 @@ mod tests {
             results: None,
             keep_output: false,
             needs_ram_mb: 0,
+            scheduled_at: None,
             grace_ms: None,
             permit: RunPermit::Leadership,
         };

@@ -6,6 +6,7 @@ pub mod exec_args;
 mod inherit_cwd;
 mod jobs_file;
 pub mod missing_paths;
+mod non_finite;
 mod orphans;
 mod output_writer;
 pub mod report;
@@ -89,6 +90,8 @@ pub struct Task {
     pub needs_ram_mb: u64,
     /// The job's own grace period, which replaces [`SupervisorOptions::grace_ms`].
     pub grace_ms: Option<u64>,
+    /// When the job was meant to start. An older cluster does not report this.
+    pub scheduled_at: Option<raftq_types::ids::WallMs>,
     pub permit: RunPermit,
 }
 

@@ -93,7 +93,7 @@ impl AttemptReport {
             return report;
         }
         match written() {
-            Ok(ScratchResults { result, jobs }) => Self { result, jobs, ..report },
+            Ok(ScratchResults { result, jobs, .. }) => Self { result, jobs, ..report },
             Err(error) => {
                 Self { outcome: AttemptOutcome::Failure(FailureReason::InvalidExit), error: Some(error), ..report }
             }

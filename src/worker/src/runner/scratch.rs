@@ -58,6 +58,8 @@ pub struct ScratchResults {
     pub result: Option<String>,
     /// Specs of jobs, one JSON text each.
     pub jobs: Vec<String>,
+    /// Whether the result had numbers that JSON cannot express, which are now `null`.
+    pub had_non_finite: bool,
 }
 
 impl ScratchPool {
@@ -175,12 +177,15 @@ impl ScratchDir {
     pub fn read_results(&self) -> Result<ScratchResults, String> {
         let result =
             self.read_text("result file", &self.result_file(), RESULT_BYTES_MAX)?.filter(|text| !is_blank(text));
+        let finite = result.as_deref().and_then(super::non_finite::replace_with_null);
+        let had_non_finite = finite.is_some();
+        let result = finite.or(result);
         if let Some(text) = &result {
             check_result(text).map_err(|error| format!("result file: {error}"))?;
         }
         let jobs = self.read_text("jobs file", &self.jobs_file(), JOBS_BYTES_MAX)?.unwrap_or_default();
         let jobs = jobs_file::split_specs(&jobs).map_err(|error| format!("jobs file: {error}"))?;
-        Ok(ScratchResults { result, jobs })
+        Ok(ScratchResults { result, jobs, had_non_finite })
     }
 
     /// Reads the checkpoint, if there is one. An error explains why it cannot be stored, but does not stop the command.
@@ -262,15 +267,22 @@ mod tests {
 
     #[test]
     fn read_accepts_valid_scratch_files() {
-        let expected = ScratchResults { result: Some("{\"a\": 1}\n".into()), jobs: vec!["{}".into(), "7".into()] };
+        let expected = ScratchResults {
+            result: Some("{\"a\": 1}\n".into()),
+            jobs: vec!["{}".into(), "7".into()],
+            had_non_finite: false,
+        };
         assert_eq!(written(b"{\"a\": 1}\n", b"{}\n\n7\n"), Ok(expected));
         assert_eq!(written(b" \n", b""), Ok(ScratchResults::default()));
     }
 
     #[test]
     fn read_accepts_foreign_encodings() {
-        let expected =
-            |result: &str| ScratchResults { result: Some(result.into()), jobs: vec!["{}".into(), "{}".into()] };
+        let expected = |result: &str| ScratchResults {
+            result: Some(result.into()),
+            jobs: vec!["{}".into(), "{}".into()],
+            had_non_finite: false,
+        };
         assert_eq!(written(b"\xef\xbb\xbf7", b"\xef\xbb\xbf{}\r\n\r\n{}\r\n"), Ok(expected("7")));
         assert_eq!(written(b"\xff\xfe7\0", b"\xfe\xff\0{\0}\0\n\0{\0}"), Ok(expected("7")));
         assert_eq!(written(b"\xef\xbb\xbf", b"\xef\xbb\xbf\r\n"), Ok(ScratchResults::default()));

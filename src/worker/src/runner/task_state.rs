@@ -207,6 +207,12 @@ impl TaskState {
         self.changed.notify_one();
     }
 
+    /// Adds a line to the job's log.
+    pub fn log(&self, text: String) {
+        self.state().updates.log(text);
+        self.changed.notify_one();
+    }
+
     /// Returns `None` if too many callers are already waiting, or if the command has not started or has finished.
     pub fn wait_for_tail(&self) -> Option<oneshot::Receiver<LiveTail>> {
         let mut state = self.state();

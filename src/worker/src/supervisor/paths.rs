@@ -78,8 +78,8 @@ pub fn open_stdin(start: &StartRequest) -> Result<Option<File>, ExitKind> {
     }
 }
 
-/// Opens the files for standard output and standard error. They are opened for appending, because another attempt or
-/// another job may have written to them.
+/// Opens the files for standard output and standard error, and creates their directories. They are opened for
+/// appending, because another attempt or another job may have written to them.
 pub fn open_outputs(start: &StartRequest) -> Result<[Option<File>; 2], ExitKind> {
     let open = |field: &str, file: &Option<PathBuf>| {
         let Some(file) = file else { return Ok(None) };
@@ -89,6 +89,9 @@ pub fn open_outputs(start: &StartRequest) -> Result<[Option<File>; 2], ExitKind>
         // A FIFO without a reader would occupy the job's slot forever.
         if path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo() && !is_own_output(&metadata)) {
             return Err(refuse("expected a file, but found a pipe".into()));
+        }
+        if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
+            std::fs::create_dir_all(directory).map_err(|error| refuse(error.to_string()))?;
         }
         File::options().append(true).create(true).open(&path).map(Some).map_err(|error| refuse(error.to_string()))
     };

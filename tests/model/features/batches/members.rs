@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use raftq_types::{
     access::Role,
+    applied::CommandResponse,
     command::{Command, JobEdit},
     ids::JobId,
-    job::{OnConflict, Spec, Status},
+    job::{JobRef, OnConflict, Spec, Status},
     limits::INHERITED_BATCHES_MAX,
 };
 
@@ -14,6 +15,7 @@ use crate::harness::{
     batches::{GROUP, callback, member},
     clients::{submit, two_users},
     generate::StateView,
+    log::after,
     replica::Replica,
 };
 
@@ -78,6 +80,28 @@ fn resubmit_succeeded_job_under_dated_names_lists_it_in_every_run() {
 
     replica.accept(Command::Delete { ids: vec![id] });
     assert!(replica.rows.rows.keys().all(|key| !matches!(key, raftq_core::rows::RowKey::Guest(..))));
+}
+
+#[test]
+fn depend_on_group_without_statuses_waits_for_shared_job() {
+    let (mut replica, ann, bob) = two_users(Role::Submit, "*");
+    let shared = submit(&mut replica, &ann, Spec { groups: [].into(), ..keyed() });
+    bob.submit(&mut replica, keyed());
+    let dependent = submit(&mut replica, &bob, after(JobRef::Group(GROUP.into())));
+    assert_eq!(replica.status(dependent), Status::Blocked);
+    replica.run_to_failure(shared);
+    assert_eq!(replica.status(dependent), Status::Queued);
+}
+
+#[test]
+fn resubmit_live_job_to_too_many_batches_is_rejected() {
+    let mut replica = Replica::new();
+    replica.checks_every_entry = false;
+    let daily = |day: usize| Spec { groups: [format!("day-{day}").into()].into(), ..keyed() };
+    replica.submit_all((0..INHERITED_BATCHES_MAX).map(daily));
+    let jobs = vec![Ok(Arc::new(daily(INHERITED_BATCHES_MAX)))];
+    let response = replica.run(Command::Submit { jobs, atomic: false });
+    assert!(matches!(&response, CommandResponse::Submitted(results) if results[0].is_err()), "{response:?}");
 }
 
 fn keyed() -> Spec {

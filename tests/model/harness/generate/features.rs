@@ -56,8 +56,8 @@ pub fn remove_batches(command: &mut Command) {
         let spec = Arc::make_mut(spec);
         // A limit that is never reached still keeps a job from being prefetched.
         spec.policy.max_fails = spec.policy.max_fails.map(|_| 10_000);
-        let depends = spec.ops.iter_mut().flat_map(|op| &mut op.depends);
-        depends.filter(|it| matches!(it.on, JobRef::Group(_))).for_each(|it| it.accept = FinalStatuses::default());
+        spec.ops.iter_mut().for_each(|op| op.depends.retain(|it| !matches!(it.on, JobRef::Group(_))));
+        spec.origin.take_if(|origin| matches!(origin, Origin::Rerun(_)));
     });
 }
 

@@ -222,7 +222,9 @@ impl Model {
             Command::ForgetQueue { queue } => self.forget_queue(queue),
             Command::Worker(change) => respond(self.change_worker(change)),
             Command::PauseWorker { id, paused } => respond(self.pause_worker(id, *paused)),
-            Command::EndBatch { .. } => unreachable!("properties/ has the tests of batches"),
+            Command::EndBatch { .. } | Command::StartBatch { .. } | Command::ReplaceMembers { .. } => {
+                unreachable!("properties/ has the tests of batches")
+            }
             Command::PauseDevices { .. } => unreachable!("features/devices.rs has the tests of GPUs"),
             Command::Signal { .. } => unreachable!("workflows/ has the tests of steps"),
             Command::As(..) | Command::Anonymous(_) | Command::Token(_) | Command::AuthMode(_) => {

@@ -46,6 +46,7 @@ impl Model {
             ScheduleChange::Remove { name } => self.remove_schedule(name),
             ScheduleChange::Pause { name, paused } => self.pause_schedule(name, *paused),
             ScheduleChange::Advance(to) => self.advance(to),
+            ScheduleChange::Backfill { .. } => unreachable!("features/batches has the tests of backfills"),
             ScheduleChange::Run { name } => {
                 return match self.run_schedule(name) {
                     Ok(submitted) => CommandResponse::Submitted(vec![Ok(submitted)]),
@@ -206,6 +207,7 @@ impl Model {
         spec.reasons.truncate(REASONS_MAX - 1);
         spec.reasons.push(Reason { source: "schedule".into(), text: why.into(), at: self.now.wall });
         spec.slot = slot;
+        spec.schedule = Some(name.into());
         // One failure must not stop a schedule, so by default a failed job does not hold its key.
         let plans = self.plan(&[Ok(Arc::new(spec))], OnConflict::AddIfFailed, &[]);
         self.submit_each(plans, OnConflict::AddIfFailed).remove(0)

@@ -6,6 +6,7 @@
 mod fan_in;
 mod faults;
 pub mod operator;
+mod runs;
 mod specs;
 pub mod users;
 pub mod workers;
@@ -35,7 +36,10 @@ pub const ACTIONS: &[(u32, Action)] = &[
     (25, users::resubmit_list),
     (25, users::submit_key_of_live_job),
     (40, users::debounce_running_job),
-    (10, users::rerun),
+    (25, users::rerun),
+    (10, runs::replace_member),
+    (8, runs::start_batch),
+    (12, runs::submit_from_run),
     (25, users::cancel),
     (25, users::retry),
     (5, users::hold),

@@ -13,7 +13,7 @@ use raftq_types::{
     applied::{Effect, Submitted},
     command::Command,
     ids::{JobId, WallMs},
-    job::{FinalStatuses, JobRef, Spec, Status},
+    job::{FinalStatuses, JobRef, Origin, Spec, Status},
     limits::GROUP_IDLE_MS,
 };
 
@@ -61,7 +61,13 @@ impl SubmittedJobsAreMembers {
     fn record(&mut self, entry: &Observation, exchange: &Exchange) {
         let owner: Arc<str> = if entry.requires_tokens { exchange.user.clone() } else { "".into() };
         for (spec, submitted) in exchange.submitted() {
-            self.record_callback(&owner, spec, submitted);
+            if matches!(spec.origin, Some(Origin::RunningJob(id)) if is_run(entry.history, id)) {
+                self.batches.retain(|(group, _), _| !spec.groups.contains(group) && !spec.names_a_group());
+            }
+            // The rerun of a callback waits for the batch of its original.
+            if !matches!(spec.origin, Some(Origin::Rerun(_))) {
+                self.record_callback(&owner, spec, submitted);
+            }
             // A rerun or a descendant can belong to an older batch.
             for group in spec.groups.iter().filter(|_| spec.origin.is_none()) {
                 let batch = self.batches.entry((group.clone(), owner.clone())).or_default();
@@ -72,8 +78,20 @@ impl SubmittedJobsAreMembers {
         }
         match exchange.command {
             Command::EndBatch { group } => self.close(group),
+            Command::StartBatch { group, .. } => drop(self.batches.remove(&(group.clone(), owner))),
+            Command::ReplaceMembers { replacements, .. } => {
+                replacements.iter().for_each(|it| self.forget_edited(entry.history, it.old));
+            }
             Command::Edit { id, .. } | Command::EditNeeds { id, .. } => self.forget_edited(entry.history, *id),
             _ => {}
+        }
+        // A run of a schedule can start a batch with any job that it submits.
+        for event in entry.events {
+            let Effect::Posted { job, .. } = event else { continue };
+            let spec = &entry.history.jobs[job].spec;
+            if spec.parent.is_some_and(|parent| is_run(entry.history, parent)) {
+                self.batches.retain(|(group, _), _| !spec.groups.contains(group) && !spec.names_a_group());
+            }
         }
         // Any callback can end the batch, including one that a job submitted or that a user retried.
         for event in entry.events {
@@ -139,7 +157,7 @@ fn check_views(entry: &Observation, name: &BatchName, members: &BTreeSet<JobId>,
     let results = entry.api.results(group, user);
     for id in members.iter().filter(|id| !results.jobs.contains(id) && entry.api.job(**id).is_some()) {
         let job = &entry.history.jobs[id];
-        if !job.was_unsuccessful && !job.has_dependencies() {
+        if !job.was_unsuccessful && !job.has_dependencies() && entry.history.replacements(*id).next().is_none() {
             violations.push(Fault::MemberNotListed.because(format!("the results of {name:?} lack job {id}")));
         }
     }
@@ -170,10 +188,14 @@ fn is_done(history: &History, id: JobId) -> bool {
     })
 }
 
-/// A failed job can have been superseded, and then no longer keeps its batch open.
+/// A job that was replaced no longer keeps its batch open.
 fn is_certainly_live(history: &History, id: JobId) -> bool {
     let job = &history.jobs[&id];
-    !job.status.is_final() && (!job.was_unsuccessful || history.replacements(id).next().is_none())
+    !job.status.is_final() && history.replacements(id).next().is_none()
+}
+
+fn is_run(history: &History, id: JobId) -> bool {
+    history.jobs.get(&id).is_some_and(|job| job.spec.schedule.is_some())
 }
 
 fn with_replacements(history: &History, id: JobId) -> BTreeSet<JobId> {

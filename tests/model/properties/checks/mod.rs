@@ -3,6 +3,7 @@
 mod batches;
 mod cost;
 mod failure_limits;
+mod rows_and_runs;
 mod steps;
 
 use raftq_core::testing::EntryCost;
@@ -38,6 +39,10 @@ pub enum Fault {
     SuccessBeforeReplacement,
     MemberNotListed,
     CountsDifferFromResults,
+    /// A group's results list both a job and its rerun.
+    RowListedTwice,
+    /// A batch that was just started lists a job, or a batch lists the jobs of two runs.
+    RunsAreMixed,
     FailureLimitIgnored,
     /// A job was granted after the step that created it was canceled.
     OrphanGranted,
@@ -56,6 +61,8 @@ pub struct Violation {
 pub fn all() -> Vec<Box<dyn Property>> {
     vec![
         Box::new(batches::SubmittedJobsAreMembers::default()),
+        Box::new(rows_and_runs::RerunsTakePlaces),
+        Box::new(rows_and_runs::RunsOwnBatches::default()),
         Box::new(failure_limits::NewMembersAreHeld),
         Box::new(steps::OrphansDoNotStart::default()),
         Box::new(steps::AwaitedJobsSurvive::default()),

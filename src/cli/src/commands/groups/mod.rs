@@ -1,4 +1,4 @@
-//! `raftq groups`: shows the progress of job groups, and resets a group.
+//! `raftq groups`: shows the progress of job groups, and starts or ends a batch.
 
 mod view;
 
@@ -13,7 +13,7 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::format_cell,
     parse::units,
-    requests::{decoded::Decoded, pagination::PAGE_MAX},
+    requests::{batches, decoded::Decoded, pagination::PAGE_MAX},
 };
 
 /// The number of groups to show on a terminal. Piped output is complete, because a program cannot detect truncation.
@@ -33,15 +33,24 @@ pub struct GroupsArgs {
     /// End the group's batch, so that its next job starts a new batch without the old failures
     #[arg(long, requires = "name")]
     reset: bool,
+    /// Start a new, empty batch now. The previous batch keeps its jobs and callbacks
+    #[arg(long, requires = "name", conflicts_with = "reset")]
+    new_batch: bool,
 }
 
 pub async fn run(context: &CliContext, args: GroupsArgs) -> CliResult {
     match &args.name {
         Some(name) if args.reset => reset(context, name).await?,
+        Some(name) if args.new_batch => start_batch(context, name).await?,
         Some(name) => show(context, name).await?,
         None => list(context, &args).await?,
     }
     Ok(ExitKind::Ok)
+}
+
+async fn start_batch(context: &CliContext, name: &str) -> Result<(), CliError> {
+    batches::start(context, name).await?;
+    Ok(context.output.outcome(&format!("Started a new batch in group {name}."), &json!({ "name": name }))?)
 }
 
 async fn reset(context: &CliContext, name: &str) -> Result<(), CliError> {

@@ -9,15 +9,13 @@ use serde_json::Value;
 use super::columns::{self, PARAMS, RESULT};
 use crate::{
     error::CliError,
-    output::{format_cell, job_text::plain_text},
+    output::{format_cell, formulas::neutralize, job_text::plain_text},
     requests::job_json::JobJson,
 };
 
 pub const DEFAULT_COLUMNS: [&str; 8] = ["id", "state", "name", "index", PARAMS, RESULT, "run_ms", "error_line"];
 /// Results that use data as keys would otherwise produce a table with a column for every job.
 const COLUMNS_MAX: usize = 2_000;
-/// The characters with which a spreadsheet starts a formula, including their full-width forms.
-const FORMULA_PREFIXES: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
 /// The variants have no help text, because clap would then spread the command's help over twice as many lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -106,46 +104,12 @@ fn flatten(row: &mut BTreeMap<ColumnKey, String>, key: ColumnKey, value: &Value)
     }
 }
 
-/// Puts an apostrophe before text that a spreadsheet would evaluate. Quoting does not prevent that.
-///
-/// A spreadsheet can split a line at another separator than ours, such as the semicolon in many locales, so the text
-/// after each separator is checked too. After a comma, only `=` is guarded, to keep lists of numbers intact.
-fn neutralize(text: &str) -> String {
-    let mut guarded = String::with_capacity(text.len());
-    for part in text.split_inclusive([',', ';', '\t', '\n', '\r']) {
-        let content =
-            part.trim_start_matches(|letter: char| letter.is_whitespace() || letter.is_control() || letter == '"');
-        let prefixes = if guarded.ends_with(',') { &FORMULA_PREFIXES[..1] } else { &FORMULA_PREFIXES[..] };
-        if content.starts_with(prefixes) && !(part.len() == text.len() && is_number(text.trim())) {
-            guarded.push('\'');
-        }
-        guarded.push_str(part);
-    }
-    guarded
-}
-
-/// Rust also parses words such as `-inf`, which a spreadsheet takes for a formula.
-fn is_number(text: &str) -> bool {
-    text.ends_with(|letter: char| letter.is_ascii_digit()) && text.parse::<f64>().is_ok()
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
     use crate::requests::decoded::sample;
-
-    #[test]
-    fn neutralize_formulas_keeps_numbers() {
-        for text in ["-5", "-1.5e-3", "+7", "a-b", "x=1", "[1,-2]", "ann@example.org", ""] {
-            assert_eq!(neutralize(text), text);
-        }
-        for text in ["=1+1", "-2+3", "-1,+A1", "+A1", "@SUM(A1)", "-inf", " =1", "＝1", "--lr", "\"=1"] {
-            assert_eq!(neutralize(text), format!("'{text}"));
-        }
-        assert_eq!(neutralize("a;-b\n@c,=d\t=e"), "a;'-b\n'@c,'=d\t'=e");
-    }
 
     #[test]
     fn export_jobs_with_different_keys_has_one_column_per_key() {

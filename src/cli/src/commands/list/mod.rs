@@ -4,6 +4,7 @@ mod columns;
 mod export;
 mod limit;
 mod printer;
+mod sort;
 pub mod table;
 
 use raftq_api::{ErrorBody, Field, JobRecord, JobStatus, endpoints::JobListQuery};
@@ -13,12 +14,16 @@ use tokio::time::Instant;
 use self::{
     export::{ExportFormat, ExportTable},
     limit::LimitArg,
+    sort::SortKey,
 };
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    parse::{selector::SelectorArgs, units},
-    requests::pagination::PAGE_MAX,
+    parse::{
+        selector::{Members, SelectorArgs},
+        units,
+    },
+    requests::{batches, pagination::PAGE_MAX},
 };
 
 /// Returns the text that `--help` prints below the flags.
@@ -41,6 +46,7 @@ Examples:
   raftq list --since yesterday --state failed
   raftq list --queue mail --search ann@example.org
   raftq list --group sweep --format csv -o index,params,result > results.csv
+  raftq list --group sweep --sort result.loss --limit 5 -o index,params,result
   raftq list --group nightly --failed -o +worker,run_ms,peak_ram_mb
   raftq list --filter 'priority < 0 and name =~ \"night\"'";
 
@@ -59,6 +65,10 @@ pub struct ListArgs {
     /// Include archived jobs
     #[arg(help_heading = "Job selection", long)]
     archived: bool,
+    /// With --group, include the jobs that a rerun or a corrected row has replaced. An export then also includes
+    /// earlier batches
+    #[arg(help_heading = "Job selection", long, requires = "group")]
+    history: bool,
     /// Show unfinished jobs and jobs that finished since this time, including archived jobs. Accepts values such as
     /// today, yesterday, 06:10, 2h or 2026-12-24 [default: no limit]
     #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_since)]
@@ -92,6 +102,11 @@ pub struct ListArgs {
     /// Sort jobs in the order in which they will run instead of by ID
     #[arg(help_heading = "Output", long)]
     by_priority: bool,
+    /// Sort jobs by a field, such as `result.loss`. Start with `-` for descending order. Jobs without a value come last
+    /// [default: by ID]
+    #[arg(help_heading = "Output", long, value_name = "FIELD", allow_hyphen_values = true)]
+    #[arg(conflicts_with_all = ["by_priority", "similar", "after", "wait"])]
+    sort: Option<SortKey>,
     /// Group jobs by status, exit code and failure reason, and show this many jobs per group. To group failures by
     /// their error messages, use `raftq failures` [default: no grouping]
     #[arg(help_heading = "Output", long, value_name = "N")]
@@ -110,13 +125,14 @@ const SIMILAR: &str = "similar";
 /// The duration of one long poll.
 const LONG_POLL_MS: u64 = 5_000;
 
-pub async fn run(context: &CliContext, args: ListArgs) -> CliResult {
+pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
     if args.select.status.is_some() && args.flag_statuses().is_some() {
         return Err(CliError::usage("cannot combine --status with --waiting, --running, --failed or --finished"));
     }
     if args.format.is_some() && context.output.is_json() {
         return Err(CliError::usage("cannot combine --format with --json"));
     }
+    args.select = batches::with_members(context, &args.select, args.members()).await?;
     let defaults: &[&str] = match (args.similar, args.format) {
         (Some(_), _) => &SIMILAR_FIELDS,
         (None, Some(_)) => &export::DEFAULT_COLUMNS,
@@ -130,7 +146,8 @@ pub async fn run(context: &CliContext, args: ListArgs) -> CliResult {
     let is_terminal = args.prints_table(context);
     let mut query = args.query();
     query.fields = Some(if is_terminal { layout.api_fields() } else { columns::api_fields(&fields).join(",") });
-    if is_terminal && layout.is_standard() && args.similar.is_none() && args.has_default_order() {
+    if is_terminal && layout.is_standard() && args.similar.is_none() && args.sort.is_none() && args.has_default_order()
+    {
         return print_newest(context, &args, query, &layout).await;
     }
     // `similar` is the group size. The API adds this field automatically and rejects it in a field list.
@@ -140,6 +157,16 @@ pub async fn run(context: &CliContext, args: ListArgs) -> CliResult {
     }
     let export = args.format.map(|format| ExportTable::new(format, fields.clone()));
     let mut listing = printer::ListPrinter::new(context, fields, layout, export);
+    if let Some(key) = &args.sort {
+        let mut jobs = sort::read_sorted(context, &args.select, query, key).await.map_err(with_cli_columns)?;
+        let limit = usize::try_from(args.effective_limit(is_terminal)).unwrap_or(usize::MAX);
+        if jobs.len() > limit {
+            context.output.note(&format!("showing the first {limit} jobs; use --limit N to show more"));
+            jobs.truncate(limit);
+        }
+        listing.push_page(jobs)?;
+        return listing.finish(None);
+    }
     loop {
         let next = read_pages(context, &args, &query, &mut listing).await?;
         if !args.wait || !listing.is_empty() || args.limit.jobs == 0 {
@@ -247,6 +274,15 @@ fn chosen_fields(defaults: &[&str], typed: Option<&str>) -> Vec<String> {
 }
 
 impl ListArgs {
+    /// An export has the same rows as the group's results. A list also shows earlier batches, which may need a repair.
+    fn members(&self) -> Members {
+        match (self.history, self.format) {
+            (true, _) => Members::All,
+            (false, Some(_)) => Members::Batch,
+            (false, None) => Members::Current,
+        }
+    }
+
     fn prints_table(&self, context: &CliContext) -> bool {
         context.output.is_terminal() && self.format.is_none()
     }
@@ -285,7 +321,9 @@ impl ListArgs {
             selection = selection.and_filter(since.into_iter().chain(until));
         }
         JobListQuery {
-            archived: (self.archived || self.since.is_some()).then_some(true),
+            // A batch's results include its archived jobs, so an export does too.
+            archived: (self.archived || self.since.is_some() || self.select.members == Some(Members::Batch))
+                .then_some(true),
             unclaimed: self.unclaimed.then_some(true),
             order: self.by_priority.then(|| "priority".to_owned()),
             similar: self.similar.map(|similar| similar as usize),

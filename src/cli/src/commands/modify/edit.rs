@@ -1,9 +1,10 @@
 //! `raftq edit`: changes fields of the selected jobs.
 
 use clap::{Arg, builder::Resettable};
-use raftq_api::{ApiFeature, BulkAnswer, endpoints::EditRequest};
+use raftq_api::{ApiFeature, BulkAnswer, Field, JobStatus, endpoints::EditRequest};
 use serde_json::{Map, Value};
 
+use super::row_patch::{RowPatch, set_field};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -44,7 +45,7 @@ impl EditArgs {
         for (path, value) in self.set {
             set_field(&mut fields, &path, value).map_err(CliError::usage)?;
         }
-        if fields.is_empty() {
+        if fields.is_empty() && self.job.row_requests().is_empty() {
             return Err(CliError::usage(
                 "cannot edit jobs: no change is specified; pass a flag such as --retries 3, or --set FIELD=VALUE",
             ));
@@ -59,16 +60,24 @@ impl EditArgs {
 pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     context.warn_about_timeout();
     args.job.warnings().iter().for_each(|remark| context.output.note(remark));
+    let requests = args.job.row_requests();
+    let assigned = args.set.iter().map(|(path, _)| path.clone()).collect();
     let (target, patch) = args.into_parts()?;
+    let row_patch = RowPatch { fields: patch.clone(), requests, assigned };
     // A version belongs to one job.
     let has_version = patch.contains_key("version");
     let action = JobAction::new(Operation::Edit(EditRequest(patch)), "edit", "edit --retries 3");
     target.check(&action)?;
+    if row_patch.may_have_placeholders()
+        && let Some(exit) = Box::pin(edit_rows(context, &target, &action, &row_patch)).await?
+    {
+        return Ok(exit);
+    }
     let is_selection = target.selection.is_by_property() || target.dry_run;
     let is_one_job = !is_selection && target.selection.ids().len() == 1;
     let in_bulk = !has_version && !is_one_job && legacy::cluster_has(context, ApiFeature::BulkEdits).await?;
     // A pipe gets a result for each job, which the bulk route returns only for a list of IDs.
-    if in_bulk && context.output.is_terminal() && !context.output.is_json() {
+    if in_bulk && (target.dry_run || context.output.is_terminal() && !context.output.is_json()) {
         return Box::pin(apply(context, &target, &action)).await;
     }
     let target = target.for_change(context, &action).await?;
@@ -91,6 +100,33 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     Box::pin(apply(context, &RequiredSelector { selection, dry_run: false, yes: true }, &action)).await
 }
 
+/// Gives each job the patch with its own parameters. Returns `None` if all jobs can share the patch as it is written.
+async fn edit_rows(
+    context: &CliContext,
+    target: &RequiredSelector,
+    action: &JobAction,
+    patch: &RowPatch,
+) -> Result<Option<ExitKind>, CliError> {
+    let target = target.for_change(context, action).await?;
+    let has_default_states = target.selection.ids.is_empty() && !target.selection.restricts_state();
+    let selection =
+        if has_default_states { target.selection.with_statuses(&JobStatus::LIVE) } else { target.selection.clone() };
+    let jobs = resolve_selector::read_jobs(context, &selection, &[Field::Id, Field::Index, Field::Params]).await?;
+    patch.warnings(&jobs).iter().for_each(|warning| context.output.note(warning));
+    let Some(patches) = patch.fill(&jobs).map_err(CliError::usage)? else { return Ok(None) };
+    let ids: Vec<u64> = patches.keys().map(|id| id.0).collect();
+    let action = JobAction::new(Operation::EditEach(patches), "edit", "edit --retries 3");
+    if target.dry_run || ids.is_empty() {
+        let counts = BulkAnswer { matched: ids.len() as u64, ..BulkAnswer::default() };
+        report::print_counts(context, &action, &target, &counts)?;
+        return Ok(Some(ExitKind::Ok));
+    }
+    if !target.confirm(context, &action, ids.len() as u64)? {
+        return Ok(Some(ExitKind::Failed));
+    }
+    apply_individually(context, &ids, &action).await.map(Some)
+}
+
 /// Adapts a flag that is shared with another command. The defaults of a new job do not apply to an edit.
 fn adapt_flag(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
@@ -106,18 +142,6 @@ fn adapt_flag(flag: Arg) -> Arg {
                 None => flag,
             }
         }
-    }
-}
-
-/// Sets a field of the request. `needs.ram_mb` is a field of `needs`, which may have other fields already.
-fn set_field(fields: &mut Map<String, Value>, path: &str, value: Value) -> Result<(), String> {
-    let Some((outer, inner)) = path.split_once('.') else {
-        fields.insert(path.to_owned(), value);
-        return Ok(());
-    };
-    match fields.entry(outer).or_insert_with(|| Value::Object(Map::new())) {
-        Value::Object(object) => set_field(object, inner, value),
-        _ => Err(format!("cannot set `{outer}` both as a whole and in parts; use only one form")),
     }
 }
 

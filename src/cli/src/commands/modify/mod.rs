@@ -4,6 +4,7 @@ mod autoarchive;
 mod edit;
 mod hold;
 mod retry;
+mod row_patch;
 
 use raftq_api::CancelRequest;
 

@@ -1,5 +1,6 @@
 //! `raftq schedule`: jobs that the cluster submits automatically.
 
+mod backfill;
 mod view;
 
 use std::time::Duration;
@@ -73,6 +74,13 @@ enum ScheduleCommand {
         #[arg(value_parser = units::parse_name)]
         name: String,
     },
+    /// Submit the schedule's job for each of its times in a past range, and print the jobs' IDs
+    #[command(
+        after_help = "Each job finds its time in RAFTQ_SCHEDULED_AT. A backfill ignores --overlap skip, and also \
+                            repeats the runs that were not missed.\n\n\
+                            Examples:\n  raftq schedule backfill nightly --from 2026-12-20 --to 2026-12-24"
+    )]
+    Backfill(backfill::BackfillArgs),
 }
 
 #[derive(Debug, clap::Args)]
@@ -169,6 +177,7 @@ pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
         ScheduleCommand::Pause { name } => show(context, &context.request(PauseSchedule(name)).send().await?),
         ScheduleCommand::Resume { name } => show(context, &context.request(ResumeSchedule(name)).send().await?),
         ScheduleCommand::Run { name } => submit_now(context, &name).await,
+        ScheduleCommand::Backfill(args) => backfill::run(context, args).await,
     }
 }
 

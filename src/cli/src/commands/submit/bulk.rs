@@ -5,6 +5,8 @@
 //!
 //! Batches are sent sequentially, so IDs increase with line numbers and each rejection maps to a known line.
 
+use std::{collections::BTreeSet, sync::Arc};
+
 use raftq_api::{ErrorBody, JobId, Spec, SubmitAnswer, SubmitResult, endpoints::SubmitJobs, job_key};
 use raftq_client::ClientError;
 use serde_json::{Value, json};
@@ -13,10 +15,12 @@ use super::{
     Waiting,
     batch_deps::DependencyResolver,
     failed_batch::warn_if_joined,
+    groups::SubmittedGroups,
     ignored_settings::IgnoredSettings,
     job_reader::{InputJob, JobList, JobReader, ParsedJob},
     json_splitter::SyntaxError,
-    stale_failures::SubmittedGroups,
+    repair::{self, GROUPS_REPAIRED_MAX, Repair},
+    table::EARLIER_FIELDS,
 };
 use crate::{
     context::CliContext,
@@ -24,7 +28,10 @@ use crate::{
     job_output::{self, OutputFilter},
     output::format::pluralize,
     parse::input::InputFile,
-    requests::legacy,
+    requests::{
+        batches::{start, start_for_run},
+        legacy,
+    },
     spec_args::{conflict_args::ConflictArgs, warnings::References},
     waiting,
 };
@@ -32,6 +39,7 @@ use crate::{
 pub struct BulkOptions {
     pub jobs: JobList,
     pub atomic: bool,
+    pub new_batch: bool,
     pub conflict: ConflictArgs,
     pub batch: usize,
     pub(super) waiting: Waiting,
@@ -59,19 +67,30 @@ struct SubmitProgress {
     code: Option<String>,
 }
 
-pub async fn run(context: &CliContext, options: BulkOptions) -> CliResult {
-    validate_flags(&options).map_err(CliError::with_flag_names)?;
-    let job_count = match &options.jobs {
-        JobList::Array { indexes, .. } => Some(indexes.0.len() as u64),
-        JobList::Table { .. } => Some(validate_file(context, &options)?),
-        list if list.input().is_some_and(InputFile::is_stream) => None,
-        _ => Some(validate_file(context, &options)?),
-    };
+/// Returns the number of jobs, unless they come from a stream.
+pub fn validate(context: &CliContext, options: &BulkOptions) -> Result<Option<u64>, CliError> {
+    validate_flags(options).map_err(CliError::with_flag_names)?;
+    match &options.jobs {
+        JobList::Array { indexes, .. } => Ok(Some(indexes.0.len() as u64)),
+        JobList::Table { .. } => validate_file(context, options).map(Some),
+        list if list.input().is_some_and(InputFile::is_stream) => Ok(None),
+        _ => validate_file(context, options).map(Some),
+    }
+}
+
+pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
+    let job_count = validate(context, &options)?;
+    let table_repair = continue_table(context, &mut options).await?;
     let omits_sweep_fields = lacks_sweep_fields(context, &options.jobs).await?;
     let progress = context.output.progress(job_count, "submitted");
     let mut tally = SubmitProgress::default();
     let mut batches = BatchReader { omits_sweep_fields, ..BatchReader::open(&options)? };
+    let mut started = BTreeSet::new();
     while let Some(batch) = batches.next().map_err(|failure| tally.add_progress(failure, None))? {
+        if options.new_batch {
+            let starting = start_new_batches(context, &batches.groups.joined, &mut started);
+            starting.await.map_err(|failure| tally.add_progress(failure, None))?;
+        }
         let lines = &batch.lines;
         let next = lines.first().map(|first| (options.jobs.position_name(), *first));
         let mut answer = submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, next))?;
@@ -80,13 +99,19 @@ pub async fn run(context: &CliContext, options: BulkOptions) -> CliResult {
         progress.inc(lines.len() as u64);
     }
     progress.finish_and_clear();
+    if tally.ids.is_empty() && tally.refused == 0 {
+        start_empty_batches(context, &options).await?;
+    }
     tally.report(context, &options)?;
     if let Some(first) = tally.ids.first().filter(|_| tally.existed == 0) {
         batches.references.warn(context, *first).await;
     }
-    // A rejected line has no ID in the response, so its job would wrongly appear to be left behind.
-    if batches.once && tally.refused == 0 {
-        batches.groups.warn_stale_failures(context, &tally.ids).await;
+    // A rejected line has no ID in the response, so its job would wrongly appear to be missing from the list.
+    if batches.once && tally.refused == 0 && !tally.ids.is_empty() {
+        let repairing = repair_batches(context, &options.jobs, &batches.groups, &table_repair, &tally);
+        repairing
+            .await
+            .map_err(|failure| failure.with_progress("the jobs were submitted; submit the list again".to_owned()))?;
     }
     if let Some((first, _)) = tally.created.filter(|_| !batches.once && tally.existed == 0) {
         warn_if_joined(context, &batches.groups, first, tally.ids.len() as u64).await;
@@ -99,6 +124,58 @@ pub async fn run(context: &CliContext, options: BulkOptions) -> CliResult {
         _ => return Ok(tally.exit()),
     };
     Ok(if tally.refused > 0 { ExitKind::Failed } else { exit })
+}
+
+/// Gives the rows of a resubmitted table their indexes, and finds the members that they replace.
+async fn continue_table(context: &CliContext, options: &mut BulkOptions) -> Result<Repair, CliError> {
+    let JobList::Table { jobs, .. } = &mut options.jobs else { return Ok(Repair::default()) };
+    let Some(group) = jobs.template.spec.groups.first().filter(|_| options.conflict.once).cloned() else {
+        return Ok(Repair::default());
+    };
+    Ok(jobs.continue_batch(&repair::read_members(context, &group, &[], &EARLIER_FIELDS).await?))
+}
+
+async fn repair_batches(
+    context: &CliContext,
+    jobs: &JobList,
+    groups: &SubmittedGroups,
+    table_repair: &Repair,
+    tally: &SubmitProgress,
+) -> Result<(), CliError> {
+    let first_new = tally.created.map_or(u64::MAX, |(first, _)| first);
+    for group in groups.joined.iter().take(GROUPS_REPAIRED_MAX) {
+        match jobs {
+            JobList::Table { .. } => table_repair.apply(context, group, &tally.ids).await?,
+            JobList::Array { .. } => {}
+            _ => repair::repair_list(context, group, &tally.ids, first_new).await?,
+        }
+    }
+    Ok(())
+}
+
+/// Starts a batch in each group that has none from this submission yet.
+async fn start_new_batches(
+    context: &CliContext,
+    groups: &BTreeSet<Arc<str>>,
+    started: &mut BTreeSet<Arc<str>>,
+) -> Result<(), CliError> {
+    for group in groups {
+        if started.insert(group.clone()) {
+            start(context, group).await?;
+        }
+    }
+    Ok(())
+}
+
+/// A run without jobs needs its batch too, or it would report the previous run's outcome.
+async fn start_empty_batches(context: &CliContext, options: &BulkOptions) -> Result<(), CliError> {
+    for group in options.jobs.template().into_iter().flat_map(|template| &template.spec.groups) {
+        match options.new_batch {
+            true => start(context, group).await?,
+            false => start_for_run(context, group).await?,
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether these jobs have an index or parameters that the cluster cannot store.

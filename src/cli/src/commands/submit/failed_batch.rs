@@ -9,8 +9,12 @@ use raftq_api::{
     spec::exec_args::format_command_line,
 };
 
-use super::{running_job, stale_failures::SubmittedGroups};
-use crate::{context::CliContext, output::format::pluralize, requests::pagination::PAGE_MAX};
+use super::groups::SubmittedGroups;
+use crate::{
+    context::{CliContext, running_job},
+    output::format::pluralize,
+    requests::pagination::PAGE_MAX,
+};
 
 /// The maximum number of groups to check, because each takes a request.
 const GROUPS_CHECKED_MAX: usize = 5;
@@ -28,8 +32,7 @@ pub async fn warn_if_joined(context: &CliContext, groups: &SubmittedGroups, firs
             let name = format_command_line([group]);
             context.output.note(&format!(
                 "group `{group}` already has {}, so its outcome stays failed; repair it with \
-                 `raftq retry -g {name} --state failed`, or to start over, run `raftq cancel -g {name} --kill` and \
-                 submit again",
+                 `raftq retry -g {name} --state failed`, or to start over, submit with --new-batch",
                 pluralize(failed, "failed job")
             ));
         }

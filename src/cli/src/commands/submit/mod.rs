@@ -3,13 +3,15 @@
 mod array;
 mod batch_deps;
 mod bulk;
+mod dry_run;
 mod failed_batch;
+mod groups;
 mod ignored_settings;
 mod job_reader;
 mod json_splitter;
 mod no_worker_warning;
+mod repair;
 mod spec_size;
-mod stale_failures;
 mod table;
 
 use std::path::PathBuf;
@@ -21,18 +23,20 @@ use raftq_client::EndpointCall;
 use serde_json::json;
 
 use self::{
-    array::ArrayIndexes, ignored_settings::IgnoredSettings, job_reader::JobList, stale_failures::SubmittedGroups,
+    array::ArrayIndexes, groups::SubmittedGroups, ignored_settings::IgnoredSettings, job_reader::JobList,
     table::TableJobs,
 };
 use crate::{
-    context::CliContext,
+    context::{CliContext, running_job},
     error::{CliError, CliResult, ExitKind},
     job_output,
     parse::input::InputFile,
-    requests::legacy,
+    requests::{batches, legacy},
     spec_args::{self, SpecTemplate, conflict_args::ConflictArgs, cwd::resolve_working_dir},
     waiting::{self, ctrl_c::PendingJobs},
 };
+
+const NO_GROUP: &str = "cannot start a new batch: the jobs have no group; add --group NAME";
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("many").args(["file", "commands", "array", "table"]))]
@@ -61,8 +65,8 @@ pub struct SubmitArgs {
     )]
     array: Option<ArrayIndexes>,
     /// Submit one job per row of a CSV, TSV or JSON Lines file. `-` is standard input. `{NAME}` in the command's
-    /// arguments, --name, --env, --cwd and file paths becomes the value of the column NAME. Shell text is not changed,
-    /// and reads the value from RAFTQ_PARAM_NAME. Without --group, the jobs get a generated group
+    /// arguments, --name, --env, --cwd, file paths and resource requests becomes the value of the column NAME. Shell
+    /// text is not changed, and reads the value from RAFTQ_PARAM_NAME. Without --group, the jobs get a generated group
     #[arg(
         help_heading = "Multiple jobs",
         long,
@@ -73,6 +77,12 @@ pub struct SubmitArgs {
     /// Submit either all jobs in the file, array or table, or none
     #[arg(help_heading = "Multiple jobs", long, requires = "many")]
     atomic: bool,
+    /// Start a new batch in each group of the jobs, even if there are no jobs or the previous batch is unfinished
+    #[arg(help_heading = "Multiple jobs", long)]
+    new_batch: bool,
+    /// Check the jobs and print the first ten commands, without submitting anything
+    #[arg(help_heading = "Multiple jobs", long)]
+    dry_run: bool,
     #[command(flatten)]
     conflict: ConflictArgs,
     /// Number of jobs per request, up to 10000
@@ -104,7 +114,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
     if !args.wait && !args.follow {
         context.warn_about_timeout();
     }
-    let SubmitArgs { conflict, atomic, wait, follow, .. } = args;
+    let SubmitArgs { conflict, atomic, wait, follow, new_batch, dry_run, .. } = args;
     let (references, queue) = (args.spec.references(), args.spec.queue());
     let spec_args = args.spec.with_command_key(conflict.needs_key());
     let jobs = match (args.file, args.commands, args.array, args.table) {
@@ -130,6 +140,15 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
             let mut groups = SubmittedGroups::default();
             groups.add(&spec);
             conflict.apply(&mut spec);
+            if new_batch && spec.groups.is_empty() {
+                return Err(CliError::usage(NO_GROUP));
+            }
+            if dry_run {
+                return dry_run::print_job(context, spec);
+            }
+            if new_batch {
+                start_batches(context, &spec).await?;
+            }
             let (id, existed) = submit_job(context, spec, conflict.once).await.map_err(CliError::with_flag_names)?;
             print_job_id(context, id, existed, follow)
                 .map_err(|failure| failure.with_progress(format!("job {id} was submitted")))?;
@@ -142,8 +161,25 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
         }
     };
     let waiting = Waiting::from_flags(wait, follow);
-    bulk::run(context, bulk::BulkOptions { jobs, atomic, conflict, batch: args.batch as usize, waiting, references })
-        .await
+    if new_batch && jobs.template().is_some_and(|template| template.spec.groups.is_empty()) {
+        return Err(CliError::usage(NO_GROUP));
+    }
+    let batch = args.batch as usize;
+    let options = bulk::BulkOptions { jobs, atomic, new_batch, conflict, batch, waiting, references };
+    if dry_run {
+        bulk::validate(context, &options)?;
+        return dry_run::print_list(context, &options.jobs);
+    }
+    Box::pin(bulk::run(context, options)).await
+}
+
+/// Validates the job first, because an empty batch counts as a success.
+async fn start_batches(context: &CliContext, spec: &Spec) -> Result<(), CliError> {
+    spec.clone().check().map_err(|rejection| CliError::Rejected(rejection.into()).with_flag_names())?;
+    for group in &spec.groups {
+        batches::start(context, group).await?;
+    }
+    Ok(())
 }
 
 /// What the command does after the submission.
@@ -241,11 +277,6 @@ fn into_accepted(result: &SubmitResult) -> Result<(u64, bool), CliError> {
 /// Names the job whose command runs this CLI, so that the callbacks of its batch also wait for the new members.
 fn from_running_job(call: EndpointCall<'_, SubmitJobs>) -> EndpointCall<'_, SubmitJobs> {
     call.map_call(|call| call.sent_by_job(running_job()))
-}
-
-/// Returns the job whose command runs this CLI.
-fn running_job() -> Option<u64> {
-    std::env::var("RAFTQ_JOB_ID").ok()?.parse().ok()
 }
 
 #[cfg(test)]

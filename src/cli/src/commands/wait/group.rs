@@ -8,8 +8,8 @@ use crate::{
     context::{CliContext, POLL_INTERVAL},
     error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
-    parse::selector::SelectorArgs,
-    requests::{legacy, resolve_selector, states::Counts},
+    parse::selector::{Members, SelectorArgs},
+    requests::{batches, legacy, resolve_selector, states::Counts},
     waiting::{await_all, wait_for_selected},
 };
 
@@ -26,6 +26,7 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
         response => response?,
     };
     let Some(group) = group else { return wait_for_selected(context, &[]).await };
+    let selection = &batches::with_members(context, selection, Members::Batch).await?;
     let is_whole_group = selection.property_count() == 1;
     let finished: &[JobStatus] =
         if is_whole_group { &[JobStatus::Error] } else { &[JobStatus::Error, JobStatus::Canceled] };

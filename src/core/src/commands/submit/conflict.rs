@@ -6,14 +6,14 @@ use raftq_types::{
     applied::{SubmitOutcome, Submitted},
     command::JobEdit,
     ids::JobId,
-    job::{Job, JobRef, OnConflict, Spec},
+    job::{Job, JobRef, OnConflict, Spec, Status},
     refusal::{Constraint, Refusal, StateCause},
 };
 
 use crate::{
     commands::{edit, kick},
     context::{ApplyContext, authorized_job::AuthorizedJob},
-    query::resubmitted_list,
+    query::{once, resubmitted_list},
 };
 
 /// Returns whether a live job keeps this spec from creating a new job.
@@ -21,6 +21,16 @@ pub fn holds_key(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnCo
     let until_start = spec.unique_until_start || policy == OnConflict::Replace;
     let is_released = until_start && (holder.has_started() || holder.awaits_retry());
     !(is_released || (policy == OnConflict::AddIfFailed && is_retryable(context, holder)))
+}
+
+/// Returns the finished job that has done the work of this spec. If that job was rerun, the rerun decides.
+pub fn completed_job(context: &ApplyContext, spec: &Spec) -> Option<JobId> {
+    let first = once::find_completed(&context.state.changes, context.rows, context.state.level, spec)?;
+    let current = context.finished_job(first).and_then(|job| context.finished_job(context.current_job(&job)?));
+    match current.filter(|job| job.extras().unique == spec.unique) {
+        Some(job) => (job.status() == Status::Success || job.is_in_doubt()).then_some(job.id),
+        None => Some(first),
+    }
 }
 
 /// Checks that [`resolve`] would succeed, so that an atomic batch can be rejected before anything changes.

@@ -8,7 +8,7 @@ use raftq_types::{
     command::BatchItem,
     cycles,
     ids::JobId,
-    job::{FinalStatuses, JobRef, Spec, Status},
+    job::{Depends, FinalStatuses, JobRef, Spec, Status},
     refusal::{Constraint, FieldCause, Refusal},
 };
 
@@ -86,6 +86,13 @@ pub fn with_ids(mut spec: Arc<Spec>, ids: &[JobId]) -> Arc<Spec> {
         depend.on = JobRef::Id(*id);
     }
     spec
+}
+
+/// Returns the statuses to store for a dependency. One on a group that lists none accepts every outcome of the batch.
+/// Older feature levels store the empty list, which waits for the jobs whose specs name the group instead.
+pub fn stored_statuses(context: &ApplyContext, depends: &Depends) -> FinalStatuses {
+    let awaits_batch = matches!(depends.on, JobRef::Group(_)) && context.state.rules().membership_defines_batches;
+    if awaits_batch && depends.accept.is_empty() { FinalStatuses::ANY } else { depends.accept }
 }
 
 /// Returns the group's outcome for job `id`, if all jobs that the dependency waits for have finished.

@@ -30,7 +30,7 @@ use raftq_types::{
     cycles,
     feature_level::FeatureLevel,
     ids::JobId,
-    job::{Dependency, JobRef, OnConflict, Spec},
+    job::{Dependency, JobRef, OnConflict, Origin, Spec},
     limits,
     refusal::Refusal,
     template::JobTemplate,
@@ -40,10 +40,7 @@ use crate::query::deferred_children::reserved_capacity;
 use crate::{
     commands::submit::{cardinality::NewNames, resubmit::Replacements},
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob},
-    query::{
-        once,
-        resubmitted_list::{self, LineOutcome},
-    },
+    query::resubmitted_list::{self, LineOutcome},
     rows::{Row, RowKey},
 };
 
@@ -317,6 +314,7 @@ impl<'a> BatchPlanner<'a, '_> {
             let policy = spec.on_conflict.unwrap_or(self.default_policy);
             let holder = holder.filter(|_| !replaces).and_then(|id| self.context.live_job(id));
             if let Some(holder) = holder.filter(|holder| conflict::holds_key(self.context, holder, spec, policy)) {
+                self.context.check_batch_count(holder.id, spec)?;
                 conflict::check(self.context, holder, spec, policy)?;
                 self.plan_replacement(spec, None)?;
                 return Ok(JobPlan::Existing(spec.clone(), holder.id));
@@ -327,10 +325,9 @@ impl<'a> BatchPlanner<'a, '_> {
             }
             superseded =
                 holder.filter(|holder| conflict::supersedes(self.context, holder, spec)).map(|holder| holder.id);
-            let done =
-                || once::find_completed(&self.context.state.changes, self.context.rows, self.context.state.level, spec);
+            superseded.map_or(Ok(()), |id| self.context.check_batch_count(id, spec))?;
             if policy == OnConflict::SkipSucceeded
-                && let Some(id) = done()
+                && let Some(id) = conflict::completed_job(self.context, spec)
             {
                 self.context.check_key_holder(self.context.finished_job(id).as_deref())?;
                 return Ok(JobPlan::Done(spec.clone(), id));
@@ -501,16 +498,20 @@ fn create(context: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate
     let mut job = submitted_at.build_job_from_template(id, &spec, &template);
     job.wait.not_before = context.not_before(spec.when);
     context.last = Some(template);
+    let places = context.prepare_batches(id, &spec, origin);
     let deps = deps(context, id, &spec);
     context.restart_idle_groups(&spec.groups);
     context.bind_batches(id, &spec, &deps);
-    context.join_batches(id, &spec, origin);
+    context.join_batches(id, &spec, origin, places);
     context.join_groups(id, &spec.groups);
     if !deps.is_empty() {
         job.extras_mut().waits = true;
     }
     context.put_first_spec(id, spec, submitted_at);
     context.admit(Box::new(job), deps);
+    if let Some(Origin::Rerun(original)) = origin {
+        context.hand_over_steps(original);
+    }
 }
 
 /// Returns the dependencies of all ops, with the outcomes that are already known.
@@ -518,15 +519,15 @@ fn deps(context: &ApplyContext, id: JobId, spec: &Spec) -> Box<[Dependency]> {
     let mut deps: Vec<Dependency> = Vec::new();
     for (op, depends) in spec.ops.iter().enumerate() {
         for depend in &depends.depends {
+            let accept = depend::stored_statuses(context, depend);
             let (on, outcome) = match &depend.on {
-                JobRef::Id(on) => (*on, depend::known_outcome(context, *on, depend.accept)),
-                JobRef::Group(group) => (
-                    Dependency::group_marker(deps.len()),
-                    depend::group_outcome(context, group, (id, spec), depend.accept),
-                ),
+                JobRef::Id(on) => (*on, depend::known_outcome(context, *on, accept)),
+                JobRef::Group(group) => {
+                    (Dependency::group_marker(deps.len()), depend::group_outcome(context, group, (id, spec), accept))
+                }
                 JobRef::Back(_) | JobRef::Named(_) => panic!("a stored spec names jobs by their ids"),
             };
-            deps.push(Dependency { op: op as u32, on, accept: depend.accept, outcome });
+            deps.push(Dependency { op: op as u32, on, accept, outcome });
         }
     }
     deps.into()

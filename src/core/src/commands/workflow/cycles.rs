@@ -11,6 +11,7 @@ use raftq_types::{
 };
 
 use crate::{
+    commands::submit::depend::stored_statuses,
     context::ApplyContext,
     query::{once, waiters::Waiters},
 };
@@ -28,7 +29,7 @@ pub fn check(context: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Resul
         }
         let waits_for_parent = |depends: &Depends| match &depends.on {
             JobRef::Id(id) => waiters.jobs.contains(id),
-            JobRef::Group(name) if depends.accept.is_empty() => waiters.groups.contains_key(name),
+            JobRef::Group(name) if stored_statuses(context, depends).is_empty() => waiters.groups.contains_key(name),
             JobRef::Group(name) => {
                 let batches = context.state.batches_for(context.rows, name, spec.submitted_by.as_deref());
                 batches.iter().any(|batch| waiters.batches.contains_key(&batch.id))

@@ -7,6 +7,7 @@ use raftq_types::{
     job::{Dependency, Spec, dependency::group_dependencies},
 };
 
+use super::join::awaits_group;
 use crate::{
     context::ApplyContext,
     query::waiters::Waiters,
@@ -33,11 +34,29 @@ impl ApplyContext<'_> {
                     self.save_batch(Batch { references: batch.references + 1, ..batch });
                 }
             }
-            if !dep.accept.is_empty() && !dep.is_pending() {
+            if !dep.is_pending() && dep.group_position().is_some_and(|position| lists_statuses(spec, position)) {
                 let batches: Vec<BatchId> = bindings.iter().filter(|(of, _)| of == group).map(|(_, id)| *id).collect();
                 self.end_by_callback(&batches, id, spec.submitted_by.as_deref());
             }
         }
+        self.start_reading_batches(id, &bindings);
+        if !bindings.is_empty() {
+            self.state.changes.put(RowKey::AwaitedBatches(id), Row::AwaitedBatches(bindings));
+        }
+    }
+
+    /// Binds the rerun of a callback to the batches of the original, which may no longer be current.
+    pub(super) fn copy_bindings(&mut self, original: JobId, copy: JobId, spec: &Spec) {
+        if self.find_unchecked(original).is_some_and(|found| self.can_change_job(found.job())) {
+            let mut bindings = self.state.bindings(self.rows, original);
+            bindings.retain(|(group, _)| awaits_group(spec, group));
+            self.bind_to(copy, bindings);
+        }
+    }
+
+    /// Binds a new job to these batches. [`Self::bind_batches`] adds those of its other groups.
+    pub(super) fn bind_to(&mut self, id: JobId, bindings: Vec<(Arc<str>, BatchId)>) {
+        bindings.iter().for_each(|(_, batch)| self.edit_batch(*batch, |batch| batch.references += 1));
         if !bindings.is_empty() {
             self.state.changes.put(RowKey::AwaitedBatches(id), Row::AwaitedBatches(bindings));
         }
@@ -90,8 +109,10 @@ impl ApplyContext<'_> {
             };
             let state = &mut *self.state;
             let wait = state.dependencies.resolve_batches(&mut state.changes, due.id, due.position, due.outcome);
-            let user = self.spec(due.id).and_then(|(spec, _)| spec.submitted_by.clone());
-            self.end_by_callback(&wait.batches, due.id, user.as_deref());
+            let (spec, _) = self.spec(due.id).expect("a live job has a spec");
+            if lists_statuses(&spec, due.position) {
+                self.end_by_callback(&wait.batches, due.id, spec.submitted_by.as_deref());
+            }
             return Some(due.id);
         }
     }
@@ -108,4 +129,10 @@ impl ApplyContext<'_> {
             }
         }
     }
+}
+
+/// Returns whether the dependency at this position lists statuses. One that does not ignores the batch's outcome.
+fn lists_statuses(spec: &Spec, position: u32) -> bool {
+    let mut depends = spec.ops.iter().flat_map(|op| &op.depends);
+    depends.nth(position as usize).is_some_and(|depends| !depends.accept.is_empty())
 }

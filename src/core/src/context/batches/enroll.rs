@@ -7,6 +7,7 @@ use raftq_types::{
     ids::JobId,
     job::{Job, Spec},
     limits,
+    refusal::{ClusterLimit, Refusal, StateCause},
 };
 
 use super::join::{Arrival, arrival, awaits_group};
@@ -25,6 +26,7 @@ impl ApplyContext<'_> {
         if !self.state.rules().batches || submitted.groups.is_empty() {
             return;
         }
+        self.enter_run(submitted, submitted.origin);
         let (stored, _) = self.spec(id).expect("each job has a spec");
         let user = submitted.submitted_by.as_deref().unwrap_or(&self.principal);
         let owner: Arc<str> = self.state.batch_owner(Some(user)).into();
@@ -36,6 +38,20 @@ impl ApplyContext<'_> {
             }
             self.enroll(id, &stored, group, &owner, arrival(&stored, group));
         }
+        self.leave_run();
+    }
+
+    /// Checks that live job `id` can join the batches of a spec with its unique key. A finished job leaves its oldest
+    /// batch instead, but those of a live job still need its outcome.
+    pub fn check_batch_count(&self, id: JobId, submitted: &Spec) -> Result<(), Refusal> {
+        if !self.state.rules().membership_defines_batches || submitted.groups.is_empty() {
+            return Ok(());
+        }
+        if self.batch_memberships(id).len() < limits::INHERITED_BATCHES_MAX {
+            return Ok(());
+        }
+        let max = limits::INHERITED_BATCHES_MAX as u64;
+        Err(StateCause::LimitReached { kind: ClusterLimit::BatchesOfJob, max }.into())
     }
 
     /// Makes an existing job a member of the owner's current batch.
@@ -60,7 +76,7 @@ impl ApplyContext<'_> {
         }
         let batch = self.open_batch(id, group, owner, how);
         // The job that has superseded this job already does its work in the batch.
-        if in_batch(batch).is_none_or(|it| it.standing != Standing::Dropped) {
+        if in_batch(batch).is_none_or(|it| !matches!(it.standing, Standing::Dropped | Standing::Replaced)) {
             self.take_place(id, spec, Membership::new(batch, BatchRole::Member));
         }
     }
@@ -114,11 +130,14 @@ impl ApplyContext<'_> {
     }
 
     /// Removes and returns the memberships that a finished job gives up to join another batch. A list can be
-    /// resubmitted indefinitely, so the job leaves the previous run of the same group, or else its oldest batch.
+    /// resubmitted indefinitely, so the job leaves the previous run of the same group, unless a callback still needs
+    /// that run, or else its oldest batch.
     fn batches_to_leave(&self, memberships: &mut Vec<Membership>, joined: BatchId) -> Vec<Membership> {
         let joined = self.batch(joined);
-        let is_previous =
-            |batch: Batch| batch.id < joined.id && batch.group == joined.group && batch.owner == joined.owner;
+        let is_previous = |batch: Batch| {
+            let is_older_run = batch.id < joined.id && batch.group == joined.group && batch.owner == joined.owner;
+            is_older_run && self.first_reader(batch.id, JobId(0)).is_none()
+        };
         memberships.sort_unstable();
         let recent = memberships.len().saturating_sub(RECENT_BATCHES);
         let mut left: Vec<Membership> =

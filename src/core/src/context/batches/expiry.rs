@@ -48,6 +48,7 @@ impl ApplyContext<'_> {
             self.state.changes.delete(RowKey::BatchExpiry(at, id));
             if is_due {
                 self.state.changes.delete(RowKey::Batch(id));
+                self.forget_declaration(&batch);
             } else {
                 self.save_batch(Batch { expires_at: None, ..batch });
                 self.schedule_expiry(id);

@@ -1,4 +1,4 @@
-//! Records the outcomes of jobs in their batches. Only a retry, a rerun or a resubmission removes a failure.
+//! Records the outcomes of jobs in their batches. Only a retry or a successor removes a failure.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -33,6 +33,7 @@ impl ApplyContext<'_> {
     /// Records that a job has finished with this status, or is being deleted. The job must not be counted, and must
     /// still have its dependencies.
     pub fn finish_in_batches(&mut self, job: &Job, status: Status) {
+        self.stop_reading_batches(job);
         let mut memberships = self.batch_memberships(job.id);
         if memberships.is_empty() {
             return;
@@ -165,40 +166,8 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Supersedes the original of a rerun if it failed or was canceled, and returns the memberships for the copy.
-    pub(in crate::context) fn supersede_original(&mut self, id: JobId) -> Vec<Membership> {
-        let Some(job) = self.find_unchecked(id).map(|found| found.job().clone()) else { return Vec::new() };
-        if !(job.has_failed() || job.status() == Status::Canceled) || !self.can_change_job(&job) {
-            return Vec::new();
-        }
-        let (spec, _) = self.spec(id).expect("each job has a spec");
-        let is_live = !job.status().is_final();
-        let memberships = if is_live { self.batch_memberships(id) } else { self.finished_memberships(&job, &spec) };
-        memberships.into_iter().filter(|it| it.is_counted()).map(|it| self.supersede(id, it)).collect()
-    }
-
-    /// Drops a failure from a batch, and returns the membership for the job that takes its place.
-    pub(in crate::context) fn supersede(&mut self, id: JobId, membership: Membership) -> Membership {
-        let is_live = self.live_job(id).is_some();
-        let mut memberships = if is_live { self.batch_memberships(id) } else { self.stored_memberships(id) };
-        self.remove_failure(id, membership);
-        match memberships.iter_mut().find(|it| **it == membership) {
-            Some(own) => own.standing = Standing::Dropped,
-            None if membership.has_result() => {
-                self.edit_batch(membership.batch, |batch| batch.deleted -= 1);
-            }
-            None => {}
-        }
-        if is_live {
-            self.set_memberships(id, &memberships);
-        } else if !memberships.is_empty() {
-            self.state.changes.put(RowKey::Memberships(id), Row::Memberships(memberships));
-        }
-        membership.inherited_from(id)
-    }
-
     /// Removes the outcome of a finished job from a batch, if the job counts as a failure there.
-    fn remove_failure(&mut self, id: JobId, membership: Membership) {
+    pub(super) fn remove_failure(&mut self, id: JobId, membership: Membership) {
         for status in [Status::Error, Status::Canceled] {
             let key = membership.failure_key(id, status);
             let Some(Row::BatchFailure(failure)) = self.read(&key) else { continue };

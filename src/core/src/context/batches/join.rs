@@ -13,7 +13,7 @@ use crate::{
     context::ApplyContext,
     rows::{
         Row, RowKey,
-        batches::{Batch, BatchId, BatchRole, Membership, SHARED_OWNER, Standing},
+        batches::{Batch, BatchId, BatchRole, Membership, Standing},
     },
 };
 
@@ -26,8 +26,22 @@ pub(in crate::context) enum Arrival {
 }
 
 impl ApplyContext<'_> {
+    /// Makes the changes that affect the outcome of a new job's dependencies. Returns the places that the job has taken
+    /// from its original, for [`Self::join_batches`].
+    pub fn prepare_batches(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) -> Vec<Membership> {
+        self.enter_run(spec, origin);
+        self.bind_to_run(id, spec, origin);
+        match origin {
+            Some(Origin::Rerun(original)) if self.state.rules().successors_take_places => {
+                self.copy_bindings(original, id, spec);
+                self.take_places_of(original, id)
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Adds a job that is about to be created to its batches.
-    pub fn join_batches(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
+    pub fn join_batches(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>, places: Vec<Membership>) {
         if !self.state.rules().batches {
             return;
         }
@@ -38,9 +52,7 @@ impl ApplyContext<'_> {
         for membership in inherited.iter_mut().filter(|it| !spec.groups.contains(&self.batch(it.batch).group)) {
             membership.role = BatchRole::Outsider;
         }
-        if let Some(Origin::Rerun(original)) = origin {
-            inherited.extend(self.supersede_original(original));
-        }
+        inherited.extend(places);
         if let Some(key) = &spec.unique {
             for group in &spec.groups {
                 // A job that repairs another user's batch is a guest there, so that it also joins its submitter's batch.
@@ -50,6 +62,7 @@ impl ApplyContext<'_> {
         }
         keep_lowest_ranks(&mut inherited);
         self.complete_memberships(id, spec, inherited);
+        self.leave_run();
     }
 
     /// Updates the batches of a live job whose groups an edit changes.
@@ -69,7 +82,7 @@ impl ApplyContext<'_> {
         if new.groups.contains(&batch.group) {
             return false;
         }
-        let may_change = *batch.owner == *SHARED_OWNER || self.can_change_batch(batch);
+        let may_change = self.can_remove_member(batch);
         !self.state.rules().membership_defines_batches || (old.groups.contains(&batch.group) && may_change)
     }
 
@@ -177,13 +190,13 @@ impl ApplyContext<'_> {
 
     /// Returns whether the job is running, and the request could decide its outcome anyway. Otherwise, any user could
     /// add a failure to another user's batch by naming one of its jobs.
-    fn can_submit_for(&self, id: JobId) -> bool {
+    pub(super) fn can_submit_for(&self, id: JobId) -> bool {
         let holder = self.state.access.holders.get(&id);
         let is_holder = holder.zip(self.token_user()).is_some_and(|(holder, user)| **holder == **user);
         self.live_job(id).is_some_and(|job| job.lease().is_some() && (is_holder || self.can_change_job(job)))
     }
 
-    pub(super) fn can_change_job(&self, job: &Job) -> bool {
+    pub(in crate::context) fn can_change_job(&self, job: &Job) -> bool {
         self.has_queue_access(&job.shape.queue) && self.can_change(job.id)
     }
 
@@ -198,7 +211,8 @@ impl ApplyContext<'_> {
         self.adopt_legacy_totals(group);
         let current = self.current_batch(group, owner).filter(|batch| !self.is_over(batch, how));
         let mut batch = current.unwrap_or_else(|| self.start_batch(id, group, owner));
-        (batch.first_member, batch.is_outdated) = (batch.first_member.min(id), false);
+        batch.first_member = batch.first_member.min(id);
+        batch.is_outdated &= batch.is_replaced;
         if how == Arrival::Work {
             (batch.last_member, batch.has_ended, batch.is_reset) = (batch.last_member.max(Some(id)), false, false);
         }
@@ -208,6 +222,9 @@ impl ApplyContext<'_> {
     }
 
     pub(super) fn current_batch(&self, group: &Arc<str>, owner: &Arc<str>) -> Option<Batch> {
+        if let Some(batch) = self.batches.run_batches.get(group) {
+            return Some(self.batch(*batch));
+        }
         match self.read(&RowKey::CurrentBatch(group.clone(), owner.clone())) {
             Some(Row::Count(batch)) => Some(self.batch(batch)),
             _ => None,
@@ -216,7 +233,8 @@ impl ApplyContext<'_> {
 
     pub(in crate::context) fn is_over(&self, batch: &Batch, how: Arrival) -> bool {
         let has_ended = (batch.has_ended && how == Arrival::Work) || batch.is_idle(self.wall());
-        has_ended && !self.state.dependencies.batches.is_live(batch.id)
+        let is_in_run = self.batches.run_batches.get(&batch.group) == Some(&batch.id);
+        has_ended && !is_in_run && !self.state.dependencies.batches.is_live(batch.id)
     }
 
     /// Makes a new batch the owner's current batch. The caller saves it.

@@ -16,7 +16,7 @@ impl ApplyContext<'_> {
     /// Supersedes the failures with this unique key that are older than job `successor`, and returns their places.
     pub(super) fn supersede_failures(&mut self, group: &Arc<str>, key: &Arc<str>, successor: JobId) -> Vec<Membership> {
         let older = self.failures_with_key(group, key).into_iter().filter(|(failed, _)| *failed < successor);
-        older.map(|(failed, membership)| self.supersede(failed, membership)).collect()
+        older.map(|(failed, membership)| self.give_up_place(failed, membership, Some(successor))).collect()
     }
 
     /// Returns the failures with this unique key in the current batches that the request may change. Older batches are

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `join` | Which batches a job joins, and when a new batch starts |
 //! | `enroll` | How a job that already exists becomes a member |
-//! | `succession` | Which job takes the place of a replaced job |
+//! | `runs` | Which batches a request or a run of a schedule starts |
+//! | `succession` | How a job takes the place of another job |
 //! | `keys` | Which failures a resubmission supersedes |
 //! | `finish` | What a job leaves behind when it finishes, and what a retry or a deletion changes about that |
 //! | `callbacks` | Which batches a dependency waits for |
 //! | `halt` | Which jobs `max_fails` puts on hold |
+//! | `inputs` | Which members retention spares for a callback |
 //! | `expiry` | When the rows of a batch are deleted |
 
 mod callbacks;
@@ -16,11 +18,16 @@ mod enroll;
 mod expiry;
 mod finish;
 mod halt;
+mod inputs;
 mod join;
 mod keys;
+mod runs;
 mod succession;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use raftq_types::{access::Role, ids::JobId};
 
@@ -29,7 +36,7 @@ use crate::{
     context::{ApplyContext, legacy::batch_members::Bequests},
     rows::{
         Row, RowKey,
-        batches::{Batch, BatchId, BatchRole, Membership},
+        batches::{Batch, BatchId, BatchRole, Membership, SHARED_OWNER},
     },
 };
 
@@ -50,6 +57,10 @@ pub struct BatchContext {
     pub(super) bequests: Bequests,
     /// Jobs with a failure limit that have begun to wait.
     arrivals: BTreeSet<JobId>,
+    /// The batches of the run that submits the current job, by group.
+    run_batches: BTreeMap<Arc<str>, BatchId>,
+    /// The last job that submitted jobs and its schedule, so that its spec is read only once.
+    last_sender: Option<(JobId, Option<Arc<str>>)>,
 }
 
 impl ApplyContext<'_> {
@@ -69,6 +80,11 @@ impl ApplyContext<'_> {
         let has_batch = !batches.is_empty();
         batches.into_iter().for_each(|batch| self.save_batch(Batch { has_ended: true, is_reset: true, ..batch }));
         has_batch
+    }
+
+    /// Returns whether the request may take a member out of this batch.
+    fn can_remove_member(&self, batch: &Batch) -> bool {
+        *batch.owner == *SHARED_OWNER || self.can_change_batch(batch)
     }
 
     fn can_change_batch(&self, batch: &Batch) -> bool {

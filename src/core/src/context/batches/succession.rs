@@ -1,16 +1,26 @@
-//! Transfers a replaced job's batch memberships and waiting steps to the successor. Applies since feature level 13.
+//! Lets a job take the place of another job in batches and in waiting steps. Applies since feature level 13.
 //!
-//! The transfer happens when the replaced job fails or is canceled, not when the successor is submitted. Otherwise, a
-//! steady stream of debounced submissions would keep a callback waiting although every job succeeds.
+//! A rerun, a corrected row and a resubmitted key take the place immediately. A debounced job hands it over only when
+//! that job fails or is canceled. Otherwise, a steady stream of debounced submissions would keep a callback waiting
+//! although every job succeeds.
 
-use raftq_types::{ids::JobId, job::Job, workflow::Child};
+use std::sync::Arc;
+
+use raftq_types::{
+    command::MemberReplacement,
+    ids::JobId,
+    job::{Job, Status},
+    refusal::Refusal,
+    totals::Ends,
+    workflow::Child,
+};
 
 use crate::{
-    context::ApplyContext,
+    context::{ApplyContext, authorized_job::AuthorizedJob},
     query::waiters::Waiters,
     rows::{
-        Row,
-        batches::{Membership, Standing},
+        Row, RowKey,
+        batches::{BatchId, Membership, Standing},
     },
     state::workflows::ChildSlot,
 };
@@ -19,6 +29,95 @@ use crate::{
 const SUCCESSORS_MAX: usize = 64;
 
 impl ApplyContext<'_> {
+    /// Takes a job out of a batch, whatever its status, and returns the membership for the job that takes its place.
+    pub(in crate::context) fn give_up_place(
+        &mut self,
+        id: JobId,
+        membership: Membership,
+        successor: Option<JobId>,
+    ) -> Membership {
+        let is_live = self.live_job(id).is_some();
+        let mut memberships = if is_live { self.batch_memberships(id) } else { self.stored_memberships(id) };
+        self.remove_failure(id, membership);
+        let is_final = self.state.rules().successors_take_places;
+        match memberships.iter_mut().find(|it| **it == membership) {
+            Some(own) => own.standing = if is_final { Standing::Replaced } else { Standing::Dropped },
+            None if membership.has_result() => self.edit_batch(membership.batch, |batch| batch.deleted -= 1),
+            None => {}
+        }
+        if is_live {
+            self.set_memberships(id, &memberships);
+        } else if !memberships.is_empty() {
+            self.state.changes.put(RowKey::Memberships(id), Row::Memberships(memberships));
+        }
+        if is_final {
+            self.uncount_success(id, membership);
+            successor.inspect(|successor| self.record_successor(id, *successor));
+        }
+        membership.inherited_from(id)
+    }
+
+    /// Returns the places of a rerun's original for the copy. If a successor holds them by now, that job gives them up.
+    pub(super) fn take_places_of(&mut self, original: JobId, copy: JobId) -> Vec<Membership> {
+        let Some(job) = self.changeable_job(original) else { return Vec::new() };
+        let own = self.memberships_of(&job);
+        let mut places = self.give_up_places(&job, own.clone(), copy);
+        if let Some(current) = self.current_job(&job).and_then(|id| self.changeable_job(id)) {
+            let mut passed_on = self.memberships_of(&current);
+            passed_on.retain(|it| own.iter().any(|own| own.batch == it.batch));
+            places.extend(self.give_up_places(&current, passed_on, copy));
+        }
+        self.record_successor(original, copy);
+        places
+    }
+
+    /// Lets one member of the user's current batch take the place of another, or removes a member. Returns whether the
+    /// old job was current. Several jobs can take the same place, so that a callback waits for all of them.
+    ///
+    /// Either job can belong to another user, because a unique key may have found it.
+    pub fn replace_member(&mut self, group: &Arc<str>, replacement: MemberReplacement) -> Result<bool, Refusal> {
+        let MemberReplacement { old, new } = replacement;
+        let owner = self.state.batch_owner(Some(&self.principal)).into();
+        let batch = self.current_batch(group, &owner).filter(|batch| self.can_remove_member(batch));
+        let batch = batch.ok_or(Refusal::NotFound { id: old })?.id;
+        let membership = self.membership_in(old, batch)?;
+        if let Some(new) = new {
+            self.membership_in(new, batch)?;
+        }
+        if new == Some(old) {
+            return Ok(false);
+        }
+        if membership.is_counted() {
+            let successor = new.filter(|_| self.can_change(old));
+            self.give_up_place(old, membership, successor);
+        }
+        if let Some(new) = new {
+            let (spec, _) = self.spec(new).expect("each job has a spec");
+            self.take_place(new, &spec, membership.inherited_from(old));
+        }
+        Ok(membership.is_counted())
+    }
+
+    /// Moves the steps that wait for a live job to its successor. If the budget runs out, the other steps keep waiting
+    /// for the job, and follow the successor unless the job succeeds.
+    pub fn hand_over_steps(&mut self, id: JobId) {
+        if self.live_job(id).is_none_or(|job| job.extras().place_taken_by.is_none()) {
+            return;
+        }
+        let slots: Vec<ChildSlot> = self.state.waits.slots_of(id).collect();
+        for slot in slots {
+            if !self.has_budget() {
+                return;
+            }
+            self.follow_successor(slot);
+        }
+    }
+
+    /// Returns the job that holds this job's place by now, or `None` if there is no successor or one was deleted.
+    pub fn current_job(&self, job: &Job) -> Option<JobId> {
+        self.last_successor(job, |job| job.extras().place_taken_by.or_else(|| direct_successor(job)))
+    }
+
     /// Transfers a live job's memberships to the job's successor, if there is one.
     pub fn hand_over_batches(&mut self, id: JobId) {
         if let Some(successor) = self.live_job(id).and_then(|job| self.successor(job)) {
@@ -40,7 +139,7 @@ impl ApplyContext<'_> {
         let (spec, _) = self.spec(successor).expect("each job has a spec");
         for membership in memberships.iter_mut().filter(|it| it.is_counted()) {
             self.take_place(successor, &spec, membership.inherited_from(id));
-            membership.standing = Standing::Dropped;
+            membership.standing = Standing::Replaced;
         }
         memberships
     }
@@ -53,7 +152,7 @@ impl ApplyContext<'_> {
         }
         let (step, index) = slot;
         let successor =
-            self.find_unchecked(self.state.waits.child(slot).id).and_then(|found| self.successor(found.job()));
+            self.find_unchecked(self.state.waits.child(slot).id).and_then(|found| self.current_job(found.job()));
         let Some(successor) = successor.filter(|successor| self.can_await(step.job, *successor)) else { return false };
         // Someone else submitted the successor, so it is neither canceled nor retried with the parent.
         let child = Child { id: successor, is_owned: false };
@@ -68,14 +167,67 @@ impl ApplyContext<'_> {
 
     /// Returns the last job in the chain of replacements, or `None` if there is no successor or one was deleted.
     pub(super) fn successor(&self, job: &Job) -> Option<JobId> {
-        let mut id = direct_successor(job).filter(|_| self.state.rules().successors_take_places)?;
+        self.last_successor(job, direct_successor)
+    }
+
+    fn last_successor(&self, job: &Job, next_of: impl Fn(&Job) -> Option<JobId>) -> Option<JobId> {
+        let mut id = next_of(job).filter(|_| self.state.rules().successors_take_places)?;
         for _ in 0..SUCCESSORS_MAX {
-            match direct_successor(self.find_unchecked(id)?.job()) {
+            match next_of(self.find_unchecked(id)?.job()) {
                 Some(next) => id = next,
                 None => return Some(id),
             }
         }
         None
+    }
+
+    /// A job that has not failed stays in the batches of other users, who may rely on its result.
+    fn give_up_places(&mut self, job: &Job, mut memberships: Vec<Membership>, successor: JobId) -> Vec<Membership> {
+        let is_repair = job.has_failed() || job.status() == Status::Canceled;
+        memberships.retain(|it| it.is_counted() && (is_repair || self.can_remove_member(&self.batch(it.batch))));
+        memberships.into_iter().map(|it| self.give_up_place(job.id, it, Some(successor))).collect()
+    }
+
+    fn changeable_job(&self, id: JobId) -> Option<Job> {
+        self.find_unchecked(id).map(|found| found.job().clone()).filter(|job| self.can_change_job(job))
+    }
+
+    fn membership_in(&mut self, id: JobId, batch: BatchId) -> Result<Membership, Refusal> {
+        let job = self.find_unchecked(id).map(|found| found.job().clone());
+        let memberships = job.map(|job| self.memberships_of(&job)).unwrap_or_default();
+        memberships.into_iter().find(|it| it.batch == batch && it.is_in_group()).ok_or(Refusal::NotFound { id })
+    }
+
+    fn memberships_of(&mut self, job: &Job) -> Vec<Membership> {
+        if !job.status().is_final() {
+            return self.batch_memberships(job.id);
+        }
+        let (spec, _) = self.spec(job.id).expect("each job has a spec");
+        self.finished_memberships(job, &spec)
+    }
+
+    fn uncount_success(&mut self, id: JobId, membership: Membership) {
+        let Some(job) = self.finished_job(id).filter(|job| job.status() == Status::Success) else { return };
+        if membership.is_in_group() {
+            self.edit_batch(membership.batch, |batch| {
+                batch.finished.get_mut(&job.shape.queue).expect("the job was counted").uncount(Status::Success);
+                batch.finished.retain(|_, ends| *ends != Ends::default());
+            });
+        }
+    }
+
+    /// Only a newer job is recorded, so that a chain of successors has no cycle.
+    fn record_successor(&mut self, id: JobId, successor: JobId) {
+        if successor <= id {
+            return;
+        }
+        if self.live_job(id).is_some() {
+            self.change_silently(AuthorizedJob::system(id), |job, _| job.extras_mut().place_taken_by = Some(successor));
+        } else if let Some(mut ended) = self.finished_row(id) {
+            ended.job.extras_mut().place_taken_by = Some(successor);
+            let key = if ended.job.archived { RowKey::Archived(id) } else { RowKey::Ended(id) };
+            self.state.changes.put(key, ended.into());
+        }
     }
 
     /// Returns whether the parent's submitter can see job `id`, and waiting for that job would not create a cycle.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     ids::JobId,
-    job::{Origin, Spec},
+    job::{Origin, Spec, Status},
 };
 
 use crate::{
@@ -34,12 +34,24 @@ impl ApplyContext<'_> {
         if let Some(key) = &spec.unique {
             for group in &spec.groups {
                 if let Some(&(failed, membership)) = self.failures_with_key(group, key).first() {
-                    inherited.push(self.supersede(failed, membership));
+                    inherited.push(self.give_up_place(failed, membership, None));
                 }
             }
         }
         keep_lowest_ranks(&mut inherited);
         self.complete_memberships_by_spec(id, spec, inherited);
+    }
+
+    /// Supersedes the original of a rerun if it failed or was canceled, and returns the memberships for the copy.
+    fn supersede_original(&mut self, id: JobId) -> Vec<Membership> {
+        let Some(job) = self.find_unchecked(id).map(|found| found.job().clone()) else { return Vec::new() };
+        if !(job.has_failed() || job.status() == Status::Canceled) || !self.can_change_job(&job) {
+            return Vec::new();
+        }
+        let (spec, _) = self.spec(id).expect("each job has a spec");
+        let is_live = !job.status().is_final();
+        let memberships = if is_live { self.batch_memberships(id) } else { self.finished_memberships(&job, &spec) };
+        memberships.into_iter().filter(|it| it.is_counted()).map(|it| self.give_up_place(id, it, None)).collect()
     }
 
     pub(in crate::context) fn bequeath(&mut self, id: JobId, memberships: Vec<Membership>, successor: JobId) {

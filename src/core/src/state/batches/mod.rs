@@ -81,6 +81,8 @@ pub struct BatchIndex {
     pub due: WorkList,
     /// Batches that have had a failure since their failure limits were checked.
     pub halting: WorkList,
+    /// The IDs of the callbacks that have ended, and whose inputs retention still spares.
+    pub ended_readers: WorkList,
 }
 
 impl Activity {
@@ -114,6 +116,7 @@ impl BatchIndex {
     pub fn load_work(&mut self, rows: &dyn RowReader) {
         self.due = WorkList::load(rows, RowKey::DueBatches);
         self.halting = WorkList::load(rows, RowKey::HaltingBatches);
+        self.ended_readers = WorkList::load(rows, RowKey::EndedReaders);
     }
 
     pub fn store(&mut self, changes: &mut RowChanges) {
@@ -126,10 +129,11 @@ impl BatchIndex {
     pub fn store_work(&mut self, changes: &mut RowChanges) {
         self.due.store(changes, RowKey::DueBatches);
         self.halting.store(changes, RowKey::HaltingBatches);
+        self.ended_readers.store(changes, RowKey::EndedReaders);
     }
 
     pub fn has_work(&self) -> bool {
-        !self.due.pending.is_empty() || !self.halting.pending.is_empty()
+        !self.due.pending.is_empty() || !self.halting.pending.is_empty() || !self.ended_readers.pending.is_empty()
     }
 
     /// Adds a membership of a job that is currently not counted.

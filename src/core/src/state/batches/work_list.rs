@@ -1,4 +1,4 @@
-//! A set of batches that have pending work.
+//! A set of batches or jobs that have pending work.
 
 use std::collections::BTreeSet;
 

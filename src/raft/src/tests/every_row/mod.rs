@@ -2,6 +2,7 @@
 //! rows, also after a restart.
 
 mod inventory;
+mod runs;
 
 use raftq_core::State;
 use raftq_types::{
@@ -53,9 +54,20 @@ const UNSET_FIELDS: [&str; 22] = [
     ".WorkerAndMore[].failure_streak.Some.rests_until",
 ];
 
-/// These kinds of rows exist only while work exceeds the budget of an entry, or at an older level.
-const UNWRITTEN_KINDS: [&str; 8] =
-    ["Waking", "Orphan", "PendingOutcome", "Halting", "DueBatches", "HaltingBatches", "GroupTotals", "Turn"];
+/// These kinds of rows exist only while work exceeds the budget of an entry, after a retention period, or at an older
+/// level.
+const UNWRITTEN_KINDS: [&str; 10] = [
+    "RetainedInput",
+    "EndedReaders",
+    "Waking",
+    "Orphan",
+    "PendingOutcome",
+    "Halting",
+    "DueBatches",
+    "HaltingBatches",
+    "GroupTotals",
+    "Turn",
+];
 
 fn json() -> Json {
     Json("{}".into())
@@ -423,6 +435,7 @@ async fn fill(leader: &Node) {
     take_turns(leader).await;
     workflow(leader).await;
     batches(leader).await;
+    runs::submit_from_run(leader).await;
     devices(leader).await;
     tokens(leader).await;
     let parent = spec(|spec| spec.unique = Some("done".into()));

@@ -5,7 +5,7 @@
 
 use axum::{extract::Request, response::Response};
 use raftq_api::{
-    BulkRequest, JobId, Nothing, RerunRequest, WorkerRequest,
+    BulkRequest, JobId, Nothing, RerunRequest, StartBatchRequest, WorkerRequest,
     endpoints::{EditRequest, Endpoint, OctetStream, TextBody},
 };
 
@@ -99,6 +99,7 @@ impl RequestArgument<OctetStream> for Request {}
 impl RequestArgument<BulkRequest> for ApiRequest {}
 impl RequestArgument<EditRequest> for ApiRequest {}
 impl RequestArgument<RerunRequest> for ApiRequest {}
+impl RequestArgument<StartBatchRequest> for ApiRequest {}
 impl RequestArgument<WorkerRequest> for ApiRequest {}
 
 impl<T> HandlerResult<T> for Result<JsonResponse<T>, ApiError> {}

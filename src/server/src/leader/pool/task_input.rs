@@ -1,7 +1,7 @@
 //! Reads the inputs of a granted op's command from the job's rows.
 
 use raftq_core::rows::{Row, RowKey, RowReader};
-use raftq_types::job::Payload;
+use raftq_types::{ids::WallMs, job::Payload};
 use raftq_worker::{
     ClusterAccess, RunPermit, Task,
     leases::{
@@ -18,6 +18,7 @@ pub struct TaskInput {
     environment: Option<String>,
     keep_output: bool,
     grace_ms: Option<u64>,
+    scheduled_at: WallMs,
     checkpoint: Option<Vec<u8>>,
     results: Option<String>,
 }
@@ -25,7 +26,7 @@ pub struct TaskInput {
 impl TaskInput {
     /// `None` if the job has been deleted, and its rows with it.
     pub fn read(rows: &dyn RowReader, grant: LeaseGrant, write_result: ResultSerializer) -> Option<Self> {
-        let (spec, _) = rows.get(&RowKey::Spec(grant.job))?.into_spec()?;
+        let (spec, submitted_at) = rows.get(&RowKey::Spec(grant.job))?.into_spec()?;
         let checkpoint = match rows.get(&RowKey::Checkpoint(grant.job)) {
             Some(Row::Json(json)) => Some(checkpoint_to_bytes(&json.0)),
             _ => None,
@@ -47,6 +48,7 @@ impl TaskInput {
             environment,
             keep_output: spec.keep_output,
             grace_ms: spec.policy.grace_ms,
+            scheduled_at: spec.scheduled_at(submitted_at.clocks.wall),
             checkpoint,
             results: encode_earlier_results(&earlier),
         })
@@ -68,6 +70,7 @@ impl TaskInput {
             keep_output: self.keep_output,
             needs_ram_mb: grant.needs.ram_mb,
             grace_ms: self.grace_ms,
+            scheduled_at: Some(self.scheduled_at),
             permit: RunPermit::Leadership,
         }
     }

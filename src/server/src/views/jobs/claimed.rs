@@ -95,16 +95,9 @@ fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails, s
     }
 }
 
-/// Returns when the job was meant to start. Retries and waiting in the queue do not change this time.
 fn scheduled_at(rows: &dyn RowReader, job: &Job, spec: &Spec) -> WallMs {
-    match spec.when {
-        StartTime::Now => spec.slot.unwrap_or(job.received_at),
-        StartTime::Delay(delay_ms) => {
-            let base = spec.slot.unwrap_or_else(|| last_submitted_at(rows, job));
-            WallMs(base.0.saturating_add(delay_ms))
-        }
-        StartTime::RunAt(at) => at,
-    }
+    let has_delay = matches!(spec.when, StartTime::Delay(_));
+    spec.scheduled_at(if has_delay { last_submitted_at(rows, job) } else { job.received_at })
 }
 
 /// A submission that replaces a job restarts its delay, and only the spec's row has that time.

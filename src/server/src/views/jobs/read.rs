@@ -6,15 +6,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use raftq_api::{Blocker, Field, Inherited, JobDetails, JobParts, Source, StatusName};
 use raftq_core::{
     State,
-    rows::{
-        FinishedJob, Row, RowKey, RowReader,
-        batches::{Standing, read_memberships},
-    },
+    rows::{FinishedJob, Row, RowKey, RowReader, batches::read_memberships},
 };
 use raftq_raft::{PinnedRows, ReadGuard, StateView};
 use raftq_types::{
     ids::JobId,
-    job::{Job, Json, LogLine, Reason, Spec},
+    job::{Job, Json, LogLine, Reason, Spec, Status},
 };
 
 use super::wait_reasons;
@@ -138,9 +135,11 @@ pub fn load_fields(rows: &dyn RowReader, parts: &mut JobParts, fields: &[Field])
     }
 }
 
-/// Returns whether another job has taken over a failed job's place in a batch. A retry would count the work twice.
+/// Returns whether another job has taken over a failed or canceled job's place in a batch. A retry would do the work
+/// twice.
 pub fn is_superseded(rows: &dyn RowReader, job: &Job) -> bool {
-    job.has_failed() && read_memberships(rows, job.id).iter().any(|it| it.standing == Standing::Dropped)
+    let is_unsuccessful = job.has_failed() || job.status() == Status::Canceled;
+    is_unsuccessful && read_memberships(rows, job.id).iter().any(|it| it.is_superseded(job))
 }
 
 pub fn stored_spec(rows: &dyn RowReader, id: JobId) -> Option<Arc<Spec>> {

@@ -10,7 +10,7 @@ use raftq_types::{
     job::{JobRef, Status},
 };
 
-use super::{page::PageBudget, read};
+use super::{page::PageBudget, read, select::current_members};
 use crate::views::read_scope::ReadScope;
 
 /// The number of group members that are read at a time.
@@ -48,6 +48,8 @@ pub struct ResultReader<'a> {
     dependent: Option<JobId>,
     /// The user whose batches the names of groups refer to.
     user: Option<Box<str>>,
+    /// The job that sends the request.
+    sender: Option<JobId>,
     budget: PageBudget,
     examined: usize,
     page: ResultPage,
@@ -60,14 +62,15 @@ impl<'a> ResultReader<'a> {
             scope,
             dependent: None,
             user: None,
+            sender: None,
             budget: PageBudget::new(limit),
             examined: 0,
             page: ResultPage::default(),
         }
     }
 
-    pub fn group(self, name: &str, user: &str, from: ResultCursor) -> ResultPage {
-        Self { user: Some(user.into()), ..self }.build(&[JobRef::Group(name.into())], from)
+    pub fn group(self, name: &str, user: &str, sender: Option<JobId>, from: ResultCursor) -> ResultPage {
+        Self { user: Some(user.into()), sender, ..self }.build(&[JobRef::Group(name.into())], from)
     }
 
     /// Lists the dependencies of the job's current op and its earlier ops.
@@ -127,13 +130,13 @@ impl<'a> ResultReader<'a> {
     }
 
     fn members(&self, name: &Arc<str>) -> ResultMembers {
-        self.view.with_state(|reading| {
-            let (state, rows, user) = (reading.state(), &**reading.rows(), self.user.as_deref());
-            match self.dependent {
-                Some(id) => state.awaited_members(rows, name, id, user),
-                None => state.group_members(rows, name, user),
+        let user = self.user.as_deref();
+        match self.dependent {
+            Some(id) => {
+                self.view.with_state(|reading| reading.state().awaited_members(&**reading.rows(), name, id, user))
             }
-        })
+            None => current_members(self.view, name, user, self.sender),
+        }
     }
 
     fn describe_member(&self, rows: &dyn RowReader, name: &Arc<str>, mut parts: JobDetails) -> Option<ResultRecord> {

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use csv::{ReaderBuilder, StringRecord};
 
-use super::{Cell, CellValue, LineCounter, Row, SyntaxError, Table};
+use super::{Cell, CellValue, LineCounter, Row, SyntaxError, Table, non_data};
+use crate::output::formulas;
 
 /// The delimiters, most distinctive first. A table with semicolons often has commas in its names and numbers.
 pub const DELIMITERS: &[u8] = b"\t;,";
@@ -31,8 +32,11 @@ struct Header {
 /// Parses a table whose first record names the columns. Its delimiter is one of `candidates`, unless it declares one.
 pub fn parse(text: &str, candidates: &[u8]) -> Result<Table, SyntaxError> {
     let (delimiter, text) = declared_delimiter(text).unwrap_or_else(|| (detect_delimiter(text, candidates), text));
-    let (mut table, mut records) = (Table::default(), records(text, delimiter));
+    let (mut table, mut records) = (Table::default(), records(text, delimiter).peekable());
     let Some(names) = records.next().transpose()? else { return Ok(table) };
+    if let Some(Ok(next)) = records.peek() {
+        non_data::check_title(names.line, &names.texts(), &next.texts())?;
+    }
     let header = Header::parse(&names, &mut table)?;
     let (mut short_line, mut unnamed) = (None, BTreeSet::new());
     for record in records {
@@ -45,12 +49,19 @@ pub fn parse(text: &str, candidates: &[u8]) -> Result<Table, SyntaxError> {
             .extend(fields.filter(|((_, field), column)| column.is_none() && !field.is_blank()).map(|((at, _), _)| at));
         table.add_row(header.parse_row(&record)?)?;
     }
+    non_data::check_rows(&table)?;
     table.warnings.extend(unnamed.into_iter().map(|at| format!("ignored column {at}, which has no name")));
     table.warnings.extend(
         short_line.map(|line| format!("line {line} has fewer values than the header, so its last columns are empty")),
     );
     table.warnings.extend(decimal_comma_warning(&table.rows).filter(|_| delimiter != b','));
     Ok(table)
+}
+
+impl Record {
+    fn texts(&self) -> Vec<&str> {
+        self.fields.iter().map(|field| field.text.trim()).collect()
+    }
 }
 
 impl Field {
@@ -66,11 +77,11 @@ impl Header {
         let is_padded = record.fields.iter().any(|field| !field.is_blank() && field.text.starts_with(' '));
         let mut header = Self { columns: Vec::new(), is_padded };
         for field in &record.fields {
-            let name = header.value(field, line)?.trim();
-            if table.columns.iter().any(|known| known == name) {
+            let name = formulas::restore(header.value(field, line)?.trim());
+            if table.columns.contains(&name) {
                 return Err(SyntaxError { line, what: format!("two columns are named `{name}`; rename one of them") });
             }
-            header.columns.push((!name.is_empty()).then(|| table.add_column(name.to_owned(), line)).transpose()?);
+            header.columns.push((!name.is_empty()).then(|| table.add_column(name, line)).transpose()?);
         }
         if table.columns.iter().all(|name| name.parse::<f64>().is_ok_and(f64::is_finite)) {
             table.warnings.push(format!("line {line} has only numbers, but it names the columns and gets no job"));
@@ -91,7 +102,7 @@ impl Header {
         for (at, column) in self.columns.iter().enumerate() {
             let Some(column) = *column else { continue };
             let text = fields.get(at).map_or(Ok(""), |field| self.value(field, *line))?;
-            cells.push(Cell { column, value: CellValue::Text(text.to_owned()) });
+            cells.push(Cell { column, value: CellValue::Text(formulas::restore(text)) });
         }
         Ok(Row { line: *line, cells })
     }

@@ -2,40 +2,49 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use raftq_api::{Inherited, Spec, command_key, inherited, near, whole_key};
+use raftq_api::{Inherited, Spec, command_key, inherited, whole_key};
 use raftq_types::job::Json;
 use serde_json::{json, value::RawValue};
 
-use super::{
-    Cell, CellValue, Row, Table,
-    placeholders::{self, Segment, VARIABLE_PREFIX, is_name_char, shell_text_position, variable_name},
-};
+use super::{Cell, CellValue, Row, Table};
 use crate::{
     error::CliError,
     parse::input::InputFile,
     spec_args::{
-        INDEX_VARIABLE, SpecArgs, SpecTemplate, cwd::resolve_working_dir, expand_index,
+        INDEX_VARIABLE, RowRequest, SpecArgs, SpecTemplate,
+        cwd::resolve_working_dir,
+        expand_index,
+        placeholders::{self, Segment, VARIABLE_PREFIX, has_placeholder, shell_text_position, variable_name},
         resolve_program::resolve_program,
     },
 };
 
+/// The number of columns that an error lists.
+const COLUMNS_LISTED_MAX: usize = 10;
+
 pub struct TableJobs {
     pub template: SpecTemplate,
-    table: Table,
-    /// The variable of each column.
-    variables: Vec<String>,
+    pub(super) table: Table,
+    /// The index of each row, and the number of earlier rows with the same values.
+    pub(super) identities: Vec<RowIdentity>,
+    requests: Vec<RowRequest>,
     /// `--cwd`, if it has a placeholder. The template's absolute path also contains text that the user did not write.
     varying_directory: Option<String>,
     /// Present if the jobs get unique keys.
     keys: Option<KeyContext>,
 }
 
+/// What distinguishes a row besides its values.
+#[derive(Clone, Copy)]
+pub(super) struct RowIdentity {
+    pub index: u64,
+    pub repetition: u64,
+}
+
 struct KeyContext {
     /// The working directory with all links resolved.
     directory: String,
     inherited: Option<Inherited>,
-    /// For each row, the number of earlier rows with the same values.
-    repetitions: Vec<u64>,
 }
 
 impl TableJobs {
@@ -44,16 +53,18 @@ impl TableJobs {
     }
 
     pub(super) fn new(table: Table, flags: SpecArgs) -> Result<Self, CliError> {
-        let variables = variables(&table.columns)?;
+        check_variables(&table.columns)?;
         let directory = resolve_working_dir(flags.cwd())?.resolved;
-        let varying_directory = flags.cwd().filter(|cwd| has_placeholder(cwd, &table)).map(str::to_owned);
-        let template = SpecTemplate::grouped(flags.into_spec()?, "table");
+        let varying_directory = flags.cwd().filter(|cwd| has_placeholder(cwd, &table.columns)).map(str::to_owned);
+        let (spec, requests) = flags.into_table_spec()?;
+        let template = SpecTemplate::grouped(spec, "table");
         let keys = template.spec.unique.is_some().then(|| KeyContext {
             directory,
             inherited: template.environment.as_ref().and_then(|env| inherited(&Json(json!(env).to_string().into()))),
-            repetitions: repetitions(&table.rows),
         });
-        Ok(Self { template, table, variables, varying_directory, keys })
+        let jobs = Self { template, identities: identities(&table), table, requests, varying_directory, keys };
+        jobs.check_placeholders()?;
+        Ok(jobs)
     }
 
     pub fn count(&self) -> usize {
@@ -67,13 +78,19 @@ impl TableJobs {
 
     /// Returns the spec of the row at this position. Fails if the row lacks a value that a placeholder requires.
     pub fn spec(&self, position: usize) -> Result<Spec, String> {
-        let (row, index, shared) = (&self.table.rows[position], position as u64 + 1, &self.template.spec);
-        let fill = |text: &str| self.substitute(text, row, str::to_owned, str::to_owned);
-        let fill_output =
-            |path: &str| self.substitute(path, row, |text| expand_index(text, index), |value| value.replace('%', "%%"));
+        self.spec_of(&self.table, &self.table.rows[position], self.identities[position])
+    }
+
+    /// Like [`Self::spec`], for a row of any table.
+    pub(super) fn spec_of(&self, table: &Table, row: &Row, identity: RowIdentity) -> Result<Spec, String> {
+        let (index, shared) = (identity.index, &self.template.spec);
+        let fill = |text: &str| table.substitute(text, row, str::to_owned, str::to_owned);
+        let fill_output = |path: &str| {
+            table.substitute(path, row, |text| expand_index(text, index), |value| value.replace('%', "%%"))
+        };
         let mut spec = Spec {
             index: i64::try_from(index).ok(),
-            params: Some(self.params(row)),
+            params: Some(table.params(row)),
             name: shared.name.as_deref().map(fill).transpose()?.map(Into::into),
             env_file: shared.env_file.as_deref().map(fill).transpose()?,
             stdin_file: shared.stdin_file.as_deref().map(fill).transpose()?,
@@ -81,11 +98,16 @@ impl TableJobs {
             stderr_file: shared.stderr_file.as_deref().map(fill_output).transpose()?,
             ..shared.clone()
         };
+        for request in &self.requests {
+            request.parse(&fill(&request.template)?)?.apply(&mut spec);
+        }
         let env = spec.env.get_or_insert_default();
         for value in env.values_mut() {
             *value = fill(value)?;
         }
-        env.extend(row.cells.iter().map(|cell| (self.variables[cell.column].clone(), cell.value.text().to_owned())));
+        env.extend(
+            row.cells.iter().map(|cell| (variable_name(&table.columns[cell.column]), cell.value.text().to_owned())),
+        );
         env.insert(INDEX_VARIABLE.to_owned(), index.to_string());
 
         let directory = self.varying_directory.as_deref().map(fill).transpose()?;
@@ -106,30 +128,76 @@ impl TableJobs {
         }
         if let Some(keys) = &self.keys {
             let resolved = directory.as_ref().map_or(&keys.directory, |directory| &directory.resolved);
-            spec.unique = Some(keys.row_key(&spec, position, resolved).into());
+            spec.unique = Some(keys.row_key(&spec, identity.repetition, resolved).into());
         }
         Ok(spec)
     }
 
     /// Returns hints about the file, and about references to columns that will not work.
     pub fn warnings(&self) -> Vec<String> {
-        let spec = &self.template.spec;
-        let mut arguments: Vec<&str> = spec.argv.iter().flatten().map(String::as_str).collect();
-        let in_argv = spec.argv.as_deref().and_then(shell_text_position).map(|at| arguments.remove(at));
-        let paths = [&spec.cwd, &spec.env_file, &spec.stdin_file, &spec.stdout_file, &spec.stderr_file];
-        let filled = arguments
-            .into_iter()
-            .chain(paths.into_iter().flatten().chain(spec.env.iter().flat_map(BTreeMap::values)).map(String::as_str))
-            .chain(spec.name.as_deref());
+        let (spec, columns) = (&self.template.spec, &self.table.columns);
         let labels = spec.groups.iter().chain(&spec.queue).chain(&spec.tenant).map(|label| &**label);
         let fixed = labels.chain(spec.limits.iter().chain(&spec.comment).map(|text| &**text));
 
-        let mut hints: BTreeSet<String> = filled.flat_map(|text| self.unknown_placeholder_warnings(text)).collect();
-        hints.extend(spec.shell.as_deref().or(in_argv).into_iter().flat_map(|text| self.shell_warnings(text)));
-        hints.extend(fixed.filter(|text| has_placeholder(text, &self.table)).map(|text| {
-            format!("`{text}` is used as written, because only the command, --name, --env and paths take placeholders")
+        let mut hints = BTreeSet::new();
+        hints.extend(self.filled_texts().flat_map(|text| placeholders::unknown_name_warnings(text, columns)));
+        hints.extend(self.shell_text().into_iter().flat_map(|text| placeholders::shell_warnings(text, columns)));
+        hints.extend(fixed.filter(|text| has_placeholder(text, columns)).map(|text| {
+            format!(
+                "`{text}` is used as written, because only the command, --name, --env, paths and resource requests \
+                 take placeholders"
+            )
         }));
         self.table.warnings.iter().cloned().chain(hints).collect()
+    }
+
+    /// Rejects a command that has placeholders, but would receive none of the table's values.
+    fn check_placeholders(&self) -> Result<(), CliError> {
+        let columns = &self.table.columns;
+        let uses_table = self.filled_texts().any(|text| has_placeholder(text, columns))
+            || self.filled_texts().chain(self.shell_text()).any(|text| text.contains(VARIABLE_PREFIX));
+        let unknown = self.filled_texts().flat_map(|text| placeholders::unknown_names(text, columns)).next();
+        let Some(name) = unknown.filter(|_| !uses_table && !columns.is_empty()) else { return Ok(()) };
+        let listed: Vec<String> = columns.iter().take(COLUMNS_LISTED_MAX).map(|name| format!("`{name}`")).collect();
+        let more = if columns.len() > COLUMNS_LISTED_MAX { " and more" } else { "" };
+        let hint = match placeholders::suggestion(name, columns) {
+            suggestion if !suggestion.is_empty() => suggestion,
+            _ => "; start the table with a row of column names and use them as in `{file}`, or use --shell to keep \
+                  the braces"
+                .to_owned(),
+        };
+        Err(CliError::usage(format!(
+            "cannot use the table: `{{{name}}}` matches none of its columns ({}{more}){hint}",
+            listed.join(", ")
+        )))
+    }
+
+    /// Returns the texts in which placeholders are replaced.
+    fn filled_texts(&self) -> impl Iterator<Item = &str> {
+        let spec = &self.template.spec;
+        let shell_text = spec.argv.as_deref().and_then(shell_text_position);
+        let arguments = spec.argv.iter().flatten().enumerate().filter(move |(at, _)| Some(*at) != shell_text);
+        let paths = [&spec.cwd, &spec.env_file, &spec.stdin_file, &spec.stdout_file, &spec.stderr_file];
+        arguments
+            .map(|(_, word)| word)
+            .chain(paths.into_iter().flatten())
+            .chain(spec.env.iter().flat_map(BTreeMap::values))
+            .chain(self.requests.iter().map(|request| &request.template))
+            .map(String::as_str)
+            .chain(spec.name.as_deref())
+    }
+
+    fn shell_text(&self) -> Option<&str> {
+        let spec = &self.template.spec;
+        let in_argv = spec.argv.as_deref().and_then(|argv| argv.get(shell_text_position(argv)?));
+        spec.shell.as_ref().or(in_argv).map(String::as_str)
+    }
+}
+
+impl Table {
+    /// Returns a row's values by column name.
+    pub(super) fn values<'t>(&'t self, row: &'t Row) -> BTreeMap<&'t str, &'t str> {
+        row.cells.iter().map(|cell| (self.columns[cell.column].as_str(), cell.value.text())).collect()
     }
 
     /// Replaces the placeholders in one pass, so that a value is never searched for placeholders.
@@ -144,16 +212,16 @@ impl TableJobs {
             Segment::Literal(text) => Ok(map_literal(text)),
             Segment::Column(column) => match row.cells.iter().find(|cell| cell.column == column) {
                 Some(cell) => Ok(map_value(cell.value.text())),
-                None => Err(format!("the row has no value for `{{{}}}`", self.table.columns[column])),
+                None => Err(format!("the row has no value for `{{{}}}`", self.columns[column])),
             },
         };
-        placeholders::split(text, &self.table.columns).into_iter().map(fill).collect()
+        placeholders::split(text, &self.columns).into_iter().map(fill).collect()
     }
 
     /// Writes the object by hand, which preserves the order of the columns and the spelling of numbers.
     fn params(&self, row: &Row) -> Box<RawValue> {
         let member = |cell: &Cell| {
-            let name = json!(self.table.columns[cell.column]);
+            let name = json!(self.columns[cell.column]);
             match &cell.value {
                 CellValue::Text(text) => format!("{name}:{}", json!(text)),
                 CellValue::Json(json) => format!("{name}:{json}"),
@@ -162,82 +230,41 @@ impl TableJobs {
         let members: Vec<String> = row.cells.iter().map(member).collect();
         RawValue::from_string(format!("{{{}}}", members.join(","))).expect("each member is valid JSON")
     }
-
-    /// Reports words in braces that name no column. JSON, `{}` and `${HOME}` do not look like placeholders.
-    fn unknown_placeholder_warnings(&self, text: &str) -> Vec<String> {
-        let columns: Vec<&str> = self.table.columns.iter().map(String::as_str).collect();
-        let is_unknown = |(start, name): &(usize, &str)| {
-            let is_word = name.starts_with(char::is_alphabetic) && name.chars().all(is_name_char);
-            is_word && !text[..*start].ends_with('$') && !columns.contains(name)
-        };
-        let warning = |(_, name): (usize, &str)| {
-            format!(
-                "the table has no column `{name}`, so `{{{name}}}` is used as written{}",
-                suggestion(name, &columns)
-            )
-        };
-        placeholders::braced_names(text).filter(is_unknown).map(warning).collect()
-    }
-
-    /// Reports placeholders in shell text, and variables that belong to no column.
-    fn shell_warnings(&self, text: &str) -> Vec<String> {
-        let known: Vec<&str> = self.variables.iter().map(String::as_str).collect();
-        let used: Vec<&str> =
-            text.split(|char| !is_name_char(char)).filter(|word| word.starts_with(VARIABLE_PREFIX)).collect();
-        let mut warnings = Vec::new();
-        for (column, variable) in self.table.columns.iter().zip(&known) {
-            if text.contains(&format!("{{{column}}}")) && !used.contains(variable) {
-                warnings.push(format!("`{{{column}}}` is not replaced in shell text; use \"${variable}\" instead"));
-            }
-        }
-        for variable in used.into_iter().filter(|variable| !known.contains(variable)) {
-            warnings.push(format!("no column sets the variable `{variable}`{}", suggestion(variable, &known)));
-        }
-        warnings
-    }
 }
 
 impl KeyContext {
     /// Returns the complete derived key of a row. A node would complete it with the row's index, so that sorting the
     /// table would run every row again. Instead, the key counts only the identical rows before this one.
-    fn row_key(&self, spec: &Spec, position: usize, directory: &str) -> String {
+    fn row_key(&self, spec: &Spec, repetition: u64, directory: &str) -> String {
         let first_part = command_key(spec, Some(directory));
         let mut work = Spec { unique: Some(first_part.as_str().into()), ..spec.clone() };
-        work.env.get_or_insert_default().insert(INDEX_VARIABLE.to_owned(), self.repetitions[position].to_string());
+        work.env.get_or_insert_default().insert(INDEX_VARIABLE.to_owned(), repetition.to_string());
         // The validation that follows reports an invalid spec.
         work.into_queue().ok().and_then(|work| whole_key(&work, self.inherited)).unwrap_or(first_part)
     }
 }
 
-fn has_placeholder(text: &str, table: &Table) -> bool {
-    placeholders::split(text, &table.columns).len() > 1
-}
-
-fn variables(columns: &[String]) -> Result<Vec<String>, CliError> {
-    let variables: Vec<String> = columns.iter().map(|column| variable_name(column)).collect();
+fn check_variables(columns: &[String]) -> Result<(), CliError> {
     let mut owners = HashMap::new();
-    for (variable, column) in variables.iter().zip(columns) {
-        if let Some(other) = owners.insert(variable, column) {
+    for column in columns {
+        let variable = variable_name(column);
+        if let Some(other) = owners.insert(variable.clone(), column) {
             return Err(CliError::usage(format!(
                 "cannot use the table: the columns `{other}` and `{column}` both set {variable}; rename one of them"
             )));
         }
     }
-    Ok(variables)
+    Ok(())
 }
 
-fn repetitions(rows: &[Row]) -> Vec<u64> {
-    let mut counts: HashMap<BTreeMap<usize, &str>, u64> = HashMap::new();
-    let mut repetitions = Vec::with_capacity(rows.len());
-    for row in rows {
-        let count = counts.entry(row.cells.iter().map(|cell| (cell.column, cell.value.text())).collect()).or_default();
-        repetitions.push(*count);
+/// Numbers the rows from 1.
+fn identities(table: &Table) -> Vec<RowIdentity> {
+    let mut counts = HashMap::new();
+    let mut identities = Vec::with_capacity(table.rows.len());
+    for (index, row) in (1..).zip(&table.rows) {
+        let count = counts.entry(table.values(row)).or_default();
+        identities.push(RowIdentity { index, repetition: *count });
         *count += 1;
     }
-    repetitions
-}
-
-fn suggestion(name: &str, known: &[&str]) -> String {
-    let other_case = known.iter().find(|known| known.eq_ignore_ascii_case(name)).map(|known| format!("`{known}`"));
-    other_case.or_else(|| near(name, known)).map(|meant| format!("; did you mean {meant}?")).unwrap_or_default()
+    identities
 }

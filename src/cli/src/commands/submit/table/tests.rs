@@ -4,7 +4,7 @@ use clap::Parser;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{spec_args::SpecArgs, tests::words};
+use crate::{requests::decoded::sample, spec_args::SpecArgs, tests::words};
 
 #[derive(Parser)]
 struct TestCli {
@@ -69,6 +69,9 @@ fn read_table_with_special_characters_keeps_values() {
         ("t.csv", "{a}\nx;y\n", "{a}=x;y"),
         ("t.TSV", "a,b\n1,2\n", "a,b=1,2"),
         ("t.csv", "a,b\n1\n", "a=1&b="),
+        ("t.csv", "'=a,b\n'--fast,'x\n", "=a=--fast&b='x"),
+        ("t.csv", "pool,n\nmax,1\nmean,2\nsum,4\n", "pool=max&n=1|pool=mean&n=2|pool=sum&n=4"),
+        ("t.csv", "a,n\n1,auto\n2,1\n3,2\n", "a=1&n=auto|a=2&n=1|a=3&n=2"),
         ("t.csv", "a,b\n", ""),
         ("t.csv", "", ""),
         (
@@ -91,6 +94,11 @@ fn read_invalid_table_reports_the_line() {
         (b"a,b\n1,\"2\n3,4\n", "line 2:", "not closed"),
         (b"a,b\n\"1,2\n\"3\",4\n", "line 2:", "not closed"),
         (b"a, b\n1, \"2\"\n", "line 2:", "remove the space"),
+        (b"Sweep of May,,\n\nmodel,lr,n\nsmall,1,2\n", "line 1:", "title"),
+        (b"Sweep of May\nmodel,lr\nsmall,1\n", "line 1:", "title"),
+        (b"model,mass\n,kg\nsmall,1\n", "line 2:", "units"),
+        (b"model,n\nsmall,1\nlarge,2\nTotal,3\n", "line 4:", "totals"),
+        (b"model,n\nsmall,1\nlarge,2\n,3\n", "line 4:", "totals"),
         (b"{\"a\":1}\r{\"a\":}\r", "line 2:", "invalid JSON"),
         (b"{\"a\":1}\n[1]\n", "line 2:", "expected an object"),
         (b"{\"a\":1,\"a\":2}", "line 1:", "two parameters"),
@@ -139,7 +147,9 @@ fn derive_keys_ignores_order_and_separates_identical_rows() {
 #[test]
 fn check_table_reports_probable_mistakes() {
     for (text, flags, part) in [
-        ("lr\n1\n", "-- ./run {LR}", "no column `LR`, so `{LR}` is used as written; did you mean `lr`?"),
+        ("lr\n1\n", "-- ./run {lr} {LR}", "no column `LR`, so `{LR}` is used as written; did you mean `lr`?"),
+        ("n,sample id\n1,2\n", "-- ./run {n} '{Sample id}'", "did you mean `sample id`?"),
+        ("n,learning-rate\n1,2\n", "-- ./run {n} {learning-rat}", "did you mean `learning-rate`?"),
         ("lr\n1\n", "-- bash -c 'run {lr}'", "use \"$RAFTQ_PARAM_lr\""),
         ("lr\n1\n", "--shell 'run $RAFTQ_PARAM_LR'", "did you mean `RAFTQ_PARAM_lr`?"),
         ("lr\n1\n", "-g run-{lr} -- ./run", "`run-{lr}` is used as written"),
@@ -159,4 +169,56 @@ fn use_columns_with_the_same_variable_fails() {
     let table = Table::parse(b"a b,a-b\n1,2\n", "-").expect("a table");
     let failure = TableJobs::new(table, TestCli::parse_from(["submit", "--", "true"]).spec).err().expect("a conflict");
     assert!(failure.to_string().contains("RAFTQ_PARAM_a_b"), "{failure}");
+}
+
+#[test]
+fn use_table_that_matches_no_placeholder_fails() {
+    for (text, flags, part) in [
+        ("Model,LR\nsmall,1\n", "-- ./run {model} {lr}", "did you mean `Model`?"),
+        ("sample id\n1\n", "-- ./run '{Sample id}'", "did you mean `sample id`?"),
+        ("a.txt\nb.txt\n", "-- gzip {}", "`{}` matches none of its columns (`a.txt`)"),
+        ("n\n1\n", "--cores {cores} -- ./run", "`{cores}` matches none"),
+    ] {
+        let table = Table::parse(text.as_bytes(), "-").expect(text);
+        let flags = TestCli::parse_from(words(&format!("submit {flags}"))).spec;
+        let failure = TableJobs::new(table, flags).err().expect(part).to_string();
+        assert!(failure.contains(part), "{failure}");
+    }
+}
+
+#[test]
+fn build_spec_takes_requests_from_columns() {
+    let flags = "--cores {c} --ram {m}GiB --gpus {g} --time-limit {c}m --disk 1GiB -- ./run";
+    let jobs = jobs("c,m,g\n2,4,0.5\nmany,1,0\n", flags);
+    let spec = json!(jobs.spec(0).expect("a complete row"));
+    let needs = &spec["needs"];
+    assert_eq!(json!([needs["cores"], needs["ram_mb"], needs["disk_mb"]]), json!([2, 4096, 1024]));
+    assert_eq!(json!([spec["resources"], spec["timeout_s"]]), json!([{ "gpu": 0.5 }, 120]));
+    assert!(jobs.spec(1).err().is_some_and(|error| error.starts_with("--cores {c}: ")));
+}
+
+#[test]
+fn resubmit_table_keeps_indexes_and_replaces_corrected_rows() {
+    const FLAGS: &str = "--unique-command --stdout %a.log -- ./run {x}";
+    // The first submission had the rows a, b and c, of which b failed. Another command shares the group.
+    let member = |(id, spec): (u64, Value)| {
+        let state = if spec["params"]["x"] == "b" { "failed" } else { "succeeded" };
+        sample(
+            json!({ "id": id, "state": state, "index": spec["index"], "params": spec["params"], "unique": spec["unique"] }),
+        )
+    };
+    let submitted = specs("x\na\nb\nc\n", FLAGS).into_iter().chain(specs("x\nb\n", "--unique-command -- ./other {x}"));
+    let members: Vec<_> = (1..).zip(submitted).map(member).collect();
+    for (rows, indexes, replaced) in [
+        ("a new b c", vec![1, 4, 2, 3], vec![]),
+        ("c fixed a", vec![3, 2, 1], vec![(2, Some(1))]),
+        ("a b changed", vec![1, 2, 3], vec![(3, Some(2))]),
+        ("a c", vec![1, 3], vec![(2, None)]),
+        ("a", vec![1], vec![]),
+        ("other table", vec![1, 2], vec![]),
+    ] {
+        let mut jobs = jobs(&format!("x\n{}\n", rows.replace(' ', "\n")), FLAGS);
+        assert_eq!(jobs.continue_batch(&members).replaced, replaced, "{rows}");
+        assert_eq!(jobs.identities.iter().map(|row| row.index).collect::<Vec<_>>(), indexes, "{rows}");
+    }
 }

@@ -1,5 +1,6 @@
 //! Routes that administer the cluster.
 
+pub mod backfill;
 pub mod backup;
 pub mod cluster;
 pub mod limits;

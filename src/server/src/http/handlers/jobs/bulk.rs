@@ -16,7 +16,7 @@ use raftq_types::{
 
 use super::{
     bulk_cursor::{BulkCursor, StoredCursorFormat},
-    bulk_edit,
+    bulk_edit, bulk_forecast,
     bulk_selection::{BulkChunk, BulkSelection, Targets},
     cascade::Cascade,
 };
@@ -137,10 +137,14 @@ impl BulkCall<'_> {
         let mut outcome =
             BulkOutcome { index: chunk.index, answer, results: Vec::new(), was_exhausted: chunk.is_exhausted() };
         if self.request.dry_run {
-            if self.patch.is_none() {
-                let command = self.request.act.command(chunk.chosen.iter().map(|(id, _)| *id).collect())?;
+            let ids: Vec<JobId> = chunk.chosen.iter().map(|(id, _)| *id).collect();
+            outcome.answer.would_change = Some(if let Some(patch) = &self.patch {
+                bulk_forecast::count_edits(self.call, Arc::clone(patch), ids).await?
+            } else {
+                let command = self.request.act.command(ids.clone())?;
                 outcome.answer.dependents = Cascade::predict(self.call, &command).await?.dependents;
-            }
+                bulk_forecast::count_changes(self.call, command, ids).await?
+            });
             outcome.answer.matched = (chunk.chosen.len() + chunk.unchanged.len()) as u64;
             return Ok(outcome);
         }

@@ -15,7 +15,7 @@ use crate::{
     http::{
         error::ApiError,
         request::{
-            ApiRequest,
+            ApiRequest, headers,
             params::QueryParams,
             response::{JsonResponse, JsonResult},
             run_blocking,
@@ -23,7 +23,10 @@ use crate::{
     },
     views::jobs::{
         list::{LIMIT_MAX, ListMode, ListRequest},
-        select::{IdCursor, JobSelector, PriorityCursor, SelectorParams, parse_ids},
+        select::{
+            IdCursor, JobSelector, MemberFilter, MemberScope, PriorityCursor, SelectorParams, current_members,
+            parse_ids,
+        },
     },
 };
 
@@ -39,6 +42,11 @@ pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiReque
         return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
     }
     let until = Instant::now() + Duration::from_millis(wait_ms);
+    let members = params.members.as_deref().map(MemberScope::parse).transpose()?;
+    if members.is_some() && params.group.is_none() {
+        return Err(ApiError::invalid("members", "requires `group`"));
+    }
+    let sender = headers::parent_job(&call.headers)?;
     let mut request = parse_query(params, &call.time_parser())?;
     request.selection.scope = call.read_scope();
     request.selection.redaction = call.redaction();
@@ -49,9 +57,14 @@ pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiReque
     }
     loop {
         newest.mark_unchanged();
-        let request = request.clone();
+        let mut request = request.clone();
+        let user = call.context.principal.clone();
         // Rows come from disk, so they are read on a blocking thread.
         let listing = run_blocking(move || {
+            if let Some((scope, group)) = members.zip(request.selection.group.as_deref()) {
+                let batch = current_members(&view, &group.into(), Some(&user), sender);
+                request.selection.members = Some(MemberFilter { scope, batch });
+            }
             let result = request.execute(&view);
             Ok((JsonResponse::equivalent(&result.value).at_index(result.index), !result.value.jobs.is_empty()))
         });

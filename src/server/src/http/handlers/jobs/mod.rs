@@ -5,6 +5,7 @@ pub mod archive;
 pub mod bulk;
 mod bulk_cursor;
 mod bulk_edit;
+mod bulk_forecast;
 mod bulk_selection;
 mod cascade;
 pub mod edit;

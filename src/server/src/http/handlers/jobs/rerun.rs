@@ -24,7 +24,7 @@ use serde_json::value::RawValue;
 
 use super::{
     read::find,
-    rerun_dependencies::{RerunSet, batch_name, is_still_satisfied},
+    rerun_dependencies::{RerunSet, batch_name, retained_dependency},
 };
 use crate::{
     http::{
@@ -93,8 +93,8 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
 
 fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody) -> Result<Spec, Refusal> {
     let original = read_original(call, view, id)?;
-    let is_retained = |depends: &Depends| is_still_satisfied(view, &call.context.principal, id, &original, depends);
-    let mut copy = copy_spec(id, &original, |op| RerunSet::default().translate(id, op, is_retained));
+    let retain = |depends: &Depends| retained_dependency(view, &call.context.principal, id, &original, depends);
+    let mut copy = copy_spec(id, &original, |op| RerunSet::default().translate(id, op, retain));
     if let Some(set) = &request.set {
         let inherited = read::inherited_digest(&*read::query_and_pin(view, |_| ()).rows, &copy);
         copy = Spec { origin: copy.origin, ..Patch::read_set(set)?.over(&copy, inherited)? };
@@ -107,7 +107,7 @@ fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody
 
 /// Builds one batch item per ID, in dependency order, and returns the position in `ids` of each item.
 fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usize>, Vec<BatchItem>) {
-    let mut set = RerunSet::default();
+    let mut set = RerunSet::new(call.http.node.feature_level().rules());
     let mut originals = BTreeMap::new();
     for id in ids.iter().copied().collect::<BTreeSet<_>>() {
         let original = read_original(call, view, id);
@@ -122,9 +122,8 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
         }
         let batch_name = named.insert(id).then(|| batch_name(id));
         let copy = |original: Arc<Spec>| {
-            let is_retained =
-                |depends: &Depends| is_still_satisfied(view, &call.context.principal, id, &original, depends);
-            Arc::new(Spec { batch_name, ..copy_spec(id, &original, |op| set.translate(id, op, is_retained)) })
+            let retain = |depends: &Depends| retained_dependency(view, &call.context.principal, id, &original, depends);
+            Arc::new(Spec { batch_name, ..copy_spec(id, &original, |op| set.translate(id, op, retain)) })
         };
         jobs.push(originals[&id].clone().map(copy));
     }
@@ -175,7 +174,8 @@ fn copy_spec(id: JobId, original: &Spec, mut depends_of: impl FnMut(&OpSpec) -> 
     Spec {
         submitted_by: None,
         parent: None,
-        slot: None,
+        // A run of a schedule is repeated for the same time. Only feature level 13 stores the schedule.
+        slot: spec.slot.filter(|_| spec.schedule.is_some()),
         origin: Some(Origin::Rerun(id)),
         batch_name: None,
         reasons: Vec::new(),

@@ -1,7 +1,7 @@
 //! Translates the dependencies among jobs that are rerun together into dependencies among their copies.
 //!
 //! Dependencies on other jobs are dropped, because a rerun does not repeat those jobs. The exception is a callback's
-//! dependency on a batch that is still complete, which delays nothing and provides the callback's inputs.
+//! dependency on its batch, which provides the callback's inputs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,6 +10,7 @@ use std::{
 
 use raftq_raft::StateView;
 use raftq_types::{
+    feature_level::Rules,
     ids::JobId,
     job::{Depends, FinalStatuses, JobRef, OpSpec, Spec, Status},
     limits::DEPENDS_MAX,
@@ -17,7 +18,6 @@ use raftq_types::{
 
 use crate::views::jobs::read;
 
-const ANY_STATUS: FinalStatuses = FinalStatuses { success: true, error: true, canceled: true };
 const ONLY_SUCCESS: FinalStatuses = FinalStatuses { success: true, error: false, canceled: false };
 
 /// The original jobs of one rerun.
@@ -25,6 +25,8 @@ const ONLY_SUCCESS: FinalStatuses = FinalStatuses { success: true, error: false,
 pub struct RerunSet {
     specs: BTreeMap<JobId, Arc<Spec>>,
     members: BTreeMap<Arc<str>, BTreeSet<JobId>>,
+    /// Whether copies take the places of their originals, so that a dependency on a group needs no translation.
+    copies_take_places: bool,
 }
 
 /// Returns the name by which other jobs of the submission refer to the copy of a job.
@@ -32,9 +34,31 @@ pub fn batch_name(original: JobId) -> Box<str> {
     format!("copy-of-{original}").into()
 }
 
+/// Returns what remains of a dependency of job `id` that refers to no other job of the rerun.
+pub fn retained_dependency(
+    view: &StateView,
+    user: &str,
+    id: JobId,
+    original: &Spec,
+    depends: &Depends,
+) -> Option<Depends> {
+    let JobRef::Group(group) = &depends.on else { return None };
+    let counts = view.query(|reading| {
+        let (state, rows) = (reading.state(), &**reading.rows());
+        let is_bound = state.level().rules().successors_take_places;
+        is_bound.then(|| state.awaited_group(rows, group, id, original.submitted_by.as_deref()).counts)
+    });
+    let Some(counts) = counts else {
+        return is_still_satisfied(view, user, id, original, depends).then(|| depends.clone());
+    };
+    // The user wants the copy to run, so an outcome that can no longer change must not cancel it.
+    let is_ruled_out = counts.live() == 0 && !depends.accept.allows(counts.worst_status());
+    Some(Depends { on: depends.on.clone(), accept: if is_ruled_out { FinalStatuses::ANY } else { depends.accept } })
+}
+
 /// Returns whether a copy of job `id` that `user` submits with this dependency would be bound to the same batch as the
-/// original, and would be able to start immediately.
-pub fn is_still_satisfied(view: &StateView, user: &str, id: JobId, original: &Spec, depends: &Depends) -> bool {
+/// original, and would be able to start immediately. Applies below feature level 13.
+fn is_still_satisfied(view: &StateView, user: &str, id: JobId, original: &Spec, depends: &Depends) -> bool {
     let JobRef::Group(group) = &depends.on else { return false };
     view.query(|reading| {
         let (state, rows) = (reading.state(), &**reading.rows());
@@ -59,6 +83,10 @@ pub fn is_still_satisfied(view: &StateView, user: &str, id: JobId, original: &Sp
 }
 
 impl RerunSet {
+    pub fn new(rules: &Rules) -> Self {
+        Self { copies_take_places: rules.successors_take_places, ..Self::default() }
+    }
+
     pub fn insert(&mut self, id: JobId, spec: &Arc<Spec>) {
         self.specs.insert(id, Arc::clone(spec));
         for group in &spec.groups {
@@ -106,8 +134,8 @@ impl RerunSet {
     }
 
     /// Returns the dependencies for the copy of an op of job `id`.
-    /// `is_retained` decides about the dependencies that refer to no job of the set.
-    pub fn translate(&self, id: JobId, op: &OpSpec, is_retained: impl Fn(&Depends) -> bool) -> Vec<Depends> {
+    /// `retain` decides about the dependencies that refer to no job of the set.
+    pub fn translate(&self, id: JobId, op: &OpSpec, retain: impl Fn(&Depends) -> Option<Depends>) -> Vec<Depends> {
         let mut targets = op.depends.iter().flat_map(|depends| self.targets(id, &depends.on));
         let can_list_all = targets.nth(DEPENDS_MAX).is_none();
         let mut translated = Vec::new();
@@ -115,12 +143,13 @@ impl RerunSet {
             let mut copies = self.targets(id, &depends.on).map(|target| JobRef::Named(batch_name(target)));
             // A group can contain other failures, so its copies are listed individually where possible.
             let accept = match depends.on {
+                JobRef::Group(_) if self.copies_take_places => None,
                 JobRef::Group(_) => member_statuses(depends.accept).filter(|_| can_list_all),
                 _ => Some(depends.accept),
             };
             match accept {
                 _ if self.targets(id, &depends.on).next().is_none() => {
-                    translated.extend(is_retained(depends).then(|| depends.clone()));
+                    translated.extend(retain(depends));
                 }
                 Some(accept) => translated.extend(copies.map(|on| Depends { on, accept })),
                 None => translated.extend(copies.next().map(|_| depends.clone())),
@@ -133,6 +162,6 @@ impl RerunSet {
 /// Returns the statuses that each member must have for a group to have an accepted outcome. Returns `None` if the
 /// outcome cannot be expressed per member, such as "at least one member failed".
 fn member_statuses(outcomes: FinalStatuses) -> Option<FinalStatuses> {
-    let accepts_any = outcomes.is_empty() || outcomes == ANY_STATUS;
-    accepts_any.then_some(ANY_STATUS).or((outcomes == ONLY_SUCCESS).then_some(ONLY_SUCCESS))
+    let accepts_any = outcomes.is_empty() || outcomes == FinalStatuses::ANY;
+    accepts_any.then_some(FinalStatuses::ANY).or((outcomes == ONLY_SUCCESS).then_some(ONLY_SUCCESS))
 }

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     http::request::{
-        ApiRequest,
+        ApiRequest, headers,
         params::{JobPath, NamePath, QueryParams},
         response::{JsonResponse, JsonResult},
         run_blocking,
@@ -43,8 +43,9 @@ pub async fn group(
     let (from, limit) = (parse_cursor(params.after.as_deref())?, parse_limit(params.limit)?);
     let (view, scope) = (call.view().await?, call.read_scope());
     let user = call.context.principal.clone();
+    let sender = headers::parent_job(&call.headers)?;
     run_blocking(move || {
-        let page = ResultReader::new(&view, scope, limit).group(&name, &user, from);
+        let page = ResultReader::new(&view, scope, limit).group(&name, &user, sender, from);
         Ok(JsonResponse::json(&page).at_index(view.min_index()))
     })
     .await

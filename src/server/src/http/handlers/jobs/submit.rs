@@ -35,7 +35,7 @@ async fn decode(call: &ApiRequest) -> Result<Submission, ApiError> {
     let parent = headers::parent_job(&call.headers)?;
     let mut submission = call.decode_with(move |body| Ok(decode_submission(body, &submitter)?)).await?;
     for spec in submission.jobs.iter_mut().flatten() {
-        if parent.is_some() && !spec.groups.is_empty() {
+        if parent.is_some() && (!spec.groups.is_empty() || spec.names_a_group()) {
             Arc::make_mut(spec).origin = parent.map(Origin::RunningJob);
         }
         // Unique keys compare jobs as they are stored.

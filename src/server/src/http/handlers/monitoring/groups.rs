@@ -1,15 +1,20 @@
-//! The routes under /v1/groups that show the progress of job groups, and that reset a group.
+//! The routes under /v1/groups that show the progress of job groups, and that change their batches.
 //!
 //! The counts can include several users' jobs, so reading them requires the role that can read every user's jobs.
 
 use std::time::Duration;
 
 use raftq_api::{
-    GroupListResponse, GroupResetResponse, GroupView, Nothing, WAIT_MS_MAX,
+    GroupListResponse, GroupResetResponse, GroupView, Nothing, ReplaceMembersRequest, ReplaceMembersResponse,
+    StartBatchRequest, StartBatchResponse, WAIT_MS_MAX,
     endpoints::{GroupListQuery, GroupQuery},
 };
 use raftq_raft::{Consistency, StateView};
-use raftq_types::{command::Command, ids::WallMs};
+use raftq_types::{
+    applied::CommandResponse,
+    command::{Command, MemberReplacement},
+    ids::WallMs,
+};
 use tokio::time::Instant;
 
 use crate::{
@@ -17,6 +22,8 @@ use crate::{
         error::ApiError,
         request::{
             ApiRequest,
+            body::WithBody,
+            headers,
             params::{NamePath, QueryParams},
             response::{JsonResponse, JsonResult},
             run_blocking,
@@ -76,6 +83,30 @@ pub async fn reset(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<Gro
     Ok(JsonResponse::json(&GroupResetResponse { name }).at_index(committed.index))
 }
 
+pub async fn start_batch(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<StartBatchResponse> {
+    let StartBatchRequest { only_for_run } = call.decode_or_empty().await?;
+    let sender = headers::parent_job(&call.headers)?;
+    let command = Command::StartBatch { group: name.as_str().into(), sender, only_for_run };
+    call.leader_only().await?;
+    call.check_level(&command)?;
+    let committed = call.propose(command).await?;
+    Ok(JsonResponse::json(&StartBatchResponse { name }).at_index(committed.index))
+}
+
+pub async fn replace_members(
+    NamePath(name): NamePath,
+    WithBody(call, request): WithBody<ReplaceMembersRequest>,
+) -> JsonResult<ReplaceMembersResponse> {
+    let replacements = request.jobs.iter().map(|job| MemberReplacement { old: job.old, new: job.new }).collect();
+    let command = Command::ReplaceMembers { group: name.into(), replacements };
+    call.leader_only().await?;
+    call.check_level(&command)?;
+    let committed = call.propose(command).await?;
+    let CommandResponse::Jobs(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
+    let replaced = results.into_iter().flatten().filter(|job| job.changed).map(|job| job.id).collect();
+    Ok(JsonResponse::json(&ReplaceMembersResponse { replaced }).at_index(committed.index))
+}
+
 /// Runs a query on a blocking thread, because the counters of finished groups are rows.
 async fn read_groups<T: Send + 'static>(
     call: &ApiRequest,
@@ -84,13 +115,15 @@ async fn read_groups<T: Send + 'static>(
 ) -> Result<AtIndex<T>, ApiError> {
     let (scope, now) = (call.read_scope(), WallMs(call.http.node.clock().wall_ms()));
     let user = call.context.principal.clone();
+    let sender = headers::parent_job(&call.headers)?;
     run_blocking(move || {
         view.with_state(|reading| {
             let state = reading.state();
             if !state.level().rules().group_outcomes {
                 return Err(ApiError::new("busy", "group counts can be used once all members have been upgraded"));
             }
-            let reader = GroupReader { state, rows: &**reading.rows(), scope: scope.as_ref(), user: Some(&user), now };
+            let reader =
+                GroupReader { state, rows: &**reading.rows(), scope: scope.as_ref(), user: Some(&user), sender, now };
             Ok(AtIndex { index: reading.index(), value: query(&reader) })
         })
     })

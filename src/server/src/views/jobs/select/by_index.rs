@@ -9,7 +9,7 @@ use raftq_core::rows::{RowKey, RowReader, live};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::ids::JobId;
 
-use super::{EXAMINED_MAX, IdCursor, JobPage, JobSelector};
+use super::{EXAMINED_MAX, IdCursor, JobPage, JobSelector, MemberScope};
 use crate::views::jobs::read::{self, WithRows};
 
 /// A half-open range of index rows.
@@ -26,7 +26,16 @@ impl JobSelector {
         let unique = self.unique.as_deref();
         let unique = unique.map(|unique| (RowKey::Unique(unique.into(), from), RowKey::Unique(unique.into(), to)));
         let group = self.group.as_deref();
+        // The jobs of earlier batches need not be examined.
+        let batch = self.members.as_ref().filter(|members| members.scope == MemberScope::Batch);
+        let from = batch.map_or(from, |members| members.batch.first.max(from).min(to));
         unique.or_else(|| group.map(|group| (RowKey::Group(group.into(), from), RowKey::Group(group.into(), to))))
+    }
+
+    fn guest_ranges(&self, start: IdCursor) -> impl Iterator<Item = RowRange> {
+        let (from, to) = start.range(None);
+        let batches = self.members.iter().flat_map(|members| members.batch.batches());
+        batches.map(move |batch| (RowKey::Guest(*batch, from), RowKey::Guest(*batch, to)))
     }
 
     pub(super) fn indexed_page(
@@ -42,9 +51,15 @@ impl JobSelector {
         // between is found in the rows.
         let live = self.unique.as_deref().and_then(live_with_key);
         let WithRows { index, rows, .. } = read::query_and_pin(view, |_| ());
-        let (mut ids, reached) = indexed_ids(&rows, start, range);
+        let (mut ids, mut reached) = indexed_ids(&rows, start, range);
+        for guests in self.guest_ranges(start) {
+            let (more, stopped_at) = indexed_ids(&rows, start, &guests);
+            ids.extend(more);
+            reached = reached.into_iter().chain(stopped_at).min_by_key(|id| start.rank(*id));
+        }
         let (from, to) = start.range(reached);
-        ids.extend(live.filter(|id| (from..to).contains(id)));
+        ids.extend(live);
+        ids.retain(|id| (from..to).contains(id));
         ids.sort_unstable_by_key(|id| start.rank(*id));
         ids.dedup();
         let (mut jobs, mut last) = (Vec::new(), None);
@@ -69,7 +84,7 @@ impl JobSelector {
 fn indexed_ids(rows: &PinnedRows, start: IdCursor, (from, to): &RowRange) -> (Vec<JobId>, Option<JobId>) {
     let mut ids = Vec::new();
     start.scan(rows, from, to, &mut |key, _| {
-        let (RowKey::Group(_, id) | RowKey::Unique(_, id)) = key else { return false };
+        let (RowKey::Group(_, id) | RowKey::Unique(_, id) | RowKey::Guest(_, id)) = key else { return false };
         ids.push(id);
         ids.len() < EXAMINED_MAX
     });

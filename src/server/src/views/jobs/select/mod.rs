@@ -8,6 +8,7 @@ mod by_index;
 mod by_priority;
 mod by_terms;
 mod index_search;
+mod members;
 mod params;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -20,6 +21,7 @@ use raftq_types::{
     job::{Job, JobState, Spec, Status},
 };
 
+pub use self::members::{MemberFilter, MemberScope, current_members};
 use self::params::IndexSet;
 pub use self::params::{SelectorParams, parse_ids};
 use super::read;
@@ -39,6 +41,8 @@ pub struct JobSelector {
     pub statuses: BTreeSet<Status>,
     pub queue: Option<String>,
     pub group: Option<String>,
+    /// Decides which jobs belong to `group`, instead of the jobs' own groups.
+    pub members: Option<MemberFilter>,
     pub name: Option<String>,
     pub tenant: Option<String>,
     pub indexes: Option<IndexSet>,
@@ -215,7 +219,11 @@ impl JobSelector {
         read::load_fields(rows, parts, &[Field::Name]);
         let Some(spec) = parts.spec.clone() else { return false };
         let name = self.name.as_deref().is_none_or(|name| spec.name.as_deref() == Some(name));
-        let group = self.group.as_deref().is_none_or(|group| spec.groups.contains(group));
+        let group = self.group.as_deref().is_none_or(|group| match (&self.members, spec.groups.contains(group)) {
+            (None, is_named) => is_named,
+            (Some(members), true) => members.includes_own(rows, &parts.job),
+            (Some(members), false) => members.includes_guest(rows, &parts.job),
+        });
         let index = self.indexes.as_ref().is_none_or(|indexes| spec.index.is_some_and(|it| indexes.contains(it)));
         name && group
             && index

@@ -4,6 +4,8 @@
 
 use std::fmt::Write;
 
+use raftq_api::near;
+
 /// The prefix keeps a column such as `PATH` or `LD_PRELOAD` from changing how the command runs.
 pub const VARIABLE_PREFIX: &str = "RAFTQ_PARAM_";
 const SHELLS: [&str; 9] = ["sh", "ash", "bash", "dash", "ksh", "zsh", "csh", "tcsh", "fish"];
@@ -29,8 +31,66 @@ pub fn split<'t>(text: &'t str, columns: &[String]) -> Vec<Segment<'t>> {
     segments
 }
 
+/// Returns whether the text has a placeholder of one of these columns.
+pub fn has_placeholder(text: &str, columns: &[String]) -> bool {
+    split(text, columns).len() > 1
+}
+
+/// Returns the texts in braces that look like placeholders, but name no column. JSON, `${HOME}` and curl's `%{url}` do
+/// not look like placeholders, but the `{}` of GNU parallel does.
+pub fn unknown_names<'t>(text: &'t str, columns: &[String]) -> Vec<&'t str> {
+    let is_name = |name: &str| {
+        let is_word = name.starts_with(|char: char| char.is_alphabetic() || char == '_');
+        name.is_empty() || is_word && name.chars().all(|char| char.is_alphanumeric() || " _-.()/".contains(char))
+    };
+    let is_unknown = |(start, name): &(usize, &str)| {
+        is_name(name) && !text[..*start].ends_with(['$', '%']) && columns.iter().all(|column| column != name)
+    };
+    braced_names(text).filter(is_unknown).map(|(_, name)| name).collect()
+}
+
+/// Returns a warning for each single word in braces that names no column, and for each text that resembles a column.
+pub fn unknown_name_warnings(text: &str, columns: &[String]) -> Vec<String> {
+    let warning = |name: &str| {
+        let suggestion = suggestion(name, columns);
+        let is_word = !name.is_empty() && name.chars().all(is_name_char);
+        (is_word || !suggestion.is_empty())
+            .then(|| format!("the table has no column `{name}`, so `{{{name}}}` is used as written{suggestion}"))
+    };
+    unknown_names(text, columns).into_iter().filter_map(warning).collect()
+}
+
+/// Reports placeholders in shell text, and variables that belong to no column.
+pub fn shell_warnings(text: &str, columns: &[String]) -> Vec<String> {
+    let known: Vec<String> = columns.iter().map(|column| variable_name(column)).collect();
+    let used: Vec<&str> =
+        text.split(|char| !is_name_char(char)).filter(|word| word.starts_with(VARIABLE_PREFIX)).collect();
+    let mut warnings = Vec::new();
+    for (column, variable) in columns.iter().zip(&known) {
+        if text.contains(&format!("{{{column}}}")) && !used.contains(&variable.as_str()) {
+            warnings.push(format!("`{{{column}}}` is not replaced in shell text; use \"${variable}\" instead"));
+        }
+    }
+    for variable in used.into_iter().filter(|variable| known.iter().all(|known| known != variable)) {
+        warnings.push(format!("no column sets the variable `{variable}`{}", suggestion(variable, &known)));
+    }
+    warnings
+}
+
+/// Returns the end of a sentence that suggests one of the known names, or nothing.
+pub fn suggestion(name: &str, known: &[String]) -> String {
+    let letters = |name: &str| name.to_lowercase().replace(|char: char| !char.is_alphanumeric(), "");
+    let wanted = letters(name);
+    if wanted.is_empty() {
+        return String::new();
+    }
+    let respelled = known.iter().find(|known| letters(known) == wanted).map(|known| format!("`{known}`"));
+    let known: Vec<&str> = known.iter().map(String::as_str).collect();
+    respelled.or_else(|| near(name, &known)).map(|meant| format!("; did you mean {meant}?")).unwrap_or_default()
+}
+
 /// Returns the offset of each opening brace, and the text up to the next closing brace.
-pub fn braced_names(text: &str) -> impl Iterator<Item = (usize, &str)> {
+fn braced_names(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.match_indices('{').filter_map(|(start, _)| Some((start, text[start + 1..].split_once('}')?.0)))
 }
 
@@ -48,7 +108,7 @@ pub fn variable_name(column: &str) -> String {
 }
 
 /// Returns whether the character can be part of a variable's name.
-pub fn is_name_char(char: char) -> bool {
+fn is_name_char(char: char) -> bool {
     char.is_ascii_alphanumeric() || char == '_'
 }
 

@@ -1,0 +1,138 @@
+//! Lets the corrected lines of a resubmitted list take the places of the jobs that the list no longer has
+//! (docs/reference/batches.md, Current jobs).
+//!
+//! A user can also resubmit only a part of a list, so a missing job that has not failed is never just removed.
+
+use std::collections::HashMap;
+
+use futures::TryStreamExt;
+use raftq_api::{
+    Field, JobId, JobState, ReplaceMembersRequest, ReplacedMember,
+    endpoints::{JobListQuery, ReplaceMembers},
+};
+use raftq_types::limits::REPLACEMENTS_PER_REQUEST_MAX;
+
+use crate::{
+    context::CliContext,
+    error::CliError,
+    output::format::pluralize,
+    parse::selector::{Members, SelectorArgs},
+    requests::{batches, job_json::JobJson},
+};
+
+/// The number of IDs that a message lists.
+const IDS_LISTED_MAX: usize = 10;
+/// The maximum number of groups to repair, because each takes a request.
+pub const GROUPS_REPAIRED_MAX: usize = 100;
+
+/// A member of the batch that the list no longer has.
+#[derive(Clone, Copy, Debug)]
+pub struct MissingJob {
+    pub id: u64,
+    pub is_unsuccessful: bool,
+}
+
+/// Refers to the lines of a list by their positions.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Repair {
+    /// Each job that leaves the batch, and the line that takes its place.
+    pub replaced: Vec<(u64, Option<usize>)>,
+    /// Other lines for which the waiting callbacks must wait, because any of them can be the corrected line.
+    pub added: Vec<usize>,
+}
+
+pub fn is_unsuccessful(job: &JobJson) -> bool {
+    matches!(job.state(), Some(JobState::Failed | JobState::Canceled))
+}
+
+/// Reads the current jobs of the group's batch. Returns none if the cluster cannot replace members.
+pub async fn read_members(
+    context: &CliContext,
+    group: &str,
+    states: &[JobState],
+    fields: &[Field],
+) -> Result<Vec<JobJson>, CliError> {
+    let selection = SelectorArgs { group: Some(group.to_owned()), state: states.to_vec(), ..SelectorArgs::default() };
+    let selection = batches::with_members(context, &selection, Members::Batch).await?;
+    if selection.members.is_none() {
+        return Ok(Vec::new());
+    }
+    let query = JobListQuery { archived: Some(true), fields: Some(Field::join(fields)), ..selection.properties() };
+    context.list_jobs(query).try_concat().await
+}
+
+/// Repairs one group of a list whose lines have no parameters. `ids` has the job of each line, and the submission has
+/// created those from `first_new` on.
+pub async fn repair_list(context: &CliContext, group: &str, ids: &[u64], first_new: u64) -> Result<(), CliError> {
+    let fields = [Field::Id, Field::Status, Field::State, Field::Index];
+    let positions: HashMap<u64, usize> = ids.iter().enumerate().map(|(position, id)| (*id, position)).collect();
+    // The jobs of an array or a table are not lines of this list.
+    let is_missing = |job: &&JobJson| !positions.contains_key(&job.id()) && job.index.is_none();
+    let failed = read_members(context, group, &[JobState::Failed], &fields).await?;
+    if !failed.iter().any(|job| is_missing(&job)) {
+        return Ok(());
+    }
+    let members = read_members(context, group, &[], &fields).await?;
+    let (listed, others): (Vec<_>, Vec<_>) = members.iter().partition(|job| positions.contains_key(&job.id()));
+    let (old, new): (Vec<&JobJson>, Vec<_>) = listed.into_iter().partition(|job| job.id() < first_new);
+    let failed: Vec<u64> = failed.iter().filter(is_missing).map(JobJson::id).collect();
+    // Other work in the group means that the failures can belong to another list.
+    let is_shared = others.iter().any(|job| matches!(job.state(), Some(JobState::Succeeded | JobState::Running)));
+    if old.is_empty() || is_shared {
+        context.output.note(&format!(
+            "group `{group}` has {} outside this list ({}), so its outcome stays failed; to start over, add --new-batch",
+            pluralize(failed.len() as u64, "failed job"),
+            list_ids(&failed),
+        ));
+        return Ok(());
+    }
+    let missing = failed.into_iter().map(|id| MissingJob { id, is_unsuccessful: true }).collect();
+    let mut repair = Repair::plan(missing, new.iter().map(|job| positions[&job.id()]).collect());
+    // An interrupted submission may have created the corrected line.
+    if new.is_empty() {
+        let first_failed = repair.replaced.first().map_or(0, |(id, _)| *id);
+        repair.added.extend(old.iter().filter(|job| job.id() > first_failed).map(|job| positions[&job.id()]));
+    }
+    repair.apply(context, group, ids).await
+}
+
+impl Repair {
+    /// Pairs the new lines with the missing jobs in their order. Failures come first, unless every job gets a line.
+    pub fn plan(mut missing: Vec<MissingJob>, new: Vec<usize>) -> Self {
+        let is_partial = new.len() < missing.len() && missing.iter().any(|job| !job.is_unsuccessful);
+        if is_partial {
+            missing.retain(|job| job.is_unsuccessful);
+            missing.truncate(new.len());
+        }
+        let mut lines = new.into_iter();
+        let replaced = missing.iter().map(|job| (job.id, lines.next())).collect();
+        Self { replaced, added: lines.collect() }
+    }
+
+    /// `ids` has the job of each line.
+    pub async fn apply(&self, context: &CliContext, group: &str, ids: &[u64]) -> Result<(), CliError> {
+        let Some(&(first, successor)) = self.replaced.first() else { return Ok(()) };
+        let entry =
+            |old: u64, line: Option<usize>| ReplacedMember { old: JobId(old), new: line.map(|at| JobId(ids[at])) };
+        // The added lines come early, so that the other old jobs still hold back the callbacks between two requests.
+        let mut entries = vec![entry(first, successor)];
+        entries.extend(self.added.iter().map(|line| entry(first, Some(*line))));
+        entries.extend(self.replaced[1..].iter().map(|(old, line)| entry(*old, *line)));
+        let mut replaced = Vec::new();
+        for jobs in entries.chunks(REPLACEMENTS_PER_REQUEST_MAX) {
+            let request = ReplaceMembersRequest { jobs: jobs.to_vec() };
+            let response = context.request(ReplaceMembers(group.to_owned())).body(&request).send().await?;
+            replaced.extend(response.replaced.iter().map(|id| id.0));
+        }
+        if !replaced.is_empty() {
+            let jobs = pluralize(replaced.len() as u64, "job");
+            context.output.note(&format!("this list replaces {jobs} in group {group}: {}", list_ids(&replaced)));
+        }
+        Ok(())
+    }
+}
+
+fn list_ids(ids: &[u64]) -> String {
+    let listed: Vec<String> = ids.iter().take(IDS_LISTED_MAX).map(u64::to_string).collect();
+    listed.join(", ") + if ids.len() > IDS_LISTED_MAX { " and more" } else { "" }
+}

@@ -1,0 +1,87 @@
+//! Recognizes the rows of a resubmitted table among the jobs of its batch (docs/reference/tables.md, Resubmission).
+//!
+//! A row keeps its index, and a corrected row takes the index of the row that it replaces. Numbering the rows again
+//! would make a new row overwrite the files of an old row that does not run again.
+
+use std::collections::{BTreeSet, HashMap};
+
+use raftq_api::{Field, json::big_numbers};
+
+use super::{TableJobs, jobs::RowIdentity, json_rows};
+use crate::{
+    commands::submit::repair::{MissingJob, Repair, is_unsuccessful},
+    requests::job_json::JobJson,
+};
+
+/// The fields that [`TableJobs::continue_batch`] reads.
+pub const EARLIER_FIELDS: [Field; 6] =
+    [Field::Id, Field::Status, Field::State, Field::Index, Field::Params, Field::Unique];
+
+/// A member of the batch that this command line would submit for the member's own parameters.
+struct EarlierRow {
+    job: MissingJob,
+    index: u64,
+    /// The position of the table's row that has the same values.
+    position: Option<usize>,
+}
+
+impl TableJobs {
+    /// Assigns the rows' indexes, and returns which rows replace which members.
+    pub fn continue_batch(&mut self, members: &[JobJson]) -> Repair {
+        let earlier = self.earlier_rows(members);
+        let (kept, missing): (Vec<_>, Vec<_>) = earlier.iter().partition(|row| row.position.is_some());
+        // Without a row in common, this is another table, unless it has a row for each row of a complete failure.
+        let corrects_all = missing.len() == self.count() && missing.iter().all(|row| row.job.is_unsuccessful);
+        if kept.is_empty() && !corrects_all {
+            return Repair::default();
+        }
+        let mut indexes: HashMap<usize, u64> = kept.iter().filter_map(|row| Some((row.position?, row.index))).collect();
+        let by_index: HashMap<u64, usize> = indexes.iter().map(|(position, index)| (*index, *position)).collect();
+        // An interrupted submission has already given a corrected row the index of its predecessor.
+        let (corrected, missing): (Vec<&EarlierRow>, Vec<_>) =
+            missing.into_iter().partition(|row| by_index.contains_key(&row.index));
+        let new: Vec<usize> = (0..self.count()).filter(|position| !indexes.contains_key(position)).collect();
+        let mut repair = Repair::plan(missing.iter().map(|row| row.job).collect(), new);
+        let old_indexes: HashMap<u64, u64> = missing.iter().map(|row| (row.job.id, row.index)).collect();
+        indexes.extend(repair.replaced.iter().filter_map(|(id, position)| Some(((*position)?, old_indexes[id]))));
+        repair.replaced.extend(corrected.iter().map(|row| (row.job.id, Some(by_index[&row.index]))));
+
+        let mut taken: BTreeSet<u64> = earlier.iter().map(|row| row.index).collect();
+        for (position, identity) in self.identities.iter_mut().enumerate() {
+            let next = taken.last().map_or(1, |last| last + 1);
+            let unused = if taken.contains(&identity.index) { next } else { identity.index };
+            identity.index = indexes.get(&position).copied().unwrap_or(unused);
+            taken.insert(identity.index);
+        }
+        repair
+    }
+
+    /// Other commands and other tables can share the group, so a job counts only if its unique key matches.
+    fn earlier_rows(&self, members: &[JobJson]) -> Vec<EarlierRow> {
+        let is_row = |job: &&JobJson| job.raw["params"].is_object() && job.unique.is_some();
+        let mut members: Vec<&JobJson> = members.iter().filter(is_row).collect();
+        // Identical rows are counted in the order of their indexes, which a rerun keeps.
+        members.sort_by_key(|job| job.index);
+        let lines: Vec<String> = members.iter().map(|job| job.raw["params"].to_string()).collect();
+        // Parameters that no table can have come from an application.
+        let Ok(stored) = json_rows::parse(&big_numbers::restore_numbers(lines.join("\n"))) else { return Vec::new() };
+        let rows = self.table.rows.iter().zip(&self.identities).enumerate();
+        let positions: HashMap<_, usize> =
+            rows.map(|(position, (row, identity))| ((self.table.values(row), identity.repetition), position)).collect();
+        let mut repetitions = HashMap::new();
+        let mut earlier = Vec::new();
+        for (job, row) in members.into_iter().zip(&stored.rows) {
+            let Some(index) = job.index.and_then(|index| u64::try_from(index).ok()) else { continue };
+            let repetition: &mut u64 = repetitions.entry(stored.values(row)).or_default();
+            let spec = self.spec_of(&stored, row, RowIdentity { index, repetition: *repetition });
+            if !spec.is_ok_and(|spec| spec.unique.as_deref() == job.unique.as_deref()) {
+                continue;
+            }
+            let position = positions.get(&(stored.values(row), *repetition)).copied();
+            *repetition += 1;
+            let job = MissingJob { id: job.id(), is_unsuccessful: is_unsuccessful(job) };
+            earlier.push(EarlierRow { job, index, position });
+        }
+        earlier
+    }
+}

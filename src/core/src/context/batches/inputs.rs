@@ -1,0 +1,103 @@
+//! Keeps the results that a live callback can read, beyond the retention policy. Applies since feature level 13.
+//!
+//! Retention takes the oldest jobs from an index, so a job that it must spare leaves that index until the callback has
+//! ended. Skipping the job instead would make every later tick read it again.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    ids::{JobId, WallMs},
+    job::Job,
+};
+
+use crate::{
+    context::ApplyContext,
+    rows::{Row, RowKey, batches::BatchId},
+};
+
+/// The number of jobs that return to the index between two checks of the budget.
+const RELEASED_JOBS_MAX: usize = 256;
+
+impl ApplyContext<'_> {
+    /// Returns a live callback that has this finished job among its inputs.
+    pub fn reader_of(&self, id: JobId) -> Option<JobId> {
+        if !self.state.rules().membership_defines_batches || self.state.dependencies.batches.last_id == 0 {
+            return None;
+        }
+        let mut inputs = self.stored_memberships(id).into_iter().filter(|it| it.is_counted() && it.has_result());
+        inputs.find_map(|it| self.first_reader(it.batch, it.rank(id)))
+    }
+
+    /// Hides an archived job from retention until `reader` has ended.
+    pub fn retain_input(&mut self, id: JobId, ended_at: WallMs, reader: JobId) {
+        let state = &mut *self.state;
+        state.ended_index.remove_archived(&mut state.changes, self.rows, ended_at, id);
+        state.changes.put(RowKey::RetainedInput(reader, id), Row::Mark);
+    }
+
+    /// Returns some inputs of a callback that has ended to retention, and returns whether there was anything to do.
+    pub fn release_next_inputs(&mut self) -> bool {
+        let Some(reader) = self.state.dependencies.batches.ended_readers.pending.first().copied() else { return false };
+        let inputs = self.retained_inputs(JobId(reader), RELEASED_JOBS_MAX);
+        if inputs.len() < RELEASED_JOBS_MAX {
+            self.state.dependencies.batches.ended_readers.pending.remove(&reader);
+        }
+        for id in inputs {
+            self.state.changes.delete(RowKey::RetainedInput(JobId(reader), id));
+            // A user may have deleted or retried the job in the meantime.
+            let archived = self.finished_job(id).filter(|job| job.archived);
+            if let Some(ended_at) = archived.and_then(|job| job.ended_at.time()) {
+                let state = &mut *self.state;
+                state.ended_index.add_archived(&mut state.changes, self.rows, ended_at, id);
+            }
+        }
+        true
+    }
+
+    pub(super) fn start_reading_batches(&mut self, id: JobId, bindings: &[(Arc<str>, BatchId)]) {
+        if self.state.rules().membership_defines_batches {
+            bindings.iter().for_each(|(_, batch)| self.state.changes.put(RowKey::BatchReader(*batch, id), Row::Mark));
+        }
+    }
+
+    /// Call this when a job finishes or is deleted.
+    pub(super) fn stop_reading_batches(&mut self, job: &Job) {
+        if !self.state.rules().membership_defines_batches || !job.extras().waits {
+            return;
+        }
+        let bindings = self.state.bindings(self.rows, job.id);
+        bindings.iter().for_each(|(_, batch)| self.state.changes.delete(RowKey::BatchReader(*batch, job.id)));
+        if !bindings.is_empty() && !self.retained_inputs(job.id, 1).is_empty() {
+            self.state.dependencies.batches.ended_readers.pending.insert(job.id.0);
+        }
+    }
+
+    /// Returns a live callback of the batch whose ID is above `rank`.
+    pub(super) fn first_reader(&self, batch: BatchId, rank: JobId) -> Option<JobId> {
+        let first = JobId(rank.0 + 1);
+        // A callback that was submitted at feature level 12 has no row.
+        let mut reader =
+            self.state.dependencies.batches.callbacks(batch, first..=JobId(u64::MAX)).next().map(|it| it.0);
+        self.state.changes.scan(self.rows, &RowKey::BatchReader(batch, first), &mut |key, _| {
+            if let RowKey::BatchReader(of, id) = *key
+                && of == batch
+            {
+                reader = Some(id);
+            }
+            false
+        });
+        reader
+    }
+
+    fn retained_inputs(&self, reader: JobId, limit: usize) -> Vec<JobId> {
+        let mut inputs = Vec::new();
+        self.state.changes.scan(self.rows, &RowKey::RetainedInput(reader, JobId(0)), &mut |key, _| match *key {
+            RowKey::RetainedInput(of, id) if of == reader => {
+                inputs.push(id);
+                inputs.len() < limit
+            }
+            _ => false,
+        });
+        inputs
+    }
+}

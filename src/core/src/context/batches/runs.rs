@@ -1,0 +1,138 @@
+//! Starts the batches that a request or a run of a schedule declares. Applies since feature level 13.
+//!
+//! A run has one batch in each group to which it submits. The batch is stored under the ID of the run's job, so a retry
+//! of that job continues it, and runs that overlap do not mix.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    ids::JobId,
+    job::{Origin, Spec, dependency::group_dependencies},
+};
+
+use super::Parent;
+use crate::{
+    context::ApplyContext,
+    rows::{
+        Row, RowKey,
+        batches::{Batch, BatchId, ScheduleRun},
+    },
+};
+
+impl ApplyContext<'_> {
+    /// Gives the request's user a new batch.
+    pub fn declare_batch(&mut self, group: &Arc<str>) {
+        let owner = self.state.batch_owner(Some(&self.principal)).into();
+        self.start_declared_batch(group, &owner, None);
+    }
+
+    /// Gives a run its batch in the group, unless it has one. Returns false if `sender` is not a run of a schedule.
+    pub fn declare_run_batch(&mut self, group: &Arc<str>, sender: Option<JobId>) -> bool {
+        let Some(run) = self.sending_run(sender.map(Origin::RunningJob)) else { return false };
+        let owner = self.state.batch_owner(Some(&self.principal)).into();
+        // In a group to which the run's own job belongs, the run's submissions join the batch of that job.
+        if self.batch_memberships(run.job).iter().all(|it| self.batch(it.batch).group != *group) {
+            self.open_run_batch(&run, group, &owner);
+        }
+        true
+    }
+
+    /// If a run submits this spec, makes the run's batches the current batches until [`Self::leave_run`].
+    pub(super) fn enter_run(&mut self, spec: &Spec, origin: Option<Origin>) {
+        self.leave_run();
+        if spec.groups.is_empty() {
+            return;
+        }
+        let Some(run) = self.sending_run(origin) else { return };
+        let owner = self.owner_of(spec);
+        // In a group to which the run's own job belongs, the new job is a descendant of that job.
+        let inherited: Vec<Arc<str>> =
+            self.inherit_from_parent(spec, origin).iter().map(|it| self.batch(it.batch).group).collect();
+        for group in spec.groups.iter().filter(|group| !inherited.contains(group)) {
+            let batch = self.open_run_batch(&run, group, &owner);
+            self.batches.run_batches.insert(group.clone(), batch);
+        }
+    }
+
+    pub(super) fn leave_run(&mut self) {
+        self.batches.run_batches.clear();
+    }
+
+    /// Binds a run's callback to the run's batches. If the run has submitted nothing to a group that the schedule fills,
+    /// its batch is empty, because the callback would otherwise receive the previous run's results.
+    pub(super) fn bind_to_run(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
+        if !spec.names_a_group() {
+            return;
+        }
+        let Some(run) = self.sending_run(origin) else { return };
+        let owner = self.owner_of(spec);
+        let mut bindings: Vec<(Arc<str>, BatchId)> = Vec::new();
+        for (_, group) in group_dependencies(spec) {
+            let is_own = self.state.run_batch(self.rows, run.job, &group).is_some()
+                || self.current_batch(&group, &owner).is_some_and(|batch| self.is_of_schedule(batch.id, &run.schedule));
+            if is_own && bindings.iter().all(|(bound, _)| *bound != group) {
+                let batch = self.open_run_batch(&run, &group, &owner);
+                bindings.push((group, batch));
+            }
+        }
+        self.bind_to(id, bindings);
+    }
+
+    /// Deletes the rows that record who started a batch.
+    pub(super) fn forget_declaration(&mut self, batch: &Batch) {
+        if !self.state.rules().runs_own_batches {
+            return;
+        }
+        let Some(Row::DeclaredBatch(run)) = self.read(&RowKey::DeclaredBatch(batch.id)) else { return };
+        self.state.changes.delete(RowKey::DeclaredBatch(batch.id));
+        if let Some(run) = run {
+            self.state.changes.delete(RowKey::RunBatch(run.job, batch.group.clone()));
+        }
+    }
+
+    fn open_run_batch(&mut self, run: &ScheduleRun, group: &Arc<str>, owner: &Arc<str>) -> BatchId {
+        if let Some(batch) = self.state.run_batch(self.rows, run.job, group) {
+            return batch.id;
+        }
+        let batch = self.start_declared_batch(group, owner, Some(run.clone()));
+        self.state.changes.put(RowKey::RunBatch(run.job, group.clone()), Row::Count(batch));
+        batch
+    }
+
+    fn start_declared_batch(&mut self, group: &Arc<str>, owner: &Arc<str>, run: Option<ScheduleRun>) -> BatchId {
+        self.adopt_legacy_totals(group);
+        let last_job = self.state.counters.last_job;
+        // A batch without a last member would not be its owner's batch, and any later callback has a higher ID.
+        let batch = Batch { last_member: Some(JobId(0)), ..self.start_batch(last_job, group, owner) };
+        let id = batch.id;
+        self.save_batch(batch);
+        self.state.changes.put(RowKey::DeclaredBatch(id), Row::DeclaredBatch(run));
+        self.schedule_expiry(id);
+        id
+    }
+
+    fn is_of_schedule(&self, batch: BatchId, schedule: &Arc<str>) -> bool {
+        let row = self.read(&RowKey::DeclaredBatch(batch));
+        matches!(row, Some(Row::DeclaredBatch(Some(run))) if run.schedule == *schedule)
+    }
+
+    fn owner_of(&self, spec: &Spec) -> Arc<str> {
+        self.state.batch_owner(Some(spec.submitted_by.as_deref().unwrap_or(&self.principal))).into()
+    }
+
+    /// Returns the run that submits a job, either as a child or while it is running.
+    fn sending_run(&mut self, origin: Option<Origin>) -> Option<ScheduleRun> {
+        let job = match (self.batches.parent, origin) {
+            _ if !self.state.rules().runs_own_batches => return None,
+            (Some(Parent::Finishing(id) | Parent::Deferred(id) | Parent::Step(id)), _) => id,
+            (None, Some(Origin::RunningJob(id))) if self.can_submit_for(id) => id,
+            (None, _) => return None,
+        };
+        if self.batches.last_sender.as_ref().is_none_or(|(last, _)| *last != job) {
+            let schedule = self.spec(job).and_then(|(spec, _)| spec.schedule.clone());
+            self.batches.last_sender = Some((job, schedule));
+        }
+        let (_, schedule) = self.batches.last_sender.clone()?;
+        Some(ScheduleRun { job, schedule: schedule? })
+    }
+}

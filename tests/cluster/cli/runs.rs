@@ -1,0 +1,81 @@
+//! Second runs: reruns, corrected tables and recurring batches.
+
+use crate::harness::{BINARY, Cluster, bash, bash_ok};
+
+#[test]
+fn rerun_row_repeatedly_keeps_one_result_per_index() {
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, "raftq submit -g r --once --array 1-3 --wait --shell 'echo $RAFTQ_JOB_ID > $RAFTQ_RESULT_FILE'");
+    for copy in ["4\n", "5\n"] {
+        assert_eq!(bash_ok(&cluster, "raftq rerun -g r --index 2 && raftq wait -g r >&2"), copy);
+    }
+    let export = bash_ok(&cluster, "raftq list -g r --format csv -o index,result --sort -result");
+    assert_eq!(export, "index,result\n2,5\n3,3\n1,1\n");
+    assert_eq!(bash_ok(&cluster, "raftq list -g r -o id"), "1\n3\n5\n");
+    assert_eq!(bash_ok(&cluster, "raftq list -g r -o id --history").lines().count(), 5);
+    let inputs = bash_ok(&cluster, &format!("raftq submit -d group:r:success --follow -- {BINARY} results"));
+    assert_eq!(inputs.lines().count(), 3, "{inputs}");
+    assert!(bash_ok(&cluster, "raftq delete -g r --index 9 --dry-run").contains("would_change\t0"));
+}
+
+#[test]
+fn resubmit_corrected_table_repairs_the_batch_and_runs_its_callback() {
+    let cluster = Cluster::of_one();
+    let table = |rows: &str| format!(r#"printf '{{"file": "%s", "lr": 1e-3}}\n' {rows} > t.jsonl"#);
+    let submit = "raftq submit -g s --once --table t.jsonl --stdout logs/{file}.log -- cat {file}";
+    bash_ok(&cluster, &format!("touch a b c new && {} && {submit}", table("a typo c")));
+    assert_eq!(bash_ok(&cluster, "raftq submit -d group:s:success -- true"), "4\n");
+    assert_eq!(bash(&cluster, "raftq wait -g s").code, 1);
+    let forecast = bash_ok(&cluster, "raftq retry -g s --state failed,succeeded --dry-run");
+    assert!(forecast.contains("matched\t3") && forecast.contains("would_change\t1"), "{forecast}");
+
+    let output = bash(&cluster, &format!("{} && {submit}", table("a b new c")));
+    assert!(output.stderr.contains("replaces 1 job in group s: 2"), "{}", output.stderr);
+    bash_ok(&cluster, "raftq wait 4 && raftq wait -g s && test -e logs/new.log");
+    let export = bash_ok(&cluster, "raftq list -g s --format csv -o index,params.file --sort index");
+    assert_eq!(export, "index,file\n1,a\n2,b\n3,c\n4,new\n");
+}
+
+#[test]
+fn edit_and_export_table_keep_each_rows_values() {
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, r"printf 'flag,ram\n--fast,1\n=2,2\n' > t.csv");
+    assert_eq!(bash_ok(&cluster, "raftq submit --dry-run --table t.csv -- echo {flag}"), "echo --fast\necho =2\n");
+    assert_eq!(bash(&cluster, "raftq submit -g s --wait --table t.csv -- false {flag}").code, 1);
+    assert_eq!(bash(&cluster, "raftq edit -g s --state failed -- echo {flg}").code, 2);
+    bash_ok(
+        &cluster,
+        "raftq edit -g s --state failed --ram {ram}MiB -- echo {flag} && raftq retry -g s && raftq wait -g s",
+    );
+    assert_eq!(bash_ok(&cluster, "raftq logs -g s --filter 'needs.ram_mb = 2'"), "=2\n");
+    let again = "raftq list -g s --format csv -o params | raftq submit --dry-run --table - -- echo {flag}";
+    assert_eq!(bash_ok(&cluster, again), "echo --fast\necho =2\n");
+
+    let diverged = r#"raftq submit -g nan --wait --shell 'echo "{\"loss\": NaN}" > $RAFTQ_RESULT_FILE'"#;
+    bash_ok(&cluster, diverged);
+    assert!(bash_ok(&cluster, "raftq results -g nan").contains(r#"{"loss":null}"#));
+    assert!(
+        bash_ok(&cluster, "raftq submit --follow --shell 'echo NaN > $RAFTQ_RESULT_FILE' 2>&1").contains("stored null")
+    );
+}
+
+#[test]
+fn backfill_schedule_gives_each_run_its_time_and_its_batch() {
+    let cluster = Cluster::of_one();
+    // The first day fails, the second succeeds, and the third has no input.
+    let script = format!(
+        r#"day=$(date -ud "$RAFTQ_SCHEDULED_AT" +%d)
+        case $day in 01) echo false;; 02) echo true;; esac | {BINARY} submit -g night --commands - >&2
+        {BINARY} wait -g night >&2; echo "$day $? $({BINARY} results -g night | wc -l)" >> days"#
+    );
+    std::fs::write(cluster.directory().join("night.sh"), script).expect("the directory is writable");
+    bash_ok(&cluster, "raftq pool --size 4 && raftq schedule add nightly --cron @daily --paused -- sh night.sh");
+    let range = "--from 2020-01-01T00:00:00Z --to 2020-01-03T00:00:00Z";
+    assert_eq!(bash_ok(&cluster, &format!("raftq schedule backfill nightly {range} --dry-run")).lines().count(), 3);
+    bash_ok(&cluster, &format!("raftq wait $(raftq schedule backfill nightly {range})"));
+    assert_eq!(bash_ok(&cluster, "sort days"), "01 1 1\n02 0 1\n03 0 0\n");
+    assert_eq!(bash(&cluster, "raftq schedule backfill nightly --from 2001-01-01T00:00:00Z").code, 2);
+
+    bash_ok(&cluster, "raftq submit -g night -q idle -- true && raftq submit -g night --new-batch -- true");
+    assert!(bash(&cluster, "raftq wait -g night").stderr.contains("has 1 job: 1 succeeded"));
+}

@@ -1,0 +1,112 @@
+//! A run owns its batch.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    command::{Command, Definition, DueSlot, LeaseAction, ScheduleChange},
+    ids::{JobId, WallMs},
+    job::{Origin, Spec, Status},
+    schedule::{Missed, Overlap, Timing},
+};
+
+use crate::harness::{
+    batches::{GROUP, callback, member, success_with},
+    generate::StateView,
+    jobs::in_group,
+    log::spec,
+    replica::Replica,
+};
+
+#[test]
+fn start_batch_beside_failed_batch_leaves_that_batch_repairable() {
+    let mut replica = Replica::new();
+    let failed = replica.submit(in_group(GROUP));
+    let old_callback = replica.submit(callback(Status::Success));
+    replica.run_to_failure(failed);
+    replica.accept(Command::StartBatch { group: GROUP.into(), sender: None, only_for_run: false });
+    replica.reload();
+    assert_eq!((replica.counts().total(), replica.counts().outcome()), (0, Some(Status::Success)));
+    let new = replica.submit(member());
+    replica.run_to_success(new);
+    assert_eq!(replica.outcome_for_new_callback(), Status::Queued);
+
+    replica.accept(Command::Kick { ids: vec![failed] });
+    replica.run_to_success(failed);
+    assert_eq!((replica.status(old_callback), replica.results(Some(old_callback))), (Status::Queued, vec![failed]));
+    assert_eq!(replica.results(None), [new]);
+}
+
+#[test]
+fn submit_from_later_runs_after_halted_run_is_unaffected() {
+    let mut limited = member();
+    limited.policy.max_fails = Some(1);
+    let mut replica = Replica::new();
+    let bad_run = start_run(&mut replica, "nightly");
+    let [failed, held] = [(); 2].map(|()| replica.submit(from(bad_run, limited.clone())));
+    let alarm = replica.submit(from(bad_run, callback(Status::Error)));
+    replica.run_to_failure(failed);
+    assert_eq!([held, alarm].map(|id| replica.status(id)), [Status::Buried, Status::Queued]);
+
+    for _ in 0..2 {
+        let run = start_run(&mut replica, "nightly");
+        let work = replica.submit(from(run, limited.clone()));
+        let callbacks = [Status::Success, Status::Error].map(|status| replica.submit(from(run, callback(status))));
+        replica.run_to_success(work);
+        assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Queued, Status::Canceled]);
+        assert_eq!((replica.results(Some(callbacks[0])), replica.counts().total()), (vec![work], 1));
+    }
+}
+
+#[test]
+fn submit_from_retried_run_continues_its_batch_although_another_run_overlaps() {
+    let mut replica = Replica::new();
+    let run = start_run(&mut replica, "nightly");
+    let first = replica.submit(from(run, member()));
+    replica.call(run, LeaseAction::Release { delay_ms: 0, reason: None });
+    let next_run = start_run(&mut replica, "nightly");
+    replica.call(next_run, success_with(vec![member()]));
+    let child = replica.last_job();
+    replica.reload();
+    replica.start(run);
+    replica.accept(Command::StartBatch { group: GROUP.into(), sender: Some(run), only_for_run: false });
+    let second = replica.submit(from(run, member()));
+    let on_success = replica.submit(from(run, callback(Status::Success)));
+    assert_eq!((replica.results(Some(on_success)), replica.results(None)), (vec![first, second], vec![child]));
+}
+
+#[test]
+fn submit_callback_from_run_without_jobs_has_no_inputs_unless_another_schedule_fills_the_group() {
+    let mut replica = Replica::new();
+    let run = start_run(&mut replica, "nightly");
+    let work = replica.submit(from(run, member()));
+    replica.run_to_success(work);
+    for (schedule, inputs) in [("report", vec![work]), ("nightly", vec![])] {
+        let run = start_run(&mut replica, schedule);
+        let on_success = replica.submit(from(run, callback(Status::Success)));
+        assert_eq!((replica.status(on_success), replica.results(Some(on_success))), (Status::Queued, inputs));
+    }
+}
+
+/// Backfills a run of the schedule, and starts its job.
+fn start_run(replica: &mut Replica, name: &str) -> JobId {
+    let timing = Timing::Every { ms: 3_600_000 };
+    let definition = Definition {
+        timing,
+        missed: Missed::Once,
+        overlap: Overlap::Allow,
+        paused: Some(true),
+        spec: Arc::new(spec()),
+    };
+    let put = ScheduleChange::Put { name: name.into(), definition: Box::new(definition), if_absent: false };
+    replica.accept(Command::Schedule(put));
+    let slot = DueSlot { at: WallMs(0), text: "long ago".into(), missed: false };
+    replica.accept(Command::Schedule(ScheduleChange::Backfill { name: name.into(), slot }));
+    let id = replica.last_job();
+    assert_eq!(replica.spec(id).and_then(|spec| spec.slot), Some(WallMs(0)));
+    replica.start(id);
+    id
+}
+
+fn from(run: JobId, spec: Spec) -> Spec {
+    Spec { origin: Some(Origin::RunningJob(run)), ..spec }
+}
