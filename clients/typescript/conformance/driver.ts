@@ -40,12 +40,38 @@ interface JobFields {
   depends?: [number | string, FinalStatus[]][];
 }
 
-type Instruction = { catch?: boolean; compensate?: string; swallow?: boolean } & (
-  | { run: string; result?: unknown; fail?: "retryable" | "permanent"; unless?: string }
+interface RunInstruction {
+  run: string;
+  result?: unknown;
+  fail?: "retryable" | "permanent" | "exit";
+  unless?: string;
+  hold?: string;
+  reason?: string;
+  data?: unknown;
+  timeout_ms?: number;
+  retries?: number;
+}
+
+interface FailArguments {
+  message: string;
+  permanent?: boolean;
+  cause?: string;
+  members?: string[];
+}
+
+type StepInstruction =
+  | RunInstruction
   | { all: string; jobs: JobFields[] }
   | { sleep: string; ms: number }
-  | { wait: string; signal?: string; timeout_ms?: number }
+  | { wait: string; signal?: string; timeout_ms?: number };
+
+type Instruction = { catch?: boolean; compensate?: string; swallow?: boolean } & (
+  | StepInstruction
   | { inputs: true }
+  | { race: StepInstruction[] }
+  | { parallel: Instruction[][] }
+  | { pause: string }
+  | { log: string }
 );
 
 type Request = { id: number } & (
@@ -55,10 +81,12 @@ type Request = { id: number } & (
   | { op: "get" | "cancel"; job: number }
   | { op: "wait"; job: number; timeout_ms: number }
   | { op: "signal"; job: number; name: string; value: unknown; key?: string }
+  | { op: "signal_unique"; unique: string; name: string; value: unknown; job?: JobFields }
+  | { op: "retry"; job: number; from_step: string }
   | { op: "group_results"; group: string }
   | { op: "schedule"; name: string; cron: string; job: JobFields }
   | { op: "simulate"; job: JobFields }
-  | { op: "work"; queue: string; slots: number; grace_ms: number }
+  | { op: "work"; queue: string; slots: number; grace_ms: number; pending_work_ms?: number; contact_ms?: number }
 );
 
 const timeoutMs = Number(process.env.CONFORMANCE_TIMEOUT_MS ?? 10_000);
@@ -109,6 +137,14 @@ async function execute(request: Request): Promise<object> {
     case "signal":
       await raftq.job(request.job).sendSignal(request.name, request.value, { key: request.key });
       return {};
+    case "signal_unique": {
+      const submit = request.job && toRequest(request.job, []);
+      const { id, existed } = await raftq.sendSignal(request.unique, request.name, request.value, { submit });
+      return { job: id, created: !existed };
+    }
+    case "retry":
+      await raftq.job(request.job).retry({ fromStep: request.from_step });
+      return {};
     case "group_results": {
       const results = [];
       for await (const member of raftq.group(request.group).results()) results.push(member.result());
@@ -121,7 +157,14 @@ async function execute(request: Request): Promise<object> {
       return simulate(request.job);
     case "work":
       worker = addHandlers(
-        raftq.worker({ queues: [request.queue], concurrency: request.slots, graceMs: request.grace_ms }),
+        raftq.worker({
+          queues: [request.queue],
+          concurrency: request.slots,
+          graceMs: request.grace_ms,
+          pendingWorkTimeoutMs: request.pending_work_ms,
+          contactTimeoutMs: request.contact_ms,
+          onError: reportProblem,
+        }),
       );
       void runAndExit(worker);
       return {};
@@ -189,8 +232,8 @@ function addHandlers(target: Worker): Worker {
       return result;
     })
     .handle(defineJob("echo"), (args) => args)
-    .handle(defineJob<{ message: string; permanent?: boolean }>("fail"), ({ message, permanent }) => {
-      throw permanent ? new PermanentError(message) : new Error(message);
+    .handle(defineJob<FailArguments>("fail"), (args) => {
+      throw toError(args);
     })
     .handle(defineJob("crash"), () => {
       throw new TypeError("the handler crashed");
@@ -211,17 +254,39 @@ function addHandlers(target: Worker): Worker {
         else blockFor(FILE_POLL_MS);
       }
     })
-    .handle(defineJob<Instruction[]>("workflow"), async (instructions, job) => {
-      const results = [];
-      for (const instruction of instructions) results.push(await followAndHandleErrors(instruction, job));
-      return results;
-    });
+    .handle(defineJob<Instruction[]>("workflow"), followAll)
+    .handle(defineJob<Instruction[]>("compensating_workflow"), followAll, { compensateOnCancel: true });
+}
+
+function toError({ message, permanent, cause, members }: FailArguments): Error {
+  if (members)
+    return new AggregateError(
+      members.map((member) => new Error(member)),
+      message,
+    );
+  if (cause !== undefined) return new Error(message, { cause: new Error(cause) });
+  return permanent ? new PermanentError(message) : new Error(message);
+}
+
+function reportProblem(error: RaftqError): void {
+  if (error.code === "contact_lost" || error.code === "contact_restored") emit({ event: error.code });
+  process.emitWarning(error);
+}
+
+async function followAll(instructions: Instruction[], job: ActiveJob): Promise<unknown[]> {
+  const results = [];
+  for (const instruction of instructions) results.push(await followAndHandleErrors(instruction, job));
+  return results;
 }
 
 async function followAndHandleErrors(instruction: Instruction, job: ActiveJob): Promise<unknown> {
   try {
     return (await follow(instruction, job)) ?? null;
   } catch (error) {
+    if (error instanceof StepFailedError && (instruction.catch || instruction.compensate)) {
+      const { step: name, errorType, reason, data } = error;
+      emit({ event: "caught", job: job.id, name, error: error.error, error_type: errorType, reason, data });
+    }
     if (error instanceof StepFailedError && instruction.catch) {
       return { failed: error.step, timed_out: error.timedOut, children: error.children.map(({ status }) => status) };
     }
@@ -233,6 +298,25 @@ async function followAndHandleErrors(instruction: Instruction, job: ActiveJob): 
 
 async function follow(instruction: Instruction, job: ActiveJob): Promise<unknown> {
   if ("inputs" in instruction) return (await job.inputs()).map((input) => input.result());
+  if ("parallel" in instruction) return Promise.all(instruction.parallel.map((branch) => followAll(branch, job)));
+  if ("pause" in instruction) return untilFileExists(instruction.pause, job.signal);
+  if ("log" in instruction) {
+    job.log(instruction.log);
+    return job.progress(instruction.log);
+  }
+  if (!("race" in instruction)) return callStep(instruction, job);
+  const steps = Object.fromEntries(instruction.race.map((step) => [nameOf(step), callStep(step, job)]));
+  const { winner, value } = await job.race(steps);
+  return { winner, value: value ?? null };
+}
+
+function nameOf(instruction: StepInstruction): string {
+  if ("run" in instruction) return instruction.run;
+  if ("all" in instruction) return instruction.all;
+  return "sleep" in instruction ? instruction.sleep : instruction.wait;
+}
+
+function callStep(instruction: StepInstruction, job: ActiveJob): Promise<unknown> {
   if ("sleep" in instruction) return job.sleep(instruction.sleep, instruction.ms);
   if ("wait" in instruction) {
     return job.waitFor(instruction.wait, { signalName: instruction.signal, timeoutMs: instruction.timeout_ms });
@@ -241,17 +325,31 @@ async function follow(instruction: Instruction, job: ActiveJob): Promise<unknown
     const requests = instruction.jobs.map((child) => toRequest(child, []));
     return job.all(instruction.all, requests);
   }
-  const { run: name, result = job.lease, fail, unless = "" } = instruction;
-  return job.step(name, () => {
-    emit({ event: "step", job: job.id, name, lease: job.lease });
-    if (!fail || existsSync(unless)) return result;
-    throw fail === "permanent" ? new PermanentError("the step failed") : new Error("the step failed");
-  });
+  const options = { timeLimitMs: instruction.timeout_ms, retries: instruction.retries };
+  return job.step(instruction.run, () => runStep(instruction, job), options);
+}
+
+async function runStep(instruction: RunInstruction, job: ActiveJob): Promise<unknown> {
+  const { run: name, result = job.lease, fail, unless = "", reason, data } = instruction;
+  emit({ event: "step", job: job.id, name, lease: job.lease });
+  try {
+    if (instruction.hold !== undefined) await untilFileExists(instruction.hold, job.signal);
+  } catch (error) {
+    emit({ event: "step_interrupted", job: job.id, name });
+    throw error;
+  }
+  if (!fail || existsSync(unless)) return result;
+  if (fail === "exit") process.exit(EXIT_STATUS);
+  throw fail === "permanent" ? new PermanentError("the step failed", { reason, data }) : new Error("the step failed");
+}
+
+async function untilFileExists(path: string, signal: AbortSignal): Promise<void> {
+  while (!existsSync(path)) await sleep(FILE_POLL_MS, undefined, { signal });
 }
 
 async function hold(path: string, { id, signal }: ActiveJob): Promise<void> {
   try {
-    while (!existsSync(path)) await sleep(FILE_POLL_MS, undefined, { signal });
+    await untilFileExists(path, signal);
   } catch (error) {
     emit({ event: "interrupted", job: id, cause: (signal.reason as JobAbortedError).cause });
     throw error;

@@ -17,11 +17,12 @@ export interface Backend {
 /** @internal */
 export function createClusterBackend(options: ClientOptions, env?: NodeJS.ProcessEnv): Backend {
   const config = resolveConfig(options, env);
+  const connection = new Connection(config);
   return {
-    transport: new Connection(config),
+    transport: connection,
     runKeeper: (settings, port) =>
       new Promise((resolve, reject) => {
-        const workerData: ThreadData = { config, settings, port };
+        const workerData: ThreadData = { config, members: connection.members, settings, port };
         // The thread needs none of the application's loaders, and flags such as `--input-type` would break it.
         const thread = new Thread(THREAD_SOURCE, { eval: true, workerData, transferList: [port], execArgv: [] });
         thread.on("error", reject);

@@ -2,6 +2,7 @@ import { Api } from "./api.js";
 import { type Backend, createClusterBackend } from "./backend.js";
 import { brand } from "./brand.js";
 import type { JobDefinition, JobOptions, JobRequest } from "./definition.js";
+import { type Declarations, deploy, type DeployChange, type DeployOptions } from "./deploy.js";
 import { Group } from "./group.js";
 import { Job, type JobInfo } from "./job.js";
 import { countJobs, type JobSelection, listJobs, type ListOptions } from "./listing.js";
@@ -11,6 +12,7 @@ import type { SubmitMiddleware } from "./submit/draft.js";
 import { Submitter } from "./submit/submitter.js";
 import type { Method } from "./transport/call.js";
 import type { CallOptions, ClientOptions } from "./transport/options.js";
+import { sendUniqueSignal, type UniqueSignalOptions } from "./unique-signal.js";
 import { checkOptionNames, checkRange, invalid } from "./validate.js";
 import { Worker, type WorkerOptions } from "./worker/worker.js";
 
@@ -94,6 +96,21 @@ export class Raftq {
   job<Result = unknown>(id: number): Job<Result> {
     if (!Number.isSafeInteger(id) || id < 1) throw invalid("id", `expected a positive integer, but got ${String(id)}`);
     return new Job(this.#api, id);
+  }
+
+  /** Sends a JSON value to the `waitFor` of the live job that has this unique key, and returns that job. */
+  sendSignal<Result = unknown>(
+    unique: string,
+    name: string,
+    value?: unknown,
+    options: UniqueSignalOptions<Result> = {},
+  ): Promise<Job<Result>> {
+    return sendUniqueSignal({ api: this.#api, submitter: this.#submitter }, { unique, name, value }, options);
+  }
+
+  /** Replaces the schedules and limits that this application declared before, all or nothing, and returns the changes. */
+  deploy(application: string, declarations: Declarations, options: DeployOptions = {}): Promise<DeployChange[]> {
+    return deploy({ api: this.#api, submitter: this.#submitter }, application, declarations, options);
   }
 
   /** Returns a handle to a group of jobs, without sending a request. */

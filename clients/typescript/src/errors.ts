@@ -10,6 +10,8 @@ export type ErrorCode =
   | "canceling"
   | "closed"
   | "conflict"
+  | "contact_lost"
+  | "contact_restored"
   | "drained"
   | "finished"
   | "forbidden"
@@ -65,13 +67,15 @@ export class OutcomeUnknownError extends RaftqError {
 
   override name = "OutcomeUnknownError";
 
+  /** `doubt` is the error of the try that might have been applied. The error of a later try could say that it was not. */
   constructor(
     readonly idempotencyKey: string,
     cause: Error,
+    doubt: Error = cause,
   ) {
     super(
       "outcome_unknown",
-      `cannot confirm that the write was applied: ${cause.message}; check its effect before you repeat the call`,
+      `cannot confirm that the write was applied: ${doubt.message}; check its effect before you repeat the call`,
       { details: { key: idempotencyKey }, cause },
     );
   }
@@ -84,6 +88,8 @@ export interface JobFailure {
   reason: string | null;
   /** The error text of the last attempt, usually a stack trace. */
   error: string | null;
+  /** One line with the type and message of the error. */
+  summary?: string | null | undefined;
 }
 
 /** The awaited job failed, was canceled or was put on hold. */
@@ -97,16 +103,18 @@ export class JobFailedError extends RaftqError implements JobFailure {
   readonly status: JobFailure["status"];
   readonly reason: string | null;
   readonly error: string | null;
+  readonly summary: string | null;
 
-  constructor({ jobId, status, reason, error }: JobFailure) {
-    const summary = error?.split("\n", 1)[0] ?? reason;
-    super("job_failed", `job ${jobId} did not succeed (${status})${summary ? `: ${summary}` : ""}`, {
+  constructor({ jobId, status, reason, error, summary = null }: JobFailure) {
+    const line = summary ?? error?.split("\n", 1)[0] ?? reason;
+    super("job_failed", `job ${jobId} did not succeed (${status})${line ? `: ${line}` : ""}`, {
       details: { status, reason, error },
     });
     this.jobId = jobId;
     this.status = status;
     this.reason = reason;
     this.error = error;
+    this.summary = summary;
   }
 }
 
@@ -121,6 +129,22 @@ export function isError(value: unknown): value is Error {
 
 export function messageOf(error: unknown): string {
   return isError(error) ? error.message : String(error);
+}
+
+export function needsUpgradeError(action: string, cause?: unknown): RaftqError {
+  const message = `cannot ${action}: this needs raftq 0.13.0 (feature level 13); upgrade all nodes, and test with startNode`;
+  return new RaftqError("unsupported", message, { cause });
+}
+
+/** For a route that older nodes lack: they respond with a `not_found` that names no job or other resource. */
+export async function onNewRoute<Response>(action: string, response: Promise<Response>): Promise<Response> {
+  try {
+    return await response;
+  } catch (error) {
+    throw hasCode(error, "not_found") && Object.keys(error.details).length === 0
+      ? needsUpgradeError(action, error)
+      : error;
+  }
 }
 
 export function closedError(): RaftqError {

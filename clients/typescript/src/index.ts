@@ -10,21 +10,42 @@ export {
   type JobRequest,
   type PayloadSchema,
 } from "./definition.js";
+export type { Declarations, DeployChange, DeployOptions } from "./deploy.js";
 export { type ErrorCode, JobFailedError, OutcomeUnknownError, RaftqError } from "./errors.js";
 export type { Group, GroupInfo } from "./group.js";
-export type { CancelOptions, Job, JobInfo, LogLine, ResultOptions, SignalOptions } from "./job.js";
+export type {
+  CancelOptions,
+  Job,
+  JobInfo,
+  LogLine,
+  ResultOptions,
+  RetryOptions,
+  SignalOptions,
+  StreamEvent,
+  StreamOptions,
+} from "./job.js";
 export type { JobSelection, ListOptions } from "./listing.js";
 export type { RequestOptions } from "./request.js";
 export type { JobOutcome } from "./results.js";
 export type { ScheduleInfo, ScheduleOptions, Schedules, ScheduleTiming } from "./schedules.js";
 export type { JobDraft, Submission, SubmitMiddleware } from "./submit/draft.js";
 export type { CallOptions, ClientOptions } from "./transport/options.js";
+export type { UniqueSignalOptions } from "./unique-signal.js";
 export type { JobState, JobStatus, SubmitOutcome } from "./wire.js";
-export type { ActiveJob, Handler, WaitForOptions, WorkerMiddleware } from "./worker/handler.js";
+export type {
+  ActiveJob,
+  Handler,
+  HandlerOptions,
+  RaceResult,
+  StepOptions,
+  WaitForOptions,
+  WorkerMiddleware,
+} from "./worker/handler.js";
 export {
   type AbortCause,
   JobAbortedError,
   PermanentError,
+  type PermanentErrorOptions,
   RetryError,
   Snooze,
   type SnoozeOptions,

@@ -4,8 +4,9 @@ import { randomUUID } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import type { Api } from "./api.js";
 import { brand } from "./brand.js";
-import { JobFailedError, RaftqError } from "./errors.js";
+import { JobFailedError, onNewRoute, RaftqError } from "./errors.js";
 import { encodeJson } from "./json.js";
+import { withQuery } from "./request.js";
 import { withLinkedController } from "./signals.js";
 import { clearTimeout, setTimeout } from "./timers.js";
 import { Call } from "./transport/call.js";
@@ -16,6 +17,8 @@ import type { JobState, JobStatus, SubmitOutcome, Submitted, WireJob, WireLogLin
 const BASIC_FIELDS = "id,queue,kind,name,status,version,attempts,fail_reason,meta,progress,ops";
 const PROGRESS_POLL_MS = 500;
 const LOG_PAGE_LINES = 1_000;
+/** Bounds how long a frozen node can delay a value. */
+const STREAM_POLL_MS = 5_000;
 
 export interface JobInfo<Result = unknown> {
   id: number;
@@ -39,11 +42,32 @@ export interface JobInfo<Result = unknown> {
   /** The reason and the error text of the latest failure. */
   failReason: string | null;
   error: string | null;
+  /** One line with the type and message of that error. Null with older nodes. */
+  summary: string | null;
 }
 
 export interface LogLine {
   time: Date;
   text: string;
+}
+
+/** Pass an event's `id` as `after` to resume after that event. */
+export type StreamEvent<Value = unknown> =
+  /** `step` is the step that emitted the value. */
+  | { id: number; type: "value"; value: Value; step?: string }
+  /** The job runs again, so it can repeat the values of its unfinished steps, or all values if it has no steps. */
+  | { id: number; type: "retry"; attempt: number }
+  /** The job's log has dropped values. */
+  | { id: number; type: "gap" };
+
+export interface StreamOptions extends CallOptions {
+  /** The ID of the last event that the reader has. Defaults to the start of the stream. */
+  after?: number | undefined;
+}
+
+export interface RetryOptions extends CallOptions {
+  /** Runs this step of a workflow again, and all later steps. */
+  fromStep?: string | undefined;
 }
 
 export interface ResultOptions extends CallOptions {
@@ -55,6 +79,8 @@ export interface CancelOptions extends CallOptions {
   /** Whether to abort a running job. Defaults to `true`. Otherwise, a running job causes a `not_cancelable` error. */
   kill?: boolean | undefined;
   reason?: string | undefined;
+  /** Skips or stops the compensation of a workflow with `compensateOnCancel`. */
+  force?: boolean | undefined;
 }
 
 export interface SignalOptions extends CallOptions {
@@ -96,7 +122,7 @@ export class Job<Result = unknown> {
       try {
         const job = await this.#api.waiter.wait(this.id, controller.signal);
         if (job.status === "success") return resultOf(job) as Result;
-        throw new JobFailedError({ jobId: this.id, status: job.status, reason: job.fail_reason, error: errorOf(job) });
+        throw new JobFailedError({ jobId: this.id, status: job.status, reason: job.fail_reason, ...failureOf(job) });
       } finally {
         clearTimeout(timer);
       }
@@ -113,6 +139,25 @@ export class Job<Result = unknown> {
       const isNew = job.version !== previous?.version || !isDeepStrictEqual(job.progress, previous.progress);
       previous = job;
       if (isNew) yield toJobInfo(job);
+    }
+  }
+
+  /** Yields the values that the job emits, in order and through any outage, until the job has finished or failed. */
+  async *stream<Value = unknown>(options: StreamOptions = {}): AsyncGenerator<StreamEvent<Value>, void> {
+    checkOptionNames(options, ["after", "signal"]);
+    let after = checkRange("after", options.after ?? 0, 0, Number.MAX_SAFE_INTEGER);
+    for (;;) {
+      // A long poll extends its call's deadline, so it would never give up on a wrong address.
+      const waitMs = this.#api.transport.hasConnected ? STREAM_POLL_MS : 0;
+      const call = new Call("GET", withQuery(`/v1/jobs/${this.id}/stream`, { after, wait_ms: waitMs }), { waitMs });
+      const read = this.#api.sendPatiently<{ events: StreamEvent<Value>[]; next: number; done: boolean }>(
+        call,
+        options.signal,
+      );
+      const { events, next, done } = await onNewRoute("read the stream", read);
+      yield* events;
+      if (done) return;
+      after = next;
     }
   }
 
@@ -133,15 +178,17 @@ export class Job<Result = unknown> {
   }
 
   async cancel(options: CancelOptions = {}): Promise<void> {
-    checkOptionNames(options, ["kill", "reason", "signal"]);
-    const { kill = true, reason, signal } = options;
-    const body = encodeJson({ kill, reason }, "reason");
+    checkOptionNames(options, ["kill", "reason", "force", "signal"]);
+    const { kill = true, reason, force, signal } = options;
+    const body = encodeJson({ kill, reason, force: force || undefined }, "reason");
     await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/cancel`, { body }), signal);
   }
 
   /** Requeues a failed or canceled job with all of its retries, or runs a delayed job now. */
-  async retry({ signal }: CallOptions = {}): Promise<void> {
-    await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/kick`, { body: "{}" }), signal);
+  async retry({ fromStep, signal }: RetryOptions = {}): Promise<void> {
+    const route = fromStep === undefined ? "kick" : "retry";
+    const body = encodeJson({ from_step: fromStep }, "fromStep");
+    await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/${route}`, { body }), signal);
   }
 
   /** Sends a JSON value to the job's `waitFor`. The job stores a signal that arrives before its wait. */
@@ -206,7 +253,7 @@ export function toJobInfo<Result>(job: WireJob): JobInfo<Result> {
     progress: job.progress ?? null,
     result: job.status === "success" ? (resultOf(job) as Result) : undefined,
     failReason: job.fail_reason,
-    error: errorOf(job),
+    ...failureOf(job),
   };
 }
 
@@ -214,8 +261,9 @@ function resultOf({ ops }: Pick<WireJob, "ops">): unknown {
   return ops.at(-1)?.result ?? null;
 }
 
-function errorOf({ ops }: Pick<WireJob, "ops">): string | null {
-  return ops.map((op) => op.history.at(-1)?.error ?? null).findLast((error) => error !== null) ?? null;
+function failureOf({ ops }: Pick<WireJob, "ops">): Pick<JobInfo, "error" | "summary"> {
+  const attempt = ops.map((op) => op.history.at(-1)).findLast((last) => (last?.error ?? null) !== null);
+  return { error: attempt?.error ?? null, summary: attempt?.summary ?? null };
 }
 
 function isSettled(status: JobStatus): boolean {

@@ -12,6 +12,8 @@ export class JobOutcome<Result = unknown> {
   readonly status: JobStatus | "deleted";
   readonly failReason: string | null;
   readonly error: string | null;
+  /** One line with the type and message of the error. Null with older nodes. */
+  readonly summary: string | null;
   private readonly value: unknown;
 
   /** @internal */
@@ -22,15 +24,16 @@ export class JobOutcome<Result = unknown> {
     this.status = record.status ?? "deleted";
     this.failReason = record.fail_reason ?? null;
     this.error = record.error ?? null;
+    this.summary = record.summary ?? null;
     this.value = record.result ?? null;
   }
 
   /** Returns the result if the job has succeeded. Otherwise throws `job_failed`, `result_deleted` or `not_final`. */
   result(): Result {
-    const { id, status, failReason, error } = this;
+    const { id, status, failReason, error, summary } = this;
     if (status === "success") return this.value as Result;
     if (status === "error" || status === "canceled" || status === "buried") {
-      throw new JobFailedError({ jobId: id, status, reason: failReason, error });
+      throw new JobFailedError({ jobId: id, status, reason: failReason, error, summary });
     }
     const details = { id, status };
     if (status === "deleted") throw deletedError(`the result of job ${id}`, details);

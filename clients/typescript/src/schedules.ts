@@ -2,6 +2,7 @@
 
 import type { Api } from "./api.js";
 import type { JobRequest } from "./definition.js";
+import { hasCode } from "./errors.js";
 import { Job } from "./job.js";
 import { encodeJson } from "./json.js";
 import type { Submitter } from "./submit/submitter.js";
@@ -10,16 +11,23 @@ import type { CallOptions } from "./transport/options.js";
 import { checkOptionNames, invalid } from "./validate.js";
 import type { Submitted, WireSchedule } from "./wire.js";
 
+export const SCHEDULE_SETTING_NAMES = ["cron", "timeZone", "everyMs", "overlap", "missed"];
+
 export type ScheduleTiming =
   | { cron: string; timeZone?: string | undefined; everyMs?: never }
   | { everyMs: number; cron?: never; timeZone?: never };
 
-export type ScheduleOptions = ScheduleTiming &
+export type ScheduleSettings = ScheduleTiming & {
+  /** With `skip`, no job is submitted while the previous job is unfinished. */
+  overlap?: "allow" | "skip" | undefined;
+  /** Whether the runs that an outage prevented result in one job or in none. */
+  missed?: "once" | "skip" | undefined;
+};
+
+export type ScheduleOptions = ScheduleSettings &
   CallOptions & {
-    /** With `skip`, no job is submitted while the previous job is unfinished. */
-    overlap?: "allow" | "skip" | undefined;
-    /** Whether the runs that an outage prevented result in one job or in none. */
-    missed?: "once" | "skip" | undefined;
+    /** Changes nothing if a deploy owns or has removed this name. For a worker that sets schedules when it starts. */
+    unlessDeployed?: boolean | undefined;
   };
 
 export interface ScheduleInfo {
@@ -44,13 +52,16 @@ export class Schedules {
 
   /** Creates or replaces a schedule. */
   async set(name: string, job: JobRequest, options: ScheduleOptions): Promise<void> {
-    checkOptionNames(options, ["cron", "timeZone", "everyMs", "overlap", "missed", "signal"]);
-    const { cron, timeZone, everyMs, overlap, missed, signal } = options;
-    if ((cron === undefined) === (everyMs === undefined)) throw invalid("schedule", "set either cron or everyMs");
-    const timing = encodeJson({ cron, time_zone: timeZone, every_ms: everyMs, overlap, missed }, "schedule");
+    checkOptionNames(options, [...SCHEDULE_SETTING_NAMES, "unlessDeployed", "signal"]);
     await this.#submitter.prepareSchedule(job, async (spec) => {
-      const call = new Call("PUT", pathOf(name), { body: `${timing.slice(0, -1)},"spec":${spec}}` });
-      await this.#api.dispatch(call, signal);
+      try {
+        await this.#api.dispatch(
+          new Call("PUT", pathOf(name), { body: encodeSchedule(options, spec) }),
+          options.signal,
+        );
+      } catch (error) {
+        if (!hasCode(error, "conflict") || error.details["cause"] !== "deployed") throw error;
+      }
     });
   }
 
@@ -81,6 +92,14 @@ export class Schedules {
   async delete(name: string, { signal }: CallOptions = {}): Promise<void> {
     await this.#api.send(new Call("DELETE", pathOf(name)), signal);
   }
+}
+
+/** @internal */
+export function encodeSchedule(options: ScheduleOptions, spec: string): string {
+  const { cron, timeZone, everyMs, overlap, missed, unlessDeployed } = options;
+  if ((cron === undefined) === (everyMs === undefined)) throw invalid("schedule", "set either cron or everyMs");
+  const timing = { cron, time_zone: timeZone, every_ms: everyMs, overlap, missed };
+  return `${encodeJson({ ...timing, unless_deployed: unlessDeployed || undefined }, "schedule").slice(0, -1)},"spec":${spec}}`;
 }
 
 function pathOf(name: string): string {

@@ -16,16 +16,24 @@ export type ItemResult<Fields> = ({ ok: true } & Fields) | { ok: false; error: W
 export type Submitted = Present<Schema.SubmitResult, "id" | "existed"> &
   Pick<Schema.SubmitResult, "outcome" | "limit_differences">;
 export type SubmitResult = ItemResult<Submitted>;
-export type LeaseResult = ItemResult<Pick<Schema.LeaseResult, "cancel" | "stop" | "lease_ms">>;
+export type LeaseResult = ItemResult<
+  Pick<Schema.LeaseResult, "cancel" | "stop" | "lease_ms"> & { steps?: WireStepPage; failures?: number }
+>;
 
 export interface Grant extends Present<Schema.Grant, "lease" | "lease_ms">, Pick<Schema.Grant, "started"> {
   job: Present<Schema.GrantedJob, "id" | "queue" | "name" | "checkpoint"> &
     Pick<Schema.GrantedJob, "tenant" | "failures" | "retries" | "scheduled_at" | "grace_ms"> &
-    Present<Schema.Job, "meta"> & { steps?: WireStepPage };
+    Present<Schema.Job, "meta"> & {
+      steps?: WireStepPage;
+      step_outcomes?: boolean;
+      last_attempt?: boolean;
+      final_run?: { reason: string; error: string };
+    };
   op: Pick<Schema.GrantedOp, "kind" | "args" | "attempts" | "timeout_ms">;
 }
 
-export type Capabilities = Partial<Pick<Schema.Capabilities, "offers" | "stop_requests" | "release_causes" | "steps">>;
+export type Capabilities = Partial<Pick<Schema.Capabilities, "offers" | "stop_requests" | "release_causes" | "steps">> &
+  Partial<Record<"step_outcomes" | "streams" | "declarations" | "summaries", boolean>>;
 
 /** The response to a claim, alone or within a request with lease calls. */
 export interface ClaimResponse {
@@ -44,7 +52,9 @@ type JobField =
 
 export interface WireJob
   extends Present<Schema.Job, JobField>, Pick<Schema.Job, "state" | "title" | "index" | "params"> {
-  ops: (Pick<Schema.JobOp, "kind" | "args" | "result"> & { history: Pick<Schema.Attempt, "error">[] })[];
+  ops: (Pick<Schema.JobOp, "kind" | "args" | "result"> & {
+    history: (Pick<Schema.Attempt, "error"> & { summary?: string | null })[];
+  })[];
 }
 
 /** A job that has finished or is buried, with the fields that describe its outcome. */
@@ -56,14 +66,26 @@ export interface SettledJob extends Pick<WireJob, "id" | "fail_reason" | "ops"> 
 type Nullable<Fields> = { [Key in keyof Fields]?: Fields[Key] | null };
 
 export type StepType = Schema.Step["type"];
-export type WireStep = Present<Schema.Step, "name" | "type" | "status"> &
-  Nullable<Pick<Schema.Step, "order" | "result" | "error" | "children">>;
-export type WireResult = Present<Schema.JobResult, "id" | "status"> & Nullable<Omit<Schema.JobResult, "id" | "status">>;
+export type WireStep = Present<Schema.Step, "name" | "type"> & {
+  status: Schema.Step["status"] | "abandoned";
+} & Nullable<
+    Pick<Schema.Step, "order" | "result" | "error" | "children" | "started_at" | "ended_at"> & {
+      error_type: string;
+      reason: string;
+      data: unknown;
+      until: number;
+    }
+  >;
+export type WireResult = Present<Schema.JobResult, "id" | "status"> &
+  Nullable<Omit<Schema.JobResult, "id" | "status"> & { summary?: string | null }>;
 export type WireChild = WireResult & Present<Schema.StepChild, "step" | "index">;
 
 export interface WireStepPage extends Present<Schema.StepPage, "next"> {
   steps: WireStep[];
   children: WireChild[];
+  version?: string | null;
+  reset?: boolean;
+  contended?: boolean;
 }
 
 export interface WireResultPage extends Present<Schema.ResultPage, "deleted" | "next"> {

@@ -49,7 +49,7 @@ test("finish_after_the_grace_period_sends_the_outcome_without_the_update", () =>
   lease.requestStop("timeout");
   takeCall(lease);
   assert.equal(lease.applyResult(rejection("stale_lease"), 0).type, "grace_ended");
-  lease.appendLog("late");
+  lease.log.appendText("late");
   assert.deepEqual([lease.dueAt, lease.lostAt], [Infinity, Infinity]);
   Object.assign(lease, { running: false, outcome: { type: "success", resultJson: "1" } });
   assert.deepEqual([lease.callDeadline(0), takeCall(lease).do], [Infinity, "finish"]);
@@ -68,10 +68,10 @@ test("retry_outcome_after_the_lease_ends_only_if_the_cluster_rejects_it", (t) =>
 
 test("retry_unconfirmed_touch_repeats_the_same_log_lines", () => {
   const lease = runningLease();
-  lease.appendLog("first");
+  lease.log.appendText("first");
   const first = takeCall(lease);
   lease.retryLater("timeout");
-  lease.appendLog("second");
+  lease.log.appendText("second");
   assert.deepEqual(takeCall(lease), first);
   lease.applyResult({ ok: true }, 0);
   assert.deepEqual(takeCall(lease), { ...first, log: [{ text: "second" }], log_seq: first.log_seq + 1 });
@@ -97,7 +97,7 @@ test("retry_failed_limit_delay_sends_a_plain_snooze", () => {
 test("record_steps_takes_turns_with_a_due_renewal", () => {
   const lease = runningLease();
   const verbs = [0, 1_000, 2_000, 2_000].map((now) => {
-    lease.stepsJson = "[]";
+    lease.setStepCall({ stepsJson: "[]" });
     const call = JSON.parse(lease.takeCall(now, CAPABILITIES));
     lease.applyResult({ ok: true }, now);
     return `${call.do} ${lease.expiresAt}`;
@@ -105,8 +105,35 @@ test("record_steps_takes_turns_with_a_due_renewal", () => {
   assert.deepEqual(verbs, ["record 3000", "touch 4000", "record 4000", "touch 5000"]);
 });
 
+test("record_steps_follows_the_earlier_log_lines_in_the_same_request", () => {
+  const lease = runningLease();
+  for (let line = 0; line < 250; line += 1) lease.log.appendText("before");
+  lease.setStepCall({ stepsJson: "[]" });
+  for (let line = 0; line < 1_000; line += 1) lease.log.appendText("after");
+  const requests = [0, 1].map(() => {
+    const calls = [lease.takeCall(0, CAPABILITIES), lease.takeFollowingRecord()];
+    lease.applyResult({ ok: true }, 0);
+    return calls.map((call) => call && JSON.parse(call).do);
+  });
+  assert.deepEqual(requests, [
+    ["touch", undefined],
+    ["touch", "record"],
+  ]);
+});
+
+test("emit_value_is_due_immediately_and_outlasts_a_flood_of_lines", () => {
+  const lease = runningLease();
+  lease.log.appendText("first");
+  takeCall(lease);
+  lease.applyResult({ ok: true }, 0);
+  lease.log.appendValue('{"value":1}');
+  assert.equal(lease.dueAt, 0);
+  for (let line = 0; line < 25_000; line += 1) lease.log.appendText("noise");
+  assert.deepEqual(takeCall(lease).log[0], { value: 1 });
+});
+
 test("record_steps_after_the_local_deadline_is_still_sent", () => {
-  const lease = Object.assign(runningLease(), { stepsJson: "[]", end: "expired" });
+  const lease = Object.assign(runningLease(), { stepCall: { stepsJson: "[]" }, end: "expired" });
   assert.deepEqual([lease.dueAt, lease.callDeadline(0), takeCall(lease).do], [0, Infinity, "record"]);
 });
 

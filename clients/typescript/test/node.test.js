@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -65,6 +65,16 @@ test("start_with_a_missing_or_failing_binary_explains_the_cause", async (t) => {
   await assert.rejects(startNode({ binary }), { code: "invalid", message: /set RAFTQ_BIN/ });
   writeFileSync(binary, "#!/bin/sh\necho the disk is full >&2\nexit 3\n", { mode: 0o755 });
   await assert.rejects(startNode({ binary }), { code: "unreachable", message: /status 3\nthe disk is full/ });
+});
+
+test("start_without_a_named_binary_uses_the_platform_package", async (t) => {
+  const directory = createDirectory(t);
+  const bin = join(directory, `node_modules/raftq-server-${process.platform}-${process.arch}/bin`);
+  mkdirSync(bin, { recursive: true });
+  writeFileSync(join(bin, "raftq"), "#!/bin/sh\necho from the package >&2\nexit 3\n", { mode: 0o755 });
+  setVariables(t, { RAFTQ_BIN: "" });
+  t.mock.method(process, "cwd", () => join(directory, "services/shop"));
+  await assert.rejects(startNode(), { message: /from the package/ });
 });
 
 for (const [ending, code] of Object.entries({

@@ -12,6 +12,7 @@ import { startCluster } from "./support/cluster.js";
 
 const PACKAGE = fileURLToPath(new URL("..", import.meta.url));
 const MANUAL = readFileSync(join(PACKAGE, "../../docs/clients/typescript.md"), "utf8");
+const INTEGRATIONS_PAGE = readFileSync(join(PACKAGE, "../../docs/clients/typescript-integrations.md"), "utf8");
 const TESTING_PAGE = readFileSync(join(PACKAGE, "../../docs/clients/testing.md"), "utf8");
 const TSC = "tsc --noEmit --strict --target es2022 --module nodenext";
 
@@ -124,7 +125,14 @@ test("mix_two_copies_shares_definitions_errors_and_jobs", async () => {
 
 test("run_under_jest_passes_with_real_and_fake_timers", async () => {
   const report = await run("jest --json --testTimeout 120000 --cacheDirectory jest-cache /jest.test.cjs");
-  assert.equal(JSON.parse(report).numPassedTests, 6);
+  assert.equal(JSON.parse(report).numPassedTests, 7);
+});
+
+test("suspend_with_strict_unhandled_rejections_keeps_the_process_alive", async () => {
+  const program = `const library = require("raftq");
+    require("./suspension.cjs")(new library.Raftq(), library).then((result) => console.log(result.join()));`;
+  writeFileSync(join(project, "strict.cjs"), program);
+  assert.equal(await run("node --unhandled-rejections=strict strict.cjs"), "reminder,chained,slow\n");
 });
 
 test("run_under_vitest_passes_with_fake_timers", async () => {
@@ -135,8 +143,8 @@ test("run_under_vitest_passes_with_fake_timers", async () => {
 });
 
 test("generate_types_with_the_documented_command_accepts_the_simplest_calls", async () => {
-  const command = codeBlock("Types for the HTTP API", "sh");
+  const command = codeBlock("Types for the HTTP API", "sh", INTEGRATIONS_PAGE);
   await run(command.replace("npx ", "").replace("127.0.0.1:7401", cluster.servers[0]));
-  writeFileSync(join(project, "http.mts"), codeBlock("Types for the HTTP API", "ts"));
+  writeFileSync(join(project, "http.mts"), codeBlock("Types for the HTTP API", "ts", INTEGRATIONS_PAGE));
   assert.equal(await run(`${TSC} --skipLibCheck http.mts`), "");
 });

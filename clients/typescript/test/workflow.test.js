@@ -1,17 +1,20 @@
 /** Runs the same workflows against a real node and against the test mode. */
 
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { randomUUID } from "node:crypto";
+import { stat } from "node:fs/promises";
 import { after, before, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
 import { defineJob, PermanentError, Raftq, RunEndedError, Snooze, StepFailedError } from "raftq";
 import { TestRaftq } from "raftq/testing";
-import { observePromises } from "../dist/workflow/promises.js";
-import { WorkflowRun } from "../dist/workflow/run.js";
 import { startCluster } from "./support/cluster.js";
 import { aborted, until } from "./support/until.js";
 
 const DAY_MS = 86_400_000;
+/** Longer than the second for which a run stays alive for a wait. */
+const BEYOND_LINGERING_MS = 1_300;
 const NO_BACKOFF = { baseMs: 1, capMs: 1 };
 
 let cluster;
@@ -37,7 +40,7 @@ async function collect(iterable) {
 }
 
 for (const [mode, createClient] of Object.entries(clients)) {
-  describe(mode, () => {
+  describe(mode, { concurrency: 4 }, () => {
     /** Returns a client, two definitions with their own queue, and a function that starts a worker with one slot. */
     function setUp(t, defaults = {}) {
       const raftq = createClient();
@@ -75,7 +78,7 @@ for (const [mode, createClient] of Object.entries(clients)) {
       const job = await raftq.submit(flow);
       await job.sendSignal("approval", 2n ** 60n);
       assert.deepEqual(await finish(job), [[2, 4, 6], 10, [], 2n ** 60n]);
-      assert.deepEqual(listed, [1, ...Array(5).fill("1970-01-01T00:00:00.000Z")]);
+      assert.deepEqual([listed[0], new Set(listed.slice(1))], [1, new Set(["1970-01-01T00:00:00.000Z"])]);
       await assert.rejects(job.sendSignal("approval"), { code: "finished" });
     });
 
@@ -123,7 +126,11 @@ for (const [mode, createClient] of Object.entries(clients)) {
         }),
       );
       const jobs = await raftq.submitAll([flow.with("plain"), flow.with("refund")]);
-      for (const job of jobs) await assert.rejects(job.result(), { status: "buried", error: /step "a" failed/ });
+      for (const job of jobs)
+        await assert.rejects(job.result(), {
+          reason: "step_failed",
+          error: /^StepFailedError: step "a" failed[^\n]*$/,
+        });
       isBroken = false;
       for (const job of jobs) await job.retry();
       assert.deepEqual(await jobs[0].result(), [1, 2]);
@@ -155,16 +162,17 @@ for (const [mode, createClient] of Object.entries(clients)) {
       const { raftq, flow, work } = setUp(t);
       const winners = [];
       const job = await raftq.submit(flow);
-      for (const name of ["early", "end"]) await job.sendSignal(name, name);
       work(async (job) => {
         const slow = job.step("slow", () => until(() => winners.length > 0).then(() => "slow"));
         const branch = async () => job.step("fast", () => "fast");
-        winners.push(await Promise.race([job.waitFor("early"), slow, branch()]));
+        winners.push(await Promise.race([job.waitFor("late"), slow, branch()]));
         await job.waitFor("end");
         return slow;
       });
+      await untilSuspended(job, 1);
+      for (const name of ["late", "end"]) await job.sendSignal(name, name);
       assert.equal(await job.result(), "slow");
-      assert.deepEqual(winners, ["fast", "fast"]);
+      assert.deepEqual([winners.length > 1, new Set(winners)], [true, new Set(["fast"])]);
     });
 
     test("await_other_work_after_a_race_does_not_suspend_for_the_loser", async (t) => {
@@ -177,6 +185,77 @@ for (const [mode, createClient] of Object.entries(clients)) {
         return winner;
       });
       assert.equal(await (await raftq.submit(flow)).result(), "timer");
+    });
+
+    const otherWork = {
+      timer: () => sleep(BEYOND_LINGERING_MS),
+      process: () => promisify(execFile)("sleep", [String(BEYOND_LINGERING_MS / 1_000)]),
+      file: async () => {
+        for (const end = performance.now() + BEYOND_LINGERING_MS; performance.now() < end;) await stat(".");
+      },
+    };
+    for (const [name, load] of Object.entries(otherWork)) {
+      test(`await_a_${name}_beside_a_wait_does_not_suspend`, async (t) => {
+        const { raftq, flow, work } = setUp(t);
+        const mails = [];
+        work(async (job) => {
+          if (job.payload === "plain") return null;
+          const loadAndMail = async () => {
+            await load();
+            return job.step("mail", () => mails.push(job.id));
+          };
+          return Promise.all([loadAndMail(), job.waitFor("answer")]);
+        });
+        // After a job without steps, a worker no longer observes the handler from its start.
+        if (name === "timer") await (await raftq.submit(flow, "plain")).result();
+        const job = await raftq.submit(flow);
+        await until(() => mails.length > 0);
+        await job.sendSignal("answer", "yes");
+        assert.deepEqual(await job.result(), [1, "yes"]);
+      });
+    }
+
+    test("await_endless_work_beside_a_wait_fails_only_if_the_work_is_certain", async (t) => {
+      const { raftq, flow, work } = setUp(t);
+      const ended = new AbortController();
+      t.after(() => ended.abort());
+      const timer = () => sleep(DAY_MS, null, { signal: ended.signal }).catch(() => undefined);
+      const others = {
+        timer,
+        promise: () => new Promise(() => undefined),
+        leftBehind: (job) => job.step("connect", () => void timer()),
+      };
+      const handler = (job) => Promise.all([job.waitFor("answer"), others[job.payload](job)]);
+      work(handler, undefined, { pendingWorkTimeoutMs: 50, concurrency: 3 });
+      const [certain, possible, none] = await raftq.submitAll(Object.keys(others).map((name) => flow.with(name)));
+      await assert.rejects(certain.result(), { reason: "pending_work", error: /move that work into a step/ });
+      for (const job of [possible, none]) await untilSuspended(job, 1);
+      assert.match((await possible.logs())[0].text, /might have pending work/);
+      assert.deepEqual(await none.logs(), []);
+    });
+
+    test("replay_repeats_no_log_line_or_progress", async (t) => {
+      const { raftq, flow, work } = setUp(t);
+      const replaying = [];
+      work(async (job) => {
+        for (const turn of [0, 1]) {
+          job.log("turn", turn);
+          job.progress(turn);
+          replaying.push(job.isReplaying);
+          await job.waitFor(`message-${turn}`);
+        }
+      });
+      const job = await raftq.submit(flow);
+      for (const turn of [0, 1]) {
+        await untilSuspended(job, turn + 1);
+        await job.sendSignal(`message-${turn}`);
+      }
+      await job.result();
+      assert.deepEqual(
+        (await job.logs()).map(({ text }) => text),
+        ["turn 0", "turn 1"],
+      );
+      assert.deepEqual(replaying, [false, true, false, true, true]);
     });
 
     test("suspend_with_concurrent_branches_unwinds_all_without_unhandled_rejections", async (t) => {
@@ -209,7 +288,7 @@ for (const [mode, createClient] of Object.entries(clients)) {
       work(async (job) => {
         for (let round = 0; ; round += 1) {
           try {
-            await job.sleep(`sleep-${round}`, 0);
+            await job.waitFor(`wait-${round}`, { signalName: "go" });
             return await job.step("after", () => ran.push(job.attempt));
           } catch (error) {
             caught.add(error.constructor);
@@ -217,7 +296,10 @@ for (const [mode, createClient] of Object.entries(clients)) {
           }
         }
       });
-      await (await raftq.submit(flow)).result();
+      const job = await raftq.submit(flow);
+      await untilSuspended(job, 1);
+      await job.sendSignal("go");
+      await job.result();
       assert.deepEqual([[...caught], ran], [[RunEndedError], [2]]);
     });
 
@@ -226,7 +308,8 @@ for (const [mode, createClient] of Object.entries(clients)) {
       const nothing = () => null;
       const misuses = {
         "another step has this name": (job) => job.step("a", nothing).then(() => job.sleep("a", 0)),
-        "another type": (job) => (job.attempt === 1 ? job.sleep("a", 0) : job.step("a", nothing)),
+        "another type": (job) =>
+          job.attempt === 1 ? job.sleep("a", 0).then(() => Promise.reject(new Snooze(0))) : job.step("a", nothing),
         "inside the step": (job) => job.step("a", () => sleep(1).then(() => job.sleep("b", 0).catch(nothing))),
         "cannot represent a Map": (job) => job.step("a", () => new Map()),
         "exceeds 2 MiB": (job) => job.step("a", () => "x".repeat(2 << 20)),
@@ -237,7 +320,9 @@ for (const [mode, createClient] of Object.entries(clients)) {
         "cannot record the steps: .*queue": (job) => job.child("a", part.with(1, { queue: "bad queue" })),
         "wait for its parent": (job) => job.child("a", part.with(1, { dependsOn: [job.id] })),
       };
-      work((job) => misuses[job.payload](job).catch(nothing));
+      work((job) =>
+        misuses[job.payload](job).catch((error) => (error instanceof Snooze ? Promise.reject(error) : null)),
+      );
       for (const message of Object.keys(misuses)) {
         await assert.rejects((await raftq.submit(flow, message)).result(), { error: new RegExp(message) });
       }
@@ -282,7 +367,7 @@ for (const [mode, createClient] of Object.entries(clients)) {
       const numbers = Array.from({ length: 1_100 }, (_, n) => n);
       work(async (job) => {
         const results = await Promise.all(numbers.map((n) => job.step(`step-${n}`, () => (runs++, n))));
-        await job.sleep("pause", 0);
+        if (job.attempt === 1) throw new Snooze(0);
         return results;
       });
       assert.deepEqual([await (await raftq.submit(flow)).result(), runs], [numbers, numbers.length]);
@@ -316,45 +401,36 @@ for (const [mode, createClient] of Object.entries(clients)) {
   });
 }
 
-test("fail_with_a_long_stack_shows_the_message_as_the_error_line", async (t) => {
+test("fail_with_a_long_stack_shows_the_summary_as_the_error_line", async (t) => {
   const raftq = clients.cluster();
   t.after(() => raftq.close());
   const task = defineJob("task", { queue: randomUUID() });
-  const error = new TypeError("no such user", { cause: new Error("x".repeat(5_000)) });
-  const worker = raftq.worker({ onFailed: () => undefined }).handle(task, () => Promise.reject(error));
-  void worker.run();
+  const cause = Object.assign(new Error("no row"), { stack: `Error: no row${"\n    at query".repeat(1_000)}` });
+  const worker = raftq.worker({ onFailed: () => undefined });
+  void worker.handle(task, () => Promise.reject(new TypeError("no such user", { cause }))).run();
   const job = await raftq.submit(task);
-  await assert.rejects(job.result(), { error: /^TypeError: no such user\n +at / });
+  const summary = "TypeError: no such user (caused by Error: no row)";
+  await assert.rejects(job.result(), { error: /^TypeError: no such user\n +at /, summary });
   const stored = await raftq.request("GET", `/v1/jobs/${job.id}`, { query: { fields: "error_line" } });
-  assert.equal(stored.error_line, "TypeError: no such user");
+  assert.equal(stored.error_line, summary);
 });
 
-test("call_step_without_the_capability_runs_nothing", async () => {
-  const run = new WorkflowRun({ supportsSteps: false, abortReason: () => undefined }, new Map());
-  await assert.rejects(run.step("a", assert.fail), RunEndedError);
-  assert.match(run.interruption.cause.message, /the cluster does not support steps/);
-});
-
-test("observe_promises_reports_only_new_pending_work", async () => {
-  const branch = new Promise(() => undefined);
-  const observed = [];
-  for (const next of [() => branch, () => Promise.resolve(), () => new Promise(() => undefined)]) {
-    let resume;
-    void (async () => {
-      await new Promise((resolve) => (resume = resolve));
-      await next();
-    })();
-    const hasWork = await new Promise((resolve) => {
-      let stop;
-      setImmediate(() => {
-        stop = observePromises();
-        resume();
-      });
-      setImmediate(() => resolve(stop()));
-    });
-    observed.push(hasWork);
+test("use_newer_features_in_the_test_mode_names_the_version_and_runs_nothing", async (t) => {
+  const raftq = clients.memory();
+  t.after(() => raftq.close());
+  const uses = {
+    race: (job) => job.race({ step: job.step("step", assert.fail), sleep: job.sleep("sleep", 0) }),
+    retries: (job) => job.step("step", assert.fail, { retries: 1 }),
+    compensation: (job) => job.step("step", assert.fail),
+    emit: (job) => job.emit(1),
+  };
+  const worker = raftq.worker({ onFailed: () => undefined });
+  for (const [kind, use] of Object.entries(uses)) {
+    worker.handle(defineJob(kind), (_, job) => use(job), { compensateOnCancel: kind === "compensation" });
+    await raftq.submit(defineJob(kind));
   }
-  assert.deepEqual(observed, [false, false, true]);
+  await raftq.drain(worker);
+  for (const { error } of raftq.jobs()) assert.match(error, /needs raftq 0\.13\.0/);
 });
 
 test("advance_past_a_sleep_resumes_the_workflow", async () => {

@@ -79,8 +79,13 @@ export class Submitter {
   }
 
   /** Passes the job of a schedule to `send` as an encoded spec. */
-  prepareSchedule(request: JobRequest, send: (spec: string) => Promise<void>): Promise<void> {
+  prepareSchedule<T>(request: JobRequest, send: (spec: string) => Promise<T>): Promise<T> {
     return this.#prepareOne({ operation: "schedule" }, request, (draft) => send(encodeDraft(draft)));
+  }
+
+  /** Passes a job to `send` as an encoded spec, for a request that submits the job only if it does not exist. */
+  prepareSubmission<T>(request: JobRequest, send: (spec: string) => Promise<T>): Promise<T> {
+    return this.#prepareOne({ operation: "submit" }, request, (draft) => send(encodeDraft(draft)));
   }
 
   /** Returns the specs of a step's children, which a lease call submits. */

@@ -2,7 +2,8 @@
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
-import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
+import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
+import { createRequire } from "node:module";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -24,7 +25,7 @@ const MAX_STARTS = 3;
 const WATCHDOG_SCRIPT = 'read -r _; kill -KILL "$1"; sleep 1; rm -rf "$2"';
 
 export interface NodeOptions {
-  /** The `raftq` program. Defaults to `RAFTQ_BIN`, then to `raftq` on the `PATH`. */
+  /** The `raftq` program. Defaults to `RAFTQ_BIN`, then to the npm package `raftq-server-linux-x64` or `-arm64`, then to `raftq` on the `PATH`. */
   binary?: string | undefined;
   /** How long the start and `waitUntilIdle` can take, and the `timeoutMs` of the client. Defaults to 60,000. */
   timeoutMs?: number | undefined;
@@ -55,7 +56,7 @@ interface Activity {
 /** Starts `raftq node` on loopback, with free ports and an empty temporary directory, and waits until it is ready. */
 export async function startNode(options: NodeOptions = {}): Promise<TestNode> {
   checkOptionNames(options, ["binary", "timeoutMs"]);
-  const binary = options.binary ?? (process.env.RAFTQ_BIN || "raftq");
+  const binary = options.binary ?? (process.env.RAFTQ_BIN || findPackagedBinary() || "raftq");
   const timeoutMs = checkRange("timeoutMs", options.timeoutMs ?? DEFAULT_TIMEOUT_MS, 1, Infinity);
   const deadline = monotonicNow() + timeoutMs;
   for (let starts = 1; ; starts += 1) {
@@ -70,6 +71,13 @@ export async function startNode(options: NodeOptions = {}): Promise<TestNode> {
       throw new RaftqError("unreachable", `cannot start ${binary}: ${messageOf(cause)}\n${log}`.trimEnd(), { cause });
     }
   }
+}
+
+/** Looks where Node.js would look for the project's packages, whatever files the package exports. */
+function findPackagedBinary(): string | undefined {
+  const name = `raftq-server-${process.platform}-${process.arch}`;
+  const directories = createRequire(join(process.cwd(), "package.json")).resolve.paths(name) ?? [];
+  return directories.map((directory) => join(directory, name, "bin", "raftq")).find((path) => existsSync(path));
 }
 
 function toTestNode(node: NodeProcess, timeoutMs: number): TestNode {

@@ -28,6 +28,8 @@ export class Call {
   key: string | undefined;
   /** Whether a try of this write might have been applied. */
   uncertain = false;
+  /** The error of the first such try. */
+  doubt: RaftqError | undefined;
   /** Whether the last send failed because its deadline passed, rather than because of a final response. */
   expired = false;
   /** Set when the caller needs only the response to a try that was already sent. */
@@ -60,7 +62,18 @@ export class Call {
   }
 }
 
+/** An unbroken series of tries without a response from a cluster that has a leader. */
+export interface Outage {
+  /** A `monotonicNow()` time. */
+  readonly since: number;
+  readonly cause: RaftqError;
+}
+
 export interface Transport {
+  readonly outage?: Outage | undefined;
+  /** The addresses that the cluster has listed most recently. Each change replaces the array. */
+  readonly members?: readonly string[];
+  learnMembers?(members: readonly string[]): void;
   /** Whether any server has accepted a connection yet, which tells an outage from a wrong address. */
   readonly hasConnected: boolean;
   /** Set if requests need no connection, and a long poll never times out. */

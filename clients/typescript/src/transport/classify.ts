@@ -6,6 +6,8 @@ import type { Call } from "./call.js";
 import type { HttpFailure, HttpResponse } from "./http.js";
 
 const RETRYABLE_CODES = ["not_leader", "no_leader", "busy", "timeout", "outcome_unknown", "internal"];
+/** Retryable errors that come from a working cluster. */
+const LEADER_CODES = ["busy", "no_space", "unavailable"];
 const UNCERTAIN_CODES = ["outcome_unknown", "internal"];
 /** Errors that the cluster stores under the idempotency key, which proves that no earlier try had another outcome. */
 const STORED_CODES = [
@@ -51,6 +53,12 @@ export function classify(call: Call, node: string, outcome: HttpResponse | HttpF
   return classifyForeign(node, status);
 }
 
+/** Returns the error of a try that did not reach a cluster with a leader. A redirect proves neither that nor the opposite. */
+export function outageCauseOf(verdict: Exclude<Verdict, { type: "redirect" }>): RaftqError | undefined {
+  if (verdict.type === "success" || verdict.type === "final") return undefined;
+  return LEADER_CODES.includes(verdict.error.code) ? undefined : verdict.error;
+}
+
 export function isStoredError(error: RaftqError): boolean {
   // Without details, `not_found` refers to the path rather than to a job or a schedule.
   return STORED_CODES.includes(error.code) || (error.code === "not_found" && Object.keys(error.details).length > 0);
@@ -71,9 +79,14 @@ function classifyForeign(node: string, status: number): Verdict {
   return { type: "foreign", error, maybeApplied: status < 300 || status >= 500 };
 }
 
-function classifyFailure(node: string, { failure, connected }: HttpFailure): Verdict {
+function classifyFailure(node: string, { failure, connected, timedOut, address }: HttpFailure): Verdict {
   // An `AggregateError` for a host with several addresses has a code but no message.
   const cause = failure.message || String((failure as NodeJS.ErrnoException).code);
+  // The kernel of a frozen node still accepts a connection, but its TLS handshake never ends.
+  if (timedOut && (connected || address !== undefined)) {
+    const message = `cannot get a response from ${node}: the node accepted the connection, but is slow (${cause})`;
+    return { type: "retry", error: new RaftqError("timeout", message, { cause: failure }), maybeApplied: connected };
+  }
   if (connected) {
     const error = new RaftqError("timeout", `cannot get a response from ${node}: ${cause}`, { cause: failure });
     return { type: "retry", error, maybeApplied: true };

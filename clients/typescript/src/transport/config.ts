@@ -14,6 +14,8 @@ export interface ConnectionConfig {
   nodes: [string, ...string[]];
   tls: boolean;
   ca: string | undefined;
+  /** The file that `ca` was read from. */
+  caFile?: string | undefined;
   token: string | undefined;
   tokenFile: string | undefined;
 }
@@ -28,15 +30,17 @@ export function resolveConfig(options: ClientOptions, env: NodeJS.ProcessEnv = p
     .map(parseServer);
   if (!first) throw invalid("servers", "the list is empty; name at least one node as host:port");
 
-  const ca = loadCa(options.ca, options.caFile ?? variable("RAFTQ_CA"));
+  const caFile = options.ca === undefined ? (options.caFile ?? variable("RAFTQ_CA")) : undefined;
+  const ca = loadCa(options.ca, caFile);
   const schemes = [first, ...others].map((server) => server.scheme);
   const tokenFile = options.tokenFile ?? (options.token === undefined ? variable("RAFTQ_TOKEN_FILE") : undefined);
   return {
     nodes: [first.node, ...others.map((server) => server.node)],
     tls: schemes.includes("https") || (ca !== undefined && !schemes.includes("http")),
     ca,
+    // The paths must survive a later `process.chdir`.
+    caFile: caFile === undefined ? undefined : resolve(caFile),
     token: options.token ?? variable("RAFTQ_TOKEN"),
-    // The path must survive a later `process.chdir`.
     tokenFile: tokenFile === undefined ? undefined : resolve(tokenFile),
   };
 }
@@ -54,6 +58,16 @@ export function readTextFile(field: string, path: string): string {
     return new TextDecoder(encoding).decode(content);
   } catch (error) {
     throw invalid(field, `cannot read ${path}: ${messageOf(error)}; check the path and its permissions`, error);
+  }
+}
+
+/** Returns the nodes in a `raftq-members` header, or `undefined` if the header is malformed. */
+export function parseMembers(header: string): string[] | undefined {
+  try {
+    const servers = header.split(",").map((server) => parseServer(server.trim()));
+    return servers.every(({ scheme }) => scheme === undefined) ? servers.map(({ node }) => node) : undefined;
+  } catch {
+    return undefined;
   }
 }
 

@@ -4,9 +4,9 @@ import type { OutgoingHttpHeaders } from "node:http";
 import { OutcomeUnknownError, RaftqError } from "../errors.js";
 import { pause } from "../signals.js";
 import { monotonicNow } from "../timers.js";
-import type { Call, Transport } from "./call.js";
-import { classify, isStoredError, type Verdict } from "./classify.js";
-import type { ConnectionConfig } from "./config.js";
+import type { Call, Outage, Transport } from "./call.js";
+import { classify, isStoredError, outageCauseOf, type Verdict } from "./classify.js";
+import { type ConnectionConfig, parseMembers } from "./config.js";
 import { HttpClient, type HttpFailure, type HttpResponse } from "./http.js";
 import { KeyPool } from "./keys.js";
 import { Resolver } from "./resolver.js";
@@ -25,6 +25,10 @@ const MAX_IMMEDIATE_REDIRECTS = 3;
 
 export class Connection implements Transport {
   hasConnected = false;
+  outage: Outage | undefined;
+  members: readonly string[] = [];
+  #membersHeader: string | undefined;
+  #contactAt = 0;
   readonly #nodes: readonly string[];
   readonly #resolver = new Resolver();
   readonly #http: HttpClient;
@@ -56,6 +60,8 @@ export class Connection implements Transport {
       const outcome = await this.#try(call, route, limitMs, signal);
       const verdict = classify(call, route.node, outcome);
       this.hasConnected ||= verdict.type !== "unreachable";
+      if (!signal?.aborted) this.#trackContact(verdict, startedAt + (call.settings.waitMs ?? 0));
+      if ("members" in outcome) this.#readMembers(outcome.members);
       if (verdict.type === "success") {
         this.#router.reportSuccess(route);
         this.#recycleKey(call);
@@ -66,7 +72,10 @@ export class Connection implements Transport {
       if (signal?.aborted && this.#router.reportAbort(route, expectedAt))
         this.#reroute(route, verdict, outcome.address);
       signal?.throwIfAborted();
-      if (call.isWrite && "maybeApplied" in verdict && verdict.maybeApplied) call.uncertain = true;
+      if (call.isWrite && "maybeApplied" in verdict && verdict.maybeApplied) {
+        call.uncertain = true;
+        call.doubt ??= verdict.error;
+      }
       if (verdict.type === "final") throw this.#finalError(call, verdict.error);
       this.#reroute(route, verdict, outcome.address);
       if (verdict.type === "foreign") {
@@ -89,7 +98,7 @@ export class Connection implements Transport {
       signal?.throwIfAborted();
       if (deadline - monotonicNow() < MIN_TRY_MS || call.isAbandoned) {
         call.expired = true;
-        throw call.uncertain ? new OutcomeUnknownError(call.key ?? "", reported) : reported;
+        throw call.uncertain ? new OutcomeUnknownError(call.key ?? "", reported, call.doubt) : reported;
       }
     }
   }
@@ -97,6 +106,12 @@ export class Connection implements Transport {
   /** Resolves the names of all nodes now, so that a failover does not depend on a lookup. */
   prefetchAddresses(): void {
     for (const node of this.#nodes) this.#resolver.prefetch(node);
+  }
+
+  learnMembers(members: readonly string[]): void {
+    if (members.length === 0) return;
+    this.members = members;
+    this.#router.learn(members);
   }
 
   close(): void {
@@ -131,6 +146,24 @@ export class Connection implements Transport {
     return this.#http.send(request, signal);
   }
 
+  #readMembers(header: string | undefined): void {
+    if (header === undefined || header === this.#membersHeader) return;
+    this.#membersHeader = header;
+    this.learnMembers(parseMembers(header) ?? []);
+  }
+
+  /** `expectedAt` is when the response was due, which for a long poll is the end of its wait. */
+  #trackContact(verdict: Verdict, expectedAt: number): void {
+    if (verdict.type === "redirect") return;
+    const now = monotonicNow();
+    const cause = outageCauseOf(verdict);
+    if (!cause) this.#contactAt = now;
+    const since = this.outage?.since ?? Math.max(this.#contactAt, Math.min(expectedAt, now));
+    // One node that is down explains less than the certificate or the response of another.
+    const previous = this.outage?.cause;
+    this.outage = cause && { since, cause: previous && rank(previous) > rank(cause) ? previous : cause };
+  }
+
   #reroute(route: Route, verdict: Verdict, address: string | undefined): void {
     if (verdict.type === "redirect") return this.#router.reportRedirect(route, verdict.leader);
     this.#http.avoid(route.node, address);
@@ -144,7 +177,7 @@ export class Connection implements Transport {
   }
 
   #finalError(call: Call, error: RaftqError): RaftqError {
-    if (call.uncertain && !isStoredError(error)) return new OutcomeUnknownError(call.key ?? "", error);
+    if (call.uncertain && !isStoredError(error)) return new OutcomeUnknownError(call.key ?? "", error, call.doubt);
     this.#recycleKey(call);
     return error;
   }

@@ -10,6 +10,7 @@ import https from "node:https";
 import type { Socket } from "node:net";
 import { onAbort } from "../signals.js";
 import { clearTimeout, setImmediate, setTimeout } from "../timers.js";
+import { CaSource } from "./ca.js";
 import type { ConnectionConfig } from "./config.js";
 import { type Resolver, splitNode } from "./resolver.js";
 
@@ -29,6 +30,8 @@ export interface HttpRequest {
 export interface HttpResponse {
   status: number;
   location: string | undefined;
+  /** The `raftq-members` header. */
+  members?: string | undefined;
   text: string;
   /** The IP address that responded. */
   address: string | undefined;
@@ -38,22 +41,27 @@ export interface HttpFailure {
   failure: Error;
   /** Whether the connection was established, in which case the server might have received the request. */
   connected: boolean;
+  /** Whether the client gave up waiting. */
+  timedOut?: boolean;
   /** The IP address that accepted the connection, if any did. */
   address: string | undefined;
 }
 
 export class HttpClient {
   readonly #tls: boolean;
+  readonly #ca: CaSource;
   readonly #agent: http.Agent;
   readonly #resolver: Resolver;
 
-  constructor({ tls, ca }: ConnectionConfig, resolver: Resolver) {
+  constructor(config: ConnectionConfig, resolver: Resolver) {
+    const { tls, ca } = config;
     // The number of sockets is unlimited, so that no request waits behind a long poll.
     const options = { keepAlive: true, timeout: IDLE_SOCKET_MS, autoSelectFamily: true };
     // Node.js otherwise requires a self-signed root, even if `ca` names the intermediate CA to trust.
-    const trust = { ca, allowPartialTrustChain: ca !== undefined };
+    const trust = { allowPartialTrustChain: ca !== undefined };
     this.#resolver = resolver;
     this.#tls = tls;
+    this.#ca = new CaSource(config);
     this.#agent = tls ? new https.Agent({ ...options, ...trust }) : new http.Agent(options);
   }
 
@@ -63,6 +71,7 @@ export class HttpClient {
       let connected = false;
       let address: string | undefined;
       let settled = false;
+      let timedOut = false;
       let timer: NodeJS.Timeout | undefined;
 
       const settle = (outcome: HttpResponse | HttpFailure): void => {
@@ -71,13 +80,14 @@ export class HttpClient {
         unsubscribe();
         resolve(outcome);
       };
-      const fail = (failure: Error): void => settle({ failure, connected, address });
+      const fail = (failure: Error): void => settle({ failure, connected, timedOut, address });
       const limitTo = (ms: number): void => {
         clearTimeout(timer);
         const wasConnected = connected;
         // Timers run before I/O. After a blocked event loop, `setImmediate` lets a waiting response arrive first.
         timer = setTimeout(setImmediate, ms, () => {
-          if (!settled && connected === wasConnected) request.destroy(new Error(`no response within ${ms} ms`));
+          timedOut = !settled && connected === wasConnected;
+          if (timedOut) request.destroy(new Error(`no response within ${ms} ms`));
         });
       };
       const markConnected = (): void => {
@@ -103,7 +113,8 @@ export class HttpClient {
         response.on("error", fail);
         response.on("end", () => {
           const text = Buffer.concat(chunks).toString();
-          settle({ status: response.statusCode ?? 0, location: response.headers.location, text, address });
+          const members = response.headers["raftq-members"]?.toString();
+          settle({ status: response.statusCode ?? 0, location: response.headers.location, members, text, address });
         });
       });
       const unsubscribe = onAbort(signal, () => request.destroy(new Error("the call was aborted")));
@@ -126,6 +137,8 @@ export class HttpClient {
 
   #createRequest({ node, method, path, headers }: HttpRequest): http.ClientRequest {
     const connection = { ...splitNode(node), agent: this.#agent, lookup: this.#resolver.lookupFor(node) };
-    return (this.#tls ? https : http).request({ ...connection, method, path, headers });
+    const options = { ...connection, method, path, headers };
+    // The agent keeps separate connections for each value of `ca`.
+    return this.#tls ? https.request({ ...options, ca: this.#ca.current() }) : http.request(options);
   }
 }

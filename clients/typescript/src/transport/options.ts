@@ -4,7 +4,7 @@ export interface ClientOptions {
   servers?: string | readonly string[] | undefined;
   /** The PEM text of the CAs to trust instead of the default CAs. */
   ca?: string | undefined;
-  /** A file that contains `ca`. Defaults to `RAFTQ_CA`. */
+  /** A file that contains `ca` and can change while the client runs. Defaults to `RAFTQ_CA`. */
   caFile?: string | undefined;
   /** Defaults to `RAFTQ_TOKEN`. */
   token?: string | undefined;

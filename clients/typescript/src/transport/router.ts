@@ -18,13 +18,15 @@ export interface Route {
 }
 
 export class Router {
-  readonly #nodes: readonly string[];
+  readonly #configured: readonly string[];
+  /** The configured nodes, and then the learned ones. */
+  #nodes: readonly string[];
   #index = 0;
   #route: Route;
   #forwardUntil = 0;
 
   constructor(nodes: readonly [string, ...string[]]) {
-    this.#nodes = [...new Set(nodes)];
+    this.#configured = this.#nodes = [...new Set(nodes)];
     this.#route = { node: nodes[0], forward: false };
   }
 
@@ -33,6 +35,11 @@ export class Router {
       this.#route = { node: this.#route.node, forward: false };
     }
     return this.#route;
+  }
+
+  /** Replaces the nodes that were learned before. */
+  learn(members: readonly string[]): void {
+    this.#nodes = [...new Set([...this.#configured, ...members])];
   }
 
   reportSuccess(route: Route): void {

@@ -3,7 +3,7 @@
 import { format } from "node:util";
 import type { Api } from "../api.js";
 import { type JobDefinition, parsePayload } from "../definition.js";
-import { hasCode, RaftqError } from "../errors.js";
+import { hasCode, needsUpgradeError, RaftqError } from "../errors.js";
 import { encodeJson } from "../json.js";
 import { runMiddleware } from "../middleware.js";
 import { runningJob } from "../running-job.js";
@@ -11,26 +11,49 @@ import { withQuery } from "../request.js";
 import { type JobOutcome, readOutcomes } from "../results.js";
 import type { Submitter } from "../submit/submitter.js";
 import { Call } from "../transport/call.js";
-import type { WireError, WireStepPage } from "../wire.js";
+import type { Capabilities, Grant, WireStepPage } from "../wire.js";
 import { StepFailedError } from "../workflow/errors.js";
-import { readHistory, type RecordedStep } from "../workflow/history.js";
-import { type WorkflowHost, WorkflowRun } from "../workflow/run.js";
-import type { ActiveJob, Handler, WorkerMiddleware } from "./handler.js";
-import { type AbortCause, JobAbortedError, PermanentError, RetryError, Snooze } from "./outcomes.js";
-import type { AttemptData, Outcome, SessionMessage } from "./protocol.js";
-import { describeFailure, truncate } from "./text.js";
+import type { ReplayQuery } from "../workflow/follower.js";
+import { type HistoryCache, readPages, StepHistory } from "../workflow/history.js";
+import type { WorkflowHost } from "../workflow/host.js";
+import { HandlerObserver } from "../workflow/observer.js";
+import { WorkflowRun } from "../workflow/run.js";
+import { scope } from "../scope.js";
+import type { ActiveJob, Handler, HandlerOptions, WorkerMiddleware } from "./handler.js";
+import {
+  type AbortCause,
+  JobAbortedError,
+  PendingWorkError,
+  PermanentError,
+  reasonOf,
+  RetryError,
+  Snooze,
+  StepTimeoutError,
+} from "./outcomes.js";
+import type { AttemptData, FailureOutcome, Outcome, RecordResult, SessionMessage } from "./protocol.js";
+import { describeError, summarizeError, truncate } from "./text.js";
 
-const MAX_BYTES = { progress: 4 * 1024, checkpoint: 256 * 1024 };
+const MAX_BYTES = { progress: 4 * 1024, checkpoint: 256 * 1024, value: 64 * 1024 };
 const LATE_SNOOZE_ERROR = "cannot snooze the job: it exceeded its time limit";
+/** The reasons that a worker can report without making the cluster requeue the job. */
+const REASONS_KEPT_BY_FINAL_RUN = ["time", "pending_work"];
 const UNSTARTED: Outcome = { type: "release", cause: "unstarted" };
 
 export interface Registration {
   definition: JobDefinition;
   handler: Handler<unknown, unknown>;
+  options: HandlerOptions;
+  /** Unknown until a run has called a step, or has succeeded without one. Only a workflow is worth observing. */
+  isWorkflow?: boolean;
 }
 
-/** An attempt's connection to the lease keeper. Both methods work while the event loop is blocked. */
-export interface KeeperLink {
+/** What an attempt needs from its worker. Both methods work while the event loop is blocked. */
+export interface AttemptSession {
+  readonly settings: { client: ClientServices; pendingWorkTimeoutMs: number };
+  readonly histories: HistoryCache;
+  readonly isStopping: boolean;
+  /** The worker's queues, separated by commas, unless the worker has a free slot. */
+  readonly contendedQueues: string | undefined;
   send(message: SessionMessage): void;
   receivePending(): void;
 }
@@ -58,12 +81,13 @@ export class Attempt implements ActiveJob {
   /** The value that caused a `failure` outcome. */
   failureCause: unknown;
   readonly #slot: number;
-  readonly #link: KeeperLink;
-  readonly #client: ClientServices;
-  readonly #supportsSteps: boolean;
-  readonly #firstStepPage: WireStepPage | undefined;
-  #history: Map<string, RecordedStep> | undefined;
-  /** Created by the first step. */
+  readonly #grant: Grant;
+  readonly #capabilities: Capabilities;
+  readonly #session: AttemptSession;
+  readonly #observer = new HandlerObserver();
+  #registration: Registration | undefined;
+  #history: StepHistory | undefined;
+  /** Created by the first step, unless the job already has steps. */
   #run: WorkflowRun | undefined;
   #abandonHandler: ((outcome: Outcome) => void) | undefined;
   /** Created on first use, because a signal costs more than the rest of a short job. */
@@ -71,7 +95,7 @@ export class Attempt implements ActiveJob {
   #abortReason: JobAbortedError | undefined;
   #finished = false;
 
-  constructor({ slot, grant, attempt, supportsSteps }: AttemptData, link: KeeperLink, client: ClientServices) {
+  constructor({ slot, grant, attempt, capabilities }: AttemptData, session: AttemptSession) {
     const { job, op, lease } = grant;
     this.id = job.id;
     this.kind = op.kind;
@@ -87,36 +111,54 @@ export class Attempt implements ActiveJob {
     this.lease = lease;
     this.checkpoint = job.checkpoint ?? null;
     this.#slot = slot;
-    this.#link = link;
-    this.#client = client;
-    this.#supportsSteps = supportsSteps;
-    this.#firstStepPage = job.steps;
+    this.#grant = grant;
+    this.#capabilities = capabilities;
+    this.#session = session;
   }
 
   get signal(): AbortSignal {
-    this.#controller ??= new AbortController();
-    if (this.#abortReason) this.#controller.abort(this.#abortReason);
-    return this.#controller.signal;
+    return this.#run?.currentAction?.signal ?? this.#jobSignal;
+  }
+
+  get isReplaying(): boolean {
+    return this.#run !== undefined && this.#run.isReplaying && !this.#run.currentAction;
   }
 
   // These are arrow functions so that handlers can destructure them.
   readonly throwIfAborted = (): void => {
-    this.#link.receivePending();
-    if (this.#abortReason) throw this.#abortReason;
+    this.#session.receivePending();
+    const reason = this.#abortReason ?? this.#run?.currentAction?.abortReason;
+    if (reason) throw reason;
   };
-  readonly progress = (value: unknown): void => this.#sendJson("progress", value);
-  readonly saveCheckpoint = (value: unknown): void => this.#sendJson("checkpoint", value);
+  readonly progress = (value: unknown): void => {
+    const json = encodeWithinLimit("progress", value);
+    if (!this.isReplaying) this.#send({ type: "progress", slot: this.#slot, json });
+  };
+  readonly saveCheckpoint = (value: unknown): void => {
+    this.#send({ type: "checkpoint", slot: this.#slot, json: encodeWithinLimit("checkpoint", value) });
+  };
   readonly log = (...values: unknown[]): void => {
-    if (!this.#finished) this.#link.send({ type: "log", slot: this.#slot, text: truncate(format(...values)) });
+    if (!this.isReplaying) this.#appendLog(format(...values));
   };
-  readonly step: ActiveJob["step"] = (name, action) => this.#workflow.step(name, action) as never;
+  readonly emit = (value: unknown): void => {
+    if (!this.#capabilities.streams) throw needsUpgradeError("emit a value");
+    const valueJson = encodeWithinLimit("value", value);
+    const action = this.#run?.currentAction;
+    // A step that has timed out or lost a race must not mix its values with those of its successor.
+    if (this.isReplaying || (action?.abortReason && !action.isRunning)) return;
+    const json = `{"value":${valueJson}${action ? `,"step":${JSON.stringify(action.name)}` : ""}}`;
+    this.#send({ type: "emit", slot: this.#slot, json });
+  };
+  readonly step: ActiveJob["step"] = (name, action, options = {}) =>
+    this.#workflow.step(name, action, options) as never;
+  readonly race: ActiveJob["race"] = (steps) => this.#workflow.race(steps) as never;
   readonly all: ActiveJob["all"] = (name, requests) => this.#workflow.all(name, requests) as never;
   readonly child: ActiveJob["child"] = (name, request) => this.#workflow.child(name, request) as never;
   readonly sleep: ActiveJob["sleep"] = (name, ms) => this.#workflow.sleep(name, ms) as never;
   readonly waitFor: ActiveJob["waitFor"] = (name, options = {}) => this.#workflow.waitFor(name, options) as never;
   readonly inputs = async <Result>(): Promise<JobOutcome<Result>[]> => {
     const outcomes: JobOutcome<Result>[] = [];
-    for await (const outcome of readOutcomes<Result>((after) => this.#readPage("inputs", after)))
+    for await (const outcome of readOutcomes<Result>((after) => this.#read("inputs", { after })))
       outcomes.push(outcome);
     return outcomes;
   };
@@ -124,48 +166,97 @@ export class Attempt implements ActiveJob {
   abort(cause: AbortCause): void {
     this.#abortReason ??= new JobAbortedError(cause);
     this.#controller?.abort(this.#abortReason);
+    this.#run?.onAborted(this.#abortReason);
   }
 
-  onRecorded(error: WireError | undefined): void {
-    if (!error) this.failures = 0;
-    this.#run?.onRecorded(error);
+  onStopping(): void {
+    this.#run?.onStopping();
+  }
+
+  onRecorded({ error, steps, failures = 0 }: RecordResult): void {
+    if (!error) this.failures = failures;
+    this.#run?.onRecorded(error, steps);
+  }
+
+  /** Whether the job does not run again after this failure. */
+  isFinalFailure({ retryable, raisedByHandler }: FailureOutcome): boolean {
+    if (!retryable) return true;
+    if ((this.failures ?? 0) < (this.#run?.ownRetries ?? this.retries ?? 0)) return false;
+    return raisedByHandler === true || !this.#run?.earnsFinalRun;
   }
 
   /** Never rejects. A job that was aborted before its handler could start is released without running. */
   async execute(registration: Registration | undefined, middleware: readonly WorkerMiddleware[]): Promise<Outcome> {
+    const { steps, final_run } = this.#grant.job;
+    this.#registration = registration;
     try {
-      if (this.#firstStepPage) {
-        this.#history = await readHistory(this.#firstStepPage, (after) => this.#readPage("replay", after));
-      }
+      if (steps) this.#history = await this.#readHistory(steps);
       if (this.#abortReason || !registration) return UNSTARTED;
-      const outcome = await new Promise<Outcome>((resolve) => {
+      if (steps || final_run) this.#run = this.#workflow;
+      if (registration.isWorkflow !== false) this.#observer.start();
+      const handlerOutcome = await new Promise<Outcome>((resolve) => {
         this.#abandonHandler = resolve;
         void this.#runHandler(registration, middleware).then(resolve);
       });
-      return this.#run ? await this.#concludeRun(this.#run, outcome) : outcome;
+      if (!this.#run && handlerOutcome.type === "success") registration.isWorkflow ??= false;
+      const outcome = this.#run ? await this.#concludeRun(this.#run, handlerOutcome) : this.#markRaised(handlerOutcome);
+      const mightRunAgain = outcome.type === "failure" ? !this.isFinalFailure(outcome) : outcome.type !== "success";
+      if (this.#history && mightRunAgain) this.#session.histories.put(this.id, this.#history);
+      return outcome;
     } catch (error) {
       return this.#abortReason || hasCode(error, "stale_lease", "not_found") ? UNSTARTED : this.#toFailure(error);
     } finally {
       this.#finished = true;
+      this.#observer.stop();
     }
+  }
+
+  get #jobSignal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    if (this.#abortReason) this.#controller.abort(this.#abortReason);
+    return this.#controller.signal;
   }
 
   get #workflow(): WorkflowRun {
     if (this.#run) return this.#run;
+    const session = this.#session;
+    const slot = this.#slot;
     const host: WorkflowHost = {
-      supportsSteps: this.#supportsSteps,
-      hasRetriesLeft: () => (this.failures ?? 0) < (this.retries ?? 0),
+      grant: this.#grant,
+      supportsSteps: this.#capabilities.steps === true,
+      compensatesOnCancel: this.#registration?.options.compensateOnCancel === true,
+      pendingWorkTimeoutMs: session.settings.pendingWorkTimeoutMs,
+      observer: this.#observer,
+      readReplay: (query, signal) => this.#read("replay", query, signal),
+      failures: () => this.failures ?? 0,
       abortReason: () => {
-        this.#link.receivePending();
+        session.receivePending();
         return this.#abortReason;
       },
-      encodeJobs: (requests) => this.#client.submitter.prepareChildren(requests),
-      record: (stepsJson) => this.#link.send({ type: "record", slot: this.#slot, stepsJson }),
+      isStopping: () => session.isStopping,
+      contendedQueues: () => session.contendedQueues,
+      encodeJobs: (requests) => session.settings.client.submitter.prepareChildren(requests),
+      record: (call) => session.send({ type: "record", slot, call }),
+      restartTimeLimit: () => {
+        if (this.#grant.op.timeout_ms) session.send({ type: "restart_time_limit", slot });
+      },
+      log: (text) => this.#appendLog(text),
       abandonHandler: () => this.#abandonHandler?.({ type: "release", cause: "interrupted" }),
     };
-    this.#run = new WorkflowRun(host, this.#history ?? new Map<string, RecordedStep>());
+    if (this.#registration) this.#registration.isWorkflow = true;
+    this.#run = new WorkflowRun(host, (this.#history ??= new StepHistory()));
     if (this.#finished) this.#run.end();
     return this.#run;
+  }
+
+  /** Reads only the changes if the grant's page is incomplete and this worker has run the job before. */
+  async #readHistory(granted: WireStepPage): Promise<StepHistory> {
+    const cached = this.#session.histories.take(this.id);
+    const history = granted.next && cached ? cached : new StepHistory();
+    const since = history.version;
+    const first = history === cached ? await this.#read<WireStepPage>("replay", { since }) : granted;
+    history.apply(await readPages(first, (after) => this.#read("replay", { since, after })));
+    return history;
   }
 
   async #runHandler(registration: Registration, middleware: readonly WorkerMiddleware[]): Promise<Outcome> {
@@ -175,7 +266,7 @@ export class Attempt implements ActiveJob {
       return this.#toSuccess(await runningJob.run(this.id, run));
     } catch (error) {
       // The handler might have blocked the event loop past its time limit.
-      this.#link.receivePending();
+      this.#session.receivePending();
       return this.#toFailure(error);
     }
   }
@@ -183,28 +274,43 @@ export class Attempt implements ActiveJob {
   /** Returns the attempt's outcome, which is the handler's only if no step has ended the run. */
   async #concludeRun(run: WorkflowRun, handlerOutcome: Outcome): Promise<Outcome> {
     const { interruption } = run;
+    const hasSucceeded = !interruption && handlerOutcome.type === "success";
+    if (hasSucceeded) run.startRemainingSteps();
     run.end();
-    if (!interruption && handlerOutcome.type === "success") return handlerOutcome;
+    if (hasSucceeded) {
+      await run.commitAbandonments();
+      return handlerOutcome;
+    }
     if (interruption) this.failureCause = interruption.cause;
-    const outcome = interruption ? (interruption.outcome ?? this.#toFailure(interruption.cause)) : handlerOutcome;
+    const outcome = interruption
+      ? (interruption.outcome ?? this.#toFailure(interruption.cause))
+      : this.#markRaised(handlerOutcome);
     if (outcome.type === "suspension") return outcome;
-    await run.drain();
+    await run.commitRunningSteps();
     return outcome.type === "failure" ? { ...outcome, failedSteps: [...run.failedSteps] } : outcome;
   }
 
-  #readPage<Page>(route: "inputs" | "replay", after: string | undefined): Promise<Page> {
-    const path = withQuery(`/v1/jobs/${this.id}/${route}`, { lease: this.lease, after });
-    return this.#client.api.sendPatiently(new Call("GET", path), this.signal);
+  /** The handler has had the chance to compensate for its own error, but not for one that an abort has caused. */
+  #markRaised(outcome: Outcome): Outcome {
+    const isRaised = outcome.type === "failure" && this.#grant.job.step_outcomes && !this.#abortReason;
+    return isRaised ? { ...outcome, raisedByHandler: true } : outcome;
+  }
+
+  #read<Page>(route: "inputs" | "replay", query: ReplayQuery, signal = this.#jobSignal): Promise<Page> {
+    const path = withQuery(`/v1/jobs/${this.id}/${route}`, { lease: this.lease, ...query });
+    const call = new Call("GET", path, { waitMs: query.wait_ms ?? 0 });
+    return this.#session.settings.client.api.sendPatiently(call, signal);
   }
 
   async #callHandler({ definition: { schema }, handler }: Registration): Promise<unknown> {
-    if (!schema) return handler(this.payload, this);
+    const call = (): unknown => scope.run(this.#observer, handler, this.payload, this);
+    if (!schema) return call();
     const original = this.payload;
     this.payload = await parsePayload(schema, original).catch((error: unknown) => {
       throw hasCode(error, "invalid") ? new PermanentError(error.message) : error;
     });
     try {
-      return await handler(this.payload, this);
+      return await call();
     } finally {
       // Middleware can call `next` again, and a schema cannot parse its own output.
       this.payload = original;
@@ -217,7 +323,7 @@ export class Attempt implements ActiveJob {
       return { type: "success", resultJson: encodeJson(result, "result") };
     } catch (error) {
       this.failureCause = error;
-      return { type: "failure", reason: "invalid_result", error: describeFailure(error), retryable: false };
+      return { type: "failure", reason: "invalid_result", ...describeFailure(error), retryable: false };
     }
   }
 
@@ -228,20 +334,40 @@ export class Attempt implements ActiveJob {
       if (timedOut) return { type: "failure", reason: "time", error: LATE_SNOOZE_ERROR, retryable: true };
       return { type: "release", cause: "snoozed", delayMs: error.delayMs, limit: error.limit };
     }
-    const reason = timedOut ? "time" : "error";
-    const failure = { type: "failure", reason, error: describeFailure(error), retryable: true } as const;
+    const reason = timedOut ? "time" : this.#reasonOf(error);
+    const failure = { type: "failure", reason, ...describeFailure(error), retryable: true } as const;
     if (error instanceof PermanentError || error instanceof StepFailedError) return { ...failure, retryable: false };
     if (error instanceof RetryError) return { ...failure, delayMs: error.delayMs };
     // Libraries wrap an abort in errors of their own, so any other error after an abort is attributed to the abort.
     return this.#abortReason && !timedOut ? { type: "release", cause: "interrupted" } : failure;
   }
 
-  #sendJson(type: keyof typeof MAX_BYTES, value: unknown): void {
-    const json = encodeJson(value, type);
-    if (Buffer.byteLength(json) > MAX_BYTES[type]) {
-      const message = `cannot save the ${type}: its JSON exceeds ${MAX_BYTES[type]} bytes; store large data elsewhere`;
-      throw new RaftqError("too_large", message, { details: { field: type } });
-    }
-    if (!this.#finished) this.#link.send({ type, slot: this.#slot, json });
+  /** A final run only adds the compensation, so a job that does not handle its failure keeps the original reason. */
+  #reasonOf(error: unknown): string {
+    const original = this.#grant.job.final_run?.reason;
+    const isOriginal = error instanceof StepFailedError && error.reason === original;
+    return isOriginal && REASONS_KEPT_BY_FINAL_RUN.includes(original) ? original : reasonOf(error);
   }
+
+  #appendLog(text: string): void {
+    this.#send({ type: "log", slot: this.#slot, text: truncate(text) });
+  }
+
+  #send(message: SessionMessage): void {
+    if (!this.#finished) this.#session.send(message);
+  }
+}
+
+/** The stack of an error that the client has created would show only the client's own code. */
+function describeFailure(thrown: unknown): Pick<FailureOutcome, "error" | "summary"> {
+  const summary = summarizeError(thrown);
+  const isFromClient = [StepFailedError, StepTimeoutError, PendingWorkError].some((type) => thrown instanceof type);
+  return { error: isFromClient ? summary : describeError(thrown), summary };
+}
+
+function encodeWithinLimit(field: keyof typeof MAX_BYTES, value: unknown): string {
+  const json = encodeJson(value, field);
+  if (Buffer.byteLength(json) <= MAX_BYTES[field]) return json;
+  const message = `cannot save the ${field}: its JSON exceeds ${MAX_BYTES[field]} bytes; store large data elsewhere`;
+  throw new RaftqError("too_large", message, { details: { field } });
 }

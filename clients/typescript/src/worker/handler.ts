@@ -12,6 +12,21 @@ export interface WaitForOptions {
   signalName?: string | undefined;
 }
 
+export interface StepOptions {
+  /** How long each try of the step can run. Its signal then aborts, and the try fails with the reason `time`. */
+  timeLimitMs?: number | undefined;
+  /** Replaces the job's retries during this step. A crash also uses one, so 0 runs the step at most once. */
+  retries?: number | undefined;
+}
+
+/** The key of the step that had the first outcome, and its result. */
+export type RaceResult<Steps> = { [Key in keyof Steps]: { winner: Key; value: Awaited<Steps[Key]> } }[keyof Steps];
+
+export interface HandlerOptions {
+  /** After a cancellation, runs the workflow once more, and fails its unfinished step with the reason `canceled`. */
+  compensateOnCancel?: boolean | undefined;
+}
+
 /** One attempt of a job. */
 export interface ActiveJob<Payload = unknown> {
   readonly id: number;
@@ -34,8 +49,13 @@ export interface ActiveJob<Payload = unknown> {
   readonly lease: number;
   /** The last value that an earlier attempt passed to `saveCheckpoint`, or `null`. */
   readonly checkpoint: unknown;
-  /** Aborts with a `JobAbortedError` after a cancellation, at the time limit, after a lost lease, or at a shutdown. */
+  /**
+   * Aborts with a `JobAbortedError` after a cancellation, at the time limit, after a lost lease, or at a shutdown. If you
+   * read this property inside a step, the signal also aborts at the step's time limit, and when the step loses a race.
+   */
   readonly signal: AbortSignal;
+  /** Whether an earlier run has executed this code. `log`, `progress` and `emit` then do nothing. */
+  readonly isReplaying: boolean;
 
   /** Like `signal.throwIfAborted()`, but also works while the event loop is blocked. */
   readonly throwIfAborted: () => void;
@@ -43,11 +63,17 @@ export interface ActiveJob<Payload = unknown> {
   readonly progress: (value: unknown) => void;
   /** Appends a line to the job's log. The arguments are formatted as in `console.log`. */
   readonly log: (...values: unknown[]) => void;
+  /** Sends a JSON value of up to 64 KiB to the readers of the job's `stream`. */
+  readonly emit: (value: unknown) => void;
   /** Saves a JSON value of up to 256 KiB for the next attempt, in the background. */
   readonly saveCheckpoint: (value: unknown) => void;
 
   /** Runs `action`, unless an earlier run has stored this step's outcome. Returns the result as decoded from JSON. */
-  readonly step: <Result>(name: string, action: () => Result | PromiseLike<Result>) => Promise<Result>;
+  readonly step: <Result>(
+    name: string,
+    action: () => Result | PromiseLike<Result>,
+    options?: StepOptions,
+  ) => Promise<Result>;
   /** Submits child jobs once, and suspends this job until all have ended. Returns their results in input order. */
   readonly all: <const Requests extends readonly JobRequest[]>(
     name: string,
@@ -59,6 +85,8 @@ export interface ActiveJob<Payload = unknown> {
   readonly sleep: (name: string, ms: number) => Promise<void>;
   /** Suspends this job until it receives a signal, and returns the signal's value. */
   readonly waitFor: <Value = unknown>(name: string, options?: WaitForOptions) => Promise<Value>;
+  /** Returns the first of these steps to end, or throws its failure. The other steps are abandoned, and never run again. */
+  readonly race: <Steps extends Record<string, Promise<unknown>>>(steps: Steps) => Promise<RaceResult<Steps>>;
   /** Reads the outcomes of the jobs and groups in `dependsOn`. Throws `result_deleted` if a group is incomplete. */
   readonly inputs: <Result = unknown>() => Promise<JobOutcome<Result>[]>;
 }

@@ -15,9 +15,10 @@ import type { Transport } from "../transport/call.js";
 import { FIRST_TRY_MS } from "../transport/connection.js";
 import { MAX_TIMER_MS } from "../validate.js";
 import { errorFromWire, type Grant, type LeaseResult, type WireError } from "../wire.js";
+import { ContactMonitor } from "./contact.js";
 import { Handoff } from "./handoff.js";
-import { Lease } from "./lease.js";
-import type { KeeperMessage, KeeperSettings, Outcome, SessionMessage, StopCause } from "./protocol.js";
+import { Lease, type Verb } from "./lease.js";
+import type { KeeperMessage, KeeperSettings, Outcome, RecordResult, SessionMessage, StopCause } from "./protocol.js";
 import { StopWatcher } from "./stop-watcher.js";
 import { Watchdog } from "./watchdog.js";
 import { WorkerApi } from "./worker-api.js";
@@ -33,7 +34,15 @@ const CLAIM_RETRY_MS = 1_000;
 const UNSTARTED: Outcome = { type: "release", cause: "unstarted" };
 const REVOKED: WireError = { code: "stale_lease", message: "the lease was lost" };
 
+/** One item of a request. A lease can have two: a `touch` and a `record`. */
+interface LeaseCall {
+  lease: Lease;
+  verb: Verb | undefined;
+  json: string;
+}
+
 export class LeaseKeeper {
+  readonly #contact: ContactMonitor;
   readonly #api: WorkerApi;
   readonly #stops: StopWatcher;
   readonly #handoff: Handoff;
@@ -41,6 +50,8 @@ export class LeaseKeeper {
   readonly #leases = new Map<number, Lease>();
   readonly #exiting = new AbortController();
   #outbox: KeeperMessage[] = [];
+  /** The members that the session knows of. */
+  #members: readonly string[] | undefined;
   #nextSlot = 1;
   /** The slots that claims in flight might fill. */
   #claimedSlots = 0;
@@ -56,11 +67,12 @@ export class LeaseKeeper {
   #timer: NodeJS.Timeout | undefined;
 
   constructor(
-    transport: Transport,
+    private readonly transport: Transport,
     private readonly settings: KeeperSettings,
     private readonly port: MessagePort,
   ) {
     this.#api = new WorkerApi(transport, settings, this.#exiting.signal);
+    this.#contact = new ContactMonitor(settings.contactTimeoutMs);
     this.#handoff = new Handoff(settings.handoff);
     const listener = {
       onPolled: () => this.#applyStopRequests(),
@@ -91,8 +103,10 @@ export class LeaseKeeper {
     const lease = this.#leases.get(message.slot);
     if (!lease) return;
     if (message.type === "outcome") this.#complete(lease, message.outcome);
-    else if (message.type === "record") lease.stepsJson = message.stepsJson;
-    else if (message.type === "log") lease.appendLog(message.text);
+    else if (message.type === "record") lease.setStepCall(message.call);
+    else if (message.type === "log") lease.log.appendText(message.text);
+    else if (message.type === "emit") lease.log.appendValue(message.json);
+    else if (message.type === "restart_time_limit") lease.restartTimeLimit(monotonicNow());
     else if (message.type === "progress") lease.setProgress(message.json);
     else lease.setCheckpoint(message.json);
   }
@@ -128,11 +142,12 @@ export class LeaseKeeper {
   #step(): void {
     const now = monotonicNow();
     this.#watchSession(now);
+    this.#watchCluster(now);
     for (const lease of this.#leases.values()) {
       if (now >= lease.timesOutAt) this.#requestStop(lease, "timeout");
       if (now >= lease.lostAt) this.#lose(lease, "expired");
       if (now >= lease.overdueAt) this.#reportOverdue(lease);
-      if (lease.end === "revoked" && lease.stepsJson !== undefined) this.#finishRecord(lease, REVOKED);
+      if (lease.end === "revoked" && lease.stepCall) this.#finishRecord(lease, { error: REVOKED });
     }
     while (this.#sendDueCalls(now));
     if (!this.#offer && this.#claimableSlots() > 0) void this.#claim();
@@ -161,6 +176,15 @@ export class LeaseKeeper {
     for (const lease of this.#leases.values()) {
       if (lease.ticket !== undefined && lease.ticket >= firstRevoked) this.#complete(lease, UNSTARTED);
     }
+  }
+
+  /** The session's connection can be idle for months, so it learns the members from the keeper. */
+  #watchCluster(now: number): void {
+    const { members, outage } = this.transport;
+    if (members && members !== this.#members) this.#outbox.push({ type: "members", members });
+    this.#members = members;
+    const report = this.#contact.check(outage, now);
+    if (report) this.#outbox.push({ type: "warning", error: report });
   }
 
   /** Without release causes, a job that a request in flight starts cannot be returned. */
@@ -209,24 +233,27 @@ export class LeaseKeeper {
       ({ dueAt, renewalIntervalMs }) => dueAt > now && dueAt <= now + renewalIntervalMs / 4,
     );
     const candidates = due[0].alone ? [due[0]] : [...due, ...almostDue].filter((lease) => !lease.alone);
-    const batch: Lease[] = [];
-    const items: string[] = [];
+    const calls: LeaseCall[] = [];
     let bytes = 0;
-    for (const lease of candidates.slice(0, MAX_BATCH_ITEMS)) {
-      const item = lease.takeCall(now, this.#api.capabilities);
-      bytes += Buffer.byteLength(item);
-      if (batch.length > 0 && bytes > MAX_BATCH_BYTES) {
+    for (const lease of candidates) {
+      const json = lease.takeCall(now, this.#api.capabilities);
+      const record = lease.takeFollowingRecord();
+      bytes += Buffer.byteLength(json) + Buffer.byteLength(record ?? "");
+      if (calls.length > 0 && bytes > MAX_BATCH_BYTES) {
         lease.putBackCall();
         break;
       }
-      batch.push(lease);
-      items.push(item);
+      calls.push({ lease, verb: lease.inFlight, json });
+      if (record) calls.push({ lease, verb: "record", json: record });
+      if (calls.length >= MAX_BATCH_ITEMS) break;
     }
-    void this.#send(batch, items, now);
+    void this.#send(calls, now);
     return true;
   }
 
-  async #send(batch: Lease[], items: string[], sentAt: number): Promise<void> {
+  async #send(calls: LeaseCall[], sentAt: number): Promise<void> {
+    const batch = [...new Set(calls.map(({ lease }) => lease))];
+    const items = calls.map(({ json }) => json);
     const freedSlots = batch.filter((lease) => lease.inFlight === "outcome").length;
     const canClaim = freedSlots > 0 && this.#wantsJobs && !batch[0]?.alone;
     const claimCount = canClaim ? Math.max(0, Math.min(freedSlots + this.#claimableSlots(), MAX_CLAIM_JOBS)) : 0;
@@ -244,10 +271,15 @@ export class LeaseKeeper {
         { items, claimCount, deadline, roundMs, firstTryMs },
         (error) => this.#report("warning", "update job leases", error),
       );
-      results.forEach((result, index) => this.#applyResult(batch[index], result, sentAt));
+      calls.forEach(({ lease, verb }, index) => {
+        // The `touch` before a `record` can have found the lease revoked, which settles both.
+        if (verb === "record" && lease.end === "revoked" && !lease.inFlight) return;
+        lease.inFlight = verb;
+        this.#applyResult(lease, results[index], sentAt);
+      });
       for (const grant of grants) this.#admit(grant, sentAt);
     } catch (error) {
-      this.#handleRequestError(batch, claimCount, error);
+      this.#handleRequestError(batch, calls.length + claimCount, error);
     } finally {
       this.#requestsInFlight -= 1;
       this.#claimedSlots -= additionalSlots;
@@ -255,12 +287,13 @@ export class LeaseKeeper {
     }
   }
 
-  #handleRequestError(batch: Lease[], claimCount: number, error: unknown): void {
+  /** `partCount` counts the calls and the claimed jobs of the request. */
+  #handleRequestError(batch: Lease[], partCount: number, error: unknown): void {
     if (!hasCode(error, "invalid", "too_large")) {
       this.#report("warning", "update job leases", error);
       const { code } = toWireError(error);
       for (const lease of batch) if (!lease.retryLater(code)) this.#lose(lease, "revoked");
-    } else if (batch.length === 1 && claimCount === 0) {
+    } else if (partCount === 1) {
       this.#applyResult(batch[0], { ok: false, error: toWireError(error) }, 0);
     } else {
       for (const lease of batch) {
@@ -270,14 +303,14 @@ export class LeaseKeeper {
     }
   }
 
-  #applyResult(lease: Lease | undefined, result: LeaseResult, sentAt: number): void {
-    if (!lease || !this.#leases.has(lease.slot)) return;
+  #applyResult(lease: Lease | undefined, result: LeaseResult | undefined, sentAt: number): void {
+    if (!lease || !result || !this.#leases.has(lease.slot)) return;
     const previousStop = lease.stopCause;
     const previousOutcome = lease.outcome;
     const event = lease.applyResult(result, sentAt);
     if (event.type === "done") this.#leases.delete(lease.slot);
     else if (event.type === "lost") this.#lose(lease, "revoked");
-    else if (event.type === "recorded") this.#finishRecord(lease, event.error);
+    else if (event.type === "recorded") this.#finishRecord(lease, event.result);
     else if (event.type === "rejected") this.#reportRejection(lease, previousOutcome, event.error);
     else if (!lease.running) this.#dispatch(lease);
     else if (lease.stopCause && !previousStop) this.#abort(lease, lease.stopCause);
@@ -286,7 +319,7 @@ export class LeaseKeeper {
   #reportRejection({ slot, grant, attempt, outcome }: Lease, sent: Outcome | undefined, cause: WireError): void {
     this.#report("warning", `update job ${grant.job.id}`, errorFromWire(cause));
     if (outcome?.type !== "failure" || outcome === sent) return;
-    this.#outbox.push({ type: "failed", slot, grant, attempt, supportsSteps: false, failure: outcome, cause });
+    this.#outbox.push({ type: "failed", slot, grant, attempt, capabilities: {}, failure: outcome, cause });
   }
 
   #reportOverdue(lease: Lease): void {
@@ -294,9 +327,9 @@ export class LeaseKeeper {
     this.#outbox.push({ type: "overdue", slot: lease.slot });
   }
 
-  #finishRecord(lease: Lease, error: WireError | undefined): void {
-    lease.stepsJson = undefined;
-    this.#outbox.push({ type: "recorded", slot: lease.slot, error });
+  #finishRecord(lease: Lease, result: RecordResult): void {
+    lease.stepCall = undefined;
+    this.#outbox.push({ type: "recorded", slot: lease.slot, result });
   }
 
   async #claim(): Promise<void> {
@@ -339,8 +372,8 @@ export class LeaseKeeper {
       this.#complete(lease, UNSTARTED);
     } else if (lease.tryRun(monotonicNow())) {
       lease.ticket = this.#handoff.issue();
-      const supportsSteps = this.#api.capabilities.steps === true;
-      this.#outbox.push({ type: "run", slot, ticket: lease.ticket, grant, attempt, isReturnable, supportsSteps });
+      const { capabilities } = this.#api;
+      this.#outbox.push({ type: "run", slot, ticket: lease.ticket, grant, attempt, isReturnable, capabilities });
     }
   }
 

@@ -3,8 +3,9 @@
 import { monotonicNow } from "../timers.js";
 import type { Capabilities, Grant, LeaseResult, WireError } from "../wire.js";
 import { outcomeOfRejectedSteps } from "../workflow/rejection.js";
-import type { KeeperSettings, Outcome, StopCause } from "./protocol.js";
-import { truncate } from "./text.js";
+import { LogBuffer } from "./log-buffer.js";
+import type { FailureOutcome, KeeperSettings, Outcome, RecordResult, StepCall, StopCause } from "./protocol.js";
+import { appendSummary, truncate } from "./text.js";
 
 const LOST_CODES = ["stale_lease", "not_claimed", "not_found", "finished"];
 const REJECTED_CODES = ["invalid", "too_large", "conflict", "aborted"];
@@ -13,16 +14,13 @@ const DENIED_CODES = ["unauthorized", "forbidden", "tls_required"];
 const UPDATE_INTERVAL_MS = 250;
 const RETRY_DELAY_MS = 200;
 const RETRY_DELAY_AFTER_EXPIRY_MS = 2_000;
-const MAX_LINES_PER_TOUCH = 200;
-/** Bounds memory during an outage. The server also drops the oldest lines of a long log. */
-const MAX_BUFFERED_LINES = 20_000;
 
-type Verb = "start" | "touch" | "record" | "outcome";
+export type Verb = "start" | "touch" | "record" | "outcome";
 
 /** What the keeper has to do after a lease call. */
 export type LeaseEvent =
   | { type: "renewed" | "grace_ended" | "done" | "lost" }
-  | { type: "recorded"; error: WireError | undefined }
+  | { type: "recorded"; result: RecordResult }
   | { type: "rejected"; error: WireError };
 
 export class Lease {
@@ -45,7 +43,8 @@ export class Lease {
   end: "expired" | "grace_ended" | "revoked" | undefined;
   outcome: Outcome | undefined;
   /** The steps that the handler is waiting to have recorded. */
-  stepsJson: string | undefined;
+  stepCall: StepCall | undefined;
+  readonly log = new LogBuffer();
   /** The call that awaits its result. A lease has at most one call in flight, which keeps its calls in order. */
   inFlight: Verb | undefined;
   /** Set after a merged request was rejected as a whole, to find the call at fault. */
@@ -63,8 +62,8 @@ export class Lease {
   #notBefore = 0;
   #progress: string | undefined;
   #checkpoint: string | undefined;
-  #lines: string[] = [];
   #logSequence = 0;
+  #linesAtStepCall = 0;
   #updatedAt = -Infinity;
   /** The encoded update that the cluster has not acknowledged. A retry must repeat the same lines and `log_seq`. */
   #unconfirmedUpdate: string | undefined;
@@ -118,7 +117,7 @@ export class Lease {
     if (this.#hasSteps()) return this.#notBefore;
     if (this.running && this.end) return Infinity;
     if (!this.running || this.#touchNeeded || this.#unconfirmedUpdate !== undefined) return this.#notBefore;
-    const updateDueAt = this.#lines.length > MAX_LINES_PER_TOUCH ? 0 : this.#updatedAt + UPDATE_INTERVAL_MS;
+    const updateDueAt = this.log.isUrgent ? 0 : this.#updatedAt + UPDATE_INTERVAL_MS;
     return Math.max(this.#notBefore, Math.min(this.renewalDueAt, this.#hasUpdate() ? updateDueAt : Infinity));
   }
 
@@ -141,6 +140,11 @@ export class Lease {
     this.#touchNeeded = !this.#stopConfirmed;
   }
 
+  setStepCall(call: StepCall): void {
+    this.stepCall = call;
+    this.#linesAtStepCall = this.log.appendedCount;
+  }
+
   setProgress(json: string): void {
     this.#progress = json;
   }
@@ -149,17 +153,17 @@ export class Lease {
     this.#checkpoint = json;
   }
 
-  appendLog(text: string): void {
-    if (this.#lines.length === MAX_BUFFERED_LINES) this.#lines.splice(0, MAX_LINES_PER_TOUCH);
-    this.#lines.push(text);
+  /** Follows the cluster, which restarts the time limit whenever a wait opens or ends. */
+  restartTimeLimit(now: number): void {
+    if (this.running && !this.stopCause) this.timesOutAt = now + (this.grant.op.timeout_ms ?? Infinity);
   }
 
   /** Returns the next call as JSON, and marks that call as in flight. Updates always precede the outcome. */
   takeCall(now: number, capabilities: Capabilities): string {
-    const target = `"job":${this.grant.job.id},"lease":${this.grant.lease}`;
-    if (this.#recordsNext(now)) {
-      this.inFlight = this.#previousVerb = "record";
-      return `{${target},"do":"record","steps":${this.stepsJson}}`;
+    const target = this.#target;
+    if (this.stepCall && this.#recordsNext(now)) {
+      this.inFlight = "record";
+      return this.#takeRecord(this.stepCall);
     }
     // After a rejected update, a plain touch goes first, so that further rejections cannot cost the lease.
     if (!this.#touchNeeded || this.outcome) this.#unconfirmedUpdate ??= this.#takeUpdate(now);
@@ -172,6 +176,12 @@ export class Lease {
     this.inFlight = this.#previousVerb = needsStart ? "start" : "touch";
     this.#touchNeeded = false;
     return `{${target},"do":"${this.inFlight}"${this.#unconfirmedUpdate ?? ""}}`;
+  }
+
+  /** Returns the `record` that can follow the `touch` in flight in the same request, so that a log costs no round trip. */
+  takeFollowingRecord(): string | undefined {
+    const canFollow = this.inFlight === "touch" && this.#hasSteps() && !this.isSuspect;
+    return canFollow && this.stepCall && !this.#hasLinesBeforeSteps ? this.#takeRecord(this.stepCall) : undefined;
   }
 
   /** Makes the call that was taken due again, because it was not sent or not applied. */
@@ -201,7 +211,8 @@ export class Lease {
 
   #applySuccess(result: LeaseResult & { ok: true }, sentAt: number): LeaseEvent {
     if (this.inFlight === "outcome") return { type: "done" };
-    if (this.inFlight === "record") return { type: "recorded", error: undefined };
+    if (this.inFlight === "record")
+      return { type: "recorded", result: { steps: result.steps, failures: result.failures } };
     this.started = true;
     this.#unconfirmedUpdate = undefined;
     this.#leaseMs = result.lease_ms ?? this.#leaseMs;
@@ -222,7 +233,7 @@ export class Lease {
     }
     if (LOST_CODES.includes(error.code)) return { type: "lost" };
     const failure = outcomeOfRejectedSteps(error);
-    if (failure && verb === "record") return { type: "recorded", error };
+    if (failure && verb === "record") return { type: "recorded", result: { error } };
     if (failure && verb === "outcome" && this.outcome?.type === "suspension") {
       this.outcome = failure;
       return { type: "rejected", error };
@@ -241,9 +252,23 @@ export class Lease {
     return { type: "rejected", error };
   }
 
+  get #target(): string {
+    return `"job":${this.grant.job.id},"lease":${this.grant.lease}`;
+  }
+
+  /** Whether lines that precede the steps are still unsent. Later lines must not delay the steps forever. */
+  get #hasLinesBeforeSteps(): boolean {
+    return this.log.removedCount < this.#linesAtStepCall;
+  }
+
+  #takeRecord(call: StepCall): string {
+    this.#previousVerb = "record";
+    return `{${this.#target},"do":"record",${encodeStepCall(call)}}`;
+  }
+
   /** Like an outcome, a finished step is worth sending after the local deadline. */
   #hasSteps(): boolean {
-    return this.stepsJson !== undefined && this.running && this.end !== "revoked";
+    return this.stepCall !== undefined && this.running && this.end !== "revoked";
   }
 
   /** A `record` does not renew the lease, so records and touches take turns while both are due. */
@@ -251,6 +276,8 @@ export class Lease {
     if (!this.#hasSteps()) return false;
     if (this.end) return true;
     if (this.isSuspect) return this.#previousVerb === "record";
+    // A replay does not repeat the lines that precede a stored step, so they must not be lost with the worker.
+    if (this.#hasLinesBeforeSteps) return false;
     return this.#previousVerb !== "record" || !(this.#touchNeeded || now >= this.renewalDueAt);
   }
 
@@ -259,7 +286,7 @@ export class Lease {
   }
 
   #hasUpdate(): boolean {
-    return this.#progress !== undefined || this.#checkpoint !== undefined || this.#lines.length > 0;
+    return this.#progress !== undefined || this.#checkpoint !== undefined || !this.log.isEmpty;
   }
 
   #takeUpdate(now: number): string | undefined {
@@ -267,10 +294,9 @@ export class Lease {
     let fields = "";
     if (this.#progress !== undefined) fields += `,"progress":${this.#progress}`;
     if (this.#checkpoint !== undefined) fields += `,"checkpoint":${this.#checkpoint}`;
-    if (this.#lines.length > 0) {
-      const lines = this.#lines.splice(0, MAX_LINES_PER_TOUCH).map((text) => ({ text }));
+    if (!this.log.isEmpty) {
       this.#logSequence += 1;
-      fields += `,"log":${JSON.stringify(lines)},"log_seq":${this.#logSequence}`;
+      fields += `,"log":${this.log.take()},"log_seq":${this.#logSequence}`;
     }
     this.#progress = this.#checkpoint = undefined;
     this.#updatedAt = now;
@@ -282,7 +308,7 @@ function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings, ca
   if (outcome.type === "success") {
     return `"do":"finish","outcome":"success","result":${outcome.resultJson}${removeOnSuccess ? ',"remove":true' : ""}`;
   }
-  if (outcome.type === "suspension") return `"do":"suspend","steps":${outcome.stepsJson}`;
+  if (outcome.type === "suspension") return `"do":"suspend",${encodeStepCall(outcome)}`;
   const fields =
     outcome.type === "release"
       ? {
@@ -294,11 +320,21 @@ function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings, ca
           do: "finish",
           outcome: "failure",
           fail_reason: outcome.reason,
-          error: outcome.error,
+          ...encodeError(outcome, capabilities),
+          raised_by_handler: outcome.raisedByHandler || undefined,
           retryable: outcome.retryable,
           failed_steps: outcome.failedSteps?.length ? outcome.failedSteps : undefined,
         };
   return JSON.stringify({ ...fields, delay_ms: outcome.delayMs }).slice(1, -1);
+}
+
+function encodeStepCall({ stepsJson, fieldsJson }: StepCall): string {
+  return `"steps":${stepsJson}${fieldsJson ? `,${fieldsJson}` : ""}`;
+}
+
+function encodeError({ error, summary }: FailureOutcome, capabilities: Capabilities): object {
+  if (capabilities.summaries || summary === undefined) return { error, summary };
+  return { error: appendSummary(error, summary) };
 }
 
 function encodeLimitDelay({ limit, delayMs }: Extract<Outcome, { type: "release" }>): object | undefined {

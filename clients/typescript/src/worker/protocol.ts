@@ -8,7 +8,7 @@
 
 import type { MessagePort } from "node:worker_threads";
 import type { ConnectionConfig } from "../transport/config.js";
-import type { Grant, WireError } from "../wire.js";
+import type { Capabilities, Grant, WireError, WireStepPage } from "../wire.js";
 
 export interface KeeperSettings {
   workerId: string;
@@ -19,12 +19,15 @@ export interface KeeperSettings {
   heartbeatMs: number;
   removeOnSuccess: boolean;
   timeoutMs: number;
+  contactTimeoutMs: number;
   /** The memory of the `Handoff`. */
   handoff: SharedArrayBuffer;
 }
 
 export interface ThreadData {
   config: ConnectionConfig;
+  /** The members that the client has learned so far. */
+  members: readonly string[];
   settings: KeeperSettings;
   port: MessagePort;
 }
@@ -38,22 +41,36 @@ export interface FailureOutcome {
   type: "failure";
   reason: string;
   error: string;
+  /** Defaults to the cluster's choice. */
+  summary?: string;
   retryable: boolean;
+  /** Whether the handler itself ended with this error, so that a final run could compensate for nothing. */
+  raisedByHandler?: boolean;
   delayMs?: number;
   failedSteps?: string[];
+}
+
+/** The steps of a `record` or `suspend` call. */
+export interface StepCall {
+  stepsJson: string;
+  /** Further fields of the call, without braces. */
+  fieldsJson?: string;
 }
 
 export type Outcome =
   | { type: "success"; resultJson: string }
   | FailureOutcome
-  | { type: "suspension"; stepsJson: string }
+  | ({ type: "suspension" } & StepCall)
   | { type: "release"; cause: ReleaseCause; delayMs?: number; limit?: string | boolean };
 
 export type SessionMessage =
   | { type: "progress" | "checkpoint"; slot: number; json: string }
   | { type: "log"; slot: number; text: string }
+  /** `json` is a line of the log that holds a value. */
+  | { type: "emit"; slot: number; json: string }
+  | { type: "restart_time_limit"; slot: number }
   /** The session sends no further steps of this job until it has received `recorded`. */
-  | { type: "record"; slot: number; stepsJson: string }
+  | { type: "record"; slot: number; call: StepCall }
   | { type: "outcome"; slot: number; outcome: Outcome }
   /** The event loop has turned since the latest `ping`. */
   | { type: "pong" }
@@ -67,7 +84,14 @@ export interface AttemptData {
   slot: number;
   grant: Grant;
   attempt: number;
-  supportsSteps: boolean;
+  capabilities: Capabilities;
+}
+
+export interface RecordResult {
+  error?: WireError;
+  /** The first page of the changes to the history. */
+  steps?: WireStepPage | undefined;
+  failures?: number | undefined;
 }
 
 export interface RunMessage extends AttemptData {
@@ -81,12 +105,13 @@ export interface RunMessage extends AttemptData {
 export type KeeperMessage =
   | RunMessage
   | { type: "abort"; slot: number; cause: StopCause | "lost" }
-  | { type: "recorded"; slot: number; error: WireError | undefined }
+  | { type: "recorded"; slot: number; result: RecordResult }
   /** The handler has outlasted its time limit and then its lease, so the cluster fails the attempt. */
   | { type: "overdue"; slot: number }
   /** The cluster has rejected the handler's outcome, and the keeper reports this failure instead. */
   | ({ type: "failed"; failure: FailureOutcome; cause: WireError } & AttemptData)
   | { type: "ping" }
+  | { type: "members"; members: readonly string[] }
   /** The response to `stop`: no further job has to run. */
   | { type: "stopped" }
   /** The worker continues after a warning, and stops after a fatal error. */

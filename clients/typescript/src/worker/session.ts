@@ -7,7 +7,9 @@ import { copyJson } from "../json.js";
 import { pause } from "../signals.js";
 import { afterCurrentTurn, setImmediate } from "../timers.js";
 import { errorFromWire } from "../wire.js";
-import { Attempt, type ClientServices, type KeeperLink, type Registration } from "./attempt.js";
+import { HistoryCache } from "../workflow/history.js";
+import { outsideHandler } from "../scope.js";
+import { Attempt, type AttemptSession, type ClientServices, type Registration } from "./attempt.js";
 import type { FailureListener, WorkerMiddleware } from "./handler.js";
 import { Handoff } from "./handoff.js";
 import { JobAbortedError } from "./outcomes.js";
@@ -20,6 +22,8 @@ export interface SessionSettings {
   middleware: readonly WorkerMiddleware[];
   graceMs: number;
   abortTimeoutMs: number;
+  pendingWorkTimeoutMs: number;
+  historyCacheBytes: number;
   onError: (error: RaftqError) => void;
   onFailed: FailureListener;
 }
@@ -32,7 +36,8 @@ interface RunningJob {
   overdue?: FailureOutcome;
 }
 
-export class Session implements KeeperLink {
+export class Session implements AttemptSession {
+  readonly histories: HistoryCache;
   readonly #channel = new MessageChannel();
   readonly #port: MessagePort = this.#channel.port1;
   readonly #handoff: Handoff;
@@ -48,8 +53,18 @@ export class Session implements KeeperLink {
   #startingBatch = false;
   #fatalError: RaftqError | undefined;
 
-  constructor(private readonly settings: SessionSettings) {
+  constructor(readonly settings: SessionSettings) {
+    this.histories = new HistoryCache(settings.historyCacheBytes);
     this.#handoff = new Handoff(settings.keeper.handoff);
+  }
+
+  get isStopping(): boolean {
+    return this.#phase !== "working";
+  }
+
+  get contendedQueues(): string | undefined {
+    const { concurrency, queues } = this.settings.keeper;
+    return this.#running.size + this.#waiting.size < concurrency ? undefined : queues.join(",");
   }
 
   async run(backend: Backend): Promise<void> {
@@ -71,7 +86,8 @@ export class Session implements KeeperLink {
   stop(): void {
     if (this.#phase !== "working") return;
     this.#phase = "draining";
-    void this.#shutDown();
+    for (const { attempt } of this.#running.values()) attempt.onStopping();
+    outsideHandler(() => void this.#shutDown());
   }
 
   send(message: SessionMessage): void {
@@ -80,7 +96,10 @@ export class Session implements KeeperLink {
   }
 
   receivePending(): void {
-    for (let entry; (entry = receiveMessageOnPort(this.#port));) this.#receive(entry.message as KeeperMessage[]);
+    for (let entry; (entry = receiveMessageOnPort(this.#port));) {
+      const messages = entry.message as KeeperMessage[];
+      outsideHandler(() => this.#receive(messages));
+    }
   }
 
   async #shutDown(): Promise<void> {
@@ -114,20 +133,22 @@ export class Session implements KeeperLink {
       if (message.type === "run") {
         // Under Jest, messages consist of objects from outside the test's sandbox.
         const grant = Object.getPrototypeOf(message) === Object.prototype ? message.grant : copyJson(message.grant);
-        const attempt = new Attempt({ ...message, grant }, this, this.settings.client);
+        const attempt = new Attempt({ ...message, grant }, this);
         this.#waiting.set(message.slot, attempt);
         starts.push(() => this.#start(message, attempt));
       } else if (message.type === "abort") {
         (this.#running.get(message.slot)?.attempt ?? this.#waiting.get(message.slot))?.abort(message.cause);
       } else if (message.type === "recorded") {
-        this.#running.get(message.slot)?.attempt.onRecorded(message.error);
+        this.#running.get(message.slot)?.attempt.onRecorded(message.result);
       } else if (message.type === "overdue") {
         this.#failOverdue(message.slot);
       } else if (message.type === "failed") {
-        const attempt = new Attempt(message, this, this.settings.client);
+        const attempt = new Attempt(message, this);
         void this.#announceFailure(attempt, errorFromWire(message.cause), message.failure);
       } else if (message.type === "ping") {
         setImmediate(() => this.send({ type: "pong" }));
+      } else if (message.type === "members") {
+        this.settings.client.api.transport.learnMembers?.(message.members);
       } else if (message.type === "stopped") {
         this.#keeperStopped = true;
         this.#checkDrained();
@@ -190,10 +211,10 @@ export class Session implements KeeperLink {
     void this.#announceFailure(job.attempt, error, job.overdue);
   }
 
-  async #announceFailure(attempt: Attempt, error: unknown, { reason, retryable }: FailureOutcome): Promise<void> {
-    const isFinal = !retryable || (attempt.failures ?? 0) >= (attempt.retries ?? 0);
+  async #announceFailure(attempt: Attempt, error: unknown, failure: FailureOutcome): Promise<void> {
+    const facts = { reason: failure.reason, isFinal: attempt.isFinalFailure(failure) };
     try {
-      await this.settings.onFailed(error, attempt, { reason, isFinal });
+      await this.settings.onFailed(error, attempt, facts);
     } catch (cause) {
       this.#warn(
         new RaftqError("internal", `cannot run onFailed for job ${attempt.id}: ${messageOf(cause)}`, { cause }),

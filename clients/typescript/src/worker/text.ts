@@ -4,8 +4,11 @@ import { inspect } from "node:util";
 import { isError } from "../errors.js";
 
 const MAX_TEXT_BYTES = 4_096;
-const MAX_SUMMARY_BYTES = 500;
+const MAX_SUMMARY_BYTES = 1_000;
+/** Bounds the work for cyclic or huge groups of errors. The texts are truncated long before. */
+const MAX_ERRORS = 100;
 const ELLIPSIS = "...";
+const UNPRINTABLE = "the handler threw a value that cannot be printed";
 
 /** Returns at most `maxBytes` of valid UTF-8. Encoding replaces unpaired surrogates, which the server rejects. */
 export function truncate(text: string, maxBytes = MAX_TEXT_BYTES): string {
@@ -17,26 +20,76 @@ export function truncate(text: string, maxBytes = MAX_TEXT_BYTES): string {
 }
 
 /**
- * Describes a thrown value with its stack and its chain of causes. Other properties of an error are omitted, because
- * the errors of HTTP libraries contain request headers with credentials.
+ * Describes a thrown value with its stack, its causes and the members of a group. Other properties of an error are
+ * omitted, because the errors of HTTP libraries contain request headers with credentials.
  */
 export function describeError(thrown: unknown): string {
-  const chain = new Set([thrown]);
+  const labels = new Map<unknown, string>([[thrown, ""]]);
   try {
-    for (const error of chain) if (isError(error) && error.cause !== undefined) chain.add(error.cause);
-    return truncate([...chain].map(describeOne).join("\nCaused by: "));
+    for (const error of labels.keys()) {
+      if (!isError(error) || labels.size > MAX_ERRORS) continue;
+      for (const member of membersOf(error)) if (!labels.has(member)) labels.set(member, "Including: ");
+      if (error.cause !== undefined && !labels.has(error.cause)) labels.set(error.cause, "Caused by: ");
+    }
+    return truncate([...labels].map(([error, label]) => label + describeOne(error)).join("\n"));
   } catch {
-    return "the handler threw a value that cannot be printed";
+    return UNPRINTABLE;
   }
 }
 
-/** Like `describeError`, but repeats the message at the end, because the cluster shows the last line as `error_line`. */
-export function describeFailure(thrown: unknown): string {
-  const text = describeError(thrown);
-  if (!text.includes("\n")) return text;
-  const [heading = ""] = text.split(/\n(?: +at |Caused by: )/, 1);
-  const summary = truncate(heading.replace(/\s+/g, " ").trim(), MAX_SUMMARY_BYTES);
-  return `${truncate(text, MAX_TEXT_BYTES - Buffer.byteLength(summary) - 1)}\n${summary}`;
+/** Returns one line with the type and message of a thrown value, the members of a group, and the root cause. */
+export function summarizeError(thrown: unknown): string {
+  try {
+    return truncate(summarize(thrown, new Set()), MAX_SUMMARY_BYTES);
+  } catch {
+    return UNPRINTABLE;
+  }
+}
+
+/** A cluster without the capability `summaries` shows the last line of an error instead. */
+export function appendSummary(error: string, summary: string): string {
+  if (!error.includes("\n")) return error;
+  return `${truncate(error, MAX_TEXT_BYTES - Buffer.byteLength(summary) - 1)}\n${summary}`;
+}
+
+/** Subclasses often keep the `name` of `Error`. */
+export function typeOf(error: Error): string {
+  return String(error.name === "Error" ? error.constructor.name || error.name : error.name);
+}
+
+function summarize(thrown: unknown, seen: Set<unknown>): string {
+  seen.add(thrown);
+  const heading = summarizeWithMembers(thrown, seen);
+  let root = thrown;
+  while (isError(root) && isError(root.cause) && !seen.has(root.cause) && seen.size < MAX_ERRORS) {
+    root = root.cause;
+    seen.add(root);
+  }
+  if (root === thrown || !isError(root)) return heading;
+  const addsNothing = root.message !== "" && heading.includes(toOneLine(root.message)) && membersOf(root).length === 0;
+  return addsNothing ? heading : `${heading} (caused by ${summarizeWithMembers(root, seen)})`;
+}
+
+function summarizeWithMembers(thrown: unknown, seen: Set<unknown>): string {
+  if (!isError(thrown)) return toOneLine(describeOne(thrown));
+  const members = membersOf(thrown).flatMap((member) =>
+    seen.has(member) || seen.size >= MAX_ERRORS ? [] : [summarize(member, seen)],
+  );
+  return [typeOf(thrown), toOneLine(String(thrown.message)), members.join("; ")].filter(Boolean).join(": ");
+}
+
+function membersOf(error: Error): unknown[] {
+  const { errors } = error as Partial<AggregateError>;
+  const isGroup = error instanceof AggregateError || error.name === "AggregateError";
+  return isGroup && Array.isArray(errors) ? errors.slice(0, MAX_ERRORS) : [];
+}
+
+function toOneLine(text: string): string {
+  const lines = text.slice(0, MAX_TEXT_BYTES).split(/[\r\n]/);
+  return lines
+    .map((line) => line.trim())
+    .filter(Boolean)
+    .join(" ");
 }
 
 function describeOne(thrown: unknown): string {

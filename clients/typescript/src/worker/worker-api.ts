@@ -12,6 +12,7 @@ const POLL_MS = 5_000;
 /** A withdrawal can overtake its claim, so it is repeated. */
 const WITHDRAWAL_INTERVAL_MS = 250;
 const REGISTRATION_TTL_MS = 60_000;
+const REGISTRATION_RETRY_MS = 5_000;
 /** Cleanup is optional, so an outage must not delay a shutdown for long. */
 const CLEANUP_TIMEOUT_MS = 2_000;
 const RETRY_CODES = ["no_space", "unavailable"];
@@ -40,6 +41,9 @@ export class WorkerApi {
   readonly #host = hostname();
   readonly #workerPath: string;
   #capabilities: Capabilities | undefined;
+  #hasClaimed = false;
+  /** Aborts when the registration has to change. */
+  #registrationOutdated = new AbortController();
 
   /** `exiting` aborts every request except the registration. */
   constructor(
@@ -56,14 +60,17 @@ export class WorkerApi {
   }
 
   /**
-   * Claims up to `max` jobs. The first claim returns immediately with the capabilities, and later claims are offers.
-   * After `withdrawn` aborts, the claim returns as soon as possible, but can still return jobs.
+   * Claims up to `max` jobs. The first claim only reads the capabilities, because a job that it received would have to run
+   * without them. The second claim returns immediately, and later claims are offers. After `withdrawn` aborts, the claim
+   * returns as soon as possible, but can still return jobs.
    */
   async claim(max: number, withdrawn: AbortSignal, onOutage: OutageListener): Promise<Claimed> {
-    const waitMs = this.#capabilities ? POLL_MS : 0;
+    const isProbe = this.#capabilities === undefined;
+    const waitMs = this.#hasClaimed ? POLL_MS : 0;
     const mode =
       waitMs > 0 ? { wait_ms: waitMs, start_rerunnable: this.capabilities.offers || undefined } : { start: true };
-    const body = JSON.stringify({ ...this.#claimFields(max), ...mode });
+    const body = JSON.stringify({ ...this.#claimFields(max), ...mode, ...(isProbe && { kinds: [] }) });
+    this.#hasClaimed = !isProbe;
     const call = new Call("POST", "/v1/claim", { body, waitMs, retryCodes: RETRY_CODES });
     const sentAt = monotonicNow();
     return withLinkedController([this.exiting], async (returned) => {
@@ -105,12 +112,18 @@ export class WorkerApi {
 
   /** Keeps the worker listed in `raftq workers` until it exits. Claims work without a registration. */
   async stayRegistered(): Promise<void> {
-    const entry = { kind: "typescript", host: this.#host, pid: process.pid, slots: this.settings.concurrency };
-    const body = JSON.stringify({ ...entry, ttl_ms: REGISTRATION_TTL_MS });
+    const { concurrency, queues, kinds } = this.settings;
+    const entry = { kind: "typescript", host: this.#host, pid: process.pid, slots: concurrency };
     while (!this.exiting.aborted) {
+      this.#registrationOutdated = new AbortController();
+      const declarations = this.capabilities.declarations ? { queues, kinds } : {};
+      const body = JSON.stringify({ ...entry, ...declarations, ttl_ms: REGISTRATION_TTL_MS });
       // Aborting the request could let the registration arrive after its removal.
-      await this.#sendOptional(new Call("PUT", this.#workerPath, { body }));
-      await pause(REGISTRATION_TTL_MS / 3, this.exiting);
+      const response = await this.#sendOptional(new Call("PUT", this.#workerPath, { body }));
+      const intervalMs = response === undefined ? REGISTRATION_RETRY_MS : REGISTRATION_TTL_MS / 3;
+      await withLinkedController([this.exiting, this.#registrationOutdated.signal], ({ signal }) =>
+        pause(intervalMs, signal),
+      );
     }
     await this.#sendOptional(new Call("DELETE", this.#workerPath));
   }
@@ -138,6 +151,7 @@ export class WorkerApi {
 
   /** Older clusters do not mark the jobs that a claim with `start` has started. */
   #readGrants({ jobs = [], capabilities = {} }: ClaimResponse, allStarted: boolean): Grant[] {
+    if (capabilities.declarations !== this.capabilities.declarations) this.#registrationOutdated.abort();
     this.#capabilities = capabilities;
     if (allStarted) for (const grant of jobs) grant.started = true;
     return jobs;
@@ -146,7 +160,9 @@ export class WorkerApi {
   #claimFields(max: number): object {
     const { workerId, queues, kinds, leaseMs } = this.settings;
     const worker = { id: workerId, host: this.#host, pid: process.pid };
-    return { worker, queues, kinds, max, lease_ms: leaseMs, steps: this.capabilities.steps || undefined };
+    const { steps, step_outcomes } = this.capabilities;
+    const features = { steps: steps || undefined, step_outcomes: step_outcomes || undefined };
+    return { worker, queues, kinds, max, lease_ms: leaseMs, ...features };
   }
 
   #sendOptional(call: Call, signal?: AbortSignal): Promise<unknown> {

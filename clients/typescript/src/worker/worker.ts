@@ -8,7 +8,7 @@ import type { RaftqError } from "../errors.js";
 import { onAbort } from "../signals.js";
 import { checkOptionNames, checkRange, invalid, MAX_TIMER_MS } from "../validate.js";
 import type { ClientServices, Registration } from "./attempt.js";
-import type { ActiveJob, FailureFacts, FailureListener, Handler, WorkerMiddleware } from "./handler.js";
+import type { ActiveJob, FailureFacts, FailureListener, Handler, HandlerOptions, WorkerMiddleware } from "./handler.js";
 import { Handoff } from "./handoff.js";
 import { Session, type SessionSettings } from "./session.js";
 import { describeError } from "./text.js";
@@ -22,11 +22,17 @@ const OPTION_NAMES: readonly (keyof WorkerOptions)[] = [
   "leaseMs",
   "heartbeatMs",
   "removeOnSuccess",
+  "pendingWorkTimeoutMs",
+  "historyCacheBytes",
+  "contactTimeoutMs",
   "onError",
   "onFailed",
 ];
 const MAX_CONCURRENCY = 100_000;
 const DEFAULT_GRACE_MS = 5_000;
+const DEFAULT_PENDING_WORK_TIMEOUT_MS = 30_000;
+const DEFAULT_HISTORY_CACHE_BYTES = 64 * 1024 * 1024;
+const DEFAULT_CONTACT_TIMEOUT_MS = 30_000;
 
 export interface WorkerOptions {
   /** How many jobs run concurrently. Defaults to 1. */
@@ -49,6 +55,12 @@ export interface WorkerOptions {
   heartbeatMs?: number | undefined;
   /** Deletes each job when it succeeds, together with its result and log. */
   removeOnSuccess?: boolean | undefined;
+  /** How long a workflow that awaits a wait can have other pending work before its attempt fails. Defaults to 30,000. */
+  pendingWorkTimeoutMs?: number | undefined;
+  /** How much memory the steps of suspended workflows can use, so that a resumption reads only new steps. Defaults to 64 MiB. */
+  historyCacheBytes?: number | undefined;
+  /** How long an outage lasts before `onError` receives the code `contact_lost`. Defaults to 30,000. */
+  contactTimeoutMs?: number | undefined;
   /** Receives the problems that the worker recovers from, such as an outage. Defaults to `process.emitWarning`. */
   onError?: ((error: RaftqError) => void) | undefined;
   /** Called once for each failed attempt, including one that will be retried. Defaults to a message on `console.error`. */
@@ -86,8 +98,10 @@ export class Worker {
   handle<Payload, Result>(
     definition: JobDefinition<Payload, Result, unknown>,
     handler: Handler<NoInfer<Payload>, NoInfer<Result>>,
+    options: HandlerOptions = {},
   ): this {
     this.#checkNotRunning();
+    checkOptionNames(options, ["compensateOnCancel"]);
     if (!(definition instanceof JobDefinition) || typeof handler !== "function") {
       throw invalid("handler", "expected a definition from defineJob() and a function");
     }
@@ -97,7 +111,7 @@ export class Worker {
         `the kind "${definition.kind}" already has a handler; give each definition its own kind`,
       );
     }
-    this.#registrations.set(definition.kind, { definition, handler: handler as Handler<unknown, unknown> });
+    this.#registrations.set(definition.kind, { definition, handler: handler as Handler<unknown, unknown>, options });
     return this;
   }
 
@@ -156,6 +170,7 @@ export class Worker {
         heartbeatMs: options.heartbeatMs ?? Infinity,
         removeOnSuccess: options.removeOnSuccess ?? false,
         timeoutMs: this.#owner.client.api.timeoutMs,
+        contactTimeoutMs: options.contactTimeoutMs ?? DEFAULT_CONTACT_TIMEOUT_MS,
         handoff: Handoff.allocate(),
       },
       client: this.#owner.client,
@@ -163,10 +178,18 @@ export class Worker {
       middleware: this.#middleware,
       graceMs: Math.min(options.graceMs ?? DEFAULT_GRACE_MS, MAX_TIMER_MS),
       abortTimeoutMs: Math.min(options.abortTimeoutMs ?? DEFAULT_GRACE_MS, MAX_TIMER_MS),
-      onError: options.onError ?? ((error) => process.emitWarning(error)),
+      pendingWorkTimeoutMs: options.pendingWorkTimeoutMs ?? DEFAULT_PENDING_WORK_TIMEOUT_MS,
+      historyCacheBytes: options.historyCacheBytes ?? DEFAULT_HISTORY_CACHE_BYTES,
+      onError: options.onError ?? logProblem,
       onFailed: options.onFailed ?? logFailure,
     };
   }
+}
+
+function logProblem(error: RaftqError): void {
+  // Applications often suppress warnings, but must hear that a worker does nothing.
+  if (error.code === "contact_lost" || error.code === "contact_restored") console.error("raftq: %s", error.message);
+  else process.emitWarning(error);
 }
 
 function logFailure(error: unknown, { id, kind, attempt }: ActiveJob, facts: FailureFacts): void {
@@ -184,6 +207,9 @@ function checkOptions(options: WorkerOptions): void {
   checkRange("graceMs", graceMs, 0, Infinity);
   checkRange("abortTimeoutMs", abortTimeoutMs, 0, Infinity);
   checkRange("heartbeatMs", heartbeatMs, 10, Infinity);
+  for (const name of ["pendingWorkTimeoutMs", "historyCacheBytes", "contactTimeoutMs"] as const) {
+    checkRange(name, options[name] ?? 0, 0, Infinity);
+  }
   if (queues !== undefined && (!Array.isArray(queues) || queues.length === 0)) {
     throw invalid("queues", 'expected a list of queues such as ["mail"]');
   }

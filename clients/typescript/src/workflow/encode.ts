@@ -1,21 +1,43 @@
 /** Checks the arguments of steps, and encodes steps for lease calls. */
 
-import { RaftqError } from "../errors.js";
+import { isError, RaftqError } from "../errors.js";
 import { encodeJson } from "../json.js";
-import { checkOptionNames, invalid } from "../validate.js";
-import type { WaitForOptions } from "../worker/handler.js";
-import { checkDelay } from "../worker/outcomes.js";
+import { checkOptionNames, checkRange, invalid } from "../validate.js";
+import type { Grant } from "../wire.js";
+import type { StepOptions, WaitForOptions } from "../worker/handler.js";
+import { checkDelay, failureFieldsOf, reasonOf } from "../worker/outcomes.js";
+import { describeError, summarizeError, truncate, typeOf } from "../worker/text.js";
+import type { PendingStep } from "./scheduler.js";
 
 const MAX_NAME_BYTES = 200;
 const UNPRINTABLE = /[\p{Cc}\p{Cs}]/u;
 const MAX_RESULT_BYTES = 2 * 1024 * 1024;
+const MAX_DATA_BYTES = 64 * 1024;
+const MAX_RETRIES = 2 ** 32 - 1;
 const MAX_CALL_BYTES = 4 * 1024 * 1024;
 /** The limit on the children of one step, and on the steps and the children of one call. */
 export const MAX_CHILDREN = 10_000;
 
 export interface EncodedStep {
+  name: string;
   json: string;
+  /** The number of jobs that the step submits. */
   childCount: number;
+  /** False for a wait that the call opens. */
+  hasOutcome: boolean;
+  isAbandonment?: boolean;
+  resultJson?: string;
+  sleepMs?: number;
+}
+
+type StepIdentity = Pick<PendingStep, "name" | "type" | "childCount">;
+
+/** What the cluster stores about a failed step. */
+interface StepFailure {
+  error: string;
+  error_type?: string | undefined;
+  reason?: string;
+  data?: unknown;
 }
 
 /** The cluster would reject an invalid name only after the step has run. */
@@ -25,24 +47,61 @@ export function checkName(field: string, name: string): void {
   }
 }
 
-export function encodeResult(result: unknown): string {
-  const json = encodeJson(result, "result");
-  if (Buffer.byteLength(json) <= MAX_RESULT_BYTES) return json;
-  throw new RaftqError("too_large", "its result exceeds 2 MiB; store large data elsewhere");
+/** Returns whether any option is set. */
+export function checkStepOptions(options: StepOptions): boolean {
+  checkOptionNames(options, ["timeLimitMs", "retries"]);
+  const { timeLimitMs, retries } = options;
+  if (timeLimitMs !== undefined) checkRange("timeLimitMs", timeLimitMs, 1, Infinity);
+  if (retries !== undefined && !Number.isInteger(checkRange("retries", retries, 0, MAX_RETRIES))) {
+    throw invalid("retries", `expected an integer, but got ${retries}`);
+  }
+  return timeLimitMs !== undefined || retries !== undefined;
 }
 
-export function encodeRun(name: string, field: "result" | "error", json: string, wallMs: number): EncodedStep {
-  const fields = `"name":${JSON.stringify(name)},"type":"run","wall_ms":${Math.round(wallMs)}`;
-  return { json: `{${fields},"${field}":${json}}`, childCount: 0 };
+export function encodeSuccess(name: string, result: unknown, wallMs: number): EncodedStep {
+  const resultJson = encodeJson(result, "result");
+  if (Buffer.byteLength(resultJson) > MAX_RESULT_BYTES) {
+    throw new RaftqError("too_large", "its result exceeds 2 MiB; store large data elsewhere");
+  }
+  const json = `{"name":${JSON.stringify(name)},"type":"run","wall_ms":${Math.round(wallMs)},"result":${resultJson}}`;
+  return { name, json, childCount: 0, hasOutcome: true, resultJson };
+}
+
+/** Other properties of an error are omitted, because the errors of HTTP libraries contain credentials. */
+export function failureOf(thrown: unknown, { job }: Grant): StepFailure {
+  if (!job.step_outcomes) return { error: describeError(thrown) };
+  const code = isError(thrown) ? (thrown as { code?: unknown }).code : undefined;
+  const codeData = typeof code === "string" || Number.isFinite(code) ? { code } : undefined;
+  const data = failureFieldsOf(thrown).data ?? codeData;
+  if (Buffer.byteLength(encodeJson(data, "data")) > MAX_DATA_BYTES) {
+    throw new RaftqError("too_large", "the data of its error exceeds 64 KiB; store large data elsewhere");
+  }
+  const type = isError(thrown) ? truncate(typeOf(thrown), MAX_NAME_BYTES) : undefined;
+  return { error: summarizeError(thrown), error_type: type, reason: reasonOf(thrown), data };
+}
+
+export function encodeFailure(step: StepIdentity, failure: StepFailure, wallMs?: number): EncodedStep {
+  return encodeOutcome(step, failure, wallMs);
+}
+
+export function encodeAbandonment(step: StepIdentity, wallMs: number | undefined): EncodedStep {
+  return { ...encodeOutcome(step, { abandoned: true }, wallMs), isAbandonment: true };
 }
 
 export function encodeChildren(name: string, specs: string[]): EncodedStep {
   const json = `{"name":${JSON.stringify(name)},"type":"children","jobs":[${specs.join(",")}]}`;
-  return { json, childCount: specs.length };
+  return { name, json, childCount: specs.length, hasOutcome: false };
 }
 
 export function encodeSleep(name: string, ms: number): EncodedStep {
-  return { json: JSON.stringify({ name, type: "sleep", ms: checkDelay(ms, "ms") }), childCount: 0 };
+  const sleepMs = checkDelay(ms, "ms");
+  return {
+    name,
+    json: JSON.stringify({ name, type: "sleep", ms: sleepMs }),
+    childCount: 0,
+    hasOutcome: false,
+    sleepMs,
+  };
 }
 
 export function encodeSignalWait(name: string, options: WaitForOptions): EncodedStep {
@@ -50,7 +109,8 @@ export function encodeSignalWait(name: string, options: WaitForOptions): Encoded
   const { timeoutMs = Infinity, signalName = name } = options;
   checkName("signalName", signalName);
   const timeout = timeoutMs === Infinity ? undefined : checkDelay(timeoutMs, "timeoutMs");
-  return { json: JSON.stringify({ name, type: "signal", signal: signalName, timeout_ms: timeout }), childCount: 0 };
+  const json = JSON.stringify({ name, type: "signal", signal: signalName, timeout_ms: timeout });
+  return { name, json, childCount: 0, hasOutcome: false };
 }
 
 /** Removes the steps for one call from the start of `queue`. */
@@ -67,4 +127,14 @@ export function takeCall<Step extends EncodedStep>(queue: Step[]): Step[] {
 
 export function joinSteps(steps: EncodedStep[]): string {
   return `[${steps.map((step) => step.json).join(",")}]`;
+}
+
+function encodeOutcome(
+  { name, type, childCount }: StepIdentity,
+  fields: object,
+  wallMs: number | undefined,
+): EncodedStep {
+  const children = type === "children" ? childCount : undefined;
+  const step = { name, type, children, wall_ms: wallMs === undefined ? undefined : Math.round(wallMs), ...fields };
+  return { name, json: encodeJson(step, "step"), childCount: 0, hasOutcome: true };
 }

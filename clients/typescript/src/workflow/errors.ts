@@ -7,6 +7,9 @@ import type { JobOutcome } from "../results.js";
 interface StepFailure {
   timedOut?: boolean;
   error?: string | null | undefined;
+  errorType?: string | null | undefined;
+  reason?: string | null | undefined;
+  data?: unknown;
   children?: readonly JobOutcome[];
 }
 
@@ -19,8 +22,14 @@ export class StepFailedError extends RaftqError {
   override name = "StepFailedError";
   /** Whether a wait for a signal timed out. */
   readonly timedOut: boolean;
-  /** The error text of a step that ran code, usually a stack trace. */
+  /** The one-line summary of the error, unless the step timed out or its children failed. */
   readonly error: string | null;
+  /** The class name of the error that the step's code threw. */
+  readonly errorType: string | null;
+  /** Such as `error`, `time`, `lost_contact`, `canceled`, `abandoned`, or the reason of a `PermanentError`. */
+  readonly reason: string | null;
+  /** The data of a `PermanentError`, or `{ code }` for another error that has a code. */
+  readonly data: unknown;
   /** The outcome of every child job, in input order. */
   readonly children: readonly JobOutcome[];
 
@@ -31,6 +40,9 @@ export class StepFailedError extends RaftqError {
     super("step_failed", `step "${step}" ${summarize(failure)}`, { details: { step } });
     this.timedOut = failure.timedOut ?? false;
     this.error = failure.error ?? null;
+    this.errorType = failure.errorType ?? null;
+    this.reason = failure.reason ?? null;
+    this.data = failure.data ?? null;
     this.children = failure.children ?? [];
   }
 }
@@ -52,7 +64,7 @@ function summarize({ timedOut, error, children = [] }: StepFailure): string {
   if (timedOut) return "timed out";
   const failed = children.filter(({ status }) => status !== "success");
   if (!failed[0]) return `failed: ${firstLine(error ?? "unknown error")}`;
-  const reason = firstLine(failed[0].error ?? failed[0].failReason ?? failed[0].status);
+  const reason = firstLine(failed[0].summary ?? failed[0].error ?? failed[0].failReason ?? failed[0].status);
   return `failed: ${failed.length} of ${children.length} children did not succeed; job ${failed[0].id}: ${reason}`;
 }
 

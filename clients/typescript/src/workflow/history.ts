@@ -1,47 +1,141 @@
-/** The steps that earlier runs of a job have recorded. */
+/** The steps that the cluster has stored for a job, and a worker's cache of them. */
 
+import { decodeJson, encodeJson } from "../json.js";
 import { JobOutcome } from "../results.js";
 import type { StepType, WireChild, WireStep, WireStepPage } from "../wire.js";
 import { StepFailedError } from "./errors.js";
 
+/** An estimate of the memory that a step needs in addition to its name and outcome. */
+const STEP_OVERHEAD_BYTES = 200;
+
 export type StepOutcome = { value: unknown } | { error: StepFailedError };
 
-export interface RecordedStep {
-  type: StepType;
-  childCount: number;
+export type PageReader = (after: string) => Promise<WireStepPage>;
+
+export class StoredStep {
+  readonly name: string;
+  readonly type: StepType;
+  readonly status: WireStep["status"];
+  readonly childCount: number;
   /** The position of the outcome in a replay. */
-  order: number;
-  /** Undefined for an open wait. */
-  outcome: StepOutcome | undefined;
+  readonly order: number;
+  readonly durationMs: number;
+  /** The wall time at which an open sleep or timed wait ends. */
+  readonly until: number | undefined;
+  /** The result or the failure. It stays encoded, so that a handler cannot change what a later run receives. */
+  readonly #json: string;
+
+  /** `resultJson` is the result of a step that this worker has just recorded, which the cluster does not send back. */
+  constructor(step: WireStep, children: WireChild[], resultJson?: string) {
+    this.name = step.name;
+    this.type = step.type;
+    this.status = step.status;
+    this.childCount = step.children ?? 0;
+    this.order = step.order ?? Infinity;
+    this.durationMs = (step.ended_at ?? 0) - (step.started_at ?? step.ended_at ?? 0);
+    this.until = step.until ?? undefined;
+    if (step.status !== "success") this.#json = encodeJson({ step, children }, "step");
+    else if (step.type === "children") this.#json = encodeJson(children.map(resultOf), "step");
+    else this.#json = resultJson ?? encodeJson(step.result, "step");
+  }
+
+  get isOpen(): boolean {
+    return this.status === "waiting";
+  }
+
+  get bytes(): number {
+    return STEP_OVERHEAD_BYTES + this.name.length + Buffer.byteLength(this.#json);
+  }
+
+  /** Only for a step that is not open. */
+  decodeOutcome(): StepOutcome {
+    if (this.status === "success") return { value: this.type === "sleep" ? undefined : decodeJson(this.#json) };
+    if (this.status === "abandoned") return { error: abandonedError(this.name) };
+    const { step, children } = decodeJson(this.#json) as { step: WireStep; children: WireChild[] };
+    const failure = {
+      timedOut: step.status === "timeout",
+      error: step.error,
+      errorType: step.error_type,
+      reason: step.reason,
+      data: step.data,
+      children: children.map((child) => new JobOutcome(child)),
+    };
+    return { error: new StepFailedError(this.name, failure) };
+  }
 }
 
-/** Returns the steps by name, starting from the page in the grant. */
-export async function readHistory(
-  first: WireStepPage,
-  readPage: (after: string) => Promise<WireStepPage>,
-): Promise<Map<string, RecordedStep>> {
+export class StepHistory {
+  readonly steps = new Map<string, StoredStep>();
+  /** Undefined until the cluster has stored a step, and with a cluster that has no versions. */
+  version: string | undefined;
+  bytes = 0;
+
+  /** Applies all pages of one read, and returns the steps that were added or changed. */
+  apply(pages: readonly WireStepPage[], ownResults?: ReadonlyMap<string, string>): StoredStep[] {
+    if (pages[0]?.reset) {
+      this.steps.clear();
+      this.bytes = 0;
+    }
+    this.version = pages.at(-1)?.version ?? undefined;
+    const childrenByStep = new Map<string, WireChild[]>();
+    for (const child of pages.flatMap((page) => page.children)) {
+      const siblings = childrenByStep.get(child.step) ?? [];
+      siblings[child.index] = child;
+      childrenByStep.set(child.step, siblings);
+    }
+    const changed: StoredStep[] = [];
+    for (const step of pages.flatMap((page) => page.steps)) {
+      this.bytes -= this.steps.get(step.name)?.bytes ?? 0;
+      this.steps.delete(step.name);
+      if (step.status === "canceled" || step.status === "reopened") continue;
+      const stored = new StoredStep(step, childrenByStep.get(step.name) ?? [], ownResults?.get(step.name));
+      this.steps.set(step.name, stored);
+      this.bytes += stored.bytes;
+      changed.push(stored);
+    }
+    return changed;
+  }
+}
+
+/** The histories of the jobs that a worker ran most recently, and that might run again. */
+export class HistoryCache {
+  /** The least recently used history comes first. */
+  readonly #entries = new Map<number, { history: StepHistory; bytes: number }>();
+  #bytes = 0;
+
+  constructor(private readonly maxBytes: number) {}
+
+  /** Removes the history while its job runs, so that a run that has lost its lease shares nothing with the next run. */
+  take(jobId: number): StepHistory | undefined {
+    const entry = this.#entries.get(jobId);
+    this.#entries.delete(jobId);
+    this.#bytes -= entry?.bytes ?? 0;
+    return entry?.history;
+  }
+
+  put(jobId: number, history: StepHistory): void {
+    this.take(jobId);
+    if (history.version === undefined || history.bytes > this.maxBytes) return;
+    this.#entries.set(jobId, { history, bytes: history.bytes });
+    this.#bytes += history.bytes;
+    for (const oldest of this.#entries.keys()) {
+      if (this.#bytes <= this.maxBytes) return;
+      this.take(oldest);
+    }
+  }
+}
+
+/** Returns `first` and all pages that follow it. */
+export async function readPages(first: WireStepPage, readPage: PageReader): Promise<WireStepPage[]> {
   const pages = [first];
   for (let page = first; page.next;) pages.push((page = await readPage(page.next)));
-  const childrenByStep = new Map<string, WireChild[]>();
-  for (const child of pages.flatMap((page) => page.children)) {
-    const siblings = childrenByStep.get(child.step) ?? [];
-    siblings[child.index] = child;
-    childrenByStep.set(child.step, siblings);
-  }
-  const steps = pages.flatMap((page) => page.steps);
-  return new Map(steps.map((step) => [step.name, toRecordedStep(step, childrenByStep.get(step.name) ?? [])]));
+  return pages;
 }
 
-function toRecordedStep(step: WireStep, children: WireChild[]): RecordedStep {
-  const outcome = step.status === "waiting" ? undefined : outcomeOf(step, children);
-  return { type: step.type, childCount: step.children ?? 0, order: step.order ?? Infinity, outcome };
+export function abandonedError(name: string): StepFailedError {
+  return new StepFailedError(name, { error: "the workflow gave up on this step", reason: "abandoned" });
 }
 
-function outcomeOf({ name, type, status, result = null, error }: WireStep, records: WireChild[]): StepOutcome {
-  if (status !== "success") {
-    const children = records.map((record) => new JobOutcome(record));
-    return { error: new StepFailedError(name, { timedOut: status === "timeout", error, children }) };
-  }
-  if (type === "children") return { value: records.map((record) => record.result ?? null) };
-  return { value: type === "sleep" ? undefined : result };
+function resultOf(child: WireChild): unknown {
+  return child.result ?? null;
 }

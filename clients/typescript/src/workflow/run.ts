@@ -1,62 +1,60 @@
-/** One run of a workflow: replays the recorded steps, runs and records new steps, and suspends the job. */
+/**
+ * One run of a workflow: replays the stored steps, runs and records new steps, and suspends the job.
+ *
+ * A handler receives every outcome from the history, even that of a step that has just run, so the first run cannot
+ * differ from a replay. Step calls and events only change the queues below. `#advance` acts on those queues whenever
+ * the handler has no outcome to receive.
+ */
 
-import { AsyncLocalStorage } from "node:async_hooks";
 import type { JobRequest } from "../definition.js";
 import { hasCode, messageOf } from "../errors.js";
-import { decodeJson } from "../json.js";
 import { monotonicNow } from "../timers.js";
 import { invalid } from "../validate.js";
-import { errorFromWire, type StepType, type WireError } from "../wire.js";
-import type { WaitForOptions } from "../worker/handler.js";
+import { errorFromWire, type StepType, type WireError, type WireStepPage } from "../wire.js";
+import type { StepOptions, WaitForOptions } from "../worker/handler.js";
 import { type JobAbortedError, PermanentError, Snooze } from "../worker/outcomes.js";
 import type { Outcome } from "../worker/protocol.js";
-import { describeFailure } from "../worker/text.js";
+import { describeError } from "../worker/text.js";
+import { type ActionEnd, StepAction } from "./action.js";
 import {
   checkName,
+  checkStepOptions,
+  encodeAbandonment,
   encodeChildren,
   type EncodedStep,
-  encodeResult,
-  encodeRun,
+  encodeFailure,
   encodeSignalWait,
   encodeSleep,
-  joinSteps,
+  encodeSuccess,
+  failureOf,
   MAX_CHILDREN,
   takeCall,
 } from "./encode.js";
 import { RunEndedError, StepFailedError } from "./errors.js";
-import type { RecordedStep, StepOutcome } from "./history.js";
-import { silenceEndedRuns, type StepPromise } from "./promises.js";
+import { WaitFollower } from "./follower.js";
+import { abandonedError, type StepHistory, type StepOutcome, type StoredStep } from "./history.js";
+import type { WorkflowHost } from "./host.js";
+import { needsStepOutcomes } from "./legacy.js";
+import type { StepPromise } from "./promises.js";
+import { parseEntrants, runRace } from "./race.js";
+import { MAX_ANNOUNCED, StepRecorder } from "./recorder.js";
 import { outcomeOfRejectedSteps } from "./rejection.js";
+import { ReplayProgress } from "./replay.js";
 import { type PendingStep, StepScheduler } from "./scheduler.js";
+import { outsideHandler, scope } from "../scope.js";
+import { type BlockedAction, LINGER_MS, SuspensionRule } from "./suspension.js";
 
 /** A handler that catches errors in a loop never unwinds, so its steps eventually stop settling. */
 const MAX_CALLS_AFTER_END = 100;
+/** A shorter step is not worth a call that only lists it as running. */
+const ANNOUNCE_AFTER_MS = 500;
+const DEFAULT_GRACE_MS = 5_000;
 const UNSUPPORTED = "the cluster does not support steps; upgrade all nodes, which raises the feature level to 12";
-
-/** Identifies the `run` step whose code is executing. */
-const runningStep = new AsyncLocalStorage<{ run: WorkflowRun; name: string; calledStep: boolean }>();
-
-/** The attempt that a run belongs to. */
-export interface WorkflowHost {
-  readonly supportsSteps: boolean;
-  hasRetriesLeft(): boolean;
-  abortReason(): JobAbortedError | undefined;
-  encodeJobs(requests: readonly JobRequest[]): Promise<string[]>;
-  /** Sends a `record` call, whose result arrives through `onRecorded`. */
-  record(stepsJson: string): void;
-  /** Stops waiting for the handler. */
-  abandonHandler(): void;
-}
 
 /** Why a run ended before its handler did. Without an `outcome`, `cause` counts as if the handler had thrown it. */
 export interface Interruption {
   cause?: unknown;
   outcome?: Outcome;
-}
-
-interface UnrecordedStep extends EncodedStep {
-  /** Set for a `run` step. */
-  delivery?: { step: PendingStep; outcome: StepOutcome };
 }
 
 export class WorkflowRun {
@@ -66,35 +64,79 @@ export class WorkflowRun {
   /** The failures that will join `failedSteps` when the handler receives them. */
   readonly #undeliveredFailures = new Set<string>();
   readonly #scheduler: StepScheduler;
+  readonly #recorder: StepRecorder;
+  readonly #follower: WaitFollower;
+  readonly #replay: ReplayProgress;
+  readonly #suspension: SuspensionRule;
+  readonly #hasStepOutcomes: boolean;
   readonly #names = new Set<string>();
-  readonly #finishedRuns: UnrecordedStep[] = [];
-  readonly #newWaits: UnrecordedStep[] = [];
-  /** The steps of the call in flight. One call at a time keeps the order of the commits known. */
-  #recording: UnrecordedStep[] | undefined;
-  /** The steps whose code is running or whose children are being encoded. */
-  #activeSteps = 0;
+  /** The actions that have not started, and those that have started but have no outcome to record, by name. */
+  readonly #unstarted = new Map<string, StepAction>();
+  readonly #started = new Map<string, StepAction>();
+  /** The steps that no call has sent yet. The failures of a final run count as waits, because they begin like waits. */
+  #outcomes: EncodedStep[] = [];
+  #abandonments: EncodedStep[] = [];
+  #newWaits: EncodedStep[] = [];
+  /** Set in a final run, until the handler has received the failure of one of the steps in `failing`. */
+  #finalRun: { reason: string; error: string; failing: Set<string> } | undefined;
+  #childrenInPreparation = 0;
+  /** Whether the latest poll has found another job that needs the slot. */
+  #isContended = false;
+  /** When to stop waiting for the steps that ignore an abort. */
+  #graceEndsAt = Infinity;
   #endError: RunEndedError | undefined;
   #callsAfterEnd = 0;
   #onDrained: (() => void) | undefined;
 
-  /** Each step is removed from `history` when the handler reaches that step. */
   constructor(
     private readonly host: WorkflowHost,
-    private readonly history: Map<string, RecordedStep>,
+    private readonly history: StepHistory,
   ) {
+    const { step_outcomes, final_run } = host.grant.job;
+    this.#hasStepOutcomes = step_outcomes === true;
+    this.#finalRun = final_run && { ...final_run, failing: new Set() };
+    this.#recorder = new StepRecorder(host, history);
+    this.#follower = new WaitFollower(history, host.readReplay, (pages) => this.#onPolled(pages));
+    this.#replay = new ReplayProgress(history);
+    this.#suspension = new SuspensionRule(host);
     this.#scheduler = new StepScheduler({
-      hasUnreachedOutcomeBefore: (order) => [...history.values()].some((step) => step.order < order),
-      onFailureDelivered: (name) => {
-        if (this.#undeliveredFailures.delete(name)) this.failedSteps.add(name);
-      },
-      onIdle: (isBlocked) => this.#onIdle(isBlocked),
+      holdUntil: (order) =>
+        this.#replay.hasUnreachedOutcomeBefore(order, this.#names)
+          ? this.#suspension.holdOutcomesUntil(this.#scheduler.activeAt)
+          : undefined,
+      onDelivered: (step, outcome) => this.#onDelivered(step, outcome),
+      onIdle: () => this.#advance(),
     });
+    host.observer.markAsWorkflow();
   }
 
-  step(name: string, action: () => unknown): Promise<unknown> {
-    return this.#call(name, "run", 0, (step) => {
-      if (typeof action !== "function") throw invalid("action", "expected a function");
-      void this.#whileActive(() => this.#runAction(step, action));
+  get isReplaying(): boolean {
+    return this.#replay.isReplaying;
+  }
+
+  /** The action of this run whose code is the caller. */
+  get currentAction(): StepAction | undefined {
+    const owner = scope.getStore();
+    return owner instanceof StepAction && owner.owner === this ? owner : undefined;
+  }
+
+  /** The limit that the cluster applies if this attempt fails, unless no unfinished step has its own. */
+  get ownRetries(): number | undefined {
+    const limits = [...this.#started.values()].flatMap(({ options }) => options.retries ?? []);
+    return limits.length > 0 ? Math.min(...limits) : undefined;
+  }
+
+  /** Whether the cluster grants a final run if this attempt is the last, and its handler did not raise the error. */
+  get earnsFinalRun(): boolean {
+    return this.#hasStepOutcomes && this.#recorder.hasStoredState && !this.#finalRun;
+  }
+
+  step(name: string, code: () => unknown, options: StepOptions): Promise<unknown> {
+    return this.#call(name, "run", 0, () => {
+      if (typeof code !== "function") throw invalid("action", "expected a function");
+      if (checkStepOptions(options) && !this.#hasStepOutcomes) throw needsStepOutcomes("a step's own limit");
+      // The action starts in a later turn, because the next call could be that of a step that has already won against it.
+      this.#unstarted.set(name, new StepAction(this, name, code, options));
     });
   }
 
@@ -102,14 +144,13 @@ export class WorkflowRun {
     const count = Array.isArray(requests) ? requests.length : NaN;
     return this.#call(name, "children", count, (step) => {
       if (!(count <= MAX_CHILDREN)) throw invalid("jobs", `expected an array of at most ${MAX_CHILDREN} jobs`);
-      // Without a recorded order, only a fixed position keeps the winner of a race.
-      if (count === 0) this.#scheduler.complete(step, { value: [] }, -1);
-      else void this.#whileActive(() => this.#prepareChildren(name, [...requests]));
+      void this.#prepareChildren(step, [...requests]);
     });
   }
 
   child(name: string, request: JobRequest): Promise<unknown> {
-    return (this.all(name, [request]) as StepPromise<unknown[]>).map(([result]) => result);
+    const children = this.all(name, [request]) as StepPromise<unknown[]>;
+    return outsideHandler(() => children.map(([result]) => result));
   }
 
   sleep(name: string, ms: number): Promise<unknown> {
@@ -120,49 +161,186 @@ export class WorkflowRun {
     return this.#call(name, "signal", 0, () => this.#newWaits.push(encodeSignalWait(name, options)));
   }
 
-  onRecorded(error: WireError | undefined): void {
-    const steps = this.#recording ?? [];
-    this.#recording = undefined;
-    if (error) {
-      const outcome = outcomeOfRejectedSteps(error) ?? { type: "release", cause: "interrupted" };
-      this.#interrupt({ cause: errorFromWire(error), outcome });
-    } else {
-      for (const { delivery } of steps) if (delivery) this.#onCommitted(delivery.step, delivery.outcome);
+  race(steps: unknown): Promise<unknown> {
+    return outsideHandler(() => {
+      try {
+        if (!this.#hasStepOutcomes) throw needsStepOutcomes("a race");
+        const entrants = parseEntrants(steps);
+        // The loser of an earlier run stays a loser, even if a retry has reopened the winner.
+        for (const { step } of entrants)
+          if (this.history.steps.get(step.name)?.status === "abandoned") this.#abandon(step);
+        return runRace(entrants, (step) => this.#abandon(step));
+      } catch (error) {
+        this.#interrupt({ cause: new PermanentError(`cannot race the steps: ${messageOf(error)}`) });
+        return this.#rejectAfterEnd(this.#scheduler.create("", "run", 0));
+      }
+    });
+  }
+
+  onRecorded(error: WireError | undefined, page: WireStepPage | undefined): void {
+    if (!error) return void this.#applyRecord(page);
+    const outcome = outcomeOfRejectedSteps(error) ?? { type: "release", cause: "interrupted" };
+    this.#interrupt({ cause: errorFromWire(error), outcome });
+    this.#recorder.inFlight = undefined;
+    this.#scheduler.scheduleTurn();
+  }
+
+  onAborted(reason: JobAbortedError): void {
+    for (const action of this.#started.values()) action.abort(reason);
+    // After a shutdown or a lost lease, a step that is still running must keep its job from being released.
+    if (this.#hasStepOutcomes && (reason.cause === "timeout" || reason.cause === "canceled")) {
+      const graceMs = this.host.grant.job.grace_ms ?? DEFAULT_GRACE_MS;
+      this.#graceEndsAt = Math.min(this.#graceEndsAt, monotonicNow() + graceMs);
     }
+    this.#scheduler.scheduleTurn();
+  }
+
+  onStopping(): void {
     this.#scheduler.scheduleTurn();
   }
 
   /** Unwinds the parts of the handler that await steps. No further step starts. */
   end(): void {
     this.#endError ??= new RunEndedError(this.interruption?.cause);
-    this.#newWaits.length = 0;
-    if (this.#scheduler.hasPendingSteps) silenceEndedRuns();
+    this.#newWaits = [];
+    this.#unstarted.clear();
+    this.#follower.stop();
+    if (this.#scheduler.pending.size > 0) this.host.observer.expectRejections();
     this.#scheduler.rejectAll(this.#endError);
   }
 
-  /** Waits until the steps that are still running have committed, so that the next run does not repeat them. */
-  drain(): Promise<void> {
+  /** Before a success: starts the steps that the handler has called without awaiting them. Their outcomes are not recorded. */
+  startRemainingSteps(): void {
+    for (const action of this.#unstarted.values()) if (action.options.retries === undefined) this.#start(action);
+  }
+
+  /** Before a success: waits until the abandonments have committed. */
+  async commitAbandonments(): Promise<void> {
+    this.#started.clear();
+    if (this.#isAbandoning) await this.#drain();
+  }
+
+  /** Before any other outcome: waits until the running steps have committed, so that the next run does not repeat them. */
+  commitRunningSteps(): Promise<void> {
+    // A retry can run the steps that the handler gave up just before it failed.
+    this.#abandonments = [];
+    return this.#drain();
+  }
+
+  get #isAbandoning(): boolean {
+    return this.#abandonments.length > 0 || this.#recorder.inFlight?.[0]?.isAbandonment === true;
+  }
+
+  get #isStopping(): boolean {
+    return this.#hasStepOutcomes && this.host.isStopping();
+  }
+
+  get #hasRunningAction(): boolean {
+    for (const action of this.#started.values()) if (action.isRunning) return true;
+    return false;
+  }
+
+  /** A stored outcome could still make a step lose its race, and a step must not precede an earlier abandonment. */
+  get #canBeginSteps(): boolean {
+    return !this.#scheduler.hasDeliveries && !this.#isAbandoning;
+  }
+
+  #drain(): Promise<void> {
     this.#scheduler.scheduleTurn();
     return new Promise((resolve) => (this.#onDrained = resolve));
   }
 
-  /** Replays the step if it was recorded, and otherwise calls `start`. */
-  #call(name: string, type: StepType, childCount: number, start: (step: PendingStep) => void): Promise<unknown> {
-    const cause = this.host.abortReason();
-    if (cause) this.#interrupt({ cause });
-    const step = this.#scheduler.add(name);
-    if (this.#endError) {
-      this.#rejectAfterEnd();
-      return step.promise;
+  /** Replays the step if it is stored, and otherwise calls `begin`. */
+  #call(name: string, type: StepType, childCount: number, begin: (step: PendingStep) => void): Promise<unknown> {
+    const outer = this.currentAction;
+    return outsideHandler(() => {
+      this.#interruptIfAborted();
+      const step = this.#scheduler.create(name, type, childCount);
+      try {
+        if (!this.#endError) this.#accept(step, outer, begin);
+      } catch (error) {
+        this.#failPermanently(name, error);
+      }
+      return this.#endError && step.position === undefined ? this.#rejectAfterEnd(step) : step.promise;
+    });
+  }
+
+  #accept(step: PendingStep, outer: StepAction | undefined, begin: (step: PendingStep) => void): void {
+    const stored = this.#register(step, outer);
+    this.#scheduler.add(step);
+    // Such a step is never stored, and only a fixed position keeps the winner of a race.
+    if (step.type === "children" && step.childCount === 0) {
+      return this.#scheduler.complete({ step, outcome: { value: [] }, order: -1 });
     }
-    try {
-      const recorded = this.#register(name, type, childCount);
-      if (!recorded) start(step);
-      else if (recorded.outcome) this.#replay(step, recorded.outcome, recorded.order);
-    } catch (error) {
-      this.#failPermanently(name, error);
+    if (stored && !stored.isOpen) return this.#queueOutcome(step, stored);
+    if (stored) this.#replay.markReplayed(step.name);
+    else this.#replay.markNewStep();
+    if (this.#finalRun) {
+      const { reason, error, failing } = this.#finalRun;
+      failing.add(step.name);
+      this.#newWaits.push(encodeFailure(step, { error, reason }));
+    } else if (!stored) {
+      begin(step);
     }
-    return step.promise;
+  }
+
+  #register({ name, type, childCount }: PendingStep, outer: StepAction | undefined): StoredStep | undefined {
+    if (!this.host.supportsSteps) throw new Error(UNSUPPORTED);
+    if (this.host.compensatesOnCancel && !this.#hasStepOutcomes) throw needsStepOutcomes("compensateOnCancel");
+    if (outer) {
+      outer.calledStep = true;
+      throw new Error(`it was called inside the step "${outer.name}"; move it out of that step`);
+    }
+    checkName("name", name);
+    if (this.#names.has(name)) throw new Error("another step has this name; in a loop, put the index in the name");
+    const stored = this.history.steps.get(name);
+    if (stored && (stored.type !== type || stored.childCount !== childCount)) {
+      throw new Error("it was recorded with another type or number of children; rename the step, or rerun the job");
+    }
+    this.#names.add(name);
+    // A step that follows a failure might compensate for concurrent failures too, so a retry must reopen none of them.
+    if (this.failedSteps.size > 0) this.#undeliveredFailures.clear();
+    this.failedSteps.clear();
+    return stored;
+  }
+
+  #queueOutcome(step: PendingStep, stored: StoredStep): void {
+    const outcome = stored.decodeOutcome();
+    const isAbandoned = stored.status === "abandoned";
+    const notBefore = isAbandoned ? monotonicNow() + stored.durationMs + this.host.pendingWorkTimeoutMs : 0;
+    if ("error" in outcome && !isAbandoned) this.#undeliveredFailures.add(step.name);
+    this.#recorder.reached.add(step.name);
+    if (this.#finalRun) this.#newWaits = this.#newWaits.filter(({ name }) => name !== step.name);
+    this.#scheduler.complete({ step, outcome, order: stored.order, notBefore });
+  }
+
+  #onDelivered({ name }: PendingStep, outcome: StepOutcome): void {
+    this.#replay.markReplayed(name);
+    this.#isContended = false;
+    if (this.#undeliveredFailures.delete(name)) this.failedSteps.add(name);
+    if (!this.#finalRun?.failing.has(name)) return;
+    // A wait can end in the usual way just before its failure is recorded.
+    if ("error" in outcome && outcome.error.reason === this.#finalRun.reason) this.#finalRun = undefined;
+  }
+
+  /** Gives up a step, unless the handler has received its outcome. */
+  #abandon(step: PendingStep): void {
+    if (this.#endError || this.#scheduler.pending.get(step.name) !== step) return;
+    const { name } = step;
+    const action = this.#started.get(name);
+    step.isAbandoned = true;
+    this.#started.delete(name);
+    this.#unstarted.delete(name);
+    this.#outcomes = this.#outcomes.filter((other) => other.name !== name);
+    this.#newWaits = this.#newWaits.filter((other) => other.name !== name);
+    this.failedSteps.delete(name);
+    this.#replay.markReplayed(name);
+    const isEmpty = step.type === "children" && step.childCount === 0;
+    if (this.history.steps.get(name)?.status !== "abandoned" && !isEmpty) {
+      this.#abandonments.push(encodeAbandonment(step, action?.elapsedMs));
+    }
+    action?.discard();
+    this.#scheduler.reject(step, abandonedError(name));
   }
 
   /** Decides the attempt's outcome, unless the run has already ended. */
@@ -172,120 +350,207 @@ export class WorkflowRun {
     this.end();
   }
 
-  #replay(step: PendingStep, outcome: StepOutcome, order: number): void {
-    if ("error" in outcome) this.#undeliveredFailures.add(step.name);
-    this.#scheduler.complete(step, outcome, order);
-  }
-
-  #rejectAfterEnd(): void {
-    this.#callsAfterEnd += 1;
-    if (this.#callsAfterEnd <= MAX_CALLS_AFTER_END) this.end();
-    else this.host.abandonHandler();
-  }
-
-  #register(name: string, type: StepType, childCount: number): RecordedStep | undefined {
-    if (!this.host.supportsSteps) throw new Error(UNSUPPORTED);
-    const outer = runningStep.getStore();
-    if (outer?.run === this) {
-      outer.calledStep = true;
-      throw new Error(`it was called inside the step "${outer.name}"; move it out of that step`);
-    }
-    checkName("name", name);
-    if (this.#names.has(name)) throw new Error("another step has this name; in a loop, put the index in the name");
-    const recorded = this.history.get(name);
-    if (recorded && (recorded.type !== type || recorded.childCount !== childCount)) {
-      throw new Error("it was recorded with another type or number of children; rename the step, or rerun the job");
-    }
-    this.#names.add(name);
-    this.history.delete(name);
-    // A step that follows a failure might compensate for concurrent failures too, so a retry must reopen none of them.
-    if (this.failedSteps.size > 0) this.#undeliveredFailures.clear();
-    this.failedSteps.clear();
-    return recorded;
+  /** A shutdown is no reason to interrupt a run that can still suspend. */
+  #interruptIfAborted(): void {
+    const cause = this.host.abortReason();
+    if (cause && !(cause.cause === "shutdown" && this.#isStopping)) this.#interrupt({ cause });
   }
 
   #failPermanently(name: string, error: unknown): void {
     this.#interrupt({ cause: new PermanentError(`cannot complete step "${String(name)}": ${messageOf(error)}`) });
   }
 
-  async #whileActive(work: () => Promise<void>): Promise<void> {
-    this.#activeSteps += 1;
-    await work();
-    this.#activeSteps -= 1;
+  #rejectAfterEnd(step: PendingStep): Promise<unknown> {
+    this.#callsAfterEnd += 1;
+    if (this.#callsAfterEnd > MAX_CALLS_AFTER_END) {
+      this.host.abandonHandler();
+    } else {
+      this.#scheduler.add(step);
+      this.end();
+    }
+    return step.promise;
+  }
+
+  async #prepareChildren(step: PendingStep, requests: JobRequest[]): Promise<void> {
+    this.#childrenInPreparation += 1;
+    try {
+      const specs = await this.host.encodeJobs(requests);
+      if (step.position === undefined) this.#newWaits.push(encodeChildren(step.name, specs));
+    } catch (cause) {
+      if (hasCode(cause, "invalid", "too_large")) this.#failPermanently(step.name, cause);
+      else this.#interrupt({ cause });
+    }
+    this.#childrenInPreparation -= 1;
     this.#scheduler.scheduleTurn();
   }
 
-  async #prepareChildren(name: string, requests: JobRequest[]): Promise<void> {
-    try {
-      const specs = await this.host.encodeJobs(requests);
-      if (!this.#endError) this.#newWaits.push(encodeChildren(name, specs));
-    } catch (cause) {
-      if (hasCode(cause, "invalid", "too_large")) this.#failPermanently(name, cause);
-      else this.#interrupt({ cause });
-    }
+  /** Whether the cluster has to know of the step if this attempt is lost or canceled during that step. */
+  #needsAnnouncement({ options }: StepAction): boolean {
+    if (options.retries !== undefined) return true;
+    const { grant, compensatesOnCancel } = this.host;
+    return !this.#recorder.hasStoredState && (grant.job.last_attempt === true || compensatesOnCancel);
   }
 
-  async #runAction(step: PendingStep, action: () => unknown): Promise<void> {
-    const context = { run: this, name: step.name, calledStep: false };
-    const startedAt = monotonicNow();
-    let result: unknown;
+  #start(action: StepAction): void {
+    this.#unstarted.delete(action.name);
+    this.#started.set(action.name, action);
+    action.start((end) => {
+      if (!action.calledStep) this.#onActionEnded(action, end);
+      this.#scheduler.scheduleTurn();
+    });
+  }
+
+  /** An action that ends the attempt stays in `#started`, so that the cluster applies its retries. */
+  #onActionEnded(action: StepAction, end: ActionEnd): void {
+    const { name, elapsedMs } = action;
     try {
-      result = await runningStep.run(context, action);
+      if ("result" in end) {
+        this.#outcomes.push(encodeSuccess(name, end.result, elapsedMs));
+      } else {
+        // Libraries wrap an abort in errors of their own, so any error after an abort is attributed to the abort.
+        const cause = this.host.abortReason();
+        if (cause || !this.#isFinal(action, end.error)) return this.#interrupt({ cause: cause ?? end.error });
+        const failure = failureOf(end.error, this.host.grant);
+        if (this.#hasStepOutcomes) this.host.log(`step "${name}" failed: ${describeError(end.error)}`);
+        this.#outcomes.push(encodeFailure({ name, type: "run", childCount: 0 }, failure, elapsedMs));
+      }
+      this.#started.delete(name);
     } catch (error) {
-      if (!context.calledStep) this.#onActionFailed(step, error, monotonicNow() - startedAt);
-      return;
-    }
-    if (!context.calledStep) this.#onActionSucceeded(step, result, monotonicNow() - startedAt);
-  }
-
-  #onActionSucceeded(step: PendingStep, result: unknown, wallMs: number): void {
-    try {
-      const json = encodeResult(result);
-      const delivery = { step, outcome: { value: decodeJson(json) } };
-      this.#finishedRuns.push({ ...encodeRun(step.name, "result", json, wallMs), delivery });
-    } catch (error) {
-      this.#failPermanently(step.name, error);
+      this.#failPermanently(name, error);
     }
   }
 
-  #onActionFailed(step: PendingStep, error: unknown, wallMs: number): void {
-    // Libraries wrap an abort in errors of their own, so any error after an abort is attributed to the abort.
-    const abortReason = this.host.abortReason();
-    if (abortReason) return this.#interrupt({ cause: abortReason });
-    if (!this.#isFinal(error)) return this.#interrupt({ cause: error });
-    const text = describeFailure(error);
-    const delivery = { step, outcome: { error: new StepFailedError(step.name, { error: text }) } };
-    this.#finishedRuns.push({ ...encodeRun(step.name, "error", JSON.stringify(text), wallMs), delivery });
-  }
-
-  #isFinal(error: unknown): boolean {
+  #isFinal({ options }: StepAction, error: unknown): boolean {
     if (error instanceof Snooze || error instanceof RunEndedError) return false;
-    return error instanceof PermanentError || error instanceof StepFailedError || !this.host.hasRetriesLeft();
+    if (error instanceof PermanentError || error instanceof StepFailedError) return true;
+    return this.host.failures() >= (options.retries ?? this.host.grant.job.retries ?? 0);
   }
 
-  #onCommitted(step: PendingStep, outcome: StepOutcome): void {
-    // The handler may end before it receives this error, as with `Promise.all`. One retry must reopen all such steps.
-    if ("error" in outcome) this.failedSteps.add(step.name);
-    this.#scheduler.complete(step, outcome);
+  async #applyRecord(page: WireStepPage | undefined): Promise<void> {
+    try {
+      const changed = await this.#recorder.readChanges(page);
+      // The handler may end before it receives an error, as with `Promise.all`. One retry must reopen all such steps.
+      for (const { name, type, status } of changed) {
+        const isWanted = this.#endError !== undefined || this.#scheduler.pending.has(name);
+        if (type === "run" && status === "error" && isWanted) this.failedSteps.add(name);
+      }
+      this.#applyChanges(changed);
+    } catch (cause) {
+      this.#interrupt({ cause: this.host.abortReason() ?? cause });
+    }
+    this.#recorder.inFlight = undefined;
+    this.#scheduler.scheduleTurn();
   }
 
-  #onIdle(isBlocked: boolean): void {
-    if (this.#recording) return;
-    // The cluster can reject a wait, which must not discard a finished step.
-    if (this.#finishedRuns.length > 0) return this.#record(takeCall(this.#finishedRuns));
-    const waits = takeCall(this.#newWaits);
-    const isDrained = this.#activeSteps === 0 && this.#newWaits.length === 0;
-    if (isDrained && isBlocked && !this.#endError) {
-      this.#interrupt({ outcome: { type: "suspension", stepsJson: joinSteps(waits) } });
-    } else if (waits.length > 0) {
-      this.#record(waits);
-    } else if (isDrained) {
-      this.#onDrained?.();
+  /** The result of a call in flight could be older than these pages, so it goes first, and the next poll repeats them. */
+  #onPolled(pages: WireStepPage[] | undefined): void {
+    if (pages && !this.#recorder.inFlight) {
+      this.#isContended = pages[0]?.contended === true;
+      this.#applyChanges(this.history.apply(pages));
+    }
+    this.#scheduler.scheduleTurn();
+  }
+
+  #applyChanges(changed: StoredStep[]): void {
+    if (changed.some(({ type }) => type !== "run")) this.host.restartTimeLimit();
+    for (const stored of changed) {
+      const step = this.#scheduler.pending.get(stored.name);
+      if (step && !stored.isOpen) this.#queueOutcome(step, stored);
     }
   }
 
-  #record(steps: UnrecordedStep[]): void {
-    this.#recording = steps;
-    this.host.record(joinSteps(steps));
+  #advance(): void {
+    this.#enforceGracePeriod();
+    if (this.#unstarted.size > 0) this.#interruptIfAborted();
+    const unannounced = this.#canBeginSteps && !this.#isStopping ? this.#startActions() : [];
+    if (this.#recorder.inFlight) return;
+    // The cluster can reject a wait, which must not discard a finished step. So each type of change has its own call.
+    if (this.#abandonments.length > 0 && (this.#scheduler.pending.size > 0 || this.#onDrained)) {
+      return this.#record(takeCall(this.#abandonments), []);
+    }
+    if (this.#outcomes.length > 0 || unannounced.length > 0) return this.#record(takeCall(this.#outcomes), unannounced);
+    const isBusy = this.#hasRunningAction || this.#childrenInPreparation > 0;
+    if (!this.#endError) this.#advanceWaits(isBusy);
+    else if (!isBusy) this.#onDrained?.();
+    if (this.#hasStepOutcomes && !this.#recorder.inFlight) this.#announceSlowActions();
+  }
+
+  /** JavaScript cannot terminate a step, but a step that hangs must not delay the next attempt or the compensation. */
+  #enforceGracePeriod(): void {
+    if (!this.#hasRunningAction) return;
+    if (monotonicNow() < this.#graceEndsAt) return this.#scheduler.wakeUpAt(this.#graceEndsAt);
+    for (const action of this.#started.values()) action.discard();
+    this.#interruptIfAborted();
+  }
+
+  /** Starts the actions that can start, and returns those that have to be announced first. */
+  #startActions(): StepAction[] {
+    if (this.#unstarted.size === 0) return [];
+    const unannounced: StepAction[] = [];
+    let capacity =
+      MAX_ANNOUNCED - this.#announcedActions().filter(({ options }) => options.retries !== undefined).length;
+    for (const action of this.#unstarted.values()) {
+      const isCommitted = action.isAnnounced && !this.#recorder.inFlight;
+      if (isCommitted || !this.#needsAnnouncement(action)) this.#start(action);
+      else if (!action.isAnnounced && capacity-- > 0) unannounced.push(action);
+    }
+    return unannounced;
+  }
+
+  #announcedActions(): StepAction[] {
+    return [...this.#started.values(), ...[...this.#unstarted.values()].filter((action) => action.isAnnounced)];
+  }
+
+  #announceSlowActions(): void {
+    for (const { isRunning, isAnnounced, startedAt = 0 } of this.#started.values()) {
+      if (!isRunning || isAnnounced) continue;
+      const dueAt = startedAt + ANNOUNCE_AFTER_MS;
+      return monotonicNow() >= dueAt ? this.#record([], []) : this.#scheduler.wakeUpAt(dueAt);
+    }
+  }
+
+  #record(steps: EncodedStep[], unannounced: StepAction[]): void {
+    this.#recorder.record(steps, [...this.#announcedActions(), ...unannounced]);
+  }
+
+  /** Opens and follows the waits, or suspends the run. */
+  #advanceWaits(isBusy: boolean): void {
+    const isHolding = this.#scheduler.hasDeliveries;
+    const hasStepForNextRun = this.#unstarted.size > 0 || isHolding || this.#newWaits.some((wait) => wait.hasOutcome);
+    if (this.#isStopping && !isBusy && hasStepForNextRun) return this.#suspend([], true);
+    const waits = isHolding ? [] : takeCall(this.#newWaits);
+    const isAwaited = this.#scheduler.hasAwaitedStep;
+    const isBlocked = isAwaited && !isBusy && !hasStepForNextRun && this.#newWaits.length === 0;
+    if (isBlocked && this.#hasStepOutcomes) this.#interruptIfAborted();
+    if (this.#endError) return;
+    const action = isBlocked ? this.#decideWhileBlocked(waits) : undefined;
+    if (action?.type === "fail") return this.#interrupt({ cause: action.error });
+    if (action?.type === "suspend") {
+      if (action.warning) this.host.log(action.warning);
+      return this.#suspend(waits, action.resume);
+    }
+    if (waits.length > 0) return this.#record(waits, []);
+    if (action) this.#scheduler.wakeUpAt(action.until);
+    if (this.#hasStepOutcomes && (isAwaited || isBusy) && this.#hasOpenWait()) {
+      this.#follower.follow(action?.type === "linger" ? this.host.contendedQueues() : undefined);
+    }
+  }
+
+  #hasOpenWait(): boolean {
+    for (const name of this.#scheduler.pending.keys()) if (this.history.steps.get(name)?.isOpen) return true;
+    return false;
+  }
+
+  #decideWhileBlocked(newWaits: EncodedStep[]): BlockedAction {
+    const sleepsMs = new Map(newWaits.map(({ name, sleepMs }) => [name, sleepMs]));
+    const isLongSleep = ({ name, type }: PendingStep): boolean =>
+      type === "sleep" && (sleepsMs.get(name) ?? (this.history.steps.get(name)?.until ?? 0) - Date.now()) > LINGER_MS;
+    const isWorthLingering = !this.#isContended && ![...this.#scheduler.pending.values()].every(isLongSleep);
+    return this.#suspension.decide({ activeAt: this.#scheduler.activeAt, isWorthLingering });
+  }
+
+  #suspend(waits: EncodedStep[], resume: boolean): void {
+    const call = this.#recorder.toCall(waits, { resume: resume || undefined });
+    this.#interrupt({ outcome: { type: "suspension", ...call } });
   }
 }

@@ -1,134 +1,161 @@
 /**
- * Decides when a handler receives the outcomes of its steps, and when the handler can make no more progress.
+ * Decides when a handler receives the outcomes of its steps.
  *
  * Each outcome gets its own turn of the event loop, in the first run and in every replay. The handler has therefore
- * reacted to one outcome before it receives the next, which makes `Promise.race` deterministic.
+ * reacted to one outcome before it receives the next, which makes a race deterministic.
  */
 
-import { clearTimeout, setImmediate, setTimeout } from "../timers.js";
+import { clearTimeout, monotonicNow, setImmediate, setTimeout } from "../timers.js";
+import { MAX_TIMER_MS } from "../validate.js";
+import type { StepType } from "../wire.js";
 import type { StepOutcome } from "./history.js";
-import { observePromises, StepPromise } from "./promises.js";
+import { StepPromise } from "./promises.js";
+import { outsideHandler } from "../scope.js";
 
-/**
- * How long a handler can await something other than a step while a wait is open. The loser of a race stays open, and
- * suspending for it would stop the handler at the same place in every replay.
- */
-const OWN_WORK_MS = 5_000;
-
-/** A step that the handler has called, and whose outcome the handler has not received. */
+/** A step that the handler has called. */
 export interface PendingStep {
   readonly name: string;
-  readonly promise: Promise<unknown>;
+  readonly type: StepType;
+  readonly childCount: number;
+  readonly promise: StepPromise<unknown>;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
   isAwaited: boolean;
+  /** Set once the promise has settled, to the number of steps that settled before it. */
+  position?: number;
+  /** Whether the step has lost a race in this run. */
+  isAbandoned?: boolean;
+  /** The races that this step is part of. They are called before the handler continues. */
+  listeners?: (() => void)[];
 }
 
-interface Delivery {
+export interface Delivery {
   step: PendingStep;
   outcome: StepOutcome;
   order: number;
+  /** Until this time, the outcome and all later ones wait for the handler to give up the step. */
+  notBefore?: number;
 }
 
 export interface SchedulerListener {
-  /** Whether the handler has yet to call a recorded step whose outcome precedes `order`. */
-  hasUnreachedOutcomeBefore(order: number): boolean;
-  onFailureDelivered(name: string): void;
-  /** Called when no outcome can be delivered. `isBlocked` means that the handler needs an outcome to continue. */
-  onIdle(isBlocked: boolean): void;
+  /** Returns when to ask again if the outcome with this order has to wait for an earlier one. */
+  holdUntil(order: number): number | undefined;
+  onDelivered(step: PendingStep, outcome: StepOutcome): void;
+  /** Called when no outcome can be delivered. */
+  onIdle(): void;
 }
 
 export class StepScheduler {
-  readonly #pending = new Set<PendingStep>();
+  /** The steps whose promises have not settled, by name. */
+  readonly pending = new Map<string, PendingStep>();
+  /** When the handler last called a step or received an outcome. */
+  activeAt = monotonicNow();
   /** In ascending order. */
   #deliveries: Delivery[] = [];
+  #settledCount = 0;
   #turnScheduled = false;
-  /** Set while the handler reacts to an outcome, if other steps are pending. */
-  #reaction: { stopObserving: () => boolean; reachedStep: boolean } | undefined;
-  /** Set while the handler seems to await something other than a step. */
-  #ownWorkTimer: NodeJS.Timeout | undefined;
+  #timer: NodeJS.Timeout | undefined;
+  #timerAt = Infinity;
 
   constructor(private readonly listener: SchedulerListener) {}
 
-  get hasPendingSteps(): boolean {
-    return this.#pending.size > 0;
+  get hasDeliveries(): boolean {
+    return this.#deliveries.length > 0;
   }
 
-  add(name: string): PendingStep {
+  get hasAwaitedStep(): boolean {
+    for (const step of this.pending.values()) if (step.isAwaited) return true;
+    return false;
+  }
+
+  /** Returns a step that is not pending yet. */
+  create(name: string, type: StepType, childCount: number): PendingStep {
     let settlers!: Pick<PendingStep, "resolve" | "reject">;
     const promise = new StepPromise<unknown>(
       (resolve, reject) => (settlers = { resolve, reject }),
       () => {
         step.isAwaited = true;
-        if (this.#pending.has(step)) this.#onStepReached();
+        if (step.position === undefined) this.scheduleTurn();
       },
     );
-    const step: PendingStep = { name, promise, ...settlers, isAwaited: false };
-    this.#pending.add(step);
-    this.#onStepReached();
+    const step: PendingStep = { name, type, childCount, promise, ...settlers, isAwaited: false };
+    promise.step = step;
     return step;
   }
 
-  /** Queues an outcome. The outcomes of this run have no `order`, and follow all replayed outcomes. */
-  complete(step: PendingStep, outcome: StepOutcome, order = Infinity): void {
-    if (!this.#pending.has(step)) return;
-    const position = this.#deliveries.findLastIndex((delivery) => delivery.order <= order) + 1;
-    this.#deliveries.splice(position, 0, { step, outcome, order });
+  add(step: PendingStep): void {
+    this.pending.set(step.name, step);
+    this.activeAt = monotonicNow();
     this.scheduleTurn();
   }
 
+  /** Queues an outcome. Among outcomes of the same order, the first one stays first. */
+  complete(delivery: Delivery): void {
+    if (delivery.step.position !== undefined) return;
+    const position = this.#deliveries.findLastIndex(({ order }) => order <= delivery.order) + 1;
+    this.#deliveries.splice(position, 0, delivery);
+    this.scheduleTurn();
+  }
+
+  /** Rejects a step now, and drops any outcome that is queued for it. */
+  reject(step: PendingStep, error: Error): void {
+    if (this.hasDeliveries) this.#deliveries = this.#deliveries.filter((delivery) => delivery.step !== step);
+    step.reject(error);
+    this.#markSettled(step);
+  }
+
   rejectAll(error: Error): void {
-    for (const step of this.#pending) step.reject(error);
-    this.#pending.clear();
     this.#deliveries = [];
-    this.#endOwnWork();
+    for (const step of this.pending.values()) this.reject(step, error);
+    this.#cancelTimer();
   }
 
   scheduleTurn(): void {
     if (this.#turnScheduled) return;
     this.#turnScheduled = true;
-    // Only the reactions to the delivered outcome run between these two callbacks.
-    setImmediate(() => this.#beginTurn());
-    setImmediate(() => this.#endTurn());
+    outsideHandler(() => setImmediate(() => this.#runTurn()));
   }
 
-  #beginTurn(): void {
+  /** Makes sure that a turn follows by `time`. Each turn has to repeat its request. */
+  wakeUpAt(time: number): void {
+    if (time >= this.#timerAt) return;
+    this.#cancelTimer();
+    this.#timerAt = time;
+    this.#timer = setTimeout(() => this.scheduleTurn(), Math.min(time - monotonicNow() + 1, MAX_TIMER_MS));
+  }
+
+  #cancelTimer(): void {
+    clearTimeout(this.#timer);
+    this.#timerAt = Infinity;
+  }
+
+  #runTurn(): void {
     this.#turnScheduled = false;
+    this.#cancelTimer();
     const [next] = this.#deliveries;
-    const isWorking = this.#ownWorkTimer !== undefined;
-    if (next && !(isWorking && this.listener.hasUnreachedOutcomeBefore(next.order))) return this.#deliver(next);
-    this.listener.onIdle(!isWorking && [...this.#pending].some((step) => step.isAwaited));
+    if (next) {
+      const { notBefore = 0, order } = next;
+      const heldUntil = notBefore > monotonicNow() ? notBefore : this.listener.holdUntil(order);
+      if (heldUntil === undefined) return this.#deliver(next);
+      this.wakeUpAt(heldUntil);
+    }
+    this.listener.onIdle();
   }
 
   #deliver({ step, outcome }: Delivery): void {
     this.#deliveries.shift();
-    this.#pending.delete(step);
-    if (this.#pending.size > 0) {
-      this.#reaction = { stopObserving: observePromises(), reachedStep: false };
-      this.scheduleTurn();
-    }
-    if ("value" in outcome) return step.resolve(outcome.value);
-    this.listener.onFailureDelivered(step.name);
-    step.reject(outcome.error);
+    if (step.position !== undefined) return this.scheduleTurn();
+    this.listener.onDelivered(step, outcome);
+    if ("value" in outcome) step.resolve(outcome.value);
+    else step.reject(outcome.error);
+    this.#markSettled(step);
   }
 
-  #endTurn(): void {
-    const reaction = this.#reaction;
-    this.#reaction = undefined;
-    if (!reaction?.stopObserving() || reaction.reachedStep || this.#pending.size === 0) return;
-    clearTimeout(this.#ownWorkTimer);
-    this.#ownWorkTimer = setTimeout(() => this.#endOwnWork(), OWN_WORK_MS);
-  }
-
-  #onStepReached(): void {
-    if (!this.#reaction) return this.#endOwnWork();
-    this.#reaction.reachedStep = true;
+  #markSettled(step: PendingStep): void {
+    if (this.pending.get(step.name) === step) this.pending.delete(step.name);
+    step.position = this.#settledCount++;
+    this.activeAt = monotonicNow();
     this.scheduleTurn();
-  }
-
-  #endOwnWork(): void {
-    clearTimeout(this.#ownWorkTimer);
-    this.#ownWorkTimer = undefined;
-    this.scheduleTurn();
+    for (const listener of step.listeners ?? []) listener();
   }
 }

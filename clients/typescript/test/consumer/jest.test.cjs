@@ -1,5 +1,12 @@
 const assert = require("node:assert/strict");
 const runScenario = require("./scenario.cjs");
+const runSuspension = require("./suspension.cjs");
+
+test("suspend_with_unawaited_branches_is_no_unhandled_rejection", async () => {
+  const node = await require("raftq/testing").startNode();
+  const result = await runSuspension(node.raftq, require("raftq")).finally(node.stop);
+  expect(result).toStrictEqual(["reminder", "chained", "slow"]);
+});
 
 describe.each([
   ["real timers", () => undefined, () => undefined],

@@ -26,6 +26,10 @@ raftq.worker().handle(defineJob("flow"), async (_, job) => {
   (await job.child("single", square.with({ n: 2 }))) satisfies string;
   const squares = await job.all("squares", requests);
   const approved = await job.waitFor<boolean>("approval");
+  const first = await job.race({ squared: job.child("fast", square.with({ n: 2 })), late: job.sleep("limit", 1_000) });
+  if (first.winner === "squared") first.value satisfies number;
+  // @ts-expect-error The sleep might have won.
+  first.value satisfies number;
   return [squares, squared, reminded, approved] satisfies [number[], number, string, boolean];
 });
 

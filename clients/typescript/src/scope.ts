@@ -1,0 +1,13 @@
+/** Tells a handler's own code from the code of its steps and from the client's code. */
+
+import { AsyncLocalStorage } from "node:async_hooks";
+import type { StepAction } from "./workflow/action.js";
+import type { HandlerObserver } from "./workflow/observer.js";
+
+/** Steps and handlers share one storage, because each storage adds a cost to every promise of the process. */
+export const scope = new AsyncLocalStorage<HandlerObserver | StepAction | undefined>();
+
+/** Runs the client's code, whose timers and promises must not count as the pending work of the calling handler. */
+export function outsideHandler<T>(action: () => T): T {
+  return scope.getStore() === undefined ? action() : scope.run(undefined, action);
+}

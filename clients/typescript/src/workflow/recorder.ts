@@ -1,0 +1,63 @@
+/** Builds the `record` and `suspend` calls of a run, and applies their results to its history. */
+
+import type { WireStepPage } from "../wire.js";
+import type { StepCall } from "../worker/protocol.js";
+import type { StepAction } from "./action.js";
+import { type EncodedStep, joinSteps } from "./encode.js";
+import { readPages, type StepHistory, type StoredStep } from "./history.js";
+import type { WorkflowHost } from "./host.js";
+import { commitWithoutVersions } from "./legacy.js";
+
+/** The cluster's limit on the running steps of one call. */
+export const MAX_ANNOUNCED = 100;
+
+export class StepRecorder {
+  /** The steps of the call in flight. One call at a time keeps the order of the commits known. */
+  inFlight: EncodedStep[] | undefined;
+  /** Whether the cluster has stored a step or an announcement, so that it can grant a final run. */
+  hasStoredState: boolean;
+  /** The steps that this run has called, and that have an outcome. */
+  readonly reached = new Set<string>();
+
+  constructor(
+    private readonly host: WorkflowHost,
+    private readonly history: StepHistory,
+  ) {
+    this.hasStoredState = history.steps.size > 0;
+  }
+
+  /** `actions` replaces the list of running steps. */
+  record(steps: EncodedStep[], actions: StepAction[]): void {
+    this.inFlight = steps;
+    for (const { name, hasOutcome } of steps) if (hasOutcome) this.reached.add(name);
+    for (const action of actions) action.isAnnounced = true;
+    const running = actions
+      .map(({ name, options }) => ({ name, retries: options.retries }))
+      .sort((a, b) => Number(a.retries === undefined) - Number(b.retries === undefined))
+      .slice(0, MAX_ANNOUNCED);
+    this.host.record(this.toCall(steps, { running }));
+  }
+
+  toCall(steps: EncodedStep[], extra: object): StepCall {
+    const stepsJson = joinSteps(steps);
+    if (!this.host.grant.job.step_outcomes) return { stepsJson };
+    const fields = {
+      since: this.history.version,
+      reached: this.reached.size,
+      compensate_on_cancel: this.host.compensatesOnCancel || undefined,
+      ...extra,
+    };
+    return { stepsJson, fieldsJson: JSON.stringify(fields).slice(1, -1) };
+  }
+
+  /** Returns the steps that have changed with the call in flight. `first` is the page in the call's result. */
+  async readChanges(first: WireStepPage | undefined): Promise<StoredStep[]> {
+    const steps = this.inFlight ?? [];
+    this.hasStoredState = true;
+    if (!first) return commitWithoutVersions(steps);
+    const since = this.history.version;
+    const pages = await readPages(first, (after) => this.host.readReplay({ since, after }));
+    const results = new Map(steps.flatMap(({ name, resultJson }) => (resultJson ? [[name, resultJson]] : [])));
+    return this.history.apply(pages, results);
+  }
+}
