@@ -184,6 +184,7 @@ fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
             results.iter().filter(is_late).for_each(|_| note("stops", "grace expired"));
         }
         CommandResponse::Evicted { .. }
+        | CommandResponse::Signaled { .. }
         | CommandResponse::Done
         | CommandResponse::Archived { .. }
         | CommandResponse::Drain(_)
@@ -343,6 +344,12 @@ fn action(action: &LeaseAction) -> &'static str {
         LeaseAction::With(_, LeaseActionModifier::DelayLimit { .. }) => "delay limit",
         LeaseAction::Record(_)
         | LeaseAction::Suspend(_)
-        | LeaseAction::With(_, LeaseActionModifier::FailedSteps(_)) => "steps",
+        | LeaseAction::With(
+            _,
+            LeaseActionModifier::FailedSteps(_)
+            | LeaseActionModifier::Run(_)
+            | LeaseActionModifier::RaisedByHandler
+            | LeaseActionModifier::Log { .. },
+        ) => "steps",
     }
 }

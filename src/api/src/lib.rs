@@ -84,7 +84,7 @@ pub use messages::job::{Blocker, JobDoc, JobParts, last_line};
 pub use messages::job_actions::{
     ArchiveAge, ArchiveAnswer, ArchiveRequest, BuryRequest, CancelRequest, CancelResponse, DrainRequest, DrainView,
     JobAnswer, JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest,
-    QueueView, RerunRequest, StatusName, parse_status, statuses_meant,
+    QueueView, RerunRequest, RetryRequest, StatusName, parse_status, statuses_meant,
 };
 pub use messages::job_details::JobDetails;
 #[doc(hidden)]
@@ -99,9 +99,12 @@ pub use messages::job_view::{
     WhyResponse,
 };
 pub use messages::lease_calls::{LeaseCalls, decode_leases};
-pub use messages::leases::{DelayLimit, LeaseItem, LeaseResult, LeasesAnswer, LeasesRequest, LogEntry, OutputTail};
+pub use messages::lease_results::{LeaseResult, LeasesAnswer};
+pub use messages::leases::{DelayLimit, LeaseItem, LeasesRequest, OutputTail};
 pub use messages::limit_groups::{EditLimitRequest, LimitGroupView, LimitListResponse};
-pub use messages::log::LogDoc;
+#[doc(hidden)]
+pub use messages::log::LogItem;
+pub use messages::log::{LogDoc, LogEntry};
 pub use messages::op::result_value;
 pub use messages::output::Written;
 pub use messages::queue_admin::{
@@ -113,12 +116,16 @@ pub use messages::rerun::{RerunJobsRequest, RerunJobsResponse, RerunResult};
 pub use messages::results::{ResultPage, ResultRecord};
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
+#[doc(hidden)]
+pub use messages::signals::{SignalRequest, UniqueSignalRequest, UniqueSignalResponse};
 pub use messages::stats::{HistoryResponse, LearnedNeedsView, RatesView, StatsResponse, TotalsView};
 #[doc(hidden)]
-pub use messages::steps::{ChildRecord, SignalRequest, StepPage, StepRecord, StepSpec};
+pub use messages::steps::{ChildRecord, FinalRunView, RunningStepSpec, StepPage, StepRecord, StepSpec, StepVersion};
 pub use messages::stops::StopCause;
 #[doc(hidden)]
 pub use messages::stops::{StopListResponse, StopView};
+#[doc(hidden)]
+pub use messages::stream::{StreamEventView, StreamPage};
 pub use messages::submit::{
     LimitDifference, Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission,
 };
@@ -128,7 +135,9 @@ pub use messages::workers::{
     WorkerRegisteredResponse, WorkerRemovedResponse, WorkerResourcesView, WorkerType, WorkerView,
 };
 #[doc(hidden)]
-pub use messages::workflow_summary::{ChildSummary, StepSummary, WorkflowSummary};
+pub use messages::workflow_summary::{
+    ChildSummary, RunningStepStatus, RunningStepSummary, StepSummary, StoredSignalSummary, WorkflowSummary,
+};
 #[doc(hidden)]
 pub use plain_text::attempt_error_line;
 pub use plain_text::summary_line;

@@ -34,6 +34,10 @@ pub enum ApiFeature {
     Signals,
     /// The route that pauses a worker accepts GPUs.
     GpuPauses,
+    /// Retries from a step, forced cancellations, and signals by unique key.
+    StepOutcomes,
+    /// The route that reads a job's stream.
+    Streams,
 }
 
 impl Release {
@@ -64,6 +68,7 @@ impl ApiFeature {
             | Self::QueueActivity
             | Self::Signals
             | Self::GpuPauses => Release(12),
+            Self::StepOutcomes | Self::Streams => Release(13),
         }
     }
 

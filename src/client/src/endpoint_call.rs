@@ -192,7 +192,7 @@ impl<E: Endpoint> EndpointCall<'_, E> {
 #[cfg(test)]
 mod tests {
     use raftq_api::{
-        JobId, Nothing,
+        JobId, RetryRequest,
         endpoints::{GroupQuery, KeepStdout, RemoveWorker, RetryJob, ShowGroup, UploadQuery},
     };
 
@@ -217,7 +217,8 @@ mod tests {
         let without_body = client.endpoint(RemoveWorker("w".to_owned())).into_call().unwrap();
         assert!(without_body.is_write());
         assert_eq!(without_body.body, "{}");
-        let keyed = client.endpoint(RetryJob(JobId(7))).with_key("k").body(&Nothing {}).into_call().unwrap();
+        let keyed =
+            client.endpoint(RetryJob(JobId(7))).with_key("k").body(&RetryRequest::default()).into_call().unwrap();
         assert_eq!(keyed.key().as_deref(), Some("k"));
     }
 

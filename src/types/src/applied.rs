@@ -80,6 +80,12 @@ pub enum CommandResponse {
         removed: bool,
         jobs: Vec<JobId>,
     },
+    /// The job that a unique key led to, whether the signal created that job, and whether the signal was new.
+    Signaled {
+        id: JobId,
+        created: bool,
+        changed: bool,
+    },
 }
 
 impl CommandResponse {
@@ -98,7 +104,12 @@ impl CommandResponse {
                 downgrade_all(claimed, rules);
             }
             Self::Jobs(results) | Self::Chunk { results, .. } => downgrade_all(results, rules),
-            Self::Done | Self::Archived { .. } | Self::Drain(_) | Self::Pool(_) | Self::Evicted { .. } => {}
+            Self::Done
+            | Self::Archived { .. }
+            | Self::Drain(_)
+            | Self::Pool(_)
+            | Self::Evicted { .. }
+            | Self::Signaled { .. } => {}
         }
         self
     }

@@ -22,6 +22,9 @@ pub const DEPENDENCY: &str = "dependency";
 /// The job does not fit on any known worker.
 pub const RESOURCES_IMPOSSIBLE: &str = "resources_impossible";
 
+/// The reason of a final run that compensates for a cancellation.
+pub const CANCELED: &str = "canceled";
+
 /// The error of a [`LOST_CONTACT`] attempt whose job was prefetched.
 pub const MAY_HAVE_RUN: &str = "the job may have run: its worker had prefetched it and was lost before reporting";
 

@@ -306,6 +306,11 @@ rules! {
         successors_take_places,
         /// A request can start a batch, and each run of a schedule has its own batches.
         runs_own_batches,
+        /// Every step ends with a recorded outcome, a workflow without attempts gets a final run, and a worker can read
+        /// only the steps that have changed.
+        step_outcomes,
+        /// A job's log carries the values that the job emits ([`crate::stream`]).
+        streams,
     }
 }
 

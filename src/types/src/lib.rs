@@ -29,6 +29,7 @@ pub mod runner;
 pub mod schedule;
 pub mod settings;
 pub mod spec;
+pub mod stream;
 pub mod template;
 mod text;
 pub mod totals;

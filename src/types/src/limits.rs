@@ -76,6 +76,14 @@ pub const STEP_VALUE_BYTES_MAX: usize = 2 << 20;
 pub const WORKFLOW_BYTES_MAX: u64 = 64 << 20;
 /// The maximum size of the steps that a grant includes. The worker reads the rest in pages.
 pub const GRANTED_STEP_BYTES_MAX: u64 = 64 << 10;
+/// Like [`GRANTED_STEP_BYTES_MAX`], for a worker that caches histories and therefore rarely needs all steps.
+pub const GRANTED_HISTORY_BYTES_MAX: u64 = 16 << 10;
+/// The size of the data of a step's error.
+pub const STEP_ERROR_DATA_BYTES_MAX: usize = 64 << 10;
+/// The running steps of a job stay in memory.
+pub const RUNNING_STEPS_MAX: usize = 100;
+/// The size of one emitted value. A job's log retains at least some dozens of them.
+pub const STREAM_VALUE_BYTES_MAX: usize = 64 << 10;
 /// Each of these objects takes memory, and lists include all of them.
 pub const QUEUES_MAX: usize = 10_000;
 pub const RESOURCE_GROUPS_MAX: usize = 10_000;

@@ -18,7 +18,7 @@ pub const POSTPONED: Refusal = Refusal::State(StateCause::BudgetSpent);
 impl LeaseAction {
     /// Returns whether the call runs even if the budget is spent. The cost of these calls is proportional to their size.
     pub fn is_urgent(&self) -> bool {
-        matches!(self, Self::Start { .. } | Self::Touch { .. })
+        matches!(self.unmodified(), Self::Start { .. } | Self::Touch { .. })
     }
 }
 

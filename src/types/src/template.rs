@@ -106,5 +106,6 @@ fn shape(spec: &Spec) -> JobShape {
         loss_history: LossHistory::Clean,
         has_steps: false,
         failed_on: None,
+        needs_outcome_worker: false,
     }
 }

@@ -10,16 +10,21 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::{
-    command::workflow::{NewStep, NewSteps, Signal, StepAction},
-    job::workflow::{StepType, Workflow, value_bytes},
-};
 use crate::{
+    codec::extension::extended_layout,
     ids::{ClusterMs, JobId, WallMs},
     job::{Json, Status},
 };
+pub use crate::{
+    command::workflow::{AnnouncedStep, ClosedStep, NewStep, NewSteps, RunReport, Signal, StepAction, StepCause},
+    job::{
+        step_state::{Compensation, FinalRun, RunningStep, StepState},
+        workflow::{StepType, Workflow, value_bytes},
+    },
+};
 
 /// `canceled`: the job or op ended during the wait. `reopened`: the step had failed, and the job was retried.
+/// `abandoned`: the handler gave up on the step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
@@ -32,16 +37,17 @@ pub enum StepStatus {
     Timeout,
     Canceled,
     Reopened,
+    Abandoned,
 }
 
 /// A stored step.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Step {
     pub op: u32,
     pub name: Arc<str>,
     pub step_type: StepType,
     pub status: StepStatus,
-    /// The position of the outcome among the job's outcomes ([`Workflow::next_order`]).
+    /// The position of the outcome among the job's outcomes ([`crate::job::Job::next_order`]).
     pub order: Option<u64>,
     pub started_at: WallMs,
     pub ended_at: Option<WallMs>,
@@ -51,7 +57,16 @@ pub struct Step {
     pub deadline: Option<ClusterMs>,
     pub signal: Option<Arc<str>>,
     pub children: u32,
+    /// The number of the step's latest change ([`StepState::changes`]), or 0 if that was before feature level 13.
+    pub change: u32,
+    pub cause: StepCause,
+    /// Whether a retry from an earlier step has discarded the step. Its stored children then mean nothing.
+    pub is_discarded: bool,
 }
+
+extended_layout!(Step {
+    op, name, step_type, status, [order], started_at, ended_at, result, error, deadline, signal, children
+} adds { change, cause, is_discarded });
 
 /// A job that a step waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +94,20 @@ impl StepStatus {
 
     pub fn is_failure(self) -> bool {
         matches!(self, Self::Error | Self::Timeout)
+    }
+}
+
+impl Step {
+    /// The size of the step's result or error.
+    pub fn outcome_bytes(&self) -> u64 {
+        let error_bytes = self.error.as_ref().map_or(0, |error| error.len() as u64);
+        value_bytes(self.result.as_ref()) + error_bytes + self.cause.bytes()
+    }
+
+    /// Returns whether the step is a wait that the cluster has ended, as opposed to the worker.
+    pub fn is_decided_wait(&self) -> bool {
+        let is_closed_by_worker = self.status == StepStatus::Abandoned || self.error.is_some();
+        self.step_type != StepType::Run && self.order.is_some() && !is_closed_by_worker
     }
 }
 

@@ -94,7 +94,42 @@ pub struct PageQuery {
     pub after: Option<String>,
 }
 
-/// The parameters of [`ReplaySteps`](super::ReplaySteps) and [`ListInputs`](super::ListInputs).
+/// The parameters of [`ReplaySteps`](super::ReplaySteps).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ReplayQuery {
+    /// The job's current lease.
+    pub lease: u64,
+    /// The `next` cursor of the previous page.
+    pub after: Option<String>,
+    /// Lists only the steps that have changed after this version. Requires a grant with `step_outcomes`, as do the
+    /// following parameters.
+    pub since: Option<String>,
+    /// How long to wait for a change.
+    #[cfg_attr(test, schemars(range(max = crate::WAIT_MS_MAX), extend("default" = 0)))]
+    pub wait_ms: Option<u64>,
+    /// Comma-separated queues. The wait ends with `contended` if one of them has a job that is ready to run.
+    pub yield_to: Option<String>,
+}
+
+/// The parameters of [`ReadStream`](super::ReadStream).
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ValueStreamQuery {
+    /// The ID of the last event that the client has, or the `next` value of the previous response.
+    #[serde(skip_serializing_if = "is_default")]
+    pub after: u64,
+    /// How long to wait for an event.
+    #[cfg_attr(test, schemars(range(max = crate::WAIT_MS_MAX), extend("default" = 0)))]
+    pub wait_ms: Option<u64>,
+    /// The maximum number of events.
+    #[cfg_attr(test, schemars(range(min = 1, max = 1_000), extend("default" = 1_000)))]
+    pub limit: Option<usize>,
+}
+
+/// The parameters of [`ListInputs`](super::ListInputs).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -55,6 +55,12 @@ endpoints! {
         /// Shows the log of a job.
         ShowLog(JobId) = Get "/jobs/{id}/log", ReadJobs, query: queries::LogQuery => bodies::LogResponse;
 
+        /// Reads the values that a job has emitted, optionally waiting for the next one.
+        ///
+        /// With `accept: text/event-stream`, the response is a stream of server-sent events, whose last one is `done`.
+        #[openapi(request_header("last-event-id", "The same as `after`, in the form that browsers send."))]
+        ReadStream(JobId) = Get "/jobs/{id}/stream", ReadJobs, query: queries::ValueStreamQuery => api::StreamPage;
+
         /// Lists the steps of a job, and their children.
         ///
         /// A page has at most about 4 MiB, but at least one entry.
@@ -74,6 +80,12 @@ endpoints! {
         ///
         /// The job stores the signal until a step waits for it. `changed` is false if the job already received `key`.
         SendSignal(JobId) = Post "/jobs/{id}/signals", ChangeJobs, body: api::SignalRequest => api::JobAnswer;
+
+        /// Sends a signal to the unfinished job that has a unique key.
+        ///
+        /// If there is none, the request submits `job` under that key and signals it in one step, or fails with
+        /// `not_found`.
+        SignalByKey = Post "/signals", ChangeJobs, body: api::UniqueSignalRequest => api::UniqueSignalResponse;
 
         /// Returns a job's output, updated live while the job runs.
         #[openapi(reads_on_leader())]
@@ -107,7 +119,7 @@ endpoints! {
         /// Retries a job that has failed or was canceled.
         ///
         /// This route also lifts a hold and ends a delay, as `kick` does.
-        RetryJob(JobId) = Post "/jobs/{id}/retry", ChangeJobs, optional_body: api::Nothing => api::JobAnswer;
+        RetryJob(JobId) = Post "/jobs/{id}/retry", ChangeJobs, optional_body: api::RetryRequest => api::JobAnswer;
 
         /// Requeues a job that has failed, is on hold, is delayed or was canceled.
         KickJob(JobId) = Post "/jobs/{id}/kick", ChangeJobs, optional_body: api::Nothing => api::JobAnswer;
@@ -189,8 +201,8 @@ endpoints! {
 
         /// Lists the steps that the holder of a lease must replay.
         ///
-        /// A wait that ended after the grant is still listed as waiting.
-        ReplaySteps(JobId) = Get "/jobs/{id}/replay", Work, query: queries::LeasedPageQuery => api::StepPage;
+        /// Without `step_outcomes`, a wait that ended after the grant is still listed as waiting.
+        ReplaySteps(JobId) = Get "/jobs/{id}/replay", Work, query: queries::ReplayQuery => api::StepPage;
 
         /// Lists the results of a job's dependencies for the holder of its lease.
         ///

@@ -97,6 +97,8 @@ impl CauseDetails {
             | StateCause::DependencyFailed { id, .. } => self.id = Some(id.0),
             StateCause::IdempotencyKeyReused { name, .. }
             | StateCause::StepChanged { name }
+            | StateCause::NoStep { name }
+            | StateCause::NoUniqueJob { name }
             | StateCause::NoBatch { group: name }
             | StateCause::TokenExists { name }
             | StateCause::TokenRevoked { name }

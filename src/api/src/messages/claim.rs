@@ -12,7 +12,7 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::steps::StepPage;
+use super::steps::{FinalRunView, StepPage};
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
@@ -96,6 +96,11 @@ pub struct ClaimRequest {
     #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub steps: bool,
+    /// Like `steps`, for a worker that also supports abandoned steps, final runs and versions of the history. Requires
+    /// the capability `step_outcomes`.
+    #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
+    pub step_outcomes: bool,
     /// One stable ID for each GPU in `named_resources`, in the same order. Each grant then names its GPUs. Requires the
     /// capability `devices`, as does `gpu_jobs_only`.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::or_absent")]
@@ -196,7 +201,8 @@ impl ClaimRequest {
             largest_first: self.largest_first,
             start_rerunnable: self.start_rerunnable,
             instance: self.worker.instance.unwrap_or(0),
-            steps: self.steps,
+            steps: self.steps || self.step_outcomes,
+            step_outcomes: self.step_outcomes,
             gpu_ids: self.gpu_ids,
             gpu_jobs_only: self.gpu_jobs_only,
         })
@@ -273,6 +279,10 @@ pub struct Capabilities {
     pub steps: bool,
     /// A claim and a registration accept `gpu_ids`, and a claim accepts `gpu_jobs_only`.
     pub devices: bool,
+    /// A claim accepts `step_outcomes`.
+    pub step_outcomes: bool,
+    /// A line of `log` can have a `value`.
+    pub streams: bool,
 }
 
 impl Capabilities {
@@ -289,6 +299,8 @@ impl Capabilities {
             instances: rules.instances,
             steps: rules.workflows,
             devices: rules.devices,
+            step_outcomes: rules.step_outcomes,
+            streams: rules.streams,
         }
     }
 }
@@ -381,6 +393,15 @@ pub struct ClaimedSummary {
     /// The first page of the steps to replay. Absent if the op has no steps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<StepPage>,
+    /// Whether this run follows the protocol of step outcomes. Absent if false.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub step_outcomes: bool,
+    /// With `step_outcomes`: whether a failure or a loss of this attempt could end the job. Absent if false.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub last_attempt: bool,
+    /// Present if the steps without an outcome must fail with this cause instead of running.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub final_run: Option<FinalRunView>,
     /// The GPUs that the job must use, from the claim's `gpu_ids`. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gpus: Vec<Arc<str>>,

@@ -31,6 +31,9 @@ pub struct CancelRequest {
     pub kill: bool,
     /// Lets the running op finish first.
     pub after_op: bool,
+    /// Like `kill`, and also skips or stops the compensation of a workflow.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<schema::Text>"))]
     pub reason: Option<Box<str>>,
@@ -39,12 +42,25 @@ pub struct CancelRequest {
 impl CancelRequest {
     pub fn how(&self) -> Result<CancelHow, Refusal> {
         match (self.kill, self.after_op) {
+            (_, true) if self.force => Err(Refusal::invalid("after_op", "expected force or after_op, not both")),
+            _ if self.force => Ok(CancelHow::Force),
             (true, true) => Err(Refusal::invalid("after_op", "expected kill or after_op, not both")),
             (true, false) => Ok(CancelHow::Kill),
             (false, true) => Ok(CancelHow::AfterOp),
             (false, false) => Ok(CancelHow::Waiting),
         }
     }
+}
+
+/// The options of a retry. The body is optional.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Retry"))]
+pub struct RetryRequest {
+    /// Runs this step of a workflow again, and all steps that were recorded after it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<schema::Name>"))]
+    pub from_step: Option<Arc<str>>,
 }
 
 /// A new priority.

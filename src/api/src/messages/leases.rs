@@ -3,28 +3,26 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::LeaseState,
     command::{self, AttemptFacts, FinishReport, LeaseAction, LeaseActionModifier, ReleaseCause},
     cycles::reject_in_request as reject_cycles,
     fail_reason,
     ids::{JobId, LeaseId},
-    job::StopRequest,
     limits,
     refusal::Refusal,
+    workflow::RunReport,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::{
-    claim::{Capabilities, ClaimRequest, ClaimedJob},
-    steps::{StepSpec, to_new_steps},
-    stops::{StopCause, cancel_name, stop_cause},
+    claim::ClaimRequest,
+    log::{LogEntry, LogItem},
+    steps::{RunningStepSpec, StepSpec, StepVersion, to_new_steps},
     submit::decode_spec,
 };
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
-    error::ErrorBody,
     inferred_facts,
     json::{
         lossy_text,
@@ -53,8 +51,8 @@ pub struct LeasesRequest {
 /// The struct is flat because serde's tagged enums would copy every value first. [`LeaseItem::into_call`] checks which
 /// fields belong to the verb.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields, remote = "Self")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LeaseItem"))]
 pub struct LeaseItem {
     pub job: JobId,
     /// The lease ID from the claim.
@@ -73,8 +71,16 @@ pub struct LeaseItem {
     #[cfg_attr(test, schemars(range(max = u32::MAX)))]
     pub pid: Option<u32>,
     /// For touch and finish: lines for the job's log.
-    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::list_or_absent")]
+    #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schemars(skip))]
     pub log: Vec<LogEntry>,
+    /// For touch and finish: lines for the job's log, and values for its stream.
+    ///
+    /// A [`LogEntry`] cannot hold a value, so this field takes the place of `log` if there are any.
+    #[doc(hidden)]
+    #[serde(rename = "log", default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "object::list_or_absent")]
+    pub log_with_values: Vec<LogItem>,
     /// For touch and finish. An increasing number prevents duplicate lines when a call is retried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_seq: Option<u64>,
@@ -180,6 +186,42 @@ pub struct LeaseItem {
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
     #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
     pub failed_steps: Vec<Arc<str>>,
+    /// For record and suspend: the version of the steps that the worker has. Requires the capability `step_outcomes`,
+    /// as do the following fields.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    /// For record: replaces the list of running steps.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::optional_list")]
+    #[cfg_attr(test, schemars(length(max = limits::RUNNING_STEPS_MAX)))]
+    pub running: Option<Vec<RunningStepSpec>>,
+    /// For record and suspend: the number of steps that this run has called and that have an outcome.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reached: Option<u32>,
+    /// For record and suspend: a cancellation grants the job a final run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
+    pub compensate_on_cancel: bool,
+    /// For suspend: requeues the job immediately.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
+    pub resume: bool,
+    /// For a failure: the handler itself ended with this error, so the job needs no final run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
+    pub raised_by_handler: bool,
+}
+
+impl Serialize for LeaseItem {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for LeaseItem {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut item = Self::deserialize(deserializer)?;
+        if item.log_with_values.iter().all(LogItem::is_line) {
+            item.log = std::mem::take(&mut item.log_with_values).into_iter().map(LogItem::into_line).collect();
+        }
+        Ok(item)
+    }
 }
 
 /// Blocks a limit group, for example after an HTTP 429 response.
@@ -194,27 +236,7 @@ pub struct DelayLimit {
     pub delay_ms: u64,
 }
 
-/// A line for a job's log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct LogEntry {
-    /// Longer text is truncated.
-    #[serde(rename = "type", default = "message", deserialize_with = "lossy_text::deserialize")]
-    #[cfg_attr(test, schemars(length(max = limits::NAME_BYTES_MAX), transform = schema::truncated))]
-    pub kind: Box<str>,
-    /// Longer text is truncated.
-    #[serde(deserialize_with = "lossy_text::deserialize")]
-    #[cfg_attr(test, schemars(length(max = limits::LOG_LINE_BYTES_MAX), transform = schema::truncated))]
-    pub text: Box<str>,
-}
-
-/// The default type of a log line.
-fn message() -> Box<str> {
-    "message".into()
-}
-
-/// The inverse of [`LeaseItem::into_call`], except for `jobs` and `steps`, which stay as the worker wrote them.
+/// The inverse of [`LeaseItem::into_call`], except for jobs, steps and values, which stay as the worker wrote them.
 impl From<LeaseAction> for LeaseItem {
     fn from(action: LeaseAction) -> Self {
         match action {
@@ -254,6 +276,12 @@ impl From<LeaseAction> for LeaseItem {
             LeaseAction::Suspend(_) => Self { verb: "suspend".into(), ..Self::default() },
             LeaseAction::With(action, LeaseActionModifier::FailedSteps(failed_steps)) => {
                 Self { failed_steps, ..(*action).into() }
+            }
+            LeaseAction::With(action, LeaseActionModifier::Run(_) | LeaseActionModifier::Log { .. }) => {
+                (*action).into()
+            }
+            LeaseAction::With(action, LeaseActionModifier::RaisedByHandler) => {
+                Self { raised_by_handler: true, ..(*action).into() }
             }
             LeaseAction::With(action, LeaseActionModifier::Remove) => Self { remove: true, ..(*action).into() },
             LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
@@ -330,7 +358,7 @@ impl LeaseItem {
     pub fn into_call(mut self) -> Result<command::LeaseItem, Refusal> {
         self.check_fields()?;
         self.truncate_texts();
-        let (job, lease, modifiers) = (self.job, self.lease, self.take_modifiers());
+        let (job, lease, modifiers) = (self.job, self.lease, self.take_modifiers()?);
         let action = match &*self.verb {
             "start" => LeaseAction::Start { host: self.host, pid: self.pid },
             "touch" => LeaseAction::Touch {
@@ -388,13 +416,38 @@ impl LeaseItem {
         }
     }
 
-    fn take_modifiers(&mut self) -> impl Iterator<Item = LeaseActionModifier> + use<> {
+    /// Returns the modifiers, starting with those that must accompany the action directly.
+    fn take_modifiers(&mut self) -> Result<impl Iterator<Item = LeaseActionModifier> + use<>, Refusal> {
+        let run = self.take_run_report()?.map(|report| LeaseActionModifier::Run(Box::new(report)));
+        let raised = self.raised_by_handler.then_some(LeaseActionModifier::RaisedByHandler);
+        let log = self.take_log_with_values()?;
         let priority = self.priority.map(|priority| LeaseActionModifier::Priority(priority.into()));
         let delay = self.delay_limit.take();
         let delay = delay.map(|DelayLimit { name, delay_ms }| LeaseActionModifier::DelayLimit { name, delay_ms });
         let failed = Some(std::mem::take(&mut self.failed_steps)).filter(|names| !names.is_empty());
         let remove = self.remove.then_some(LeaseActionModifier::Remove);
-        [priority, remove, delay, failed.map(LeaseActionModifier::FailedSteps)].into_iter().flatten()
+        let failed = failed.map(LeaseActionModifier::FailedSteps);
+        Ok([run, raised, log, priority, remove, delay, failed].into_iter().flatten())
+    }
+
+    fn take_run_report(&mut self) -> Result<Option<RunReport>, Refusal> {
+        let report = RunReport {
+            known_change: self.since.as_deref().and_then(StepVersion::parse).map(|version| version.change),
+            running: self.running.take().map(|steps| steps.into_iter().map(Into::into).collect()),
+            reached: self.reached,
+            compensates_on_cancel: self.compensate_on_cancel,
+            resumes: self.resume,
+        };
+        report.check()?;
+        Ok((report != RunReport::default()).then_some(report))
+    }
+
+    fn take_log_with_values(&mut self) -> Result<Option<LeaseActionModifier>, Refusal> {
+        if self.log_with_values.is_empty() {
+            return Ok(None);
+        }
+        let entries = self.log_with_values.drain(..).map(LogItem::into_queue).collect::<Result<_, _>>()?;
+        Ok(Some(LeaseActionModifier::Log { entries, log_seq: self.log_seq.take() }))
     }
 
     fn finish(mut self) -> Result<LeaseAction, Refusal> {
@@ -450,11 +503,12 @@ impl LeaseItem {
         let (start, touch, finish) = (verb == "start", verb == "touch", verb == "finish");
         let success = finish && self.is_success();
         let failure = finish && !success;
+        let has_steps = verb == "record" || verb == "suspend";
         // For each field: its name, whether it is present, and whether the verb allows it.
         let fields = [
             ("host", self.host.is_some(), start),
             ("pid", self.pid.is_some(), start),
-            ("log", !self.log.is_empty(), touch || finish),
+            ("log", !self.log.is_empty() || !self.log_with_values.is_empty(), touch || finish),
             ("log_seq", self.log_seq.is_some(), touch || finish),
             ("progress", self.progress.is_some(), touch),
             ("checkpoint", self.checkpoint.is_some(), touch),
@@ -483,7 +537,13 @@ impl LeaseItem {
             ("worker_expired", self.worker_expired, finish),
             ("delay_limit", self.delay_limit.is_some(), failure || verb == "release"),
             ("cause", self.cause.is_some(), verb == "release"),
-            ("steps", !self.steps.is_empty(), verb == "record" || verb == "suspend"),
+            ("steps", !self.steps.is_empty(), has_steps),
+            ("since", self.since.is_some(), has_steps),
+            ("running", self.running.is_some(), has_steps),
+            ("reached", self.reached.is_some(), has_steps),
+            ("compensate_on_cancel", self.compensate_on_cancel, has_steps),
+            ("resume", self.resume, verb == "suspend"),
+            ("raised_by_handler", self.raised_by_handler, failure),
             ("failed_steps", !self.failed_steps.is_empty(), failure),
         ];
         match fields.into_iter().find(|(_, present, allowed)| *present && !allowed) {
@@ -498,59 +558,4 @@ impl LeaseItem {
 
 fn lines(log: Vec<LogEntry>) -> Vec<(Box<str>, Box<str>)> {
     log.into_iter().map(|line| (line.kind, line.text)).collect()
-}
-
-/// The results of lease calls.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct LeasesAnswer {
-    /// One result per item, in order.
-    pub results: Vec<LeaseResult>,
-    /// The jobs that the claim was granted, if the request had a claim.
-    #[serde(default)]
-    pub jobs: Vec<ClaimedJob>,
-    /// What the cluster supports.
-    #[serde(default)]
-    #[cfg_attr(test, schemars(transform = schema::optional))]
-    pub capabilities: Capabilities,
-}
-
-/// The result of one call.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct LeaseResult {
-    /// Whether the call was accepted. Otherwise, `error` has the cause.
-    pub ok: bool,
-    /// Whether the job must stop, and whether the worker can stop it gracefully.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(extend("enum" = ["none", "term", "kill"])))]
-    pub cancel: Option<Box<str>>,
-    /// Why the job must stop: `canceled` or `timeout`. Older nodes send only `cancel`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(with = "Option<String>"))]
-    pub stop: Option<StopCause>,
-    /// The remaining lease duration.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lease_ms: Option<u64>,
-    /// Why the job was rejected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<ErrorBody>,
-}
-
-impl From<Result<LeaseState, Refusal>> for LeaseResult {
-    fn from(result: Result<LeaseState, Refusal>) -> Self {
-        match result {
-            Ok(state) => {
-                let stop = state.cancel.map(StopRequest::Canceled).or(state.timed_out.then_some(StopRequest::Timeout));
-                Self {
-                    ok: true,
-                    cancel: Some(cancel_name(stop).into()),
-                    stop: stop.map(stop_cause),
-                    lease_ms: Some(state.lease_ms),
-                    error: None,
-                }
-            }
-            Err(refusal) => Self { error: Some(refusal.into()), ..Self::default() },
-        }
-    }
 }

@@ -1,6 +1,6 @@
-//! The steps of workflows as workers record them and as readers see them, and signals.
+//! The steps of workflows as workers record them and as readers see them.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
 use raftq_types::{
     command::BatchItem,
@@ -9,7 +9,7 @@ use raftq_types::{
     job::OnFailure,
     limits,
     refusal::Refusal,
-    workflow::{NewStep, NewSteps, Signal, StepAction, StepStatus, StepType},
+    workflow::{AnnouncedStep, ClosedStep, NewStep, NewSteps, StepAction, StepCause, StepStatus, StepType},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -35,11 +35,12 @@ pub struct StepSpec {
     /// For `run`: any JSON value of at most 2 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<Box<RawValue>>,
-    /// For `run`: the final error, instead of a result. Longer text is truncated.
+    /// The final error, instead of a result. For a wait, it requires the capability `step_outcomes`. Longer text is
+    /// truncated.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     #[cfg_attr(test, schemars(length(max = limits::TEXT_BYTES_MAX), transform = schema::truncated))]
     pub error: Option<Box<str>>,
-    /// For `run`: the run time.
+    /// For a step that ends with this call: the run time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(max = schema::NUMBER_MAX)))]
     pub wall_ms: Option<u64>,
@@ -58,6 +59,73 @@ pub struct StepSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
     pub timeout_ms: Option<u64>,
+    /// Gives up on the step, even if it has an outcome. Requires the capability `step_outcomes`, as do the following
+    /// fields.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
+    pub abandoned: bool,
+    /// For a `children` step that fails or is abandoned: the number of its jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = limits::JOBS_PER_REQUEST_MAX)))]
+    pub children: Option<u32>,
+    /// With `error`: the name of its class. Longer text is truncated.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
+    #[cfg_attr(test, schemars(length(max = limits::NAME_BYTES_MAX), transform = schema::truncated))]
+    pub error_type: Option<Box<str>>,
+    /// With `error` or `abandoned`: the cause, as a word. Longer text is truncated.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
+    #[cfg_attr(test, schemars(length(max = limits::NAME_BYTES_MAX), transform = schema::truncated))]
+    pub reason: Option<Box<str>>,
+    /// With `error`: any JSON value of at most 64 KiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<Box<RawValue>>,
+}
+
+/// A step that is running, or is about to start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RunningStepSpec {
+    #[cfg_attr(test, schemars(with = "schema::Name"))]
+    pub name: Arc<str>,
+    /// Replaces the job's retries during this step. A lost or interrupted attempt then uses one too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = limits::RETRIES_MAX)))]
+    pub retries: Option<u32>,
+}
+
+impl From<RunningStepSpec> for AnnouncedStep {
+    fn from(step: RunningStepSpec) -> Self {
+        Self { name: step.name, retries: step.retries }
+    }
+}
+
+/// A state of a job's history. Workers treat its text as opaque.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StepVersion {
+    /// A part of the cluster's ID. A restored cluster has a new ID, and its histories can diverge from the old ones.
+    pub cluster: u64,
+    pub generation: u32,
+    pub change: u32,
+}
+
+impl StepVersion {
+    pub fn parse(text: &str) -> Option<Self> {
+        let (cluster, rest) = text.split_once('-')?;
+        let (generation, change) = rest.split_once('-')?;
+        let cluster = u64::from_str_radix(cluster, 16).ok()?;
+        Some(Self { cluster, generation: generation.parse().ok()?, change: change.parse().ok()? })
+    }
+
+    /// Returns whether `later` is the same state, or a later state of the same history.
+    pub fn leads_to(self, later: Self) -> bool {
+        self.cluster == later.cluster && self.generation == later.generation && self.change <= later.change
+    }
+}
+
+impl fmt::Display for StepVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}-{}-{}", self.cluster, self.generation, self.change)
+    }
 }
 
 /// Converts the steps of a lease call to the core's type.
@@ -83,9 +151,18 @@ fn decode_child(raw: &RawValue) -> BatchItem {
 }
 
 impl StepSpec {
-    fn into_step(self) -> Result<NewStep, Refusal> {
+    fn into_step(mut self) -> Result<NewStep, Refusal> {
         self.check_fields()?;
+        self.error.iter_mut().for_each(|error| lossy_text::keep_start(error, limits::TEXT_BYTES_MAX));
+        let cause = self.take_cause()?;
+        let wall_ms = self.wall_ms.unwrap_or(0);
+        // Older feature levels can store only the plain error of a `run` step.
+        let is_plain_run = self.step_type == StepType::Run && cause == StepCause::default();
         let action = match self.step_type {
+            step_type if self.abandoned || (self.error.is_some() && !is_plain_run) => {
+                let children = self.children.unwrap_or(0);
+                StepAction::Close(Box::new(ClosedStep { step_type, children, wall_ms, error: self.error, cause }))
+            }
             StepType::Children => StepAction::Children { count: self.jobs.len() as u32 },
             StepType::Sleep => {
                 StepAction::Sleep { ms: self.ms.ok_or_else(|| Refusal::invalid("ms", "expected a duration"))? }
@@ -95,33 +172,45 @@ impl StepSpec {
                 timeout_ms: self.timeout_ms,
             },
             _ => {
-                let outcome = match self.error {
-                    Some(mut error) => {
-                        lossy_text::keep_start(&mut error, limits::TEXT_BYTES_MAX);
-                        Err(error)
-                    }
-                    None => Ok(validate_optional_json("result", self.result)?),
-                };
-                StepAction::Run { outcome, wall_ms: self.wall_ms.unwrap_or(0) }
+                let result = validate_optional_json("result", self.result)?;
+                StepAction::Run { outcome: self.error.map_or(Ok(result), Err), wall_ms }
             }
         };
         Ok(NewStep { name: self.name, action })
+    }
+
+    fn take_cause(&mut self) -> Result<StepCause, Refusal> {
+        for text in [&mut self.error_type, &mut self.reason].into_iter().flatten() {
+            lossy_text::keep_start(text, limits::NAME_BYTES_MAX);
+        }
+        let data = validate_optional_json("data", self.data.take())?;
+        Ok(StepCause { error_type: self.error_type.take(), reason: self.reason.take(), data })
     }
 
     fn check_fields(&self) -> Result<(), Refusal> {
         if self.result.is_some() && self.error.is_some() {
             return Err(Refusal::invalid("error", "expected a result or an error, not both"));
         }
+        let is_closed = self.abandoned || self.error.is_some();
+        let is_open = |step_type| self.step_type == step_type && !is_closed;
+        // For each field: its name, whether it is present, and whether the step allows it.
         let fields = [
-            ("result", self.result.is_some(), StepType::Run),
-            ("error", self.error.is_some(), StepType::Run),
-            ("wall_ms", self.wall_ms.is_some(), StepType::Run),
-            ("jobs", !self.jobs.is_empty(), StepType::Children),
-            ("ms", self.ms.is_some(), StepType::Sleep),
-            ("signal", self.signal.is_some(), StepType::Signal),
-            ("timeout_ms", self.timeout_ms.is_some(), StepType::Signal),
+            ("result", self.result.is_some(), is_open(StepType::Run)),
+            ("error", self.error.is_some(), !self.abandoned),
+            ("wall_ms", self.wall_ms.is_some(), is_closed || self.step_type == StepType::Run),
+            ("jobs", !self.jobs.is_empty(), is_open(StepType::Children)),
+            ("ms", self.ms.is_some(), is_open(StepType::Sleep)),
+            ("signal", self.signal.is_some(), is_open(StepType::Signal)),
+            ("timeout_ms", self.timeout_ms.is_some(), is_open(StepType::Signal)),
+            ("children", self.children.is_some(), is_closed && self.step_type == StepType::Children),
+            ("error_type", self.error_type.is_some(), self.error.is_some()),
+            ("reason", self.reason.is_some(), is_closed),
+            ("data", self.data.is_some(), self.error.is_some()),
         ];
-        match fields.into_iter().find(|(_, is_present, owner)| *is_present && *owner != self.step_type) {
+        match fields.into_iter().find(|(_, is_present, is_allowed)| *is_present && !is_allowed) {
+            Some((field, ..)) if is_closed => {
+                Err(Refusal::invalid(field, format!("a step that ends in this way does not accept {field}")))
+            }
             Some((field, ..)) => Err(Refusal::invalid(field, format!("a step of this type does not accept {field}"))),
             None => Ok(()),
         }
@@ -132,12 +221,28 @@ impl StepSpec {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StepPage {
-    /// In the order in which they were first recorded.
+    /// In the order in which they were first recorded, or with `since`, in which they last changed.
     pub steps: Vec<StepRecord>,
     /// By step, and then by index.
     pub children: Vec<ChildRecord>,
     /// The `after` parameter for the next page, or null after the last page.
     pub next: Option<String>,
+    /// On the last page for a worker with step outcomes: the `since` parameter for its next read or call.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// On the first page: `since` does not belong to this history, so the pages list all steps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reset: bool,
+    /// The read returned early, because a queue in `yield_to` has a job that is ready to run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub contended: bool,
+}
+
+/// Compares the JSON forms, because raw JSON values have no equality of their own.
+impl PartialEq for StepPage {
+    fn eq(&self, other: &Self) -> bool {
+        serde_json::to_vec(self).ok() == serde_json::to_vec(other).ok()
+    }
 }
 
 /// One step of a workflow.
@@ -156,9 +261,15 @@ pub struct StepRecord {
     /// The result of a `run` step, or the value of a signal. Absent if null.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<Box<RawValue>>,
-    /// The final error of a `run` step.
+    /// The error that the worker recorded, and its class, reason and data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Box<str>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error_type: Option<Box<str>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<Box<str>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<Box<RawValue>>,
     /// The number of jobs of a `children` step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub children: Option<u32>,
@@ -199,27 +310,12 @@ pub struct ChildRecord {
     pub run_ms: Option<u64>,
 }
 
-/// A message for a job's step that waits for it.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Signal"))]
-pub struct SignalRequest {
-    #[cfg_attr(test, schemars(with = "schema::Name"))]
-    pub name: Arc<str>,
-    /// Any JSON value of at most 2 MiB. The default is null.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub value: Option<Box<RawValue>>,
-    /// The job accepts only the first signal with this key, for as long as the job exists.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(length(min = 1, max = limits::NAME_BYTES_MAX)))]
-    pub key: Option<Box<str>>,
-}
-
-impl SignalRequest {
-    /// Converts the request to the core's type.
-    #[doc(hidden)]
-    pub fn into_queue(self) -> Result<Signal, Refusal> {
-        let signal = Signal { name: self.name, value: validate_optional_json("value", self.value)?, key: self.key };
-        signal.check().map(|()| signal)
-    }
+/// Why a workflow has no attempts left.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "FinalRun"))]
+pub struct FinalRunView {
+    /// The failure reason of the last attempt, such as `time` or `lost_contact`, or `canceled`.
+    pub reason: Box<str>,
+    /// One line that describes the cause.
+    pub error: Box<str>,
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     groups::GroupCountsView,
     job_status::{JobStatus, MaybeKnown},
+    steps::FinalRunView,
 };
 
 /// The most relevant steps of a job.
@@ -20,6 +21,52 @@ pub struct WorkflowSummary {
     pub steps: Vec<StepSummary>,
     /// The number of steps that are not listed.
     pub omitted: u32,
+    /// The steps that have started and have no outcome. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub running: Vec<RunningStepSummary>,
+    /// Present until the final run has recorded its cause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub final_run: Option<FinalRunView>,
+    /// Whether the job was canceled, and finishes when its compensation does. Omitted if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub compensating: bool,
+    /// Up to 100 names of signals that no step has consumed. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signals: Vec<StoredSignalSummary>,
+    /// The failed step whose stored failure a plain retry would only replay. A retry with `from_step` runs it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_failure: Option<String>,
+}
+
+/// A step that has started and has no outcome.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RunningStepSummary {
+    pub name: String,
+    pub status: RunningStepStatus,
+    /// When the worker reported the step.
+    pub started_at: WallMs,
+    /// The step's own retry limit.
+    pub retries: Option<u32>,
+}
+
+/// `retrying`: the step's attempt has ended, and it runs again. `interrupted`: the job has no attempts left, or was
+/// canceled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub enum RunningStepStatus {
+    Running,
+    Retrying,
+    Interrupted,
+}
+
+/// The stored signals with one name.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct StoredSignalSummary {
+    pub name: String,
+    pub count: u32,
 }
 
 /// A step with its most relevant children.
@@ -40,7 +87,7 @@ pub struct StepSummary {
     pub signal: Option<String>,
     /// The start of the result's JSON text, or of the signal's value.
     pub result_preview: Option<String>,
-    /// The start of a `run` step's final error.
+    /// The start of the error that the worker recorded.
     pub error: Option<String>,
     /// The number of children in each state. Null unless the type is `children`.
     pub counts: Option<GroupCountsView>,

@@ -44,6 +44,8 @@ const CAPABILITIES: Capabilities = Capabilities {
     instances: false,
     devices: false,
     steps: true,
+    step_outcomes: false,
+    streams: false,
 };
 
 /// The JSON text of a response, or an error.

@@ -67,7 +67,7 @@ impl Workflow {
         self.has_steps().then(|| StepPage {
             steps: steps.map(|step| step.record.clone()).collect(),
             children: children.map(|child| child.record.clone()).collect(),
-            next: None,
+            ..StepPage::default()
         })
     }
 

@@ -120,6 +120,10 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::Edit { id, edit } => commands::edit::edit(context, *id, edit, false),
         Command::EditNeeds { id, edit } => commands::edit::edit(context, *id, edit, true),
         Command::Signal { id, signal } => commands::workflow::signal::send(context, *id, signal),
+        Command::SignalByKey { unique, signal, job } => {
+            commands::workflow::signal::send_by_key(context, unique, signal, job.as_ref())
+        }
+        Command::RetryFrom { id, step } => commands::workflow::retry_from::retry_from(context, *id, step),
         Command::EndBatch { group } => commands::batch::end(context, group),
         Command::StartBatch { group, sender, only_for_run } => {
             commands::batch::start(context, group, *sender, *only_for_run)

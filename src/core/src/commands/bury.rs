@@ -55,8 +55,8 @@ pub fn bury_leased(context: &mut ApplyContext, target: AuthorizedJob, reason: Op
         }
         let canceling = is_canceling(job);
         let lease = job.end_lease(LeaseEnd::Buried, writer.clocks.wall);
-        if canceling || lease.cancel_after {
-            job.cancel_rest(writer.clocks.wall);
+        if canceling || lease.cancel_after || job.is_compensating() {
+            job.cancel_or_compensate(writer.clocks.wall);
         } else {
             job.wait.suspend(Suspension::Failed);
         }

@@ -7,6 +7,7 @@ use raftq_types::{
     ids::JobId,
     job::{CancelSignal, Job, LeaseEnd, OpStatus, Status},
     refusal::Refusal,
+    workflow::Compensation,
 };
 
 use crate::{
@@ -27,6 +28,10 @@ pub fn cancel_one(
     let found = context.find_authorized(id)?;
     let target = found.authorized();
     let status = found.require_live()?.status();
+    let how = if how == CancelHow::Force { skip_compensation(context, target) } else { how };
+    if is_compensation_due(&context.state.live[&id]) {
+        return Ok(context.brief(id, false));
+    }
     if how != CancelHow::Waiting || recall::can_recall(context, id) {
         orphans::confirm_cancellation(context, id);
     }
@@ -52,12 +57,27 @@ pub fn cancel_one(
     Ok(context.brief(id, changed))
 }
 
+/// Returns how the cancellation continues.
+fn skip_compensation(context: &mut ApplyContext, target: AuthorizedJob) -> CancelHow {
+    context.change_silently(target, |job, _| job.update_step_state(|state| state.compensation = Compensation::Off));
+    CancelHow::Kill
+}
+
+/// Returns whether the job has already been canceled, and compensates now or once its run has stopped.
+fn is_compensation_due(job: &Job) -> bool {
+    job.is_compensating() || (job.compensation() == Compensation::OnCancel && job.status() == Status::Canceling)
+}
+
 fn cancel_waiting(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
     let who = context.principal.clone();
     let had_failed = context.live_job(target.id()).is_some_and(Job::awaits_retry);
     let queue = context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
-        job.cancel_rest(writer.clocks.wall);
+        match had_failed {
+            // The handler has already ended, so no step is left to fail.
+            true => job.cancel_rest(writer.clocks.wall),
+            false => job.cancel_or_compensate(writer.clocks.wall),
+        }
         job.shape.queue.clone()
     });
     // Discarding a failed job does not remove the failure from the totals.
@@ -72,7 +92,7 @@ fn cancel_reserved(context: &mut ApplyContext, target: AuthorizedJob, reason: Op
     let lease = context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         let lease = job.end_lease(LeaseEnd::Canceled, writer.clocks.wall);
-        job.cancel_rest(writer.clocks.wall);
+        job.cancel_or_compensate(writer.clocks.wall);
         lease.id
     });
     context.emit(Effect::LeaseEnded { job: target.id(), lease, expired: false });
@@ -86,7 +106,7 @@ fn cancel_running(
 ) -> Result<bool, Refusal> {
     match how {
         CancelHow::Waiting => Err(Refusal::NotCancelable { status: Status::Running }),
-        CancelHow::Kill => {
+        CancelHow::Kill | CancelHow::Force => {
             request_stop(context, target, CancelSignal::Term, reason);
             Ok(true)
         }

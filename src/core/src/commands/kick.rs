@@ -89,7 +89,7 @@ fn dependency_ids(context: &ApplyContext, id: JobId) -> impl DoubleEndedIterator
     deps.into_iter().filter(|dep| dep.group_position().is_none()).map(|dep| dep.on)
 }
 
-fn kick_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
+pub(super) fn kick_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
     let is_together = context.state.rules().retry_in_dependency_order;
     let found = context.find_authorized(id)?;
     let target = found.authorized();

@@ -2,14 +2,16 @@
 
 use raftq_types::{
     command::FinishReport,
+    fail_reason,
     ids::{ClusterMs, JobId, WallMs},
-    job::{Attempt, Job, LogLine, NotBefore, OnFailure, PRECEDING_OP, Reason, Suspension, WaitState},
+    job::{Attempt, Job, NotBefore, OnFailure, PRECEDING_OP, Reason, Suspension, WaitState},
     limits::{self, OUTPUT_OMITTED},
     refusal::{Refusal, StateCause},
+    workflow::FinalRun,
 };
 
 use crate::{
-    context::writer::JobRowWriter,
+    context::{job_log, writer::JobRowWriter},
     rows::{Row, RowKey},
 };
 
@@ -64,7 +66,7 @@ fn put(job: &mut Job, writer: &mut JobRowWriter, op: usize, mut attempt: Attempt
         evict_attempt(job, writer, &key);
     }
     fit_outputs(job, &mut attempt);
-    drop_lines(job, writer);
+    job_log::drop_oldest(job, writer);
     job.ops[op].runs_mut().recorded = recorded.wrapping_add(1);
     writer.buffer_attempt(key, Box::new(attempt));
 }
@@ -116,7 +118,7 @@ pub fn spec_fits_size_limit(job: &Job, bytes: usize) -> bool {
 /// the spec fits.
 pub fn set_spec_bytes(job: &mut Job, writer: &mut JobRowWriter, bytes: usize) {
     job.spec_bytes = u32::try_from(bytes).expect("the size of a spec was checked");
-    drop_lines(job, writer);
+    job_log::drop_oldest(job, writer);
 }
 
 /// Adds results and outputs to the job's size. The caller must have checked that they fit. Recording the attempt drops
@@ -124,40 +126,6 @@ pub fn set_spec_bytes(job: &mut Job, writer: &mut JobRowWriter, bytes: usize) {
 pub fn add_output_bytes(job: &mut Job, bytes: u64) {
     if bytes > 0 {
         job.extras_mut().output_bytes += u32::try_from(bytes).expect("the job had room for it");
-    }
-}
-
-/// Appends lines of this op to the job's log.
-pub fn append_log(job: &mut Job, writer: &mut JobRowWriter, op: usize, lines: &[(Box<str>, Box<str>)]) {
-    for (kind, text) in lines {
-        let line = LogLine { op: op as u32, at: writer.clocks.wall, kind: kind.clone(), text: text.clone() };
-        let (id, more) = (job.id, job.extras_mut());
-        more.log_serial += 1;
-        more.log_bytes = more.log_bytes.saturating_add(line_bytes(&line));
-        writer.changes.put(RowKey::Log(id, more.log_serial), Row::Log(line));
-    }
-    if !lines.is_empty() {
-        drop_lines(job, writer);
-    }
-}
-
-fn line_bytes(line: &LogLine) -> u32 {
-    (line.kind.len() + line.text.len() + 16) as u32
-}
-
-/// Drops the oldest log lines until the job is within its size limit.
-fn drop_lines(job: &mut Job, writer: &mut JobRowWriter) {
-    let others = u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes);
-    while others + u64::from(job.extras().log_bytes) > limits::JOB_TOTAL_BYTES_MAX {
-        let (id, more) = (job.id, job.extras_mut());
-        if more.log_dropped == more.log_serial {
-            return;
-        }
-        more.log_dropped += 1;
-        let key = RowKey::Log(id, more.log_dropped);
-        let Some(Row::Log(line)) = writer.read(&key) else { panic!("a log has no gaps between dropped and newest") };
-        more.log_bytes = more.log_bytes.saturating_sub(line_bytes(&line));
-        writer.changes.delete(key);
     }
 }
 
@@ -169,13 +137,32 @@ pub fn append_reason(job: &mut Job, writer: &mut JobRowWriter, source: &str, tex
     more.reasons = more.reasons.wrapping_add(1);
 }
 
-/// Buries or fails a job whose op will not be retried, according to the job's policy.
+/// Buries or fails a job whose op will not be retried, according to the job's policy. A job that was compensating
+/// finishes as canceled instead.
 pub fn give_up(job: &mut Job, writer: &mut JobRowWriter) {
+    if job.is_compensating() {
+        return job.cancel_rest(writer.clocks.wall);
+    }
+    // A final run that has recorded nothing must not hide why the job ran out of attempts.
+    if let Some(cause) = job.final_run().cloned() {
+        job.step_state_mut().final_run = None;
+        record_without_lease(job, writer, job.current(), &cause.reason, cause.error.as_deref());
+    }
     writer.give_up();
     match job.policy.on_failure.action() {
         OnFailure::Bury => job.wait.suspend(Suspension::Failed),
         OnFailure::Error => fail(job, writer),
     }
+}
+
+/// Handles a job whose attempts are used up. A workflow first gets a final run.
+pub fn run_out_of_attempts(job: &mut Job, writer: &mut JobRowWriter) {
+    if !job.has_earned_final_run() {
+        return give_up(job, writer);
+    }
+    let (_, attempt) = writer.attempt.as_ref().expect("the last attempt was just recorded");
+    let reason = attempt.fail_reason.clone().unwrap_or_else(|| fail_reason::OTHER.into());
+    job.step_state_mut().begin_final_run(FinalRun { reason, error: attempt.error.clone() });
 }
 
 /// Suspends a waiting job. Before feature level 11, a job stores only one fact, so this erases its start time.
@@ -200,16 +187,26 @@ const LONG_RUN_MS: u64 = 86_400_000;
 /// Counts a lost attempt of the current op, whose lease has already been removed. Requeues the job or applies its
 /// failure policy (docs/guides/retries.md, Lost workers).
 pub fn record_loss(job: &mut Job, writer: &mut JobRowWriter) {
-    let limit = job.policy.lost_limit;
     let runs = job.current_op_mut().runs_mut();
     let ran_ms = runs.exec_at.time().map_or(0, |since| writer.clocks.wall.0.saturating_sub(since.0));
     // A job that crashes its workers does so sooner. The reset applies since feature level 7.
     let begins_anew = writer.rules.long_runs_reset_losses && ran_ms >= LONG_RUN_MS;
     runs.lost = if begins_anew { 1 } else { runs.lost.saturating_add(1) };
-    if job.policy.rerun_on_loss && job.current_op().runs().lost <= limit {
-        return;
+    if !job.policy.rerun_on_loss || !absorb_loss(job) {
+        run_out_of_attempts(job, writer);
     }
-    give_up(job, writer);
+}
+
+/// Returns whether the job's limits allow another attempt after a loss. A step with its own limit pays with a retry.
+fn absorb_loss(job: &mut Job) -> bool {
+    if job.final_run().is_none() && job.step_retries().is_none() {
+        return job.current_op().runs().lost <= job.policy.lost_limit;
+    }
+    let limit = job.retry_limit();
+    let runs = job.current_op_mut().runs_mut();
+    let has_retries = runs.retries_used < limit;
+    runs.retries_used += u32::from(has_retries);
+    has_retries
 }
 
 /// Delays the job by `delay_ms`. A delay of 0 makes the job ready.

@@ -98,6 +98,10 @@ pub fn deletion_cost(job: &Job) -> Cost {
     let extras = job.extras();
     let bytes = u64::from(job.spec_bytes) + u64::from(extras.output_bytes) + u64::from(extras.log_bytes);
     let log_lines = extras.log_serial - extras.log_dropped;
-    let workflow = job.workflow().map(|workflow| Cost { rows: workflow.estimated_rows(), bytes: workflow.bytes });
+    let changes = job.step_state().map_or(0, |state| state.changes);
+    let workflow = job.workflow().map(|workflow| Cost {
+        rows: workflow.estimated_rows() + u64::from(changes.min(workflow.steps)),
+        bytes: workflow.bytes,
+    });
     Cost { rows: log_lines, bytes } + workflow.unwrap_or_default()
 }

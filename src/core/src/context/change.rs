@@ -46,7 +46,10 @@ impl ApplyContext<'_> {
         let (was, held, shape) = (job.status(), job.lease().is_some(), job.shape.clone());
         let reserved_worker = job.reservation().map(|reservation| reservation.worker.is_some());
         let (lease, unchanged_since) = (job.lease().map(|lease| lease.id), job.changed_at);
+        let was_compensating = job.is_compensating();
         let answer = edit(job, &mut writer);
+        let begins_compensation = job.is_compensating() && !was_compensating;
+        let kills_children = job.workflow().is_some_and(|workflow| workflow.kills_children);
         job.end_if_superseded(self.clocks.wall);
         if writer.rules.lost_jobs_are_isolated {
             job.update_shape();
@@ -99,6 +102,9 @@ impl ApplyContext<'_> {
             self.wake_all();
         } else if reserved_worker.is_some() {
             shape.limits.iter().for_each(|limit| self.wake_limit(limit));
+        }
+        if begins_compensation {
+            self.cancel_waits(id, kills_children);
         }
         if let Some(max_fails) = failure_limit {
             self.check_failure_limit(id, max_fails);

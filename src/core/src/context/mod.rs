@@ -14,6 +14,7 @@ mod change;
 mod cleanup;
 pub mod counts;
 mod groups;
+pub mod job_log;
 mod legacy;
 pub mod notices;
 mod observe;

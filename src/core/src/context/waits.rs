@@ -3,7 +3,7 @@
 use raftq_types::{
     command::CancelHow,
     ids::JobId,
-    job::Json,
+    job::{Job, Json},
     workflow::{Step, StepStatus},
 };
 
@@ -21,28 +21,41 @@ impl ApplyContext<'_> {
     pub fn end_wait(&mut self, id: StepId, status: StepStatus, result: Option<Json>) {
         self.state.waits.remove(&mut self.state.changes, id);
         let mut step = self.read_step(id);
-        let order = self.change(AuthorizedJob::system(id.job), |job, _| {
+        self.change(AuthorizedJob::system(id.job), |job, writer| {
             let workflow = job.workflow_mut();
-            (workflow.has_news, workflow.is_suspended) = (true, false);
-            workflow.next_order(step.step_type)
+            workflow.has_news = true;
+            workflow.is_suspended = false;
+            step.status = status;
+            step.order = Some(job.next_order(step.step_type));
+            step.result = result;
+            step.ended_at = Some(writer.clocks.wall);
+            writer.put_step(job, id, step);
+            job.restart_time_limit(writer.clocks.cluster);
         });
-        (step.status, step.order, step.result, step.ended_at) = (status, Some(order), result, Some(self.wall()));
-        self.state.changes.put(id.key(), Row::Step(step));
     }
 
-    /// Cancels the open waits of a job or op that has ended, and schedules the cancellation of the children that those
-    /// steps created.
+    /// Removes an open wait without an outcome, and schedules the cancellation of the children that its step created.
+    pub fn close_wait(&mut self, id: StepId, how: CancelHow) {
+        let children = self.state.waits.remove(&mut self.state.changes, id);
+        for child in children.into_iter().filter(|child| child.is_owned) {
+            self.state.waits.add_orphan(&mut self.state.changes, child.id, how);
+        }
+    }
+
+    /// Cancels the open waits of a job or op that has ended, or of a job that begins to compensate.
     pub fn cancel_waits(&mut self, id: JobId, kills_children: bool) {
         let how = if kills_children { CancelHow::Kill } else { CancelHow::AfterOp };
         let open: Vec<StepId> = self.state.waits.of_job(id).map(|(id, _)| id).collect();
         for id in open {
-            let children = self.state.waits.remove(&mut self.state.changes, id);
-            for child in children.into_iter().filter(|child| child.is_owned) {
-                self.state.waits.add_orphan(&mut self.state.changes, child.id, how);
-            }
+            self.close_wait(id, how);
             let mut step = self.read_step(id);
             (step.status, step.ended_at) = (StepStatus::Canceled, Some(self.wall()));
-            self.state.changes.put(id.key(), Row::Step(step));
+            // In all other cases, the next run starts a new generation of the history, and reads it in full.
+            if self.live_job(id.job).is_some_and(Job::is_compensating) {
+                self.change_silently(AuthorizedJob::system(id.job), |job, writer| writer.put_step(job, id, step));
+            } else {
+                self.state.changes.put(id.key(), Row::Step(step));
+            }
         }
     }
 

@@ -7,9 +7,19 @@
 //!   anything else                                in a separate row (`Attempt`)
 //! ```
 
-use raftq_types::{command::EntryClocks, fail_reason, feature_level::Rules, ids::LeaseId, job::Attempt};
+use raftq_types::{
+    command::EntryClocks,
+    fail_reason,
+    feature_level::Rules,
+    ids::LeaseId,
+    job::{Attempt, Job},
+    workflow::Step,
+};
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader};
+use crate::rows::{
+    Row, RowChanges, RowKey, RowReader,
+    workflow::{StepId, change_key},
+};
 
 /// An attempt and the key under which it is stored as a separate row.
 pub type PendingAttempt = (RowKey, Box<Attempt>);
@@ -46,6 +56,20 @@ impl<'a> JobRowWriter<'a> {
     pub fn give_up(&mut self) {
         let newest = self.attempt.as_ref().and_then(|(_, attempt)| attempt.fail_reason.as_deref());
         self.given_up = newest.map(fail_reason::terminal_category);
+    }
+
+    /// Stores a step, and numbers the change so that a worker can read only the steps that have changed.
+    pub fn put_step(&mut self, job: &mut Job, id: StepId, mut step: Box<Step>) {
+        if self.rules.step_outcomes {
+            if step.change > 0 {
+                self.changes.delete(change_key(id.job, step.change));
+            }
+            let state = job.step_state_mut();
+            state.changes += 1;
+            step.change = state.changes;
+            self.changes.put(change_key(id.job, step.change), Row::Count(id.position.into()));
+        }
+        self.changes.put(id.key(), Row::Step(step));
     }
 
     pub fn read(&self, key: &RowKey) -> Option<Row> {

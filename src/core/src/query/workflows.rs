@@ -5,6 +5,11 @@ use raftq_types::{ids::JobId, workflow::Child};
 use crate::state::State;
 
 impl State {
+    /// Returns whether the queue has a job that could use the slot of a run that is only waiting.
+    pub fn has_ready_jobs(&self, queue: &str) -> bool {
+        !self.is_paused(queue) && self.indexes.ready(queue).next().is_some()
+    }
+
     /// Returns the unfinished jobs that this job's steps wait for.
     pub fn awaited_children(&self, id: JobId) -> impl Iterator<Item = Child> {
         self.waits.children_of(id)

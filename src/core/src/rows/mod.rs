@@ -37,6 +37,7 @@ use raftq_types::{
     notice::FailureNotice,
     schedule::{Schedule, TakenSpan},
     settings::{ClusterPolicy, Drain, Pool},
+    stream::StreamEvent,
     template::SubmittedAt,
     totals::Ends,
     workflow::{Child, ChildOutcome, Step},
@@ -169,6 +170,10 @@ pub enum Row {
     FailedKeys(Vec<(JobId, batches::Membership)>),
     /// The run that owns a declared batch, if any.
     DeclaredBatch(Option<batches::ScheduleRun>),
+    /// Like [`Row::Log`], for an entry that belongs to the job's stream.
+    StreamEvent(Box<StreamEvent>),
+    /// The name of stored signals, whose other keys contain only its hash.
+    SignalName(Arc<str>),
 }
 
 /// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.

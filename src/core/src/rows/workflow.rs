@@ -22,6 +22,8 @@ const SIGNAL_QUEUES: u32 = 4;
 const SIGNAL_KEYS: u32 = 5;
 const SHARED_RESULTS: u32 = 6;
 const PARENT_STOPS: u32 = 7;
+const CHANGES: u32 = 8;
+const SIGNAL_NAMES: u32 = 9;
 
 /// A step, by its position among the steps of its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +79,16 @@ pub fn signal_queue_key(job: JobId, name: &str) -> RowKey {
     RowKey::Workflow(job, SIGNAL_QUEUES, hash(name, 0))
 }
 
+/// The key of a [`Row::SignalName`], which exists while signals with this name are stored.
+pub fn signal_name_key(job: JobId, name: &str) -> RowKey {
+    RowKey::Workflow(job, SIGNAL_NAMES, hash(name, 0))
+}
+
+/// The key of a [`Row::Count`] with the position of the step whose latest change has this number.
+pub fn change_key(job: JobId, change: u32) -> RowKey {
+    RowKey::Workflow(job, CHANGES, change.into())
+}
+
 /// The key of a [`Row::Mark`] for a deduplication key that the job has received.
 pub fn received_key(job: JobId, key: &str) -> RowKey {
     RowKey::Workflow(job, SIGNAL_KEYS, hash(key, 0))
@@ -112,6 +124,29 @@ pub fn read_step(rows: &dyn RowReader, id: StepId) -> Option<Box<Step>> {
 pub fn scan_steps(rows: &dyn RowReader, from: StepId, mut each: impl FnMut(u32, Step) -> bool) {
     rows.scan(&from.key(), &mut |key, row| match (key, row) {
         (RowKey::Workflow(job, STEPS, position), Row::Step(step)) if job == from.job => each(position as u32, *step),
+        _ => false,
+    });
+}
+
+/// Visits the steps whose latest change has at least the number `from`, until `each` returns false. `each` receives that
+/// number and the step's position.
+pub fn scan_changes(rows: &dyn RowReader, job: JobId, from: u32, mut each: impl FnMut(u32, u32) -> bool) {
+    rows.scan(&change_key(job, from), &mut |key, row| match (key, row) {
+        (RowKey::Workflow(of, CHANGES, change), Row::Count(position)) if of == job => {
+            each(change as u32, position as u32)
+        }
+        _ => false,
+    });
+}
+
+/// Visits the names of a job's stored signals in no particular order, with the number of those signals, until `each`
+/// returns false.
+pub fn scan_stored_signals(rows: &dyn RowReader, job: JobId, mut each: impl FnMut(Arc<str>, u32) -> bool) {
+    rows.scan(&RowKey::Workflow(job, SIGNAL_NAMES, 0), &mut |key, row| match (key, row) {
+        (RowKey::Workflow(of, SIGNAL_NAMES, _), Row::SignalName(name)) if of == job => {
+            let Some(Row::SignalQueue(oldest, next)) = rows.get(&signal_queue_key(job, &name)) else { return true };
+            each(name, next.wrapping_sub(oldest))
+        }
         _ => false,
     });
 }

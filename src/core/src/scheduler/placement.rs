@@ -140,6 +140,7 @@ pub fn claim_accepts(claim: &Claim, kind: &Arc<str>, shape: &JobShape) -> bool {
     claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(kind))
         && claim.resource_groups.as_ref().is_none_or(is_in)
         && (claim.steps || !shape.has_steps)
+        && (claim.step_outcomes || !shape.needs_outcome_worker)
         && (!claim.gpu_jobs_only || shape.resources.contains_key(GPU))
 }
 

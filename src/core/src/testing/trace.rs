@@ -31,6 +31,9 @@ pub fn format_applied(applied: &ApplyResult) -> String {
 fn answer(text: &mut String, answer: &CommandResponse) {
     match answer {
         CommandResponse::Evicted { removed, jobs } => drop(writeln!(text, "evicted: removed {removed}, jobs {jobs:?}")),
+        CommandResponse::Signaled { id, created, changed } => {
+            line(text, Ok(format!("signaled job {id}, created {created}, changed {changed}")));
+        }
         CommandResponse::Done => text.push_str("done\n"),
         CommandResponse::Refused(refusal) => line(text, Err(refusal)),
         CommandResponse::Submitted(results) => each(text, results, submitted),

@@ -18,7 +18,10 @@ use super::{
     fast_routes::FastRoute,
     handlers::{
         admin::{backfill, backup, cluster, limits, policy, recover, schedules, settings, test_clock, tokens},
-        jobs::{actions, archive, bulk, edit, graph, list, output_upload, read, rerun, results, steps, wait, why},
+        jobs::{
+            actions, archive, bulk, edit, graph, list, output_upload, read, replay, rerun, results, steps,
+            value_stream, wait, why,
+        },
         monitoring::{activity, events, failures, groups, health, probes, stats},
         openapi, stream, ui,
         workers::{self, demand},
@@ -57,12 +60,14 @@ fn job_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::SummarizeSteps, _>(steps::summary)
         .route::<api::ListDependencies, _>(results::dependencies)
         .route::<api::SendSignal, _>(steps::signal)
+        .route::<api::SignalByKey, _>(steps::signal_by_key)
+        .unchecked_route(api::ReadStream::ROUTE, value_stream::read)
         .route::<api::ShowOutput, _>(read::output)
         .route::<api::ReadStdout, _>(stream::stdout)
         .route::<api::ReadStderr, _>(stream::stderr)
         .route::<api::WaitJob, _>(wait::wait)
         .route::<api::CancelJob, _>(actions::cancel)
-        .route::<api::RetryJob, _>(actions::kick)
+        .route::<api::RetryJob, _>(actions::retry)
         .route::<api::KickJob, _>(actions::kick)
         .route::<api::RerunJob, _>(rerun::rerun)
         .route::<api::ArchiveJob, _>(actions::archive)
@@ -81,7 +86,7 @@ fn worker_routes(router: GuardedRouter) -> GuardedRouter {
     router
         .route::<api::KeepStdout, _>(output_upload::stdout)
         .route::<api::KeepStderr, _>(output_upload::stderr)
-        .route::<api::ReplaySteps, _>(steps::replay)
+        .route::<api::ReplaySteps, _>(replay::replay)
         .route::<api::ListInputs, _>(results::inputs)
         .route::<api::WithdrawOffers, _>(workers::claim::withdraw)
         .route::<api::WatchStops, _>(workers::stops::watch)

@@ -13,7 +13,7 @@
 
 mod claims;
 mod event_log;
-mod jobs;
+mod keyed;
 mod lost_leases;
 mod restart;
 
@@ -36,15 +36,17 @@ use tokio_util::sync::CancellationToken;
 
 pub use claims::{ClaimQueue, Offer, QueuedClaim, SharedAttempt, WakeReason};
 pub use event_log::{Event, EventLog, EventPosition, EventSubject, PositionTooOld};
-pub use jobs::JobWaiters;
+pub use keyed::{KeyedWaiter, KeyedWaiters};
 pub use restart::ShutdownRecorder;
 
 use raftq_raft::{AppliedBatch, Consistency, Node, RaftRole};
-use raftq_types::applied::Effect;
+use raftq_types::{applied::Effect, ids::JobId};
 
 #[derive(Default)]
 pub struct Waiters {
-    pub jobs: JobWaiters,
+    pub jobs: KeyedWaiters<JobId>,
+    /// The workflow runs that give up their slot when one of these queues has a ready job.
+    pub ready_queues: KeyedWaiters<Arc<str>>,
     pub claims: ClaimQueue,
     /// Changes when any worker may have a new stop request. That is rare, so all watchers then check their own jobs.
     pub stops: watch::Sender<()>,
@@ -148,8 +150,11 @@ fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
     let (mut have_settings_changed, mut has_stops) = (false, false);
     for effect in batch.entries.iter().flat_map(|entry| &entry.effects) {
         match effect {
-            Effect::Changed { job, .. } | Effect::Removed { job, .. } => waiters.jobs.wake(*job),
-            Effect::Ready { queue } => waiters.claims.record_change(queue, batch.index),
+            Effect::Changed { job, .. } | Effect::Removed { job, .. } => waiters.jobs.wake(job),
+            Effect::Ready { queue } => {
+                waiters.claims.record_change(queue, batch.index);
+                waiters.ready_queues.wake(queue);
+            }
             Effect::SettingsChanged => have_settings_changed = true,
             Effect::Stop { .. } | Effect::Recall { .. } => has_stops = true,
             Effect::Posted { .. }

@@ -8,7 +8,10 @@ use std::{slice, sync::Arc};
 use super::workflow::NewSteps;
 use crate::{
     access::{AuthMode, Role, permissions::AccessAction},
-    command::{Claim, Command, LeaseAction, LeaseItem, PolicyChange, ScheduleChange, TokenChange, WorkerChange},
+    command::{
+        CancelHow, Claim, Command, LeaseAction, LeaseActionModifier, LeaseItem, NewLogEntry, PolicyChange,
+        ScheduleChange, TokenChange, WorkerChange,
+    },
     feature_level::Rules,
     job::workflow::value_bytes,
 };
@@ -69,8 +72,14 @@ impl Command {
             Self::Leases { items, claim } => leases_facts(items, claim.as_ref()),
             Self::Worker(change) => change.facts(),
 
+            Self::Cancel { how: CancelHow::Force, .. } => {
+                facts("cancel", ChangeJobs, Negligible).requires(|rules| rules.step_outcomes, "force")
+            }
             Self::Cancel { .. } => facts("cancel", ChangeJobs, Negligible),
             Self::Kick { .. } => facts("kick", ChangeJobs, Small),
+            Self::RetryFrom { .. } => {
+                facts("kick", ChangeJobs, Small).requires(|rules| rules.step_outcomes, "from_step")
+            }
             Self::Bury { .. } => facts("bury", ChangeJobs, Negligible),
             Self::Priority { .. } => facts("priority", ChangeJobs, Negligible),
             Self::Archive { .. } => facts("archive", ChangeJobs, Negligible),
@@ -83,6 +92,10 @@ impl Command {
             Self::Signal { signal, .. } => {
                 let disk = payload_class(value_bytes(signal.value.as_ref()));
                 facts("signal", ChangeJobs, disk).requires(|rules| rules.workflows, "a signal")
+            }
+            Self::SignalByKey { signal, job, .. } => {
+                let disk = if job.is_some() { Large } else { payload_class(value_bytes(signal.value.as_ref())) };
+                facts("signal", ChangeJobs, disk).requires(|rules| rules.step_outcomes, "a signal by unique key")
             }
             Self::EndBatch { .. } => {
                 facts("reset", ChangeJobs, Negligible).requires(|rules| rules.batches, "resetting a group")
@@ -158,6 +171,11 @@ impl LeaseAction {
             }
             Self::Failure { .. } => DiskClass::Small,
             Self::Record(new) | Self::Suspend(new) => steps_class(new),
+            Self::With(action, LeaseActionModifier::Log { entries, .. })
+                if entries.iter().map(NewLogEntry::bytes).sum::<u64>() > SMALL_PAYLOAD_BYTES_MAX =>
+            {
+                action.disk_class().max(DiskClass::Small)
+            }
             Self::With(action, _) => action.disk_class(),
         }
     }

@@ -3,7 +3,7 @@
 use crate::{
     command::{
         AttemptFacts, BatchItem, Claim, ClaimTarget, Command, LeaseAction, LeaseActionModifier, ScheduleChange,
-        WorkerChange,
+        WorkerChange, workflow::StepAction,
     },
     feature_level::{FeatureLevel, Rules},
     job::Spec,
@@ -95,6 +95,7 @@ impl Command {
                 claim.as_ref().map_or(Ok(()), |claim| claim.check_level(rules))
             }
             Self::Schedule(ScheduleChange::Put { definition, .. }) => definition.spec.check_level(level),
+            Self::SignalByKey { job: Some(spec), .. } => spec.check_level(level),
             Self::Chunk { command, .. }
             | Self::IfVersion { command, .. }
             | Self::As(_, command)
@@ -108,6 +109,7 @@ impl Claim {
     fn downgrade(&mut self, rules: &Rules) {
         self.start_rerunnable &= rules.offers;
         self.steps &= rules.workflows;
+        self.step_outcomes &= rules.step_outcomes;
         if !rules.backfilling {
             self.rivals = Vec::new();
         }
@@ -157,10 +159,17 @@ impl LeaseAction {
                     LeaseActionModifier::Priority(_) => require(rules.lease_modifiers, "priority"),
                     LeaseActionModifier::DelayLimit { .. } => require(rules.rate_limits, "delay_limit"),
                     LeaseActionModifier::FailedSteps(_) => require(rules.workflows, "failed_steps"),
+                    LeaseActionModifier::Run(_) => require(rules.step_outcomes, "step outcomes"),
+                    LeaseActionModifier::RaisedByHandler => require(rules.step_outcomes, "raised_by_handler"),
+                    LeaseActionModifier::Log { .. } => require(rules.streams, "an emitted value"),
                 }?;
                 action.check_level(rules)
             }
-            Self::Record(_) | Self::Suspend(_) => require(rules.workflows, "steps"),
+            Self::Record(new) | Self::Suspend(new) => {
+                require(rules.workflows, "steps")?;
+                let closes_steps = new.steps.iter().any(|step| matches!(step.action, StepAction::Close(_)));
+                require(rules.step_outcomes || !closes_steps, "step outcomes")
+            }
             Self::SuccessKeepingJobs { .. } => require(rules.deferred_children, "jobs that are kept"),
             Self::Start { .. }
             | Self::Touch { .. }

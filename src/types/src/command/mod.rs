@@ -245,6 +245,18 @@ pub enum Command {
         group: Arc<str>,
         replacements: Vec<MemberReplacement>,
     },
+    /// Retries a workflow, which runs this step and all later steps again. Requires feature level 13.
+    RetryFrom {
+        id: JobId,
+        step: Arc<str>,
+    },
+    /// Sends a signal to the live job with this unique key. If there is none, first submits `job`, which has that key.
+    /// Requires feature level 13.
+    SignalByKey {
+        unique: Arc<str>,
+        signal: Signal,
+        job: Option<Arc<Spec>>,
+    },
 }
 
 /// A member that leaves its batch, and the member that takes its place, if any.
@@ -349,6 +361,8 @@ pub enum CancelHow {
     Kill,
     /// Lets the running op finish and cancels the remaining ops.
     AfterOp,
+    /// Like `Kill`, but a workflow does not compensate. Requires feature level 13.
+    Force,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::workflow::NewSteps;
+use super::workflow::{NewSteps, RunReport};
 use crate::{
     codec::extension::extended_layout,
     ids::{JobId, LeaseId, Priority},
     job::{Json, LeaseEnd, Spec},
+    limits,
     refusal::Refusal,
     resources::{DeviceIds, Supplies},
 };
@@ -52,11 +53,15 @@ pub struct Claim {
     /// The offers of other workers that may compete with this claim for limit groups. Only the leader knows them, and
     /// adds them so that every member leaves the same slots to those workers.
     pub rivals: Vec<Claim>,
+    /// Whether the worker supports step outcomes, which include abandoned steps and final runs.
+    pub step_outcomes: bool,
 }
 
 extended_layout!(Claim {
     worker, host, pid, pool, wanted, kinds, resource_groups, max, lease_ms, start, [free]
-} adds { (named_resources, largest_first), start_rerunnable, instance, steps, gpu_ids, gpu_jobs_only, rivals });
+} adds {
+    (named_resources, largest_first), start_rerunnable, instance, steps, gpu_ids, gpu_jobs_only, rivals, step_outcomes
+});
 
 impl Claim {
     /// Creates a claim that reserves one job, with defaults for all other fields.
@@ -81,6 +86,7 @@ impl Claim {
             gpu_ids: DeviceIds::new(),
             gpu_jobs_only: false,
             rivals: Vec::new(),
+            step_outcomes: false,
         }
     }
 
@@ -232,7 +238,12 @@ impl LeaseAction {
     }
 
     pub fn renews_lease(&self) -> bool {
-        !matches!(self, Self::Record(_)) && self.ends_lease().is_none()
+        matches!(self.unmodified(), Self::Start { .. } | Self::Touch { .. })
+    }
+
+    /// Returns the action without its modifiers.
+    pub fn unmodified(&self) -> &Self {
+        if let Self::With(action, _) = self { action.unmodified() } else { self }
     }
 
     /// Returns the child jobs that this call submits.
@@ -285,6 +296,41 @@ pub enum LeaseActionModifier {
     DelayLimit { name: Option<Arc<str>>, delay_ms: u64 },
     /// Names the steps whose errors caused this failure. Requires feature level 12.
     FailedSteps(Vec<Arc<str>>),
+    /// Accompanies `Record` or `Suspend` directly. Requires feature level 13, as do the following variants.
+    Run(Box<RunReport>),
+    /// Accompanies `Failure` directly. The handler itself ended with the error, so it needs no final run.
+    RaisedByHandler,
+    /// Takes the place of the lines of a touch or a finish, if they include emitted values.
+    Log { entries: Vec<NewLogEntry>, log_seq: Option<u64> },
+}
+
+/// An entry for a job's log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NewLogEntry {
+    Line { kind: Box<str>, text: Box<str> },
+    Value { value: Json, step: Option<Arc<str>> },
+}
+
+impl NewLogEntry {
+    pub fn check(&self) -> Result<(), Refusal> {
+        match self {
+            Self::Line { kind, text } => {
+                limits::check_text("log.type", Some(kind), limits::NAME_BYTES_MAX)?;
+                limits::check_text("log.text", Some(text), limits::LOG_LINE_BYTES_MAX)
+            }
+            Self::Value { value, step } => {
+                step.as_deref().map_or(Ok(()), |step| limits::check_name("log.step", step))?;
+                limits::check_text("log.value", Some(&value.0), limits::STREAM_VALUE_BYTES_MAX)
+            }
+        }
+    }
+
+    pub fn bytes(&self) -> u64 {
+        match self {
+            Self::Line { kind, text } => (kind.len() + text.len()) as u64,
+            Self::Value { value, .. } => value.0.len() as u64,
+        }
+    }
 }
 
 /// The measurements and output of an attempt, which the holder sends with the finish.
@@ -329,4 +375,6 @@ pub struct FailureDetails<'a> {
     pub retryable: Option<bool>,
     pub delay_ms: Option<u64>,
     pub report: &'a FinishReport,
+    /// See [`LeaseActionModifier::RaisedByHandler`].
+    pub raised_by_handler: bool,
 }

@@ -46,6 +46,47 @@ pub enum StepAction {
         name: Arc<str>,
         timeout_ms: Option<u64>,
     },
+    /// Ends a step of any type without a result. Requires feature level 13.
+    Close(Box<ClosedStep>),
+}
+
+/// A step that has failed or that the handler has abandoned.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClosedStep {
+    pub step_type: StepType,
+    pub children: u32,
+    pub wall_ms: u64,
+    /// `None` abandons the step.
+    pub error: Option<Box<str>>,
+    pub cause: StepCause,
+}
+
+/// What a handler learns about a failed step, apart from the error's text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepCause {
+    pub error_type: Option<Box<str>>,
+    pub reason: Option<Box<str>>,
+    pub data: Option<Json>,
+}
+
+/// What a `record` or `suspend` call states about its run. Requires feature level 13.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunReport {
+    /// The number of the latest change to the steps that the worker knows.
+    pub known_change: Option<u32>,
+    /// Replaces the list of running steps.
+    pub running: Option<Vec<AnnouncedStep>>,
+    /// The number of steps that the run has called and that have an outcome.
+    pub reached: Option<u32>,
+    pub compensates_on_cancel: bool,
+    /// Whether a suspension requeues the job immediately.
+    pub resumes: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AnnouncedStep {
+    pub name: Arc<str>,
+    pub retries: Option<u32>,
 }
 
 /// A message to a job.
@@ -64,11 +105,61 @@ impl StepAction {
             Self::Children { .. } => StepType::Children,
             Self::Sleep { .. } => StepType::Sleep,
             Self::Signal { .. } => StepType::Signal,
+            Self::Close(closed) => closed.step_type,
         }
     }
 
+    /// Returns the number of jobs that the step submits.
     pub fn children(&self) -> u32 {
         if let Self::Children { count } = self { *count } else { 0 }
+    }
+
+    pub fn opens_wait(&self) -> bool {
+        matches!(self, Self::Children { .. } | Self::Sleep { .. } | Self::Signal { .. })
+    }
+
+    pub fn is_failure(&self) -> bool {
+        match self {
+            Self::Run { outcome, .. } => outcome.is_err(),
+            Self::Close(closed) => closed.error.is_some(),
+            Self::Children { .. } | Self::Sleep { .. } | Self::Signal { .. } => false,
+        }
+    }
+
+    pub fn is_abandonment(&self) -> bool {
+        matches!(self, Self::Close(closed) if closed.error.is_none())
+    }
+}
+
+impl ClosedStep {
+    fn check(&self) -> Result<(), Refusal> {
+        check_range("children", self.children, 0, limits::JOBS_PER_REQUEST_MAX as u32)?;
+        check_text("error", self.error.as_deref(), limits::TEXT_BYTES_MAX)?;
+        check_text("error_type", self.cause.error_type.as_deref(), limits::NAME_BYTES_MAX)?;
+        check_text("reason", self.cause.reason.as_deref(), limits::NAME_BYTES_MAX)?;
+        check_text("data", self.cause.data.as_ref().map(|json| &*json.0), limits::STEP_ERROR_DATA_BYTES_MAX)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.error.as_ref().map_or(0, |error| error.len() as u64) + self.cause.bytes()
+    }
+}
+
+impl StepCause {
+    pub fn bytes(&self) -> u64 {
+        let texts = [&self.error_type, &self.reason].into_iter().flatten();
+        texts.map(|text| text.len() as u64).sum::<u64>() + value_bytes(self.data.as_ref())
+    }
+}
+
+impl RunReport {
+    pub fn check(&self) -> Result<(), Refusal> {
+        let running = self.running.as_deref().unwrap_or_default();
+        check_count("running", running.len(), limits::RUNNING_STEPS_MAX)?;
+        running.iter().try_for_each(|step| {
+            check_name("running.name", &step.name)?;
+            check_range("running.retries", step.retries.unwrap_or(0), 0, limits::RETRIES_MAX)
+        })
     }
 }
 
@@ -93,6 +184,7 @@ impl NewStep {
             StepAction::Run { outcome: Ok(result), .. } => check_value("result", result.as_ref()),
             StepAction::Run { outcome: Err(error), .. } => check_text("error", Some(error), limits::TEXT_BYTES_MAX),
             StepAction::Children { .. } => Ok(()),
+            StepAction::Close(closed) => closed.check(),
             StepAction::Sleep { ms } => check_range("ms", *ms, 0, limits::DELAY_MS_MAX),
             StepAction::Signal { name, timeout_ms } => {
                 check_name("signal", name)?;
@@ -108,6 +200,7 @@ impl NewStep {
             StepAction::Run { outcome: Err(error), .. } => error.len() as u64,
             StepAction::Children { count } => u64::from(*count) * ROW_BYTES,
             StepAction::Sleep { .. } | StepAction::Signal { .. } => 0,
+            StepAction::Close(closed) => closed.bytes(),
         };
         ROW_BYTES + self.name.len() as u64 + contents
     }

@@ -87,11 +87,13 @@ pub struct LeaseOwner {
     pub prefetched: bool,
     /// Identifies the process that claimed the job, or is 0 if the claim did not say.
     pub instance: u64,
+    /// Whether the claim declared support for step outcomes.
+    pub step_outcomes: bool,
 }
 
-extended_layout!(LeaseOwner { worker, host, pid, [leader_term] } adds { prefetched, instance });
+extended_layout!(LeaseOwner { worker, host, pid, [leader_term] } adds { prefetched, instance, step_outcomes });
 
-order_by!(LeaseOwner: worker, host, pid, leader_term, prefetched, instance);
+order_by!(LeaseOwner: worker, host, pid, leader_term, prefetched, instance, step_outcomes);
 
 /// One node's period as leader. A pool lease has no deadline until another process becomes the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

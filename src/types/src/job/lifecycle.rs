@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::workflow::Workflow;
+use super::{step_state::StepState, workflow::Workflow};
 use crate::{
     ids::{ClusterMs, LeaseId, OptionalWallMs, Priority, WallMs},
     job::{
@@ -39,6 +39,8 @@ static NO_EXTRAS: JobExtras = JobExtras {
     workflow: None,
     superseded_by: None,
     place_taken_by: None,
+    step_state: None,
+    stream: None,
 };
 
 impl OpStatus {
@@ -153,7 +155,7 @@ impl Job {
         self.policy.rerun_on_loss && self.current_op().runs().lost < self.policy.lost_limit
     }
 
-    /// Copies the current op's losses, and whether it has steps, into the shape, by which claims index jobs.
+    /// Copies the current op's losses, and what its steps require of a worker, into the shape, by which claims index jobs.
     pub fn update_shape(&mut self) {
         let history = match self.current_op().runs().lost {
             0 => LossHistory::Clean,
@@ -164,6 +166,10 @@ impl Job {
         if (self.shape.loss_history, self.shape.has_steps) != (history, has_steps) {
             let shape = Arc::make_mut(&mut self.shape);
             (shape.loss_history, shape.has_steps) = (history, has_steps);
+        }
+        let needs_outcome_worker = self.needs_outcome_worker();
+        if self.shape.needs_outcome_worker != needs_outcome_worker {
+            Arc::make_mut(&mut self.shape).needs_outcome_worker = needs_outcome_worker;
         }
     }
 
@@ -181,9 +187,9 @@ impl Job {
         self.extras.as_mut().and_then(|extras| extras.workflow.as_deref_mut()).map(edit);
     }
 
-    /// Returns whether any op has steps.
+    /// Returns whether any op has recorded or announced steps.
     pub fn has_steps(&self) -> bool {
-        self.workflow().is_some_and(|workflow| workflow.steps > 0)
+        self.workflow().is_some_and(|workflow| workflow.steps > 0) || self.step_state().is_some()
     }
 
     /// Returns whether the job has suspended itself until one of its waits ends.
@@ -298,6 +304,7 @@ impl Job {
         self.wait.suspension = None;
         self.wait.set_not_before(None);
         self.update_workflow(Workflow::begin_run);
+        self.set_outcome_worker(lease.holder.step_outcomes);
         self.reserve(lease, wall);
         if start {
             self.start(wall);
@@ -326,6 +333,24 @@ impl Job {
         runs.attempts = runs.attempts.saturating_add(1);
         if self.started_at == OptionalWallMs::NONE {
             self.started_at = OptionalWallMs::at(wall);
+        }
+    }
+
+    /// Starts the clock of the op's time limit, unless the job still waits for a slot or has been told to stop. The pool
+    /// enforces its limits itself, because its leases do not expire.
+    pub fn start_time_limit(&mut self, now: ClusterMs) {
+        let limit_ms = self.policy.time_limits_ms.get(&(self.current() as u32)).copied();
+        let Some(lease) = self.current_op_mut().status.lease_mut() else { return };
+        let is_exceeded = lease.time_limit == Some(TimeLimit::Exceeded);
+        if lease.holder.leader_term.is_none() && !lease.is_prefetched() && !is_exceeded {
+            lease.time_limit = limit_ms.map(|limit_ms| TimeLimit::At(now.after(limit_ms)));
+        }
+    }
+
+    /// Restarts the time limit of a run that continues across a wait, as a new run would have.
+    pub fn restart_time_limit(&mut self, now: ClusterMs) {
+        if self.has_outcome_worker() && self.lease().is_some_and(|lease| lease.time_limit.is_some()) {
+            self.start_time_limit(now);
         }
     }
 
@@ -398,6 +423,7 @@ impl Job {
     pub fn succeed(&mut self, wall: WallMs) {
         self.current_op_mut().status = OpStatus::Success;
         self.update_workflow(|workflow| workflow.first_step = workflow.steps);
+        self.update_step_state(StepState::begin_op);
         if self.status().is_final() {
             self.seal(wall);
         }
@@ -406,6 +432,7 @@ impl Job {
     fn seal(&mut self, wall: WallMs) {
         self.wait = WaitState::default();
         self.update_workflow(|workflow| workflow.is_suspended = false);
+        self.update_step_state(StepState::finish);
         self.ended_at = OptionalWallMs::at(wall);
     }
 

@@ -13,6 +13,7 @@ pub mod dependency;
 mod lease;
 mod lifecycle;
 mod state;
+pub(crate) mod step_state;
 mod stored_wait;
 mod wait;
 pub(crate) mod workflow;
@@ -21,8 +22,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use self::workflow::Workflow;
 pub use self::{lease::*, state::*, wait::*};
+use self::{step_state::StepState, workflow::Workflow};
 pub use super::spec::*;
 pub use crate::fail_reason::{DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE};
 use crate::{
@@ -139,11 +140,23 @@ pub struct JobExtras {
     pub superseded_by: Option<JobId>,
     /// The newer job that has taken this job's place in its batches, such as a rerun. Requires feature level 13.
     pub place_taken_by: Option<JobId>,
+    pub step_state: Option<Box<StepState>>,
+    /// Present once the job has emitted a value.
+    pub stream: Option<Box<StreamState>>,
+}
+
+/// The state of a job's stream ([`crate::stream`]).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamState {
+    /// The serial number of the newest event that the log has dropped, or 0.
+    pub last_dropped: u64,
+    /// Whether the next run repeats steps, even if the last run ended with a suspension.
+    pub repeats_steps: bool,
 }
 
 extended_layout!(JobExtras {
     [unique], log_serial, log_dropped, log_bytes, output_bytes, reasons, waits
-} adds { replaced_by, workflow, superseded_by, place_taken_by });
+} adds { replaced_by, workflow, superseded_by, place_taken_by, step_state, stream });
 
 /// How often a job was released by its holder, buried for any reason, and kicked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -178,21 +191,23 @@ pub struct JobShape {
     pub time_floor_s: u64,
     pub resources: ResourceRequests,
     pub tenant: Option<Arc<str>>,
-    /// [`Job::update_shape`] maintains this field and `has_steps`.
+    /// [`Job::update_shape`] maintains this field, `has_steps` and `needs_outcome_worker`.
     pub loss_history: LossHistory,
     /// Whether the current op has steps, so that only a worker that can replay them may claim the job.
     pub has_steps: bool,
     /// The GPUs on which the current op last failed.
     pub failed_on: Option<Arc<WorkerDevices>>,
+    /// See [`Job::needs_outcome_worker`].
+    pub needs_outcome_worker: bool,
 }
 
 extended_layout!(JobShape {
     queue, limits, needs, needs_override, [resource_group], ram_floor_mb, time_floor_s
-} adds { (resources, tenant), loss_history, has_steps, failed_on });
+} adds { (resources, tenant), loss_history, has_steps, failed_on, needs_outcome_worker });
 
 order_by!(
     JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s, resources, tenant,
-    loss_history, has_steps, failed_on
+    loss_history, has_steps, failed_on, needs_outcome_worker
 );
 
 /// Whether workers were lost while they ran the current op. The op may be what crashed them.

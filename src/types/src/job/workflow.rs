@@ -46,9 +46,17 @@ pub struct Workflow {
 const ORDERS_PER_PHASE: u64 = limits::STEPS_MAX as u64;
 
 impl Workflow {
-    /// Assigns the order in which a replay must deliver an outcome.
+    /// Assigns the order of an outcome for a worker that follows its waits while it runs. Such a run has a single phase,
+    /// in which a step can have two outcomes if it is abandoned.
+    pub fn next_commit_order(&mut self) -> u64 {
+        let number = u64::from(self.outcomes).min(2 * ORDERS_PER_PHASE - 1);
+        self.outcomes = self.outcomes.saturating_add(1);
+        2 * u64::from(self.run) * ORDERS_PER_PHASE + number
+    }
+
+    /// Assigns the order of an outcome for a worker that does not support step outcomes.
     ///
-    /// A run never sees the waits that end after its grant. Those outcomes therefore follow all steps that the run
+    /// Its run never sees the waits that end after its grant. Those outcomes therefore follow all steps that the run
     /// records, even steps that commit later. Otherwise, a replay could pick another winner of a race.
     pub fn next_order(&mut self, step_type: StepType) -> u64 {
         let phase = 2 * u64::from(self.run) + u64::from(step_type != StepType::Run);

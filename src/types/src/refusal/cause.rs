@@ -186,6 +186,14 @@ pub enum StateCause {
     BudgetSpent,
     /// The node that received child jobs had not applied their parent's spec yet. Requires feature level 13.
     NodeIsBehind,
+    /// The job's current op has no step with this name. Requires feature level 13.
+    NoStep {
+        name: Box<str>,
+    },
+    /// No live job that the request's token can see has this unique key. Requires feature level 13.
+    NoUniqueJob {
+        name: Box<str>,
+    },
 }
 
 /// Why a job cannot be claimed by its ID.
@@ -314,7 +322,7 @@ impl StateCause {
             | Self::TooManySteps { .. }
             | Self::TooManySignals { .. }
             | Self::WorkflowTooLarge { .. } => "too_large",
-            Self::NoBatch { .. } => "not_found",
+            Self::NoBatch { .. } | Self::NoStep { .. } | Self::NoUniqueJob { .. } => "not_found",
             Self::DependentsPending
             | Self::BudgetSpent
             | Self::NodeIsBehind

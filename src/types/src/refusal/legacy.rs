@@ -225,6 +225,8 @@ texts!(StateCause {
     WorkflowTooLarge { max } => "the steps of a job can have {max} bytes",
     NoBatch { group } => "there is no batch of group {group}",
     NodeIsBehind => "the node is still catching up with the cluster; retry shortly",
+    NoStep { name } => "the job has no step {name}",
+    NoUniqueJob { name } => "no live job has the key {name}",
     BudgetSpent => "the cluster is busy with other work; retry shortly",
 });
 

@@ -257,6 +257,10 @@ fn describe_state(cause: &StateCause) -> String {
         StateCause::StepChanged { name } => format!(
             "step '{name}' was recorded with another type or number of children; rename the step, or rerun the job"
         ),
+        StateCause::NoStep { name } => format!("the job has recorded no step '{name}'; `raftq show` lists its steps"),
+        StateCause::NoUniqueJob { name } => {
+            format!("no unfinished job has the unique key '{name}'; add a job to submit in that case")
+        }
         StateCause::TooManySteps { max } => format!("a job can have at most {max} steps; move some into child jobs"),
         StateCause::TooManySignals { max } => format!("a job can receive at most {max} signals"),
         StateCause::WorkflowTooLarge { max } => format!(

@@ -282,7 +282,14 @@ impl LeaseAction {
                 check_count("failed_steps", names.len(), limits::STEPS_MAX as usize)?;
                 action.check()
             }
-            LeaseAction::With(action, LeaseActionModifier::Remove) => action.check(),
+            LeaseAction::With(action, LeaseActionModifier::Remove | LeaseActionModifier::RaisedByHandler) => {
+                action.check()
+            }
+            LeaseAction::With(action, LeaseActionModifier::Run(report)) => report.check().and_then(|()| action.check()),
+            LeaseAction::With(action, LeaseActionModifier::Log { entries, .. }) => {
+                entries.iter().try_for_each(crate::command::NewLogEntry::check)?;
+                action.check()
+            }
             LeaseAction::With(action, LeaseActionModifier::DelayLimit { delay_ms, .. }) => {
                 check_range("delay_limit.delay_ms", *delay_ms, 0, limits::DELAY_MS_MAX)?;
                 action.check()
@@ -300,7 +307,7 @@ impl LeaseAction {
     /// level. Level 1 applies the limit for raw bytes to the JSON encoding, and therefore rejects 200 kB of binary
     /// data.
     pub fn check_checkpoint(&self, level: FeatureLevel) -> Result<(), Refusal> {
-        let LeaseAction::Touch { checkpoint: Some(json), .. } = self else { return Ok(()) };
+        let LeaseAction::Touch { checkpoint: Some(json), .. } = self.unmodified() else { return Ok(()) };
         let max = match level.rules().large_checkpoints {
             true => limits::CHECKPOINT_JSON_BYTES_MAX,
             false => limits::CHECKPOINT_BYTES_MAX,

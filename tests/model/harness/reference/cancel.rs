@@ -59,6 +59,7 @@ impl Model {
         let changed = match how {
             CancelHow::Waiting => return Err(Refusal::NotCancelable { status: Status::Running }),
             CancelHow::AfterOp => !std::mem::replace(&mut lease.cancel_after, true),
+            CancelHow::Force => unreachable!("workflows/ has the tests of compensation"),
             CancelHow::Kill => {
                 self.effects.stops.push((id, lease.id, CancelSignal::Term));
                 *status = OpStatus::Canceling(lease.clone(), CancelSignal::Term);

@@ -127,7 +127,13 @@ impl Model {
             }
             LeaseAction::Record(_)
             | LeaseAction::Suspend(_)
-            | LeaseAction::With(_, LeaseActionModifier::FailedSteps(_)) => {
+            | LeaseAction::With(
+                _,
+                LeaseActionModifier::FailedSteps(_)
+                | LeaseActionModifier::Run(_)
+                | LeaseActionModifier::RaisedByHandler
+                | LeaseActionModifier::Log { .. },
+            ) => {
                 unreachable!("workflows/ has the tests of steps")
             }
             LeaseAction::With(action, LeaseActionModifier::Remove) => {

@@ -226,7 +226,9 @@ impl Model {
                 unreachable!("properties/ has the tests of batches")
             }
             Command::PauseDevices { .. } => unreachable!("features/devices.rs has the tests of GPUs"),
-            Command::Signal { .. } => unreachable!("workflows/ has the tests of steps"),
+            Command::Signal { .. } | Command::SignalByKey { .. } | Command::RetryFrom { .. } => {
+                unreachable!("workflows/ has the tests of steps")
+            }
             Command::As(..) | Command::Anonymous(_) | Command::Token(_) | Command::AuthMode(_) => {
                 unreachable!("src/core/src/testing/tokens/mod.rs has the tests of tokens")
             }

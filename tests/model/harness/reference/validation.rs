@@ -143,7 +143,13 @@ pub fn wrong_call(action: &LeaseAction) -> Field {
         LeaseAction::Bury { reason } => long("reason", reason.as_deref(), TEXT_BYTES),
         LeaseAction::Record(_)
         | LeaseAction::Suspend(_)
-        | LeaseAction::With(_, LeaseActionModifier::FailedSteps(_)) => {
+        | LeaseAction::With(
+            _,
+            LeaseActionModifier::FailedSteps(_)
+            | LeaseActionModifier::Run(_)
+            | LeaseActionModifier::RaisedByHandler
+            | LeaseActionModifier::Log { .. },
+        ) => {
             unreachable!("workflows/ has the tests of steps")
         }
         LeaseAction::With(action, LeaseActionModifier::Remove) => wrong_call(action),

@@ -249,9 +249,9 @@ fields! {
     /// Whether the last attempt started a process. Null if unknown.
     process_started: Option<bool> = ProcessStarted, since 11, display [Derived, Dedicated],
         from Ops => attempt_process_started(doc.parts.last_attempt()?);
-    /// The number of workflow steps that the job has recorded. A full job omits this count if it is 0.
+    /// The number of workflow steps that the job has recorded or is running. A full job omits this count if it is 0.
     step_count: u32 = StepCount, since 12, display [OmitZero, Dedicated],
-        from Job => job.workflow().map_or(0, |workflow| workflow.steps);
+        from Job => job.workflow().map_or(0, |workflow| workflow.steps + job.running_steps().len() as u32);
     /// A short description of the job's work, such as its command or its function and arguments.
     title: Option<String> = Title, since 12 else [Ops], display [Derived, Dedicated],
         from Spec => title(spec?);

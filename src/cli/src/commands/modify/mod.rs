@@ -32,6 +32,9 @@ pub struct CancelArgs {
     /// Let the running op finish, and cancel the remaining ops
     #[arg(long)]
     after_op: bool,
+    /// Like --kill, and also skip or stop the compensation of workflows
+    #[arg(long, conflicts_with = "after_op")]
+    force: bool,
     /// Reason to record with each job [default: none]
     #[arg(long, value_name = "TEXT", value_parser = units::parse_reason)]
     reason: Option<String>,
@@ -50,10 +53,12 @@ pub struct ArchiveArgs {
 }
 
 pub async fn cancel(context: &CliContext, args: CancelArgs) -> CliResult {
-    let request = CancelRequest { kill: args.kill, after_op: args.after_op, reason: args.reason.map(Into::into) };
+    let kill = args.kill || args.force;
+    let request =
+        CancelRequest { kill, after_op: args.after_op, force: args.force, reason: args.reason.map(Into::into) };
     let action = JobAction::new(Operation::Cancel(request), "cancel", "cancel --state waiting");
     let exit = apply(context, &args.select, &action).await?;
-    if !args.kill && !args.select.dry_run {
+    if !kill && !args.select.dry_run {
         Box::pin(report::note_running_children(context, &args.select.selection, action.dependents())).await;
     }
     Ok(exit)

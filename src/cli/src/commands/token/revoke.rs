@@ -123,6 +123,7 @@ async fn pause_schedules(context: &CliContext, user: &str) -> Result<Vec<String>
 async fn cancel_user_jobs(context: &CliContext, user: &str) -> Result<u64, CliError> {
     let select = Map::from_iter([("filter".to_owned(), format!("submitted_by = {}", json!(user)).into())]);
     let reason = Some("the token of its submitter was revoked".into());
-    let request = Operation::Cancel(CancelRequest { kill: true, after_op: false, reason }).bulk_request(select);
+    let request =
+        Operation::Cancel(CancelRequest { kill: true, reason, ..CancelRequest::default() }).bulk_request(select);
     context.bulk(request).try_fold(0, async |canceled, done| Ok(canceled + done.changed)).await
 }

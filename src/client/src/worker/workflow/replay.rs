@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use raftq_api::{
     StepPage, StepRecord, StepStatus, StepType,
-    endpoints::{LeasedPageQuery, ReplaySteps},
+    endpoints::{ReplayQuery, ReplaySteps},
 };
 use serde_json::value::RawValue;
 
@@ -42,7 +42,7 @@ pub(in crate::worker) async fn load_replay(client: &Client, task: &Task) -> Resu
     let mut all: StepPage = serde_json::from_str(granted.get())
         .map_err(|error| unexpected_response(format!("cannot decode the job's steps: {error}")))?;
     while all.next.is_some() {
-        let query = LeasedPageQuery { lease: task.lease().0, after: all.next.clone() };
+        let query = ReplayQuery { lease: task.lease().0, after: all.next.clone(), ..ReplayQuery::default() };
         match client.endpoint(ReplaySteps(task.id())).query(&query).fetch::<StepPage>().await {
             Ok(page) => {
                 all.steps.extend(page.steps);

@@ -15,6 +15,7 @@ use raftq_types::{
     limits,
     refusal::Refusal,
     remainder::POSTPONED,
+    workflow::RunReport,
 };
 
 use crate::{
@@ -128,8 +129,18 @@ fn apply_action(context: &mut ApplyContext, target: AuthorizedJob, action: &Leas
             let on_refusal = ChildRejectionPolicy::Defer;
             return success::finish_with_success(context, target, &SuccessReport { result, jobs, on_refusal, report });
         }
-        LeaseAction::Failure { fail_reason, retryable, delay_ms, report } => {
-            let failed = FailureDetails { reason: fail_reason, retryable: *retryable, delay_ms: *delay_ms, report };
+        LeaseAction::Failure { .. } | LeaseAction::With(_, LeaseActionModifier::RaisedByHandler) => {
+            let raised_by_handler = matches!(action, LeaseAction::With(..));
+            let LeaseAction::Failure { fail_reason, retryable, delay_ms, report } = action.unmodified() else {
+                return apply_action(context, target, action.unmodified());
+            };
+            let failed = FailureDetails {
+                reason: fail_reason,
+                retryable: *retryable,
+                delay_ms: *delay_ms,
+                report,
+                raised_by_handler,
+            };
             failure::finish_with_failure(context, target, &failed, LeaseEnd::FinishedFailure);
         }
         LeaseAction::Release { delay_ms, reason } => {
@@ -139,8 +150,19 @@ fn apply_action(context: &mut ApplyContext, target: AuthorizedJob, action: &Leas
             release::release(context, target, Some(*cause), *delay_ms, reason.as_deref());
         }
         LeaseAction::Bury { reason } => bury::bury_leased(context, target, reason.as_deref()),
-        LeaseAction::Record(new) => return record::record(context, target, new),
-        LeaseAction::Suspend(new) => return record::suspend(context, target, new),
+        LeaseAction::Record(new) => return record::record(context, target, new, &RunReport::default()),
+        LeaseAction::Suspend(new) => return record::suspend(context, target, new, &RunReport::default()),
+        LeaseAction::With(action, LeaseActionModifier::Run(report)) => {
+            return match &**action {
+                LeaseAction::Record(new) => record::record(context, target, new, report),
+                LeaseAction::Suspend(new) => record::suspend(context, target, new, report),
+                other => apply_action(context, target, other),
+            };
+        }
+        LeaseAction::With(action, LeaseActionModifier::Log { entries, log_seq }) => {
+            touch::add_entries(context, target, entries, *log_seq);
+            apply_action(context, target, action)?;
+        }
         LeaseAction::With(action, LeaseActionModifier::FailedSteps(names)) => {
             reopen::mark_failed_steps(context, target, names);
             apply_action(context, target, action)?;

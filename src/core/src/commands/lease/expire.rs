@@ -145,7 +145,7 @@ fn end_without_report(context: &mut ApplyContext, id: JobId) {
         let canceling = is_canceling(job);
         let lease = job.end_lease(LeaseEnd::Expired, writer.clocks.wall);
         if canceling || lease.cancel_after {
-            job.cancel_rest(writer.clocks.wall);
+            job.cancel_or_compensate(writer.clocks.wall);
         } else if started {
             attempt::record_loss(job, writer);
         }

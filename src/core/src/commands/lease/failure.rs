@@ -7,6 +7,7 @@ use raftq_types::{
     ids::OptionalWallMs,
     job::{Job, LeaseEnd, OpStatus},
     limits,
+    workflow::Compensation,
 };
 
 use crate::{
@@ -73,8 +74,11 @@ pub fn finish_with_failure(
     ended_by: LeaseEnd,
 ) {
     // A holder that was told to stop reports whatever error the interruption caused.
-    let reason = if stop::has_timed_out(context, target.id()) { fail_reason::TIME } else { failed.reason };
-    let failed = &FailureDetails { reason, ..*failed };
+    let failed = &match stop::has_timed_out(context, target.id()) {
+        true => FailureDetails { reason: fail_reason::TIME, raised_by_handler: false, ..*failed },
+        false => FailureDetails { ..*failed },
+    };
+    let reason = failed.reason;
     let mut rule = RetryRule::of(effective_reason(context, failed), failed.retryable);
     if matches!(failed.reason, fail_reason::RAM | fail_reason::TIME) {
         learn::record_usage(context, target.id(), failed.report);
@@ -101,12 +105,16 @@ pub fn finish_with_failure(
         let ran_ms = attempt::duration_ms(job, failed.report, writer.clocks.wall);
         let canceling = is_canceling(job);
         let lease = job.end_lease(ended_by, writer.clocks.wall);
-        if canceling {
-            job.cancel_rest(writer.clocks.wall);
+        let has_compensation = job.compensation() == Compensation::OnCancel;
+        if canceling || (lease.cancel_after && has_compensation) {
+            job.cancel_or_compensate(writer.clocks.wall);
         } else if lease.cancel_after {
             job.fail_one(writer.clocks.wall);
         } else if let Some(relocation) = relocation {
             relocation.apply(job);
+        } else if ended_by == LeaseEnd::Expired && rule.then == RetryAction::Never {
+            // The cluster, and not the handler, has ruled out a retry.
+            attempt::run_out_of_attempts(job, writer);
         } else {
             retry_or_give_up(job, writer, rule, failed, ran_ms);
         }
@@ -125,7 +133,7 @@ fn effective_reason<'a>(context: &ApplyContext, failed: &FailureDetails<'a>) -> 
 /// an attempt, even if the holder reported a start. An interrupted run is counted only if the job must not run twice,
 /// because the run is then treated as lost.
 fn count_attempt(job: &mut Job, writer: &JobRowWriter, rule: RetryRule) {
-    let lost = rule.then == RetryAction::Release && !job.policy.rerun_on_loss;
+    let lost = rule.then == RetryAction::Release && job.counts_interruptions();
     match &job.current_op().status {
         OpStatus::Reserved(_) if rule.attempt => job.start(writer.clocks.wall),
         OpStatus::Reserved(_) => {}
@@ -140,7 +148,8 @@ fn count_attempt(job: &mut Job, writer: &JobRowWriter, rule: RetryRule) {
 
 /// Schedules a retry, or applies the job's failure policy if no retry is allowed.
 fn retry_or_give_up(job: &mut Job, writer: &mut JobRowWriter, rule: RetryRule, failed: &FailureDetails, ran_ms: u64) {
-    let (retries, too_long) = (job.policy.retries, job.policy.no_retry_after_ms.is_some_and(|max| ran_ms > max));
+    let retries = job.retry_limit();
+    let too_long = job.policy.no_retry_after_ms.is_some_and(|max| ran_ms > max);
     let runs = job.current_op_mut().runs_mut();
     if rule.then != RetryAction::RetryStart {
         runs.start_failures = 0;
@@ -156,6 +165,7 @@ fn retry_or_give_up(job: &mut Job, writer: &mut JobRowWriter, rule: RetryRule, f
             let failures = runs.start_failures;
             delay_retry(job, writer, failed, failures);
         }
+        RetryAction::Retry if !failed.raised_by_handler => attempt::run_out_of_attempts(job, writer),
         RetryAction::Lost => attempt::record_loss(job, writer),
         RetryAction::Retry | RetryAction::RetryStart | RetryAction::Never | RetryAction::Release => {
             attempt::give_up(job, writer);

@@ -57,7 +57,7 @@ pub fn requeue(job: &mut Job, writer: &mut JobRowWriter, ending: &LeaseRelease) 
         }
     }
     let started = !matches!(job.current_op().status, OpStatus::Reserved(_));
-    let lost = started && ending.cause == ReleaseCause::Interrupted && !job.policy.rerun_on_loss;
+    let lost = started && ending.cause == ReleaseCause::Interrupted && job.counts_interruptions();
     if started {
         let has_stop_request = canceling && writer.rules.enforced_stops;
         let reason = if lost && !has_stop_request { fail_reason::LOST_CONTACT } else { ending.reason };
@@ -65,7 +65,7 @@ pub fn requeue(job: &mut Job, writer: &mut JobRowWriter, ending: &LeaseRelease) 
     }
     let lease = job.end_lease(ending.ended_by, writer.clocks.wall);
     if canceling || lease.cancel_after {
-        job.cancel_rest(writer.clocks.wall);
+        job.cancel_or_compensate(writer.clocks.wall);
     } else if lost {
         attempt::record_loss(job, writer);
     } else {

@@ -17,16 +17,6 @@ use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
-/// Starts the clock of the op's time limit, unless the job still waits for a slot. The pool enforces its limits itself,
-/// because its leases do not expire.
-pub fn start_time_limit(job: &mut Job, now: ClusterMs) {
-    let limit_ms = job.policy.time_limits_ms.get(&(job.current() as u32)).copied();
-    let lease = current_lease(job);
-    if lease.holder.leader_term.is_none() && !lease.is_prefetched() {
-        lease.time_limit = limit_ms.map(|limit_ms| TimeLimit::At(now.after(limit_ms)));
-    }
-}
-
 /// Rejects a renewal after the grace period. The first renewal whose result says to stop begins that period.
 pub fn check_renewal(context: &mut ApplyContext, target: AuthorizedJob) -> Result<(), Refusal> {
     let (now, job) = (context.now(), context.live_job(target.id()).expect("a job under a lease is live"));
@@ -66,6 +56,12 @@ pub fn fail_as_timed_out(context: &mut ApplyContext, target: AuthorizedJob, ende
     let report = FinishReport { error: Some("the job exceeded its time limit".into()), ..FinishReport::default() };
     let can_rerun = context.live_job(target.id()).is_some_and(|job| job.policy.rerun_on_loss);
     let retryable = (ended_by == LeaseEnd::Expired && !can_rerun).then_some(false);
-    let failed = FailureDetails { reason: fail_reason::TIME, retryable, delay_ms: None, report: &report };
+    let failed = FailureDetails {
+        reason: fail_reason::TIME,
+        retryable,
+        delay_ms: None,
+        report: &report,
+        raised_by_handler: false,
+    };
     failure::finish_with_failure(context, target, &failed, ended_by);
 }

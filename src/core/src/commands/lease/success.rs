@@ -33,7 +33,7 @@ pub fn finish_with_success(
 ) -> Result<(), Refusal> {
     let id = target.id();
     let job = context.live_job(id).expect("a job under a lease is live");
-    let canceling = is_canceling(job);
+    let canceling = is_canceling(job) || job.is_compensating();
     let jobs = if canceling { Vec::new() } else { submit_children(context, id, done)? };
     learn::record_usage(context, id, done.report);
     start_failure::record_success(context, id);

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::Effect,
-    command::LeaseAction,
-    ids::ClusterMs,
+    command::{LeaseAction, NewLogEntry},
+    ids::{ClusterMs, JobId},
     job::{Job, Lease, LeaseOwner, OpStatus},
 };
 
 use crate::{
-    commands::lease::stop,
-    context::{ApplyContext, attempt::append_log, authorized_job::AuthorizedJob, writer::JobRowWriter},
+    context::{ApplyContext, authorized_job::AuthorizedJob, job_log, writer::JobRowWriter},
     rows::{Row, RowKey},
 };
 
@@ -24,7 +23,7 @@ pub fn start(context: &mut ApplyContext, target: AuthorizedJob, host: Option<&st
             job.start(writer.clocks.wall);
             set_holder(job, host, pid);
             renew(current_lease(job), writer.clocks.cluster);
-            stop::start_time_limit(job, writer.clocks.cluster);
+            job.start_time_limit(writer.clocks.cluster);
         });
     } else if context.state.rules().offers {
         context.change_silently(target, |job, writer| {
@@ -32,7 +31,7 @@ pub fn start(context: &mut ApplyContext, target: AuthorizedJob, host: Option<&st
             set_holder(job, host, pid);
             renew(current_lease(job), writer.clocks.cluster);
             if was_prefetched {
-                stop::start_time_limit(job, writer.clocks.cluster);
+                job.start_time_limit(writer.clocks.cluster);
             }
         });
     } else if host.is_some() || pid.is_some() || job.lease().is_some_and(|lease| lease.holder.prefetched) {
@@ -70,10 +69,21 @@ pub fn touch(context: &mut ApplyContext, target: AuthorizedJob, action: &LeaseAc
         context.state.changes.put(RowKey::Checkpoint(id), Row::Json(checkpoint.clone()));
     }
     if news || progress.is_some() {
-        let job = context.live_job(id).expect("a job under a lease is live");
-        let (queue, status, state) = (job.shape.queue.clone(), job.status(), job.state());
-        context.emit(Effect::Changed { job: id, queue, was: status, status, state });
+        wake_readers(context, id);
     }
+}
+
+/// Appends log entries that include emitted values, unless they are duplicates.
+pub fn add_entries(context: &mut ApplyContext, target: AuthorizedJob, entries: &[NewLogEntry], seq: Option<u64>) {
+    if context.change_silently(target, |job, writer| append_once(job, writer, entries.iter().cloned(), seq)) {
+        wake_readers(context, target.id());
+    }
+}
+
+fn wake_readers(context: &mut ApplyContext, id: JobId) {
+    let job = context.live_job(id).expect("a job under a lease is live");
+    let (queue, status, state) = (job.shape.queue.clone(), job.status(), job.state());
+    context.emit(Effect::Changed { job: id, queue, was: status, status, state });
 }
 
 /// Resets a lease's deadline. A pool lease has no deadline while its node is the leader, and the deadline that it
@@ -86,12 +96,22 @@ pub fn renew(lease: &mut Lease, now: ClusterMs) {
 
 /// Appends log lines unless they are duplicates. Returns whether any lines were appended.
 pub fn add_log(job: &mut Job, writer: &mut JobRowWriter, lines: &[(Box<str>, Box<str>)], seq: Option<u64>) -> bool {
-    let op = job.current();
-    let lease = job.ops[op].status.lease_mut().expect("a running or reserved op has a lease");
+    let entries = lines.iter().cloned().map(|(kind, text)| NewLogEntry::Line { kind, text });
+    append_once(job, writer, entries, seq)
+}
+
+fn append_once(
+    job: &mut Job,
+    writer: &mut JobRowWriter,
+    entries: impl ExactSizeIterator<Item = NewLogEntry>,
+    seq: Option<u64>,
+) -> bool {
+    let lease = current_lease(job);
     if seq.is_some_and(|seq| seq < lease.log_next) {
         return false;
     }
     lease.log_next = seq.map_or(lease.log_next, |seq| seq.saturating_add(1));
-    append_log(job, writer, op, lines);
-    !lines.is_empty()
+    let has_entries = entries.len() > 0;
+    job_log::append(job, writer, entries);
+    has_entries
 }

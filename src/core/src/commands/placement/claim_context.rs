@@ -13,10 +13,9 @@ use raftq_types::{
 use crate::{
     commands::{
         admin::{fair, limit},
-        lease::stop,
         workflow::orphans,
     },
-    context::{ApplyContext, authorized_job::AuthorizedJob},
+    context::{ApplyContext, authorized_job::AuthorizedJob, job_log},
     scheduler::placement::Capacity,
 };
 
@@ -33,8 +32,15 @@ impl<'a> ClaimContext<'a> {
     pub fn new(context: &ApplyContext, claim: &'a Claim) -> Self {
         let leader_term = claim.pool.then_some(context.leader_term);
         let (worker, host) = (claim.worker.clone(), claim.host.clone());
-        let holder =
-            LeaseOwner { worker, host, pid: claim.pid, leader_term, prefetched: false, instance: claim.instance };
+        let holder = LeaseOwner {
+            worker,
+            host,
+            pid: claim.pid,
+            leader_term,
+            prefetched: false,
+            instance: claim.instance,
+            step_outcomes: claim.step_outcomes,
+        };
         let holder = context.state.indexes.shared_holder(holder);
         Self { claim, holder, capacity: Capacity::of_claim(claim), granted_bytes: 0, has_canceled_orphans: false }
     }
@@ -100,9 +106,10 @@ impl<'a> ClaimContext<'a> {
             }
             let length_ms = claim.lease_ms.unwrap_or(job.policy.lease_ms);
             let deadline = (!claim.pool).then(|| now.after(length_ms));
+            job_log::mark_retry(job, writer);
             job.grant(Lease { gpus, ..Lease::new(lease_id, holder, length_ms, deadline) }, starts, writer.clocks.wall);
             if starts {
-                stop::start_time_limit(job, now);
+                job.start_time_limit(now);
             }
             let attempts = job.current_op().runs().attempts;
             ClaimGrant { job: id, op: job.current() as u32, lease: lease_id, lease_ms: length_ms, attempts }

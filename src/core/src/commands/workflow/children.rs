@@ -82,7 +82,8 @@ pub fn submit(
 }
 
 fn plan_child(context: &ApplyContext, planned: &PlannedStep, index: u32, job: &BatchItem) -> ChildPlan {
-    let stored = planned.old.as_ref().and_then(|_| context.read(&planned.id.child_key(index)));
+    let stored =
+        planned.old.as_ref().filter(|old| !old.is_discarded).and_then(|_| context.read(&planned.id.child_key(index)));
     let (child, outcome) = match stored {
         Some(Row::Child(child, outcome)) => (child, outcome),
         Some(Row::ChildWithSharedResult(..)) => return ChildPlan::KeepSuccess,

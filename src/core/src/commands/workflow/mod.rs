@@ -1,19 +1,22 @@
 //! The commands of durable workflows (docs/reference/workflows.md), and their background work.
 //!
 //! A worker [`record`]s steps and suspends its job. A wait ends through a [`signal`], a deadline or its [`children`],
-//! and [`ApplyContext::end_wait`] then resumes the job. A retry [`reopen`]s the steps that failed the job. The
-//! children of a job that has ended become [`orphans`].
+//! and [`ApplyContext::end_wait`] then resumes the job. A retry [`reopen`]s the steps that failed the job, or
+//! all steps from a given one ([`retry_from`]). The children of a job that has ended become [`orphans`].
 
 mod children;
 mod cycles;
 pub mod orphans;
 pub mod record;
 pub mod reopen;
+pub mod retry_from;
+mod run_report;
 pub mod signal;
 
 use raftq_types::{
     command::panic_record::BackgroundTask,
     ids::JobId,
+    job::Job,
     workflow::{StepStatus, StepType},
 };
 
@@ -47,9 +50,15 @@ fn next_due(context: &ApplyContext) -> Option<StepId> {
 
 /// Finds a step of a live job's current op.
 fn find_step(context: &ApplyContext, job: JobId, name: &str) -> Option<StepId> {
-    let live = context.live_job(job).filter(|job| job.has_steps())?;
-    match context.read(&step_name_key(job, live.current() as u32, name))? {
-        Row::Count(position) => Some(StepId { job, position: position as u32 }),
+    find_step_of(context, context.live_job(job)?, name)
+}
+
+fn find_step_of(context: &ApplyContext, job: &Job, name: &str) -> Option<StepId> {
+    if !job.has_steps() {
+        return None;
+    }
+    match context.read(&step_name_key(job.id, job.current() as u32, name))? {
+        Row::Count(position) => Some(StepId { job: job.id, position: position as u32 }),
         _ => None,
     }
 }

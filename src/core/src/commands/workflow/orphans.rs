@@ -53,8 +53,10 @@ fn due_cancellation(context: &ApplyContext, id: JobId) -> Option<CancelHow> {
             continue;
         }
         // The children of a running job are canceled only after that job stops.
-        let is_running = matches!(context.live_job(id)?.status(), Status::Running | Status::Canceling);
-        if is_running || !waits.is_step_child(id) {
+        let job = context.live_job(id)?;
+        let is_running = matches!(job.status(), Status::Running | Status::Canceling);
+        // A job that compensates has been canceled already, and must run.
+        if is_running || job.is_compensating() || !waits.is_step_child(id) {
             return None;
         }
         if waits.orphan(id) == Some(CancelHow::Kill) {

@@ -5,7 +5,10 @@
 
 use std::sync::Arc;
 
-use raftq_types::{ids::JobId, workflow::StepStatus};
+use raftq_types::{
+    ids::JobId,
+    workflow::{StepState, StepStatus},
+};
 
 use super::find_step;
 use crate::{
@@ -28,6 +31,9 @@ pub fn mark_failed_steps(context: &mut ApplyContext, target: AuthorizedJob, name
 
 /// Makes the outcomes of the marked steps void, so that the next run sends those steps again.
 pub fn reopen_failed_steps(context: &mut ApplyContext, job: JobId) {
+    if context.live_job(job).is_some_and(|job| job.step_state().is_some()) {
+        context.change_silently(AuthorizedJob::system(job), |job, _| begin_retry(job.step_state_mut()));
+    }
     let workflow = context.live_job(job).and_then(|job| job.workflow());
     for position in workflow.map(|workflow| workflow.failed_steps.clone()).unwrap_or_default() {
         let id = StepId { job, position };
@@ -35,4 +41,12 @@ pub fn reopen_failed_steps(context: &mut ApplyContext, job: JobId) {
         (stored.status, stored.order) = (StepStatus::Reopened, None);
         context.state.changes.put(id.key(), Row::Step(stored));
     }
+}
+
+/// Starts a new generation of the history, so that no worker relies on its cached copy.
+fn begin_retry(state: &mut StepState) {
+    state.generation = state.generation.wrapping_add(1);
+    state.running.clear();
+    state.reached = 0;
+    state.has_used_final_run = state.final_run.is_some();
 }

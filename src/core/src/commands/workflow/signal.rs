@@ -1,23 +1,62 @@
 //! The `signal` command. Signals queue by job and name, and each wait consumes the oldest.
 
+use std::{cmp::Reverse, sync::Arc};
+
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     ids::JobId,
+    job::{OnConflict, Spec},
     limits,
     refusal::{Refusal, StateCause},
-    workflow::{Signal, StepStatus},
+    workflow::{Signal, Step, StepStatus},
 };
 
 use crate::{
+    commands::submit,
     context::{ApplyContext, brief},
     rows::{
         Row,
-        workflow::{StepId, received_key, signal_key, signal_queue_key},
+        workflow::{StepId, received_key, signal_key, signal_name_key, signal_queue_key},
     },
 };
 
 pub fn send(context: &mut ApplyContext, id: JobId, signal: &Signal) -> CommandResponse {
     CommandResponse::Jobs(vec![send_to_job(context, id, signal)])
+}
+
+/// Signals the live job with this unique key. If there is none, first submits `job`.
+pub fn send_by_key(
+    context: &mut ApplyContext,
+    unique: &str,
+    signal: &Signal,
+    job: Option<&Arc<Spec>>,
+) -> CommandResponse {
+    let mut send = || {
+        limits::check_name("unique", unique)?;
+        signal.check()?;
+        let (id, created) = find_or_submit(context, unique, job)?;
+        let changed = send_to_job(context, id, signal)?.changed;
+        Ok(CommandResponse::Signaled { id, created, changed })
+    };
+    send().unwrap_or_else(CommandResponse::Refused)
+}
+
+/// Returns the job, and whether it was created.
+fn find_or_submit(context: &mut ApplyContext, unique: &str, job: Option<&Arc<Spec>>) -> Result<(JobId, bool), Refusal> {
+    let holder = context.state.indexes.job_with_unique_key(unique);
+    match (holder, job) {
+        (Some(id), _) if context.can_disclose(id) => Ok((id, false)),
+        (Some(_), Some(_)) => Err(StateCause::UniqueKeyTaken.into()),
+        (_, None) => Err(StateCause::NoUniqueJob { name: unique.into() }.into()),
+        (None, Some(spec)) => match submit::submit(context, &[Ok(spec.clone())], true, OnConflict::Keep) {
+            CommandResponse::Submitted(mut results) => {
+                let submitted = results.remove(0).map_err(|refusal| refusal.within("job"))?;
+                Ok((submitted.id, !submitted.existed()))
+            }
+            CommandResponse::Refused(refusal) => Err(refusal),
+            other => panic!("a submission cannot respond with {other:?}"),
+        },
+    }
 }
 
 fn send_to_job(context: &mut ApplyContext, id: JobId, signal: &Signal) -> Result<JobBrief, Refusal> {
@@ -54,22 +93,49 @@ fn send_to_job(context: &mut ApplyContext, id: JobId, signal: &Signal) -> Result
 fn store(context: &mut ApplyContext, id: JobId, signal: &Signal) {
     let (oldest, next) = read_queue(context, id, &signal.name);
     context.state.changes.put(signal_key(id, &signal.name, next), Row::Signal(signal.value.clone()));
-    context.state.changes.put(signal_queue_key(id, &signal.name), Row::SignalQueue(oldest, next + 1));
+    write_queue(context, id, &signal.name, oldest, next + 1);
 }
 
-/// Ends a new wait with the oldest stored signal of this name, if there is one.
-pub(super) fn deliver_stored(context: &mut ApplyContext, wait: StepId, name: &str) {
+/// Ends a wait with the oldest stored signal of this name. Returns false if there is none.
+pub(super) fn deliver_stored(context: &mut ApplyContext, wait: StepId, name: &Arc<str>) -> bool {
     let (oldest, next) = read_queue(context, wait.job, name);
     let key = signal_key(wait.job, name, oldest);
-    let Some(Row::Signal(value)) = context.read(&key) else { return };
+    let Some(Row::Signal(value)) = context.read(&key) else { return false };
     context.state.changes.delete(key);
-    context.state.changes.put(signal_queue_key(wait.job, name), Row::SignalQueue(oldest + 1, next));
+    write_queue(context, wait.job, name, oldest.wrapping_add(1), next);
     context.end_wait(wait, StepStatus::Success, value);
+    true
+}
+
+/// Returns the signals that these replaced steps had consumed to the front of their queues, in their original order.
+pub(super) fn give_back<'a>(context: &mut ApplyContext, id: JobId, replaced: impl Iterator<Item = &'a Step>) {
+    let consumers = replaced.filter(|step| step.status == StepStatus::Success);
+    let mut consumers: Vec<_> = consumers.filter_map(|step| Some((step.signal.as_ref()?, step))).collect();
+    consumers.sort_by_key(|(_, step)| Reverse(step.order));
+    for (name, step) in &consumers {
+        let (oldest, next) = read_queue(context, id, name);
+        // A signal that went straight to its wait never had a serial number, so the numbers can fall below 0.
+        let serial = oldest.wrapping_sub(1);
+        context.state.changes.put(signal_key(id, name, serial), Row::Signal(step.result.clone()));
+        write_queue(context, id, name, serial, next);
+    }
+    for (name, _) in consumers {
+        if let Some(wait) = context.state.waits.listener(id, name) {
+            deliver_stored(context, wait, name);
+        }
+    }
 }
 
 fn read_queue(context: &ApplyContext, id: JobId, name: &str) -> (u32, u32) {
     match context.read(&signal_queue_key(id, name)) {
         Some(Row::SignalQueue(oldest, next)) => (oldest, next),
         _ => (0, 0),
+    }
+}
+
+fn write_queue(context: &mut ApplyContext, id: JobId, name: &Arc<str>, oldest: u32, next: u32) {
+    context.state.changes.put(signal_queue_key(id, name), Row::SignalQueue(oldest, next));
+    if context.state.rules().step_outcomes {
+        context.state.changes.set(signal_name_key(id, name), (oldest != next).then(|| Row::SignalName(name.clone())));
     }
 }

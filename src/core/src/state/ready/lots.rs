@@ -24,6 +24,7 @@ pub enum Label {
     Resource(Arc<str>),
     Excluded(ExcludedWorkers),
     Steps,
+    StepOutcomes,
     Tenant(Tenant, Priority),
     Profile(Tenant, Priority, Arc<JobProfile>),
     Limit(Arc<str>),

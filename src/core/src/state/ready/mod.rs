@@ -196,6 +196,7 @@ impl State {
         path.extend(resources.map(Label::Resource));
         path.extend((!class.excluded.is_empty()).then(|| Label::Excluded(class.excluded.clone())));
         path.extend(shape.has_steps.then_some(Label::Steps));
+        path.extend(shape.needs_outcome_worker.then_some(Label::StepOutcomes));
         let mut by_use = Vec::new();
         if self.turns.is_fair(&shape.queue) {
             let (tenant, profile) = (tenant_of(shape), Arc::new(self.turns.profile(&class.kind, shape)));

@@ -22,6 +22,7 @@ pub fn apply_run_as(command: &mut Command, user: &str, rules: &Rules) {
         }
         Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => edit.spec.iter_mut().flatten().for_each(force),
         Command::Schedule(ScheduleChange::Put { definition, .. }) => force(&mut definition.spec),
+        Command::SignalByKey { job: Some(spec), .. } => force(spec),
         Command::IfVersion { command, .. } => apply_run_as(command, user, rules),
         _ => {}
     }

@@ -16,12 +16,17 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::{read, steps};
+use super::{
+    read,
+    step_history::{HistoryReader, describe_final_run},
+    steps,
+};
 
 /// Describes the results of a claim. If the claim listed job IDs, `named_ids` holds them, and the results follow that
 /// order.
 pub fn describe_grants(
     view: &StateView,
+    history: HistoryReader,
     named_ids: &[JobId],
     grants: Vec<Result<ClaimGrant, Refusal>>,
 ) -> Vec<ClaimedJob> {
@@ -29,7 +34,7 @@ pub fn describe_grants(
     let result = read::read_jobs(view, &ids, &[]);
     let mut jobs = result.value.into_iter();
     let described = grants.into_iter().enumerate().filter_map(|(at, grant)| match grant {
-        Ok(claimed) => jobs.next().flatten().and_then(|parts| granted_job(&*result.rows, &claimed, &parts)),
+        Ok(claimed) => jobs.next().flatten().and_then(|parts| granted_job(&*result.rows, history, &claimed, &parts)),
         Err(refusal) => Some(rejected_job(named_ids.get(at).copied().unwrap_or_default(), &refusal)),
     });
     described.collect()
@@ -44,12 +49,17 @@ pub fn oldest_lease_ms(state: &State, grants: &[Result<ClaimGrant, Refusal>]) ->
     grants.iter().flatten().map(|grant| age_ms(grant).unwrap_or(u64::MAX)).max().unwrap_or(0)
 }
 
-fn granted_job(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails) -> Option<ClaimedJob> {
+fn granted_job(
+    rows: &dyn RowReader,
+    history: HistoryReader,
+    claimed: &ClaimGrant,
+    parts: &JobDetails,
+) -> Option<ClaimedJob> {
     let stored = || Some(rows.get(&RowKey::Spec(claimed.job))?.into_spec()?.0);
     let spec = parts.spec.clone().or_else(stored)?;
     Some(ClaimedJob {
         ok: true,
-        job: job_summary(rows, claimed, parts, &spec),
+        job: job_summary(rows, history, claimed, parts, &spec),
         op: Some(claimed_op(claimed, &spec)?),
         lease: Some(claimed.lease),
         lease_ms: Some(claimed.lease_ms),
@@ -59,7 +69,13 @@ fn granted_job(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails) -
     })
 }
 
-fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails, spec: &Spec) -> ClaimedSummary {
+fn job_summary(
+    rows: &dyn RowReader,
+    history: HistoryReader,
+    claimed: &ClaimGrant,
+    parts: &JobDetails,
+    spec: &Spec,
+) -> ClaimedSummary {
     let results = (0..claimed.op).map(|op| match rows.get(&RowKey::Result(claimed.job, op)) {
         Some(Row::Result(result)) => raftq_api::result_value(&result),
         _ => None,
@@ -67,6 +83,7 @@ fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails, s
     // Only an earlier lease can have left a checkpoint.
     let checkpoint = parts.job.had_leases().then(|| read::read_json(rows, &RowKey::Checkpoint(claimed.job))).flatten();
     let environment = spec.environment.and_then(|digest| read::read_json(rows, &RowKey::Environment(digest)));
+    let step_outcomes = parts.job.lease().is_some_and(|lease| lease.holder.step_outcomes);
     ClaimedSummary {
         id: claimed.job,
         queue: Some(parts.job.shape.queue.clone()),
@@ -85,7 +102,13 @@ fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobDetails, s
         retries: Some(parts.job.policy.retries),
         scheduled_at: Some(scheduled_at(rows, &parts.job, spec)),
         grace_ms: parts.job.policy.grace_ms,
-        steps: steps::granted_steps(rows, &parts.job),
+        steps: match step_outcomes {
+            true => history.read_for_grant(rows, &parts.job),
+            false => steps::granted_steps(rows, &parts.job),
+        },
+        step_outcomes,
+        last_attempt: step_outcomes && parts.job.is_last_attempt(),
+        final_run: parts.job.final_run().map(describe_final_run),
         gpus: parts
             .job
             .lease()

@@ -45,7 +45,7 @@ pub fn canceled_with(
         |id: JobId| waiters_of(state, id).next().is_some() || state.awaited_children(id).next().is_some();
     let affecting = targets.filter(|job| affects_others(job.id)).filter(is_visible).map(|job| job.id);
     // Only `kill` is passed on to children.
-    let for_children = if how == CancelHow::Kill { how } else { CancelHow::AfterOp };
+    let for_children = if matches!(how, CancelHow::Kill | CancelHow::Force) { how } else { CancelHow::AfterOp };
     let mut pending: Vec<(JobId, CancelHow)> = affecting.filter(can_cancel).map(|id| (id, for_children)).collect();
     let mut cascade = CancelCascade { state, rows, canceled, canceled_members: BTreeMap::new() };
     let mut dependents = BTreeSet::new();
@@ -88,7 +88,7 @@ fn is_canceled_by(job: &Job, how: CancelHow) -> bool {
     match how {
         _ if job.status() != Status::Running => true,
         CancelHow::Waiting => false,
-        CancelHow::Kill => true,
+        CancelHow::Kill | CancelHow::Force => true,
         CancelHow::AfterOp => job.current() + 1 < job.ops.len(),
     }
 }

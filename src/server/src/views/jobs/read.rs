@@ -209,6 +209,10 @@ pub fn read_log(rows: &dyn RowReader, id: JobId, after: u64, max: usize) -> Vec<
             lines.push((serial, line));
             true
         }
+        (RowKey::Log(of, serial), Row::StreamEvent(event)) if of == id && lines.len() < max => {
+            lines.push((serial, event.into_line()));
+            true
+        }
         _ => false,
     });
     lines

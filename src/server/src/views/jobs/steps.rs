@@ -1,6 +1,6 @@
 //! Reads a job's steps and their children in pages.
 
-use std::{fmt, str::FromStr};
+use std::{collections::BTreeSet, fmt, str::FromStr, sync::Arc};
 
 use raftq_api::{ChildRecord, StepPage, StepRecord, StepStatus, StepType, raw_value};
 use raftq_core::rows::{
@@ -12,7 +12,7 @@ use raftq_types::{
     ids::WallMs,
     job::Job,
     limits,
-    workflow::{Child, ChildOutcome, Step, Workflow, value_bytes},
+    workflow::{Child, ChildOutcome, Step, StepCause},
 };
 
 use super::page::{PAGE_ENTRIES_MAX, PageBudget};
@@ -58,43 +58,50 @@ pub enum StepReader {
     Viewer(EntryClocks),
     /// Sees the steps of the current op as of the job's grant, apart from the steps that it has recorded since.
     LeaseHolder,
+    /// Sees the steps of the current op as they were after this change.
+    OutcomeWorker { clocks: EntryClocks, last_change: u32 },
 }
 
 /// Returns the steps that a grant includes. The page can be empty, so that a claim's size stays bounded.
 pub fn granted_steps(rows: &dyn RowReader, job: &Job) -> Option<StepPage> {
-    let workflow = job.workflow().filter(|workflow| workflow.has_steps())?;
-    let budget = PageBudget { entries: PAGE_ENTRIES_MAX, bytes: limits::GRANTED_STEP_BYTES_MAX };
-    let reader = StepReader::LeaseHolder;
-    Some(PageBuilder { rows, job, workflow, reader, budget, page: StepPage::default() }.build(StepCursor::default()))
+    job.workflow().filter(|workflow| workflow.has_steps())?;
+    let mut budget = PageBudget { entries: PAGE_ENTRIES_MAX, bytes: limits::GRANTED_STEP_BYTES_MAX };
+    Some(PageBuilder::new(rows, job, StepReader::LeaseHolder, &mut budget).build(StepCursor::default()))
 }
 
 pub fn read_page(rows: &dyn RowReader, job: &Job, reader: StepReader, from: StepCursor, limit: usize) -> StepPage {
-    let Some(workflow) = job.workflow() else { return StepPage::default() };
-    let budget = PageBudget::new(limit);
-    PageBuilder { rows, job, workflow, reader, budget, page: StepPage::default() }.build(from)
+    PageBuilder::new(rows, job, reader, &mut PageBudget::new(limit)).build(from)
 }
 
-struct PageBuilder<'a> {
-    rows: &'a dyn RowReader,
-    job: &'a Job,
-    workflow: &'a Workflow,
+pub(super) struct PageBuilder<'a> {
+    pub rows: &'a dyn RowReader,
+    pub job: &'a Job,
     reader: StepReader,
-    budget: PageBudget,
-    page: StepPage,
+    budget: &'a mut PageBudget,
+    /// The `run` steps whose results the reader already has.
+    pub known_results: Option<&'a BTreeSet<Arc<str>>>,
+    pub page: StepPage,
 }
 
-impl PageBuilder<'_> {
+impl<'a> PageBuilder<'a> {
+    pub fn new(rows: &'a dyn RowReader, job: &'a Job, reader: StepReader, budget: &'a mut PageBudget) -> Self {
+        Self { rows, job, reader, budget, known_results: None, page: StepPage::default() }
+    }
+
     fn build(mut self, from: StepCursor) -> StepPage {
-        let first = match self.reader {
-            StepReader::Viewer(_) => 0,
-            StepReader::LeaseHolder => self.workflow.first_step,
-        };
-        let next = match from {
+        let next = self.add_all(from);
+        StepPage { next: next.map(|cursor| cursor.to_string()), ..self.page }
+    }
+
+    /// Adds all steps that the reader sees, and then their children. Returns the first entry that did not fit.
+    pub fn add_all(&mut self, from: StepCursor) -> Option<StepCursor> {
+        let workflow = self.job.workflow()?;
+        let first = if matches!(self.reader, StepReader::Viewer(_)) { 0 } else { workflow.first_step };
+        match from {
             StepCursor::Step(position) => self.add_steps(position.max(first)).or_else(|| self.add_children(first, 0)),
             StepCursor::Child(position, _) if position < first => self.add_children(first, 0),
             StepCursor::Child(position, index) => self.add_children(position, index),
-        };
-        StepPage { next: next.map(|cursor| cursor.to_string()), ..self.page }
+        }
     }
 
     fn id(&self, position: u32) -> StepId {
@@ -106,23 +113,29 @@ impl PageBuilder<'_> {
         let mut next = None;
         scan_steps(self.rows, self.id(from), |position, step| {
             let Some(step) = self.as_seen(step) else { return true };
-            let texts = step.name.len() + step.error.as_ref().map_or(0, |error| error.len());
-            match self.budget.try_add(texts as u64 + value_bytes(step.result.as_ref())) {
-                true => self.page.steps.push(self.describe_step(step)),
-                false => next = Some(StepCursor::Step(position)),
-            }
+            next = (!self.try_add_step(step)).then_some(StepCursor::Step(position));
             next.is_none()
         });
         next
     }
 
+    /// Returns false if the step does not fit.
+    pub fn try_add_step(&mut self, mut step: Step) -> bool {
+        if step.step_type == StepType::Run && self.known_results.is_some_and(|names| names.contains(&step.name)) {
+            step.result = None;
+        }
+        let fits = self.budget.try_add(step.name.len() as u64 + step.outcome_bytes());
+        if fits {
+            self.page.steps.push(self.describe_step(step));
+        }
+        fits
+    }
+
     /// Adds children, starting at one child of the step at `position`. Returns the first child that did not fit.
     fn add_children(&mut self, mut position: u32, mut index: u32) -> Option<StepCursor> {
         loop {
-            if let Some(step) = self.step_with_visible_children(position)
-                && let Some(next) = self.add_children_of(&step, position, index)
-            {
-                return Some(next);
+            if let Some(next) = self.add_children_of(position, index) {
+                return Some(StepCursor::Child(position, next));
             }
             // Seeking to the next step avoids reading hidden children.
             position = self.next_step_with_children(position)?;
@@ -130,25 +143,28 @@ impl PageBuilder<'_> {
         }
     }
 
-    /// A lease holder sees the children of a step only together with the step's outcome.
+    /// A worker sees the children of a step only together with the outcome that they have decided.
     fn step_with_visible_children(&self, position: u32) -> Option<Step> {
         let step = self.as_seen(*read_step(self.rows, self.id(position))?)?;
-        (matches!(self.reader, StepReader::Viewer(_)) || step.order.is_some()).then_some(step)
+        let is_visible = matches!(self.reader, StepReader::Viewer(_)) || step.is_decided_wait();
+        (is_visible && !step.is_discarded).then_some(step)
     }
 
-    /// Adds the children of one step. Returns the first child that did not fit.
-    fn add_children_of(&mut self, step: &Step, position: u32, first_index: u32) -> Option<StepCursor> {
+    /// Adds the visible children of one step. Returns the index of the first child that did not fit.
+    pub fn add_children_of(&mut self, position: u32, first_index: u32) -> Option<u32> {
+        let step = self.step_with_visible_children(position)?;
         let mut next = None;
         scan_children(self.rows, (self.id(position), first_index), |(step_position, index), child, outcome| {
-            if step_position != position {
+            // A discarded step that had more children leaves their rows behind.
+            if step_position != position || index >= step.children {
                 return false;
             }
             let bytes = step.name.len() as u64 + outcome.as_ref().map_or(0, |outcome| outcome.bytes());
             if !self.budget.try_add(bytes) {
-                next = Some(StepCursor::Child(position, index));
+                next = Some(index);
                 return false;
             }
-            self.page.children.push(describe_child(step, index, child, outcome));
+            self.page.children.push(describe_child(&step, index, child, outcome));
             true
         });
         next
@@ -164,21 +180,24 @@ impl PageBuilder<'_> {
         next
     }
 
-    /// Hides from a lease holder the steps that it must send again, and the outcomes that belong to a later run.
+    /// Hides from a worker the steps that it must send again, and the outcomes that belong to a later run or read.
     fn as_seen(&self, step: Step) -> Option<Step> {
+        let is_in_later_run = |order| self.job.workflow().is_some_and(|workflow| !workflow.is_visible(order));
         match self.reader {
             StepReader::Viewer(_) => Some(step),
-            StepReader::LeaseHolder if step.status.is_void() => None,
-            StepReader::LeaseHolder if step.order.is_some_and(|order| !self.workflow.is_visible(order)) => {
-                Some(Step { status: StepStatus::Waiting, order: None, result: None, ended_at: None, ..step })
-            }
-            StepReader::LeaseHolder => Some(step),
+            _ if step.status.is_void() => None,
+            StepReader::LeaseHolder if step.order.is_some_and(is_in_later_run) => without_outcome(step),
+            StepReader::LeaseHolder => Some(Step { cause: StepCause::default(), ..step }),
+            StepReader::OutcomeWorker { last_change, .. } if step.change > last_change => without_outcome(step),
+            StepReader::OutcomeWorker { .. } => Some(step),
         }
     }
 
     fn describe_step(&self, step: Step) -> StepRecord {
         let until = match self.reader {
-            StepReader::Viewer(now) if step.status == StepStatus::Waiting => {
+            StepReader::Viewer(now) | StepReader::OutcomeWorker { clocks: now, .. }
+                if step.status == StepStatus::Waiting =>
+            {
                 step.deadline.map(|at| WallMs(now.wall.0.saturating_add(at.0.saturating_sub(now.cluster.0))))
             }
             _ => None,
@@ -191,6 +210,9 @@ impl PageBuilder<'_> {
             order: step.order,
             result: step.result.as_ref().and_then(raw_value),
             error: step.error,
+            error_type: step.cause.error_type,
+            reason: step.cause.reason,
+            data: step.cause.data.as_ref().and_then(raw_value),
             children: (step.step_type == StepType::Children).then_some(step.children),
             signal: step.signal,
             until,
@@ -198,6 +220,19 @@ impl PageBuilder<'_> {
             ended_at: step.ended_at,
         }
     }
+}
+
+/// Returns a step as it was before its outcome. Only a wait can have existed then.
+fn without_outcome(step: Step) -> Option<Step> {
+    (step.step_type != StepType::Run).then(|| Step {
+        status: StepStatus::Waiting,
+        order: None,
+        result: None,
+        error: None,
+        cause: StepCause::default(),
+        ended_at: None,
+        ..step
+    })
 }
 
 fn describe_child(step: &Step, index: u32, child: Child, outcome: Option<Box<ChildOutcome>>) -> ChildRecord {

@@ -3,25 +3,29 @@
 use std::collections::BTreeMap;
 
 use raftq_api::{
-    ChildSummary, Field, GroupCountsView, JobDetails, MaybeKnown, StepStatus, StepSummary, StepType, WorkflowSummary,
+    ChildSummary, Field, GroupCountsView, JobDetails, MaybeKnown, RunningStepStatus, RunningStepSummary, StepStatus,
+    StepSummary, StepType, StoredSignalSummary, WorkflowSummary,
 };
 use raftq_core::rows::{
     RowReader,
-    workflow::{StepId, scan_children, scan_steps},
+    workflow::{StepId, scan_children, scan_steps, scan_stored_signals},
 };
 use raftq_raft::StateView;
 use raftq_types::{
     ids::JobId,
-    job::{JobState, Json},
+    job::{Job, JobState, Json, Status},
     limits::truncate_text,
-    workflow::{ChildOutcome, Step},
+    workflow::{ChildOutcome, RunningStep, Step},
 };
+use serde::Deserialize;
+use serde_json::value::RawValue;
 
-use super::read;
+use super::{read, step_history::describe_final_run};
 use crate::views::read_scope::ReadScope;
 
 const STEPS_LISTED_MAX: usize = 100;
 const CHILDREN_LISTED_MAX: usize = 20;
+const SIGNALS_LISTED_MAX: usize = 100;
 const PREVIEW_BYTES_MAX: usize = 200;
 /// The number of children that are read from the state at a time.
 const JOBS_PER_READ: usize = 1_000;
@@ -46,11 +50,14 @@ const CHILD_ORDER: [JobState; JobState::ALL.len()] = [
 ];
 
 impl WorkflowSummarizer<'_> {
-    pub fn summarize(&self, job: JobId) -> WorkflowSummary {
+    pub fn summarize(&self, workflow: &Job) -> WorkflowSummary {
+        let job = workflow.id;
         // The first entry is the least relevant step.
         let (mut listed, mut omitted) = (BTreeMap::new(), 0);
         scan_steps(self.rows, StepId { job, position: 0 }, |position, step| {
-            listed.insert((step.status != StepStatus::Success, position), self.describe_step(&step));
+            let children = if step.is_discarded { 0 } else { step.children };
+            let needs_attention = !matches!(step.status, StepStatus::Success | StepStatus::Abandoned);
+            listed.insert((needs_attention, position), (self.describe_step(&step), children));
             if listed.len() > STEPS_LISTED_MAX {
                 listed.pop_first();
                 omitted += 1;
@@ -58,8 +65,28 @@ impl WorkflowSummarizer<'_> {
             true
         });
         let in_order: BTreeMap<u32, _> = listed.into_iter().map(|((_, position), step)| (position, step)).collect();
-        let steps = in_order.into_iter().map(|(position, step)| self.add_children(StepId { job, position }, step));
-        WorkflowSummary { steps: steps.collect(), omitted }
+        let steps = in_order
+            .into_iter()
+            .map(|(position, (step, children))| self.add_children(StepId { job, position }, step, children));
+        WorkflowSummary {
+            steps: steps.collect(),
+            omitted,
+            running: workflow.running_steps().iter().map(|step| describe_running_step(workflow, step)).collect(),
+            final_run: workflow.final_run().map(describe_final_run),
+            compensating: workflow.is_compensating(),
+            signals: self.stored_signals(job),
+            stored_failure: stored_failure(self.rows, workflow),
+        }
+    }
+
+    fn stored_signals(&self, job: JobId) -> Vec<StoredSignalSummary> {
+        let mut signals = Vec::new();
+        scan_stored_signals(self.rows, job, |name, count| {
+            signals.push(StoredSignalSummary { name: name.to_string(), count });
+            signals.len() < SIGNALS_LISTED_MAX
+        });
+        signals.sort_by(|a, b| a.name.cmp(&b.name));
+        signals
     }
 
     fn describe_step(&self, step: &Step) -> StepSummary {
@@ -80,14 +107,15 @@ impl WorkflowSummarizer<'_> {
         }
     }
 
-    fn add_children(&self, id: StepId, step: StepSummary) -> StepSummary {
+    fn add_children(&self, id: StepId, step: StepSummary, count_max: u32) -> StepSummary {
         if step.step_type != StepType::Children {
             return step;
         }
         let mut children = Vec::new();
-        scan_children(self.rows, (id, 0), |(position, _), child, outcome| {
-            children.extend((position == id.position).then(|| describe_child(child.id, outcome.as_deref())));
-            position == id.position
+        scan_children(self.rows, (id, 0), |(position, index), child, outcome| {
+            let is_own = position == id.position && index < count_max;
+            children.extend(is_own.then(|| describe_child(child.id, outcome.as_deref())));
+            is_own
         });
         let without_outcome = children.iter_mut().filter(|child| child.status.is_none());
         self.for_each_visible(without_outcome.collect(), |child, _, parts| {
@@ -123,6 +151,37 @@ impl WorkflowSummarizer<'_> {
             }
         }
     }
+}
+
+/// Returns the failed step of a stopped job, if a retry would replay that failure and find nothing else to run again. Of
+/// several steps, it is the latest, from which a retry repeats the least work.
+pub fn stored_failure(rows: &dyn RowReader, job: &Job) -> Option<String> {
+    let workflow = job.workflow().filter(|_| job.has_failed() || job.status() == Status::Canceled)?;
+    if !workflow.failed_steps.is_empty() || !job.running_steps().is_empty() {
+        return None;
+    }
+    let mut latest = None;
+    let mut has_unfinished_step = false;
+    scan_steps(rows, StepId { job: job.id, position: workflow.first_step }, |position, step| {
+        has_unfinished_step |= matches!(step.status, StepStatus::Waiting | StepStatus::Canceled);
+        // Handlers expect most timeouts, so any error is the likelier cause.
+        let rank = (step.status == StepStatus::Error, position, step.name);
+        latest = latest.take().max(step.status.is_failure().then_some(rank));
+        true
+    });
+    // A canceled job continues with the wait at which it was stopped.
+    latest.filter(|_| job.has_failed() || !has_unfinished_step).map(|(_, _, name)| name.to_string())
+}
+
+fn describe_running_step(job: &Job, step: &RunningStep) -> RunningStepSummary {
+    let status = if job.lease().is_some_and(|lease| lease.id == step.lease) {
+        RunningStepStatus::Running
+    } else if job.status().is_final() || job.has_failed() || job.final_run().is_some() {
+        RunningStepStatus::Interrupted
+    } else {
+        RunningStepStatus::Retrying
+    };
+    RunningStepSummary { name: step.name.to_string(), status, started_at: step.started_at, retries: step.retries }
 }
 
 fn describe_child(id: JobId, outcome: Option<&ChildOutcome>) -> ChildSummary {
@@ -161,8 +220,19 @@ fn count(states: impl Iterator<Item = JobState>) -> GroupCountsView {
     counts
 }
 
+/// The form in which the Python client stores a result that it has converted to JSON.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MarkedResult<'a> {
+    #[serde(rename = "$raftq")]
+    mark: &'a str,
+    #[serde(borrow)]
+    value: &'a RawValue,
+}
+
 fn preview_json(json: &Json) -> String {
-    preview(&json.0)
+    let marked = json.0.starts_with('{').then(|| serde_json::from_str::<MarkedResult<'_>>(&json.0).ok()).flatten();
+    preview(marked.filter(|marked| marked.mark == "typed").map_or(&json.0, |marked| marked.value.get()))
 }
 
 fn preview(text: &str) -> String {

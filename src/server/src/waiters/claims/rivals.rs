@@ -114,5 +114,6 @@ fn is_rival(offer: &Claim, claim: &Claim) -> bool {
         || amounts(offer).into_iter().zip(amounts(claim)).any(|(offered, claimed)| offered > claimed)
         || (!offer.named_resources.is_empty() && offer.named_resources != claim.named_resources)
         || (offer.steps && !claim.steps)
+        || (offer.step_outcomes && !claim.step_outcomes)
         || (claim.gpu_jobs_only && !offer.gpu_jobs_only)
 }

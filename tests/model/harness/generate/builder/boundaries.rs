@@ -139,7 +139,12 @@ fn of_action(action: &mut LeaseAction) -> Vec<Number<'_>> {
         LeaseAction::Bury { .. } | LeaseAction::Record(_) | LeaseAction::Suspend(_) => Vec::new(),
         LeaseAction::With(
             action,
-            LeaseActionModifier::FailedSteps(_) | LeaseActionModifier::Remove | LeaseActionModifier::DelayLimit { .. },
+            LeaseActionModifier::FailedSteps(_)
+            | LeaseActionModifier::Run(_)
+            | LeaseActionModifier::RaisedByHandler
+            | LeaseActionModifier::Log { .. }
+            | LeaseActionModifier::Remove
+            | LeaseActionModifier::DelayLimit { .. },
         ) => of_action(action),
         LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
             let mut numbers = of_action(action);

@@ -1,6 +1,6 @@
 //! Verbs on one job: POST /v1/jobs/{id}/cancel, retry, kick, archive, priority, bury; DELETE /v1/jobs/{id}
 
-use raftq_api::{BuryRequest, CancelRequest, CancelResponse, JobAnswer, Nothing, PriorityRequest};
+use raftq_api::{BuryRequest, CancelRequest, CancelResponse, JobAnswer, Nothing, PriorityRequest, RetryRequest};
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::Command,
@@ -39,7 +39,14 @@ pub async fn cancel(
     Ok(JsonResponse::json(&CancelResponse { answer, dependents }).at_index(committed.index))
 }
 
-/// Serves `retry` and `kick`, which differ only when they select jobs in bulk.
+pub async fn retry(JobPath(id): JobPath, WithBody(call, request): WithBody<RetryRequest>) -> JsonResult<JobAnswer> {
+    let command = match request.from_step {
+        Some(step) => Command::RetryFrom { id, step },
+        None => Command::Kick { ids: vec![id] },
+    };
+    propose_for_job(&call, command).await
+}
+
 pub async fn kick(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
     let Nothing {} = call.decode_or_empty().await?;
     propose_for_job(&call, Command::Kick { ids: vec![id] }).await

@@ -1,27 +1,28 @@
-//! The routes of workflows: reading, summarizing and replaying a job's steps, and sending signals.
+//! The routes of workflows: reading and summarizing a job's steps, and sending signals.
 
 use raftq_api::{
-    JobAnswer, SignalRequest, StepPage, WorkflowSummary,
-    endpoints::{LeasedPageQuery, PageQuery},
+    JobAnswer, SignalRequest, StepPage, UniqueSignalRequest, UniqueSignalResponse, WorkflowSummary,
+    endpoints::PageQuery,
 };
-use raftq_types::{command::Command, ids::LeaseId};
+use raftq_types::{applied::CommandResponse, command::Command};
 
 use super::{
     actions::propose_for_job,
-    leased::find_leased,
     paging::{parse_cursor, parse_limit},
     read::find,
 };
 use crate::{
-    http::request::{
-        ApiRequest,
-        body::WithBody,
-        params::{JobPath, QueryParams},
-        response::{JsonResponse, JsonResult},
-        run_blocking,
+    http::{
+        error::ApiError,
+        request::{
+            ApiRequest,
+            body::WithBody,
+            params::{JobPath, QueryParams},
+            response::{JsonResponse, JsonResult},
+            run_blocking,
+        },
     },
     views::jobs::{
-        page::PAGE_ENTRIES_MAX,
         read::{WithRows, query_state},
         steps::{StepReader, read_page},
         workflow_summary::WorkflowSummarizer,
@@ -43,24 +44,10 @@ pub async fn list(
 
 pub async fn summary(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<WorkflowSummary> {
     let (view, scope) = (call.view().await?, call.read_scope());
-    let WithRows { index, rows, .. } = find(&call, &view, id, &[])?;
+    let WithRows { index, rows, value } = find(&call, &view, id, &[])?;
     run_blocking(move || {
-        let summary = WorkflowSummarizer { view: &view, rows: &*rows, scope }.summarize(id);
+        let summary = WorkflowSummarizer { view: &view, rows: &*rows, scope }.summarize(&value.job);
         Ok(JsonResponse::json(&summary).at_index(index))
-    })
-    .await
-}
-
-pub async fn replay(
-    JobPath(id): JobPath,
-    QueryParams(params): QueryParams<LeasedPageQuery>,
-    call: ApiRequest,
-) -> JsonResult<StepPage> {
-    let from = parse_cursor(params.after.as_deref())?;
-    let WithRows { index, rows, value } = find_leased(&call, &call.view().await?, id, LeaseId(params.lease))?;
-    run_blocking(move || {
-        let page = read_page(&*rows, &value.job, StepReader::LeaseHolder, from, PAGE_ENTRIES_MAX);
-        Ok(JsonResponse::json(&page).at_index(index))
     })
     .await
 }
@@ -70,4 +57,15 @@ pub async fn signal(JobPath(id): JobPath, WithBody(call, request): WithBody<Sign
     call.leader_only().await?;
     call.check_level(&command)?;
     propose_for_job(&call, command).await
+}
+
+pub async fn signal_by_key(WithBody(call, request): WithBody<UniqueSignalRequest>) -> JsonResult<UniqueSignalResponse> {
+    let command = request.into_command()?;
+    call.leader_only().await?;
+    call.check_level(&command)?;
+    let committed = call.propose(command).await?;
+    let CommandResponse::Signaled { id, created, changed } = committed.answer else {
+        return Err(ApiError::unexpected_result());
+    };
+    Ok(JsonResponse::json(&UniqueSignalResponse { id, created, changed }).at_index(committed.index))
 }

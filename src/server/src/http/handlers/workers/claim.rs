@@ -26,7 +26,7 @@ use crate::{
             run_blocking,
         },
     },
-    views::jobs::claimed,
+    views::jobs::{claimed, step_history::HistoryReader},
     waiters::{Offer, QueuedClaim, SharedAttempt, WakeReason},
 };
 
@@ -228,6 +228,7 @@ pub(crate) async fn reply_with<A: Serialize + 'static>(
     }
     let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
     let is_small = grants.len() <= INLINE_GRANTS_MAX;
-    let describe = move || Ok(reply(claimed::describe_grants(&view, &named_ids, grants)));
+    let history = HistoryReader::new(&call.http.node, &view);
+    let describe = move || Ok(reply(claimed::describe_grants(&view, history, &named_ids, grants)));
     if is_small { describe() } else { run_blocking(describe).await }
 }

@@ -12,7 +12,10 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::claim::{record_response, reply_with, rivals_of};
+use super::{
+    claim::{record_response, reply_with, rivals_of},
+    record_results::{self, RecordCall},
+};
 use crate::http::{
     LiveOutput, LiveText,
     error::ApiError,
@@ -29,7 +32,7 @@ use crate::waiters::Offer;
 pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
     params::reject_any(&call.context.path)?;
     let totals = parse_totals(&call.headers);
-    let DecodedLeaseCalls { mut items, mut refused, mut claim, outputs, finished } =
+    let DecodedLeaseCalls { mut items, mut refused, mut claim, outputs, finished, records } =
         call.decode_with(move |body| DecodedLeaseCalls::decode(body, &totals)).await?;
     if keeps_jobs(&call) {
         items.iter_mut().for_each(|item| item.keep_jobs());
@@ -67,6 +70,7 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
         }
     }
     let results = results.into_iter().map(Into::into).collect();
+    let results = record_results::complete(&call, committed.index, records, results).await?;
     let capabilities = Capabilities::at(call.http.node.feature_level());
     reply_with(&call, committed.index, named_ids, claimed, move |jobs| LeasesAnswer { results, jobs, capabilities })
         .await
@@ -95,6 +99,7 @@ struct DecodedLeaseCalls {
     claim: Option<Claim>,
     outputs: Vec<TouchOutput>,
     finished: Vec<JobId>,
+    records: Vec<RecordCall>,
 }
 
 impl DecodedLeaseCalls {
@@ -103,9 +108,10 @@ impl DecodedLeaseCalls {
         let mut request = decode_leases(body)?;
         let outputs = take_outputs(&mut request.items, totals);
         let finished = request.items.iter().filter(|item| &*item.verb == "finish").map(|item| item.job).collect();
+        let records = record_results::find_calls(&request.items);
         let claim = request.claim.take().map(convert_claim).transpose()?;
         let (items, refused) = request.apart()?;
-        Ok(Self { items, refused, claim, outputs, finished })
+        Ok(Self { items, refused, claim, outputs, finished, records })
     }
 }
 

@@ -4,6 +4,7 @@
 pub mod claim;
 pub mod demand;
 pub mod leases;
+mod record_results;
 pub mod stops;
 
 use raftq_api::{

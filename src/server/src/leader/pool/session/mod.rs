@@ -254,6 +254,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             named_resources,
             start_rerunnable: false,
             steps: false,
+            step_outcomes: false,
             gpu_ids: self.holder.gpu_ids(),
             gpu_jobs_only: false,
             rivals: Vec::new(),

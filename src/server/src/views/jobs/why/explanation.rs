@@ -10,6 +10,7 @@ use raftq_types::{
 };
 
 use super::history;
+use crate::views::jobs::{step_history::describe_final_run, workflow_summary::stored_failure};
 
 /// Explains a job whose wait reasons, attempts and reasons are loaded.
 pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
@@ -53,6 +54,20 @@ fn describe_wait(parts: &JobDetails) -> Vec<String> {
 /// Says what a workflow needs in order to continue.
 fn describe_workflow(parts: &JobDetails) -> Vec<String> {
     let job = &parts.job;
+    if job.is_compensating() {
+        let id = job.id;
+        return vec![format!(
+            "the job was canceled, and runs its compensation first; skip that with `raftq cancel --force {id}`"
+        )];
+    }
+    if let Some(cause) = job.final_run().map(describe_final_run) {
+        return vec![format!("the job has a final run, in which its unfinished step fails: {}", cause.error)];
+    }
+    if job.status() == Status::Queued && job.shape.needs_outcome_worker {
+        return vec![
+            "the job has abandoned steps or failed waits, so its worker needs a client of 0.13.0 or newer".to_owned(),
+        ];
+    }
     if job.status() == Status::Queued && job.shape.has_steps {
         // Workers declare their support in each claim, so the cluster does not know whether such a worker exists.
         return vec!["the job has steps, so only a worker whose client supports workflows can claim it".to_owned()];
@@ -133,7 +148,14 @@ fn next_step(rows: &dyn RowReader, parts: &JobDetails) -> Option<String> {
         None if job.has_failed() || job.status() == Status::Canceled => {
             let first =
                 if history::has_failed_dependency(rows, job) { "retry the dependency first, and then " } else { "" };
-            format!("{first}retry the job with `raftq retry {id}`")
+            match stored_failure(rows, job) {
+                Some(step) => format!(
+                    "a plain retry only replays the stored failure of step {step}; to run that step and the later ones \
+                     again, use `raftq retry {id} --from {}`",
+                    format_command_line([step.as_str()])
+                ),
+                None => format!("{first}retry the job with `raftq retry {id}`"),
+            }
         }
         None if history::was_interrupted(parts) => format!(
             "if the job runs longer than a worker's --max-time, set its run time with `raftq edit {id} --set \

@@ -1,0 +1,98 @@
+//! Retries a workflow from one of its steps, which runs again together with all steps that were recorded after it.
+//!
+//! The steps are discarded from the last to the first, so the remaining history is always one that the job once had. If
+//! the entry's budget runs out, the job is on hold until the request continues in a later entry.
+
+use raftq_types::{
+    applied::{CommandResponse, JobBrief},
+    command::CancelHow,
+    ids::JobId,
+    job::{Status, Suspension},
+    limits,
+    refusal::{Refusal, StateCause},
+    remainder::POSTPONED,
+    workflow::{Step, StepCause, StepStatus, StepType},
+};
+
+use super::find_step_of;
+use crate::{
+    commands::kick,
+    context::{ApplyContext, authorized_job::AuthorizedJob, brief},
+    rows::{Row, workflow::StepId},
+};
+
+pub fn retry_from(context: &mut ApplyContext, id: JobId, step: &str) -> CommandResponse {
+    CommandResponse::Jobs(vec![retry_job(context, id, step)])
+}
+
+fn retry_job(context: &mut ApplyContext, id: JobId, step: &str) -> Result<JobBrief, Refusal> {
+    limits::check_name("from_step", step)?;
+    let found = context.find_authorized(id)?;
+    let target = found.authorized();
+    let job = found.job();
+    let is_stopped = matches!(job.status(), Status::Buried | Status::Delayed | Status::Error | Status::Canceled);
+    if !is_stopped || job.is_compensating() {
+        return Ok(brief(job, false));
+    }
+    let first = find_step_of(context, job, step).ok_or_else(|| StateCause::NoStep { name: step.into() })?.position;
+    let end = job.workflow().map_or(0, |workflow| workflow.steps);
+    let kicked = kick::kick_one(context, id)?;
+    if kicked.status.is_final() {
+        return Ok(kicked);
+    }
+    let (freed_bytes, is_complete) = discard_steps(context, id, first..end);
+    resume(context, target, freed_bytes);
+    if !is_complete {
+        context.change(target, |job, _| job.wait.suspend(Suspension::OnHold));
+        return Err(POSTPONED);
+    }
+    Ok(context.brief(id, true))
+}
+
+/// Returns the size of the discarded outcomes, and whether the budget sufficed for all steps.
+fn discard_steps(context: &mut ApplyContext, job: JobId, positions: std::ops::Range<u32>) -> (u64, bool) {
+    let mut freed_bytes = 0;
+    let mut has_progressed = false;
+    for position in positions.rev() {
+        if has_progressed && !context.has_budget() {
+            return (freed_bytes, false);
+        }
+        let id = StepId { job, position };
+        let step = context.read_step(id);
+        if step.is_discarded && step.status.is_void() {
+            continue;
+        }
+        if step.status == StepStatus::Waiting {
+            context.close_wait(id, CancelHow::AfterOp);
+        }
+        // A signal's value stays counted with the signal.
+        freed_bytes += if step.step_type == StepType::Signal { 0 } else { step.outcome_bytes() };
+        let discarded = Step {
+            status: StepStatus::Reopened,
+            order: None,
+            result: None,
+            error: None,
+            cause: StepCause::default(),
+            is_discarded: true,
+            ..*step
+        };
+        context.state.changes.put(id.key(), Row::Step(Box::new(discarded)));
+        has_progressed = true;
+    }
+    (freed_bytes, true)
+}
+
+fn resume(context: &mut ApplyContext, target: AuthorizedJob, freed_bytes: u64) {
+    context.change(target, |job, _| {
+        let workflow = job.workflow_mut();
+        workflow.bytes = workflow.bytes.saturating_sub(freed_bytes);
+        workflow.is_suspended = false;
+        job.update_step_state(|state| {
+            state.final_run = None;
+            state.has_used_final_run = false;
+        });
+        if let Some(stream) = &mut job.extras_mut().stream {
+            stream.repeats_steps = true;
+        }
+    });
+}

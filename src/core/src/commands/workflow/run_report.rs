@@ -1,0 +1,75 @@
+//! Applies what a `record` or `suspend` call states about its run: the running steps, the progress, and whether the
+//! handler compensates on cancellation.
+
+use std::collections::BTreeSet;
+
+use raftq_types::{
+    ids::JobId,
+    job::{Job, Status},
+    limits,
+    workflow::{AnnouncedStep, Compensation, RunReport, RunningStep},
+};
+
+use super::{find_step, record::PlannedStep};
+use crate::context::ApplyContext;
+
+/// Returns the steps that are running after the call.
+pub fn running_steps(
+    context: &ApplyContext,
+    job: JobId,
+    report: &RunReport,
+    planned: &[PlannedStep],
+) -> Vec<RunningStep> {
+    let live = &context.state.live[&job];
+    let mut running = match &report.running {
+        Some(announced) => merge(context, live, announced),
+        None => live.running_steps().to_vec(),
+    };
+    if running.is_empty() {
+        return running;
+    }
+    let mut seen: BTreeSet<_> = planned.iter().map(|planned| planned.new.name.clone()).collect();
+    let has_outcome =
+        |name: &str| find_step(context, job, name).is_some_and(|id| context.read_step(id).order.is_some());
+    running.retain(|step| seen.insert(step.name.clone()) && !has_outcome(&step.name));
+    running.truncate(limits::RUNNING_STEPS_MAX);
+    running
+}
+
+/// Replaces the list, except that a step of this run with its own limit stays until it has an outcome. A call that
+/// arrives late, and for the second time, could otherwise let an at-most-once step run twice.
+fn merge(context: &ApplyContext, job: &Job, announced: &[AnnouncedStep]) -> Vec<RunningStep> {
+    let lease = job.lease().expect("the caller holds the lease").id;
+    let of_this_run = || job.running_steps().iter().filter(move |step| step.lease == lease);
+    let new = announced.iter().map(|step| {
+        let earlier = of_this_run().find(|earlier| earlier.name == step.name);
+        let started_at = earlier.map_or(context.wall(), |earlier| earlier.started_at);
+        RunningStep { name: step.name.clone(), retries: step.retries, lease, started_at }
+    });
+    of_this_run().filter(|step| step.retries.is_some()).cloned().chain(new).collect()
+}
+
+/// Updates the job of a call that has a report, or whose worker supports step outcomes.
+pub fn apply(job: &mut Job, report: &RunReport, planned: &[PlannedStep], running: Vec<RunningStep>) {
+    let is_outcome_worker = job.lease().is_some_and(|lease| lease.holder.step_outcomes);
+    // A late call must not undo a forced cancellation.
+    let adds_compensation = report.compensates_on_cancel && job.status() != Status::Canceling;
+    let state = job.step_state_mut();
+    state.has_outcome_worker = is_outcome_worker;
+    state.running = running;
+    if adds_compensation && state.compensation == Compensation::Off {
+        state.compensation = Compensation::OnCancel;
+    }
+    state.has_closed_steps |= planned.iter().any(PlannedStep::needs_outcome_worker);
+    if state.final_run.is_some() && planned.iter().any(|planned| planned.new.action.is_failure()) {
+        state.final_run = None;
+        // The steps that were running in the last attempt are over, and their limits must not apply to later steps.
+        state.running.retain(|step| report.running.iter().flatten().any(|announced| announced.name == step.name));
+    }
+    let has_progressed = report.reached.map_or(!planned.is_empty(), |reached| reached > state.reached);
+    if has_progressed {
+        state.reached = report.reached.unwrap_or(state.reached);
+        state.has_used_final_run = false;
+        job.reset_failure_counts();
+    }
+}

@@ -1,0 +1,199 @@
+//! What a workflow's current op needs so that each of its steps ends with an outcome: the running steps, the final run,
+//! and compensation after a cancellation. Requires feature level 13.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::workflow::{StepType, Workflow};
+use crate::{
+    fail_reason,
+    ids::{LeaseId, WallMs},
+    job::Job,
+};
+
+/// Extends [`Workflow`], whose stored layout cannot gain fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepState {
+    /// Increases when a cached history becomes useless: with the next op, and with each retry by a user.
+    pub generation: u32,
+    /// The number of changes to the job's steps, which is also the number of the latest change.
+    pub changes: u32,
+    /// Whether the job was last granted to a worker that supports step outcomes.
+    pub has_outcome_worker: bool,
+    /// Whether the op has an abandoned step or a failed wait, which other workers would misread.
+    pub has_closed_steps: bool,
+    /// The announced steps without an outcome. They outlast a failed attempt.
+    pub running: Vec<RunningStep>,
+    /// The highest number of steps with an outcome that a run has called.
+    pub reached: u32,
+    /// The cause of the final run, until a step has recorded that cause.
+    pub final_run: Option<FinalRun>,
+    /// Whether the job has had a final run since it last made progress.
+    pub has_used_final_run: bool,
+    pub compensation: Compensation,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunningStep {
+    pub name: Arc<str>,
+    /// Replaces the job's retries while the step runs.
+    pub retries: Option<u32>,
+    /// The lease under which the step was announced, and when.
+    pub lease: LeaseId,
+    pub started_at: WallMs,
+}
+
+/// Why a workflow has no attempts left.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FinalRun {
+    pub reason: Box<str>,
+    pub error: Option<Box<str>>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Compensation {
+    #[default]
+    Off,
+    /// A cancellation leads to a final run.
+    OnCancel,
+    /// The job was canceled, and finishes as canceled when its handler ends.
+    Begun,
+}
+
+impl StepState {
+    /// Forgets the steps of the op that has succeeded.
+    pub(super) fn begin_op(&mut self) {
+        *self = Self { generation: self.generation.wrapping_add(1), changes: self.changes, ..Self::default() };
+    }
+
+    /// Drops the work that a finished job no longer does.
+    pub(super) fn finish(&mut self) {
+        self.final_run = None;
+        if self.compensation == Compensation::Begun {
+            self.compensation = Compensation::OnCancel;
+        }
+    }
+
+    pub fn begin_final_run(&mut self, cause: FinalRun) {
+        self.final_run = Some(cause);
+        self.has_used_final_run = true;
+    }
+}
+
+impl Job {
+    pub fn step_state(&self) -> Option<&StepState> {
+        self.extras().step_state.as_deref()
+    }
+
+    /// Returns the step state, which is created if necessary.
+    pub fn step_state_mut(&mut self) -> &mut StepState {
+        self.extras_mut().step_state.get_or_insert_default()
+    }
+
+    /// Changes the step state, if the job has one.
+    pub fn update_step_state(&mut self, edit: impl FnOnce(&mut StepState)) {
+        self.extras.as_mut().and_then(|extras| extras.step_state.as_deref_mut()).map(edit);
+    }
+
+    /// Returns whether the job is a workflow that was last granted to a worker that supports step outcomes.
+    pub fn has_outcome_worker(&self) -> bool {
+        self.step_state().is_some_and(|state| state.has_outcome_worker)
+    }
+
+    /// Returns whether only a worker that supports step outcomes can run the job.
+    pub fn needs_outcome_worker(&self) -> bool {
+        self.final_run().is_some() || self.is_compensating() || self.step_state().is_some_and(|it| it.has_closed_steps)
+    }
+
+    /// Notes which kind of worker runs a workflow now.
+    pub(super) fn set_outcome_worker(&mut self, is_outcome_worker: bool) {
+        if is_outcome_worker && self.has_steps() {
+            self.step_state_mut().has_outcome_worker = true;
+            return;
+        }
+        self.update_step_state(|state| {
+            state.has_outcome_worker = false;
+            // This worker would never replace the list.
+            state.running.clear();
+        });
+    }
+
+    /// Assigns the order in which a replay must deliver an outcome.
+    pub fn next_order(&mut self, step_type: StepType) -> u64 {
+        match self.has_outcome_worker() {
+            true => self.workflow_mut().next_commit_order(),
+            false => self.workflow_mut().next_order(step_type),
+        }
+    }
+
+    pub fn running_steps(&self) -> &[RunningStep] {
+        self.step_state().map_or(&[], |state| &state.running)
+    }
+
+    /// Returns the lowest retry limit of the running steps that have one.
+    pub fn step_retries(&self) -> Option<u32> {
+        self.running_steps().iter().filter_map(|step| step.retries).min()
+    }
+
+    /// Returns the number of retries that apply to the current attempt.
+    pub fn retry_limit(&self) -> u32 {
+        match self.final_run() {
+            Some(_) => 0,
+            None => self.step_retries().unwrap_or(self.policy.retries),
+        }
+    }
+
+    /// Returns whether a failure or a loss of the current attempt could end the job.
+    pub fn is_last_attempt(&self) -> bool {
+        let has_retries = self.current_op().runs().retries_used < self.retry_limit();
+        !has_retries || !self.survives_loss() || self.policy.no_retry_after_ms.is_some()
+    }
+
+    /// Returns whether an interrupted attempt is treated as lost, because its work must not be repeated for free.
+    pub fn counts_interruptions(&self) -> bool {
+        !self.policy.rerun_on_loss || (self.final_run().is_none() && self.step_retries().is_some())
+    }
+
+    pub fn final_run(&self) -> Option<&FinalRun> {
+        self.step_state()?.final_run.as_ref()
+    }
+
+    /// Returns whether the job gets a final run if it runs out of attempts now.
+    pub fn has_earned_final_run(&self) -> bool {
+        let Some(state) = self.step_state() else { return false };
+        let is_workflow = self.workflow().is_some_and(Workflow::has_steps)
+            || !state.running.is_empty()
+            || state.compensation != Compensation::Off;
+        is_workflow && state.has_outcome_worker && state.final_run.is_none() && !state.has_used_final_run
+    }
+
+    pub fn compensation(&self) -> Compensation {
+        self.step_state().map_or(Compensation::Off, |state| state.compensation)
+    }
+
+    pub fn is_compensating(&self) -> bool {
+        self.compensation() == Compensation::Begun
+    }
+
+    /// Cancels a job that has no lease, or queues it for a final run if its handler compensates on cancellation.
+    pub fn cancel_or_compensate(&mut self, wall: WallMs) {
+        if self.compensation() != Compensation::OnCancel {
+            return self.cancel_rest(wall);
+        }
+        let state = self.step_state_mut();
+        state.compensation = Compensation::Begun;
+        state.begin_final_run(FinalRun { reason: fail_reason::CANCELED.into(), error: None });
+        self.update_workflow(|workflow| workflow.is_suspended = false);
+        self.wait.suspension = None;
+        self.wait.set_not_before(None);
+        self.reset_failure_counts();
+    }
+
+    /// Gives the current op all of its retries back, and forgets its losses.
+    pub fn reset_failure_counts(&mut self) {
+        let runs = self.current_op_mut().runs_mut();
+        runs.retries_used = 0;
+        runs.lost = 0;
+    }
+}
