@@ -32,7 +32,6 @@ FILES = [
     "half.py",
     "alerts.py",
     "monitoring.py",
-    "test_tasks.py",
     "web.py",
     "board.py",
 ]
@@ -137,7 +136,6 @@ def test_outbox_relay_submits_each_row_once(client: raftq.Client, manual: pathli
 
 
 def test_functions_of_the_manual_need_no_cluster(manual: pathlib.Path, environment: dict[str, str]) -> None:
-    run(sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_tasks.py", cwd=manual, env=environment)
     program = """
 import half as numbers, raftq
 with numbers.client.testing() as jobs:

@@ -146,9 +146,9 @@ def test_node_that_does_not_greet_has_got_no_write(secure: Cluster, queue: str) 
     with socket.create_server(("127.0.0.1", 0)) as frozen:
         silent = f"127.0.0.1:{frozen.getsockname()[1]}"
         raftq.Client(f"{silent},{secure.servers}", ca=secure.ca).submit(queue=queue, body="x")
-        with pytest.raises(raftq.Unreachable, match="the TLS connection timed out"):
+        with pytest.raises(raftq.Timeout, match=f"{silent} is slow"):
             raftq.Client(silent, ca=secure.ca, timeout=1).submit(queue=queue, body="x")
-        with pytest.raises(raftq.Unreachable, match="the connection timed out"):
+        with pytest.raises(raftq.Timeout, match=f"{silent} is slow"):
             asyncio.run(submit(silent))
 
 

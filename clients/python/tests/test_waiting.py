@@ -56,7 +56,7 @@ def test_listed_outcomes_match_those_of_single_jobs(client: raftq.Client, queue:
         assert isinstance(futures[4].exception(60), raftq.NotFound)
         assert not futures[5].done()
     eventually(lambda: not client._waiter._pollers, 10)
-    with pytest.raises(TimeoutError, match="is queued"):
+    with pytest.raises(TimeoutError, match="is waiting"):
         waiting.wait(0.01)
 
 

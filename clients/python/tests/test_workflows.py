@@ -68,6 +68,7 @@ class Flows:
         self._stack = stack
         self._has_worker = client.fake_cluster is not None
         self.effects: list[Any] = []
+        self.worker_options: dict[str, Any] = {}
 
     def define(self, body: Callable[..., Any], **options: Any) -> Any:
         return self.client.task(f"{self.queue}.{body.__name__}", queue=self.queue, backoff={"base_ms": 1}, **options)(body)
@@ -76,12 +77,18 @@ class Flows:
         function = self.define(body, **options)
         if not self._has_worker:
             self._has_worker = True
-            worker = self.client.worker(self.queue, self.client.functions.kinds, grace=0)
+            worker = self.client.worker(self.queue, self.client.functions.kinds, grace=0, **self.worker_options)
             thread = threading.Thread(target=worker.run, args=(self.client.functions.run_in_thread,))
             self._stack.callback(thread.join)
             self._stack.enter_context(worker)
             thread.start()
         pending: raftq.Pending[Any] = function.delay()
+        return pending
+
+    def resume(self, pending: raftq.Pending[Any], signal: str) -> raftq.Pending[Any]:
+        """Sends a signal once the job is suspended, which forces a replay."""
+        until(pending.job, status="blocked")
+        pending.job.send_signal(signal)
         return pending
 
     def effect(self, value: Any) -> Any:
@@ -230,7 +237,7 @@ MISUSES: dict[str, Callable[[Any], object]] = {
     "asynchronous": lambda task: task.step("a", asyncio.sleep, 0),
     "expected a name": lambda task: task.step("", int),
     "expected calls": lambda task: task.all("a", [1]),
-    "now a run step": lambda task: task.sleep("a", 0) if task.attempt == 1 else task.step("a", int),
+    "now a run step": lambda task: [task.sleep("a", 0), task.release(0)] if task.attempt == 1 else task.step("a", int),
     "colour": lambda task: task.call("a", {"colour": 1}),
     "cannot record": lambda task: task.step("a", lambda: "x" * (3 << 20)),
 }
@@ -258,9 +265,9 @@ def test_race_keeps_its_winner_in_replays(flows: Flows) -> None:
         has_winner.set()
         never.cancel()
         await slow
-        await steps.sleep("nap", 0)
+        await steps.wait_for("go")
 
-    flows.start(parent).get(60)
+    flows.resume(flows.start(parent), "go").get(60)
     assert flows.effects == [True, True]
 
 
@@ -288,13 +295,16 @@ if sys.version_info >= (3, 11):
         async def parent() -> None:
             steps = current_task().aio
             async with asyncio.TaskGroup() as group:
-                group.create_task(steps.sleep("nap", 0))
+                group.create_task(steps.wait_for("go"))
             flows.effect("after")
             async with asyncio.TaskGroup() as group:
                 group.create_task(steps.wait_for("never", timeout=0))
 
-        error = failure(flows.start(parent, retries=3))
-        assert (error.reason, flows.effects) == ("step_failed", ["after", "after"])
+        pending = flows.start(parent, retries=3)
+        until(pending.job, status="blocked")
+        assert flows.effects == []
+        assert failure(flows.resume(pending, "go")).reason == "step_failed"
+        assert set(flows.effects) == {"after"}
 
 
 def test_steps_in_threads_are_all_recorded(flows: Flows) -> None:
@@ -359,7 +369,8 @@ def test_loop_over_worker_replays_several_pages(client: raftq.Client, queue: str
         for task in worker:
             with task:
                 sizes = [len(task.step(f"big-{number}", lambda: "x" * 1_500_000)) for number in range(4)]
-                task.sleep("nap", 0)
+                if task.attempt == 1:
+                    raise raftq.Snooze(0)
                 task.result = [sum(sizes), task.job["steps"]["next"] is not None]
                 break
     assert job.wait(60).result == [6_000_000, True]

@@ -19,6 +19,7 @@ from . import _compat
 _compat.install()
 
 from ._results import JobResult
+from ._stream import StreamEvent
 from .client import Client, Job
 from .errors import (
     Aborted,
@@ -123,6 +124,7 @@ __all__ = [
     "Snooze",
     "StaleLease",
     "StepFailed",
+    "StreamEvent",
     "Task",
     "Timeout",
     "TlsRequired",

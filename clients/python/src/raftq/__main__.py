@@ -1,4 +1,4 @@
-"""The `raftq-python worker MODULE` command, which runs the functions that the given modules register."""
+"""The `raftq-python` command. Its main subcommand, `worker`, runs the functions that the given modules register."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ import logging
 import os
 import sys
 import threading
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 
+from . import _commands
+from ._transport.contact import CONTACT_TIMEOUT_S
 from .client import Client
 from .errors import ApiError
 from .functions.loader import LoadError, load
@@ -19,6 +21,7 @@ from .worker.prefork import autoreload
 from .worker.prefork.dispatcher import Dispatcher
 from .worker.prefork.pool import ProcessPool, RecyclePolicy
 from .worker.resources import check_resource, device_ids
+from .worker.workflow.worker_link import HISTORY_CACHE_MB, PENDING_WORK_S
 
 log = logging.getLogger("raftq")
 
@@ -26,9 +29,30 @@ log = logging.getLogger("raftq")
 def main(arguments: list[str] | None = None) -> int:
     """Runs the command. Returns 0 after a requested stop, 1 if a lifespan hook broke, and 2 after a usage or startup error."""
     parser = argparse.ArgumentParser(prog="raftq-python", description="Runs Python functions as raftq jobs.")
-    commands = parser.add_subparsers(required=True, metavar="COMMAND")
+    commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
     worker = commands.add_parser("worker", help="run the functions that the modules register with @client.task")
-    worker.add_argument("modules", nargs="+", metavar="MODULE", help="a module to import, such as my.module")
+    dev = commands.add_parser(
+        "dev", help="run a temporary node, and a worker that reloads on changes", epilog="Also accepts the options of `worker`."
+    )
+    deploy = commands.add_parser("deploy", help="declare the schedules and limits of the modules' functions")
+    for command in (worker, dev, deploy):
+        command.add_argument("modules", nargs="+", metavar="MODULE", help="a module to import, such as my.module")
+    _add_worker_options(worker)
+    dev.add_argument(
+        "--api", default=_commands.DEV_ADDRESS, metavar="HOST:PORT", help="the node's address (default: %(default)s)"
+    )
+    deploy.add_argument("--app", required=True, metavar="NAME", help="the application that owns the schedules and limits")
+    deploy.add_argument("--prune", action="store_true", help="remove what the application no longer declares")
+    deploy.add_argument("--dry-run", action="store_true", help="list the changes without making them")
+    args, worker_options = parser.parse_known_args(arguments)
+    if args.command == "dev":
+        _check_arguments(parser, worker.parse_args([*args.modules, *worker_options]))
+        return _commands.dev(args, worker_options)
+    args = parser.parse_args(arguments)
+    return _commands.deploy(args) if args.command == "deploy" else _work(parser, args, arguments)
+
+
+def _add_worker_options(worker: argparse.ArgumentParser) -> None:
     worker.add_argument("-q", "--queue", help="comma-separated queues to serve (default: the queues of the functions)")
     worker.add_argument("--slots", type=int, default=8, help="the number of concurrent functions (default: %(default)s)")
     worker.add_argument("--threads", action="store_true", help="run functions in threads instead of child processes")
@@ -50,10 +74,33 @@ def main(arguments: list[str] | None = None) -> int:
     worker.add_argument(
         "--ram-per-process", type=_megabytes, metavar="SIZE", help="replace a child process above SIZE, such as 500M"
     )
+    worker.add_argument(
+        "--pending-work-timeout",
+        type=_positive_seconds,
+        default=PENDING_WORK_S,
+        metavar="SECONDS",
+        help="how long a waiting workflow can do other work outside its steps (default: %(default)g)",
+    )
+    worker.add_argument(
+        "--history-cache",
+        type=_megabytes,
+        default=HISTORY_CACHE_MB,
+        metavar="SIZE",
+        help="the memory per process for the steps of suspended workflows (default: %(default)sM)",
+    )
+    worker.add_argument(
+        "--contact-timeout",
+        type=_positive_seconds,
+        default=CONTACT_TIMEOUT_S,
+        metavar="SECONDS",
+        help="log an error after this long without a response from the cluster (default: %(default)g)",
+    )
     worker.add_argument("--reload", action="store_true", help="restart when a Python file changes (for development)")
     # Marks the process that `--reload` starts.
     worker.add_argument("--loaded", action="store_true", help=argparse.SUPPRESS)
-    args = parser.parse_args(arguments)
+
+
+def _work(parser: argparse.ArgumentParser, args: argparse.Namespace, arguments: list[str] | None) -> int:
     _check_arguments(parser, args)
     if args.threads and (args.loaded or not args.reload):
         log_setup.install_fallback_handler()
@@ -101,7 +148,7 @@ def _run_in_processes(args: argparse.Namespace) -> int:
         found = pool.found
         client = Client(**found["client"])
         with _worker(client, args, found["queues"], found["kinds"], in_processes=True) as worker:
-            sync_in_background(client, found["schedules"])
+            sync_in_background(client, found["schedules"], worker.await_capability)
             Dispatcher(pool, worker).run()
             worker.check()
     return 0
@@ -128,7 +175,7 @@ def _run_in_threads(args: argparse.Namespace) -> int:
             raise LoadError(f"cannot start a lifespan hook: {error!r}") from None
         stack.callback(shutdown_limit.start)
         stack.enter_context(worker)
-        sync_in_background(client, functions.schedules)
+        sync_in_background(client, functions.schedules, worker.await_capability)
         worker.run(functions.run_in_thread)
     return 1 if functions.lifespan.is_aborted else 0
 
@@ -155,6 +202,9 @@ def _worker(
         in_processes=in_processes,
         gpus=args.gpus,
         resources=dict(args.resource),
+        pending_work_timeout=args.pending_work_timeout,
+        history_cache_mb=args.history_cache,
+        contact_timeout=args.contact_timeout,
     )
 
 
@@ -178,6 +228,13 @@ def _resources(text: str) -> list[tuple[str, float | bool]]:
         except ValueError as error:
             raise argparse.ArgumentTypeError(str(error)) from None
     return resources
+
+
+def _positive_seconds(text: str) -> float:
+    with suppress(ValueError):
+        if float(text) > 0:
+            return float(text)
+    raise argparse.ArgumentTypeError(f"invalid duration {text!r}: expected a positive number of seconds")
 
 
 def _megabytes(text: str) -> int:

@@ -52,6 +52,8 @@ MOVED_MODULES = {
     "raftq.taskflow.follower": "raftq.taskflow.watcher",
     "raftq.wire": "raftq._transport.http11",
     "raftq.worker.cancel_poller": "raftq.worker.stop_watcher",
+    "raftq.worker.workflow.run": "raftq.worker.workflow.legacy.run",
+    "raftq.worker.workflow.scheduler": "raftq.worker.workflow.legacy.scheduler",
 }
 
 #: The current names for each former module-level name. If there are several, a module contains only one of them.
@@ -187,6 +189,7 @@ RELOCATED = {
     "raftq.__main__.Function": "raftq.functions.Function",
     "raftq.__main__.KIND": "raftq.functions.routing.GENERIC_KIND",
     "raftq.__main__._clients": "raftq.functions.loader._clients",
+    "raftq._transport.credentials._version": "raftq._transport.tls.file_version",
     "raftq._transport.nodes.address": "raftq._transport.resolver.address",
     "raftq.aio.CONNECT_S": "raftq._transport.connection.CONNECT_S",
     "raftq.aio.GREET_S": "raftq._transport.connection.HANDSHAKE_S",
@@ -235,9 +238,29 @@ RELOCATED = {
     "raftq.worker.stop_watcher.Forbidden": "raftq.errors.Forbidden",
     "raftq.worker.stop_watcher.Unauthorized": "raftq.errors.Unauthorized",
     "raftq.worker.task.ELLIPSIS": "raftq.worker.error_text.ELLIPSIS",
+    "raftq.worker.task.LEVELS_MAX": "raftq.worker.updates.LEVELS_MAX",
+    "raftq.worker.task.LOG_BYTES_MAX": "raftq.worker.updates.LOG_BYTES_MAX",
+    "raftq.worker.task.NEWS_BYTES_MAX": "raftq.worker.updates.UPDATE_BYTES_MAX",
     "raftq.worker.task.PACKAGE": "raftq.worker.error_text.PACKAGE",
     "raftq.worker.task.REASON_BYTES_MAX": "raftq.worker.error_text.REASON_BYTES_MAX",
+    "raftq.worker.task.UPDATE_BYTES_MAX": "raftq.worker.updates.UPDATE_BYTES_MAX",
+    "raftq.worker.task.WorkflowMethods": "raftq.worker.workflow.methods.WorkflowMethods",
     "raftq.worker.task._end": "raftq.worker.error_text.tail",
+    "raftq.worker.task._is_too_deep": "raftq.worker.updates._is_too_deep",
+    "raftq.worker.task._newest": "raftq.worker.updates._newest",
+    "raftq.worker.workflow.legacy.run.ChildCall": "raftq.worker.workflow.rules.ChildCall",
+    "raftq.worker.workflow.legacy.run.Error": "raftq.worker.workflow.rules.Error",
+    "raftq.worker.workflow.legacy.run.FunctionValues": "raftq.worker.workflow.rules.FunctionValues",
+    "raftq.worker.workflow.legacy.run.INVALID_STEP": "raftq.worker.workflow.rules.INVALID_STEP",
+    "raftq.worker.workflow.legacy.run.NAME_BYTES_MAX": "raftq.worker.workflow.rules.NAME_BYTES_MAX",
+    "raftq.worker.workflow.legacy.run.OUTAGE_ERRORS": "raftq.worker.workflow.rules.OUTAGE_ERRORS",
+    "raftq.worker.workflow.legacy.run.PAUSE_S": "raftq.worker.workflow.rules.PAUSE_S",
+    "raftq.worker.workflow.legacy.run.Rebuild": "raftq.worker.workflow.rules.Rebuild",
+    "raftq.worker.workflow.legacy.run.ResultDiscarded": "raftq.worker.workflow.rules.ResultDiscarded",
+    "raftq.worker.workflow.legacy.run.StepType": "raftq.worker.workflow.rules.StepType",
+    "raftq.worker.workflow.legacy.run.Stopped": "raftq.worker.workflow.rules.Stopped",
+    "raftq.worker.workflow.legacy.run.serialize_spec": "raftq.worker.workflow.rules.serialize_spec",
+    "raftq.worker.workflow.legacy.scheduler.SETTLE_ITERATIONS": "raftq.worker.workflow.settling.SETTLE_ITERATIONS",
 }
 
 #: The former and current names of methods and attributes, by class.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import logging
 import uuid
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ._running_job import parent_header
@@ -152,8 +152,30 @@ def send_signal(job_id: int, name: str, value: Any, key: str | None) -> Request[
     return write("POST", f"/v1/jobs/{job_id}/signals", body, _changed)
 
 
-def replay(job_id: int, lease: int, after: str | None) -> Request[Fields]:
-    return get(f"/v1/jobs/{job_id}/replay", identity, {"lease": lease, "after": after})
+def signal_unique(unique: str, name: str, value: Any, key: str | None, spec: Mapping[str, Any] | None) -> Request[Submitted]:
+    """Signals the live job that has a unique key, after submitting `spec` if there is none."""
+    body = {"unique": unique, "name": name, "value": value, "key": uuid.uuid4().hex if key is None else key}
+    if spec is not None:
+        body["job"] = serialize_spec(spec)
+    request = write("POST", "/v1/signals", body, lambda response: Submitted((response["id"], not response["created"])))
+    return request._replace(headers=parent_header())
+
+
+def retry(job_id: int, from_step: str | None) -> Request[Fields]:
+    return job_action(job_id, "kick", {}) if from_step is None else job_action(job_id, "retry", {"from_step": from_step})
+
+
+def replay(
+    job_id: int,
+    lease: int,
+    after: str | None,
+    *,
+    since: str | None = None,
+    wait_ms: int = 0,
+    yield_to: Sequence[str] | None = None,
+) -> Request[Fields]:
+    query = {"lease": lease, "after": after, "since": since, "wait_ms": wait_ms or None, "yield_to": yield_to or None}
+    return get(f"/v1/jobs/{job_id}/replay", identity, query, wait_ms / 1000)
 
 
 def inputs(job_id: int, lease: int, after: str | None) -> Request[Fields]:

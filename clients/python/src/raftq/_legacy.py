@@ -26,7 +26,7 @@ STABLE_SCHEDULES_LEVEL = 11
 # How long to use a fallback before checking whether the cluster has been upgraded.
 RECHECK_S = 60.0
 # An outcome is still worth reporting without these fields. A capability can disappear if an older node becomes the leader.
-OPTIONAL_LEASE_FIELDS = ("delay_limit", "signal", "cause")
+OPTIONAL_LEASE_FIELDS = ("delay_limit", "signal", "cause", "summary")
 #: The value of `suspended` for each beginning of a sentence in `held_by`.
 SUSPENSIONS = {"buried;": "failed", "put aside": "on_hold", "buried until": "unschedulable"}
 #: The state for each status that has only one, and whose name differs.

@@ -25,6 +25,8 @@ class JobResult:
         #: The reason and error of the last attempt, if the job has failed.
         self.reason: str | None = record.get("fail_reason")
         self.error: str = record.get("error") or ""
+        #: The error in one line. `None` if the cluster is too old to report it.
+        self.summary: str | None = record.get("summary")
 
     @property
     def result(self) -> Any:
@@ -38,10 +40,10 @@ class JobResult:
         raise NotFinal(f"cannot read the result of job {self.id}: it is {self.status}")
 
     def describe(self) -> str:
-        return str(self._failure())
+        return str(self._failure()) if self.summary is None else f"job {self.id} failed: {self.summary}"
 
     def _failure(self) -> JobFailed:
-        attempt = {"fail_reason": self.reason, "error": self.error, "ended_at": None}
+        attempt = {"fail_reason": self.reason, "error": self.error, "summary": self.summary, "ended_at": None}
         return JobFailed(self.id, {"status": self.status, "fail_reason": self.reason, "ops": [{"history": [attempt]}]})
 
     def __repr__(self) -> str:

@@ -22,6 +22,7 @@ from ._batching.tasks import TaskBatcher
 from ._endpoints import BulkResult
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
+from ._stream import StreamEvent, StreamReader
 from ._submission import H, SubmitHooks
 from ._transport.async_connection import Streams, connect
 from ._transport.clock import now
@@ -30,11 +31,11 @@ from ._transport.credentials import Credentials
 from ._transport.http11 import Response, ResponseParser
 from ._transport.nodes import NodeSelector
 from ._transport.request import Request
-from ._transport.retry import ConnectFailure, ForeignResponse, IdempotencyKeys, RetryState, TransportFailure
+from ._transport.retry import ForeignResponse, IdempotencyKeys, RetryState, SlowNode, TransportFailure, connect_failure
 from ._transport.session import Session
 from ._transport.tls import Path
 from ._waiting import SharedWaiter
-from .errors import ApiError, BadAnswer, NotFound
+from .errors import ApiError, BadAnswer, Error, NotFound
 from .events import PAUSE_S, SILENCE_MAX_S, Event, EventParser, StreamFailover
 from .group import AsyncGroup as Group
 from .group import JobArray, array_specs
@@ -86,13 +87,13 @@ class _Session:
             try:
                 self._streams = await connect(self._nodes, node, seconds)
             except OSError as error:
-                raise ConnectFailure(node, error) from None
+                raise connect_failure(node, error) from None
             self._node, self._peer = node, self._streams[1].get_extra_info("peername")
         reader, response, cause = ResponseParser(), None, "the node closed the connection"
         try:
             response = await asyncio.wait_for(self._round_trip(reader, data), max(deadline - now(), 0.001))
         except asyncio.TimeoutError:
-            cause, idle = "the node is not responding", False
+            raise SlowNode(node, sent=True) from None
         except OSError as error:
             cause = str(error)
         except BadAnswer as error:
@@ -220,6 +221,13 @@ class Client(PicklableClient):
         """Submits different jobs as one group. The default name is the first spec's first group, or else a generated name."""
         array = JobArray(specs, group)
         return Group(self, array.group, jobs=[job for batch in array.batches() for job in await self.submit_all(batch)])
+
+    async def send_signal(
+        self, unique: str, name: str, value: Any = None, *, key: str | None = None, submit: Spec | None = None
+    ) -> Job:
+        """Signals the live job with a `unique` key. Without such a job, submits `submit` first, or else raises `NotFound`."""
+        spec = None if submit is None else self._hooks.apply(submit)
+        return self._submitted(await self.call(endpoints.signal_unique(unique, name, value, key, spec)))
 
     def _submitted(self, submitted: endpoints.Submitted) -> Job:
         return Job(self, *submitted).with_submission(submitted)
@@ -401,7 +409,7 @@ class Client(PicklableClient):
                 while data := await asyncio.wait_for(reader.read(CHUNK_SIZE), SILENCE_MAX_S):
                     events = parser.feed(data)
                     if parser.is_streaming:
-                        failover.on_data()
+                        failover.on_data(parser.members)
                     for event in events:
                         yield event
                     if parser.has_ended:
@@ -451,17 +459,17 @@ class Job(JobFields):
         """Sends a JSON value to the job's `wait_for` step. The job accepts only the first signal with each `key`."""
         return self._changed(await self._client.call(endpoints.send_signal(self.id, name, value, key)))
 
-    async def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None) -> Self:
-        """Cancels the job. A running job requires `kill`, or `after_op` to let the current op finish."""
-        return await self._do("cancel", kill=kill, after_op=after_op, reason=reason)
+    async def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None, force: bool = False) -> Self:
+        """Cancels the job. A running job requires `kill` or `after_op`. `force` also skips a workflow's compensation."""
+        return await self._do("cancel", kill=kill, after_op=after_op, reason=reason, **({"force": True} if force else {}))
 
     async def kick(self) -> Self:
         """Requeues a buried, delayed, failed or canceled job."""
         return await self._do("kick")
 
-    async def retry(self) -> Self:
-        """Retries a failed or canceled job, or lifts the job's hold."""
-        return await self._do("kick")
+    async def retry(self, *, from_step: str | None = None) -> Self:
+        """Retries a failed or canceled job, or lifts its hold. A workflow repeats `from_step` and all later steps."""
+        return self._changed(await self._client.call(endpoints.retry(self.id, from_step)))
 
     async def rerun(self) -> Job:
         """Submits a copy of the job, even if the job succeeded, and returns the copy."""
@@ -494,6 +502,18 @@ class Job(JobFields):
             for line in lines:
                 yield line
             after = lines[-1]["serial"]
+
+    async def stream(self, *, after: int | None = None) -> AsyncIterator[StreamEvent]:
+        """Yields what the job emits, from the start or after an event's ID, until the job has finished or failed."""
+        reader = StreamReader(self.id, after)
+        while not reader.is_done:
+            try:
+                events = reader.consume(await self._client.call(reader.call()))
+            except Error as error:
+                await asyncio.sleep(reader.delay_after(error, has_reached_node=self._client._nodes.reached))  # noqa: SLF001
+            else:
+                for event in events:
+                    yield event
 
     async def output(self) -> dict[str, Any]:
         """Returns the command's output so far, in the fields `stdout` and `stderr`."""

@@ -15,6 +15,7 @@ from ._batching.threads import ThreadBatcher
 from ._endpoints import BulkResult
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
+from ._stream import StreamEvent, StreamReader
 from ._submission import H, SubmitHooks
 from ._transport.blocking import BlockingTransport
 from ._transport.clock import now
@@ -24,15 +25,16 @@ from ._transport.request import Request as Request  # noqa: PLC0414  Released ve
 from ._transport.session import Session as Session  # noqa: PLC0414
 from ._transport.tls import Path
 from ._waiting import SharedWaiter
-from .errors import ApiError, NotFound
+from .errors import ApiError, Error, NotFound
 from .events import EventStream
 from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pending
 from .functions.chain import build_chain
+from .functions.deploy import Change, DeployOptions, deploy
 from .group import Group, JobArray, array_specs
 from .job import JobFields, JobWaiter
 from .spec import FunctionOptions, LimitSettings, Priority, Spec, SubmitOptions, Timing, serialize_spec
 from .testing import FakeCluster, Handler
-from .worker import Worker
+from .worker import Worker, WorkerOptions
 from .worker.lifespan import L
 from .worker.middleware import A
 from .worker.resources import Gpus, Resources
@@ -148,9 +150,14 @@ class Client(BlockingTransport, PicklableClient):
         name: str | None = None,
         gpus: Gpus = (),
         resources: Resources | None = None,
+        **options: Unpack[WorkerOptions],
     ) -> Worker:
         """Creates a custom worker; see `Worker`."""
-        return Worker(self, queues, kinds, slots, lease=lease, grace=grace, name=name, gpus=gpus, resources=resources)
+        return Worker(self, queues, kinds, slots, lease=lease, grace=grace, name=name, gpus=gpus, resources=resources, **options)
+
+    def deploy(self, application: str, **options: Unpack[DeployOptions]) -> list[Change]:
+        """Makes the schedules and limits of this client's functions those of `application`, in one step."""
+        return deploy(self, application, options)
 
     @overload
     def task(self, name: str | None = None, /, **options: Unpack[FunctionOptions]) -> Decorator: ...
@@ -275,6 +282,13 @@ class Client(BlockingTransport, PicklableClient):
         """Submits different jobs as one group. The default name is the first spec's first group, or else a generated name."""
         array = JobArray(specs, group)
         return Group(self, array.group, jobs=[job for batch in array.batches() for job in self.submit_all(batch)])
+
+    def send_signal(
+        self, unique: str, name: str, value: Any = None, *, key: str | None = None, submit: Spec | None = None
+    ) -> Job:
+        """Signals the live job with a `unique` key. Without such a job, submits `submit` first, or else raises `NotFound`."""
+        spec = None if submit is None else self._hooks.apply(submit)
+        return self._submitted(self.call(endpoints.signal_unique(unique, name, value, key, spec)))
 
     def _submitted(self, submitted: endpoints.Submitted) -> Job:
         return Job(self, *submitted).with_submission(submitted)
@@ -461,17 +475,17 @@ class Job(JobFields):
         self.client._wait_for_jobs([self], timeout)  # noqa: SLF001
         return self
 
-    def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None) -> Self:
-        """Cancels the job. A running job requires `kill`, or `after_op` to let the current op finish."""
-        return self._do("cancel", kill=kill, after_op=after_op, reason=reason)
+    def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None, force: bool = False) -> Self:
+        """Cancels the job. A running job requires `kill` or `after_op`. `force` also skips a workflow's compensation."""
+        return self._do("cancel", kill=kill, after_op=after_op, reason=reason, **({"force": True} if force else {}))
 
     def kick(self) -> Self:
         """Requeues a buried, delayed, failed or canceled job."""
         return self._do("kick")
 
-    def retry(self) -> Self:
-        """Retries a failed or canceled job, or lifts the job's hold."""
-        return self._do("kick")
+    def retry(self, *, from_step: str | None = None) -> Self:
+        """Retries a failed or canceled job, or lifts its hold. A workflow repeats `from_step` and all later steps."""
+        return self._changed(self.client.call(endpoints.retry(self.id, from_step)))
 
     def rerun(self) -> Job:
         """Submits a copy of the job, even if the job succeeded, and returns the copy."""
@@ -503,6 +517,17 @@ class Job(JobFields):
         while lines := self.client.call(endpoints.log(self.id, after)):
             yield from lines
             after = lines[-1]["serial"]
+
+    def stream(self, *, after: int | None = None) -> Iterator[StreamEvent]:
+        """Yields what the job emits, from the start or after an event's ID, until the job has finished or failed."""
+        reader = StreamReader(self.id, after)
+        while not reader.is_done:
+            try:
+                events = reader.consume(self.client.call(reader.call()))
+            except Error as error:
+                time.sleep(reader.delay_after(error, has_reached_node=self.client._nodes.reached))  # noqa: SLF001
+            else:
+                yield from events
 
     def output(self) -> dict[str, Any]:
         """Returns the command's output so far, in the fields `stdout` and `stderr`."""

@@ -247,12 +247,16 @@ class JobFailed(Error):
         #: The number of the signal that terminated the process.
         self.signal: int | None = last.get("signal")
         self.error: str = last.get("error") or ""
+        #: The error in one line. `None` if the cluster is too old to report it.
+        self.summary: str | None = last.get("summary")
         self.stdout: str = last.get("stdout") or ""
         self.stderr: str = last.get("stderr") or ""
         super().__init__(self._text())
 
     def _text(self) -> str:
-        text = f"job {self.job_id} is {self.status}"
+        is_held = self.status == "buried" and self.fields.get("suspended") in ("on_hold", "unschedulable")
+        outcome = "is on hold" if is_held else "was canceled" if self.status == "canceled" else "failed"
+        text = f"job {self.job_id} {outcome}"
         if self.reason:
             text += f": {self.reason}"
         if self.exit_code:
@@ -267,17 +271,32 @@ class JobFailed(Error):
 class StepFailed(Error):
     """A step of a workflow has failed for good. If the handler doesn't catch this error, the job fails without a retry."""
 
-    def __init__(self, step: str, error: str, timed_out: bool = False, children: Sequence[JobResult] = ()) -> None:
+    def __init__(
+        self,
+        step: str,
+        error: str,
+        timed_out: bool = False,
+        children: Sequence[JobResult] = (),
+        error_type: str | None = None,
+        reason: str | None = None,
+        data: Any = None,
+    ) -> None:
         super().__init__(f"step {step!r} failed: {error}")
         self.step = step
         self.error = error
+        #: The class name of the step's exception.
+        self.error_type = error_type
+        #: The reason of a `Fail`, or why the step was ended, such as `time`, `lost_contact` or `canceled`.
+        self.reason = reason
+        #: The `data` of a `Fail`, after a JSON round trip.
+        self.data = data
         #: Whether the timeout of a wait for a signal has expired.
         self.timed_out = timed_out
         #: The outcome of each child job, in input order.
         self.children = list(children)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return type(self), (self.step, self.error, self.timed_out)
+        return type(self), (self.step, self.error, self.timed_out, (), self.error_type, self.reason, self.data)
 
 
 class ResultDiscarded(Error):

@@ -54,6 +54,10 @@ class EventParser:
         head = self._head
         return head is not None and head.status == 200 and head.headers.get("content-type", MEDIA_TYPE).startswith(MEDIA_TYPE)
 
+    @property
+    def members(self) -> str | None:
+        return None if self._head is None else self._head.headers.get("raftq-members")
+
     def request(self, node: str) -> bytes:
         """Resets the parser, and returns the request that starts or resumes the stream at `node`."""
         self._head, self._raw, self._text = None, bytearray(), bytearray()
@@ -108,20 +112,24 @@ class StreamFailover:
         self._gone = 0
         self._untrusted = 0
         self._foreign: Counter[str] = Counter()
+        self._tried: set[str] = set()
         self.node = nodes.current
         #: The IP address and port of the current connection.
         self.peer: tuple[Any, ...] | None = None
 
-    def on_data(self) -> None:
+    def on_data(self, members: str | None = None) -> None:
+        self._nodes.learn(members)
+        self._tried.clear()
         self._silent_since, self._gone, self._untrusted = now(), 0, 0
         self._foreign.clear()
 
     def lost(self, error: Exception) -> None:
         """Switches to the next node after `error` broke the stream, or raises an error if reconnecting can't help."""
         self._nodes.addresses.demote(self.node, self.peer)
+        self._tried.add(self.node)
         if isinstance(error, BadAnswer):
             self._foreign[self.node] += 1
-            if self._nodes.is_exhausted(self._foreign):
+            if self._nodes.is_exhausted(self._foreign, self._tried):
                 raise error
         self.node, self.peer = self._nodes.after(self.node), None
         if isinstance(error, Gone):
@@ -203,7 +211,7 @@ class EventStream(Iterator[Event]):
             raise ConnectionError("the node closed the stream")
         events = self._parser.feed(data)
         if self._parser.is_streaming:
-            self._failover.on_data()
+            self._failover.on_data(self._parser.members)
         return events
 
     def _drop(self) -> None:

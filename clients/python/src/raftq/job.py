@@ -193,4 +193,4 @@ class JobWaiter:
 
     def timeout_message(self, why: list[str]) -> str:
         """Builds the timeout message. `why` is included because the job may depend on a job that needs manual action."""
-        return "; ".join([f"job {self._job.id} is {self._job.status} after {self._timeout} s", *why])
+        return "; ".join([f"job {self._job.id} is {self._job.state} after {self._timeout} s", *why])

@@ -113,6 +113,8 @@ class FunctionOptions(Options, Shorthands, Timing, total=False):
     expire_ms: int | timedelta
     unique_call: bool
     remove: bool
+    #: Only for the decorator: whether canceling the workflow lets it run its compensation.
+    compensate_on_cancel: bool
     #: Only for the decorator: the plain kind that the function serves.
     kind: str
     #: Only for `using`: makes it safe to repeat the call.

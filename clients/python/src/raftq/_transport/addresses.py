@@ -21,6 +21,10 @@ STAGGER_S = 0.25
 TIMED_OUT = "the connection timed out"
 
 
+class ConnectTimeout(ConnectionError):
+    """An address neither accepted nor refused a connection."""
+
+
 class AddressBook:
     """Remembers which addresses of each node have failed, so that the next connection tries the others first."""
 
@@ -88,7 +92,7 @@ def _race(candidates: list[Candidate], stagger: float, timeout: float) -> tuple[
                     selector.register(opened, selectors.EVENT_WRITE, (opened, candidate))
                 ready = selector.select(stagger if waiting else timeout)
                 if not ready and not waiting:
-                    raise ConnectionError(TIMED_OUT)
+                    raise ConnectTimeout(TIMED_OUT)
                 for key, _ in ready:
                     opened, candidate = selector.unregister(key.fileobj).data
                     code = opened.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)

@@ -9,12 +9,12 @@ import asyncio
 import socket
 from collections import deque
 
-from .addresses import TIMED_OUT, new_socket, stagger_s
+from .addresses import TIMED_OUT, ConnectTimeout, new_socket, stagger_s
 from .clock import now
 from .connection import CONNECT_S, HANDSHAKE_S
 from .nodes import NodeSelector
 from .resolver import Candidate, Lookup, address
-from .tls import explain_tls_error
+from .tls import SlowHandshake, explain_tls_error
 
 # Polling leaves no callback on a lookup that hangs, however many connections give up on it.
 LOOKUP_POLL_S = 0.002
@@ -37,7 +37,7 @@ async def connect(nodes: NodeSelector, node: str, seconds: float) -> Streams:
     except (OSError, asyncio.TimeoutError) as error:
         addresses.demote(node, winner.peer)
         if isinstance(error, asyncio.TimeoutError):
-            raise ConnectionError(TIMED_OUT) from None
+            raise SlowHandshake from None
         raise explain_tls_error(error, host) from None
 
 
@@ -60,7 +60,7 @@ async def _race(candidates: list[Candidate], stagger: float, timeout: float) -> 
                 attempts[asyncio.create_task(_connect_socket(candidate))] = candidate
             ready, _ = await asyncio.wait(attempts, timeout=stagger if waiting else timeout, return_when=asyncio.FIRST_COMPLETED)
             if not ready and not waiting:
-                raise ConnectionError(TIMED_OUT)
+                raise ConnectTimeout(TIMED_OUT)
             for attempt in ready:
                 candidate = attempts.pop(attempt)
                 try:

@@ -10,7 +10,7 @@ from typing import Any
 
 from .addresses import AddressBook
 from .resolver import address
-from .tls import TlsConfig, explain_tls_error
+from .tls import SlowHandshake, TlsConfig, explain_tls_error
 
 CONNECT_S = 1.0
 # A handshake needs one round trip and about a millisecond of CPU time, so a node that takes this long is frozen.
@@ -69,14 +69,15 @@ class Connection:
 def _connect(node: str, security: TlsConfig, seconds: float, addresses: AddressBook) -> tuple[socket.socket, tuple[Any, ...]]:
     host, _ = address(node)
     opened, peer = addresses.connect(node, seconds, CONNECT_S)
-    if security.context is None:
+    context = security.context
+    if context is None:
         return opened, peer
     opened.settimeout(max(min(seconds, HANDSHAKE_S), 0.001))
     try:
-        return security.context.wrap_socket(opened, server_hostname=host), peer
+        return context.wrap_socket(opened, server_hostname=host), peer
     except OSError as error:
         opened.close()
         addresses.demote(node, peer)
         if isinstance(error, socket.timeout):
-            raise ConnectionError("the TLS connection timed out") from None
+            raise SlowHandshake from None
         raise explain_tls_error(error, host) from None

@@ -14,7 +14,7 @@ import time
 from collections.abc import Mapping
 
 from .clock import now
-from .tls import Path
+from .tls import Path, file_version
 
 log = logging.getLogger("raftq")
 
@@ -37,7 +37,7 @@ class Credentials:
         file = (token_file or os.environ.get("RAFTQ_TOKEN_FILE")) if token is None else None
         # The process may change its working directory later.
         self._file = os.path.abspath(file) if file else None
-        self._seen = _version(self._file)
+        self._seen = file_version(self._file)
         if file:
             self._token = _checked(_read(file), str(file))
         elif token is None:
@@ -49,7 +49,7 @@ class Credentials:
     @property
     def token(self) -> str | None:
         """The current token, or `None` if the client sends no token."""
-        seen = _version(self._file)
+        seen = file_version(self._file)
         if self._file and seen != self._seen:
             # The file may be partially written. In that case its version will change again.
             with contextlib.suppress(ValueError):
@@ -70,15 +70,6 @@ class Credentials:
             self._reminded_at = now()
             at = time.strftime("%Y-%m-%d %H:%M", time.localtime(int(ends) / 1000))
             log.warning("this token expires on %s; ask an administrator to run `raftq token renew`", at)
-
-
-def _version(file: str | None) -> tuple[int, int] | None:
-    """Returns the file's inode and modification time."""
-    try:
-        found = os.stat(file) if file else None
-    except OSError:
-        return None
-    return (found.st_ino, found.st_mtime_ns) if found else None
 
 
 def _checked(text: str, source: str) -> str:

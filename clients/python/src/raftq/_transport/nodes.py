@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import threading
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from .addresses import AddressBook
 from .clock import now
+from .contact import ContactMonitor
 from .credentials import Credentials
 from .tls import HTTP, HTTPS, Path, TlsConfig
 
@@ -44,14 +45,20 @@ class NodeSelector:
         listed = [part for text in texts for part in text.split(",") if part.strip()]
         #: The server list as the caller wrote it.
         self.given = ",".join(listed)
-        self._known = list(dict.fromkeys(authority(part) for part in listed))
+        self._configured = list(dict.fromkeys(authority(part) for part in listed))
+        #: The configured nodes, followed by the members and the targets of redirects. The list is replaced and never changed.
+        self._known = self._configured
         if not self._known:
             raise ValueError("the server list is empty: expected host:port")
         self.security = TlsConfig(listed, ca)
         self.credentials = credentials or Credentials()
         self.named = ",".join(self.security.scheme + node for node in self._known)
         self.addresses = AddressBook()
-        self._at = 0
+        self._current = self._known[0]
+        #: The latest valid `raftq-members` header.
+        self.members = ""
+        #: The monitors of the workers that use these nodes.
+        self.monitors: tuple[ContactMonitor, ...] = ()
         self._lock = threading.Lock()
         #: Whether any node has ever responded.
         self.reached = False
@@ -63,7 +70,7 @@ class NodeSelector:
 
     @property
     def current(self) -> str:
-        return self._known[self._at]
+        return self._current
 
     @property
     def address_count(self) -> int:
@@ -74,9 +81,33 @@ class NodeSelector:
         for node in self._known:
             self.addresses.resolver.look_up(node)
 
-    def is_exhausted(self, failures: Counter[str]) -> bool:
-        """Returns whether every node has failed once for each of its IP addresses."""
-        return all(failures[node] >= self.addresses.count(node) for node in self._known)
+    def is_exhausted(self, failures: Counter[str], tried: Collection[str]) -> bool:
+        """Returns whether every configured node has failed once for each of its IP addresses, and the others were tried."""
+        is_covered = all(node in tried or failures[node] for node in self._known)
+        return is_covered and all(failures[node] >= self.addresses.count(node) for node in self._configured)
+
+    def learn(self, members: str | None) -> None:
+        """Replaces the learned nodes with those of a `raftq-members` header, unless the header is malformed."""
+        if not members or members == self.members:
+            return
+        listed = [part.strip() for part in members.split(",")]
+        try:
+            if len(listed) > KNOWN_MAX or any(authority(part) != part for part in listed):
+                return
+        except ValueError:
+            return
+        with self._lock:
+            self.members = members
+            self._known = list(dict.fromkeys([*self._configured, *listed]))
+
+    def add_monitor(self, monitor: ContactMonitor) -> None:
+        with self._lock:
+            self.monitors += (monitor,)
+
+    def remove_monitor(self, monitor: ContactMonitor) -> None:
+        with self._lock:
+            self.monitors = tuple(other for other in self.monitors if other is not monitor)
+        monitor.close()
 
     def is_unreachable(self, leader: str) -> bool:
         """Returns whether a recent connection to `leader` failed."""
@@ -94,12 +125,12 @@ class NodeSelector:
             return
         with self._lock:
             if leader not in self._known and len(self._known) < KNOWN_MAX:
-                self._known.append(leader)
+                self._known = [*self._known, leader]
             if leader in self._known:
-                self._at = self._known.index(leader)
+                self._current = leader
 
     def avoid(self, node: str) -> None:
         """Rotates away from a failed node, unless another thread has already done so."""
         with self._lock:
             if self.current == node:
-                self._at = (self._at + 1) % len(self._known)
+                self._current = self.after(node)

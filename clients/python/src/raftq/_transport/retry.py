@@ -19,11 +19,13 @@ from collections import Counter
 from typing import Generic, TypeVar
 
 from .. import _legacy, errors
+from .addresses import ConnectTimeout
 from .clock import now
 from .http11 import Response, encode, header_value
 from .nodes import NodeSelector, authority
 from .request import Request
 from .resolver import SlowLookup
+from .tls import SlowHandshake
 
 T = TypeVar("T")
 
@@ -31,7 +33,7 @@ T = TypeVar("T")
 ATTEMPT_S = 1.5
 # Extra time that lets the node's own timeout response arrive before the client gives up.
 GRACE_S = 0.1
-# How long a client that has never reached a node keeps retrying failed connections.
+# How long a client that has never reached a node keeps retrying refused connections.
 CONNECT_WINDOW_S = 1.2
 PAUSE_FIRST_S = 0.015
 PAUSE_MAX_S = 0.4
@@ -74,7 +76,19 @@ class ConnectFailure(TransportFailure):
 
     def __init__(self, node: str, error: OSError) -> None:
         super().__init__(f"{node}: {error}", sent=False)
-        self.is_slow_lookup = isinstance(error, SlowLookup)
+        #: Whether the address is known not to serve this client. Silence says nothing about the cluster.
+        self.is_refusal = not isinstance(error, (SlowLookup, ConnectTimeout, TimeoutError))
+
+
+class SlowNode(TransportFailure):
+    """An attempt on a node that accepted the connection, and then did not respond in time."""
+
+    def __init__(self, node: str, *, sent: bool) -> None:
+        super().__init__(f"{node} is slow: the node is not responding", sent=sent)
+
+
+def connect_failure(node: str, error: OSError) -> TransportFailure:
+    return SlowNode(node, sent=False) if isinstance(error, SlowHandshake) else ConnectFailure(node, error)
 
 
 class ForeignResponse(TransportFailure):
@@ -121,8 +135,10 @@ class RetryState(Generic[T]):
         # How many nodes have returned an error that another node might not return.
         self._node_errors = 0
         self._foreign: Counter[str] = Counter()
-        # A slow name server says nothing about the cluster, so the call then uses its whole timeout.
-        self._awaits_lookup = False
+        self._tried: set[str] = set()
+        #: Whether every attempt has met a refusal. Otherwise the call uses its whole timeout.
+        self._is_refused = True
+        self._slow_node: SlowNode | None = None
         self._last: Exception | None = None
         #: The last transient error response, which explains a failure better than a later connection error.
         self._last_rejection: errors.ApiError | None = None
@@ -152,13 +168,14 @@ class RetryState(Generic[T]):
         self._nodes.credentials.warn_of_expiry(response.headers)
         if 200 <= response.status < 300:
             self._result = self._decode(response)
-            self._nodes.reached = True
+            self._on_node_response(response)
+            self._on_contact()
             return None
         try:
             error = _parse_error(response)
         except errors.BadAnswer as bad:
             raise self._proxy_error(response.status, bad) from None
-        self._nodes.reached = True
+        self._on_node_response(response)
         self._foreign.pop(self.node, None)
         leader = _parse_leader(response, error)
         if leader and leader != self.node:
@@ -168,6 +185,8 @@ class RetryState(Generic[T]):
                 self._nodes.prefer(leader)
             self._last = error
             self._redirects += 1
+            if self._redirects > REDIRECTS_MAX:
+                self._on_no_contact(error)
             return self._pause() if self._redirects > REDIRECTS_MAX else self._within_deadline(0)
         if self._should_try_another_node(error):
             self._nodes.avoid(self.node)
@@ -175,6 +194,7 @@ class RetryState(Generic[T]):
         # A response with job results is the verdict on the jobs. In particular, `busy` then means a cluster limit.
         is_verdict = _has_results(response) and isinstance(error, (errors.Busy, errors.Invalid, errors.TooLarge))
         if is_verdict or not self._is_transient(error):
+            self._on_contact()
             is_settled = is_verdict or not self._maybe_applied or self._is_stored_error(error)
             raise error if is_settled else self._unknown(error)
         if isinstance(error, (errors.OutcomeUnknown, errors.Internal)):
@@ -186,7 +206,10 @@ class RetryState(Generic[T]):
     def on_failure(self, failure: TransportFailure) -> float:
         """Returns the delay before the next attempt, after an attempt that produced no response from a node."""
         self._maybe_applied |= failure.sent and self._call.is_write
-        self._awaits_lookup |= isinstance(failure, ConnectFailure) and failure.is_slow_lookup
+        self._is_refused &= isinstance(failure, ConnectFailure) and failure.is_refusal
+        self._tried.add(self.node)
+        if isinstance(failure, SlowNode):
+            self._slow_node = failure
         if self.node == self._redirected_to and (not failure.sent or isinstance(failure, ForeignResponse)):
             self._nodes.unreachable_leader = (self.node, now())
         if isinstance(failure, ForeignResponse):
@@ -196,6 +219,18 @@ class RetryState(Generic[T]):
     def result(self) -> T:
         """Returns the caller's result, after `on_response` has reported a success."""
         return self._result
+
+    def _on_node_response(self, response: Response) -> None:
+        self._nodes.reached = True
+        self._nodes.learn(response.headers.get("raftq-members"))
+
+    def _on_contact(self) -> None:
+        for monitor in self._nodes.monitors:
+            monitor.on_response()
+
+    def _on_no_contact(self, cause: Exception) -> None:
+        for monitor in self._nodes.monitors:
+            monitor.on_failure(cause)
 
     def _decode(self, response: Response) -> T:
         if self._call.is_raw and response.headers.get("content-type", "").startswith("text/html"):
@@ -219,7 +254,8 @@ class RetryState(Generic[T]):
 
     def _on_foreign_response(self, failure: ForeignResponse) -> float:
         self._foreign[self.node] += 1
-        if self._nodes.is_exhausted(self._foreign):
+        self._on_no_contact(failure)
+        if self._nodes.is_exhausted(self._foreign, self._tried):
             error = errors.BadAnswer(str(failure))
             raise (self._unknown(error) if self._maybe_applied else error) from failure.__cause__
         self._last = failure
@@ -251,6 +287,7 @@ class RetryState(Generic[T]):
         return errors.OutcomeUnknown(f"the request might or might not have been applied: {cause}", {"key": self._key})
 
     def _failed(self, why: Exception) -> float:
+        self._on_no_contact(why)
         self._last = why
         self._failures += 1
         self._redirects = 0
@@ -259,7 +296,7 @@ class RetryState(Generic[T]):
         hopeless = (
             not self._nodes.reached
             and not self._maybe_applied
-            and not self._awaits_lookup
+            and self._is_refused
             and self._failures >= self._nodes.address_count
             and now() - self._started >= CONNECT_WINDOW_S
         )
@@ -279,10 +316,12 @@ class RetryState(Generic[T]):
     def _final_error(self) -> Exception:
         """Returns the error that best describes the outcome at the deadline."""
         if self._maybe_applied:
-            return self._unknown(self._last or errors.Timeout("the timeout expired"))
+            return self._unknown(self._slow_node or self._last or errors.Timeout("the timeout expired"))
         cause = str(self._last)
         if self._last_rejection is not None:
             return self._last_rejection
+        if self._slow_node is not None:
+            return errors.Timeout(f"the request timed out: {self._slow_node}")
         if isinstance(self._last, TransportFailure) and self._last.sent:
             return errors.Timeout(f"the request timed out: {cause}")
         return errors.Unreachable(f"cannot reach any node ({self._nodes.named}): {cause}")

@@ -14,7 +14,7 @@ from .connection import Connection
 from .http11 import Response, ResponseParser
 from .nodes import NodeSelector
 from .request import Request
-from .retry import ConnectFailure, ForeignResponse, IdempotencyKeys, RetryState, TransportFailure
+from .retry import ForeignResponse, IdempotencyKeys, RetryState, SlowNode, TransportFailure, connect_failure
 
 T = TypeVar("T")
 
@@ -87,7 +87,7 @@ class Session:
         try:
             opened = Connection(node, self._nodes.security, seconds, self._nodes.addresses)
         except OSError as error:
-            raise ConnectFailure(node, error) from None
+            raise connect_failure(node, error) from None
         self._connection, self._node, self._peer = opened, node, opened.peer
         if self._closed.is_set():
             opened.close()
@@ -105,7 +105,7 @@ class Session:
                     keep = not response.closes
                     return response
         except socket.timeout:
-            cause, idle = "the node is not responding", False
+            raise SlowNode(self._node, sent=True) from None
         except OSError as error:
             cause = str(error)
         except BadAnswer as error:

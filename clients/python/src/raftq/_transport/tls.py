@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import ssl
 from collections.abc import Iterable
@@ -28,11 +29,18 @@ class UntrustedCertificate(ConnectionError):
     """A node's certificate failed verification, so the request was not sent."""
 
 
+class SlowHandshake(ConnectionError):
+    """A node accepted the connection, but did not complete the TLS handshake."""
+
+    def __str__(self) -> str:
+        return "the TLS connection timed out"
+
+
 class TlsConfig:
     """The TLS settings, which apply to all nodes because the cluster reports member addresses without a scheme.
 
     TLS is enabled if a server has the `https://` scheme, or if a CA is set and no server has the `http://` scheme. Without a CA,
-    the client uses the system's trust store.
+    the client uses the system's trust store. The CA file is read again when it changes.
     """
 
     def __init__(self, servers: Iterable[str], ca: Path | None) -> None:
@@ -43,12 +51,33 @@ class TlsConfig:
         file = ca or os.environ.get("RAFTQ_CA")
         #: The CA file. The path is absolute, so that processes in other directories can use it.
         self.ca = os.path.abspath(file) if file and not plain else None
-        self.context = _context(self.ca) if secure or self.ca else None
+        self._seen = file_version(self.ca)
+        self._context = _context(self.ca) if secure or self.ca else None
+
+    @property
+    def context(self) -> ssl.SSLContext | None:
+        """The settings for a new connection, or `None` for plaintext."""
+        seen = file_version(self.ca)
+        if seen != self._seen:
+            # The file may be missing or partially written. In that case its version will change again.
+            with contextlib.suppress(ValueError):
+                self._context = _context(self.ca)
+            self._seen = seen
+        return self._context
 
     @property
     def scheme(self) -> str:
         """The prefix for `host:port` that makes another client use the same protocol."""
-        return HTTPS if self.context else ""
+        return HTTPS if self._context else ""
+
+
+def file_version(file: str | None) -> tuple[int, int, int] | None:
+    """Returns the file's inode, modification time and size."""
+    try:
+        found = os.stat(file) if file else None
+    except OSError:
+        return None
+    return (found.st_ino, found.st_mtime_ns, found.st_size) if found else None
 
 
 def _context(ca: str | None) -> ssl.SSLContext:

@@ -15,7 +15,7 @@ import functools
 import inspect
 import json
 import os
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
 
     from .. import aio
+    from .._stream import StreamEvent
     from ..client import Client, Job
     from ..group import Group
 
@@ -175,7 +176,7 @@ class Function(Generic[P, T]):
 
     @property
     def schedule(self) -> dict[str, Any] | None:
-        """The function's schedule, if it is periodic. Scheduled jobs use the generic kind, which all workers claim."""
+        """The function's schedule, if it is periodic. It has the generic kind, until the cluster is known to be current."""
         when = {name: self.options[name] for name in FIELDS if name in self.options}
         if not when:
             return None
@@ -216,7 +217,7 @@ class Function(Generic[P, T]):
 
     def using(self, **options: Unpack[FunctionOptions]) -> Function[P, T]:
         """Returns the function with overridden options, for example `send_mail.using(delay_ms=60_000).delay("ann", "hello")`."""
-        for name in ("retry_on", "kind", *(plain_kind.PER_CALL if "kind" in self.options else ())):
+        for name in ("retry_on", "kind", "compensate_on_cancel", *(plain_kind.PER_CALL if "kind" in self.options else ())):
             if name in options:
                 raise TypeError(f"cannot set {name} for one call: declare it in the decorator, as in @client.task({name}=...)")
         return type(self)(self.client, self.name, self.body, {**self.options, **options}, (self, options))
@@ -312,6 +313,15 @@ class Pending(Generic[T]):
     def status(self) -> str | None:
         """The job's current status; see docs/reference/jobs.md."""
         return self.job.refresh().status
+
+    @property
+    def state(self) -> str | None:
+        """The job's current state, such as `waiting`, `running` or `failed`."""
+        return self.job.refresh().state
+
+    def stream(self, *, after: int | None = None) -> Iterator[StreamEvent]:
+        """Yields the values that the function emits; see `Job.stream`."""
+        return self.job.stream(after=after)
 
     def ready(self) -> bool:
         """Returns whether the job has finished, is buried or was deleted."""
@@ -472,6 +482,11 @@ class FunctionRegistry:
         schedules = {name: function.schedule for name, function in self._known.items()}
         return {name: one for name, one in schedules.items() if one is not None}
 
+    @property
+    def limit_groups(self) -> list[str]:
+        """The entries of all functions' `limits`."""
+        return [entry for function in self._known.values() for entry in function.options.get("limits") or ()]
+
     def run(self, task: Task) -> Any:
         """Runs the function that `task` refers to, and returns the result."""
         return self._run(task, None)
@@ -487,9 +502,11 @@ class FunctionRegistry:
         function = self._known.get(name)
         if function is None:
             return self._defer_unknown(task, name)
-        if task.job.get("steps") is None:  # A workflow that has started can resume at any time.
+        # A workflow that has started can resume at any time.
+        if task.job.get("steps") is None and task.job.get("final_run") is None:
             function_options.reject_expired(call, task.job.get("scheduled_at"))
         task.retry_on = function.options.get("retry_on", BaseException)
+        task.compensate_on_cancel = function.options.get("compensate_on_cancel", False)
         task.stop.limit(function_options.time_limit(task, call, function.options.get("timeout_s")))
         watch = new_watch(task) if new_watch else None
         before = _running.set(task)

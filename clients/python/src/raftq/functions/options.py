@@ -18,7 +18,7 @@ from ..worker.error_text import PACKAGE
 from ..worker.task import Fail, Task
 
 #: These options are not sent as job fields.
-CLIENT_OPTIONS = ("timeout_s", "retry_on", "expire_ms", "unique_call", "remove")
+CLIENT_OPTIONS = ("timeout_s", "retry_on", "expire_ms", "unique_call", "remove", "compensate_on_cancel")
 
 Invocation = dict[str, Any]
 

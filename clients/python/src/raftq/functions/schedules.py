@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from .. import _legacy
 from .._transport.request import segment
-from ..errors import Error, Forbidden, Invalid, TooLarge, Unauthorized
+from ..errors import Conflict, Error, Forbidden, Invalid, TooLarge, Unauthorized
+from .routing import GENERIC_KIND, kind_of
 
 if TYPE_CHECKING:
     from ..client import Client
@@ -27,19 +28,30 @@ def schedule(when: Mapping[str, Any], spec: dict[str, Any]) -> dict[str, Any]:
     return {**when, "spec": spec}
 
 
-def sync_in_background(client: Client, schedules: Mapping[str, dict[str, Any]]) -> None:
+def with_own_kind(name: str, wanted: Mapping[str, Any]) -> dict[str, Any]:
+    """Gives the schedule of a function that function's kind, so that the cluster can report that no worker runs it."""
+    spec = wanted["spec"]
+    return {**wanted, "spec": {**spec, "kind": kind_of(name)} if spec["kind"] == GENERIC_KIND else spec}
+
+
+def sync_in_background(
+    client: Client, schedules: Mapping[str, dict[str, Any]], supports: Callable[[str], bool] = lambda _: False
+) -> None:
     """Runs `sync_schedules` in a background thread, so that the worker can start immediately."""
     if schedules:
-        threading.Thread(target=sync_schedules, args=(client, dict(schedules)), name="raftq schedules", daemon=True).start()
+        arguments = (client, dict(schedules), supports)
+        threading.Thread(target=sync_schedules, args=arguments, name="raftq schedules", daemon=True).start()
 
 
-def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None:
-    """Creates or updates the schedules, retrying after transient errors."""
+def sync_schedules(
+    client: Client, schedules: dict[str, dict[str, Any]], supports: Callable[[str], bool] = lambda _: False
+) -> None:
+    """Creates or updates the schedules, retrying after transient errors. `supports` looks up a capability of the cluster."""
     pause = threading.Event()
     while schedules:
         name, wanted = next(iter(schedules.items()))
         try:
-            _define(client, name, wanted)
+            (_define if supports("declarations") else _define_on_older_cluster)(client, name, wanted)
         except (Invalid, TooLarge, Forbidden, Unauthorized) as error:
             log.error("cannot create or update the schedule for %s: %s", name, error)
         except Error as error:
@@ -50,6 +62,18 @@ def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None
 
 
 def _define(client: Client, name: str, wanted: dict[str, Any]) -> None:
+    # A worker that restarts during a rolling deploy must not undo that deploy.
+    try:
+        client.request("PUT", f"/v1/schedules/{segment(name)}", {**with_own_kind(name, wanted), "unless_deployed": True})
+    except Conflict as error:
+        if error.details.get("cause") != "deployed":
+            raise
+        log.info("the schedule for %s is managed by `raftq-python deploy`", name)
+    else:
+        log.info("defined the schedule for %s", name)
+
+
+def _define_on_older_cluster(client: Client, name: str, wanted: dict[str, Any]) -> None:
     # The fallback for older clusters stores a hash in the invocation, which a plain kind doesn't have.
     is_direct = "args" not in wanted["spec"] or _legacy.keeps_schedule_intervals(client)
     definition = wanted if is_direct else _legacy.changed_schedule(client, name, wanted)

@@ -7,6 +7,7 @@ import os
 import shutil
 import socket
 import subprocess
+import sysconfig
 import tempfile
 import threading
 import time
@@ -38,12 +39,13 @@ class Node:
         with Node() as node, node.worker(client):
             assert send_mail.delay("ann").get(timeout=10) == "sent"
 
-    `binary` is the `raftq` program. The default is `RAFTQ_BIN`, or else `raftq` on the `PATH`. `options` contains additional
-    flags for `raftq node`, and `timeout` limits the startup and each later wait, in seconds.
+    `binary` is the `raftq` program. The default is `RAFTQ_BIN`, then the `raftq` of this Python environment, and then the one on
+    the `PATH`. `options` contains additional flags for `raftq node`, and `timeout` limits the startup and each later wait, in
+    seconds.
     """
 
     def __init__(self, binary: str | os.PathLike[str] | None = None, *, options: Iterable[str] = (), timeout: float = 60) -> None:
-        self._binary = os.fspath(binary or os.environ.get("RAFTQ_BIN") or "raftq")
+        self._binary = os.fspath(binary or os.environ.get("RAFTQ_BIN") or _installed_binary() or "raftq")
         self._options = list(options)
         self._timeout = timeout
         self._cleanup = ExitStack()
@@ -111,13 +113,17 @@ class Node:
             raise FileNotFoundError(f"cannot find the program {self._binary!r}: install raftq, or set RAFTQ_BIN to its path")
         with ExitStack() as cleanup:
             directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="raftq-")))
-            api, peer = _reserve_address(), _reserve_address()
+            api = self._choose_address()
+            peer = _reserve_address()
             command = [program, "node", "--data-dir", str(directory / "data"), "--api", api, "--peer", peer, *self._options]
             # These variables could make the node use a real configuration, or send a real token to a job.
             environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTQ_")}
             environment["RAFTQ_TEST_CLOCK"] = "1"  # An older binary ignores the variable, but would reject the flag.
             with (directory / "log").open("wb") as log:
-                process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                # A separate session keeps Ctrl-C from stopping the node before its workers.
+                process = subprocess.Popen(
+                    command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+                )
             cleanup.callback(process.wait)
             cleanup.callback(process.kill)  # A graceful shutdown is unnecessary, because the data is discarded.
             cleanup.enter_context(_watchdog(process.pid, directory))
@@ -129,6 +135,9 @@ class Node:
 
     def __exit__(self, *_: object) -> None:
         self._cleanup.close()
+
+    def _choose_address(self) -> str:
+        return _reserve_address()
 
     def _wait_until_ready(self, process: subprocess.Popen[bytes], log: Path) -> None:
         deadline = now() + self._timeout
@@ -148,6 +157,11 @@ class Node:
             is_newest = status["feature_level"] == status["feature_level_known"] or status.get("feature_level_hold")
             return bool(status["role"] == "leader" and is_newest)
         return False
+
+
+def _installed_binary() -> str | None:
+    """Finds the program of the `raftq-server` package, whose directory is on the `PATH` only in an activated environment."""
+    return shutil.which("raftq", path=sysconfig.get_path("scripts"))
 
 
 @contextmanager

@@ -20,10 +20,11 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from queue import Empty, SimpleQueue
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from .. import _endpoints as endpoints
 from .._transport.clock import now
+from .._transport.contact import CONTACT_TIMEOUT_S, ContactMonitor
 from .._transport.request import to_json
 from .._transport.session import Session, SessionClosed
 from ..errors import ApiError, Error
@@ -37,6 +38,7 @@ from .signals import Stopped, StopSignals
 from .slots import SlotThreads
 from .stop_watcher import StopWatcher
 from .task import Task, invoke_handler, is_generator_function
+from .workflow.worker_link import HISTORY_CACHE_MB, PENDING_WORK_S, WorkerLink
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -51,6 +53,14 @@ LAST_CLAIM_S = WAIT_MS / 1000 + 2
 STALL_WARNING_S = 10.0
 # The server's limit for one claim.
 SLOTS_MAX = 1000
+
+
+class WorkerOptions(TypedDict, total=False):
+    """The rarely changed arguments of a worker; see docs/reference/python-workers.md."""
+
+    pending_work_timeout: float
+    history_cache_mb: float
+    contact_timeout: float
 
 
 class Worker:
@@ -84,6 +94,9 @@ class Worker:
         in_processes: bool = False,
         gpus: Gpus = (),
         resources: Resources | None = None,
+        pending_work_timeout: float = PENDING_WORK_S,
+        history_cache_mb: float = HISTORY_CACHE_MB,
+        contact_timeout: float = CONTACT_TIMEOUT_S,
     ) -> None:
         if not 1 <= slots <= SLOTS_MAX:
             raise ValueError(f"invalid slots {slots}: expected 1 to {SLOTS_MAX}")
@@ -121,7 +134,21 @@ class Worker:
         #: Acquired, and never released, by the first caller that stops the worker.
         self._first_stop = threading.Lock()
         self._has_warned = False
+        #: Whether each slot has a thread, so that no ready task waits for another task.
+        self._has_slot_threads = False
+        #: Whether the first claim for jobs, which doesn't wait, has returned.
+        self._has_claimed = False
         self._heartbeat = Heartbeat(client)
+        self._registration: dict[str, Any] = {}
+        #: Whether the registration declares the queues and kinds, or `None` until the cluster has listed its capabilities.
+        self._is_declared: bool | None = None
+        self._has_capabilities = threading.Event()
+        self._nodes = client._nodes  # noqa: SLF001  A worker is a part of its client.
+        self._contact = ContactMonitor(contact_timeout)
+        self.link = WorkerLink(self._claim["queues"], pending_work_timeout, history_cache_mb)
+        self.link.is_stopping = lambda: self.stopping
+        self.link.has_free_slot = lambda: len(self._stop_watcher.tasks) < self.slots
+        self.link.has_backlog = lambda: not (self._has_slot_threads or self._ready.empty())
         #: In this mode, the process pool opens slots individually, and terminates its functions at `ends_at`.
         self._in_processes = in_processes
         self._signals = StopSignals(self.stop, grace, self.hurry if in_processes else None, self._signal_shutdown)
@@ -135,16 +162,17 @@ class Worker:
     def __enter__(self) -> Self:
         self._signals.install()
         self._offers.session.look_up_nodes()
-        self._heartbeat.enter(
-            self.name,
-            kind="python",
-            slots=self.slots,
-            host=socket.gethostname(),
-            pid=os.getpid(),
-            metadata={"queues": self._claim["queues"], "kinds": self._claim["kinds"]},
-            instance=uuid.uuid4().hex,
+        self._nodes.add_monitor(self._contact)
+        self._registration = {
+            "kind": "python",
+            "slots": self.slots,
+            "host": socket.gethostname(),
+            "pid": os.getpid(),
+            "metadata": {"queues": self._claim["queues"], "kinds": self._claim["kinds"]},
+            "instance": uuid.uuid4().hex,
             **self._resources.capacity.fields,
-        )
+        }
+        self._heartbeat.enter(self.name, **self._registration)
         if not self._in_processes:
             self._free.put(self.slots)
         self._lease_keeper.start()
@@ -211,6 +239,7 @@ class Worker:
                 task.result = invoke_handler(partial(self._pipeline.run, handle), task)
 
         slots = SlotThreads(self, execute)
+        self._has_slot_threads = True
         if self.slots == 1:
             slots.run_here()
         else:
@@ -248,6 +277,16 @@ class Worker:
     def begin_record(self, task: Task, item: bytes, on_recorded: Callable[[dict[str, Any]], None]) -> None:
         """Sends a `record` call for a task that runs in another process."""
         self._lease_keeper.begin_record(task, item, on_recorded)
+
+    @property
+    def members(self) -> str:
+        """The addresses that the cluster has last listed for its members."""
+        return self._nodes.members
+
+    def await_capability(self, capability: str) -> bool:
+        """Waits for the first response to a claim, and returns whether the cluster has a capability."""
+        self._has_capabilities.wait()
+        return self._supports(capability)
 
     def open_slot(self) -> None:
         """Increases the number of concurrent tasks by one."""
@@ -313,6 +352,7 @@ class Worker:
             if self._claims.ident is not None:
                 self._finish()
         finally:
+            self._nodes.remove_monitor(self._contact)
             self._signals.restore()
 
     def _finish(self) -> None:
@@ -356,7 +396,17 @@ class Worker:
         return capability in (self._lease_keeper.capabilities or ())
 
     def _claim_fields(self) -> dict[str, Any]:
-        return {**self._claim, "steps": True} if self._supports("steps") else self._claim
+        return {**self._claim, **{name: True for name in ("steps", "step_outcomes") if self._supports(name)}}
+
+    def _declare(self) -> None:
+        """Registers again if the cluster has gained or lost the capability `declarations`."""
+        is_declared = self._supports("declarations")
+        if is_declared != self._is_declared and (is_declared or self._is_declared):
+            declaration = self._registration["metadata"] if is_declared else {}
+            self._heartbeat.enter(self.name, **self._registration, **declaration)
+        if self._is_declared is None:
+            self._has_capabilities.set()
+        self._is_declared = is_declared
 
     def _claim_all(self) -> None:
         try:
@@ -370,7 +420,11 @@ class Worker:
 
     def _claim_for(self, slots: int) -> list[Task]:
         request = {**self._claim_fields(), "max": slots}
-        if self._lease_keeper.capabilities is None:
+        is_probe = self._lease_keeper.capabilities is None
+        if is_probe:
+            # A claim selects the rules for the workflows that it receives, so it must not receive any until those are known.
+            request.update(start=True, kinds=[])
+        elif not self._has_claimed:
             request["start"] = True
         else:
             request["wait_ms"] = WAIT_MS
@@ -381,6 +435,8 @@ class Worker:
                 offer, sent = self._resources.offer(), now()
                 grants = self._offers.send(request, offer)
                 self._lease_keeper.capabilities = grants.capabilities
+                self._has_claimed = not is_probe or bool(grants)
+                self._declare()
                 offer.assign(grants)
                 return self._accept(grants, sent, has_started="start" in request)
         except Error as error:
@@ -424,6 +480,7 @@ class Worker:
         return to_json({**self._claim_fields(), "start": True, "max": slots, **self._resources.capacity.fields})
 
     def _on_slots_freed(self, grants: endpoints.Grants, sent: float, slots: int) -> None:
+        self._declare()
         self._fill(self._accept(grants, sent, has_started=True) if grants else [], slots)
         self._offers.withdraw_if_outdated()
 
@@ -438,6 +495,8 @@ class Worker:
         for claimed in jobs:
             claimed.update(capabilities=grants.capabilities, started=has_started or claimed.get("started", False))
         tasks = [Task(claimed, sent + grants.waited_s, self._lease_keeper, self._client) for claimed in jobs]
+        for task in tasks:
+            task.link = self.link
         self._resources.track(tasks)
         return tasks
 

@@ -162,7 +162,7 @@ class FailureReporting:
         if fields["do"] == "bury":
             return self.deliver(Failure.of(task, "buried", fields["reason"] or "", is_final=True))
         reason = fields["fail_reason"]
-        has_retry = fields.get("retryable", True) and (task.failures or 0) < (task.retries or 0)
+        has_retry = fields.get("retryable", True) and (task.failures or 0) < (task.retry_limit or 0)
         # The cluster has already requeued a job whose lease it revoked, and discards this outcome.
         is_requeued = task.is_revoked and reason != TIMEOUT_REASON
         return self.deliver(Failure.of(task, reason, fields["error"], raised, is_final=not (has_retry or is_requeued)))

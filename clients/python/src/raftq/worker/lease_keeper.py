@@ -82,6 +82,12 @@ class _Renewal(NamedTuple):
     task: Task
 
 
+class _Emission(NamedTuple):
+    """A request to send a task's emitted values, unless an earlier renewal has taken them."""
+
+    task: Task
+
+
 class LeaseKeeper:
     """Holds the leases of a worker's tasks until the tasks finish."""
 
@@ -148,8 +154,6 @@ class LeaseKeeper:
         if log.isEnabledFor(logging.INFO):
             outcome = next(verb for sign, verb in OUTCOMES.items() if sign in item)
             log.info("job %s (%s) %s after %.3f s", task.id, task.title, outcome, now() - task.began)
-        if task.has_news:
-            self._inbox.put(LeaseCall(task, task.touch(), False, 0))
         slots = 0 if task.is_borrowed else 1
         if slots and self.surplus:
             with contextlib.suppress(IndexError):
@@ -172,6 +176,8 @@ class LeaseKeeper:
 
     def news(self, task: Task) -> None:
         """Schedules an early renewal to send the pending updates of `task`."""
+        if task.has_values:
+            self._inbox.put(_Emission(task))
         soon = max(now(), task.told_at + UPDATE_INTERVAL_S)
         if task.touch_at > soon and not task.gone:
             task.touch_at = soon
@@ -238,9 +244,8 @@ class LeaseKeeper:
             self._take_call(message)
         elif isinstance(message, list):
             self._outbox.extend(message)
-        elif isinstance(message, _Renewal):
-            if not (message.task.ended or message.task.left or message.task.is_lost):
-                self._outbox.append(LeaseCall(message.task, message.task.touch(), False, 0))
+        elif isinstance(message, (_Renewal, _Emission)):
+            self._take_renewal(message)
         elif isinstance(message, threading.Event):
             self._flushes.append(message)
         elif isinstance(message, float):
@@ -254,8 +259,16 @@ class LeaseKeeper:
             self._cohort += 1
             self._next_touch = min(self._next_touch, message.touch_at)
 
+    def _take_renewal(self, request: _Renewal | _Emission) -> None:
+        task = request.task
+        if not (task.ended or task.left or task.is_lost) and (isinstance(request, _Renewal) or task.has_values):
+            self._outbox.append(LeaseCall(task, task.touch(), False, 0))
+
     def _take_call(self, call: LeaseCall) -> None:
         task = call.task
+        # The updates precede a step's outcome, because a replay would not repeat them.
+        while task.has_news and not task.is_revoked:
+            self._outbox.append(LeaseCall(task, task.touch(), False, 0))
         if call.ends and task.began == self._claimed_at:
             self._cohort -= 1
         if call.on_recorded is not None:

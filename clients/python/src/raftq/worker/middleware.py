@@ -87,6 +87,8 @@ class Pipeline:
 
 def _call_handler(handle: Callable[[Task], object], task: Task, watch: CoroutineWatch | None, awaiter: Awaiter) -> None:
     try:
+        task.open_scope()
+        task.load_steps()
         result = handle(task)
         if inspect.iscoroutine(result):
             result = awaiter.run(_cancelable_by_steps(result, task), None if watch is None else watch.should_cancel)

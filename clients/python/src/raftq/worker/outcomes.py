@@ -7,6 +7,8 @@ from datetime import timedelta
 from typing import Any, Union
 
 DELAY_REQUIRED = "cannot delay a limit group without a duration: also pass `delay`"
+#: The reason of an attempt whose handler kept working outside its steps while it needed a wait.
+PENDING_WORK = "pending_work"
 
 #: The name of the limit group to delay along with a job, or `True` for all of the job's limit groups.
 DelayLimit = Union[str, bool]
@@ -15,14 +17,26 @@ DelayLimit = Union[str, bool]
 class Fail(Exception):
     """Fails the current task with a custom reason. `retryable=False` makes the failure permanent.
 
-    With `delay_limit`, the other jobs of that limit group also wait for `delay`.
+    With `delay_limit`, the other jobs of that limit group also wait for `delay`. If the failure becomes the outcome of a step,
+    `data` is stored with it, as up to 64 KiB of JSON.
     """
 
     delay_limit: DelayLimit = False
+    data: Any = None
+    #: The summary of the exception for which this failure stands, if any.
+    summary: str | None = None
 
     def __init__(
-        self, reason: object, error: object = "", *, retryable: bool = True, delay: Any = None, delay_limit: DelayLimit = False
+        self,
+        reason: object,
+        error: object = "",
+        *,
+        retryable: bool = True,
+        delay: Any = None,
+        delay_limit: DelayLimit = False,
+        data: Any = None,
     ) -> None:
+        self.data = data
         self.reason = str(reason)
         self.error = str(error)
         super().__init__(self.reason, self.error)

@@ -40,6 +40,11 @@ class StopState:
         if deadline < self.limit_at:
             self.limit_s, self.limit_at = seconds, deadline
 
+    def restart_limit(self) -> None:
+        """Grants the entire time limit again, unless it has already expired."""
+        if self.cause is None:
+            self.limit_at = now() + self.limit_s
+
     @property
     def timeout_message(self) -> str:
         limit = f" of {self.limit_s:g} s" if math.isfinite(self.limit_s) else ""

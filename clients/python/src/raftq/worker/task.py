@@ -7,8 +7,7 @@ import inspect
 import logging
 import sys
 import threading
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime, timezone
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Union
@@ -17,15 +16,16 @@ from .. import _results
 from .._transport.clock import now
 from .._transport.request import to_json
 from ..spec import INDEX_KEY, Priority, Spec, decode_body, serialize_spec
-from .error_text import ERROR_BYTES_MAX, MESSAGE_BYTES_MAX, format_traceback, head, printable, shorten
+from .error_text import ERROR_BYTES_MAX, MESSAGE_BYTES_MAX, format_traceback, head, printable, shorten, summary_of
 from .failures import FailureReporting
-from .outcomes import DELAY_REQUIRED, DelayLimit, _seconds
+from .outcomes import DELAY_REQUIRED, PENDING_WORK, DelayLimit, _seconds
 from .outcomes import Fail as Fail  # noqa: PLC0414  Other modules import the outcomes together with the task.
 from .outcomes import Interrupted as Interrupted  # noqa: PLC0414
 from .outcomes import Snooze as Snooze  # noqa: PLC0414
 from .signals import Stopped
 from .stop_state import StopCause, StopState
-from .workflow.methods import Suspended, WorkflowMethods, has_step_failure
+from .updates import TaskUpdates
+from .workflow.methods import Suspended, has_step_failure, step_failures
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -33,12 +33,6 @@ if TYPE_CHECKING:
     from ..client import Client
 
 log = logging.getLogger("raftq")
-
-# A job stores at most 2 MiB in total.
-LOG_BYTES_MAX = 1 << 20
-# The server's limits for the encoded JSON. A checkpoint can hold 256 KiB of base64-encoded data.
-UPDATE_BYTES_MAX = {"progress": 4 << 10, "checkpoint": 349_544}
-LEVELS_MAX = 100
 
 #: The leading members of every lease call that reports a success.
 SUCCESS = '"do":"finish","outcome":"success"'
@@ -67,7 +61,7 @@ class LeaseHolder(Protocol):
         """Signals that user code is checking whether it must stop."""
 
 
-class Task(WorkflowMethods):
+class Task(TaskUpdates):
     """A claimed job.
 
         with task:
@@ -78,15 +72,12 @@ class Task(WorkflowMethods):
     """
 
     __slots__ = (
-        "_dropped",
         "_holder",
-        "_news",
         "began",
         "claimed",
         "ended",
         "ends",
         "gone",
-        "has_warned",
         "id",
         "is_borrowed",
         "is_removed",
@@ -95,9 +86,9 @@ class Task(WorkflowMethods):
         "left",
         "reporting",
         "result",
+        "retry_limit",
         "retry_on",
         "stop",
-        "told_at",
         "touch_at",
     )
 
@@ -118,23 +109,19 @@ class Task(WorkflowMethods):
         #: Whether the cluster has ended the lease, so that it would also reject an outcome.
         self.is_revoked = False
         self.stop = StopState(claimed)
-        #: Whether a warning about an update after the outcome was logged.
-        self.has_warned = False
         #: Whether the task runs in a lent slot, which a regular claim must not refill.
         self.is_borrowed = False
         #: Whether a success deletes the job.
         self.is_removed = False
         #: The exceptions that permit a retry.
         self.retry_on: Exceptions = BaseException
+        #: The retries that apply to a failure of this attempt: those of the job, or of the step that has ended the attempt.
+        self.retry_limit = self.retries
         self.reporting = FailureReporting(None if client is None else client.functions.failure_hooks)
         #: Whether the lease holder has stopped renewing the lease.
         self.left = False
-        #: The field names and JSON values for the next renewal. Any thread can append.
-        self._news: deque[tuple[str, str]] = deque()
-        #: The fields for which a dropped value has been logged.
-        self._dropped: tuple[str, ...] = ()
         self.began = sent
-        self.ends = self.touch_at = self.told_at = 0.0
+        self.ends = self.touch_at = 0.0
         self.renewed(sent, claimed["lease_ms"])
 
     @property
@@ -205,8 +192,12 @@ class Task(WorkflowMethods):
         """Why the work must stop: `canceled`, `timeout`, `shutdown` or `lost`. `None` while the work can continue.
 
         Once you have seen a cause, returning means that you stopped partway. Unless the lease is lost, you can still call
-        `succeed` to report finished work.
+        `succeed` to report finished work. Inside a step, the cause also reports the step's own time limit, and a lost race as
+        `canceled`.
         """
+        step = None if self._workflow is None else self._workflow.origin_step
+        if step is not None and step.stop_cause is not None:
+            return step.stop_cause
         self.stop.watched = frozenset(("canceled", "timeout", "shutdown"))
         self._holder.look(self)
         cause = self.stop.cause or ("lost" if self.is_lost else None)
@@ -242,33 +233,6 @@ class Task(WorkflowMethods):
             self.gone = True
         return self.gone
 
-    def progress(self, value: Any) -> None:
-        """Publishes a JSON value of up to 4 KiB while the job runs. A larger value is dropped with a warning."""
-        self._keep("progress", value)
-
-    def checkpoint(self, value: Any) -> None:
-        """Saves up to 341 KiB of JSON for the next attempt's `task.job["checkpoint"]`. Drops a larger value with a warning."""
-        self._keep("checkpoint", value)
-
-    def _keep(self, name: str, value: Any) -> None:
-        """Validates an update locally, because one oversized value would make the server reject all updates in the renewal."""
-        text = to_json(value)
-        if len(text) > UPDATE_BYTES_MAX[name]:
-            why = f"it has {len(text)} bytes, and may have {UPDATE_BYTES_MAX[name]}"
-        elif _is_too_deep(value):
-            why = f"it is more than {LEVELS_MAX} levels deep"
-        else:
-            return self.tell(name, text.decode())
-        if name not in self._dropped:
-            self._dropped += (name,)
-            log.warning("cannot store the %s of job %s: %s", name, self.id, why)
-            self.log(f"cannot store the {name}: {why}")
-        return None
-
-    def log(self, text: object) -> None:
-        """Appends a line to the job's log."""
-        self.tell("log", to_json({"text": head(str(text), ERROR_BYTES_MAX)}).decode())
-
     def succeed(self, result: Any = None, jobs: Iterable[Spec] = (), *, remove: bool = False) -> None:
         """Completes the task successfully, and submits `jobs` in the same step. `remove` deletes the job."""
         if self.stop.noticed == "lost":
@@ -292,8 +256,12 @@ class Task(WorkflowMethods):
         delay: float | None = None,
         delay_limit: DelayLimit = False,
         signal: int | None = None,
+        summary: str | None = None,
     ) -> None:
-        """Fails the task; see `Fail`. `signal` is the number of the signal that terminated the job's process."""
+        """Fails the task; see `Fail`. `signal` is the number of the signal that terminated the job's process.
+
+        `summary` is the line that lists of jobs show for `error`.
+        """
         if self.stop.cause == "timeout" or self.stop.noticed in ("shutdown", "lost"):
             return self.interrupt(str(error))
         fields = {"do": "finish", "outcome": "failure", "fail_reason": printable(reason) or "failed"}
@@ -303,9 +271,23 @@ class Task(WorkflowMethods):
             more["delay_ms"] = _ms(delay)
         if self._workflow is not None and self._workflow.failed_steps:
             more["failed_steps"] = self._workflow.failed_steps
-        if signal is not None and self._supports("attempt_facts"):
+        if self._workflow is not None:
+            self._workflow.is_last = not retryable
+        if self._is_failed_by_handler:
+            more["raised_by_handler"] = True
+        if summary and self.supports("summaries"):
+            more["summary"] = summary
+        if signal is not None and self.supports("attempt_facts"):
             more["signal"] = signal
         self._end_with_failure({**fields, **more, **_delay_limit_field(delay_limit, delay)})
+
+    @property
+    def _is_failed_by_handler(self) -> bool:
+        """Whether a failure now would be a workflow's own decision, after which a final run has nothing to compensate."""
+        run = self._workflow
+        if not self.job.get("step_outcomes") or self.scope is None:
+            return False  # Without a scope, this task only supervises a handler in another process.
+        return self.job.get("steps") is not None if run is None else run.ending is None or run.is_closed
 
     def release(self, delay: float | None = None, priority: Priority | None = None, *, delay_limit: DelayLimit = False) -> None:
         """Requeues the job without using a retry, optionally with a new priority.
@@ -325,16 +307,18 @@ class Task(WorkflowMethods):
         """Reports that the work was stopped partway."""
         if self.stop.cause != "timeout":
             return self.requeue("interrupted")
-        # The last line becomes the job's `error_line`.
+        # An older cluster uses the last line as the summary.
         error = shorten(f"{details.rstrip()}\n{self.stop.timeout_message}".lstrip(), ERROR_BYTES_MAX)
-        self._end_with_failure({"do": "finish", "outcome": "failure", "fail_reason": "time", "error": error})
+        summary = {"summary": self.stop.timeout_message} if self.supports("summaries") else {}
+        self._end_with_failure({"do": "finish", "outcome": "failure", "fail_reason": "time", "error": error, **summary})
 
     def release_item(self, cause: ReleaseCause, delay: float = 0, fields: Mapping[str, Any] | None = None) -> bytes:
         """Encodes a release."""
-        stated = {"cause": cause} if self._supports("release_causes") else {}
+        stated = {"cause": cause} if self.supports("release_causes") else {}
         return self.item(to_json({"do": "release", "delay_ms": _ms(delay), **stated, **(fields or {})})[1:-1].decode())
 
-    def _supports(self, capability: str) -> bool:
+    def supports(self, capability: str) -> bool:
+        """Returns whether the cluster had a capability when it granted the job."""
         return capability in self.claimed.get("capabilities", ())
 
     def bury(self, reason: object = "", priority: Priority | None = None) -> None:
@@ -342,6 +326,7 @@ class Task(WorkflowMethods):
         self._end_with_failure({"do": "bury", "reason": head(str(reason), ERROR_BYTES_MAX) or None, **_priority_field(priority)})
 
     def __enter__(self) -> Self:
+        self.open_scope()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> bool:
@@ -395,10 +380,21 @@ class Task(WorkflowMethods):
             # A subclass may omit the fields, and a delay may be infinite. Treat those cases like any other exception.
             with contextlib.suppress(AttributeError, TypeError, ValueError, OverflowError):
                 return self.fail(
-                    error.reason, error.error, retryable=error.retryable, delay=error.delay, delay_limit=error.delay_limit
+                    error.reason,
+                    error.error,
+                    retryable=error.retryable,
+                    delay=error.delay,
+                    delay_limit=error.delay_limit,
+                    summary=summary_of(error),
                 )
-        reason = "step_failed" if has_step_failure(error) else self.reporting.reason_for(error)
-        return self.fail(reason, format_traceback(error), retryable=self.is_retryable(error))
+        retryable = self.is_retryable(error)
+        return self.fail(self._reason_for(error), format_traceback(error), retryable=retryable, summary=summary_of(error))
+
+    def _reason_for(self, error: BaseException) -> str:
+        if not has_step_failure(error):
+            return self.reporting.reason_for(error)
+        # That reason describes the handler, and not the wait that the final run has failed with it.
+        return PENDING_WORK if any(failure.reason == PENDING_WORK for failure in step_failures(error)) else "step_failed"
 
     def is_retryable(self, error: BaseException) -> bool:
         """Returns whether an exception permits a retry. A retry would only replay the error of a failed step."""
@@ -429,41 +425,6 @@ class Task(WorkflowMethods):
         """Sends a `record` call with these JSON-encoded members, and returns the call's result."""
         return self._holder.record(self, self.item(fields))
 
-    @property
-    def has_news(self) -> bool:
-        """Whether the task has updates that have not been sent."""
-        return bool(self._news)
-
-    def touch(self) -> bytes:
-        """Encodes a renewal that includes all pending updates."""
-        self.told_at = now()
-        latest: dict[str, str] = {}
-        lines: list[str] = []
-        for name, text in self.take_news():
-            if name == "log":
-                lines.append(text)
-            else:
-                latest[name] = text
-        if lines:
-            latest["log"] = f"[{','.join(_newest(lines))}]"
-        return self.item('"do":"touch"' + "".join(f',"{name}":{text}' for name, text in latest.items()))
-
-    def take_news(self) -> Iterator[tuple[str, str]]:
-        """Removes and yields the pending updates, as field names and JSON values."""
-        with contextlib.suppress(IndexError):
-            while True:
-                yield self._news.popleft()
-
-    def tell(self, name: str, text: str) -> None:
-        """Queues an update for the next renewal. `text` is JSON-encoded."""
-        if self.ended:
-            if not self.has_warned:
-                log.warning("job %s has finished, so its %s was discarded", self.id, name)
-            self.has_warned = True
-            return
-        self._news.append((name, text))
-        self._holder.news(self)
-
     def send(self, item: bytes) -> None:
         """Completes the task with a JSON-encoded lease call."""
         if self.ended or self.reporting.is_in_hook:
@@ -472,6 +433,8 @@ class Task(WorkflowMethods):
             return self._report_ending(self.ending)
         if self.is_revoked:
             log.warning("cannot report the outcome of job %s: its lease was lost", self.id)
+        if self._workflow is not None:
+            self._workflow.conclude(item)
         self.ended = True
         if self._workflow is not None:
             self._workflow.notify()
@@ -512,7 +475,9 @@ def invoke_handler(handle: Callable[[Task], object], task: Task) -> object:
 
 def as_fail(task: Task, error: BaseException) -> Fail:
     """Converts an exception that would otherwise stop the worker."""
-    return Fail(task.reporting.reason_for(error), format_traceback(error), retryable=isinstance(error, task.retry_on))
+    failure = Fail(task.reporting.reason_for(error), format_traceback(error), retryable=isinstance(error, task.retry_on))
+    failure.summary = summary_of(error)
+    return failure
 
 
 def discard_result(task: Task, cause: Exception) -> object:
@@ -536,26 +501,6 @@ def _is_shutdown(error: BaseException) -> bool:
         # Inside a running loop, the cancellation targets the surrounding coroutine.
         return asyncio._get_running_loop() is not None  # noqa: SLF001  The public function raises if there is no loop.
     return isinstance(error, (SystemExit, GeneratorExit))
-
-
-def _is_too_deep(value: Any) -> bool:
-    level = [value]
-    for _ in range(LEVELS_MAX + 1):
-        nests = [one.values() if isinstance(one, dict) else one for one in level if isinstance(one, (dict, list, tuple))]
-        if not nests:
-            return False
-        level = [one for nest in nests for one in nest]
-    return True
-
-
-def _newest(lines: list[str]) -> list[str]:
-    """Returns the most recent lines that fit in a job's log."""
-    size = 0
-    for at in range(len(lines), 0, -1):
-        size += len(lines[at - 1])
-        if size > LOG_BYTES_MAX:
-            return lines[at:]
-    return lines
 
 
 def _priority_field(priority: Priority | None) -> dict[str, Any]:

@@ -30,6 +30,7 @@ from ..lease_keeper import LEASE_ENDED
 from ..signals import Stopped, on_fork
 from ..slots import TOO_DEEP, default_loan
 from ..task import Task, as_fail, invoke_handler
+from ..workflow.worker_link import WorkerLink
 from .channel import RESULTS_VARIABLE, Channel
 from .orphans import Orphans, become_subreaper
 
@@ -49,6 +50,8 @@ log = logging.getLogger("raftq")
 
 # The number of awaited jobs that the worker is told about at a time.
 AWAITED_MAX = 100
+# How long the code of a discarded step has to notice that it must stop, before its process is replaced.
+STEP_EXIT_S = 0.5
 
 
 class ChildRunner:
@@ -59,6 +62,10 @@ class ChildRunner:
         self._results = results
         self._record_lock = threading.Lock()
         self._functions = functions
+        self._link = WorkerLink()
+        #: The worker's state, as of the latest message on the channel for results.
+        self._is_stopping = False
+        self._has_free_slot = False
         self._process = os.getpid()
         self._task: Task | None = None
         #: The causes for which the worker knows that the function stops voluntarily.
@@ -91,7 +98,33 @@ class ChildRunner:
                     self._run(message[1])
                 elif message and message[0] == "announce":
                     self._announce(*message[1:])
+                elif message and message[0] == "configure":
+                    self._configure(*message[1:])
         return False
+
+    def _configure(self, settings: list[Any], members: str) -> None:
+        # The configured nodes may all have been replaced since the worker started.
+        self._functions.client._nodes.learn(members)  # noqa: SLF001  A worker is a part of its client.
+        if settings != self._link.settings:
+            self._link = WorkerLink(*settings)
+            self._link.is_stopping = self._poll_is_stopping
+            self._link.has_free_slot = lambda: self._has_free_slot
+            self._link.on_limit_restart = lambda task: self._notify("restart", task.lease)
+
+    def _poll_is_stopping(self) -> bool:
+        # A thread that is waiting for a result reads the worker's messages itself.
+        if self._results is not None and self._record_lock.acquire(blocking=False):
+            try:
+                with suppress(EOFError, OSError):
+                    while message := self._results.receive(0):
+                        self._note_worker_state(message[1])
+            finally:
+                self._record_lock.release()
+        return self._is_stopping
+
+    def _note_worker_state(self, result: dict[str, Any]) -> None:
+        self._is_stopping |= result.get("is_stopping", False)
+        self._has_free_slot = result.get("has_free_slot", False)
 
     def _announce(self, claimed: dict[str, Any], reason: str, details: str, is_final: bool) -> None:
         """Tells the application of an attempt whose own process could not do that."""
@@ -116,6 +149,8 @@ class ChildRunner:
         # The worker enforces the lease deadline.
         task = Task(claimed, math.inf, self, self._functions.client)
         task.reporting.deliver = self._deliver_failure
+        task.link = self._link
+        self._has_free_slot = False
         self._watched = frozenset()
         self._item = where = ""
         try:
@@ -137,7 +172,9 @@ class ChildRunner:
         flush_output()
         is_clean = task.is_success(self._item) or task.is_suspension(self._item.encode())
         clean_up = self._orphans.clean_up_after_success if is_clean else self._orphans.clean_up_after_failure
-        self._deferring_signals(self._channel.send, "done", self._item, where, clean_up())
+        # Only a new process gets rid of a thread.
+        has_leftovers = clean_up() or not task.join_steps(STEP_EXIT_S)
+        self._deferring_signals(self._send, "done", self._item, where, has_leftovers)
 
     def _call(self, task: Task) -> Any:
         try:
@@ -162,6 +199,7 @@ class ChildRunner:
         with self._record_lock, suppress(EOFError, OSError):
             self._notify("record", task.lease, item.decode())
             while message := self._results.receive():
+                self._note_worker_state(message[1])
                 if message[0] == task.lease:  # An earlier function may have been interrupted before it read its result.
                     result: dict[str, Any] = message[1]
                     task.stop.apply(result)

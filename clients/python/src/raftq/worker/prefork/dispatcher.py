@@ -80,6 +80,8 @@ class Dispatcher:
                 for execution in [execution for execution in self._executions.values() if execution.is_over]:
                     self._end(execution)
                 self._take()
+                for execution in self._executions.values() if self._worker.stopping else ():
+                    execution.announce_stop()
 
     def _wait(self) -> None:
         """Waits for a message, wakeup or timer, and handles it."""

@@ -30,6 +30,8 @@ POLL_INTERVAL_S = 0.2
 CLEAN_UP_S = DEFAULT_GRACE_S
 ACKNOWLEDGE_S = 0.3
 LEASE_MARGIN_S = 1.0
+#: Marks a message on the channel for results that responds to no call.
+NO_LEASE = -1
 
 
 class Execution:
@@ -60,6 +62,7 @@ class Execution:
         #: Whether the function has received the interrupt.
         self._has_heard = False
         self._has_sent = False
+        self._knows_of_stop = False
         #: Until when the child's failure hooks can run, even if the function's own time is up.
         self._hooks_end_at = -math.inf
         #: When to call `check` next.
@@ -87,11 +90,21 @@ class Execution:
         """Sends the task to the child."""
         self._allow(self.child, self.task.ends - self._lease_margin_s / 2)
         try:
+            configuration = [self._worker.link.settings, self._worker.members]
+            if configuration != self.child.configuration:
+                self.child.configuration = configuration
+                self.child.send("configure", *configuration)
             self.child.send("run", self.task.claimed)
         except OSError:
             self.is_over = self.is_unread = True
         except ValueError:
             self.is_over = self.has_exited = True
+
+    def announce_stop(self) -> None:
+        """Tells the child that the worker is stopping, so that a workflow starts no further step. This needs no signal."""
+        if not self._knows_of_stop:
+            self._knows_of_stop = True
+            self._send_result(NO_LEASE, {})
 
     def read_messages(self) -> None:
         """Handles the child's pending messages, or its exit."""
@@ -132,7 +145,9 @@ class Execution:
             return "it reached the limit of --jobs-per-process or --ram-per-process"
         if self._reason:
             return f"job {self.task.id} was interrupted ({self._reason})"
-        return f"job {self.task.id} left processes running" if self.has_orphans else f"it exited during job {self.task.id}"
+        return (
+            f"job {self.task.id} left processes or steps running" if self.has_orphans else f"it exited during job {self.task.id}"
+        )
 
     def close(self) -> None:
         """Returns the lent slot and clears the watchdog deadline."""
@@ -162,9 +177,13 @@ class Execution:
         """Every call gets a result, because even a leftover thread of an earlier function blocks the child's next call."""
         if lease == self.task.lease:
             self._has_sent = True
-            self._worker.begin_record(self.task, item.encode(), partial(self.child.send_result, lease))
+            self._worker.begin_record(self.task, item.encode(), partial(self._send_result, lease))
         else:
             self.child.send_result(lease, LEASE_ENDED)
+
+    def _send_result(self, lease: int, result: dict[str, Any]) -> None:
+        link = self._worker.link
+        self.child.send_result(lease, {**result, "is_stopping": link.is_stopping(), "has_free_slot": link.has_free_slot()})
 
     def _handle_message(self, verb: str, lease: int, *payload: Any) -> None:
         if lease != self.task.lease:
@@ -174,12 +193,18 @@ class Execution:
             self.task.tell(*payload)
         elif verb == "looks":
             self.task.stop.watched = frozenset(payload)
+        elif verb == "restart":
+            self.task.stop.restart_limit()
         elif verb == "heard":
             self._has_heard = True
         elif verb == "failed":
             self.task.reporting.is_announced = True
             self._hooks_end_at = now() + CLEAN_UP_S
-        elif verb == "waits":
+        else:
+            self._handle_loan_message(verb, *payload)
+
+    def _handle_loan_message(self, verb: str, *payload: Any) -> None:
+        if verb == "waits":
             try:
                 self._loan.begin()
             except RuntimeError:

@@ -28,6 +28,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ..._transport.request import to_json
 from ...functions.loader import LoadError
 from ...functions.options import time_limit
 from .. import Worker
@@ -47,6 +48,7 @@ log = logging.getLogger("raftq")
 RETIRE_S = 5.0
 # The send timeout. A healthy child reads its messages immediately.
 SEND_S = 2
+RESULT_BYTES_MAX = 64 << 10
 # The delay before retrying a failed import, for example while a deployment is replacing the modules.
 RESTART_S = 2.0
 # How long the hooks for one failure can take in a new process, and how long an extra process for them can take to start.
@@ -63,6 +65,9 @@ class ChildProcess:
         ours, theirs = socket.socketpair()
         self.results_socket, their_results = socket.socketpair()
         self._results = Channel(self.results_socket)
+        self._results_lock = threading.Lock()
+        #: The worker's settings and the cluster's members, as the child knows them.
+        self.configuration: list[Any] = []
         with theirs, their_results:
             self._process = launch(theirs.fileno(), their_results.fileno())
         self.id = self._process.pid
@@ -106,7 +111,10 @@ class ChildProcess:
 
     def send_result(self, lease: int, result: dict[str, Any]) -> None:
         """Sends the result of a `record` call."""
-        with suppress(OSError):
+        if "steps" in result and len(to_json(result)) > RESULT_BYTES_MAX:
+            # A full socket would block the thread that renews all leases, so the child reads these steps from the cluster.
+            result = {name: value for name, value in result.items() if name != "steps"}
+        with self._results_lock, suppress(OSError):
             self._results.send(lease, result)
 
     def announce(self, failure: Failure) -> None:

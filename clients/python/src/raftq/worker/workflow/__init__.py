@@ -1,5 +1,9 @@
 """Durable steps, as docs/reference/workflows.md specifies them.
 
-`methods` contains the methods of a task. `run` applies the rules to one run of a handler, and `scheduler` decides when the
-concurrent steps of an asynchronous handler continue. Both are imported only when a job calls a step.
+    methods ──► blocking, awaiting ──► state ──► outbox ────► record
+    (the API)   (wait for a turn)       │  ▲
+                                        ▼  │
+                                       suspender ───────────► replay, suspend
+
+`rules` has what `state` shares with `legacy`, the path for older clusters. These modules are imported only when a job uses steps.
 """

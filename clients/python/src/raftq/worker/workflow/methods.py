@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from ... import _endpoints as endpoints
 from ..._results import JobResult
+from ..._transport.clock import now
 from ...errors import NotFound, StepFailed
+from ..error_text import members_of
+from .branches import Branch, Branches, Winner, enter_race, winner_of
+from .pending_work import HandlerScope, current_scope
+from .worker_link import WorkerLink
 
 if TYPE_CHECKING:
     import asyncio
@@ -20,14 +26,16 @@ if TYPE_CHECKING:
     from ...client import Client
     from ...functions import ChildCall
     from ..task import Task
-    from .run import WorkflowRun
-    from .scheduler import StepScheduler
+    from .rules import RunRules
 
     P = ParamSpec("P")
 
 T = TypeVar("T")
 
 _first_step = threading.Lock()
+_BRANCHES = Branches()
+#: The link of a task that has no worker, as in test mode.
+_NO_WORKER = WorkerLink()
 
 
 class Suspended(BaseException):
@@ -36,27 +44,50 @@ class Suspended(BaseException):
 
 def has_step_failure(error: BaseException) -> bool:
     """Returns whether `error` is a `StepFailed`, or the exception group of a `TaskGroup` with such an error."""
-    members = getattr(error, "exceptions", ()) if type(error).__name__.endswith("ExceptionGroup") else ()
-    return isinstance(error, StepFailed) or any(map(has_step_failure, members))
+    return bool(step_failures(error))
+
+
+def step_failures(error: BaseException) -> list[StepFailed]:
+    return [member for member in members_of(error) if isinstance(member, StepFailed)]
 
 
 class WorkflowMethods:
     """The part of `Task` that makes a job a workflow. A failed step raises `StepFailed`."""
 
-    __slots__ = ("_client", "_workflow", "asyncio_task")
+    __slots__ = ("_client", "_workflow", "asyncio_task", "compensate_on_cancel", "link", "scope")
 
     def __init__(self, client: Client | None) -> None:
         self._client = client
-        self._workflow: WorkflowRun | None = None
+        self._workflow: RunRules | None = None
         #: The asyncio task that is running the handler, which is canceled when a step ends the run.
         self.asyncio_task: asyncio.Task[Any] | None = None
+        #: Whether a cancellation of the job leads to a final run, in which the unfinished step fails. Set it before any step.
+        self.compensate_on_cancel = False
+        self.link = _NO_WORKER
+        self.scope: HandlerScope | None = None
 
     def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Calls `function` and stores its result under `name`. Later runs of the job return that result without the call.
 
         The result passes through JSON, like the result of a registered function.
         """
-        return cast("T", self._run.run_step(name, function, partial(function, *args, **kwargs)))
+        return cast("T", _call(self._run, _BRANCHES.step(name, function, *args, **kwargs)))
+
+    def using(self, *, timeout_s: float | timedelta | None = None, retries: int | None = None) -> LimitedSteps:
+        """Gives a step its own limits, for example `task.using(timeout_s=30, retries=0).step("pay", charge, order)`."""
+        return LimitedSteps(self._run, _BRANCHES.using(timeout_s=timeout_s, retries=retries))
+
+    def race(self, branches: Mapping[Any, Branch]) -> Winner:
+        """Returns the key and the result of the branch that has the first outcome, and abandons the other branches.
+
+        key, value = task.race({"approved": task.branch.wait_for("approval"), "late": task.branch.sleep("limit", 60)})
+        """
+        return winner_of(branches, *self._run.call(partial(enter_race, self._run, branches)))
+
+    @property
+    def branch(self) -> Branches:
+        """Describes the steps of a race."""
+        return _BRANCHES
 
     @overload
     def all(self, name: str, jobs: Iterable[ChildCall[T]]) -> list[T]: ...
@@ -69,7 +100,7 @@ class WorkflowMethods:
 
         A child is a call such as `resize.with_args(path)`, or any job spec.
         """
-        return cast("list[Any]", self._run.wait(self._run.children(name, jobs)))
+        return cast("list[Any]", _call(self._run, _BRANCHES.all(name, jobs)))
 
     @overload
     def call(self, name: str, job: ChildCall[T]) -> T: ...
@@ -83,11 +114,11 @@ class WorkflowMethods:
 
     def sleep(self, name: str, duration: float | timedelta) -> None:
         """Suspends the job for a number of seconds or a `timedelta`."""
-        self._run.wait(self._run.sleep(name, duration))
+        _call(self._run, _BRANCHES.sleep(name, duration))
 
     def wait_for(self, name: str, *, timeout: float | timedelta | None = None, signal: str | None = None) -> Any:
         """Suspends the job until it receives a signal, and returns the signal's value. `signal` defaults to `name`."""
-        return self._run.wait(self._run.signal(name, signal, timeout))
+        return _call(self._run, _BRANCHES.wait_for(name, timeout=timeout, signal=signal))
 
     def inputs(self) -> list[JobResult]:
         """Returns the outcomes of the job's dependencies. Raises `NotFound` if members of an awaited group were deleted."""
@@ -101,6 +132,35 @@ class WorkflowMethods:
     def aio(self) -> AsyncWorkflowMethods:
         """The awaitable forms of the workflow methods, which can run concurrently."""
         return AsyncWorkflowMethods(self, self._run)
+
+    @property
+    def is_replaying(self) -> bool:
+        """Whether an earlier run has already come this far. If so, `log`, `progress` and `emit` do nothing."""
+        if cast("Task", self).job.get("steps") is None or self._client is None:
+            return False
+        if self._run.needs_pages:
+            return True
+        self._run.load()
+        return self._run.position.is_replaying
+
+    def join_steps(self, seconds: float) -> bool:
+        """Waits for the threads of steps that have timed out or were abandoned. Returns whether all of them have exited."""
+        threads = [] if self._workflow is None else self._workflow.threads
+        deadline = now() + seconds
+        for thread in threads:
+            thread.join(max(deadline - now(), 0))
+        return not any(thread.is_alive() for thread in threads)
+
+    def open_scope(self) -> None:
+        """Marks the start of the handler. The asyncio tasks and timers that start from here on belong to it."""
+        self.scope = HandlerScope(threading.current_thread())
+        current_scope.set(self.scope)
+
+    def load_steps(self) -> None:
+        """Reads the history before the handler starts, so that the read doesn't count toward the handler's own timeouts."""
+        if cast("Task", self).job.get("steps") is not None and self._client is not None:
+            with suppress(Suspended):
+                self._run.load()
 
     @property
     def ending(self) -> BaseException | None:
@@ -121,21 +181,32 @@ class WorkflowMethods:
             self._workflow.close()
 
     @property
-    def _run(self) -> WorkflowRun:
+    def _run(self) -> RunRules:
         if self._workflow is None:
-            from .run import WorkflowRun  # noqa: PLC0415  That module imports the task's module.
-
             if self._client is None:
                 raise RuntimeError("cannot use steps in this task: it doesn't belong to a worker")
+            run = _new_run(cast("Task", self), self._client)
             with _first_step:
-                self._workflow = self._workflow or WorkflowRun(cast("Task", self), self._client)
+                self._workflow = self._workflow or run
         return self._workflow
+
+
+class LimitedSteps:
+    """The result of `Task.using`."""
+
+    def __init__(self, run: RunRules, branches: Branches) -> None:
+        self._run = run
+        self._branches = branches
+
+    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """See `Task.step`. With a time limit, `function` runs in a separate thread."""
+        return cast("T", _call(self._run, self._branches.step(name, function, *args, **kwargs)))
 
 
 class AsyncWorkflowMethods:
     """The workflow methods of `Task` as coroutines. A suspension cancels the handler."""
 
-    def __init__(self, task: WorkflowMethods, run: WorkflowRun) -> None:
+    def __init__(self, task: WorkflowMethods, run: RunRules) -> None:
         self._task = task
         self._run = run
 
@@ -147,7 +218,15 @@ class AsyncWorkflowMethods:
 
     async def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Like `Task.step`, but awaits the function's result if that is awaitable."""
-        return await self._scheduler.run_step(name, function, partial(function, *args, **kwargs))
+        return await _call_async(self._run, _BRANCHES.step(name, function, *args, **kwargs))
+
+    def using(self, *, timeout_s: float | timedelta | None = None, retries: int | None = None) -> AsyncLimitedSteps:
+        """See `Task.using`."""
+        return AsyncLimitedSteps(self._run, _BRANCHES.using(timeout_s=timeout_s, retries=retries))
+
+    async def race(self, branches: Mapping[Any, Branch]) -> Winner:
+        """See `Task.race`."""
+        return winner_of(branches, *await self._run.call_async(partial(enter_race, self._run, branches)))
 
     @overload
     async def all(self, name: str, jobs: Iterable[ChildCall[T]]) -> list[T]: ...
@@ -157,7 +236,7 @@ class AsyncWorkflowMethods:
 
     async def all(self, name: str, jobs: Iterable[Any]) -> list[Any]:
         """See `Task.all`."""
-        return cast("list[Any]", await self._scheduler.wait(partial(self._run.children, name, jobs)))
+        return cast("list[Any]", await _call_async(self._run, _BRANCHES.all(name, jobs)))
 
     @overload
     async def call(self, name: str, job: ChildCall[T]) -> T: ...
@@ -171,11 +250,11 @@ class AsyncWorkflowMethods:
 
     async def sleep(self, name: str, duration: float | timedelta) -> None:
         """See `Task.sleep`."""
-        await self._scheduler.wait(partial(self._run.sleep, name, duration))
+        await _call_async(self._run, _BRANCHES.sleep(name, duration))
 
     async def wait_for(self, name: str, *, timeout: float | timedelta | None = None, signal: str | None = None) -> Any:
         """See `Task.wait_for`."""
-        return await self._scheduler.wait(partial(self._run.signal, name, signal, timeout))
+        return await _call_async(self._run, _BRANCHES.wait_for(name, timeout=timeout, signal=signal))
 
     async def inputs(self) -> list[JobResult]:
         """See `Task.inputs`."""
@@ -183,8 +262,39 @@ class AsyncWorkflowMethods:
 
         return await asyncio.to_thread(self._task.inputs)
 
-    @property
-    def _scheduler(self) -> StepScheduler:
-        from .scheduler import StepScheduler  # noqa: PLC0415
 
-        return StepScheduler.of(self._run)
+class AsyncLimitedSteps:
+    """The result of `task.aio.using`."""
+
+    def __init__(self, run: RunRules, branches: Branches) -> None:
+        self._run = run
+        self._branches = branches
+
+    @overload
+    async def step(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
+
+    @overload
+    async def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
+
+    async def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """See `task.aio.step`. With a time limit, a function that is not `async def` runs in a separate thread."""
+        return await _call_async(self._run, self._branches.step(name, function, *args, **kwargs))
+
+
+def _call(run: RunRules, branch: Branch) -> Any:
+    return run.call(lambda: [branch.enter(run)])[1]
+
+
+async def _call_async(run: RunRules, branch: Branch) -> Any:
+    return (await run.call_async(lambda: [branch.enter(run)]))[1]
+
+
+def _new_run(task: Task, client: Client) -> RunRules:
+    # These modules import the task's module.
+    if task.job.get("step_outcomes"):
+        from .state import RunState  # noqa: PLC0415
+
+        return RunState(task, client)
+    from .legacy.run import WorkflowRun  # noqa: PLC0415
+
+    return WorkflowRun(task, client)

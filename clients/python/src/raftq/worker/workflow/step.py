@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from ..._results import JobResult
 from ..._transport.request import to_json
 from ...errors import StepFailed
+
+if TYPE_CHECKING:
+    from ..stop_state import StopCause
 
 Fields = dict[str, Any]
 StepType = Literal["run", "children", "sleep", "signal"]
@@ -20,6 +23,13 @@ NEW_ORDER = 1 << 64
 # The server's limit for the children of one lease call, and a size at which a call leaves room for other jobs' calls.
 CHILDREN_PER_CALL = 10_000
 BYTES_PER_CALL = 4 << 20
+
+
+class StepOptions(NamedTuple):
+    """The limits of a `run` step that replace those of its job."""
+
+    timeout_s: float | None = None
+    retries: int | None = None
 
 
 class Step:
@@ -39,13 +49,43 @@ class Step:
         self.outcome: Fields = {}
         self.cause: BaseException | None = None
         #: Whether the step's code is running, and whether that code has called another step.
-        self.is_running = self.has_nested_step = False
+        self.is_running = False
+        self.has_nested_step = False
+        #: For a `run` step: the call of its function, the conversion of its result, and its own limits.
+        self.code: Callable[[], Any] = lambda: None
+        self.is_async = False
+        self.encode_result: Callable[[Any], Any] = lambda result: result
+        self.options = StepOptions()
+        self.started_at = math.inf
+        #: Whether the end of the step's code has been decided, so that a later result or error is discarded.
+        self.is_settled = False
+        #: Why the step's code must stop, and the function that cancels the code if that is possible.
+        self.stop_cause: StopCause | None = None
+        self.interrupt: Callable[[], object] = lambda: None
+        #: For a sleep, its duration.
+        self.sleep_s = 0.0
 
     @property
     def order(self) -> float:
         """The position of the step's outcome among all outcomes, or infinity if the step has none."""
         order: float = (self.record or {}).get("order", math.inf)
         return order
+
+    @property
+    def status(self) -> str | None:
+        return (self.record or {}).get("status")
+
+    @property
+    def deadline(self) -> float:
+        """When the step's own time limit expires."""
+        return math.inf if self.options.timeout_s is None else self.started_at + self.options.timeout_s
+
+    def with_outcome(self, outcome: Fields) -> Step:
+        """Returns an entry for a lease call that ends this step without its code or wait."""
+        ended = Step(self.name, self.type, None)
+        ended.outcome = outcome
+        ended.encode({**outcome, "children": self.children} if self.type == "children" else outcome)
+        return ended
 
     def encode(self, fields: Mapping[str, Any]) -> None:
         self.encoded = to_json({"name": self.name, "type": self.type, **fields})
@@ -58,10 +98,13 @@ class Step:
         record = self.record or {}
         if record["status"] == "timeout":
             return StepFailed(self.name, f"the signal {record.get('signal', self.name)!r} did not arrive in time", timed_out=True)
-        if self.type != "children":
-            return StepFailed(self.name, record.get("error", ""))
+        if record["status"] == "abandoned":
+            return StepFailed(self.name, "an earlier run gave up on it, but this run did not", reason="abandoned")
         children = self.child_results()
         failed = [child for child in children if child.status != "success"]
+        if not failed:
+            details: Fields = {name: record.get(name) for name in ("error_type", "reason", "data")}
+            return StepFailed(self.name, record.get("error", ""), **details)
         error = f"{len(failed)} of its {len(children)} children did not succeed; {failed[0].describe()}"
         return StepFailed(self.name, error, children=children)
 
@@ -76,6 +119,7 @@ def count_for_call(steps: Sequence[Step]) -> int:
     return len(steps)
 
 
-def encode_call(verb: str, steps: Sequence[Step]) -> str:
+def encode_call(verb: str, steps: Sequence[Step], fields: Mapping[str, Any] | None = None) -> str:
     """Returns the members of a `record` or `suspend` call."""
-    return f'"do":"{verb}","steps":[{b",".join(step.encoded for step in steps).decode()}]'
+    members = f'"do":"{verb}","steps":[{b",".join(step.encoded for step in steps).decode()}]'
+    return f"{members},{to_json(fields)[1:-1].decode()}" if fields else members

@@ -1,0 +1,82 @@
+"""Declares an application's schedules and limits as a set."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, Union
+
+from .._transport.request import Request, segment, write
+from ..errors import NotFound
+from ..spec import serialize_spec, times_to_ms
+from .schedules import with_own_kind
+
+if TYPE_CHECKING:
+    from ..client import Client
+
+#: A concurrency such as `4`, a rate such as `"50/s"`, or a list with one of each.
+Limit = Union[int, str, list[Union[int, str]]]
+
+
+class DeployOptions(TypedDict, total=False):
+    #: Further schedules by name, each with a `spec` and the timing of `set_schedule`.
+    schedules: Mapping[str, Mapping[str, Any]]
+    #: Further limits by name. They replace those of the functions.
+    limits: Mapping[str, Limit]
+    #: Whether to remove what the application declared before and no longer declares.
+    prune: bool
+    dry_run: bool
+
+
+class Change(NamedTuple):
+    """What a deploy does to one name."""
+
+    #: `schedule` or `limit`.
+    type: str
+    name: str
+    #: `create`, `update`, `unchanged`, `remove`, or `obsolete` for what only `prune` would remove.
+    action: str
+
+
+def deploy(client: Client, application: str, options: DeployOptions) -> list[Change]:
+    for name in options.keys() - DeployOptions.__annotations__.keys():
+        raise TypeError(f"invalid option {name}: expected schedules, limits, prune or dry_run")
+    functions = client.functions
+    schedules = {name: with_own_kind(name, schedule) for name, schedule in functions.schedules.items()}
+    schedules.update((name, dict(schedule)) for name, schedule in options.get("schedules", {}).items())
+    limits = options.get("limits", {})
+    body = {
+        "schedules": {name: _encoded(name, schedule) for name, schedule in schedules.items()},
+        "limits": {**_limits_of(functions.limit_groups, limits), **limits},
+        "prune": options.get("prune", False),
+        "dry_run": options.get("dry_run", False),
+    }
+    request: Request[list[Change]] = write("PUT", f"/v1/applications/{segment(application)}", body, _changes)
+    try:
+        return client.call(request)
+    except NotFound as error:
+        if error.details:
+            raise
+        raise NotFound("cannot deploy: the cluster lacks that route; upgrade all nodes to raftq 0.13.0") from None
+
+
+def _encoded(name: str, schedule: Mapping[str, Any]) -> dict[str, Any]:
+    if "spec" not in schedule:
+        raise ValueError(f"invalid schedule {name}: expected a `spec` next to its timing")
+    return {**times_to_ms(schedule), "spec": serialize_spec(schedule["spec"])}
+
+
+def _limits_of(entries: Iterable[str], overridden: Mapping[str, Limit]) -> dict[str, list[str]]:
+    """Collects entries such as `smtp:50/s`. A group can have one rate and one concurrency."""
+    parts: dict[str, dict[bool, str]] = {}
+    for entry in entries:
+        name, colon, limit = entry.rpartition(":")
+        if colon and name not in overridden:
+            is_rate = "/" in limit
+            other = parts.setdefault(name, {}).setdefault(is_rate, limit)
+            if other != limit:
+                raise ValueError(f"cannot deploy the limit {name}: the functions declare both {other} and {limit}; choose one")
+    return {name: list(limits.values()) for name, limits in parts.items()}
+
+
+def _changes(response: Mapping[str, Any]) -> list[Change]:
+    return [Change(change["type"], change["name"], change["action"]) for change in response["changes"]]

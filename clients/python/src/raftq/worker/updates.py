@@ -1,0 +1,172 @@
+"""What a task reports while it runs: progress, checkpoints, log lines and the values of its stream."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections import deque
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, cast
+
+from .._transport.clock import now
+from .._transport.request import to_json
+from .error_text import ERROR_BYTES_MAX, head
+from .outcomes import Fail
+from .workflow.methods import WorkflowMethods
+
+if TYPE_CHECKING:
+    from ..client import Client
+    from .task import Task
+
+log = logging.getLogger("raftq")
+
+# A job stores at most 2 MiB in total.
+LOG_BYTES_MAX = 1 << 20
+# The server's limits for the encoded JSON. A checkpoint can hold 256 KiB of base64-encoded data.
+UPDATE_BYTES_MAX = {"progress": 4 << 10, "checkpoint": 349_544}
+VALUE_BYTES_MAX = 64 << 10
+LEVELS_MAX = 100
+# Values are never dropped, so a burst is split into renewals that each fit well within the job's log.
+VALUES_PER_TOUCH = 1000
+VALUE_BYTES_PER_TOUCH = 256 << 10
+
+
+class TaskUpdates(WorkflowMethods):
+    """The part of `Task` that queues updates for its lease holder."""
+
+    __slots__ = ("_dropped", "_log_seq", "_news", "has_values", "has_warned", "told_at")
+
+    def __init__(self, client: Client | None) -> None:
+        super().__init__(client)
+        #: The field names and JSON values for the next renewal. Any thread can append.
+        self._news: deque[tuple[str, str]] = deque()
+        #: The fields for which a dropped value has been logged.
+        self._dropped: tuple[str, ...] = ()
+        self._log_seq = 0
+        #: Whether the pending updates include emitted values, which must not wait for a timer.
+        self.has_values = False
+        #: Whether a warning about an update after the outcome was logged.
+        self.has_warned = False
+        self.told_at = 0.0
+
+    def progress(self, value: Any) -> None:
+        """Publishes a JSON value of up to 4 KiB while the job runs. A larger value is dropped with a warning."""
+        if not self.is_replaying:
+            self._keep("progress", value)
+
+    def checkpoint(self, value: Any) -> None:
+        """Saves up to 341 KiB of JSON for the next attempt's `task.job["checkpoint"]`. Drops a larger value with a warning."""
+        self._keep("checkpoint", value)
+
+    def log(self, text: object) -> None:
+        """Appends a line to the job's log."""
+        if not self.is_replaying:
+            self.log_always(text)
+
+    def log_always(self, text: object) -> None:
+        """Like `log`, but also during a replay."""
+        self.tell("log", to_json({"text": head(str(text), ERROR_BYTES_MAX)}).decode())
+
+    def emit(self, value: Any) -> None:
+        """Sends a JSON value to the readers of `job.stream()`. Raises `ValueError` if it is larger than 64 KiB."""
+        if not self._task.supports("streams"):
+            hint = "upgrade all nodes to raftq 0.13.0, or test with raftq.testing.Node"
+            raise Fail("unsupported", f"cannot emit a value: streams require feature level 13; {hint}", retryable=False)
+        why = _excess(value, len(to_json(value)), VALUE_BYTES_MAX)
+        if why is not None:
+            raise ValueError(f"cannot emit the value: {why}; emit it in parts")
+        if not self.is_replaying:
+            step = None if self._workflow is None else self._workflow.origin_step
+            self.tell("value", to_json({"value": value} if step is None else {"value": value, "step": step.name}).decode())
+
+    @property
+    def has_news(self) -> bool:
+        """Whether the task has updates that have not been sent."""
+        return bool(self._news)
+
+    def touch(self) -> bytes:
+        """Encodes a renewal with the pending updates. Only the lease holder's thread can call this method."""
+        self.told_at = now()
+        self.has_values = False
+        latest: dict[str, str] = {}
+        lines: list[str] = []
+        size = 0
+        values = 0
+        for name, text in self.take_news():
+            if name not in ("log", "value"):
+                latest[name] = text
+                continue
+            lines.append(text)
+            size += len(text)
+            values += name == "value"
+            if values and (values >= VALUES_PER_TOUCH or size >= VALUE_BYTES_PER_TOUCH):
+                self.has_values = True
+                break
+        if lines:
+            latest["log"] = f"[{','.join(_newest(lines))}]"
+        if values:
+            # A call can be sent again under a new idempotency key, and a reader must not see a value twice.
+            self._log_seq += 1
+            latest["log_seq"] = str(self._log_seq)
+        return self._task.item('"do":"touch"' + "".join(f',"{name}":{text}' for name, text in latest.items()))
+
+    def take_news(self) -> Iterator[tuple[str, str]]:
+        """Removes and yields the pending updates, as field names and JSON values."""
+        with contextlib.suppress(IndexError):
+            while True:
+                yield self._news.popleft()
+
+    def tell(self, name: str, text: str) -> None:
+        """Queues an update for the next renewal. `text` is JSON-encoded."""
+        task = self._task
+        if task.ended:
+            if not self.has_warned:
+                log.warning("job %s has finished, so its %s was discarded", task.id, name)
+            self.has_warned = True
+            return
+        self._news.append((name, text))
+        if name == "value":
+            self.has_values = True
+        task._holder.news(task)  # noqa: SLF001  The two classes form one object.
+
+    @property
+    def _task(self) -> Task:
+        return cast("Task", self)
+
+    def _keep(self, name: str, value: Any) -> None:
+        """Validates an update locally, because one oversized value would make the server reject all updates in the renewal."""
+        text = to_json(value)
+        why = _excess(value, len(text), UPDATE_BYTES_MAX[name])
+        if why is None:
+            self.tell(name, text.decode())
+        elif name not in self._dropped:
+            self._dropped += (name,)
+            log.warning("cannot store the %s of job %s: %s", name, self._task.id, why)
+            self.log_always(f"cannot store the {name}: {why}")
+
+
+def _excess(value: Any, size: int, size_max: int) -> str | None:
+    """Says which limit a value exceeds."""
+    if size > size_max:
+        return f"it has {size} bytes, and may have {size_max}"
+    return f"it is more than {LEVELS_MAX} levels deep" if _is_too_deep(value) else None
+
+
+def _is_too_deep(value: Any) -> bool:
+    level = [value]
+    for _ in range(LEVELS_MAX + 1):
+        nests = [one.values() if isinstance(one, dict) else one for one in level if isinstance(one, (dict, list, tuple))]
+        if not nests:
+            return False
+        level = [one for nest in nests for one in nest]
+    return True
+
+
+def _newest(lines: list[str]) -> list[str]:
+    """Returns the most recent lines that fit in a job's log."""
+    size = 0
+    for at in range(len(lines), 0, -1):
+        size += len(lines[at - 1])
+        if size > LOG_BYTES_MAX:
+            return lines[at:]
+    return lines

@@ -1,0 +1,347 @@
+"""The rules for one run of a workflow that hold on every cluster.
+
+A step that ends the run stores the job's outcome in `ending` and raises `Suspended`. The task reports that outcome after the
+handler has unwound, whatever the handler does in the meantime.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+import threading
+import time
+import unicodedata
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any, NoReturn
+
+from ... import _endpoints as endpoints
+from ... import _results
+from ..._transport.clock import now
+from ..._transport.request import Request
+from ...errors import OUTAGE_ERRORS, Error, ResultDiscarded
+from ...functions import ChildCall
+from ...functions.values import FunctionValues
+from ...spec import serialize_spec
+from ..outcomes import PENDING_WORK
+from ..signals import Stopped
+from ..task import Fail, Interrupted, Task, _ms
+from .history import ReplayPosition
+from .methods import Suspended
+from .pending_work import PendingWork, current_step
+from .rejection import INVALID_STEP
+from .step import Fields, Rebuild, Step, StepOptions, StepType
+
+if TYPE_CHECKING:
+    from ...client import Client
+
+NAME_BYTES_MAX = 200
+# The delay before repeating a read during an outage.
+PAUSE_S = 0.25
+PENDING_WORK_HINT = "move that work into a step, or finish it before the wait"
+
+#: Checks the steps of one call against the rules, and returns them. A race has several steps.
+Enter = Callable[[], list[Step]]
+
+
+class RunRules(ABC):
+    """The state that all threads and asyncio tasks of a handler share."""
+
+    def __init__(self, task: Task, client: Client) -> None:
+        self.task = task
+        self.client = client
+        #: Why no further step runs.
+        self.ending: BaseException | None = None
+        #: Whether `ending` still has to replace the handler's outcome.
+        self.decides_outcome = True
+        #: Whether the handler has ended before any step ended the run.
+        self.is_closed = False
+        #: Whether the job ends with this run.
+        self.is_last = False
+        #: The steps whose errors the handler has received since it last called a step.
+        self.failed_steps: list[str] = []
+        self.position = ReplayPosition()
+        #: The time of the latest call or outcome of a step.
+        self.active_at = now()
+        #: The threads that have run the code of steps.
+        self.threads: list[threading.Thread] = []
+        #: Guards all state of the run.
+        self.changed = threading.Condition()
+        self._names: set[str] = set()
+
+    @abstractmethod
+    def call(self, enter: Enter) -> tuple[Step, Any]:
+        """Blocks until one of the steps has an outcome. Returns that step and its result, or raises its error."""
+
+    @abstractmethod
+    async def call_async(self, enter: Enter) -> tuple[Step, Any]:
+        """Like `call`, for a coroutine."""
+
+    @abstractmethod
+    def load(self) -> object:
+        """Reads the stored steps, unless that has already happened."""
+
+    @property
+    @abstractmethod
+    def needs_pages(self) -> bool:
+        """Whether `load` would send requests."""
+
+    @abstractmethod
+    def require_outcomes(self, name: object, feature: str) -> None:
+        """Rejects a feature that needs the capability `step_outcomes`, if the run lacks it."""
+
+    @abstractmethod
+    def suspension(self) -> str:
+        """Returns the members of the `suspend` call."""
+
+    @abstractmethod
+    def conclude(self, item: bytes) -> None:
+        """Prepares for the lease call that ends the run."""
+
+    @abstractmethod
+    def notify(self) -> None:
+        """Wakes the steps that wait for a change of this run."""
+
+    @abstractmethod
+    def _stored_record(self, name: str) -> Fields | None: ...
+
+    def enter_run_step(self, name: str, function: Callable[..., Any], code: Callable[[], Any], options: StepOptions) -> Step:
+        step = self._enter(name, "run")
+        if options != StepOptions():
+            self.require_outcomes(name, "a step's own time limit or retries")
+        values = FunctionValues(function, self.client.functions.plain)
+        step.rebuild = [lambda data, is_typed: values.decode_result(data) if is_typed else data]
+        step.encode_result = values.encode_result
+        step.code = code
+        step.is_async = inspect.iscoroutinefunction(function)
+        step.options = options
+        return step
+
+    def children(self, name: str, jobs: Iterable[ChildCall[Any] | Mapping[str, Any]]) -> Step:
+        children = list(jobs)
+        step = self._enter(name, "children", len(children))
+        if not all(isinstance(child, (ChildCall, Mapping)) for child in children):
+            self.reject(name, "expected calls such as `resize.with_args(path)`, or job specs")
+        step.children = len(children)
+        step.rebuild = [self._rebuild_for(child) for child in children]
+        if not children:
+            step.record = {"status": "success", "order": -1}
+        specs = self.client._hooks.apply_all(child.spec if isinstance(child, ChildCall) else child for child in children)  # noqa: SLF001
+        return self._prepare_wait(step, lambda: {"jobs": [serialize_spec(spec) for spec in specs]})
+
+    def sleep(self, name: str, duration: Any) -> Step:
+        step = self._prepare_wait(self._enter(name, "sleep"), lambda: {"ms": _ms(duration)})
+        if step.record is None:
+            step.sleep_s = _ms(duration) / 1000
+        return step
+
+    def signal(self, name: str, signal: str | None, timeout: Any) -> Step:
+        named = {} if signal is None else {"signal": signal}
+        return self._prepare_wait(
+            self._enter(name, "signal"), lambda: named if timeout is None else {**named, "timeout_ms": _ms(timeout)}
+        )
+
+    def result_of(self, step: Step) -> Any:
+        """Returns the result of a step that has an outcome, or raises its error."""
+        record = step.record or {}
+        self.active_at = now()
+        with self.changed:
+            self.position.receive(step.order)
+        if record["status"] != "success":
+            self.failed_steps.append(step.name)
+            raise step.failure() from step.cause
+        try:
+            if step.type == "children":
+                return [child.result for child in step.child_results()]
+            return step.rebuild[0](*_results.unwrap(self.task.id, record.get("result"))) if step.rebuild else record.get("result")
+        except (TypeError, ResultDiscarded) as error:
+            self.reject(step.name, str(error))
+
+    @property
+    def is_over(self) -> bool:
+        return self.ending is not None or self.task.ended
+
+    @property
+    def must_stop(self) -> bool:
+        return self.task.stop.cause is not None or self.task.is_lost
+
+    @property
+    def is_inside_step(self) -> bool:
+        return self._enclosing_step() is not None
+
+    @property
+    def origin_step(self) -> Step | None:
+        """The step whose code is the caller, or has started the caller."""
+        run, step = current_step.get() or (None, None)
+        return step if run is self else None
+
+    @contextmanager
+    def inside(self, step: Step) -> Iterator[None]:
+        """Surrounds the code of a step."""
+        step.is_running = True
+        before = current_step.set((self, step))
+        try:
+            yield
+        finally:
+            step.is_running = False
+            current_step.reset(before)
+
+    def end(self, ending: BaseException) -> None:
+        """Ends the run, unless it has already ended."""
+        with self.changed:
+            if self.ending is None:
+                self.ending = ending
+        self.notify()
+
+    def close(self) -> None:
+        """Keeps the steps that a finished handler has left behind from changing its outcome."""
+        with self.changed:
+            if self.ending is None:
+                self.decides_outcome = False
+                self.is_closed = True
+                self.ending = Interrupted()
+        self.notify()
+
+    def reject(self, name: object, cause: str) -> NoReturn:
+        """Fails the job permanently, because another attempt would break the same rule."""
+        self.end(Fail(INVALID_STEP, f"cannot run step {name!r}: {cause}", retryable=False))
+        raise Suspended
+
+    def suspend_unless(self, work: PendingWork) -> None:
+        """Suspends a run that needs a wait. Other pending work postpones that, and fails the attempt if it takes too long."""
+        limit_s = self.task.link.pending_work_s
+        if work is PendingWork.NONE:
+            self.end(Suspended())
+        elif now() < self.active_at + limit_s:
+            return
+        elif work is PendingWork.POSSIBLE:
+            self.warn_of_dropped_work()
+            self.end(Suspended())
+        else:
+            cause = f"the handler still has other I/O, timers or tasks pending after {limit_s:g} s"
+            self.end(Fail(PENDING_WORK, f"cannot suspend the job: {cause}; {PENDING_WORK_HINT}"))
+
+    def warn_of_dropped_work(self) -> None:
+        self.task.log_always(f"the job was suspended, but its handler may have had other work pending; {PENDING_WORK_HINT}")
+
+    def read_pages(self, request: Callable[[str | None], Request[Fields]], after: str | None = None) -> list[Fields]:
+        """Reads a list that the lease authorizes, and keeps trying through an outage until the task must stop."""
+        pages: list[Fields] = []
+        while not pages or after is not None:
+            try:
+                pages.append(self.client.call(request(after)))
+                after = pages[-1]["next"]
+            except OUTAGE_ERRORS:
+                if self.must_stop or self.task.ended:
+                    raise
+                time.sleep(PAUSE_S)
+        return pages
+
+    def read_steps(self, since: str | None, first: Fields | None = None) -> list[Fields]:
+        """Reads the pages of the changes after `since`, of which `first` has already arrived. A failure ends the run."""
+        if first is not None and first["next"] is None:
+            return [first]
+        request = partial(endpoints.replay, self.task.id, self.task.lease, since=since)
+        try:
+            return self.read_pages(request) if first is None else [first, *self.read_pages(request, first["next"])]
+        except Error as error:
+            self.end(Interrupted() if self.must_stop else Fail("replay", f"cannot read the job's steps: {error}"))
+            raise Suspended from None
+
+    def encode(self, step: Step, fields: Callable[[], Mapping[str, Any]]) -> None:
+        try:
+            step.encode(fields())
+        except (TypeError, ValueError, OverflowError) as error:
+            self.reject(step.name, str(error))
+
+    def stored_result(self, step: Step, result: Any) -> Any:
+        """Returns the JSON form of a step's result. Raises `Suspended` if the result must not be recorded."""
+        stop = self.task.stop
+        # Code that has seen a reason to stop may have returned partway.
+        if step.has_nested_step or stop.noticed is not None or stop.cause in stop.watched & {"canceled"}:
+            self.end(Interrupted())
+            raise Suspended
+        if inspect.iscoroutine(result):
+            result.close()
+            self.reject(step.name, "its function is asynchronous; use `await task.aio.step(...)`")
+        try:
+            return None if result is None else step.encode_result(result)
+        except Exception as error:  # noqa: BLE001  Encoding a user's object can raise anything.
+            self.reject(step.name, f"its result is not valid JSON: {error}")
+
+    def as_step_error(self, error: BaseException) -> Exception:
+        """Returns the error of a step whose code has raised `error`. Raises `error` again if it is meant for the handler."""
+        if isinstance(error, (Stopped, KeyboardInterrupt)):
+            self.end(Interrupted())
+            raise error
+        if isinstance(error, SystemExit):
+            is_retryable = isinstance(error, self.task.retry_on)
+            return Fail("SystemExit", f"the step called sys.exit({error.code!r})", retryable=is_retryable)
+        if not isinstance(error, Exception):
+            raise error  # The handler or the worker has canceled the step.
+        return error
+
+    def _enter(self, name: str, step_type: StepType, children: int | None = None) -> Step:
+        """Checks a call against the rules, and looks up its record."""
+        if (outer := self._enclosing_step()) is not None:
+            outer.has_nested_step = True
+            self.reject(name, f"it is inside step {outer.name!r}; call steps only from the handler")
+        if self.is_over:
+            raise Suspended
+        if "steps" not in self.task.claimed.get("capabilities", ()):
+            self.reject(name, "workflows require feature level 12; upgrade all nodes of the cluster, and restart this worker")
+        if self.task.compensate_on_cancel:
+            self.require_outcomes(name, "compensate_on_cancel")
+        if not _is_valid_name(name):
+            self.reject(name, f"expected a name of 1 to {NAME_BYTES_MAX} bytes without control characters")
+        record = self._stored_record(name)
+        with self.changed:
+            if name in self._names:
+                self.reject(name, "its name was already used in this run; in a loop, put the index in the name")
+            self._names.add(name)
+            self.position.reach(name)
+        if record is not None:
+            self._check_unchanged(record, step_type, children)
+        if record is None and self.must_stop:
+            self.end(Interrupted())
+            raise Suspended
+        if children != 0:
+            self.failed_steps = []
+        self.active_at = now()
+        return Step(name, step_type, record)
+
+    def _check_unchanged(self, record: Fields, step_type: StepType, children: int | None) -> None:
+        name = record["name"]
+        if record["type"] != step_type:
+            self.reject(name, f"it was stored as a {record['type']} step, and is now a {step_type} step; give it a new name")
+        if record.get("children") != children:
+            self.reject(name, f"it was stored with {record['children']} children, and now has {children}; give it a new name")
+
+    def _enclosing_step(self) -> Step | None:
+        step = self.origin_step
+        # An asyncio task that a step has created can outlive the step.
+        return step if step is not None and step.is_running else None
+
+    def _prepare_wait(self, step: Step, fields: Callable[[], Mapping[str, Any]]) -> Step:
+        if step.record is None:
+            self.encode(step, fields)
+        return step
+
+    def _rebuild_for(self, child: ChildCall[Any] | Mapping[str, Any]) -> Rebuild:
+        if isinstance(child, ChildCall):
+            return child.rebuild
+        op = (child.get("ops") or [child])[-1]
+        return lambda data, is_typed: self.client.functions.rebuild_result(op, data, is_typed=is_typed)
+
+
+def is_in_event_loop() -> bool:
+    asyncio = sys.modules.get("asyncio")
+    return asyncio is not None and asyncio._get_running_loop() is not None  # noqa: SLF001  The public function raises.
+
+
+def _is_valid_name(name: object) -> bool:
+    if not isinstance(name, str) or not 0 < len(name.encode(errors="replace")) <= NAME_BYTES_MAX:
+        return False
+    return name.isprintable() or all(unicodedata.category(character) not in ("Cc", "Cs") for character in name)

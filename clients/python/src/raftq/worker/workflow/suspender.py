@@ -1,0 +1,112 @@
+"""Decides when a run suspends, and follows its open waits until then."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from ... import _endpoints as endpoints
+from ..._transport.clock import now
+from ...errors import Error
+from ..task import Interrupted
+from .call import Call
+from .methods import Suspended
+from .pending_work import PendingWork
+from .step import Step
+
+if TYPE_CHECKING:
+    from .state import RunState
+
+log = logging.getLogger("raftq")
+
+# How long a run that needs a wait stays alive, in case the wait ends soon.
+LINGER_S = 1.0
+# How often a waiting run checks for a stop, a backlog and the end of its pending work.
+POLL_INTERVAL_S = 0.1
+# A read cannot be aborted without closing its connection, so it outlives the run by up to this long.
+FOLLOW_MS = 2000
+PAUSE_S = 0.25
+
+
+class Suspender:
+    def __init__(self, run: RunState) -> None:
+        self._run = run
+        #: Whether another job needs this run's slot.
+        self.is_contended = False
+        self._is_following = False
+
+    def consider(self, survey: Callable[[], PendingWork], *, can_linger: bool = True) -> float:
+        """Ends the run if that is due, and returns the seconds until the next check. The caller holds the run's lock."""
+        run = self._run
+        if not run.outbox.is_busy and (run.task.is_lost or now() >= run.task.stop.interrupt_at):
+            run.end(Interrupted())
+        is_blocked = not (run.is_over or run.is_busy or run.ready or run.unstarted)
+        linger_s = self._linger_s if is_blocked and can_linger else 0
+        if is_blocked and linger_s <= 0:
+            if run.outbox.fits_suspension:
+                run.suspend_unless(survey())
+            else:
+                run.outbox.flush()
+        self.keep_running()
+        return min(linger_s, POLL_INTERVAL_S) if linger_s > 0 else POLL_INTERVAL_S
+
+    def keep_running(self) -> None:
+        """Opens the new waits, and follows the open ones."""
+        run = self._run
+        if run.is_over:
+            return
+        run.outbox.open_waits()
+        if run.open_waits and not self._is_following:
+            self._is_following = True
+            threading.Thread(target=self._follow, name="raftq waits", daemon=True).start()
+
+    @property
+    def _linger_s(self) -> float:
+        run = self._run
+        link = run.task.link
+        if self.is_contended or link.is_stopping() or link.has_backlog():
+            return 0
+        if all(step.status == "abandoned" or _is_long_sleep(call, step) for call, step in run.calls.values()):
+            return 0
+        return run.active_at + min(LINGER_S, (run.task.stop.limit_at - run.active_at) / 2) - now()
+
+    def _follow(self) -> None:
+        run = self._run
+        while True:
+            with run.changed:
+                self._is_following = bool(run.open_waits) and not run.is_over
+                if not self._is_following:
+                    return
+                since = run.history.version
+            try:
+                with suppress(Suspended):
+                    self._read_changes(since)
+            except Error as error:
+                log.debug("cannot follow the waits of job %s, retrying: %s", run.task.id, error)
+                time.sleep(PAUSE_S)
+
+    def _read_changes(self, since: str | None) -> None:
+        run = self._run
+        link = run.task.link
+        yield_to = None if self.is_contended or link.has_free_slot() else link.queues
+        first = run.client.call(
+            endpoints.replay(run.task.id, run.task.lease, None, since=since, wait_ms=FOLLOW_MS, yield_to=yield_to)
+        )
+        pages = run.read_steps(since, first)
+        with run.changed:
+            if since == run.history.version:
+                self.is_contended |= bool(first.get("contended"))
+                run.apply(pages, since)
+
+
+def _is_long_sleep(call: Call, step: Step) -> bool:
+    if step.type != "sleep":
+        return False
+    # Only a sleep from an earlier run depends on this machine's wall clock.
+    until = None if step.encoded else (step.record or {}).get("until")
+    left_s = call.called_at + step.sleep_s - now() if until is None else until / 1000 - time.time()
+    return left_s > LINGER_S

@@ -1,0 +1,36 @@
+"""What a workflow needs to know about the worker that runs it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from .history import HistoryCache
+
+if TYPE_CHECKING:
+    from ..task import Task
+
+PENDING_WORK_S = 30.0
+HISTORY_CACHE_MB = 64
+
+
+class WorkerLink:
+    """The settings and the state of a worker. In a child process, the callbacks report what the parent has said."""
+
+    def __init__(
+        self, queues: Sequence[str] = (), pending_work_s: float = PENDING_WORK_S, history_cache_mb: float = HISTORY_CACHE_MB
+    ) -> None:
+        if not pending_work_s > 0:
+            raise ValueError(f"invalid pending work timeout {pending_work_s!r}: expected a positive number of seconds")
+        if not history_cache_mb >= 0:
+            raise ValueError(f"invalid history cache size {history_cache_mb!r}: expected a number of MiB that is not negative")
+        #: The constructor's arguments, for a child process.
+        self.settings = [list(queues), pending_work_s, history_cache_mb]
+        self.queues = queues
+        self.pending_work_s = pending_work_s
+        self.histories = HistoryCache(history_cache_mb * (1 << 20))
+        self.is_stopping: Callable[[], bool] = lambda: False
+        self.has_free_slot: Callable[[], bool] = lambda: False
+        #: Whether a claimed job is waiting for its turn.
+        self.has_backlog: Callable[[], bool] = lambda: False
+        self.on_limit_restart: Callable[[Task], None] = lambda _: None
