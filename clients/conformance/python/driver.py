@@ -2,6 +2,7 @@
 
 import functools
 import json
+import logging
 import os
 import signal
 import sys
@@ -13,12 +14,12 @@ from queue import SimpleQueue
 from typing import Any
 
 import raftq
-from workflow import Workflow
+from workflow import EXIT_STATUS, Workflow
 
 Json = dict[str, Any]
 
-KINDS = ("echo", "fail", "crash", "snooze", "hold", "report", "block", "exit", "workflow")
-EXIT_STATUS = 70
+KINDS = ("echo", "fail", "crash", "snooze", "hold", "report", "block", "exit", "workflow", "compensating_workflow")
+DEFAULT_TIMEOUT_MS = 30_000
 
 output_lock = threading.Lock()
 work_requests: SimpleQueue[Json] = SimpleQueue()
@@ -72,6 +73,11 @@ def call(client: raftq.Client, request: Json) -> Json:
             client.job(request["job"]).cancel(kill=True)
         case "signal":
             client.job(request["job"]).send_signal(request["name"], request["value"], key=request.get("key"))
+        case "signal_unique":
+            job = client.send_signal(request["unique"], request["name"], request["value"], submit=request.get("job"))
+            return {"job": job.id, "created": not job.existed}
+        case "retry":
+            client.job(request["job"]).retry(from_step=request["from_step"])
         case "group_results":
             return {"results": client.group(request["group"]).results()}
         case "schedule":
@@ -134,12 +140,20 @@ def block(task: raftq.Task) -> None:
             return
 
 
+def fail(args: Json) -> None:
+    if "cause" in args:
+        raise RuntimeError(args["message"]) from OSError(args["cause"])
+    if "members" in args:
+        raise ExceptionGroup(args["message"], [OSError(member) for member in args["members"]])  # noqa: F821
+    raise raftq.Fail("error", args["message"], retryable=not args["permanent"])
+
+
 def run_handler(task: raftq.Task) -> object:
     match task.kind:
         case "echo":
             return task.args
         case "fail":
-            raise raftq.Fail("error", task.args["message"], retryable=not task.args["permanent"])
+            fail(task.args)
         case "crash":
             raise ZeroDivisionError
         case "exit":
@@ -154,7 +168,8 @@ def run_handler(task: raftq.Task) -> object:
             hold(task)
         case "block":
             block(task)
-        case "workflow":
+        case "workflow" | "compensating_workflow":
+            task.compensate_on_cancel = task.kind == "compensating_workflow"
             return Workflow(task, emit).follow()
     return None
 
@@ -171,7 +186,14 @@ def report_events(task: raftq.Task) -> Iterator[None]:
 
 def work(request: Json) -> None:
     """Runs the worker. This must be the main thread, because the worker installs signal handlers."""
-    worker = client_for(None).worker(request["queue"], KINDS, request["slots"], grace=request["grace_ms"] / 1000)
+    worker = client_for(None).worker(
+        request["queue"],
+        KINDS,
+        request["slots"],
+        grace=request["grace_ms"] / 1000,
+        pending_work_timeout=request.get("pending_work_ms", DEFAULT_TIMEOUT_MS) / 1000,
+        contact_timeout=request.get("contact_ms", DEFAULT_TIMEOUT_MS) / 1000,
+    )
     worker.around(report_events)
     try:
         with suppress(SystemExit), worker:
@@ -183,9 +205,16 @@ def work(request: Json) -> None:
         emit({"event": "stopped"})
 
 
+def report_contact(record: logging.LogRecord) -> bool:
+    if event := getattr(record, "raftq_event", None):
+        emit({"event": event})
+    return True
+
+
 def serve(run_worker: Callable[[Json], None]) -> None:
     # An idle worker can stop, and restore this handler, before the signal from `stop` arrives.
     signal.signal(signal.SIGTERM, lambda _number, _frame: None)
+    logging.getLogger("raftq").addFilter(report_contact)
     threading.Thread(target=read_requests, daemon=True).start()
     run_worker(work_requests.get())
 

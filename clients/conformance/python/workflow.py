@@ -1,12 +1,18 @@
 """The `workflow` handler of `driver.py`, which follows a list of instructions."""
 
 import os
+import time
 from collections.abc import Callable
+from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from typing import Any
 
 import raftq
 
 Json = dict[str, Any]
+
+EXIT_STATUS = 70
+POLL_INTERVAL_S = 0.01
+STEP_INSTRUCTIONS = ("run", "all", "sleep", "wait")
 
 
 class Workflow:
@@ -15,12 +21,18 @@ class Workflow:
         self._emit = emit
 
     def follow(self) -> list[object]:
-        return [self._handle_errors(instruction) for instruction in self._task.args]
+        return self._follow(self._task.args)
+
+    def _follow(self, instructions: list[Json]) -> list[object]:
+        return [self._handle_errors(instruction) for instruction in instructions]
 
     def _handle_errors(self, instruction: Json) -> object:
         try:
             return self._execute(instruction)
         except BaseException as error:
+            if isinstance(error, raftq.StepFailed) and (instruction.get("catch") or "compensate" in instruction):
+                details = {name: getattr(error, name) for name in ("error", "error_type", "reason", "data")}
+                self._emit({"event": "caught", "job": self._task.id, "name": error.step, **details})
             if isinstance(error, raftq.StepFailed) and instruction.get("catch"):
                 children = [child.status for child in error.children]
                 return {"failed": error.step, "timed_out": error.timed_out, "children": children}
@@ -32,22 +44,65 @@ class Workflow:
 
     def _execute(self, instruction: Json) -> object:
         match instruction:
-            case {"run": name}:
-                return self._task.step(name, self._run_code, instruction)
-            case {"all": name, "jobs": jobs}:
-                return self._task.all(name, jobs)
-            case {"sleep": name, "ms": ms}:
-                self._task.sleep(name, ms / 1000)
-                return None
-            case {"wait": name}:
-                timeout = instruction["timeout_ms"] / 1000 if "timeout_ms" in instruction else None
-                return self._task.wait_for(name, signal=instruction.get("signal"), timeout=timeout)
             case {"inputs": True}:
                 return [dependency.result for dependency in self._task.inputs()]
+            case {"race": branches}:
+                winner = self._task.race({_name_of(branch): self._step(self._task.branch, branch) for branch in branches})
+                return {"winner": winner.key, "value": winner.value}
+            case {"parallel": programs}:
+                return self._follow_concurrently(programs)
+            case {"pause": path}:
+                while not (os.path.exists(path) or self._task.ended):
+                    time.sleep(POLL_INTERVAL_S)
+                return None
+            case {"log": text}:
+                self._task.log(text)
+                self._task.progress(text)
+                return None
+        return self._step(self._task, instruction)
+
+    def _step(self, methods: Any, instruction: Json) -> Any:
+        """Calls or describes a step. `methods` is the task or its `branch`, whose methods have the same arguments."""
+        timeout = instruction["timeout_ms"] / 1000 if "timeout_ms" in instruction else None
+        match instruction:
+            case {"run": name}:
+                return methods.using(timeout_s=timeout, retries=instruction.get("retries")).step(
+                    name, self._run_code, instruction
+                )
+            case {"all": name, "jobs": jobs}:
+                return methods.all(name, jobs)
+            case {"sleep": name, "ms": ms}:
+                return methods.sleep(name, ms / 1000)
+            case {"wait": name}:
+                return methods.wait_for(name, signal=instruction.get("signal"), timeout=timeout)
         raise raftq.Fail("error", f"unknown instruction {instruction}", retryable=False)
 
+    def _follow_concurrently(self, programs: list[list[Json]]) -> list[object]:
+        pool = ThreadPoolExecutor(len(programs))
+        try:
+            futures = [pool.submit(self._follow, program) for program in programs]
+            for future in wait(futures, return_when=FIRST_EXCEPTION).done:
+                future.result()
+            return [future.result() for future in futures]
+        finally:
+            pool.shutdown(wait=False)
+
     def _run_code(self, instruction: Json) -> object:
-        self._emit({"event": "step", "job": self._task.id, "name": instruction["run"], "lease": self._task.lease})
+        name = instruction["run"]
+        self._emit({"event": "step", "job": self._task.id, "name": name, "lease": self._task.lease})
+        while "hold" in instruction and not os.path.exists(instruction["hold"]):
+            if self._task.stop_cause:
+                self._emit({"event": "step_interrupted", "job": self._task.id, "name": name})
+                raise InterruptedError
+            time.sleep(POLL_INTERVAL_S)
+        if instruction.get("fail") == "exit":
+            os._exit(EXIT_STATUS)
         if "fail" in instruction and not os.path.exists(instruction.get("unless", "")):
-            raise raftq.Fail("error", "the step failed", retryable=instruction["fail"] == "retryable")
+            is_retryable = instruction["fail"] == "retryable"
+            reason = instruction.get("reason", "error")
+            raise raftq.Fail(reason, "the step failed", retryable=is_retryable, data=instruction.get("data"))
         return instruction.get("result", self._task.lease)
+
+
+def _name_of(instruction: Json) -> str:
+    return str(next(instruction[field] for field in STEP_INSTRUCTIONS if field in instruction))
