@@ -28,21 +28,21 @@ def pack(item: str) -> str:
     return f"parcel-{item}"
 
 
-@client.task(queue=QUEUE, retries=3)
+@client.task(queue=QUEUE, retries=3, compensate_on_cancel=True)
 def order(customer: str, items: list[str]) -> str:
     task = raftq.current_task()
-    receipt = task.step("charge", charge, customer)
+    receipt = task.using(timeout_s=30).step("charge", charge, customer)
     try:
         parcels = task.all("pack", [pack.with_args(item) for item in items])
         approved = task.wait_for("approval", timeout=24 * 3600)
+        if approved is True:
+            task.sleep("cool-off", 1)
+            return f"shipped {len(parcels)} parcels to {customer}"
     except raftq.StepFailed:
         task.step("refund", refund, receipt)
         raise
-    if approved is not True:
-        task.step("refund", refund, receipt)
-        return f"refunded {customer}"
-    task.sleep("cool-off", 1)
-    return f"shipped {len(parcels)} parcels to {customer}"
+    task.step("refund", refund, receipt)
+    return f"refunded {customer}"
 
 
 if __name__ == "__main__":

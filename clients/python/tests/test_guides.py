@@ -55,9 +55,9 @@ def run_guide(tmp_path: pathlib.Path, environment: dict[str, str]) -> Iterator[R
     workers: list[subprocess.Popen[bytes]] = []
 
     def run_guide(page: str, module: str | None = None) -> None:
-        """`module` is a complete module that already has the guide's definitions."""
+        """`module` replaces the program of the first page."""
         definitions, calls = split_program("\n".join(code_blocks(page, "python")))
-        (tmp_path / "tasks.py").write_text(module or first_page_module() + definitions)
+        (tmp_path / "tasks.py").write_text((module or first_page_module()) + definitions)
         workers.append(subprocess.Popen(["raftq-python", "worker", "tasks", "--slots", "1"], cwd=tmp_path, env=environment))
         expected = re.findall(r"^ *print\(.*\)  # (.*)", calls, re.MULTILINE)
         assert expected
@@ -154,6 +154,7 @@ def test_batch_guide_prints_the_documented_output(run_guide: RunGuide) -> None:
 
 
 def test_workflow_guide_ships_only_an_approved_order(run_guide: RunGuide, client: raftq.Client) -> None:
-    run_guide("guides/workflows.md", (ROOT / "examples/orders/orders.py").read_text())
+    helpers, _, _ = (ROOT / "examples/orders/orders.py").read_text().rpartition("@client.task")
+    run_guide("guides/workflows.md", helpers)
     rejected = submit_call(client, "order", "bob", ["book"], queue="orders")
     assert rejected.send_signal("approval", False).wait(60).result == "refunded bob"
