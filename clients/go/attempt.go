@@ -34,12 +34,21 @@ type attempt struct {
 	logSequence int64
 	// firstSteps is nil unless the job has steps to replay.
 	firstSteps *stepPage
+	// hasStepOutcomes selects the protocol for the steps. Only that protocol has isLastAttempt and finalRun.
+	hasStepOutcomes, isLastAttempt bool
+	finalRun                       *finalRun
+	// limit is nil unless the job has a time limit.
+	limit *timeLimitContext
 
 	// signal ends ctx, from which the handler's context is derived.
 	ctx    context.Context
 	signal context.CancelCauseFunc
 	// stopRequested asks for a touch, which starts the grace period.
 	stopRequested chan struct{}
+	// flushRequests carries a channel to close once the buffered log lines have been sent.
+	flushRequests chan chan struct{}
+	// renewalsEnded is closed once nothing receives flushRequests.
+	renewalsEnded chan struct{}
 	// executed is closed once the attempt no longer waits for its handler.
 	executed chan struct{}
 }
@@ -54,6 +63,8 @@ func (s *session) newAttempt(g grant, grantedAt time.Time) *attempt {
 			RawArgs: g.Op.Args, checkpoint: g.Job.Checkpoint, updated: make(chan struct{}, 1), client: s.client,
 		},
 		firstSteps: g.Job.Steps, stopRequested: make(chan struct{}, 1), executed: make(chan struct{}),
+		flushRequests: make(chan chan struct{}), renewalsEnded: make(chan struct{}),
+		hasStepOutcomes: g.Job.StepOutcomes, isLastAttempt: g.Job.StepOutcomes && g.Job.LastAttempt, finalRun: g.Job.FinalRun,
 	}
 	if !g.Started {
 		a.task.Attempt++
@@ -137,10 +148,12 @@ func (a *attempt) execute() (leaseCall, error) {
 func (a *attempt) supervise() (leaseCall, error) {
 	ctx := a.ctx
 	if a.timeLimit > 0 {
+		a.limit = newTimeLimitContext(ctx, a.timeLimit, func() { notify(a.stopRequested) })
+		defer a.limit.close()
+		// One goroutine watches the custom context, instead of one for each context that is derived from it.
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, a.timeLimit, ErrJobTimedOut)
+		ctx, cancel = context.WithCancel(a.limit)
 		defer cancel()
-		defer time.AfterFunc(a.timeLimit, func() { notify(a.stopRequested) }).Stop()
 	}
 	outcomes := make(chan leaseCall, 1)
 	recordLease := *a.lease
@@ -166,6 +179,14 @@ func (a *attempt) supervise() (leaseCall, error) {
 			if a.lease.stop == nil {
 				due = time.Now()
 			}
+		case flushed := <-a.flushRequests:
+			timer.Stop()
+			err := a.sendBufferedLog()
+			close(flushed)
+			if err != nil {
+				return a.finishWithoutLease(ctx, outcomes, err)
+			}
+			a.requestStop(a.lease.stop)
 		case <-timer.C:
 			if err := a.renew(); err != nil {
 				return a.finishWithoutLease(ctx, outcomes, err)
@@ -174,6 +195,26 @@ func (a *attempt) supervise() (leaseCall, error) {
 			due = a.lease.renewalDue()
 		}
 	}
+}
+
+// flushUpdates returns once the buffered log lines have been sent, or cannot be.
+func (a *attempt) flushUpdates() {
+	flushed := make(chan struct{})
+	select {
+	case a.flushRequests <- flushed:
+		<-flushed
+	case <-a.renewalsEnded:
+	}
+}
+
+// sendBufferedLog is bounded, because another goroutine of the handler could keep logging.
+func (a *attempt) sendBufferedLog() error {
+	for touches := 0; touches < maxBufferedLogLines/maxLogLinesPerTouch && a.task.hasBufferedLog(); touches++ {
+		if err := a.renew(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // renew signals the handler if the lease runs out first. A plain renewal is then abandoned. One with updates is not,
@@ -205,6 +246,7 @@ func (a *attempt) finishWithoutLease(ctx context.Context, outcomes chan leaseCal
 
 // awaitHandler waits for the outcome, unless the shutdown abandons the handler first.
 func (a *attempt) awaitHandler(outcomes chan leaseCall) (leaseCall, error) {
+	close(a.renewalsEnded)
 	select {
 	case outcome := <-outcomes:
 		return outcome, nil
@@ -247,6 +289,7 @@ func (a *attempt) report(outcome leaseCall) error {
 	if !a.session.supports().ReleaseCauses {
 		outcome.Cause = ""
 	}
+	outcome = a.withSupportedSummary(outcome)
 	if outcome.DelayLimit != nil {
 		err := a.lease.sendAlone(ctx, a.session.client, outcome)
 		if err == nil {
@@ -268,7 +311,14 @@ func (a *attempt) report(outcome leaseCall) error {
 	// Without an outcome, the lease would expire and the job would run again with the same problem.
 	err = fmt.Errorf("cannot store the job's outcome: %w", err)
 	a.warn("raftq: job failed", err)
-	return a.lease.send(ctx, a.lease.newItem(permanentFailureCall(err)))
+	return a.lease.send(ctx, a.lease.newItem(a.withSupportedSummary(permanentFailureCall(err))))
+}
+
+func (a *attempt) withSupportedSummary(outcome leaseCall) leaseCall {
+	if !a.session.supports().Summaries {
+		outcome.Summary = ""
+	}
+	return outcome
 }
 
 func (a *attempt) warn(message string, err error) {

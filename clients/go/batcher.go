@@ -71,6 +71,9 @@ type itemResult struct {
 
 	stopOrder
 	LeaseMs int64 `json:"lease_ms"`
+	// Steps and Failures belong to the result of a record.
+	Steps    *stepPage `json:"steps"`
+	Failures int       `json:"failures"`
 }
 
 func newBatchItem(body []byte) *batchItem {

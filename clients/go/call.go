@@ -39,6 +39,8 @@ type request struct {
 	// wanted is an optional context. Once it is done, a try in flight continues, but the call retries only to learn the
 	// outcome of a try that might have been applied.
 	wanted context.Context
+	// contact is set for the requests by which a worker judges its contact with the cluster.
+	contact *contactMonitor
 }
 
 func (r request) isWrite() bool { return r.method != http.MethodGet && r.method != http.MethodHead }
@@ -108,6 +110,9 @@ func (c *call) run(ctx context.Context) ([]byte, error) {
 			c.uncertain.Store(true)
 		}
 		c.connections.Store(0)
+		if c.contact != nil && ctx.Err() == nil {
+			c.contact.observe(result, sentAt)
+		}
 
 		switch {
 		case result.failure == nil:
@@ -134,6 +139,9 @@ func (c *call) run(ctx context.Context) ([]byte, error) {
 			// One impatient caller doesn't put the node at fault. But if all callers are impatient, no try ever times out.
 			if c.transport.router.abandoned(sentAt.Add(c.longPoll)) {
 				c.reroute(route, result)
+			}
+			if result.failure.Code == ErrTimeout && (c.failure == nil || isMissingNode(c.failure)) {
+				c.failure = result.failure
 			}
 			return nil, c.interrupted(ctx.Err())
 		default:
@@ -205,6 +213,9 @@ func (c *call) finalError(failure *Error) error {
 
 // interrupted returns the error for a caller whose context is done with contextErr.
 func (c *call) interrupted(contextErr error) error {
+	if c.uncertain.Load() && c.failure != nil && c.failure.Code == ErrTimeout && errors.Is(contextErr, context.DeadlineExceeded) {
+		return c.unknownOutcome(fmt.Errorf("%s: %w", c.failure.Message, contextErr))
+	}
 	if c.uncertain.Load() {
 		return c.unknownOutcome(contextErr)
 	}

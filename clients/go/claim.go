@@ -23,6 +23,9 @@ type capabilities struct {
 	StopRequests  bool `json:"stop_requests"`
 	ReleaseCauses bool `json:"release_causes"`
 	Steps         bool
+	StepOutcomes  bool `json:"step_outcomes"`
+	Declarations  bool
+	Summaries     bool
 }
 
 type claimRequest struct {
@@ -34,6 +37,7 @@ type claimRequest struct {
 	Start           bool           `json:"start,omitempty"`
 	StartRerunnable bool           `json:"start_rerunnable,omitempty"`
 	Steps           bool           `json:"steps,omitempty"`
+	StepOutcomes    bool           `json:"step_outcomes,omitempty"`
 }
 
 type workerIdentity struct {
@@ -45,16 +49,19 @@ type workerIdentity struct {
 // A grant is a claimed job with its lease.
 type grant struct {
 	Job struct {
-		ID          int64
-		Queue       string
-		Meta        map[string]any
-		Checkpoint  json.RawMessage
-		Tenant      string
-		Failures    int
-		Retries     int
-		ScheduledAt int64 `json:"scheduled_at"`
-		GraceMs     int64 `json:"grace_ms"`
-		Steps       *stepPage
+		ID           int64
+		Queue        string
+		Meta         map[string]any
+		Checkpoint   json.RawMessage
+		Tenant       string
+		Failures     int
+		Retries      int
+		ScheduledAt  int64 `json:"scheduled_at"`
+		GraceMs      int64 `json:"grace_ms"`
+		Steps        *stepPage
+		StepOutcomes bool      `json:"step_outcomes"`
+		LastAttempt  bool      `json:"last_attempt"`
+		FinalRun     *finalRun `json:"final_run"`
 	}
 	Op struct {
 		Kind      string
@@ -83,14 +90,18 @@ func (c claimRequest) encode() []byte {
 
 // claimJobs fills the free slots until the shutdown begins or the cluster rejects the worker.
 func (s *session) claimJobs() error {
+	isFirst := true
 	for {
 		free := s.slots.acquireFree(s.claiming, maxJobsPerClaim)
 		if free == 0 {
 			return nil
 		}
-		claim, sentAt := s.nextClaim(free), time.Now()
+		claim, sentAt := s.nextClaim(free, isFirst), time.Now()
+		s.isWaitingForJobs.Store(true)
 		response, err := s.sendClaim(claim)
+		s.isWaitingForJobs.Store(err == nil && len(response.Jobs) < free)
 		if err == nil {
+			isFirst = isFirst && len(claim.Kinds) == 0
 			s.setCapabilities(response.Capabilities)
 			s.launch(claim, response, sentAt)
 			continue
@@ -106,15 +117,25 @@ func (s *session) claimJobs() error {
 	}
 }
 
-// nextClaim returns a claim that waits, except at first, when the worker has yet to learn the cluster's capabilities.
-func (s *session) nextClaim(count int) claimRequest {
-	claim := s.claim
-	claim.Max, claim.Steps = count, s.supports().Steps
-	if supported := s.capabilities.Load(); supported == nil {
+// nextClaim returns a claim that waits, except at first. The very first claim has no kinds and only asks for the
+// capabilities, because a job's grant decides which features its steps have.
+func (s *session) nextClaim(count int, isFirst bool) claimRequest {
+	claim := s.currentClaim()
+	claim.Max = count
+	switch supported := s.capabilities.Load(); {
+	case supported == nil:
+		claim.Start, claim.Kinds = true, []string{}
+	case isFirst:
 		claim.Start = true
-	} else {
+	default:
 		claim.WaitMs, claim.StartRerunnable = longPollDuration.Milliseconds(), supported.Offers
 	}
+	return claim
+}
+
+func (s *session) currentClaim() claimRequest {
+	claim, supported := s.claim, s.supports()
+	claim.Steps, claim.StepOutcomes = supported.Steps, supported.StepOutcomes
 	return claim
 }
 
@@ -132,7 +153,7 @@ func (s *session) sendClaim(claim claimRequest) (*batchResponse, error) {
 	var response batchResponse
 	err := s.client.transport.do(ctx, request{
 		method: http.MethodPost, path: "/v1/claim", body: claim.encode(), longPoll: fromMillis(claim.WaitMs),
-		persistent: true, wanted: s.claiming,
+		persistent: true, wanted: s.claiming, contact: s.contact,
 	}, &response)
 	return &response, err
 }
@@ -177,9 +198,9 @@ func (s *session) launch(claim claimRequest, response *batchResponse, sentAt tim
 
 // prepareLeaseCalls builds a POST /v1/leases that also claims a job for each slot that the request frees.
 func (s *session) prepareLeaseCalls(items []*batchItem) (request, func(*batchResponse)) {
-	r := request{method: http.MethodPost, path: "/v1/leases", body: appendArray([]byte(`{"items":`), items), persistent: true}
-	claim := s.claim
-	claim.Start, claim.Steps = true, s.supports().Steps
+	r := request{method: http.MethodPost, path: "/v1/leases", body: appendArray([]byte(`{"items":`), items), persistent: true, contact: s.contact}
+	claim := s.currentClaim()
+	claim.Start = true
 	for _, item := range items {
 		if item.freesSlot && s.claiming.Err() == nil {
 			claim.Max++

@@ -57,15 +57,16 @@ func TestWorkflow_ConcurrentBranches_AllProgressBeforeTheSuspension(t *testing.T
 	})
 }
 
-func TestWorkflow_BranchReachesItsStepAfterTheSuspension_RunsBeforeTheJobWaits(t *testing.T) {
+func TestWorkflow_HandlerOnAChannelReachesAStepAfterTheSuspension_RunsBeforeTheJobWaits(t *testing.T) {
 	onEachCluster(t, func(e environment) {
 		var log stepLog
 		suspended := make(chan struct{})
 		markSuspended := sync.OnceFunc(func() { close(suspended) })
 		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-			return "", inGroup(ctx,
-				func(ctx context.Context) error { defer markSuspended(); return waitFor(ctx, "approval") },
-				func(ctx context.Context) error { <-suspended; return errorOf(log.step(ctx, "ask", nil)) })
+			approval := inBackground(func() error { defer markSuspended(); return waitFor(ctx, "approval") })
+			<-suspended
+			_, _ = log.step(ctx, "ask", nil)
+			return "", <-approval
 		})
 		e.awaitStatus(e.submitFlow("").ID, raftq.StatusBlocked)
 		assertEqual(e.T, log.String(), "ask")
@@ -125,7 +126,10 @@ func TestReplay_AddedRemovedAndReorderedSteps_Continues(t *testing.T) {
 			for _, name := range strings.Fields([]string{"a b c d", "d new b"}[task.Attempt-1]) {
 				_, _ = log.step(ctx, name, nil)
 			}
-			return "done", raftq.Sleep(ctx, "deploy", 0)
+			if task.Attempt == 1 {
+				return "", raftq.Snooze(0)
+			}
+			return "done", nil
 		})
 		assertEqual(e.T, must(e.submitFlow("").Wait(e.ctx)), "done")
 		assertEqual(e.T, log.String(), "a b c d new")

@@ -3,7 +3,6 @@ package raftq
 import (
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"log/slog"
 	"net"
 	"net/http"
@@ -23,10 +22,11 @@ const (
 // Config configures a [Client]. The zero value uses the same environment variables as the raftq command.
 type Config struct {
 	// Servers lists nodes as "host:port", "http://host:port" or "https://host:port". Any one node is enough to find the
-	// leader. The default is RAFTQ_SERVER, or else ports 7401 to 7403 on 127.0.0.1.
+	// other members. The default is RAFTQ_SERVER, or else ports 7401 to 7403 on 127.0.0.1.
 	Servers []string
 
-	// CAFile is a PEM file with the CAs to trust instead of the system's CAs. The default is RAFTQ_CA.
+	// CAFile is a PEM file with the CAs to trust instead of the system's CAs. It can be rewritten while the client runs.
+	// The default is RAFTQ_CA.
 	CAFile string
 	// TLS customizes TLS, for example with a client certificate. RootCAs takes precedence over CAFile.
 	TLS *tls.Config
@@ -108,23 +108,9 @@ func parseServer(server string) (scheme, address string, ok bool) {
 // roundTripper uses HTTP/1.1, which gives each pending request its own connection. A lease renewal therefore never waits
 // behind a long poll.
 func (c Config) roundTripper(dialer *dialer) (http.RoundTripper, error) {
-	tlsConfig := cmp.Or(c.TLS.Clone(), &tls.Config{})
-	if c.CAFile != "" && tlsConfig.RootCAs == nil {
-		pem, err := os.ReadFile(c.CAFile)
-		if err != nil {
-			return nil, newError(ErrInvalid, "cannot read the CA file: %w; check Config.CAFile or RAFTQ_CA", err)
-		}
-		tlsConfig.RootCAs = x509.NewCertPool()
-		if !tlsConfig.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, newError(ErrInvalid, "cannot use the CA file %s: no PEM certificate found; use api-ca.pem", c.CAFile)
-		}
+	secure, err := newTLSDialer(c, dialer)
+	if err != nil {
+		return nil, err
 	}
-	return &http.Transport{
-		// A long poll has a long deadline, so connecting needs separate limits.
-		DialContext:         dialer.dial,
-		TLSHandshakeTimeout: connectTimeout,
-		TLSClientConfig:     tlsConfig,
-		MaxIdleConnsPerHost: 64,
-		IdleConnTimeout:     30 * time.Second,
-	}, nil
+	return &http.Transport{DialContext: dialer.dial, DialTLSContext: secure.dial, MaxIdleConnsPerHost: 64, IdleConnTimeout: 30 * time.Second}, nil
 }

@@ -37,12 +37,14 @@ func decodeJSON(data []byte, target any) error {
 }
 
 // truncateText returns valid UTF-8 within the server's limit for texts.
-func truncateText(text string) string {
+func truncateText(text string) string { return truncateTo(text, maxTextBytes) }
+
+func truncateTo(text string, maxBytes int) string {
 	text = strings.ToValidUTF8(text, "\uFFFD")
-	if len(text) <= maxTextBytes {
+	if len(text) <= maxBytes {
 		return text
 	}
-	end := maxTextBytes
+	end := maxBytes
 	for !utf8.RuneStart(text[end]) {
 		end--
 	}

@@ -1,6 +1,7 @@
 package raftq
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
@@ -79,15 +80,14 @@ type JobError struct {
 	Reason string
 	// Message is the error text of the last attempt.
 	Message string
+	// Summary is that error on one line. It is empty on an older cluster.
+	Summary string
 }
 
 func (e *JobError) Error() string {
 	text := fmt.Sprintf("raftq: job %d did not succeed (status %s)", e.JobID, e.Status)
-	if e.Message != "" {
-		return text + ": " + e.Message
-	}
-	if e.Reason != "" {
-		return text + ": " + e.Reason
+	if cause := cmp.Or(e.Summary, e.Message, e.Reason); cause != "" {
+		return text + ": " + cause
 	}
 	return text
 }

@@ -77,9 +77,10 @@ type JobInfo struct {
 	// Index and Params are nil unless the job belongs to a sweep.
 	Index  *int64
 	Params json.RawMessage
-	// FailReason and Error describe the latest failure.
+	// FailReason, Error and its one-line Summary describe the latest failure.
 	FailReason string
 	Error      string
+	Summary    string
 	// A time is zero if the event has not happened.
 	SubmittedAt, StartedAt, FinishedAt time.Time
 }
@@ -119,7 +120,7 @@ func (c *Client) Wait(ctx context.Context, id int64) (*JobInfo, error) {
 	}
 	info := record.toInfo()
 	if info.Status != StatusSuccess {
-		return info, &JobError{JobID: id, Status: info.Status, Reason: info.FailReason, Message: info.Error}
+		return info, &JobError{JobID: id, Status: info.Status, Reason: info.FailReason, Message: info.Error, Summary: info.Summary}
 	}
 	return info, nil
 }
@@ -169,6 +170,11 @@ func (c *Client) Retry(ctx context.Context, id int64) error {
 	return c.post(ctx, fmt.Sprintf("/v1/jobs/%d/kick", id), nil)
 }
 
+// RetryFrom retries a workflow, and runs the named step and all later steps again. It needs feature level 13.
+func (c *Client) RetryFrom(ctx context.Context, id int64, step string) error {
+	return c.Do(ctx, http.MethodPost, fmt.Sprintf("/v1/jobs/%d/retry", id), map[string]string{"from_step": step}, nil)
+}
+
 // Delete deletes a job, unless a worker holds it.
 func (c *Client) Delete(ctx context.Context, id int64) error {
 	return c.Do(ctx, http.MethodDelete, fmt.Sprintf("/v1/jobs/%d", id), nil, nil)
@@ -207,7 +213,7 @@ type jobRecord struct {
 	Ops               []struct {
 		Status       Status
 		Args, Result json.RawMessage
-		History      []struct{ Error string }
+		History      []struct{ Error, Summary string }
 	}
 }
 
@@ -225,7 +231,8 @@ func (r *jobRecord) toInfo() *JobInfo {
 	}
 	for _, op := range r.Ops {
 		if op.Status != StatusSuccess && len(op.History) > 0 {
-			info.Error = op.History[len(op.History)-1].Error
+			latest := op.History[len(op.History)-1]
+			info.Error, info.Summary = latest.Error, latest.Summary
 			break
 		}
 	}

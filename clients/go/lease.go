@@ -17,6 +17,8 @@ type lease struct {
 	renewedAt time.Time
 	// stop is ErrJobCanceled or ErrJobTimedOut once the result of a call has told the job to stop.
 	stop error
+	// latest is the result of the latest successful call.
+	latest itemResult
 }
 
 func (l *lease) expiry() time.Time     { return l.renewedAt.Add(l.duration) }
@@ -78,7 +80,7 @@ func (l *lease) record(sentAt time.Time, result itemResult, err error) error {
 	if result.Error != nil {
 		return result.Error
 	}
-	l.renewedAt = sentAt
+	l.renewedAt, l.latest = sentAt, result
 	if result.LeaseMs > 0 {
 		l.duration = fromMillis(result.LeaseMs)
 	}

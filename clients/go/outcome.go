@@ -12,6 +12,9 @@ import (
 // maxDelay is the longest delay that the cluster accepts.
 const maxDelay = 3660 * 24 * time.Hour
 
+// reasonTime is the reason of an attempt or a step that has exceeded its time limit.
+const reasonTime = "time"
+
 // The causes of a release.
 const (
 	releaseUnstarted   = "unstarted"
@@ -103,12 +106,14 @@ type leaseCall struct {
 	Result     json.RawMessage `json:"result,omitempty"`
 	FailReason string          `json:"fail_reason,omitempty"`
 	Error      string          `json:"error,omitempty"`
+	Summary    string          `json:"summary,omitempty"`
 	Retryable  *bool           `json:"retryable,omitempty"`
 	DelayMs    *int64          `json:"delay_ms,omitempty"`
 	DelayLimit *delayLimit     `json:"delay_limit,omitempty"`
 
 	Steps       []stepSpec `json:"steps,omitempty"`
 	FailedSteps []string   `json:"failed_steps,omitempty"`
+	workflowFields
 }
 
 type delayLimit struct {
@@ -161,6 +166,7 @@ func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 	var snooze *SnoozeError
 	var panicked *PanicError
 	var retry *RetryError
+	var stepErr *StepError
 	switch {
 	case err == nil:
 		encoded, err := encodeJSON(result)
@@ -169,7 +175,11 @@ func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 		}
 		return leaseCall{Action: "finish", Outcome: "success", Result: encoded}
 	case isPermanent(ctx, err):
-		return permanentFailureCall(err)
+		call := permanentFailureCall(err)
+		if errors.As(err, &stepErr) && stepErr.Reason == reasonTime {
+			call.FailReason = reasonTime
+		}
+		return call
 	case errors.As(err, &snooze):
 		return leaseCall{Action: "release", Cause: releaseSnoozed, DelayMs: delayMillis(snooze.Delay), DelayLimit: snooze.limit}
 	case errors.As(err, &panicked):
@@ -187,9 +197,9 @@ func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 }
 
 func timeoutCall(ctx context.Context, err error) leaseCall {
-	call := failureCall("time", err)
+	call := failureCall(reasonTime, err)
 	if !errors.Is(err, ErrJobTimedOut) {
-		call.Error = truncateText("the job exceeded its time limit: " + err.Error())
+		call = failureCall(reasonTime, fmt.Errorf("the job exceeded its time limit: %w", err))
 	}
 	if isPermanent(ctx, err) {
 		call.Retryable = new(bool)
@@ -210,7 +220,7 @@ func delayMillis(delay time.Duration) *int64 {
 }
 
 func failureCall(reason string, err error) leaseCall {
-	return leaseCall{Action: "finish", Outcome: "failure", FailReason: reason, Error: truncateText(err.Error())}
+	return leaseCall{Action: "finish", Outcome: "failure", FailReason: reason, Error: truncateText(err.Error()), Summary: summarize(err)}
 }
 
 func permanentFailureCall(err error) leaseCall {

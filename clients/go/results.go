@@ -15,8 +15,8 @@ type Result struct {
 	Name string
 	// Status is empty if the job was deleted.
 	Status Status
-	// Reason and Message describe a failure, as in a [JobError].
-	Reason, Message string
+	// Reason, Message and Summary describe a failure, as in a [JobError].
+	Reason, Message, Summary string
 
 	value json.RawMessage
 }
@@ -24,6 +24,7 @@ type Result struct {
 type resultRecord struct {
 	ID          int64
 	Name, Error string
+	Summary     string
 	Status      Status
 	Result      json.RawMessage
 	FailReason  string `json:"fail_reason"`
@@ -37,7 +38,7 @@ func (r Result) Err() error {
 	case "":
 		return missingJobError(r.JobID)
 	}
-	return &JobError{JobID: r.JobID, Status: r.Status, Reason: r.Reason, Message: r.Message}
+	return &JobError{JobID: r.JobID, Status: r.Status, Reason: r.Reason, Message: r.Message, Summary: r.Summary}
 }
 
 // Decode stores the job's result in target, or returns the error of [Result.Err].
@@ -117,7 +118,7 @@ func (c *Client) readResults(ctx context.Context, path string, query url.Values,
 }
 
 func (r resultRecord) toResult() Result {
-	return Result{JobID: r.ID, Name: r.Name, Status: r.Status, Reason: r.FailReason, Message: r.Error, value: r.Result}
+	return Result{JobID: r.ID, Name: r.Name, Status: r.Status, Reason: r.FailReason, Message: r.Error, Summary: r.Summary, value: r.Result}
 }
 
 func missingJobError(id int64) error {

@@ -2,6 +2,7 @@ package raftq
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -24,7 +25,10 @@ type router struct {
 
 	mu      sync.Mutex
 	current string
-	// cursor is the index of a configured node. The rotation continues there if the current node is not configured.
+	// nodes has the configured nodes, followed by the other members of the latest valid membersHeader.
+	nodes         []string
+	membersHeader string
+	// cursor is an index of nodes. The rotation continues there if the current node is not listed.
 	cursor int
 	// referrer is the node that named the current node as the leader, if any.
 	referrer      string
@@ -35,13 +39,34 @@ type router struct {
 }
 
 func newRouter(addresses []string) *router {
-	return &router{configured: addresses, current: addresses[0]}
+	return &router{configured: addresses, nodes: addresses, current: addresses[0]}
 }
 
 func (r *router) pick() route {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return route{address: r.current, forward: time.Now().Before(r.forwardUntil)}
+}
+
+// learn replaces the learned members with those of a response header, and returns them if they have changed.
+func (r *router) learn(header string) []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if header == "" || header == r.membersHeader {
+		return nil
+	}
+	nodes := slices.Clone(r.configured)
+	for _, member := range strings.Split(header, ",") {
+		scheme, address, ok := parseServer(strings.TrimSpace(member))
+		if !ok || scheme != "" {
+			return nil
+		}
+		if !slices.Contains(nodes, address) {
+			nodes = append(nodes, address)
+		}
+	}
+	r.nodes, r.membersHeader = nodes, header
+	return nodes[len(r.configured):]
 }
 
 func (r *router) redirected(from route, leader string) {
@@ -102,9 +127,9 @@ func (r *router) unreachable(used route) {
 }
 
 func (r *router) advance() {
-	if index := slices.Index(r.configured, r.current); index >= 0 {
+	if index := slices.Index(r.nodes, r.current); index >= 0 {
 		r.cursor = index
 	}
-	r.cursor = (r.cursor + 1) % len(r.configured)
-	r.current, r.referrer = r.configured[r.cursor], ""
+	r.cursor = (r.cursor + 1) % len(r.nodes)
+	r.current, r.referrer = r.nodes[r.cursor], ""
 }

@@ -22,3 +22,15 @@ func TestRouter_NamedLeaderUnreachable_ForwardsForGrowingPeriods(t *testing.T) {
 		t.Errorf("got %+v for %s", got, r.forwardPeriod)
 	}
 }
+
+func TestRouter_Members_ReplaceTheLearnedNodesAndFollowTheConfiguredOnes(t *testing.T) {
+	r := newRouter([]string{"a:1"})
+	for _, header := range []string{"old:1", "b:1,a:1, c:1", "", "d:1,no-port", "http://d:1"} {
+		r.learn(header)
+	}
+	for _, want := range []string{"b:1", "c:1", "a:1"} {
+		if r.failed(r.pick()); r.pick().address != want {
+			t.Fatalf("got %+v, want %s", r.pick(), want)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package raftq
 
 import (
+	"container/list"
 	"context"
 	"log/slog"
 	"net/http"
@@ -23,17 +24,23 @@ const (
 // batcher. Under load, the request that finishes jobs also claims their replacements, so each batch of jobs costs one round
 // trip.
 type session struct {
-	client   *Client
-	config   WorkerConfig
-	logger   *slog.Logger
-	handlers map[string]HandlerFunc
-	claim    claimRequest
-	slots    *slotCounter
-	leases   *batcher
-	active   *attemptSet
+	client    *Client
+	config    WorkerConfig
+	logger    *slog.Logger
+	handlers  map[string]HandlerFunc
+	claim     claimRequest
+	slots     *slotCounter
+	leases    *batcher
+	active    *attemptSet
+	histories *historyCache
+	contact   *contactMonitor
+	// isWaitingForJobs means that the worker has a free slot.
+	isWaitingForJobs atomic.Bool
 	// capabilities comes from the latest response, and is nil before the first one.
 	capabilities    atomic.Pointer[capabilities]
 	wakeStopWatcher chan struct{}
+	// declarationIsDue asks for a registration, because the cluster now accepts the queues and kinds.
+	declarationIsDue chan struct{}
 
 	// A shutdown cancels these contexts in order. They stop claims, signal handlers, abandon handlers, and abandon lease calls.
 	claiming, handling, supervising, reporting context.Context
@@ -43,14 +50,16 @@ func newSession(client *Client, config WorkerConfig, handlers map[string]Handler
 	s := &session{
 		client: client, config: config, handlers: handlers, logger: client.transport.logger.With("worker", config.ID),
 		claim: newClaimRequest(config, handlers), slots: newSlotCounter(config.Slots), active: newAttemptSet(),
-		wakeStopWatcher: make(chan struct{}, 1),
+		wakeStopWatcher: make(chan struct{}, 1), declarationIsDue: make(chan struct{}, 1),
+		histories: &historyCache{maxBytes: config.HistoryCacheBytes, byJob: map[int64]*list.Element{}},
 	}
+	s.contact = &contactMonitor{logger: s.logger, timeout: config.ContactTimeout}
 	s.leases = &batcher{transport: client.transport, prepare: s.prepareLeaseCalls}
 	return s
 }
 
 func (s *session) run(ctx context.Context) error {
-	s.client.transport.resolveNodes()
+	s.client.transport.resolveNodes(s.client.transport.router.configured)
 	detached := context.WithoutCancel(ctx)
 	claiming, stopClaiming := context.WithCancel(ctx)
 	handling, signalHandlers := context.WithCancelCause(detached)
@@ -108,8 +117,12 @@ func (s *session) supports() capabilities {
 }
 
 func (s *session) setCapabilities(supported capabilities) {
-	if previous := s.capabilities.Swap(&supported); previous == nil || *previous != supported {
+	previous := s.capabilities.Swap(&supported)
+	if previous == nil || *previous != supported {
 		notify(s.wakeStopWatcher)
+	}
+	if supported.Declarations && (previous == nil || !previous.Declarations) {
+		notify(s.declarationIsDue)
 	}
 }
 
@@ -124,10 +137,17 @@ func (s *session) stayRegistered(ctx context.Context) {
 		"ttl_ms": registrationTTL.Milliseconds(),
 	}
 	for ctx.Err() == nil {
+		if s.supports().Declarations {
+			registration["queues"], registration["kinds"] = s.claim.Queues, s.claim.Kinds
+		}
 		if err := s.client.Do(ctx, http.MethodPut, path, registration, nil); err != nil && ctx.Err() == nil {
 			s.logger.Warn("raftq: cannot register the worker", "error", err)
 		}
-		sleep(ctx, registrationTTL/3)
+		select {
+		case <-time.After(registrationTTL / 3):
+		case <-s.declarationIsDue:
+		case <-ctx.Done():
+		}
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()

@@ -83,7 +83,7 @@ func TestRun_Backlog_ClaimsWithTheFinish(t *testing.T) {
 	worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
 	echo.Handle(worker, returnArgs)
 	cluster.Drain(worker)
-	assertEqual(t, claims.Load(), 2) // The second claim finds the queue empty.
+	assertEqual(t, claims.Load(), 3) // The first claim asks for the capabilities, and the last finds the queue empty.
 	assertEqual(t, raftqtest.Jobs(cluster, echo)[19].Status, raftq.StatusSuccess)
 }
 

@@ -6,25 +6,17 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 )
 
-// ErrSuspended is the error of a step after the job has decided to wait without a slot. Return it from the handler. The
-// handler runs again from the top when a wait ends.
-var ErrSuspended = errors.New("raftq: the job is suspended")
-
-// A StepError is the stored failure of a step, and is the same in every run. It is the only error of a step that a handler
-// can recover from. A handler that returns it, even wrapped, fails the job without a retry.
-type StepError struct {
-	Step string
-	// Message is the error text of a [Step]. The original error value is not stored.
-	Message string
-	// TimedOut means that no signal arrived within the timeout of [WaitFor].
-	TimedOut bool
-	// Children has the outcome of every child of [All] or [Kind.Call], in input order.
-	Children []Result
-}
+var (
+	// ErrSuspended is the error of a step after the job has decided to wait without a slot, or to continue on another worker.
+	// Return it from the handler. The handler then runs again from the top.
+	ErrSuspended = errors.New("raftq: the job is suspended")
+	// ErrStepTimedOut is the cause with which a function's context ends at its [StepTimeLimit]. It wraps
+	// [context.DeadlineExceeded].
+	ErrStepTimedOut = fmt.Errorf("raftq: the step exceeded its time limit: %w", context.DeadlineExceeded)
+)
 
 // A Child describes a job with the result type R, for [All]. [Kind.Child] builds a Child from a typed payload. To mix kinds
 // with different result types, use Child[json.RawMessage].
@@ -38,51 +30,50 @@ type WaitOptions struct {
 	Signal string
 }
 
+// A StepOption configures a [Step]. The options need feature level 13.
+type StepOption func(*stepOptions)
+
+type stepOptions struct {
+	timeLimit time.Duration
+	retries   *int
+}
+
+// A Case describes one step of a [Race], and where to store the step's result if it wins. A nil target discards the result.
+type Case struct {
+	// step is a template, because a Case can be used in several runs.
+	step   step
+	decode func(*storedStep) error
+}
+
+// StepTimeLimit limits each run of the step's function. At the limit, the function's context ends, and the step fails with
+// the reason "time" without waiting for the function.
+func StepTimeLimit(limit time.Duration) StepOption {
+	return func(o *stepOptions) { o.timeLimit = limit }
+}
+
+// StepRetries replaces the job's [Retries] during the step. A lost worker or an interruption also uses one of these
+// retries, so a step with zero retries runs at most once.
+func StepRetries(count int) StepOption { return func(o *stepOptions) { o.retries = &count } }
+
 // Step runs a function, stores its result under a name, and returns the result as decoded from JSON. In later runs of the
 // handler, Step returns the stored outcome without calling the function. The context must come from the handler.
 //
-// While the job has retries left, an error ends the attempt. The last error, or a [Permanent] one, becomes a [*StepError].
-// After any other error from a step, including [ErrSuspended], the handler should return. Further steps then run nothing,
-// and the handler's outcome is ignored, unless the only cause was that the handler canceled its own context.
-func Step[R any](ctx context.Context, name string, function func(ctx context.Context) (R, error)) (R, error) {
+// While retries are left, an error ends the attempt. The last error, or a [Permanent] one, becomes a [*StepError]. If the
+// handler cancels the context and the function then fails, the step is abandoned, and returns [context.Canceled] in every
+// run. After any other error from a step, including [ErrSuspended], the handler should return. Further steps then run
+// nothing, and the handler's outcome is ignored.
+func Step[R any](ctx context.Context, name string, function func(ctx context.Context) (R, error), options ...StepOption) (R, error) {
 	var result R
-	call, err := beginStep(ctx, stepSpec{Name: name, Type: stepRun})
-	if err != nil {
-		return result, err
-	}
-	stored, err := call.execute(func(ctx context.Context) (any, error) { return function(ctx) })
-	if err != nil {
-		return result, err
-	}
-	err = call.decode(stored.Result, &result)
+	_, err := Race(ctx, StepCase(name, function, &result, options...))
 	return result, err
 }
 
-// All submits child jobs, suspends the job until each child has succeeded, failed or been canceled, and returns their
-// results in order. If any child did not succeed, the error is a [*StepError]. See [Step] for the other errors.
+// All submits child jobs, waits until each child has succeeded, failed or been canceled, and returns their results in
+// order. If any child did not succeed, the error is a [*StepError]. See [Step] for the other errors.
 func All[R any](ctx context.Context, name string, children ...Child[R]) ([]R, error) {
-	call, err := beginStep(ctx, stepSpec{Name: name, Type: stepChildren, children: len(children)})
-	if err != nil {
-		return nil, err
-	}
-	results := make([]R, len(children))
-	if len(children) == 0 {
-		return results, nil
-	}
-	specs := make([]Spec, len(children))
-	for index, child := range children {
-		specs[index] = child.Spec
-	}
-	stored, err := call.awaitChildren(specs)
-	if err != nil {
-		return nil, err
-	}
-	for index, child := range stored.results {
-		if err := call.decode(child.value, &results[index]); err != nil {
-			return nil, err
-		}
-	}
-	return results, nil
+	var results []R
+	_, err := Race(ctx, AllCase(name, children, &results))
+	return results, err
 }
 
 // Child describes a child job for [All].
@@ -100,52 +91,120 @@ func (k Kind[A, R]) Call(ctx context.Context, step string, args A, options ...Op
 	return results[0], nil
 }
 
-// Sleep suspends the job for a duration, which starts when the step is first reached. See [Step] for the errors.
+// Sleep waits for a duration, which starts when the step is first reached. See [Step] for the errors.
 func Sleep(ctx context.Context, name string, duration time.Duration) error {
-	call, err := beginStep(ctx, stepSpec{Name: name, Type: stepSleep, Ms: delayMillis(duration)})
-	if err == nil {
-		_, err = call.await()
-	}
+	_, err := Race(ctx, SleepCase(name, duration))
 	return err
 }
 
-// WaitFor suspends the job until it has received a [Signal], and returns the signal's value. After a timeout, the error is
-// a [*StepError]. See [Step] for the other errors.
+// WaitFor waits until the job has received a [Signal], and returns the signal's value. After a timeout, the error is a
+// [*StepError]. See [Step] for the other errors.
 func WaitFor[V any](ctx context.Context, name string, options WaitOptions) (V, error) {
 	var value V
+	_, err := Race(ctx, WaitCase(name, options, &value))
+	return value, err
+}
+
+// Race is the durable form of a select statement. It starts all cases, and returns the name of the step that has the first
+// outcome. If that outcome is a failure, the name comes with a [*StepError]. The winner is the same in every run.
+//
+// The other steps are abandoned: their contexts are canceled, they never run again, they consume no signal, and their
+// children are canceled. Race doesn't wait for their functions to return. It needs feature level 13. See [Step] for the errors.
+func Race(ctx context.Context, cases ...Case) (winner string, err error) {
+	if len(cases) == 0 {
+		return "", Permanent(newError(ErrInvalid, "cannot run a race without cases"))
+	}
+	r, err := runOf(ctx, fmt.Sprintf("run step %q", cases[0].step.Name))
+	if err != nil {
+		return "", err
+	}
+	steps := make([]*step, len(cases))
+	for index, c := range cases {
+		steps[index] = &c.step
+	}
+	first, stored, err := r.callSteps(ctx, steps)
+	for index, s := range steps {
+		if s != first {
+			continue
+		}
+		if err == nil {
+			if decodeErr := cases[index].decode(stored); decodeErr != nil {
+				// Every retry would read the same value.
+				err = r.fail(Permanent(fmt.Errorf("cannot decode the result of step %q: %w", s.Name, decodeErr)))
+			}
+		}
+		return s.Name, err
+	}
+	return "", err
+}
+
+// StepCase describes a [Step] for a [Race].
+func StepCase[R any](name string, function func(ctx context.Context) (R, error), result *R, options ...StepOption) Case {
+	c := Case{step: step{stepSpec: stepSpec{Name: name, Type: stepRun}}, decode: decodeInto(result)}
+	c.step.function = func(ctx context.Context) (any, error) { return function(ctx) }
+	for _, option := range options {
+		option(&c.step.stepOptions)
+	}
+	return c
+}
+
+// AllCase describes an [All] step with at least one child, for a [Race].
+func AllCase[R any](name string, children []Child[R], results *[]R) Case {
+	c := Case{step: step{stepSpec: stepSpec{Name: name, Type: stepChildren}}}
+	for _, child := range children {
+		c.step.children = append(c.step.children, child.Spec)
+	}
+	c.decode = func(stored *storedStep) error {
+		if results == nil {
+			return nil
+		}
+		values := make([]R, len(stored.results))
+		for index, child := range stored.results {
+			if err := decodeJSON(child.value, &values[index]); err != nil {
+				return err
+			}
+		}
+		*results = values
+		return nil
+	}
+	return c
+}
+
+// SleepCase describes a [Sleep] for a [Race].
+func SleepCase(name string, duration time.Duration) Case {
+	spec := stepSpec{Name: name, Type: stepSleep, Ms: delayMillis(duration)}
+	return Case{step: step{stepSpec: spec}, decode: decodeInto[json.RawMessage](nil)}
+}
+
+// WaitCase describes a [WaitFor] step for a [Race].
+func WaitCase[V any](name string, options WaitOptions, value *V) Case {
 	spec := stepSpec{Name: name, Type: stepSignal, Signal: cmp.Or(options.Signal, name)}
 	if options.Timeout != 0 {
 		spec.TimeoutMs = delayMillis(options.Timeout)
 	}
-	call, err := beginStep(ctx, spec)
-	if err != nil {
-		return value, err
-	}
-	stored, err := call.await()
-	if err != nil {
-		return value, err
-	}
-	err = call.decode(stored.Result, &value)
-	return value, err
+	return Case{step: step{stepSpec: spec}, decode: decodeInto(value)}
 }
 
-func (e *StepError) Error() string {
-	if e.TimedOut {
-		return fmt.Sprintf("raftq: step %q timed out", e.Step)
+// CompensateOnCancel makes a cancellation give the job a final run, in which the unfinished step returns a [*StepError] with
+// the reason "canceled". The handler can then run further steps, and the job ends as canceled. Call it before the first
+// step. It needs feature level 13. See [Step] for the errors.
+func CompensateOnCancel(ctx context.Context) error {
+	r, err := runOf(ctx, "compensate on cancellation")
+	if err != nil {
+		return err
 	}
-	failed := slices.DeleteFunc(slices.Clone(e.Children), func(child Result) bool { return child.Status == StatusSuccess })
-	if len(failed) == 0 {
-		return fmt.Sprintf("raftq: step %q failed: %s", e.Step, e.Message)
+	if err := r.attempt.requireStepOutcomes("CompensateOnCancel"); err != nil {
+		return r.fail(Permanent(err))
 	}
-	first := failed[0]
-	return fmt.Sprintf("raftq: step %q failed: %d of %d children did not succeed, including job %d: %s",
-		e.Step, len(failed), len(e.Children), first.JobID, cmp.Or(first.Message, first.Reason, string(first.Status)))
-}
-
-// decode fails the job if a stored value doesn't fit its type, because every retry would read the same value.
-func (c *stepCall) decode(data json.RawMessage, target any) error {
-	if err := decodeJSON(data, target); err != nil {
-		return c.run.fail(Permanent(fmt.Errorf("cannot decode the result of step %q: %w", c.Name, err)))
-	}
+	r.update(func() { r.compensates = true })
 	return nil
+}
+
+func decodeInto[T any](target *T) func(*storedStep) error {
+	return func(stored *storedStep) error {
+		if target == nil {
+			return nil
+		}
+		return decodeJSON(stored.Result, target)
+	}
 }

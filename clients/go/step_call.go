@@ -1,6 +1,7 @@
 package raftq
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,16 +9,15 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
-	"time"
 	"unicode"
 	"unicode/utf8"
 )
 
-// The server's limits. Checking them here keeps a bad step from running, or from taking other steps' records with it.
+// The reasons of an abandonment.
 const (
-	maxStepNameBytes   = 200
-	maxStepResultBytes = 2 << 20
-	maxChildrenPerCall = 10000
+	abandonedByRace     = "lost_race"
+	abandonedByCancel   = "canceled"
+	abandonedByDeadline = "deadline"
 )
 
 // The context keys for the handler's *workflowRun, and for the name of the step whose function received the context.
@@ -26,240 +26,321 @@ type (
 	enclosingStepKey struct{}
 )
 
-// A stepCall is one call of a step by the handler.
+// A stepCall is one call by the handler: a single step, or the steps of a race. It ends with the first outcome among them.
 type stepCall struct {
-	stepSpec
 	ctx       context.Context
 	run       *workflowRun
+	steps     []*step
 	goroutine goroutineID
-	// stored is nil until the cluster has the step.
+	// stored is the outcome to return, and is nil until the call is decided.
 	stored *storedStep
-	// turn receives a value when the call can start its function or return its outcome.
-	turn chan struct{}
+	// position is the place of stored in the order of delivery.
+	position int
+	// turn receives a value when the call can start its steps or return its outcome.
+	turn    chan struct{}
+	hasTurn bool
+	// wake receives a value when one of the steps has changed its phase.
+	wake chan struct{}
 }
 
-// beginStep checks a step against the rules and the stored steps.
-func beginStep(ctx context.Context, spec stepSpec) (*stepCall, error) {
+func runOf(ctx context.Context, action string) (*workflowRun, error) {
 	r, found := ctx.Value(workflowRunKey{}).(*workflowRun)
 	if !found {
-		return nil, newError(ErrInvalid, "cannot run step %q outside a job; pass the handler's context", spec.Name)
+		return nil, newError(ErrInvalid, "cannot %s outside a job; pass the handler's context", action)
 	}
-	c := &stepCall{stepSpec: spec, ctx: ctx, run: r, goroutine: currentGoroutine(), turn: make(chan struct{}, 1)}
+	return r, nil
+}
+
+// callSteps returns the step that had the first outcome, and its result. The step is nil if none had an outcome.
+func (r *workflowRun) callSteps(ctx context.Context, steps []*step) (*step, *storedStep, error) {
+	c := &stepCall{ctx: ctx, run: r, steps: steps, goroutine: currentGoroutine(), turn: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 	r.mu.Lock()
 	defer r.unlock()
-	c.stored = r.journal.steps[c.Name]
 	if r.hasEnded() {
 		r.noteLateCall(c)
-		return nil, c.endError()
+		return nil, nil, r.endCause
 	}
-	if err := c.check(); err != nil {
-		r.end(err, permanentFailureCall(err))
-		return nil, err
+	for _, s := range steps {
+		if err := c.check(s); err != nil {
+			r.end(err, permanentFailureCall(err))
+			return nil, nil, err
+		}
+		s.call, r.steps[s.Name] = c, s
 	}
-	r.names[c.Name] = true
-	if !c.stored.hasOutcome() && ctx.Err() != nil {
-		return nil, ctx.Err()
+	if !c.decide() && ctx.Err() != nil {
+		return nil, nil, c.giveUp()
 	}
 	r.failedSteps = nil
 	r.sequencer.noteCall(c.goroutine)
-	return c, nil
+	r.noteActivity()
+	if steps[0].isEmptyList() {
+		return steps[0], &storedStep{}, nil
+	}
+	if c.stored == nil {
+		c.begin()
+	}
+	if err := c.awaitDecision(); err != nil {
+		return nil, nil, err
+	}
+	return c.receive()
 }
 
-func (c *stepCall) check() error {
+// The remaining methods require the run's mutex.
+
+func (c *stepCall) check(s *step) error {
 	r := c.run
 	enclosing, isNested := c.ctx.Value(enclosingStepKey{}).(string)
 	if !isNested {
 		// A function can ignore its own context and use the handler's.
-		enclosing, isNested = r.executing[c.goroutine]
+		enclosing, isNested = r.functions[c.goroutine]
 	}
+	stored := r.history.steps[s.Name]
 	switch {
 	case !r.attempt.session.supports().Steps:
-		return fmt.Errorf("cannot run step %q: the cluster doesn't support workflows; upgrade it to feature level 12", c.Name)
-	case c.Name == "" || len(c.Name) > maxStepNameBytes || !utf8.ValidString(c.Name) || strings.ContainsFunc(c.Name, unicode.IsControl):
-		return fmt.Errorf("cannot use the step name %q: expected 1 to %d bytes of printable text", c.Name, maxStepNameBytes)
+		return fmt.Errorf("cannot run step %q: the cluster doesn't support workflows; upgrade it to feature level 12", s.Name)
+	case s.Name == "" || len(s.Name) > maxStepNameBytes || !utf8.ValidString(s.Name) || strings.ContainsFunc(s.Name, unicode.IsControl):
+		return fmt.Errorf("cannot use the step name %q: expected 1 to %d bytes of printable text", s.Name, maxStepNameBytes)
 	case isNested:
-		return fmt.Errorf("cannot run step %q inside step %q; call it from the handler", c.Name, enclosing)
-	case r.names[c.Name]:
-		return fmt.Errorf("cannot use the step name %q twice in one run; in a loop, put the index in the name", c.Name)
-	case c.children > maxChildrenPerCall:
-		return fmt.Errorf("cannot submit %d children in step %q: the limit is %d; use several steps", c.children, c.Name, maxChildrenPerCall)
-	case c.stored != nil && c.stored.Type != c.Type:
-		return fmt.Errorf("cannot replay step %q: its type changed from %s to %s; use a new name", c.Name, c.stored.Type, c.Type)
-	case c.stored != nil && c.stored.Children != c.children:
+		return fmt.Errorf("cannot run step %q inside step %q; call it from the handler", s.Name, enclosing)
+	case r.steps[s.Name] != nil:
+		return fmt.Errorf("cannot use the step name %q twice in one run; in a loop, put the index in the name", s.Name)
+	case len(s.children) > maxChildrenPerCall:
+		return fmt.Errorf("cannot submit %d children in step %q: the limit is %d; use several steps", len(s.children), s.Name, maxChildrenPerCall)
+	case s.isEmptyList() && len(c.steps) > 1:
+		return fmt.Errorf("cannot race step %q: it has no children; leave it out of the race", s.Name)
+	case s.timeLimit < 0 || s.retries != nil && *s.retries < 0:
+		return fmt.Errorf("cannot run step %q: its time limit or its retries are negative", s.Name)
+	case stored != nil && stored.Type != s.Type:
+		return fmt.Errorf("cannot replay step %q: its type changed from %s to %s; use a new name", s.Name, stored.Type, s.Type)
+	case stored != nil && stored.Children != len(s.children):
 		return fmt.Errorf("cannot replay step %q: its number of children changed from %d to %d; compute the list in a step",
-			c.Name, c.stored.Children, c.children)
+			s.Name, stored.Children, len(s.children))
+	case len(c.steps) > 1:
+		return r.attempt.requireStepOutcomes("a race")
+	case s.timeLimit > 0 || s.retries != nil:
+		return r.attempt.requireStepOutcomes("a step's own time limit or retries")
 	}
 	return nil
 }
 
-// execute returns the outcome of a run step, after running and recording the step if necessary.
-func (c *stepCall) execute(function func(context.Context) (any, error)) (*storedStep, error) {
+// decide selects the first stored outcome, abandons the other steps, and queues the call for its turn. It returns false if
+// the call has to wait.
+func (c *stepCall) decide() bool {
 	r := c.run
-	r.mu.Lock()
-	defer r.unlock()
-	if c.stored != nil {
-		r.sequencer.add(c)
-		return c.receive()
-	}
-	if !r.sequencer.isLive {
-		// A replayed outcome can cancel this step's context, as it did in the original run.
-		r.sequencer.add(c)
-		c.block(c.turn, nil)
-	}
-	if err := c.interruption(); err != nil {
-		return nil, err
-	}
-	if !c.runUserCode(func(ctx context.Context) bool { return c.runFunction(ctx, function) }) || r.isAbandoned {
-		return nil, c.interruption()
-	}
-	r.finished = append(r.finished, c)
-	return c.receive()
-}
-
-// runFunction returns true if it has put an outcome into the spec. Otherwise, the run or the call's context has ended.
-func (c *stepCall) runFunction(ctx context.Context, function func(context.Context) (any, error)) bool {
-	r, startedAt := c.run, time.Now()
-	result, err := recoverPanics(func(ctx context.Context, _ *RawTask) (any, error) { return function(ctx) })(ctx, nil)
-	c.WallMs = time.Since(startedAt).Milliseconds()
-	var snooze *SnoozeError
-	switch {
-	case err == nil:
-		if c.Result, err = encodeUpdate("step result", result, maxStepResultBytes); err != nil {
-			r.fail(Permanent(fmt.Errorf("cannot record step %q: %w", c.Name, err)))
+	var winner, abandoned *storedStep
+	isOpen := false
+	for _, s := range c.steps {
+		switch stored := r.history.steps[s.Name]; {
+		case !stored.hasOutcome():
+			isOpen = true
+		case stored.Status == stepAbandoned:
+			abandoned = cmp.Or(abandoned, stored)
+		case winner == nil || stored.Order < winner.Order:
+			winner = stored
 		}
-		return err == nil
-	case hasTimedOut(r.jobContext) || r.jobContext.Err() != nil || errors.As(err, &snooze):
-	case ctx.Err() == context.Canceled:
-		// The handler no longer wants the step, for example because another goroutine of its group has failed.
+	}
+	if winner == nil && isOpen {
 		return false
-	case errors.As(err, new(*PermanentError)) || !r.hasRetriesLeft():
-		text := truncateText(err.Error())
-		c.Error = &text
-		return true
 	}
-	r.fail(fmt.Errorf("step %q: %w", c.Name, err))
-	return false
+	c.stored = cmp.Or(winner, abandoned)
+	c.position = r.positions[c.stored.Name]
+	c.close(abandonedByRace)
+	r.sequencer.add(c)
+	return true
 }
 
-// runUserCode releases the mutex while the application's code runs, and keeps the job from suspending during that time.
-func (c *stepCall) runUserCode(code func(context.Context) bool) (succeeded bool) {
-	r, returned := c.run, false
-	r.executing[c.goroutine] = c.Name
-	r.unlock()
-	defer func() {
-		if value := recover(); value != nil {
-			r.fail(&PanicError{Value: value, Stack: debug.Stack()})
-		} else if !returned {
-			r.fail(&PanicError{Value: "a step called runtime.Goexit", Stack: debug.Stack()})
-		}
-		r.mu.Lock()
-		delete(r.executing, c.goroutine)
-		r.sequencer.noteActivity()
-	}()
-	succeeded = code(context.WithValue(c.ctx, enclosingStepKey{}, c.Name))
-	returned = true
-	return succeeded
+// giveUp abandons all steps, because the call's context has ended.
+func (c *stepCall) giveUp() error {
+	reason := abandonedByCancel
+	if c.ctx.Err() == context.DeadlineExceeded {
+		reason = abandonedByDeadline
+	}
+	c.close(reason)
+	c.markReplayed()
+	c.run.noteActivity()
+	return c.ctx.Err()
 }
 
-func (c *stepCall) awaitChildren(specs []Spec) (*storedStep, error) {
-	c.run.mu.Lock()
-	defer c.run.unlock()
-	if c.stored == nil && !c.runUserCode(func(ctx context.Context) bool { return c.encodeChildren(ctx, specs) }) {
-		return nil, c.endError()
-	}
-	return c.awaitLocked()
-}
-
-// encodeChildren passes the children through the client's middleware. It ends the run if it returns false.
-func (c *stepCall) encodeChildren(ctx context.Context, specs []Spec) bool {
-	encode := func(_ context.Context, batch *Batch) ([]SubmitResult, error) {
-		c.Jobs = make([]json.RawMessage, len(batch.Jobs))
-		for index, spec := range batch.Jobs {
-			var err error
-			if c.Jobs[index], err = encodeSpec(spec); err != nil {
-				return nil, Permanent(err)
-			}
-		}
-		return make([]SubmitResult, len(batch.Jobs)), nil
-	}
-	_, err := c.run.attempt.session.client.runMiddleware(ctx, Batch{Jobs: specs, Atomic: true}, encode)
-	if err == nil && len(c.Jobs) != len(specs) {
-		err = Permanent(errors.New("middleware changed the number of jobs"))
-	}
-	if err != nil {
-		c.run.fail(fmt.Errorf("cannot submit the children of step %q: %w", c.Name, err))
-	}
-	return err == nil
-}
-
-// await returns the outcome of a wait. Without an outcome, it blocks until the run ends or the call's context is done.
-func (c *stepCall) await() (*storedStep, error) {
-	c.run.mu.Lock()
-	defer c.run.unlock()
-	return c.awaitLocked()
-}
-
-func (c *stepCall) awaitLocked() (*storedStep, error) {
+// close abandons every step except the one whose outcome the call returns.
+func (c *stepCall) close(reason string) {
 	r := c.run
-	if c.stored.hasOutcome() {
-		r.sequencer.add(c)
-		return c.receive()
+	delete(r.undecided, c)
+	for _, s := range c.steps {
+		s.close()
+		stored := r.history.steps[s.Name]
+		if stored.hasOutcome() {
+			r.reached[s.Name] = true
+		}
+		if stored != nil && stored == c.stored {
+			continue
+		}
+		if stored.hasOutcome() {
+			r.sequencer.skip(r.positions[s.Name])
+		}
+		r.finished, r.newWaits = withoutStep(r.finished, s.Name), withoutStep(r.newWaits, s.Name)
+		if r.attempt.hasStepOutcomes && !s.isEmptyList() && (stored == nil || stored.Status != stepAbandoned) {
+			spec := s.outcomeSpec()
+			spec.Abandoned, spec.Reason = true, reason
+			r.abandonments = append(r.abandonments, spec)
+		}
 	}
-	if r.hasEnded() {
-		r.noteLateCall(c)
-		return nil, c.endError()
+}
+
+// begin starts the steps of an undecided call, unless the call or the run ends first.
+func (c *stepCall) begin() {
+	r := c.run
+	if c.hasNewStep() {
+		r.attempt.task.isReplaying.Store(false)
+		if !r.sequencer.isLive {
+			// A replayed outcome can cancel this call's context, as it did in the original run.
+			r.sequencer.add(c)
+			c.awaitTurn()
+		}
+		c.encodeChildren()
 	}
-	if c.stored == nil {
-		r.newWaits = append(r.newWaits, c)
+	if r.hasEnded() || c.decide() || c.ctx.Err() != nil {
+		return
 	}
-	r.blockedWaits++
-	c.block(nil, c.ctx.Done())
-	r.blockedWaits--
-	if !r.hasEnded() {
-		r.newWaits = slices.DeleteFunc(r.newWaits, func(other *stepCall) bool { return other == c })
-		r.sequencer.noteActivity()
+	c.markReplayed()
+	r.undecided[c] = true
+	r.releaseAbandonments()
+	r.watchForStop()
+	hasFunction := slices.ContainsFunc(c.steps, func(s *step) bool { return s.Type == stepRun && r.history.steps[s.Name] == nil })
+	if hasFunction && r.finalRun == nil && r.isStopping() {
+		r.mustResume = true
+		return
 	}
-	return nil, c.interruption()
+	for _, s := range c.steps {
+		s.begin()
+	}
+}
+
+func (c *stepCall) hasNewStep() bool {
+	return slices.ContainsFunc(c.steps, func(s *step) bool { return c.run.history.steps[s.Name] == nil })
+}
+
+func (c *stepCall) markReplayed() {
+	for _, s := range c.steps {
+		c.run.markReplayed(s.Name)
+	}
+}
+
+// encodeChildren ends the run if it cannot encode the children of a new step.
+func (c *stepCall) encodeChildren() {
+	r := c.run
+	for _, s := range c.steps {
+		if r.hasEnded() || c.ctx.Err() != nil || r.finalRun != nil {
+			return
+		}
+		if s.Type == stepChildren && r.history.steps[s.Name] == nil {
+			c.withoutLock(func() { s.Jobs = r.encodeJobs(context.WithValue(c.ctx, enclosingStepKey{}, s.Name), s) })
+		}
+	}
+}
+
+// awaitDecision runs the functions that are ready. It returns nil once the call has an outcome.
+func (c *stepCall) awaitDecision() error {
+	r := c.run
+	for c.stored == nil {
+		if r.hasEnded() {
+			return r.endCause
+		}
+		// An outcome that is on its way to the cluster wins against the context.
+		var canceled <-chan struct{}
+		if !slices.ContainsFunc(c.steps, func(s *step) bool { return s.phase == phaseFinished }) {
+			if c.ctx.Err() != nil {
+				return c.giveUp()
+			}
+			canceled = c.ctx.Done()
+		}
+		if index := slices.IndexFunc(c.steps, func(s *step) bool { return s.phase == phaseReady }); index >= 0 {
+			c.steps[index].launch()
+		} else {
+			c.block(canceled)
+		}
+	}
+	return nil
 }
 
 // receive waits for the call's turn. It ignores the call's context, so that every run sees the same outcomes.
-func (c *stepCall) receive() (*storedStep, error) {
+func (c *stepCall) receive() (*step, *storedStep, error) {
 	r := c.run
-	c.block(c.turn, nil)
+	c.awaitTurn()
 	if r.hasEnded() {
-		return nil, c.endError()
+		return nil, nil, r.endCause
 	}
 	r.sequencer.noteDelivery(c.goroutine)
-	if !c.stored.hasFailed() {
-		return c.stored, nil
+	r.noteActivity()
+	c.markReplayed()
+	s, stored := r.steps[c.stored.Name], c.stored
+	switch {
+	case stored.Status == stepAbandoned && stored.Reason == abandonedByDeadline:
+		return nil, nil, context.DeadlineExceeded
+	case stored.Status == stepAbandoned:
+		return nil, nil, context.Canceled
+	case !stored.hasFailed():
+		return s, stored, nil
 	}
-	r.failedSteps = append(r.failedSteps, c.Name)
-	return nil, &StepError{
-		Step: c.Name, Message: c.stored.Error, TimedOut: c.stored.Status == stepTimeout, Children: slices.Clone(c.stored.results),
+	if s.isFailedByFinalRun && stored.Error != "" {
+		r.finalRun = nil
 	}
+	r.failedSteps = append(r.failedSteps, s.Name)
+	return s, nil, newStepError(stored)
 }
 
-// block releases the mutex until the run has ended, or until one of the optional channels is ready.
-func (c *stepCall) block(turn, canceled <-chan struct{}) {
+func (c *stepCall) awaitTurn() {
+	for !c.hasTurn && !c.run.hasEnded() {
+		c.block(nil)
+	}
+	c.hasTurn = false
+}
+
+// block releases the mutex until something has happened that concerns the call. The goroutine census recognizes a waiting
+// step by this method's name.
+func (c *stepCall) block(canceled <-chan struct{}) {
 	c.run.unlock()
 	defer c.run.mu.Lock()
 	select {
-	case <-turn:
+	case <-c.turn:
+		c.hasTurn = true
+	case <-c.wake:
 	case <-canceled:
 	case <-c.run.ended:
 	case <-c.run.jobContext.Done():
 	}
 }
 
-// interruption returns the reason why the call cannot continue, if any.
-func (c *stepCall) interruption() error {
-	if c.run.hasEnded() {
-		return c.endError()
-	}
-	return c.ctx.Err()
+func (c *stepCall) withoutLock(code func()) {
+	c.run.unlock()
+	defer c.run.mu.Lock()
+	code()
 }
 
-func (c *stepCall) endError() error {
-	c.run.informed[c.goroutine] = true
-	return c.run.endCause
+// encodeJobs passes the children through the client's middleware, and ends the run if that fails. It runs without the mutex.
+func (r *workflowRun) encodeJobs(ctx context.Context, s *step) []json.RawMessage {
+	err := errGoexit
+	defer func() {
+		if value := recover(); value != nil {
+			err = &PanicError{Value: value, Stack: debug.Stack()}
+		}
+		if err != nil {
+			r.fail(fmt.Errorf("cannot submit the children of step %q: %w", s.Name, err))
+		}
+	}()
+	var jobs []json.RawMessage
+	encode := func(_ context.Context, batch *Batch) ([]SubmitResult, error) {
+		jobs = make([]json.RawMessage, len(batch.Jobs))
+		for index, spec := range batch.Jobs {
+			var err error
+			if jobs[index], err = encodeSpec(spec); err != nil {
+				return nil, Permanent(err)
+			}
+		}
+		return make([]SubmitResult, len(batch.Jobs)), nil
+	}
+	_, err = r.attempt.session.client.runMiddleware(ctx, Batch{Jobs: s.children, Atomic: true}, encode)
+	if err == nil && len(jobs) != len(s.children) {
+		err = Permanent(errors.New("middleware changed the number of jobs"))
+	}
+	return jobs
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Go cannot tell whether a handler's goroutines are all blocked, so the sequencer waits until they have been quiet for a
-// while. It counts ticks instead of reading the clock, so that a stalled process doesn't use up a period.
+// An outcome that no goroutine has asked for might belong to a step that a deploy has removed, so the sequencer skips it
+// once the handler has been quiet for a while. It counts ticks instead of reading the clock, so that a stalled process doesn't use up a period.
 const (
 	tickInterval = time.Millisecond
 	// sequentialQuietTicks applies while only the handler's own goroutine has called steps.
@@ -91,7 +91,14 @@ func (s *stepSequencer) position(c *stepCall) int {
 	if c.stored == nil {
 		return len(s.replayed)
 	}
-	return c.stored.position
+	return c.position
+}
+
+// skip passes over the outcome of a step that has lost a race.
+func (s *stepSequencer) skip(position int) {
+	if position < len(s.replayed) {
+		s.replayed[position] = true
+	}
 }
 
 func (s *stepSequencer) add(c *stepCall) {

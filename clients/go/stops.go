@@ -100,7 +100,7 @@ func (s *session) watchStops(ctx context.Context) {
 			continue
 		}
 		path := fmt.Sprintf("%s/stops?since=%d&wait_ms=%d", s.workerPath(), version, longPollDuration.Milliseconds())
-		poll := request{method: http.MethodGet, path: path, longPoll: longPollDuration, persistent: true}
+		poll := request{method: http.MethodGet, path: path, longPoll: longPollDuration, persistent: true, contact: s.contact}
 		var list stopList
 		if err := s.client.transport.do(ctx, poll, &list); err != nil {
 			if !failing && ctx.Err() == nil {

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -45,7 +46,9 @@ type RawTask struct {
 	client     *Client
 	checkpoint json.RawMessage
 	// updated wakes the goroutine that holds the lease.
-	updated chan struct{}
+	updated      chan struct{}
+	isReplaying  atomic.Bool
+	logLineCount atomic.Int64
 
 	mu      sync.Mutex
 	pending taskUpdates
@@ -62,10 +65,14 @@ type logEntry struct {
 	Text string `json:"text"`
 }
 
+// IsReplaying reports whether the handler is repeating code that an earlier run has passed. During that time,
+// [RawTask.Logf] and [RawTask.SetProgress] have no effect.
+func (t *RawTask) IsReplaying() bool { return t.isReplaying.Load() }
+
 // SetProgress publishes a value of up to 4 KiB of JSON, which appears in [JobInfo.Progress] and the web UI.
 func (t *RawTask) SetProgress(value any) error {
 	progress, err := encodeUpdate("progress", value, maxProgressBytes)
-	if err == nil {
+	if err == nil && !t.IsReplaying() {
 		t.update(func(u *taskUpdates) { u.Progress = progress })
 	}
 	return err
@@ -93,12 +100,19 @@ func (t *RawTask) LoadCheckpoint(target any) error {
 
 // Logf appends a line to the job's log, truncated to 4,096 bytes.
 func (t *RawTask) Logf(format string, args ...any) {
-	entry := logEntry{Text: truncateText(fmt.Sprintf(format, args...))}
+	if !t.IsReplaying() {
+		t.appendLog(fmt.Sprintf(format, args...))
+	}
+}
+
+func (t *RawTask) appendLog(text string) {
+	entry := logEntry{Text: truncateText(text)}
 	t.update(func(u *taskUpdates) {
 		if len(u.Log) == maxBufferedLogLines {
 			u.Log = u.Log[1:]
 		}
 		u.Log = append(u.Log, entry)
+		t.logLineCount.Add(1)
 	})
 }
 
@@ -120,6 +134,12 @@ func (t *RawTask) takeUpdates() taskUpdates {
 		notify(t.updated)
 	}
 	return taken
+}
+
+func (t *RawTask) hasBufferedLog() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.pending.Log) > 0
 }
 
 func (u taskUpdates) isEmpty() bool {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -70,10 +71,10 @@ func newTransport(config Config) (*transport, error) {
 	return t, nil
 }
 
-// resolveNodes looks up all configured nodes in the background, so that a later failover doesn't depend on the name server.
-func (t *transport) resolveNodes() {
+// resolveNodes looks up nodes in the background, so that a later failover doesn't depend on the name server.
+func (t *transport) resolveNodes(addresses []string) {
 	if t.dialer != nil {
-		for _, address := range t.router.configured {
+		for _, address := range addresses {
 			t.dialer.resolveInBackground(address)
 		}
 	}
@@ -106,10 +107,11 @@ func (c *call) try(ctx context.Context, to route) tryResult {
 	ctx, cancel := context.WithTimeout(ctx, limit+c.longPoll+responseMargin)
 	defer cancel()
 	// A custom RoundTripper might not report its connections. Any of its errors can then hide an applied write.
-	var traced atomic.Bool
+	var traced, isShakingHands atomic.Bool
 	var connection atomic.Pointer[net.Conn]
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn: func(string) { traced.Store(true) },
+		GetConn:           func(string) { traced.Store(true) },
+		TLSHandshakeStart: func() { isShakingHands.Store(true) },
 		GotConn: func(info httptrace.GotConnInfo) {
 			c.connections.Add(1)
 			connection.Store(&info.Conn)
@@ -122,6 +124,10 @@ func (c *call) try(ctx context.Context, to route) tryResult {
 	}
 	c.setHeaders(request.Header, to, limit)
 	response, body, err := c.transport.exchange(request)
+	isSilent := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)
+	if err != nil && isSilent && isShakingHands.Load() && c.connections.Load() == 0 {
+		return tryResult{failure: slowNodeError(to.address), transient: true, timedOut: true}
+	}
 	if err != nil && traced.Load() && c.connections.Load() == 0 {
 		failure := newError(ErrUnreachable, "cannot connect to %s: %w; check RAFTQ_SERVER and RAFTQ_CA", to.address, err)
 		return tryResult{failure: failure, transient: true, timedOut: ctx.Err() != nil}
@@ -132,13 +138,23 @@ func (c *call) try(ctx context.Context, to route) tryResult {
 	}
 	if err != nil {
 		failure := newError(ErrTimeout, "cannot get a response from %s: %w", to.address, err)
+		if isSilent {
+			failure = slowNodeError(to.address)
+		}
 		return tryResult{failure: failure, transient: true, uncertain: true, timedOut: ctx.Err() != nil, peer: peer}
 	}
 	result := classifyResponse(response, body, to.address)
 	result.peer = peer
+	if !result.foreign {
+		c.transport.resolveNodes(c.transport.router.learn(response.Header.Get("Raftq-Members")))
+	}
 	// If a reused connection breaks, net/http silently resends a request that has an idempotency key.
 	result.uncertain = result.uncertain || c.connections.Load() > 1
 	return result
+}
+
+func slowNodeError(address string) *Error {
+	return newError(ErrTimeout, "cannot get a response in time: the node at %s accepted the connection but is slow", address)
 }
 
 func (c *call) setHeaders(header http.Header, to route, limit time.Duration) {

@@ -14,6 +14,10 @@ const (
 	defaultSlots       = 10
 	defaultGracePeriod = 5 * time.Second
 	defaultStopTimeout = 3 * time.Second
+
+	defaultPendingWorkTimeout = 30 * time.Second
+	defaultContactTimeout     = 30 * time.Second
+	defaultHistoryCacheBytes  = 64 << 20
 )
 
 // WorkerConfig configures a [Worker]. The zero value is usable.
@@ -30,6 +34,14 @@ type WorkerConfig struct {
 	StopTimeout time.Duration
 	// ID is the name that `raftq workers` shows. The default is the hostname, the process ID and a random suffix.
 	ID string
+	// ContactTimeout is how long the worker's requests can fail before it logs an error. The default is 30 seconds.
+	ContactTimeout time.Duration
+	// PendingWorkTimeout is how long a workflow that waits keeps its slot while its goroutines do other work outside steps.
+	// The default is 30 seconds.
+	PendingWorkTimeout time.Duration
+	// HistoryCacheBytes limits the memory for the steps of suspended workflows, which saves reading them again. The default
+	// is 64 MiB, and a negative value disables the cache.
+	HistoryCacheBytes int
 }
 
 // A HandlerFunc is a handler as [Middleware] sees it, regardless of the payload and result types.
@@ -56,6 +68,9 @@ func NewWorker(client *Client, config WorkerConfig) *Worker {
 	config.Slots = cmp.Or(config.Slots, defaultSlots)
 	config.GracePeriod = cmp.Or(config.GracePeriod, defaultGracePeriod)
 	config.StopTimeout = cmp.Or(config.StopTimeout, defaultStopTimeout)
+	config.ContactTimeout = cmp.Or(config.ContactTimeout, defaultContactTimeout)
+	config.PendingWorkTimeout = cmp.Or(config.PendingWorkTimeout, defaultPendingWorkTimeout)
+	config.HistoryCacheBytes = cmp.Or(config.HistoryCacheBytes, defaultHistoryCacheBytes)
 	config.ID = cmp.Or(config.ID, fmt.Sprintf("%s-%d-%s", hostname(), os.Getpid(), randomHex(3)))
 	return &Worker{client: client, config: config, handlers: map[string]HandlerFunc{}}
 }
@@ -122,7 +137,7 @@ func (w *Worker) startSession() (*session, error) {
 	}
 	handlers := make(map[string]HandlerFunc, len(w.handlers))
 	for kind, handler := range w.handlers {
-		handler = recoverPanics(handler)
+		handler = recoverPanics(labelGoroutines(handler))
 		for index := len(w.middleware) - 1; index >= 0; index-- {
 			handler = w.middleware[index](handler)
 		}

@@ -13,101 +13,135 @@ const cleanupPeriod = 5 * time.Second
 
 var errHandlerReturned = errors.New("raftq: cannot run a step after the handler has returned; wait for its goroutines")
 
+// A workflow is the state of one attempt's steps. The mutex of the current run guards it.
+type workflow struct {
+	attempt *attempt
+	// jobContext ends only with a cancellation, the time limit, a shutdown or the loss of the lease.
+	jobContext context.Context
+	// lease is a copy of the attempt's lease, because a record neither renews the lease nor waits for a renewal.
+	lease   *lease
+	history *history
+	// failures is the number of retries that the job has used since its last progress.
+	failures int
+	// finalRun is set until the handler has received a failure that the final run has caused.
+	finalRun *finalRun
+	// sentLogLines is the task's count of log lines at the latest record.
+	sentLogLines int64
+	// isPatient is set once a suspension has turned out to be premature.
+	isPatient bool
+}
+
 // A workflowRun is one call of a handler, with the state of its steps.
 //
 // A run ends once: when it suspends, when a step ends the attempt, or when the handler returns. From then on, the outcome is
-// fixed and no step starts, so it doesn't matter what the handler does with a step's error. A wait therefore blocks until
-// the other goroutines have stopped making progress, and only then returns ErrSuspended.
+// fixed and no step starts, so it doesn't matter what the handler does with a step's error.
+//
+// Every event changes the state under mu, and then calls unlock. That method starts whatever is due: a record
+// (step_record.go), the delivery of an outcome (step_sequencer.go), and a read of the history or the suspension
+// (suspension.go).
 type workflowRun struct {
-	attempt *attempt
-	// jobContext ends only with a cancellation, the time limit, a shutdown or the loss of the lease.
-	jobContext    context.Context
-	cancelHandler context.CancelCauseFunc
-	// lease is a copy of the attempt's lease, because a record neither renews the lease nor waits for a renewal.
-	lease *lease
-	// extraQuietTicks postpones the suspension for a goroutine that was too slow in the previous run.
-	extraQuietTicks int
-	ended           chan struct{}
-	changed         chan struct{}
+	*workflow
+	// label marks the goroutines that the handler starts outside steps.
+	label          string
+	handlerContext context.Context
+	cancelHandler  context.CancelCauseFunc
+	ended          chan struct{}
+	changed        chan struct{}
 
-	// Release mu with unlock, which acts on the new state.
 	mu        sync.Mutex
-	journal   *stepJournal
 	sequencer stepSequencer
-	names     map[string]bool
-	// executing has the name of the step whose function each goroutine is running.
-	executing map[goroutineID]string
-	// finished and newWaits are the steps that have yet to be sent.
-	finished, newWaits     []*stepCall
-	blockedWaits           int
-	isRecording, isTicking bool
-	failedSteps            []string
-	cleanupTimer           *time.Timer
+	isTicking bool
+	// steps has every step that the handler has called.
+	steps map[string]*step
+	// positions has the index of each stored outcome in the order of delivery.
+	positions map[string]int
+	// unreplayed has the steps of earlier runs that the handler has yet to pass.
+	unreplayed map[string]bool
+	// undecided has the calls that have started and have no stored outcome yet.
+	undecided map[*stepCall]bool
+	// functions has the name of the step whose function each goroutine is running.
+	functions    map[goroutineID]string
+	failedSteps  []string
+	compensates  bool
+	cleanupTimer *time.Timer
+	recordState
+	suspensionState
 
 	endCause error
-	endedAt  time.Time
 	outcome  leaseCall
-	// isAbandoned means that the handler has returned without waiting for its steps.
-	isAbandoned bool
-	// informed has the goroutines that have received endCause.
-	informed map[goroutineID]bool
-	// lateness is how long after the suspension another goroutine still called a step.
-	lateness time.Duration
+	// isDetached means that the attempt no longer waits for this run's steps, so they must not touch the workflow.
+	isDetached bool
 }
 
 // runWorkflow runs the handler and returns the attempt's outcome.
-//
-// If a goroutine reaches a step only after the suspension, that step could be the one that leads to the awaited signal.
-// Running it is unsafe, because the call could also be a reaction to ErrSuspended. Instead, the handler runs again with a
-// longer quiet period, for as long as that lets it reach more steps.
 func (a *attempt) runWorkflow(ctx context.Context, recordLease *lease) leaseCall {
-	journal, err := loadJournal(ctx, a.task, a.firstSteps)
+	h, err := a.loadHistory(ctx)
 	if err != nil {
 		return handlerOutcome(ctx, nil, fmt.Errorf("cannot read the job's steps: %w", err))
 	}
-	for reached, extraQuietTicks := 0, 0; ; {
-		r := &workflowRun{
-			attempt: a, jobContext: ctx, lease: recordLease, journal: journal, extraQuietTicks: extraQuietTicks,
-			sequencer: stepSequencer{replayed: make([]bool, journal.outcomes), isLive: journal.outcomes == 0},
-			ended:     make(chan struct{}), changed: make(chan struct{}, 1),
-			names: map[string]bool{}, executing: map[goroutineID]string{}, informed: map[goroutineID]bool{},
-		}
-		lateness := r.callHandler()
-		if lateness == 0 || len(r.names) <= reached {
-			return r.finalCall()
-		}
-		// The goroutines that the previous run left behind can still read its journal.
-		reached, journal = len(r.names), journal.clone()
-		extraQuietTicks += concurrentQuietTicks + int(2*lateness/tickInterval)
+	w := &workflow{attempt: a, jobContext: ctx, lease: recordLease, history: h, failures: a.task.Failures, finalRun: a.finalRun}
+	r := w.run()
+	if r.wasPremature {
+		// The late step could be the one that leads to the awaited signal. Running it in the old run would be unsafe,
+		// because the call could also be a reaction to ErrSuspended.
+		w.isPatient = true
+		r = w.run()
 	}
+	outcome := r.finalCall()
+	if outcome.Outcome != "success" && outcome.Retryable == nil {
+		a.session.histories.put(a.task.JobID, h)
+	}
+	return outcome
 }
 
-// callHandler returns the run's lateness, after the handler has returned and its steps have committed.
-func (r *workflowRun) callHandler() time.Duration {
-	ctx, cancel := context.WithCancelCause(context.WithValue(r.jobContext, workflowRunKey{}, r))
-	defer cancel(nil)
-	r.cancelHandler = cancel
+// run returns after the handler has returned and its steps have committed.
+func (w *workflow) run() *workflowRun {
+	r := w.newRun()
+	defer r.cancelHandler(nil)
 	outcomes := make(chan leaseCall, 1)
 	go func() {
 		r.sequencer.handler = currentGoroutine()
-		runHandler(ctx, r.attempt.session.handlers[r.attempt.task.Kind], r.attempt.task, outcomes)
+		runHandler(r.handlerContext, w.attempt.session.handlers[w.attempt.task.Kind], w.attempt.task, outcomes)
 	}()
 	outcome := <-outcomes
+	outcome.RaisedByHandler = w.attempt.hasStepOutcomes && outcome.Outcome == "failure" && outcome.FailReason != reasonTime
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.isAbandoned = r.endCause == nil
+	r.isDetached = r.endCause == nil
 	r.end(errHandlerReturned, outcome)
-	for r.isRecording || !r.isAbandoned && len(r.executing) > 0 {
+	if r.outcome.Outcome == "success" || r.outcome.Cause == releaseSnoozed || r.endCause == ErrSuspended {
+		r.releaseAbandonments()
+		r.startRecording()
+	}
+	for r.isRecording || !r.isDetached && r.isExecuting() {
 		r.mu.Unlock()
 		<-r.changed
 		r.mu.Lock()
 	}
-	r.isAbandoned = true
+	r.isDetached = true
 	if r.cleanupTimer != nil {
 		r.cleanupTimer.Stop()
 	}
-	return r.lateness
+	return r
+}
+
+func (w *workflow) newRun() *workflowRun {
+	r := &workflowRun{
+		workflow: w, label: newRunLabel(), ended: make(chan struct{}), changed: make(chan struct{}, 1),
+		steps: map[string]*step{}, positions: map[string]int{}, unreplayed: map[string]bool{},
+		undecided: map[*stepCall]bool{}, functions: map[goroutineID]string{}, recordState: recordState{reached: map[string]bool{}},
+	}
+	r.handlerContext, r.cancelHandler = context.WithCancelCause(context.WithValue(w.jobContext, workflowRunKey{}, r))
+	for position, stored := range w.history.outcomes() {
+		r.positions[stored.Name] = position
+	}
+	for name := range w.history.steps {
+		r.unreplayed[name] = true
+	}
+	r.sequencer = stepSequencer{replayed: make([]bool, len(r.positions)), isLive: len(r.positions) == 0}
+	w.attempt.task.isReplaying.Store(len(r.unreplayed) > 0)
+	return r
 }
 
 // finalCall completes the outcome. The waits that don't fit in a suspend call are recorded first.
@@ -118,14 +152,18 @@ func (r *workflowRun) finalCall() leaseCall {
 	if r.endCause != ErrSuspended {
 		return r.outcome
 	}
+	if r.suspensionNotice != "" {
+		r.attempt.task.appendLog(r.suspensionNotice)
+	}
 	waits, rest := splitSteps(r.newWaits)
 	for ; len(rest) > 0; waits, rest = splitSteps(rest) {
-		call := stepsCall("record", waits)
-		if err := r.send(call); err != nil {
-			return unrecordedStepsCall(call.Steps, err)
+		if err := r.send(r.stepsCall("record", waits)); err != nil {
+			return unrecordedStepsCall(waits, err)
 		}
 	}
-	return stepsCall("suspend", waits)
+	call := r.stepsCall("suspend", waits)
+	call.Resume = r.mustResume
+	return call
 }
 
 // fail ends the run as if the handler had returned err, and returns the error for the handler.
@@ -137,112 +175,94 @@ func (r *workflowRun) fail(err error) error {
 	return r.endCause
 }
 
-// hasRetriesLeft counts on the records that are under way, because they commit before the attempt's outcome.
-func (r *workflowRun) hasRetriesLeft() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	task := r.attempt.task
-	return task.Failures < task.Retries || task.Retries > 0 && (r.journal.hasRecorded || r.isRecording)
-}
-
-// record sends one call at a time, so that the journal has the order of the commits.
-func (r *workflowRun) record(steps []*stepCall) {
-	call := stepsCall("record", steps)
-	err := r.send(call)
+// update changes the state on behalf of a timer or another source of events.
+func (r *workflowRun) update(change func()) {
 	r.mu.Lock()
 	defer r.unlock()
-	r.isRecording = false
-	r.sequencer.noteActivity()
-	if err != nil {
-		r.end(fmt.Errorf("cannot record step %q: %w", steps[0].Name, err), unrecordedStepsCall(call.Steps, err))
-		return
-	}
-	for _, c := range steps {
-		if stored := r.journal.add(c.stepSpec); stored.hasOutcome() {
-			c.stored = stored
-			r.sequencer.add(c)
-		}
-	}
-}
-
-func (r *workflowRun) send(call leaseCall) error {
-	err := r.lease.send(r.attempt.session.reporting, r.lease.newItem(call))
-	if err == ErrLeaseLost {
-		r.attempt.signal(err)
-	}
-	r.attempt.requestStop(r.lease.stop)
-	return err
-}
-
-func (r *workflowRun) tick() {
-	r.mu.Lock()
-	defer r.unlock()
-	r.isTicking = false
-	r.sequencer.tick()
+	change()
 }
 
 // The remaining methods require the mutex.
 
 func (r *workflowRun) unlock() {
 	defer r.mu.Unlock()
+	if r.endCause == nil {
+		r.dispatch()
+		r.considerSuspension()
+	}
 	r.startRecording()
 	if r.endCause == nil {
-		r.advance()
-	}
-	if r.endCause != nil && !r.isAbandoned && len(r.executing) == 0 && r.cleanupTimer == nil {
+		r.startFollowing()
+	} else if !r.isDetached && !r.isExecuting() && r.cleanupTimer == nil {
 		// A handler that drops the error might be waiting for a result that will never come.
 		r.cleanupTimer = time.AfterFunc(cleanupPeriod, func() { r.cancelHandler(r.endCause) })
 	}
 	notify(r.changed)
 }
 
-// startRecording keeps new waits for the suspend call, unless they would have to wait for a running step.
-func (r *workflowRun) startRecording() {
-	var steps []*stepCall
-	switch {
-	case r.isRecording:
-		return
-	case len(r.finished) > 0:
-		steps, r.finished = splitSteps(r.finished)
-	case len(r.newWaits) > 0 && len(r.executing) > 0 && r.endCause == nil:
-		steps, r.newWaits = splitSteps(r.newWaits)
-	default:
-		return
-	}
-	r.isRecording = true
-	go r.record(steps)
-}
-
-func (r *workflowRun) advance() {
+func (r *workflowRun) dispatch() {
 	s := &r.sequencer
 	s.dispatch()
-	isBlocked := r.blockedWaits > 0 && len(r.executing) == 0 && !r.isRecording && s.isIdle()
-	if isBlocked && s.quietTicks >= s.quietPeriod()+r.extraQuietTicks {
-		r.end(ErrSuspended, leaseCall{})
-	} else if !r.isTicking && (isBlocked || len(s.queue) > 0 || s.handoffTicks > 0) {
+	if !r.isTicking && (len(s.queue) > 0 || s.handoffTicks > 0) {
 		r.isTicking = true
-		time.AfterFunc(tickInterval, r.tick)
+		time.AfterFunc(tickInterval, func() {
+			r.update(func() {
+				r.isTicking = false
+				s.tick()
+			})
+		})
+	}
+}
+
+// apply adds changes to the history, and queues the new outcomes for the calls that wait for them.
+func (r *workflowRun) apply(changes historyChanges) {
+	for _, stored := range changes.steps {
+		if previous := r.history.steps[stored.Name]; previous != nil && previous.Status == stored.Status {
+			continue
+		}
+		if stored.Type != stepRun && r.attempt.hasStepOutcomes {
+			r.attempt.limit.restart()
+		}
+		r.noteActivity()
+	}
+	r.history.apply(changes)
+	for _, stored := range changes.steps {
+		if _, hasPosition := r.positions[stored.Name]; !hasPosition && r.history.steps[stored.Name].hasOutcome() {
+			r.positions[stored.Name] = len(r.positions)
+		}
+	}
+	for _, stored := range changes.steps {
+		if s := r.steps[stored.Name]; s != nil && r.undecided[s.call] && r.endCause == nil {
+			s.call.decide()
+		}
+	}
+}
+
+func (r *workflowRun) markReplayed(name string) {
+	if delete(r.unreplayed, name); len(r.unreplayed) == 0 {
+		r.attempt.task.isReplaying.Store(false)
 	}
 }
 
 func (r *workflowRun) end(cause error, outcome leaseCall) {
 	if r.endCause == nil {
-		r.endCause, r.outcome, r.endedAt = cause, outcome, time.Now()
+		r.endCause, r.outcome = cause, outcome
 		close(r.ended)
+		r.stopWatching()
 	}
 }
 
 // hasEnded first ends the run if the job has to stop.
 func (r *workflowRun) hasEnded() bool {
-	if cause := context.Cause(r.jobContext); cause != nil && r.endCause == nil {
+	cause := context.Cause(r.jobContext)
+	switch {
+	case cause == nil, r.endCause != nil:
+	case cause == ErrWorkerStopped && r.attempt.hasStepOutcomes && len(r.undecided) > 0 && len(r.running) == 0:
+		// No step is interrupted, so even a job that runs at most once can continue elsewhere.
+		r.mustResume = true
+		r.end(ErrSuspended, leaseCall{})
+	default:
 		r.end(cause, handlerOutcome(r.jobContext, nil, cause))
 	}
 	return r.endCause != nil
-}
-
-func (r *workflowRun) noteLateCall(c *stepCall) {
-	isOpenWait := c.stored != nil && !c.stored.hasOutcome()
-	if r.endCause == ErrSuspended && !r.informed[c.goroutine] && !isOpenWait {
-		r.lateness = max(time.Since(r.endedAt), tickInterval)
-	}
 }

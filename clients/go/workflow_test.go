@@ -198,6 +198,7 @@ func TestWorkflow_Misuse_FailsPermanentlyEvenIfIgnored(t *testing.T) {
 			"type changed": func(ctx context.Context, attempt int) {
 				if attempt == 1 {
 					_ = raftq.Sleep(ctx, "a", 0)
+					_, _ = raftq.Step(ctx, "replay", func(context.Context) (any, error) { return nil, raftq.Snooze(0) })
 				}
 				_ = waitFor(ctx, "a")
 			},
@@ -223,12 +224,12 @@ func TestWorkflow_Misuse_FailsPermanentlyEvenIfIgnored(t *testing.T) {
 	})
 }
 
-func TestStep_SnoozeShutdownOrTimeLimit_IsNotRecorded(t *testing.T) {
+func TestStep_SnoozeShutdownOrTimeLimit_EndsTheAttempt(t *testing.T) {
 	onEachCluster(t, func(e environment) {
 		started := make(chan struct{}, 1)
 		var isRepaired atomic.Bool
 		handler := func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-			result, _ := raftq.Step(ctx, "work", func(ctx context.Context) (string, error) {
+			result, err := raftq.Step(ctx, "work", func(ctx context.Context) (string, error) {
 				if task.Attempt == 1 {
 					return "", raftq.Snooze(0)
 				} else if isRepaired.Load() {
@@ -238,6 +239,9 @@ func TestStep_SnoozeShutdownOrTimeLimit_IsNotRecorded(t *testing.T) {
 				<-ctx.Done()
 				return "", errors.New("broken pipe")
 			})
+			if errors.As(err, new(*raftq.StepError)) {
+				return "", err // This is the final run.
+			}
 			return result, nil
 		}
 		stop := e.workOnFlows(handler)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"log/slog"
 	"os"
 	"os/signal"
 	"strconv"
@@ -23,15 +24,18 @@ type object = map[string]any
 type request struct {
 	ID                          int64
 	Op, Key, Token, Queue, Name string
-	Cron, Group                 string
+	Cron, Group, Unique         string
+	FromStep                    string `json:"from_step"`
 	Value                       json.RawMessage
 	// Job is a spec or a job ID, depending on Op.
-	Job          json.RawMessage
-	Jobs         []jobSpec
-	Atomic, Once bool
-	Slots        int
-	TimeoutMs    int64 `json:"timeout_ms"`
-	GraceMs      int64 `json:"grace_ms"`
+	Job           json.RawMessage
+	Jobs          []jobSpec
+	Atomic, Once  bool
+	Slots         int
+	TimeoutMs     int64 `json:"timeout_ms"`
+	GraceMs       int64 `json:"grace_ms"`
+	PendingWorkMs int64 `json:"pending_work_ms"`
+	ContactMs     int64 `json:"contact_ms"`
 }
 
 type driver struct {
@@ -45,7 +49,7 @@ var outputMutex sync.Mutex
 
 func main() {
 	timeoutMs, _ := strconv.ParseInt(os.Getenv("CONFORMANCE_TIMEOUT_MS"), 10, 64) // 0 selects the default.
-	d := &driver{config: raftq.Config{Timeout: millis(timeoutMs)}}
+	d := &driver{config: raftq.Config{Timeout: millis(timeoutMs), Logger: slog.New(contactEvents{slog.Default().Handler()})}}
 	var err error
 	if d.client, err = raftq.NewClient(d.config); err != nil {
 		log.Fatal(err)
@@ -111,6 +115,10 @@ func (d *driver) execute(ctx context.Context, r request) (object, error) {
 		return object{}, d.client.Cancel(ctx, id)
 	case "signal":
 		return object{}, d.client.SendSignal(ctx, id, raftq.Signal{Name: r.Name, Value: r.Value, Key: r.Key})
+	case "signal_unique":
+		return d.signalUnique(ctx, r, job)
+	case "retry":
+		return object{}, d.client.RetryFrom(ctx, id, r.FromStep)
 	case "group_results":
 		return d.groupResults(ctx, r.Group)
 	case "simulate":
@@ -147,6 +155,16 @@ func (d *driver) submitBatch(ctx context.Context, r request) (object, error) {
 		described = append(described, describeResult(result))
 	}
 	return object{"results": described}, err
+}
+
+func (d *driver) signalUnique(ctx context.Context, r request, job jobSpec) (object, error) {
+	var fallback *raftq.Spec
+	if r.Job != nil {
+		spec := job.toSpec()
+		fallback = &spec
+	}
+	result, err := d.client.SignalUnique(ctx, r.Unique, raftq.Signal{Name: r.Name, Value: r.Value}, fallback)
+	return object{"job": result.ID, "created": !result.Existed}, err
 }
 
 func (d *driver) groupResults(ctx context.Context, group string) (object, error) {

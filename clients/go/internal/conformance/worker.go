@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log"
 	"os"
 	"time"
@@ -18,6 +19,8 @@ const (
 
 type handlerArgs struct {
 	Message, Path, Log string
+	Cause              string
+	Members            []string
 	Permanent          bool
 	Times              *int
 	Progress           any
@@ -31,6 +34,7 @@ var echo = raftq.NewKind[any, any]("echo")
 func (d *driver) work(r request) {
 	worker := raftq.NewWorker(d.client, raftq.WorkerConfig{
 		Queues: []string{r.Queue}, Slots: r.Slots, GracePeriod: cmp.Or(millis(r.GraceMs), -1),
+		PendingWorkTimeout: millis(r.PendingWorkMs), ContactTimeout: millis(r.ContactMs),
 	})
 	worker.Use(emitEvents)
 	addHandlers(worker)
@@ -46,6 +50,7 @@ func (d *driver) work(r request) {
 func addHandlers(worker *raftq.Worker) {
 	echo.Handle(worker, func(_ context.Context, t *raftq.Task[any]) (any, error) { return t.Args, nil })
 	raftq.NewKind[[]instruction, []any]("workflow").Handle(worker, workflow)
+	raftq.NewKind[[]instruction, []any]("compensating_workflow").Handle(worker, compensatingWorkflow)
 	handlers := map[string]func(context.Context, *task) (raftq.NoResult, error){
 		"fail": fail, "crash": crash, "exit": exit, "snooze": snooze, "hold": hold, "report": report, "block": block,
 	}
@@ -63,6 +68,16 @@ func emitEvents(next raftq.HandlerFunc) raftq.HandlerFunc {
 }
 
 func fail(_ context.Context, t *task) (raftq.NoResult, error) {
+	var members []error
+	for _, message := range t.Args.Members {
+		members = append(members, errors.New(message))
+	}
+	switch {
+	case len(members) > 0:
+		return nil, fmt.Errorf("%s: %w", t.Args.Message, errors.Join(members...))
+	case t.Args.Cause != "":
+		return nil, fmt.Errorf("%s: %w", t.Args.Message, errors.New(t.Args.Cause))
+	}
 	return nil, newFailure(t.Args.Message, t.Args.Permanent)
 }
 
@@ -92,15 +107,22 @@ func hold(ctx context.Context, t *task) (raftq.NoResult, error) {
 		raftq.ErrJobCanceled: "canceled", raftq.ErrJobTimedOut: "timeout", raftq.ErrLeaseLost: "lost",
 		raftq.ErrWorkerStopped: "shutdown",
 	}
-	for !exists(t.Args.Path) {
+	err := awaitFile(ctx, t.Args.Path)
+	if err != nil {
+		emit(object{"event": "interrupted", "job": t.JobID, "cause": causes[context.Cause(ctx)]})
+	}
+	return nil, err
+}
+
+func awaitFile(ctx context.Context, path string) error {
+	for !exists(path) {
 		select {
 		case <-time.After(filePollInterval):
 		case <-ctx.Done():
-			emit(object{"event": "interrupted", "job": t.JobID, "cause": causes[context.Cause(ctx)]})
-			return nil, ctx.Err()
+			return ctx.Err()
 		}
 	}
-	return nil, nil
+	return nil
 }
 
 func report(ctx context.Context, t *task) (raftq.NoResult, error) {

@@ -5,27 +5,43 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
+	"sync"
 
 	"raftq.invalid/raftq"
 )
 
 // An instruction is one element of the workflow handler's payload.
 type instruction struct {
-	Run, All, Sleep, Wait            string
-	Inputs                           bool
-	Fail, Unless, Signal, Compensate string
-	Result                           json.RawMessage
-	Jobs                             []jobSpec
-	Ms                               int64
-	TimeoutMs                        int64 `json:"timeout_ms"`
-	Catch, Swallow                   bool
+	Run, All, Sleep, Wait, Pause, Log string
+	Inputs                            bool
+	Race                              []instruction
+	Parallel                          [][]instruction
+
+	Fail, Unless, Hold, Reason string
+	Signal, Compensate         string
+	Result, Data               json.RawMessage
+	Jobs                       []jobSpec
+	Ms                         int64
+	TimeoutMs                  int64 `json:"timeout_ms"`
+	Retries                    *int
+	Catch, Swallow             bool
 }
 
 type workflowTask = raftq.Task[[]instruction]
 
-func workflow(ctx context.Context, t *workflowTask) ([]any, error) {
+func workflow(ctx context.Context, t *workflowTask) ([]any, error) { return follow(ctx, t, t.Args) }
+
+func compensatingWorkflow(ctx context.Context, t *workflowTask) ([]any, error) {
+	if err := raftq.CompensateOnCancel(ctx); err != nil {
+		return nil, err
+	}
+	return workflow(ctx, t)
+}
+
+func follow(ctx context.Context, t *workflowTask, instructions []instruction) ([]any, error) {
 	results := []any{}
-	for _, i := range t.Args {
+	for _, i := range instructions {
 		result, err := i.handleErrors(ctx, t)
 		if err != nil {
 			return nil, err
@@ -38,8 +54,14 @@ func workflow(ctx context.Context, t *workflowTask) ([]any, error) {
 func (i instruction) handleErrors(ctx context.Context, t *workflowTask) (any, error) {
 	result, err := i.execute(ctx, t)
 	var failure *raftq.StepError
+	if errors.As(err, &failure) && (i.Catch || i.Compensate != "") {
+		emit(object{
+			"event": "caught", "job": t.JobID, "name": failure.Step,
+			"error": failure.Message, "error_type": failure.Type, "reason": failure.Reason, "data": failure.Data,
+		})
+	}
 	switch {
-	case errors.As(err, &failure) && i.Catch:
+	case failure != nil && i.Catch:
 		children := []raftq.Status{}
 		for _, child := range failure.Children {
 			children = append(children, child.Status)
@@ -58,17 +80,22 @@ func (i instruction) handleErrors(ctx context.Context, t *workflowTask) (any, er
 func (i instruction) execute(ctx context.Context, t *workflowTask) (any, error) {
 	switch {
 	case i.Run != "":
-		return raftq.Step(ctx, i.Run, func(context.Context) (any, error) { return i.runCode(t) })
+		return raftq.Step(ctx, i.Run, i.code(t), i.stepOptions()...)
 	case i.All != "":
-		var children []raftq.Child[any]
-		for _, job := range i.Jobs {
-			children = append(children, raftq.Child[any]{Spec: job.toSpec()})
-		}
-		return raftq.All(ctx, i.All, children...)
+		return raftq.All(ctx, i.All, i.children()...)
 	case i.Sleep != "":
 		return nil, raftq.Sleep(ctx, i.Sleep, millis(i.Ms))
 	case i.Wait != "":
-		return raftq.WaitFor[any](ctx, i.Wait, raftq.WaitOptions{Signal: i.Signal, Timeout: millis(i.TimeoutMs)})
+		return raftq.WaitFor[any](ctx, i.Wait, i.waitOptions())
+	case i.Race != nil:
+		return race(ctx, t, i.Race)
+	case i.Parallel != nil:
+		return followInParallel(ctx, t, i.Parallel)
+	case i.Pause != "":
+		return nil, awaitFile(ctx, i.Pause)
+	case i.Log != "":
+		t.Logf("%s", i.Log)
+		return nil, t.SetProgress(i.Log)
 	case i.Inputs:
 		inputs, err := t.Inputs(ctx)
 		if err != nil {
@@ -79,13 +106,95 @@ func (i instruction) execute(ctx context.Context, t *workflowTask) (any, error) 
 	return nil, raftq.Permanent(fmt.Errorf("unknown instruction %+v", i))
 }
 
-func (i instruction) runCode(t *workflowTask) (any, error) {
-	emit(object{"event": "step", "job": t.JobID, "name": i.Run, "lease": t.Lease})
-	if i.Fail != "" && !exists(i.Unless) {
-		return nil, newFailure("the step failed", i.Fail == "permanent")
+func race(ctx context.Context, t *workflowTask, instructions []instruction) (any, error) {
+	var value any
+	var childResults []any
+	var cases []raftq.Case
+	for _, i := range instructions {
+		switch {
+		case i.Run != "":
+			cases = append(cases, raftq.StepCase(i.Run, i.code(t), &value, i.stepOptions()...))
+		case i.All != "":
+			cases = append(cases, raftq.AllCase(i.All, i.children(), &childResults))
+		case i.Sleep != "":
+			cases = append(cases, raftq.SleepCase(i.Sleep, millis(i.Ms)))
+		default:
+			cases = append(cases, raftq.WaitCase(i.Wait, i.waitOptions(), &value))
+		}
 	}
-	if i.Result == nil {
-		return t.Lease, nil
+	winner, err := raftq.Race(ctx, cases...)
+	if childResults != nil {
+		value = childResults
 	}
-	return i.Result, nil
+	return object{"winner": winner, "value": value}, err
+}
+
+// followInParallel behaves like an errgroup.
+func followInParallel(ctx context.Context, t *workflowTask, branches [][]instruction) (any, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	results := make([][]any, len(branches))
+	var group sync.WaitGroup
+	for index, branch := range branches {
+		group.Add(1)
+		go func() {
+			defer group.Done()
+			var err error
+			if results[index], err = follow(ctx, t, branch); err != nil {
+				cancel(err)
+			}
+		}()
+	}
+	group.Wait()
+	return results, context.Cause(ctx)
+}
+
+func (i instruction) stepOptions() []raftq.StepOption {
+	options := []raftq.StepOption{raftq.StepTimeLimit(millis(i.TimeoutMs))}
+	if i.Retries != nil {
+		options = append(options, raftq.StepRetries(*i.Retries))
+	}
+	return options
+}
+
+func (i instruction) waitOptions() raftq.WaitOptions {
+	return raftq.WaitOptions{Signal: i.Signal, Timeout: millis(i.TimeoutMs)}
+}
+
+func (i instruction) children() []raftq.Child[any] {
+	var children []raftq.Child[any]
+	for _, job := range i.Jobs {
+		children = append(children, raftq.Child[any]{Spec: job.toSpec()})
+	}
+	return children
+}
+
+func (i instruction) code(t *workflowTask) func(context.Context) (any, error) {
+	return func(ctx context.Context) (any, error) {
+		emit(object{"event": "step", "job": t.JobID, "name": i.Run, "lease": t.Lease})
+		if i.Hold != "" {
+			if err := awaitFile(ctx, i.Hold); err != nil {
+				emit(object{"event": "step_interrupted", "job": t.JobID, "name": i.Run})
+				return nil, err
+			}
+		}
+		if i.Fail != "" && !exists(i.Unless) {
+			return nil, i.failure()
+		}
+		if i.Result == nil {
+			return t.Lease, nil
+		}
+		return i.Result, nil
+	}
+}
+
+func (i instruction) failure() error {
+	if i.Fail == "exit" {
+		os.Exit(exitHandlerStatus)
+	}
+	err := newFailure("the step failed", i.Fail == "permanent")
+	if i.Reason != "" {
+		return raftq.WithReason(err, i.Reason, i.Data)
+	}
+	return err
 }

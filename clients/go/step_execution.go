@@ -1,0 +1,259 @@
+package raftq
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"runtime/pprof"
+	"time"
+)
+
+// announcementDelay is how long a step runs before the cluster hears of it, so that a short step costs only one commit.
+const announcementDelay = 500 * time.Millisecond
+
+var errGoexit error = &PanicError{Value: "a step called runtime.Goexit"}
+
+// A stepPhase tells how far a step of this run has come. A wait stays in phaseIdle until its call ends.
+type stepPhase int
+
+const (
+	phaseIdle       stepPhase = iota
+	phaseAnnouncing           // A record has to commit before the function can start.
+	phaseReady
+	phaseExecuting
+	phaseFinished // The outcome is on its way to the cluster.
+	phaseClosed   // The call has ended, so a late result is discarded.
+)
+
+// A step is one step that the handler has called. The run's mutex guards the fields after call.
+type step struct {
+	stepSpec
+	stepOptions
+	function func(context.Context) (any, error)
+	children []Spec
+	call     *stepCall
+
+	phase     stepPhase
+	startedAt time.Time
+	timers    []*time.Timer
+	// cancel ends the context of a function that has its own goroutine.
+	cancel             context.CancelCauseFunc
+	result             stepResult
+	isAnnounced        bool
+	isFailedByFinalRun bool
+}
+
+// A stepVerdict tells what to do with the result of a function.
+type stepVerdict int
+
+const (
+	verdictRecord stepVerdict = iota
+	verdictRetry              // End the attempt if retries are left, and otherwise record the error.
+	verdictEndAttempt
+	verdictDiscard
+)
+
+type stepResult struct {
+	verdict stepVerdict
+	spec    stepSpec
+	// err is for the handler, and attemptOutcome for the cluster, if the step ends the attempt.
+	err            error
+	attemptOutcome leaseCall
+}
+
+func (s *step) isEmptyList() bool { return s.Type == stepChildren && len(s.children) == 0 }
+
+// outcomeSpec returns the fields that every outcome of the step has.
+func (s *step) outcomeSpec() stepSpec {
+	spec := stepSpec{Name: s.Name, Type: s.Type, Children: len(s.children)}
+	if s.Type == stepRun && !s.startedAt.IsZero() {
+		spec.WallMs = time.Since(s.startedAt).Milliseconds()
+	}
+	return spec
+}
+
+// execute runs the function and hands its result to the run, whatever the application's code does.
+func (s *step) execute(ctx context.Context) {
+	r, goroutine := s.call.run, currentGoroutine()
+	r.update(func() { r.functions[goroutine] = s.Name })
+	var result *stepResult
+	defer func() {
+		if value := recover(); value != nil {
+			result = s.endAttempt(&PanicError{Value: value, Stack: debug.Stack()})
+		} else if result == nil {
+			result = s.endAttempt(errGoexit)
+		}
+		r.update(func() {
+			delete(r.functions, goroutine)
+			s.finish(*result)
+		})
+	}()
+	pprof.Do(context.WithValue(ctx, enclosingStepKey{}, s.Name), pprof.Labels(runLabelKey, stepLabel), func(ctx context.Context) {
+		value, err := recoverPanics(func(ctx context.Context, _ *RawTask) (any, error) { return s.function(ctx) })(ctx, nil)
+		result = s.judge(ctx, value, err)
+	})
+}
+
+func (s *step) judge(ctx context.Context, value any, err error) *stepResult {
+	jobContext := s.call.run.jobContext
+	switch {
+	case s.timeLimit > 0 && time.Since(s.startedAt) >= s.timeLimit:
+		return s.timedOut()
+	case err == nil:
+		spec := s.outcomeSpec()
+		if spec.Result, err = encodeUpdate("step result", value, maxStepResultBytes); err != nil {
+			return s.endAttempt(Permanent(fmt.Errorf("cannot record its result: %w", err)))
+		}
+		return &stepResult{verdict: verdictRecord, spec: spec}
+	case hasTimedOut(jobContext) || jobContext.Err() != nil || errors.As(err, new(*SnoozeError)):
+		return s.endAttempt(err)
+	case ctx.Err() == context.Canceled:
+		// The handler no longer wants the step, for example because another goroutine of its group has failed.
+		return &stepResult{verdict: verdictDiscard}
+	}
+	result := s.endAttempt(err)
+	if result.spec, err = s.failureSpec(err); err != nil {
+		return s.endAttempt(Permanent(fmt.Errorf("cannot record its error: %w", err)))
+	}
+	result.verdict = verdictRetry
+	if errors.As(result.err, new(*PermanentError)) {
+		result.verdict = verdictRecord
+	}
+	return result
+}
+
+func (s *step) endAttempt(err error) *stepResult {
+	err = fmt.Errorf("step %q: %w", s.Name, err)
+	return &stepResult{verdict: verdictEndAttempt, err: err, attemptOutcome: handlerOutcome(s.call.run.jobContext, nil, err)}
+}
+
+func (s *step) timedOut() *stepResult {
+	err := fmt.Errorf("step %q: %w", s.Name, ErrStepTimedOut)
+	text := fmt.Sprintf("the step exceeded its time limit of %s", s.timeLimit)
+	spec := s.outcomeSpec()
+	spec.Error, spec.Reason = &text, reasonTime
+	return &stepResult{verdict: verdictRetry, spec: spec, err: err, attemptOutcome: failureCall(reasonTime, err)}
+}
+
+func (s *step) failureSpec(err error) (stepSpec, error) {
+	spec := s.outcomeSpec()
+	if !s.call.run.attempt.hasStepOutcomes {
+		return legacyFailure(spec, err), nil
+	}
+	text := summarize(err)
+	spec.Error, spec.ErrorType, spec.Reason = &text, errorType(err), "error"
+	var detailed *detailedError
+	if errors.As(err, new(*PanicError)) {
+		spec.Reason = "panic"
+	} else if errors.As(err, &detailed) {
+		return detailed.addTo(spec)
+	}
+	return spec, nil
+}
+
+// The remaining methods require the run's mutex.
+
+// begin queues whatever the cluster has to hear before the step can have an outcome.
+func (s *step) begin() {
+	r := s.call.run
+	stored := r.history.steps[s.Name]
+	switch {
+	case stored.hasOutcome():
+	case r.finalRun != nil:
+		spec := s.outcomeSpec()
+		text := cmp.Or(r.finalRun.Error, r.finalRun.Reason)
+		spec.Error, spec.Reason = &text, r.finalRun.Reason
+		s.phase, s.isFailedByFinalRun = phaseFinished, true
+		r.finished = append(r.finished, spec)
+	case s.Type == stepRun:
+		r.running = append(r.running, s)
+		s.phase = phaseReady
+		// Without any step, the cluster would not know that a crash of this job calls for a final run.
+		revealsWorkflow := len(r.history.steps) == 0 && (r.attempt.isLastAttempt || r.compensates)
+		if s.retries != nil || revealsWorkflow || r.dueAbandonments > 0 {
+			s.phase, r.needsAnnouncement = phaseAnnouncing, true
+		}
+	case stored == nil:
+		r.newWaits = append(r.newWaits, s.stepSpec)
+	}
+}
+
+// launch runs the function in the caller's goroutine, unless the call has to be able to return without the function.
+func (s *step) launch() {
+	c, r := s.call, s.call.run
+	s.phase, s.startedAt = phaseExecuting, time.Now()
+	if r.attempt.hasStepOutcomes && !s.isAnnounced {
+		s.after(announcementDelay, func() { r.needsAnnouncement = true })
+	}
+	if len(c.steps) == 1 && s.timeLimit == 0 {
+		c.withoutLock(func() { s.execute(c.ctx) })
+		return
+	}
+	ctx, cancel := context.WithCancelCause(c.ctx)
+	s.cancel = cancel
+	if s.timeLimit > 0 {
+		var release context.CancelFunc
+		ctx, release = context.WithDeadlineCause(ctx, s.startedAt.Add(s.timeLimit), ErrStepTimedOut)
+		s.cancel = func(cause error) {
+			cancel(cause)
+			release()
+		}
+		s.after(s.timeLimit, func() { s.finish(*s.timedOut()) })
+	}
+	go s.execute(ctx)
+}
+
+// after makes a change if the function is still running after the delay.
+func (s *step) after(delay time.Duration, change func()) {
+	s.timers = append(s.timers, time.AfterFunc(delay, func() {
+		s.call.run.update(func() {
+			if s.phase == phaseExecuting {
+				change()
+			}
+		})
+	}))
+}
+
+func (s *step) finish(result stepResult) {
+	r := s.call.run
+	if s.phase != phaseExecuting || r.isDetached {
+		return
+	}
+	s.stopTimers()
+	s.phase, s.result = phaseFinished, result
+	switch result.verdict {
+	case verdictRecord:
+		r.finished = append(r.finished, result.spec)
+	case verdictRetry:
+		r.failing = append(r.failing, s)
+	case verdictEndAttempt:
+		r.end(result.err, result.attemptOutcome)
+	case verdictDiscard:
+		s.phase = phaseIdle
+	}
+	r.noteActivity()
+	notify(s.call.wake)
+}
+
+// close signals the function, if it is still running.
+func (s *step) close() {
+	if s.cancel != nil {
+		cause := context.Canceled
+		if s.timeLimit > 0 && time.Since(s.startedAt) >= s.timeLimit {
+			cause = ErrStepTimedOut
+		}
+		s.cancel(cause)
+	}
+	s.stopTimers()
+	s.phase = phaseClosed
+	s.call.run.removeRunning(s)
+}
+
+func (s *step) stopTimers() {
+	for _, timer := range s.timers {
+		timer.Stop()
+	}
+	s.timers = nil
+}
