@@ -117,7 +117,7 @@ export class Attempt implements ActiveJob {
   }
 
   get signal(): AbortSignal {
-    return this.#run?.currentAction?.signal ?? this.#jobSignal;
+    return this.#run?.currentAction?.signalWithin(this.#jobSignal) ?? this.#jobSignal;
   }
 
   get isReplaying(): boolean {

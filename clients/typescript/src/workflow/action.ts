@@ -1,6 +1,7 @@
 /** The code of a `run` step, with its own signal and time limit. */
 
 import { AsyncResource } from "node:async_hooks";
+import { onAbort } from "../signals.js";
 import { clearTimeout, monotonicNow, setTimeout } from "../timers.js";
 import { MAX_TIMER_MS } from "../validate.js";
 import type { StepOptions } from "../worker/handler.js";
@@ -45,9 +46,13 @@ export class StepAction {
     return this.#abortReason;
   }
 
-  get signal(): AbortSignal {
-    this.#controller ??= new AbortController();
-    if (this.#abortReason) this.#controller.abort(this.#abortReason);
+  /** Returns the step's signal. It keeps following `jobSignal` after the step, which might have left work behind. */
+  signalWithin(jobSignal: AbortSignal): AbortSignal {
+    if (!this.#controller) {
+      this.#controller = new AbortController();
+      if (this.#abortReason) this.#controller.abort(this.#abortReason);
+      onAbort(jobSignal, () => this.abort(jobSignal.reason as Error));
+    }
     return this.#controller.signal;
   }
 
