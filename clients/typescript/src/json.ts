@@ -14,6 +14,9 @@ const MARKED_NUMBER = new RegExp(`"${MARKER}([^"]+)"`, "g");
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 /** Every unsafe integer has at least 16 digits. */
 const LONG_DIGIT_RUN = /\d{16}/;
+const MAX_NESTING = 100;
+/** `JSON.stringify` escapes only the surrogates that have no partner. */
+const ESCAPE = /\\(?:(ud[89a-f])|.)/g;
 const INTEGER = /^-?\d+$/;
 
 /** Encodes `value`, and throws an `invalid` error that names `field` if JSON would lose data. */
@@ -24,6 +27,19 @@ export function encodeJson(value: unknown, field: string): string {
     return text.includes(MARKER) ? text.replace(MARKED_NUMBER, "$1") : text;
   } catch (error) {
     throw invalid(field, `${messageOf(error)}; use plain objects, arrays, strings and finite numbers`, error);
+  }
+}
+
+/** Throws for encoded JSON that the cluster would reject, where that rejection could not reach the caller. */
+export function checkStorable(json: string, field: string): void {
+  for (const [, surrogate] of json.matchAll(ESCAPE)) {
+    if (surrogate) throw invalid(field, "a string has half of a surrogate pair; split text between characters");
+  }
+  let depth = 0;
+  for (const character of json.replace(STRING_OR_NUMBER, "")) {
+    if (character === "]" || character === "}") depth -= 1;
+    if (character === "[" || character === "{") depth += 1;
+    if (depth > MAX_NESTING) throw invalid(field, `arrays and objects can be nested at most ${MAX_NESTING} deep`);
   }
 }
 

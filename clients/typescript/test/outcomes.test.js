@@ -199,6 +199,8 @@ describe("steps", { concurrency: 4 }, () => {
         assert.equal(job.attempt, 2);
       });
       assert.throws(() => job.emit("x".repeat(70_000)), { code: "too_large" });
+      assert.throws(() => job.emit("😀".slice(0, 1)), { code: "invalid" });
+      assert.throws(() => job.emit(JSON.parse("[".repeat(101) + "]".repeat(101))), { code: "invalid" });
     };
     const { raftq, flow } = start(t, handler, { retries: 1 });
     const job = await raftq.submit(flow);

@@ -4,7 +4,7 @@ import { format } from "node:util";
 import type { Api } from "../api.js";
 import { type JobDefinition, parsePayload } from "../definition.js";
 import { hasCode, needsUpgradeError, RaftqError } from "../errors.js";
-import { encodeJson } from "../json.js";
+import { checkStorable, encodeJson } from "../json.js";
 import { runMiddleware } from "../middleware.js";
 import { runningJob } from "../running-job.js";
 import { withQuery } from "../request.js";
@@ -143,6 +143,7 @@ export class Attempt implements ActiveJob {
   readonly emit = (value: unknown): void => {
     if (!this.#capabilities.streams) throw needsUpgradeError("emit a value");
     const valueJson = encodeWithinLimit("value", value);
+    checkStorable(valueJson, "value");
     const action = this.#run?.currentAction;
     // A step that has timed out or lost a race must not mix its values with those of its successor.
     if (this.isReplaying || (action?.abortReason && !action.isRunning)) return;
