@@ -58,7 +58,7 @@ pub enum Command {
     /// Show the details of jobs
     #[command(
         alias = "info",
-        after_help = "Examples:\n  raftq show 17\n  raftq show 17 --output\n  raftq show 17-19 --json"
+        after_help = "Examples:\n  raftq show 17\n  raftq show 17 --output\n  raftq show 17 --steps\n  raftq show 17-19 --json"
     )]
     Show(show::ShowArgs),
     /// Print the results of selected jobs, or of a job's dependencies
@@ -104,7 +104,9 @@ pub enum Command {
                             Examples:\n  \
                             raftq signal 17 approval true\n  \
                             raftq signal 17 review --text 'looks good'\n  \
-                            raftq signal 17 paid @payment.json --key payment-4711"
+                            raftq signal 17 paid @payment.json --key payment-4711\n  \
+                            raftq signal --unique order-4711 approval true\n  \
+                            raftq signal --unique chat-7 message --text hi --or-submit @chat.json"
     )]
     Signal(signal::SignalArgs),
     /// Run failed or canceled jobs again
@@ -113,7 +115,8 @@ pub enum Command {
                       or a job on hold starts that job, but a selection never lifts a hold. Without IDs, --since or \
                       a state, only unfinished jobs are selected, so add `--state failed,canceled` to include \
                       finished jobs.\n\n\
-                      Examples:\n  raftq retry 17\n  raftq retry --state failed --group nightly\n  \
+                      Examples:\n  raftq retry 17\n  raftq retry 17 --from ship\n  \
+                      raftq retry --state failed --group nightly\n  \
                       raftq retry --state retrying --queue mail\n  \
                       raftq retry --since yesterday --queue etl"
     )]

@@ -1,7 +1,9 @@
 //! `raftq signal`: sends a signal to a workflow.
 
 use raftq_api::{
-    ApiFeature, Field, JobId, SignalRequest, WaitCause, endpoints::SendSignal, spec::exec_args::format_command_line,
+    ApiFeature, Field, JobId, SignalRequest, UniqueSignalRequest, WaitCause,
+    endpoints::{SendSignal, SignalByKey},
+    spec::exec_args::format_command_line,
 };
 use raftq_types::job::{Status, is_command};
 use serde_json::value::{RawValue, to_raw_value};
@@ -14,13 +16,15 @@ use crate::{
 };
 
 #[derive(Debug, clap::Args)]
+#[command(override_usage = "raftq signal [OPTIONS] <ID> <NAME> [VALUE]\n       \
+                            raftq signal [OPTIONS] --unique <KEY> <NAME> [VALUE]")]
 pub struct SignalArgs {
-    /// Job ID
-    #[arg(value_name = "ID", value_parser = units::parse_job_id)]
-    id: u64,
+    /// Job ID. Omit it with --unique
+    #[arg(value_name = "ID")]
+    id: String,
     /// Name of the signal that the job waits for
-    #[arg(value_name = "NAME", value_parser = units::parse_name)]
-    name: String,
+    #[arg(value_name = "NAME", required_unless_present = "unique", allow_negative_numbers = true)]
+    name: Option<String>,
     /// The signal's value as JSON, or @FILE to read the JSON from a file [default: null]
     #[arg(value_name = "VALUE", allow_negative_numbers = true)]
     value: Option<String>,
@@ -30,16 +34,68 @@ pub struct SignalArgs {
     /// The job accepts only the first signal with this key, so the command is safe to repeat [default: a random key]
     #[arg(long, value_name = "KEY", value_parser = units::parse_name)]
     key: Option<String>,
+    /// Signal the unfinished job that has this unique key, instead of a job ID
+    #[arg(long, value_name = "KEY", value_parser = units::parse_name, conflicts_with = "value")]
+    unique: Option<String>,
+    /// With --unique: the spec of a job to submit if no unfinished job has the key, as JSON or @FILE [default: fail]
+    #[arg(long, value_name = "SPEC", requires = "unique", value_parser = parse_spec)]
+    or_submit: Option<Box<RawValue>>,
 }
 
 pub async fn run(context: &CliContext, args: SignalArgs) -> CliResult {
-    let SignalArgs { id, name, value, text, key } = args;
-    let value = match text {
-        Some(text) => Some(to_raw_value(&text).expect("text is valid JSON")),
-        None => value.as_deref().map(parse_value).transpose().map_err(CliError::usage)?,
+    let SignalArgs { id, name, value, text, key, unique, or_submit } = args;
+    let Some(unique) = unique else {
+        let id = units::parse_job_id(&id).map_err(CliError::usage)?;
+        return send_by_id(context, id, build_signal(&name.unwrap_or_default(), value, text, key)?).await;
+    };
+    // Without an ID, the name and the value are the first two words.
+    let SignalRequest { name, value, key } = build_signal(&id, name, text, key)?;
+    send_by_key(context, &UniqueSignalRequest { unique: unique.into(), name, value, key, job: or_submit }).await
+}
+
+fn build_signal(
+    name: &str,
+    value: Option<String>,
+    text: Option<String>,
+    key: Option<String>,
+) -> Result<SignalRequest, CliError> {
+    let name = units::parse_name(name).map_err(CliError::usage)?;
+    let value = match (value, text) {
+        (Some(_), Some(_)) => return Err(CliError::usage("expected a value or --text, not both")),
+        (None, Some(text)) => Some(to_raw_value(&text).expect("text is valid JSON")),
+        (value, None) => value.as_deref().map(parse_value).transpose().map_err(CliError::usage)?,
     };
     let key = key.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
-    let request = SignalRequest { name: name.as_str().into(), value, key: Some(key.as_str().into()) };
+    Ok(SignalRequest { name: name.into(), value, key: Some(key.into()) })
+}
+
+async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> CliResult {
+    let response = context.request(SignalByKey).body(request).send_decoded().await.map_err(|failure| match failure
+        .rejection()
+        .is_some_and(|error| error.details.contains_key("cause"))
+    {
+        true => failure,
+        false => legacy::explain_missing_route(failure, "signal by unique key", ApiFeature::StepOutcomes),
+    })?;
+    let id = response.id;
+    let name = &request.name;
+    if context.output.is_json() {
+        context.output.json(&response.raw)?;
+    } else if context.output.is_terminal() {
+        context.output.line(&match (response.created, response.changed) {
+            (true, _) => format!("Submitted job {id}, and sent it signal {name}."),
+            (false, true) => format!("Sent signal {name} to job {id}."),
+            (false, false) => format!("Job {id} has already received a signal with this key."),
+        })?;
+    } else {
+        context.output.line(&id.to_string())?;
+    }
+    Ok(ExitKind::Ok)
+}
+
+async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> CliResult {
+    let name = &request.name;
+    let key = request.key.as_deref().unwrap_or_default();
     let response = context.request(SendSignal(JobId(id))).body(&request).send_decoded().await;
     let response =
         response.map_err(|failure| legacy::explain_missing_route(failure, "send the signal", ApiFeature::Signals))?;
@@ -59,6 +115,11 @@ pub async fn run(context: &CliContext, args: SignalArgs) -> CliResult {
         warn_if_unexpected(context, id, status).await;
     }
     Ok(ExitKind::Ok)
+}
+
+fn parse_spec(spec: &str) -> Result<Box<RawValue>, String> {
+    let json = spec.strip_prefix('@').map_or_else(|| Ok(spec.to_owned()), input::read_text)?;
+    serde_json::from_str(&json).map_err(|error| format!("invalid JSON: {error}"))
 }
 
 /// Text is not accepted in place of JSON, because `no` or a misspelled `false` would arrive as a truthy string.

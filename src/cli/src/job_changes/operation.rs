@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use raftq_api::{
-    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobState, JobStatus, PriorityRequest,
-    endpoints::{ArchiveJob, BuryJob, CancelJob, DeleteJob, EditJob, EditRequest, KickJob, SetPriority},
+    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobState, JobStatus, PriorityRequest, RetryRequest,
+    endpoints::{ArchiveJob, BuryJob, CancelJob, DeleteJob, EditJob, EditRequest, KickJob, RetryJob, SetPriority},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -26,6 +26,8 @@ pub enum Operation {
     Kick,
     Priority(PriorityRequest),
     Retry,
+    /// Only a job's own route has this operation.
+    RetryFrom(RetryRequest),
     Unhold,
 }
 
@@ -69,6 +71,7 @@ impl Operation {
             Self::EditEach(requests) => context.request(EditJob(id)).body(&requests[&id]).into_call(),
             Self::Kick => context.request(KickJob(id)).into_call(),
             Self::Priority(request) => context.request(SetPriority(id)).body(request).into_call(),
+            Self::RetryFrom(request) => context.request(RetryJob(id)).body(request).into_call(),
             Self::Retry | Self::Unhold => unreachable!("only the bulk route has this operation"),
         };
         context.send_json(call?).await

@@ -39,7 +39,20 @@ pub fn report_result(
     if matches!(action.operation, Operation::Kick) && response.status() == Some(&JobStatus::Success) {
         context.output.note(&format!("job {id} has succeeded; `raftq rerun {id}` runs it again as a new job"));
     }
-    if let Some(outcome) = response.status().and_then(|status| state_after_recall(&action.operation, status)) {
+    if matches!(action.operation, Operation::RetryFrom(_)) && !changed {
+        context
+            .output
+            .note(&format!("job {id} has not failed, and is neither canceled nor on hold, so no step was reopened"));
+    }
+    let recall_outcome = response.status().and_then(|status| state_after_recall(&action.operation, status));
+    if recall_outcome.is_some() && !changed && matches!(action.operation, Operation::Cancel(_)) {
+        // The response does not tell a recall from a compensation.
+        context.output.note(&format!("job {id} is already being canceled; `raftq why {id}` explains what remains"));
+    } else if is_compensating(&action.operation, response.status()) {
+        context.output.note(&format!(
+            "job {id} runs its compensation before it finishes as canceled; to skip that, use `raftq cancel --force {id}`"
+        ));
+    } else if let Some(outcome) = recall_outcome {
         context.output.note(&format!(
             "job {id} was prefetched by a worker and is being recalled; it will be {outcome} unless it has already \
              started and finishes"
@@ -66,12 +79,25 @@ pub fn report_result(
     Ok(result.into())
 }
 
+/// Returns whether a cancel has left a job waiting, or a kill has left it running. That happens only to a workflow that
+/// compensates.
+fn is_compensating(operation: &Operation, status: Option<&JobStatus>) -> bool {
+    let Operation::Cancel(request) = operation else { return false };
+    match status {
+        Some(JobStatus::Queued | JobStatus::Blocked | JobStatus::Delayed | JobStatus::Reserved) => true,
+        Some(JobStatus::Running) => request.kill,
+        _ => false,
+    }
+}
+
 /// Returns the term for the state that a recalled job reaches when its worker returns it, or `None` if the action did
 /// not recall the job. Only a recall lets a hold or a plain cancel succeed for a running job.
 fn state_after_recall(operation: &Operation, status: &JobStatus) -> Option<&'static str> {
     match (operation, status) {
         (Operation::Bury(_), JobStatus::Running) => Some("put on hold"),
-        (Operation::Cancel(request), JobStatus::Running) if !request.after_op => Some(JobState::Canceled.label()),
+        (Operation::Cancel(request), JobStatus::Running) if !request.after_op && !request.kill => {
+            Some(JobState::Canceled.label())
+        }
         _ => None,
     }
 }

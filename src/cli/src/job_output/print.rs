@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use futures::future::join_all;
 use raftq_api::Field;
+use raftq_types::job::is_command;
 
 use super::{
     excerpt,
@@ -133,7 +134,11 @@ async fn print(
         stream.name = name;
         let first = ahead.chunks.pop_front().transpose()?;
         let printed = print_stream(context, stream, first, selection, head, &mut absent).await?;
-        let Some((of, end)) = printed else { return Ok(()) };
+        let (of, end) = match printed {
+            Printed::Attempt(of, end) => (of, end),
+            Printed::NoAttempt => return Box::pin(print_without_attempt(context, id, selection, head)).await,
+            Printed::Done => return Ok(()),
+        };
         // Read both streams from the same attempt, even if a new attempt starts in between.
         stream.of = of;
         is_silent |= end == 0;
@@ -151,6 +156,22 @@ async fn print(
         if !has_output && selection.name != Some(StreamName::Stdout) {
             Box::pin(print_job_log(context, &job, selection, head)).await?;
         }
+    }
+    Ok(())
+}
+
+/// A suspension records no attempt, so a workflow can have a long log without one.
+async fn print_without_attempt(
+    context: &CliContext,
+    id: u64,
+    selection: &OutputFilter,
+    head: Option<u64>,
+) -> Result<(), CliError> {
+    let job = read_ops(context, id).await?;
+    if !job.ops.iter().any(|op| op.attempts > 0 && !is_command(&op.kind)) {
+        context.output.note(&format!("job {id} has not run yet"));
+    } else if selection.name != Some(StreamName::Stdout) {
+        print_job_log(context, &job, selection, head).await?;
     }
     Ok(())
 }
@@ -177,8 +198,16 @@ async fn print_job_log(
     sink.finish()
 }
 
-/// Returns the attempt that was printed and the final offset, or `None` if the job has nothing more to print. Sets
-/// `absent` to the members that may have missing output. `first` is the start of the stream, if it was read ahead.
+/// The outcome of printing one stream.
+enum Printed {
+    /// The attempt that was printed, and the final offset.
+    Attempt(AttemptRef, u64),
+    NoAttempt,
+    /// The job has nothing more to print.
+    Done,
+}
+
+/// Sets `absent` to the members that may have missing output. `first` is the start of the stream, if it was read ahead.
 async fn print_stream(
     context: &CliContext,
     mut stream: OutputStream,
@@ -186,7 +215,7 @@ async fn print_stream(
     selection: &OutputFilter,
     head: Option<u64>,
     absent: &mut Option<String>,
-) -> Result<Option<(AttemptRef, u64)>, CliError> {
+) -> Result<Printed, CliError> {
     let mut sink = LineSink::new(context, stream.name, selection, head);
     stream.of = first.as_ref().and_then(StreamChunk::attempt).unwrap_or(stream.of);
     let (mut at, mut attempt) = match selection.tail.filter(|_| selection.pattern.is_none()) {
@@ -216,17 +245,14 @@ async fn print_stream(
                     .output
                     .note(&format!("this cluster's version stores only the start and end of the output of job {id}"));
                 excerpt::print_all(context, &[id]).await?;
-                return Ok(None);
+                return Ok(Printed::Done);
             }
             StreamChunk::Empty { of, absent: members, .. } => {
                 *absent = members.or(absent.take());
                 sink.finish()?;
-                return Ok(attempt.or(of).map(|of| (of, at)));
+                return Ok(attempt.or(of).map_or(Printed::Done, |of| Printed::Attempt(of, at)));
             }
-            StreamChunk::Bytes { of: None, .. } => {
-                context.output.note(&format!("job {} has not run yet", stream.job));
-                return Ok(None);
-            }
+            StreamChunk::Bytes { of: None, .. } => return Ok(Printed::NoAttempt),
             StreamChunk::Bytes { begins, bytes, total, of, absent: members } => {
                 *absent = members.or(absent.take());
                 if begins > at && !(at == 0 && selection.tail.is_some()) {
@@ -242,7 +268,7 @@ async fn print_stream(
                 (at, attempt) = (begins + bytes.len() as u64, of);
                 if total.is_some_and(|total| at >= total) || sink.is_done() {
                     sink.finish()?;
-                    return Ok(attempt.map(|of| (of, at)));
+                    return Ok(attempt.map_or(Printed::Done, |of| Printed::Attempt(of, at)));
                 }
             }
         }

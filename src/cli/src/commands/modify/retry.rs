@@ -1,12 +1,14 @@
 //! `raftq retry` and `raftq kick`. Both lift the hold of a job that is specified by ID. Only `kick` can also lift holds
 //! by selection, which it does if no other job matches.
 
-use raftq_api::{BulkAnswer, JobStatus};
+use raftq_api::{
+    BulkAnswer, JobId, JobStatus, RetryRequest, endpoints::SummarizeSteps, spec::exec_args::format_command_line,
+};
 
 use crate::{
     context::CliContext,
-    error::{CliResult, ExitKind},
-    job_changes::{JobAction, Operation, RequiredSelector, apply, report},
+    error::{CliError, CliResult, ExitKind},
+    job_changes::{JobAction, Operation, RequiredSelector, apply, apply_individually, report},
     output::format::pluralize,
     parse::{
         selector::SelectorArgs,
@@ -38,12 +40,16 @@ pub struct RetryArgs {
     /// Select jobs that failed before this time, in the same forms as --since [default: no limit]
     #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_until)]
     until: Option<u64>,
+    /// Run this step of one workflow again, and all steps that were recorded after it [default: continue where the
+    /// workflow failed]
+    #[arg(long, value_name = "STEP", value_parser = units::parse_name, conflicts_with = "dry_run")]
+    from: Option<String>,
 }
 
 impl RetryArgs {
     /// Adds the time range to the selection. A time range selects failed jobs unless a state is specified.
     fn into_selector(self) -> RequiredSelector {
-        let Self { select, failed, since, until } = self;
+        let Self { select, failed, since, until, from: _ } = self;
         if !failed && since.is_none() && until.is_none() {
             return select;
         }
@@ -65,15 +71,54 @@ pub async fn kick(context: &CliContext, args: KickArgs) -> CliResult {
 }
 
 pub async fn retry(context: &CliContext, args: RetryArgs) -> CliResult {
+    let from = args.from.clone();
     let select = args.into_selector();
+    if let Some(step) = from {
+        return Box::pin(retry_from(context, &select, &step)).await;
+    }
     // For jobs that are specified by ID, a retry is a kick, which every release supports.
     if !select.selection.ids.is_empty() && !select.selection.is_by_property() {
-        return kick(context, KickArgs { select }).await;
+        let stored_failure = find_stored_failure(context, &select.selection).await?;
+        let exit = kick(context, KickArgs { select }).await?;
+        stored_failure.inspect(|note| context.output.note(note));
+        return Ok(exit);
     }
     let action = JobAction::new(Operation::Retry, "retry", "retry --state failed");
     let exit = apply_or_kick(context, &select, &action, KickScope::NotOnHold).await?;
     note_finished_failures(context, &select.selection).await;
     Ok(exit)
+}
+
+async fn retry_from(context: &CliContext, select: &RequiredSelector, step: &str) -> CliResult {
+    let Some(id) = single_id(&select.selection) else {
+        return Err(CliError::usage("--from requires the ID of one job, as in `raftq retry 17 --from ship`"));
+    };
+    let operation = Operation::RetryFrom(RetryRequest { from_step: Some(step.into()) });
+    apply_individually(context, &[id], &JobAction::new(operation, "retry", "retry 17 --from ship")).await
+}
+
+fn single_id(selection: &SelectorArgs) -> Option<u64> {
+    match selection.ids()[..] {
+        [id] if !selection.is_by_property() => Some(id),
+        _ => None,
+    }
+}
+
+/// Returns a warning if retrying the selected workflow only replays a failure. Leaves rejections for the retry to report.
+async fn find_stored_failure(context: &CliContext, selection: &SelectorArgs) -> Result<Option<String>, CliError> {
+    let Some(id) = single_id(selection) else { return Ok(None) };
+    let step = match context.request(SummarizeSteps(JobId(id))).send().await {
+        Ok(workflow) => workflow.stored_failure,
+        Err(failure) if failure.rejection().is_some() => None,
+        Err(failure) => return Err(failure),
+    };
+    Ok(step.map(|step| {
+        format!(
+            "this retry only replays the stored failure of step {step}; to run that step and the later ones again, use \
+             `raftq retry {id} --from {}` once the job has failed",
+            format_command_line([step.as_str()])
+        )
+    }))
 }
 
 /// Applies an action that released nodes lack. For such a node, kicks the selected jobs within `scope` by ID instead.

@@ -6,7 +6,7 @@ mod view;
 
 use raftq_api::{
     Field, FieldDisplay, JobId, OpRecord,
-    endpoints::{ShowJob, SummarizeSteps},
+    endpoints::{ListSteps, PageQuery, ShowJob, SummarizeSteps},
 };
 
 use crate::{
@@ -37,6 +37,9 @@ pub struct ShowArgs {
     /// Print only the command's standard output and standard error
     #[arg(long)]
     output: bool,
+    /// Print all steps and children of a workflow with their full results, as one JSON object per line
+    #[arg(long, conflicts_with_all = ["all", "output"])]
+    steps: bool,
 }
 
 pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
@@ -61,6 +64,9 @@ pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
 }
 
 async fn print_job(context: &CliContext, id: u64, is_later_job: bool, args: &ShowArgs) -> Result<(), CliError> {
+    if args.steps {
+        return print_all_steps(context, id).await;
+    }
     let job: &JobJson = &context.request(ShowJob(JobId(id))).send_decoded().await?;
     let workflow = match job.step_count {
         0 => None,
@@ -82,12 +88,30 @@ async fn print_job(context: &CliContext, id: u64, is_later_job: bool, args: &Sho
         record.extend(workflow.iter().flat_map(|workflow| steps::record(workflow)));
         return Ok(context.output.record(&record)?);
     }
+    let stored_failure = workflow.as_ref().and_then(|workflow| workflow.stored_failure.as_deref());
     let render_context = context.output.render_context();
-    context.output.details(&view::describe(job, mode, render_context.now))?;
+    context.output.details(&view::describe(job, stored_failure, mode, render_context.now))?;
     if let Some(workflow) = workflow {
         context.output.raw(steps::render(id, &workflow, render_context).as_bytes())?;
     }
     Ok(())
+}
+
+async fn print_all_steps(context: &CliContext, id: u64) -> Result<(), CliError> {
+    let mut query = PageQuery::default();
+    loop {
+        let page = context.between_polls().request(ListSteps(JobId(id))).query(&query).send().await?;
+        let steps = page.steps.iter().map(serde_json::to_string);
+        for line in steps.chain(page.children.iter().map(serde_json::to_string)) {
+            // In JSON, a line break can only be whitespace between tokens.
+            context.output.line(&line.expect("API types encode").replace(['\n', '\r'], " "))?;
+        }
+        context.output.check_stdout_open()?;
+        query.after = page.next;
+        if query.after.is_none() {
+            return Ok(());
+        }
+    }
 }
 
 /// Formats an op's result, unless the result is absent or 0.

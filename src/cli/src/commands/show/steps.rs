@@ -1,14 +1,15 @@
 //! The steps and children of a workflow in `raftq show`.
 
 use raftq_api::{
-    ChildSummary, GroupCountsView, JobState, JobStatus, MaybeKnown, StepStatus, StepSummary, StepType, WorkflowSummary,
+    ChildSummary, GroupCountsView, JobState, JobStatus, MaybeKnown, RunningStepStatus, RunningStepSummary, StepStatus,
+    StepSummary, StepType, WorkflowSummary,
 };
 use serde_json::json;
 
 use crate::{
     output::{
         self,
-        format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns},
+        format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns, sanitize},
         humanize,
         vocabulary::{describe_error, state_cell},
     },
@@ -35,9 +36,24 @@ pub fn render(id: u64, workflow: &WorkflowSummary, context: RenderContext) -> St
             rows.push(vec![Cell::new(format!("  {unlisted} more"), Style::Dim)]);
         }
     }
+    rows.extend(workflow.running.iter().map(|step| running_row(step, context.now)));
     let mut text = format!("\n{}", render_columns(&COLUMNS, &rows, context));
     if workflow.omitted > 0 {
-        text += &format!("{} not shown.\n", pluralize(workflow.omitted.into(), "earlier step"));
+        let steps = pluralize(workflow.omitted.into(), "earlier step");
+        text +=
+            &format!("{steps} not shown. To see all steps and their full results, run `raftq show {id} --steps`.\n");
+    }
+    for signal in &workflow.signals {
+        text += &format!(
+            "Stored for a later wait: {} {}.\n",
+            pluralize(signal.count.into(), "signal"),
+            sanitize(&signal.name)
+        );
+    }
+    if workflow.compensating {
+        text += "The job was canceled, and finishes when its compensation does.\n";
+    } else if let Some(cause) = &workflow.final_run {
+        text += &format!("Final run, in which the unfinished step fails: {}\n", sanitize(&cause.error));
     }
     if workflow.steps.iter().any(|step| count_unlisted(step) > 0) {
         text += &format!("To list all children, run `raftq list --filter 'parent = {id}'`.\n");
@@ -65,7 +81,27 @@ pub fn record(workflow: &WorkflowSummary) -> Vec<(&'static str, String)> {
         record
             .extend(Some(count_unlisted(step)).filter(|count| *count > 0).map(|n| ("children_omitted", n.to_string())));
     }
+    record.extend(
+        workflow.running.iter().map(|step| {
+            ("step", line(step.name.clone(), vec![Some("run".to_owned()), Some(name(json!(step.status)))]))
+        }),
+    );
     record
+        .extend(workflow.signals.iter().map(|signal| ("stored_signal", format!("{}: {}", signal.name, signal.count))));
+    record.extend(workflow.final_run.iter().map(|cause| ("final_run", format!("{}: {}", cause.reason, cause.error))));
+    record.extend(workflow.compensating.then(|| ("compensating", true.to_string())));
+    record
+}
+
+fn running_row(step: &RunningStepSummary, now: u64) -> Vec<Cell> {
+    let (state, style) = match step.status {
+        RunningStepStatus::Running => (JobState::Running.label(), Style::for_state(Some(JobState::Running))),
+        RunningStepStatus::Retrying => (JobState::Retrying.label(), Style::Plain),
+        RunningStepStatus::Interrupted => ("interrupted", Style::Bad),
+    };
+    let ms = (step.status == RunningStepStatus::Running).then(|| now.saturating_sub(step.started_at.0));
+    let time = ms.map(humanize::duration).unwrap_or_default();
+    vec![step.name.clone().into(), "run".to_owned().into(), Cell::new(state, style), time.into()]
 }
 
 fn step_row(name: String, step: &StepSummary, now: u64) -> Vec<Cell> {
@@ -74,6 +110,7 @@ fn step_row(name: String, step: &StepSummary, now: u64) -> Vec<Cell> {
         StepStatus::Error => (JobState::Failed.label(), Style::Bad),
         StepStatus::Timeout => ("timed out", Style::Bad),
         StepStatus::Canceled => (JobState::Canceled.label(), Style::Dim),
+        StepStatus::Abandoned => ("abandoned", Style::Dim),
         StepStatus::Reopened => (JobState::Retrying.label(), Style::Plain),
         _ => (JobState::Waiting.label(), Style::Plain),
     };
@@ -105,7 +142,9 @@ fn child_row(child: &ChildSummary) -> Vec<Cell> {
 }
 
 fn step_outcome(step: &StepSummary) -> Option<String> {
-    let Some(counts) = &step.counts else { return step.error.clone().or_else(|| step.result_preview.clone()) };
+    let Some(counts) = step.counts.as_ref().filter(|_| step.error.is_none()) else {
+        return step.error.clone().or_else(|| step.result_preview.clone());
+    };
     let counts = by_state(counts).into_iter().filter(|(count, _)| *count > 0);
     Some(counts.map(|(count, state)| format!("{count} {}", state.label())).collect::<Vec<_>>().join(", "))
 }

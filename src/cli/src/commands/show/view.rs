@@ -1,7 +1,8 @@
 //! The terminal view of `raftq show`: the job's state and what to do about it, its settings, and then each op.
 
 use raftq_api::{
-    AttemptRecord, FieldDisplay, JobState, JobStatus, OpRecord, ReasonRecord, Suspension, spec::exec_args::output_files,
+    AttemptRecord, FieldDisplay, JobState, JobStatus, OpRecord, ReasonRecord, Suspension,
+    spec::exec_args::{format_command_line, output_files},
 };
 use raftq_types::job::is_command;
 use serde_json::Value;
@@ -29,13 +30,14 @@ use crate::{
 const JSON_LINES_MAX: usize = 40;
 const PROGRESS_BAR_WIDTH: usize = 20;
 
-pub fn describe(job: &JobJson, mode: DetailMode, now: u64) -> Details {
+/// `stored_failure` is the step of a workflow whose failure a plain retry would only replay.
+pub fn describe(job: &JobJson, stored_failure: Option<&str>, mode: DetailMode, now: u64) -> Details {
     let mut details = Details::default();
     details.add("Job", job.id().to_string());
     details.add_optional("Name", job_text::indexed_name(job, usize::MAX).or_else(|| job.name.clone()));
     details.add_optional("Title", job.title.as_ref().filter(|_| job.ops.iter().any(has_arguments)));
     details.add_optional("Parameters", job_text::params(job));
-    add_state(&mut details, job, now);
+    add_state(&mut details, job, stored_failure, now);
     add_times(&mut details, job, now);
     match mode {
         DetailMode::All => add_fields(&mut details, &job.raw, |name, _| !is_dedicated(name)),
@@ -57,7 +59,7 @@ fn is_dedicated(name: &str) -> bool {
     has_display(name, FieldDisplay::Dedicated)
 }
 
-fn add_state(details: &mut Details, job: &JobJson, now: u64) {
+fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>, now: u64) {
     let (id, state) = (job.id(), job.state());
     let label = state_label(state);
     let text = match (state, job.last_attempt()) {
@@ -77,7 +79,13 @@ fn add_state(details: &mut Details, job: &JobJson, now: u64) {
     }
     details.add_optional("Progress", describe_progress(&job.progress.to_value()));
     let next_step = match state {
-        Some(JobState::Failed) => Some(format!("raftq logs {id}, then raftq retry {id}")),
+        Some(JobState::Failed) => Some(match stored_failure {
+            Some(step) => format!(
+                "raftq logs {id}, then raftq retry {id} --from {}\n(a plain retry only replays the stored failure)",
+                format_command_line([step])
+            ),
+            None => format!("raftq logs {id}, then raftq retry {id}"),
+        }),
         Some(JobState::Retrying) => Some(format!("raftq logs {id}")),
         Some(JobState::Scheduled) => Some(format!("raftq retry {id} starts it now")),
         Some(JobState::OnHold) if job_json::suspension(job) == Some(Suspension::OnHold) => {
@@ -188,7 +196,7 @@ mod tests {
 
     /// Renders a job with single spaces between labels and values.
     fn lines(job: Value) -> Vec<String> {
-        let text = describe(&sample(job), DetailMode::Brief, 0).render(false);
+        let text = describe(&sample(job), None, DetailMode::Brief, 0).render(false);
         text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
     }
 
