@@ -40,7 +40,7 @@ export async function cancelJobs(jobs, context) {
  * @returns {Promise<CancelPlan>}
  */
 async function planCancel(jobs) {
-  const unfinished = (await fetchJobs(idsOf(jobs), BRIEF_FIELDS)).filter((job) => !isFinished(job));
+  const unfinished = (await fetchJobs(idsOf(jobs), `${BRIEF_FIELDS},step_count`)).filter((job) => !isFinished(job));
   // Ops can be large, and `areRestorable` needs them only for a job on hold that is canceled with other jobs.
   const held = unfinished.length > 1 ? unfinished.filter((job) => job.state === "on_hold") : [];
   const opsById = new Map((await fetchJobs(idsOf(held), "id,ops")).map(({ id, ops }) => [id, ops]));
@@ -72,6 +72,7 @@ async function findReleased(canceledIds) {
  * @param {Content} context
  */
 function needsConfirmation({ targets, canceled, released }, context) {
+  if (targets.some(isStartedWorkflow)) return true;
   return Boolean(context) || targets.length + canceled.length + released.length > 1 || !areRestorable(targets);
 }
 
@@ -81,8 +82,18 @@ function needsConfirmation({ targets, canceled, released }, context) {
  */
 function isCoveredBy(plan, confirmed) {
   const known = new Set(idsOf([...confirmed.targets, ...confirmed.canceled]));
+  const knownWorkflows = new Set(idsOf(confirmed.targets.filter(isStartedWorkflow)));
+  if (plan.targets.some((job) => isStartedWorkflow(job) && !knownWorkflows.has(job.id))) return false;
   const mayStopCommands = confirmed.targets.some(isRunning);
   return plan.canceled.every((job) => known.has(job.id)) && (mayStopCommands || !plan.targets.some(isRunning));
+}
+
+/**
+ * A suspended workflow looks like any waiting job, although its steps may have charged a customer.
+ * @param {Job} job
+ */
+function isStartedWorkflow(job) {
+  return job.step_count > 0;
 }
 
 /**
@@ -109,6 +120,10 @@ function confirmCancel({ targets, canceled, released }, context) {
     context,
     running > 0 &&
       h("p", {}, `${count(running, "running command")} will receive SIGTERM, and SIGKILL after the grace period.`),
+    affectedJobs(
+      "These workflows have already run steps, which a cancellation undoes only if their handlers compensate:",
+      targets.filter(isStartedWorkflow),
+    ),
     affectedJobs("These dependent jobs will also be canceled:", canceled),
     affectedJobs("These dependent jobs accept a cancellation and will stop waiting:", released),
   ];

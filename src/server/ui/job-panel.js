@@ -1,6 +1,6 @@
 // The panel that shows one job: its state, actions, input, result, dependencies, output and attempts.
 
-import { ask, plain, Refusal } from "./api.js";
+import { ask, now, plain, Refusal } from "./api.js";
 import { QueryCache } from "./cache.js";
 import { emptyState, joined } from "./controls.js";
 import { dependencyGraph } from "./dependency-graph.js";
@@ -130,6 +130,8 @@ export class JobPanel {
       h("p.dim.milestones", {}, joined(timeline(job, this.#output.liveMemoryMb))),
       h("div.actions", { role: "group", "aria-label": "Actions" }, panelActions(job)),
       isRunning(job) && bar(job),
+      // The ETA of a bar assumes that the job is running, and a suspended workflow is not.
+      isPending(job) && job.step_count > 0 && bar({ ...job, run_started_at: now() }),
       workerWarning && h("div.callout.failed", {}, h("p", {}, workerWarning)),
       explanation(job, why),
       rootCause && rootCauseCallout(job, rootCause),
@@ -198,7 +200,7 @@ function timeline(job, liveMemoryMb) {
   const hasRun = !isPending(job) && runsSince(job) !== null;
   return [
     submitted,
-    hasRun && ["started ", when(runsSince(job))],
+    hasRun && ["started ", when(job.step_count > 0 ? job.started_at : runsSince(job))],
     job.failed_at !== null
       ? ["failed ", when(job.failed_at)]
       : job.ended_at !== null && ["finished ", when(job.ended_at)],

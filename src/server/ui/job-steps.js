@@ -1,13 +1,14 @@
 // The section of the job panel that lists a workflow's steps and their children.
 
 import { ask, now } from "./api.js";
-import { joined } from "./controls.js";
+import { button, joined } from "./controls.js";
 import { coming, count, digits, duration, form, h, refreshSoon } from "./dom.js";
 import { changeButton } from "./job-actions.js";
 import { stateBadge } from "./job-state.js";
 import { failureCause } from "./job-text.js";
-import { parseTypedJson } from "./json-view.js";
+import { jsonBlock, parseTypedJson } from "./json-view.js";
 import { done } from "./notice.js";
+import { render } from "./render.js";
 import { href, jobHref } from "./routes.js";
 
 /** @type {Record<Step["status"], [JobState, string]>} The color and label of each step status. */
@@ -18,7 +19,11 @@ const STEP_STATUSES = {
   timeout: ["failed", "timed out"],
   canceled: ["canceled", "canceled"],
   reopened: ["retrying", "retrying"],
+  abandoned: ["canceled", "abandoned"],
 };
+
+/** @type {Record<RunningStep["status"], JobState>} The color of each status of a step without an outcome. */
+const RUNNING_STATES = { running: "running", retrying: "retrying", interrupted: "failed" };
 
 /** The counts of a step's children, in the order in which the server lists the children. */
 const CHILD_STATES = /** @type {const} */ (["failed", "on_hold", "canceled", "running", "waiting", "succeeded"]);
@@ -36,18 +41,86 @@ export async function fetchWorkflow(job) {
  * @param {Job} job
  * @param {Workflow} workflow
  */
-export function stepsSection(job, { steps, omitted }) {
+export function stepsSection(job, workflow) {
+  const { steps, omitted, running = [], signals = [] } = workflow;
+  const storedSignals = signals.map((signal) => `${signal.name} (${digits(signal.count)})`);
   return h(
     "section",
     { "data-key": "steps" },
     h("h3", {}, "Steps"),
+    recoveryCallout(job, workflow),
     omitted > 0 && h("p.dim", {}, `${count(omitted, "earlier step")} not shown`),
     h(
       "ol.steps",
       {},
       steps.map((step) => stepItem(job, step)),
+      running.map(runningItem),
     ),
+    storedSignals.length > 0 && h("p.dim", {}, `Signals stored for a later wait: ${storedSignals.join(", ")}`),
+    steps.length > 0 && button("Show all results", () => showAllResults(job.id)),
   );
+}
+
+/**
+ * Explains a final run, a compensation, or a failure that a plain retry would only replay.
+ * @param {Job} job
+ * @param {Workflow} workflow
+ */
+function recoveryCallout(job, { final_run: finalRun, compensating, stored_failure: failedStep }) {
+  /** @type {(text: string, action?: Content) => Content} */
+  const callout = (text, action) => h("div.callout", {}, h("p", {}, text), action);
+  /** @type {(label: string, verb: string, body: object) => Content} */
+  const confirmedAction = (label, verb, body) => {
+    const send = () => ask(`/v1/jobs/${job.id}/${verb}`, "POST", body);
+    const run = () => form(`${label} of job ${job.id}?`, label, [], send, { destroys: true }).then(refreshSoon);
+    return changeButton([job], label, run);
+  };
+  if (compensating) {
+    const skip = confirmedAction("Skip compensation", "cancel", { force: true });
+    return callout("The job was canceled, and finishes when its compensation does.", skip);
+  }
+  if (finalRun) return callout(`Final run, in which the unfinished step fails: ${finalRun.error}`);
+  if (!failedStep) return null;
+  return callout(
+    `A plain retry only replays the stored failure of step ${failedStep}. A retry from that step also repeats the later steps.`,
+    confirmedAction(`Retry from step ${failedStep}`, "retry", { from_step: failedStep }),
+  );
+}
+
+/** @param {RunningStep} step */
+function runningItem({ name, status, started_at: startedAt }) {
+  const ms = status === "running" ? now() - startedAt : null;
+  return h(
+    "li",
+    { "data-key": `running ${name}` },
+    row(stateBadge(RUNNING_STATES[status], status), h("b", {}, name), ms, []),
+  );
+}
+
+/**
+ * Lists every step in a dialog. A result is rendered when its step is expanded, because it can have megabytes.
+ * @param {number} id
+ */
+async function showAllResults(id) {
+  /** @type {StepPage["steps"]} */
+  const steps = [];
+  for (let after = "0"; ;) {
+    /** @type {StepPage} */
+    const page = await ask(`/v1/jobs/${id}/steps?after=${after}`);
+    steps.push(...page.steps);
+    // The remaining pages have only children.
+    if (page.next === null || page.children.length > 0) break;
+    after = page.next;
+  }
+  const about = h("div.step-results", { tabindex: "0" }, steps.map(resultItem));
+  await form(`Steps of job ${id}`, "Close", [], () => {}, { about });
+}
+
+/** @param {StepPage["steps"][number]} step */
+function resultItem({ name, status, result = null, error }) {
+  const body = h("div");
+  const ontoggle = () => render(body, jsonBlock(error ?? result));
+  return h("details", { ontoggle }, h("summary", {}, `${name}: ${STEP_STATUSES[status][1]}`), body);
 }
 
 /**

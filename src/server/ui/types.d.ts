@@ -46,6 +46,8 @@ declare global {
   type StatsHistory = Schema.History;
   type Workflow = Schema.WorkflowSummary;
   type Step = Schema.StepSummary;
+  type RunningStep = Schema.RunningStepSummary;
+  type StepPage = Schema.StepPage;
   type StepChild = Schema.ChildSummary;
   type Suspension = Schema.Suspension;
   type WaitReason = Schema.WaitReason;

@@ -5,9 +5,9 @@ from typing import Any
 from cluster import Node
 
 
-def claim(node: Node, queue: str) -> dict[str, int]:
+def claim(node: Node, queue: str, **options: Any) -> dict[str, int]:
     """Claims a job, and returns the fields that identify its lease."""
-    request = {"worker": {"id": "tester"}, "queues": [queue], "start": True, "steps": True}
+    request = {"worker": {"id": "tester"}, "queues": [queue], "start": True, "steps": True, **options}
     grant = node.request("POST", "claim", request)["jobs"][0]
     return {"job": grant["job"]["id"], "lease": grant["lease"]}
 

@@ -36,3 +36,38 @@ def test_open_workflow_follows_children_and_sends_signal(page: Page, node: Node)
     page.click(".milestones a", f"job {job}")
     page.click(".steps a", "Show all children")
     page.expect(lambda: len(page.browser.texts("td.id")), 25)
+
+
+def test_recover_workflow_shows_running_step_final_run_and_stored_failure(page: Page, node: Node) -> None:
+    job = node.submit(kind="order", queue="orders", retries=0)
+    node.request("POST", f"jobs/{job}/signals", {"name": "paid"})
+    lease = claim(node, "orders", step_outcomes=True)
+    steps = [
+        {"name": "charge", "type": "run", "result": "x" * 300 + " end"},
+        {"name": "card", "type": "run", "abandoned": True},
+    ]
+    call(node, lease, "record", steps=steps, running=[{"name": "ship"}])
+    call(node, lease, "touch", progress={"text": "turn 3"})
+    page.open(f"jobs/{job}")
+    page.see(".step", "abandoned", "card")
+    page.see(".step", "running", "ship")
+    page.see(".panel", "Signals stored for a later wait: paid (1)")
+    page.click(".panel button", "Show all results")
+    page.click("dialog summary", "charge")
+    page.see("dialog details", "x end")
+    page.click("dialog button", "Close")
+
+    call(node, lease, "finish", outcome="failure", fail_reason="time", error="too slow")
+    page.see(".step", "interrupted", "ship")
+    page.see(".panel", "Final run, in which the unfinished step fails: too slow", "turn 3")
+    page.click(".panel .actions button", "Cancel")
+    page.see("dialog", "These workflows have already run steps")
+    page.click("dialog button", "Back")
+
+    lease = claim(node, "orders", step_outcomes=True)
+    steps = [{"name": "ship", "type": "run", "error": "too slow"}, {"name": "alert", "type": "run"}]
+    call(node, lease, "record", steps=steps, running=[])
+    call(node, lease, "finish", outcome="failure", fail_reason="step_failed", retryable=False)
+    page.click(".panel button", "Retry from step ship")
+    page.click("dialog button", "Retry from step ship")
+    page.see(".step", "retrying", "alert")
