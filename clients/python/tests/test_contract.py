@@ -263,6 +263,7 @@ def suspend(contract: Contract) -> None:
     failure = {"do": "finish", "outcome": "failure", "fail_reason": "step_failed", "failed_steps": ["parts"]}
     ask("updateLeases", body={"items": [{"job": job, "lease": lease, **failure}]})
     ask("sendSignal", 10**9, body={"name": "yes"}, expect=404)
+    check_step_outcomes(contract)
     ask("listGroupResults", "parts", limit=1)
     ask("listGroupResults", "parts", limit=0, expect=400)
     ask("submitJobs", body={"queue": "flow", "kind": "report", "depends": [[child], ["group:parts"]]})
@@ -490,3 +491,27 @@ def grow(contract: Contract, cluster: Cluster) -> None:
     ask("transfer", body={"to": 1, "now": True})
     ask("removeMember", 2)
     ask("removeMember", 2, expect=404)
+
+
+def check_step_outcomes(contract: Contract) -> None:
+    ask = contract.ask
+    ask("signalByKey", body={"unique": "order", "name": "yes"}, expect=404)
+    ask("signalByKey", body={"unique": "order", "name": "yes", "job": {"queue": "orders", "kind": "order", "retries": 0}})
+    job, lease = claim(contract, "orders", start=True, steps=True, step_outcomes=True)
+    steps = [
+        {"name": "card", "type": "run", "error": "no", "error_type": "Declined", "reason": "error", "data": 1},
+        {"name": "parts", "type": "children", "children": 2, "abandoned": True},
+    ]
+    calls = [
+        {"do": "record", "steps": steps, "running": [{"name": "ship", "retries": 0}], "reached": 2},
+        {"do": "touch", "log": [{"value": 1, "step": "ship"}]},
+        {"do": "finish", "outcome": "failure", "fail_reason": "time"},
+    ]
+    for call in calls:
+        assert ask("updateLeases", body={"items": [{"job": job, "lease": lease, **call}]})["results"][0]["ok"]
+    assert ask("summarizeSteps", job)["final_run"]["reason"] == "time"
+    job, lease = claim(contract, "orders", start=True, steps=True, step_outcomes=True)
+    assert ask("replaySteps", job, lease=lease, since="other")["reset"]
+    assert [event["type"] for event in ask("readStream", job)["events"]] == ["value", "retry"]
+    ask("readStream", 10**9, expect=404)
+    ask("updateLeases", body={"items": [{"job": job, "lease": lease, "do": "finish", "outcome": "success"}]})

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::harness::{
     BINARY, Cluster, World, bash,
     views::{assert_view, piped},
-    workflows::{claim_workflow, suspend_workflow},
+    workflows::{claim_with_outcomes, claim_workflow, suspend_workflow},
 };
 
 /// Suspends job 1. Of its children, job 2 has succeeded, job 3 has failed, job 4 is on hold and job 5 is running.
@@ -79,6 +79,53 @@ fn signal_with_key_is_delivered_once_and_rejects_plain_text() {
     assert_contains(&world.get("/v1/jobs/1/steps").text, &[r#""result":[12345678901234567890123]"#]);
     assert_view(&cluster, "why 1", &["only a worker whose client supports workflows"]);
     assert_eq!([2, 99].map(|id| bash(&cluster, &format!("raftq signal {id} approval")).code), [1, 1]);
+}
+
+#[test]
+fn recover_workflow_with_signal_by_key_retry_from_step_and_forced_cancel() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    assert_contains(
+        &bash(&cluster, "raftq signal --unique order paid").stderr,
+        &["no unfinished job has the unique key"],
+    );
+    let send = r#"signal --unique order paid -1 --or-submit '{"queue": "q", "kind": "order"}'"#;
+    assert_eq!([piped(&cluster, send), piped(&cluster, send)], ["1\n", "1\n"]);
+    let held = claim_with_outcomes(&world);
+    let steps = json!([
+        {"name": "charge", "type": "run", "result": {"$raftq": "typed", "value": ["x".repeat(300)]}},
+        {"name": "card", "type": "run", "abandoned": true},
+        {"name": "ship", "type": "run", "error": "no label"},
+    ]);
+    let report = json!({"steps": steps, "running": [{"name": "alert"}], "compensate_on_cancel": true});
+    world.lease_ok(held.item("record", report));
+    world.lease_ok(held.item("touch", json!({"log": [{"text": "charged"}, {"value": [7]}]})));
+    assert_view(&cluster, "show 1", &["card run abandoned", "alert run running", "2 signals paid"]);
+    assert_contains(&piped(&cluster, "show 1"), &["success, 0ms, [\"xxx", "step\talert: run, running\n"]);
+    assert_contains(&piped(&cluster, "show 1 --steps"), &[&"x".repeat(300)]);
+    world.lease_ok(held.item("suspend", json!({"steps": [{"name": "alert", "type": "run"}]})));
+    assert_contains(&bash(&cluster, "raftq logs 1").stderr, &["  charged\n", "  [7]\n"]);
+
+    let fail = || {
+        let failure = json!({"outcome": "failure", "fail_reason": "step_failed", "retryable": false});
+        world.lease_ok(claim_with_outcomes(&world).item("finish", failure));
+    };
+    let advice = "raftq retry 1 --from ship";
+    fail();
+    assert_view(&cluster, "why 1", &[advice]);
+    assert_view(&cluster, "show 1", &[advice]);
+    assert_contains(&bash(&cluster, "raftq retry 1").stderr, &[advice]);
+    fail();
+    assert_contains(&bash(&cluster, "raftq retry 1 --from shpi").stderr, &["no step 'shpi'"]);
+    assert_eq!(piped(&cluster, "retry 1 --from ship"), "1\tqueued\n");
+    assert_contains(
+        &piped(&cluster, "show 1"),
+        &["charge: run, success", "ship: run, reopened", "alert: run, reopened"],
+    );
+
+    assert_contains(&bash(&cluster, "raftq cancel 1").stderr, &["raftq cancel --force 1"]);
+    assert_view(&cluster, "why 1", &["runs its compensation first"]);
+    assert_eq!(piped(&cluster, "cancel 1 --force"), "1\tcanceled\n");
 }
 
 #[test]

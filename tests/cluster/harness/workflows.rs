@@ -10,6 +10,12 @@ pub fn claim_workflow(world: &World) -> Held {
     world.claim_with(json!({"start": true, "steps": true})).pop().expect("a job is ready")
 }
 
+/// Claims and starts a job as a worker that supports step outcomes.
+#[track_caller]
+pub fn claim_with_outcomes(world: &World) -> Held {
+    world.claim_with(json!({"start": true, "steps": true, "step_outcomes": true})).pop().expect("a job is ready")
+}
+
 #[track_caller]
 pub fn suspend_workflow(world: &World, held: &Held, steps: &Value) {
     world.lease_ok(held.item("suspend", json!({"steps": steps})));

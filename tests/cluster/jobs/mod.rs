@@ -20,6 +20,7 @@ mod rust_client;
 mod rust_workflows;
 mod schedules;
 mod states;
+mod step_outcomes;
 mod stops;
 mod submission;
 mod workflows;

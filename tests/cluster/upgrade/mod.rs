@@ -6,3 +6,4 @@ mod older_releases;
 mod released;
 mod rolling;
 mod unbootable_data;
+mod workflows;

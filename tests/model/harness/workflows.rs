@@ -9,7 +9,9 @@ use raftq_types::{
     ids::JobId,
     job::{FailureRule, Json, Spec},
     refusal::Refusal,
-    workflow::{ChildOutcome, NewStep, NewSteps, Signal, Step, StepAction, StepStatus},
+    workflow::{
+        ChildOutcome, ClosedStep, NewStep, NewSteps, RunReport, Signal, Step, StepAction, StepStatus, StepType,
+    },
 };
 
 use crate::harness::{
@@ -22,6 +24,19 @@ impl Replica {
     #[track_caller]
     pub fn resume(&mut self, id: JobId) {
         self.claim(Claim { wanted: ClaimTarget::Ids(vec![id]), steps: true, ..claim(true) });
+    }
+
+    /// Claims a job as a worker that supports step outcomes.
+    #[track_caller]
+    pub fn resume_with_outcomes(&mut self, id: JobId) {
+        self.claim(Claim { wanted: ClaimTarget::Ids(vec![id]), steps: true, step_outcomes: true, ..claim(true) });
+    }
+
+    #[track_caller]
+    pub fn begin_with_outcomes(&mut self, spec: Spec) -> JobId {
+        let id = self.submit(spec);
+        self.resume_with_outcomes(id);
+        id
     }
 
     /// Submits and starts a job.
@@ -103,6 +118,20 @@ pub fn wait_for(name: &str, signal: &str, timeout_ms: Option<u64>) -> NewSteps {
 pub fn all(name: &str, jobs: Vec<Spec>) -> NewSteps {
     let new = one(name, StepAction::Children { count: jobs.len() as u32 });
     NewSteps { jobs: jobs.into_iter().map(|spec| Ok(Arc::new(spec))).collect(), ..new }
+}
+
+pub fn abandon(name: &str, step_type: StepType) -> NewSteps {
+    one(name, StepAction::Close(Box::new(ClosedStep { step_type, ..ClosedStep::default() })))
+}
+
+/// Fails a step of any type, as in a final run.
+pub fn fail_step(name: &str, step_type: StepType) -> NewSteps {
+    let closed = ClosedStep { step_type, error: Some("out of attempts".into()), ..ClosedStep::default() };
+    one(name, StepAction::Close(Box::new(closed)))
+}
+
+pub fn with_report(action: LeaseAction, report: RunReport) -> LeaseAction {
+    LeaseAction::With(Box::new(action), LeaseActionModifier::Run(Box::new(report)))
 }
 
 /// A child with the default that the API sets.

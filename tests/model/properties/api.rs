@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use raftq_core::{
     query::groups::GroupCounts,
-    rows::workflow::{StepId, scan_children, scan_steps},
+    rows::workflow::{StepId, scan_children, scan_steps, scan_stored_signals},
 };
 use raftq_types::{
     ids::JobId,
     job::{Job, Spec, Status},
-    workflow::StepStatus,
+    workflow::{Step, StepStatus},
 };
 
 use crate::harness::{generate::StateView, replica::Replica};
@@ -61,6 +61,20 @@ impl<'a> Api<'a> {
         let mut jobs = members.candidates_after(rows, JobId(0), usize::MAX);
         jobs.retain(|id| members.contains(rows, *id, self.0.state.job(*id).is_some()));
         GroupResults { jobs, deleted: members.deleted }
+    }
+
+    pub fn steps(self, job: JobId) -> Vec<Step> {
+        self.0.steps(job)
+    }
+
+    /// Counts the signals that no step has consumed.
+    pub fn stored_signals(self, job: JobId) -> u32 {
+        let mut total = 0;
+        scan_stored_signals(&self.0.rows, job, |_, count| {
+            total += count;
+            true
+        });
+        total
     }
 
     /// Returns the children of all steps of a job.

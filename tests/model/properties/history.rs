@@ -154,6 +154,7 @@ impl History {
             history.spec = spec.clone();
             history.keys.extend(spec.unique.clone());
             history.replaced_by = job.extras().replaced_by;
+            history.was_stopped |= job.is_compensating();
         }
         history
     }

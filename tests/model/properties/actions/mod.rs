@@ -6,6 +6,7 @@
 mod fan_in;
 mod faults;
 pub mod operator;
+mod outcomes;
 mod runs;
 mod specs;
 pub mod users;
@@ -52,6 +53,12 @@ pub const ACTIONS: &[(u32, Action)] = &[
     (50, workers::fail),
     (20, workers::snooze),
     (60, workers::record_steps),
+    (25, outcomes::close_step),
+    (15, outcomes::report_run),
+    (5, outcomes::emit),
+    (8, outcomes::retry_from_step),
+    (3, outcomes::force_cancel),
+    (4, outcomes::signal_by_key),
     (5, operator::pause_device),
     (3, operator::change_token),
     (20, operator::lift_restrictions),

@@ -143,7 +143,7 @@ fn submit(run: &mut Run, user: &str, jobs: Vec<Spec>) {
     run.send(user, Command::Submit { jobs: items(jobs), atomic: false });
 }
 
-fn change(run: &mut Run, id: JobId, command: Command) {
+pub(super) fn change(run: &mut Run, id: JobId, command: Command) {
     let user = owner_or_other(run, id);
     run.send(user, command);
 }

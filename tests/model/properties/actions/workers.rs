@@ -25,7 +25,7 @@ pub const WORKER_USER: &str = "wrk";
 /// Each of these queues has one worker with the same name. Like a custom worker, it does not register its queue.
 pub const GPU_QUEUES: [&str; 2] = ["train", "embed"];
 pub const GPU_ID: &str = "0";
-const STEP_NAMES: [&str; 6] = ["one child", "two children", "three children", "nap", "wait", "charge"];
+pub const STEP_NAMES: [&str; 6] = ["one child", "two children", "three children", "nap", "wait", "charge"];
 
 pub fn send_heartbeats(run: &mut Run) {
     for name in GPU_QUEUES {
@@ -45,7 +45,7 @@ pub fn send_heartbeats(run: &mut Run) {
 
 /// Returns claims that together fit every job of the log.
 pub fn claims_for_all_jobs() -> Vec<Claim> {
-    let ordinary = Claim { steps: true, ..claim_everything() };
+    let ordinary = Claim { steps: true, step_outcomes: true, ..claim_everything() };
     GPU_QUEUES.into_iter().map(gpu_claim).chain([ordinary]).collect()
 }
 
@@ -103,7 +103,7 @@ pub fn lease_item(run: &Run, job: JobId, action: LeaseAction) -> Option<LeaseIte
 }
 
 /// Makes a call for one leased job. Like a real worker, it often claims in the same request.
-fn call(run: &mut Run, action: LeaseAction) {
+pub(super) fn call(run: &mut Run, action: LeaseAction) {
     let Some(job) = choose_live_job(run, is_held_by_worker) else { return };
     let items = lease_item(run, job, action).into_iter().collect();
     let claim = run.random.random_bool(0.5).then(|| any_claim(run));
@@ -120,13 +120,15 @@ fn any_claim(run: &mut Run) -> Claim {
     if is_idle && run.random.random_bool(0.25) {
         return gpu_claim(name);
     }
-    Claim { worker: "cpu".into(), max: run.random.random_range(1..3), steps: true, ..claim_everything() }
+    let step_outcomes = run.random.random_bool(0.7);
+    Claim { worker: "cpu".into(), max: run.random.random_range(1..3), steps: true, step_outcomes, ..claim_everything() }
 }
 
 fn gpu_claim(name: &str) -> Claim {
     Claim {
         start: true,
         steps: true,
+        step_outcomes: true,
         named_resources: Supplies([(GPU.into(), Supply::Devices(vec![UNIT_MILLI]))].into()),
         gpu_ids: vec![GPU_ID.into()],
         ..Claim::of(name, ClaimTarget::Queues(vec![name.into()]))

@@ -3,6 +3,7 @@
 mod batches;
 mod cost;
 mod failure_limits;
+mod outcomes;
 mod rows_and_runs;
 mod steps;
 
@@ -49,6 +50,11 @@ pub enum Fault {
     /// A job that no user stopped was canceled while a step waited for it.
     AwaitedJobCanceled,
     StepIgnoresReplacement,
+    /// A signal is neither stored nor the result of a wait.
+    SignalLost,
+    /// An outcome is not ordered after the outcomes that committed before it.
+    OutcomeOutOfOrder,
+    FinalRunSkipped,
     JobNeverFinishes,
     UnboundedEntry,
 }
@@ -66,6 +72,9 @@ pub fn all() -> Vec<Box<dyn Property>> {
         Box::new(failure_limits::NewMembersAreHeld),
         Box::new(steps::OrphansDoNotStart::default()),
         Box::new(steps::AwaitedJobsSurvive::default()),
+        Box::new(outcomes::SignalsAreConserved::default()),
+        Box::new(outcomes::OrdersAreTotal::default()),
+        Box::new(outcomes::FinalRunsHappen::default()),
         Box::new(cost::EntriesAreBounded),
     ]
 }

@@ -30,7 +30,10 @@ impl Property for OrphansDoNotStart {
         for (parent, before) in &self.before {
             let after = entry.api.children(*parent);
             for (position, child) in before.iter().enumerate().filter(|(_, it)| it.is_owned && it.is_awaited()) {
-                if after.get(position).is_none_or(|it| it.step_status == StepStatus::Canceled) {
+                if after
+                    .get(position)
+                    .is_none_or(|it| matches!(it.step_status, StepStatus::Canceled | StepStatus::Abandoned))
+                {
                     self.orphans.insert(child.id);
                 }
             }
@@ -39,7 +42,8 @@ impl Property for OrphansDoNotStart {
             self.orphans.remove(&child.id);
         }
         for grant in entry.exchanges.iter().flat_map(|exchange| exchange.grants()) {
-            if self.orphans.remove(&grant.job) {
+            let compensates = entry.api.job(grant.job).is_some_and(|job| job.is_compensating());
+            if self.orphans.remove(&grant.job) && !compensates {
                 violations.push(Fault::OrphanGranted.because(format!("job {} was granted", grant.job)));
             }
         }

@@ -3,6 +3,7 @@
 
 mod inventory;
 mod runs;
+mod step_outcomes;
 
 use raftq_core::State;
 use raftq_types::{
@@ -29,7 +30,7 @@ use super::*;
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-const UNSET_FIELDS: [&str; 22] = [
+const UNSET_FIELDS: [&str; 25] = [
     ".Batch.finished.fair.error",
     ".Batch.legacy",
     ".Batch.owner",
@@ -41,6 +42,8 @@ const UNSET_FIELDS: [&str; 22] = [
     ".Job.extras.unique.Extended[].first_step",
     ".Job.extras.unique.Extended[].has_news",
     ".Job.extras.unique.Extended[].kills_children",
+    ".Job.extras.unique.Extended[].last_dropped",
+    ".Job.extras.unique.Extended[].repeats_steps",
     ".Job.extras.unique.Extended[][]",
     ".Job.wait.Facts[].awaits_peer",
     ".Job.wait.Facts[].excluded.w.Instance",
@@ -48,6 +51,7 @@ const UNSET_FIELDS: [&str; 22] = [
     ".LearnedProportionally[].cores_milli",
     ".LearnedProportionally[].disk_mb",
     ".Step.op",
+    ".StreamEvent.op",
     ".Upgrade.last_job",
     ".Upgrade.next",
     ".Upgrade.next_to_index",
@@ -434,6 +438,7 @@ async fn fill(leader: &Node) {
     }
     take_turns(leader).await;
     workflow(leader).await;
+    step_outcomes::final_run(leader).await;
     batches(leader).await;
     runs::submit_from_run(leader).await;
     devices(leader).await;

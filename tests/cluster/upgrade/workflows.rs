@@ -1,0 +1,73 @@
+//! Workflows that 0.12.0 has suspended must resume after an upgrade, with a worker of either version.
+
+use serde_json::{Value, json};
+
+use crate::harness::{
+    Cluster, LATEST_RELEASE, SETTLE, World, eventually, released_program,
+    upgrade::restart_with,
+    workflows::{claim_with_outcomes, claim_workflow, suspend_workflow},
+};
+
+/// Returns the names and results of the steps with an outcome, in the order of a replay.
+fn outcomes(page: &Value) -> Value {
+    let mut steps: Vec<&Value> = page["steps"].as_array().into_iter().flatten().collect();
+    steps.retain(|step| step["order"].is_u64());
+    steps.sort_by_key(|step| step["order"].as_u64());
+    steps.into_iter().map(|step| json!([step["name"], step["result"]])).collect()
+}
+
+#[test]
+fn resume_workflows_that_the_release_suspended_works_with_both_kinds_of_claims() {
+    let Some(released) = released_program(LATEST_RELEASE) else { return };
+    let cluster = Cluster::builder().nodes(1).lay_out();
+    let node = cluster.node(1);
+    node.runs(Some(&released));
+    cluster.start_all();
+    cluster.settle();
+    let has_capability = |name: &str| {
+        let claim = json!({"worker": {"id": "probe"}, "queues": ["empty"]});
+        (cluster.client().post("/v1/claim", &claim).ok()["capabilities"][name] == true).then_some(())
+    };
+    eventually("the release supports steps", SETTLE, || has_capability("steps"));
+    let worlds = ["older", "newer"].map(|queue| World::new(&cluster, queue));
+    let signal = |world: &World, id: u64, name: &str| {
+        world.post(&format!("/v1/jobs/{id}/signals"), &json!({"name": name, "value": name})).ok();
+    };
+    let ids = worlds.each_ref().map(|world| {
+        let id = world.submit(&world.task(1));
+        let steps = json!([
+            {"name": "approval", "type": "signal"},
+            {"name": "charge", "type": "run", "result": 1},
+            {"name": "review", "type": "signal"},
+        ]);
+        suspend_workflow(world, &claim_workflow(world), &steps);
+        signal(world, id, "stored");
+        id
+    });
+
+    restart_with(&cluster, node, None);
+    eventually("the level rises", SETTLE, || has_capability("step_outcomes"));
+    let replayed = json!([["charge", 1], ["approval", "approval"]]);
+    let [older, newer] = &worlds;
+
+    signal(older, ids[0], "approval");
+    let held = claim_workflow(older);
+    assert_eq!(outcomes(&held.raw["job"]["steps"]), replayed);
+    signal(older, ids[0], "review");
+    let page = older.get(&format!("/v1/jobs/{}/replay?lease={}", held.job, held.lease)).ok();
+    assert_eq!((outcomes(&page), &page["version"]), (replayed.clone(), &Value::Null));
+    suspend_workflow(older, &held, &json!([]));
+    assert_eq!(older.status(ids[0]), "queued");
+
+    signal(newer, ids[1], "approval");
+    let held = claim_with_outcomes(newer);
+    let page = &held.raw["job"]["steps"];
+    assert_eq!(outcomes(page), replayed);
+    signal(newer, ids[1], "review");
+    let wait = json!({"since": page["version"], "steps": [{"name": "stored", "type": "signal"}]});
+    let changes = newer.lease_ok(held.item("record", wait))["steps"].take();
+    assert_eq!(outcomes(&changes), json!([["review", "review"], ["stored", "stored"]]));
+    newer.lease_ok(held.item("suspend", json!({"since": changes["version"], "resume": true})));
+    let all = json!([["charge", 1], ["approval", "approval"], ["review", "review"], ["stored", "stored"]]);
+    assert_eq!(outcomes(&claim_workflow(newer).raw["job"]["steps"]), all, "an older worker can take over");
+}
