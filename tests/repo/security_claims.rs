@@ -15,11 +15,12 @@ use std::collections::BTreeSet;
 
 use crate::source::{read, root, sources};
 
-const PAGES: [&str; 5] = [
+const PAGES: [&str; 6] = [
     "docs/operations/security.md",
     "docs/operations/tokens.md",
     "docs/operations/certificates.md",
     "docs/operations/command-isolation.md",
+    "docs/reference/manual-setup.md",
     "docs/reference/security-model.md",
 ];
 const TABLE: &str = "tests/repo/security.tsv";

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import http.client
 import json
+import ssl
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
 from jsonschema import Draft202012Validator
 
 JSON = "application/json"
+
+# The CA file of each node that requires TLS.
+CA_FILES: dict[str, str] = {}
 
 
 class Operation(NamedTuple):
@@ -139,6 +143,8 @@ class Contract:
 def exchange(node: str, method: str, target: str, body: bytes | None = None, headers: dict[str, str] | None = None) -> Answer:
     """Sends a request. An event stream never terminates, so it is read only up to a known late event."""
     connection = http.client.HTTPConnection(node, timeout=30)
+    if node in CA_FILES:
+        connection = http.client.HTTPSConnection(node, timeout=30, context=ssl.create_default_context(cafile=CA_FILES[node]))
     try:
         connection.request(method, target, body, headers or {})
         answer = connection.getresponse()

@@ -9,6 +9,7 @@ from contextlib import closing
 from typing import Any
 
 import edges
+import join_routes
 import pytest
 from contract import Contract
 from local_cluster import Cluster, binary
@@ -40,6 +41,7 @@ def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
         recover(contract, cluster)
         grow(contract, cluster)
         skip_time(contract)
+        join_routes.call_all(contract, tmp_path_factory.mktemp("join"))
         yield contract
 
 

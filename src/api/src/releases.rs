@@ -28,6 +28,8 @@ pub enum ApiFeature {
     BulkEdits,
     /// The results of a group can be read in pages.
     ResultPages,
+    /// The health report covers the certificates of all members.
+    CertificateHealth,
     /// The activity of a single queue can be read.
     QueueActivity,
     /// The route that sends a signal to a workflow.
@@ -59,6 +61,7 @@ impl ApiFeature {
     /// Returns the first release that has the feature.
     pub fn since(self) -> Release {
         match self {
+            Self::CertificateHealth => Release(13),
             Self::FlaggedBulkCursors => Release(9),
             Self::PlainBulkCursors | Self::StoredDependents => Release(11),
             Self::JobStates

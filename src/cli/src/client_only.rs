@@ -35,6 +35,17 @@ pub mod worker {
     }
 }
 
+pub mod join {
+    use std::time::Duration;
+
+    pub use super::IgnoredArgs as JoinArgs;
+    use crate::{error::CliResult, output::Console};
+
+    pub fn run(_: Console, _: Option<Duration>, _: JoinArgs) -> CliResult {
+        Err(super::unavailable("join a cluster"))
+    }
+}
+
 pub mod beanstalkd {
     pub use super::IgnoredArgs as BeanstalkdArgs;
     use crate::{GlobalArgs, error::CliResult};

@@ -31,7 +31,7 @@ pub const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Queues and workers", &["queues", "pause", "resume", "limit", "worker", "workers", "pool", "runners"]),
-    ("Cluster and security", &["node", "cluster", "policy", "drain", "login", "token", "auth", "certs"]),
+    ("Cluster and security", &["node", "cluster", "join", "policy", "drain", "login", "token", "auth", "certs"]),
     ("Tools", &["beanstalkd", "bench", "drill", "completions", "man"]),
 ];
 

@@ -8,7 +8,8 @@
 //!
 //! No command imports another. The commands share `parse` for arguments and input, `requests` for API calls, and
 //! `output` for printing. `spec_args`, `job_changes`, `waiting` and `job_output` build on those to describe, change,
-//! await and follow jobs. `loadgen` generates the load for `raftq bench` and `raftq drill`. `subcommands` declares the
+//! await and follow jobs. `loadgen` generates the load for `raftq bench` and `raftq drill`. `setup` prepares a machine as a
+//! node or a worker. `subcommands` declares the
 //! commands, and `dispatch` runs them.
 
 #![cfg_attr(not(feature = "server"), allow(dead_code, reason = "some helpers serve only the omitted commands"))]
@@ -26,6 +27,8 @@ mod nouns;
 mod output;
 mod parse;
 mod requests;
+#[cfg(feature = "server")]
+mod setup;
 mod spec_args;
 mod subcommands;
 #[cfg(test)]
@@ -46,17 +49,19 @@ use raftq_api::ErrorBody;
 
 use self::{
     commands::{
-        auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, list, logs, modify, node,
-        pool, priority, queues, rerun, results, runners, schedule, show, signal, stats, status, submit, token, wait,
-        watch, worker,
+        auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, join, list, logs, modify,
+        node, pool, priority, queues, rerun, results, runners, schedule, show, signal, stats, status, submit, token,
+        wait, watch, worker,
     },
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{ColorWhen, Console},
     parse::{completion, implicit_separator, suggestions, units},
-    requests::{cluster_id_check, token_expiry, token_source},
+    requests::{cluster_id_check, credentials, token_expiry, token_source},
     subcommands::Command,
 };
+
+const SERVERS_DEFAULT: &str = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
 
 #[derive(Debug, Parser)]
 #[command(
@@ -84,7 +89,7 @@ struct GlobalArgs {
         env = "RAFTQ_SERVER",
         hide_env_values = true,
         value_name = "HOST:PORT,...",
-        default_value = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403",
+        default_value = SERVERS_DEFAULT,
         value_delimiter = ','
     )]
     server: Vec<String>,
@@ -102,6 +107,17 @@ struct GlobalArgs {
         value_parser = units::parse_path()
     )]
     token_file: Option<PathBuf>,
+    /// Directory with the servers, the CA and the token, from `raftq cluster init` or `raftq join` [default:
+    /// ~/.config/raftq/cluster, if it exists and no server is specified]
+    #[arg(
+        long,
+        global = true,
+        env = "RAFTQ_CREDENTIALS",
+        hide_env_values = true,
+        value_name = "DIR",
+        value_parser = units::parse_path()
+    )]
+    credentials: Option<PathBuf>,
     /// Print results as JSON, and print notes and errors as JSON on standard error
     #[arg(long, global = true)]
     json: bool,
@@ -115,6 +131,16 @@ struct GlobalArgs {
     /// When to use color. `auto` uses color on a terminal unless NO_COLOR is set
     #[arg(long, global = true, value_name = "WHEN", value_enum, default_value_t = ColorWhen::Auto)]
     color: ColorWhen,
+}
+
+impl GlobalArgs {
+    /// Whether the user has specified the servers. The parsed value alone cannot tell if they equal the default.
+    fn has_servers(&self) -> bool {
+        let is_flag = |word: OsString| word == "--server" || word.as_bytes().starts_with(b"--server=");
+        self.server.join(",") != SERVERS_DEFAULT
+            || std::env::var_os("RAFTQ_SERVER").is_some()
+            || std::env::args_os().take_while(|word| word != "--").any(is_flag)
+    }
 }
 
 /// Unsets empty variables, so that `RAFTQ_CA=` in an environment file means no CA.
@@ -143,14 +169,24 @@ pub fn run() -> ExitCode {
         }
         _ => Console::detect(cli.common.json).with_color(cli.common.color),
     };
+    let has_servers = cli.common.has_servers();
+    let has_credentials = cli.common.credentials.is_some();
+    let with_credentials = || {
+        let mut common = cli.common.clone();
+        credentials::apply(&mut common, has_servers).map(|()| common)
+    };
     let outcome = match command {
         Command::Node(noun) => node::run(noun.args),
-        Command::Worker(noun) => worker::run(&cli.common, noun.args),
-        Command::Beanstalkd(args) => beanstalkd::run(&cli.common, args),
+        Command::Worker(noun) => with_credentials().and_then(|common| worker::run(&common, noun.args)),
+        // Without a server, the gateway runs its own node, so the default credentials do not apply.
+        Command::Beanstalkd(args) if !has_credentials => beanstalkd::run(&cli.common, args),
+        Command::Beanstalkd(args) => with_credentials().and_then(|common| beanstalkd::run(&common, args)),
+        Command::Join(args) => join::run(output, cli.common.timeout, args),
+        Command::Cluster(args) if args.sets_up_machine() => cluster::set_up_machine(output, cli.common.timeout, args),
         Command::Completions(args) => generated::completions(output, args),
         Command::Man(args) => generated::man(args),
         Command::Certs(args) => certs::run(output, args),
-        command => run_client_command(&cli.common, command),
+        command => with_credentials().and_then(|common| run_client_command(&common, command)),
     };
     match outcome {
         Ok(exit) => exit.into(),
@@ -204,10 +240,14 @@ fn run_client_command(common: &GlobalArgs, command: Command) -> CliResult {
         CliContext::new(common, Console::detect(common.json).with_color(common.color))?.warn_if_token_exposed(common);
     let (client, output) = (context.client.clone(), context.output);
     // `login` reads its token from standard input.
+    let credentials = context.credentials.clone();
     let is_login = matches!(command, Command::Login);
     let outcome =
         runtime.block_on(cluster_id_check::with_cluster_id_check(client.clone(), output, dispatch(context, command)));
     token_expiry::ExpiryWarning::default().print_if_due(&client, output);
+    if let Some(credentials) = credentials.filter(|_| outcome.is_ok() && client.trust_store().is_some()) {
+        runtime.block_on(credentials.refresh(&client));
+    }
     outcome.map_err(|failure| if is_login { failure } else { token_source::add_source_hint(failure, common) })
 }
 
@@ -265,6 +305,7 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         | Command::Beanstalkd(_)
         | Command::Completions(_)
         | Command::Man(_)
+        | Command::Join(_)
         | Command::Certs(_) => unreachable!("run() handles these commands"),
     }
 }

@@ -4,8 +4,9 @@ use clap::Subcommand;
 
 use crate::{
     commands::{
-        auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, list, logs, modify, pool,
-        priority, queues, rerun, results, runners, schedule, show, signal, stats, status, submit, token, wait, watch,
+        auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, join, list, logs, modify,
+        pool, priority, queues, rerun, results, runners, schedule, show, signal, stats, status, submit, token, wait,
+        watch,
     },
     nouns,
 };
@@ -230,6 +231,16 @@ pub enum Command {
                             raftq cluster transfer 2\n  \
                             raftq cluster backup --out queue.raftq")]
     Cluster(cluster::ClusterArgs),
+    /// Set up this machine as a node or a worker of a cluster
+    #[command(
+        after_help = "`raftq cluster init --host` and `raftq cluster join-command` print this command. The token \
+                            determines whether the machine becomes a node or a worker. If the command is interrupted, \
+                            run it again.\n\n\
+                            Examples:\n  \
+                            raftq join 10.0.0.1:7401 TOKEN\n  \
+                            raftq join 10.0.0.1:7401 TOKEN --replace 3"
+    )]
+    Join(join::JoinArgs),
     /// Create, renew and inspect TLS certificates
     #[command(after_help = "Examples:\n  \
                             raftq certs init ca --name prod\n  \

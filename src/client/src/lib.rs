@@ -216,6 +216,18 @@ impl Client {
         Self::from_parts(self.shared.options.clone(), security, CredentialFiles::new(None, None))
     }
 
+    /// Authenticates with this token from now on, without waiting for the token file to be reloaded.
+    #[doc(hidden)]
+    pub fn use_token(&self, token: Secret) {
+        self.shared.security.set_token(token);
+    }
+
+    /// The CAs that this client trusts. `None` if it does not use TLS.
+    #[doc(hidden)]
+    pub fn trust_store(&self) -> Option<&raftq_common::tls::TrustStore> {
+        self.shared.security.trust()
+    }
+
     /// A client for one node. It trusts the same CAs as this client.
     pub fn for_node(&self, server: &str, patience: Duration) -> Result<Self, ClientError> {
         let options = Options { patience, ..Options::new(vec![server.to_owned()]) };

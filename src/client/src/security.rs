@@ -66,6 +66,10 @@ impl SecurityConfig {
         }
     }
 
+    pub fn trust(&self) -> Option<&TrustStore> {
+        self.trust.as_ref()
+    }
+
     pub fn connector(&self) -> Connector {
         Connector::new(self.trust.clone())
     }

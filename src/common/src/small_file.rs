@@ -1,11 +1,12 @@
-//! Reads files that must be small, such as tokens and certificates, without trusting that they are.
+//! Reads and replaces files that must be small, such as tokens and certificates, without trusting that they are.
 //!
 //! A user can specify an endless file, such as `/dev/zero` or a pipe, on which [`std::fs::read`] would run out of
 //! memory.
 
 use std::{
-    fs::File,
-    io::{self, Read},
+    fs::{self, File, Permissions},
+    io::{self, Read, Write},
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::Path,
 };
 
@@ -13,6 +14,9 @@ use crate::encoding;
 
 /// Many times the size of a system's bundle of CA certificates.
 const BYTES_MAX: u64 = 8 << 20;
+
+pub const PRIVATE_MODE: u32 = 0o600;
+pub const PUBLIC_MODE: u32 = 0o644;
 
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     read_at_most(File::open(path)?, BYTES_MAX)
@@ -39,6 +43,22 @@ pub fn read_at_most(reader: impl Read, limit: u64) -> io::Result<Vec<u8>> {
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("it is larger than {} MiB", limit >> 20)));
     }
     Ok(bytes)
+}
+
+/// Replaces a file atomically and durably. The file gets exactly this mode, regardless of the umask.
+pub fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+    // The random name keeps concurrent writers apart.
+    let temporary = path.with_extension(format!("{:016x}.new", rand::random::<u64>()));
+    let mut file = File::options().write(true).create_new(true).mode(PRIVATE_MODE).open(&temporary)?;
+    let mut write = || {
+        file.write_all(text.as_bytes())?;
+        file.set_permissions(Permissions::from_mode(mode))?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)
+    };
+    write().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 #[cfg(test)]

@@ -17,6 +17,9 @@ use tokio::sync::watch;
 
 use crate::storage::{ClusterId, StorageError};
 
+/// The type name that the Raft library puts before the message of an I/O error.
+const IO_ERROR_PREFIX: &str = "std::io::error::Error: ";
+
 /// The reason why a node must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FatalError {
@@ -82,6 +85,16 @@ pub enum FatalError {
 }
 
 impl FatalError {
+    /// For a storage error, reports only the cause. The library's own text starts with a dump of its internal types.
+    pub(crate) fn from_raft(error: &openraft::errors::Fatal<crate::types::TypeConfig>) -> Self {
+        let mut cause: &dyn std::error::Error = error;
+        while let Some(source) = cause.source() {
+            cause = source;
+        }
+        let text = cause.to_string();
+        Self::Raft(text.strip_prefix(IO_ERROR_PREFIX).unwrap_or(&text).to_owned())
+    }
+
     pub fn from_storage_error(error: &StorageError) -> Self {
         match error {
             StorageError::Corrupt { .. } | StorageError::Lost { .. } => Self::Corrupt(error.to_string()),

@@ -297,6 +297,8 @@ rules! {
         placement_waits_are_bounded,
         /// A job stores the user that its token forces, and its descendants inherit that user.
         forced_users_are_inherited,
+        /// Machines join with join tokens, and joined workers renew their own tokens.
+        join_tokens,
         /// A retried step uses a shared child that has succeeded since it failed the step.
         repaired_children_are_reused,
         /// A job that a submission returns is a member of the submitter's batch, whatever the job's own groups are.

@@ -1,7 +1,10 @@
 //! TLS and tokens.
 
+mod deployment;
 mod insecure;
+mod joining;
 mod local_users;
+mod renewal;
 mod restarts;
 mod rotation;
 mod tls;

@@ -1,4 +1,4 @@
-//! Tests the rotation of certificates and CAs from docs/operations/certificates.md while clients keep running.
+//! Tests the rotation of certificates and CAs from docs/reference/manual-setup.md while clients keep running.
 
 use std::{fs, path::Path};
 
@@ -25,7 +25,7 @@ fn rotate_certificates_and_cas_fails_no_request() {
     let load = whole_lives(&cluster, &trusted);
     load.goes_on();
 
-    let blocks = console_blocks("docs/operations/certificates.md", "\n## When certificates expire\n");
+    let blocks = console_blocks("docs/reference/manual-setup.md", "\n## When certificates expire\n");
     // The four steps are: renew the certificates, trust both CAs, switch to the new CAs, and remove the old CAs.
     for (step, block) in blocks[..4].iter().enumerate() {
         for example in block {

@@ -1,4 +1,4 @@
-//! Tests both procedures in docs/operations/security.md: creating a secure cluster and securing a running cluster.
+//! Tests both manual procedures: creating a secure cluster and securing a running cluster.
 
 use std::{
     collections::BTreeSet,

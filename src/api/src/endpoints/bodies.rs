@@ -40,6 +40,9 @@ pub struct TokenRecord {
     /// The tenant of all jobs that the token submits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<Arc<str>>,
+    /// `join-node` or `join-worker` for a join token, and `worker` for the token of a joined worker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub purpose: Option<String>,
 }
 
 /// The policy, including the settings that older nodes lack.

@@ -13,6 +13,7 @@
 //! Only raftq's own crates may use this module. The compatibility promise does not cover it.
 
 mod bodies;
+mod join_bodies;
 mod queries;
 mod table;
 
@@ -22,7 +23,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use raftq_types::access::permissions::AccessAction;
 use serde::Serialize;
 
-pub use self::{bodies::*, queries::*, table::*};
+pub use self::{bodies::*, join_bodies::*, queries::*, table::*};
 
 /// The OpenAPI specification of all operations.
 pub const OPENAPI: &str = include_str!("../../openapi.json");

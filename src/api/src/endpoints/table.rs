@@ -1,7 +1,7 @@
 //! The operations of the HTTP API. A type's name is the operation ID, and its doc comment is the operation's summary
 //! and description. The `endpoints!` macro in `mod.rs` explains the syntax.
 
-use super::{bodies, endpoints, queries};
+use super::{bodies, endpoints, join_bodies, queries};
 #[cfg(test)]
 use crate::openapi::operation::{Components, Operation};
 use crate::{self as api, JobId};
@@ -419,6 +419,45 @@ endpoints! {
 
         /// Promotes a learner to a voter.
         PromoteMember(u64) = Post "/cluster/members/{id}/promote", AdministerAll => api::PromoteMemberResponse;
+
+        /// Creates a join token.
+        ///
+        /// The nodes must hold the CA keys. The token is listed and revoked like any other.
+        CreateJoinToken = Post "/cluster/join-tokens", AdministerAll,
+            body: join_bodies::NewJoinToken => join_bodies::JoinTarget;
+
+        /// Reserves a node ID and returns the CA keys.
+        ///
+        /// Requires a join token for nodes.
+        EnrollNode = Post "/cluster/join/keys", AnyToken => join_bodies::NodeEnrollment;
+
+        /// Makes an enrolled node a voter.
+        ///
+        /// Requires a join token for nodes. A retry continues where the previous request stopped.
+        JoinNode = Post "/cluster/join/node", AnyToken, body: join_bodies::JoiningNode => join_bodies::JoinedNode;
+
+        /// Creates the token of a worker.
+        ///
+        /// Requires a join token for workers.
+        JoinWorker = Post "/cluster/join/worker", AnyToken,
+            body: join_bodies::JoiningWorker => join_bodies::ClusterTrust;
+
+        /// Creates the successor of a joined worker's token.
+        ///
+        /// Requires that worker's token, which stays valid until its successor is renewed.
+        RenewWorkerToken = Post "/cluster/join/renew", AnyToken,
+            body: join_bodies::TokenRenewal => api::TokenIdResponse;
+
+        /// Returns the CA certificates and the members' addresses.
+        ///
+        /// Fails with `conflict` unless the nodes hold the CA keys.
+        ShowCa = Get "/cluster/ca", AnyToken => join_bodies::ClusterTrust;
+
+        /// Gives the keys of an offline CA to the nodes, which then renew their own certificates.
+        AdoptCa = Put "/cluster/ca", AdministerAll, body: join_bodies::CaAdoption => join_bodies::CaProgress;
+
+        /// Takes the next step of a rotation of the CAs, if every member has completed the previous step.
+        RotateCa = Post "/cluster/ca/rotate", AdministerAll, body: join_bodies::CaRotation => join_bodies::CaProgress;
 
         /// Transfers leadership to another node.
         Transfer = Post "/cluster/transfer", AdministerAll, optional_body: api::Transfer => api::TransferResponse;

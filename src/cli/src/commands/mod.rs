@@ -11,6 +11,8 @@ pub mod failures;
 pub mod generated;
 pub mod groups;
 pub mod inspect;
+#[cfg(feature = "server")]
+pub mod join;
 pub mod list;
 pub mod logs;
 pub mod modify;
@@ -36,4 +38,4 @@ pub mod watch;
 pub mod worker;
 
 #[cfg(not(feature = "server"))]
-pub use crate::client_only::{beanstalkd, node, runners, worker};
+pub use crate::client_only::{beanstalkd, join, node, runners, worker};

@@ -21,6 +21,9 @@ pub struct NodeArgs {
     /// Run a single node for an application's tests, which can skip time. The data directory must be new
     #[arg(long)]
     test_clock: bool,
+    /// Pause all queues before serving clients, to inspect a cluster after an incident. Pass this to every node
+    #[arg(help_heading = "Upgrades and recovery", long)]
+    paused: bool,
     /// Allow other machines to reach the cluster without TLS
     #[arg(help_heading = "Network", long)]
     insecure: bool,
@@ -251,6 +254,7 @@ impl NodeArgs {
             leave_out_of: self.leave_out_of,
             init_if_new: self.init_if_new.then_some(true),
             test_clock: self.test_clock.then_some(true),
+            start_paused: self.paused.then_some(true),
             member: None,
         }
     }
@@ -258,7 +262,7 @@ impl NodeArgs {
 
 /// Variables and prefixes (`TOKEN` covers `TOKEN_FILE`) that belong to clients, commands, tests and packages. They can
 /// legitimately be set in a node's environment.
-const NON_NODE_VARIABLES: [&str; 33] = [
+const NON_NODE_VARIABLES: [&str; 34] = [
     "ATTEMPT",
     "BACKUP",
     "BENCH",
@@ -271,6 +275,7 @@ const NON_NODE_VARIABLES: [&str; 33] = [
     "CONFIG",
     "CORES",
     "CRASH",
+    "CREDENTIALS",
     "CUT",
     "DATA",
     "DEMO",

@@ -9,7 +9,13 @@ use raftq_client::{Call, Client, Options, TIMEOUT_DEFAULT};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::{GlobalArgs, error::CliError, output::Console, parse::units, requests::token_source};
+use super::{
+    GlobalArgs,
+    error::CliError,
+    output::Console,
+    parse::units,
+    requests::{credentials::CredentialsDir, token_source},
+};
 
 /// How often a waiting command polls the number of remaining jobs.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -26,6 +32,8 @@ pub struct CliContext {
     /// The files that the user specified, for commands that run in another directory.
     pub ca: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
+    /// The directory from which the command has its CA, if there is one.
+    pub credentials: Option<CredentialsDir>,
     timeout: Option<Duration>,
     started: Instant,
     local: bool,
@@ -43,11 +51,14 @@ impl CliContext {
         let client = Client::with_token_from_file(options, common.ca.as_deref(), token, common.token_file.as_deref())?;
         let absolute = |path: &Option<PathBuf>| path.as_deref().and_then(|path| std::path::absolute(path).ok());
         let (ca, token_file) = (absolute(&common.ca), absolute(&common.token_file));
+        let credentials = common.credentials.as_deref().map(CredentialsDir::new);
+        let credentials = credentials.filter(|directory| directory.has_ca(ca.as_deref()));
         Ok(Self {
             client,
             output,
             ca,
             token_file,
+            credentials,
             timeout: common.timeout,
             started: Instant::now(),
             local: common.local,

@@ -1,6 +1,6 @@
 //! Summaries and warnings about a node's TLS configuration (docs/operations/security.md).
 
-use raftq_api::{ClusterStatus, TlsPortView};
+use raftq_api::{ApiFeature, ClusterStatus, TlsPortView};
 use raftq_common::tls::{NEW_HOST_HINT, renewal_hint};
 
 /// The command warns about a certificate this many days before it expires.
@@ -13,8 +13,11 @@ pub fn summary(status: &ClusterStatus) -> Option<String> {
     Some(format!("api {}, nodes {}", tls.api.mode, tls.peer.mode))
 }
 
-/// Returns the TLS warnings for a node.
+/// Returns the TLS warnings for a node of an older release, which omits them from the cluster's health.
 pub fn tls_warnings(status: &ClusterStatus, now_ms: u64) -> Vec<String> {
+    if status.feature_level_known.is_some_and(|level| level >= ApiFeature::CertificateHealth.since().0) {
+        return Vec::new();
+    }
     let Some(tls) = &status.tls else { return Vec::new() };
     let node = status.id;
     // A port that requires TLS has already rejected these connections.
@@ -34,8 +37,10 @@ pub fn tls_warnings(status: &ClusterStatus, now_ms: u64) -> Vec<String> {
         };
         if is_soon {
             let when = if ends <= now_ms { "has expired".to_owned() } else { format!("expires in {days} days") };
-            warnings
-                .push(format!("the certificate {certificate} of node {node} {when}; {}", renewal_hint(certificate)));
+            warnings.push(format!(
+                "the certificate {certificate} of node {node} {when}; {}",
+                renewal_hint(certificate, None)
+            ));
         }
     }
     if let Some(host) = &tls.host_without_certificate {
@@ -69,7 +74,7 @@ mod tests {
         let expect = [
             "clients connect to node 2 without TLS, from 10.0.0.9",
             "the certificate api of node 2 expires in 3 days; renew it with `raftq certs renew` or your own CA",
-            "the certificate peer-ca of node 2 expires in 9 days; replace this CA as in docs/operations/certificates.md, `When certificates expire`",
+            "the certificate peer-ca of node 2 expires in 9 days; replace this CA as in docs/reference/manual-setup.md, `When certificates expire`",
             &format!("clients reject node 2 at 10.0.0.2, because its certificate is for other hosts; {NEW_HOST_HINT}"),
         ];
         assert_eq!(tls_warnings(&status, 0), expect);

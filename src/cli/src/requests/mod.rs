@@ -2,9 +2,11 @@
 
 pub mod batches;
 pub mod cluster_id_check;
+pub mod credentials;
 pub mod decoded;
 pub mod failures;
 pub mod job_json;
+pub mod join_ticket;
 pub mod legacy;
 pub mod node_statuses;
 pub mod output_reader;

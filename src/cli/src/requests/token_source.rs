@@ -14,7 +14,7 @@ use raftq_common::{small_file, token::Secret};
 
 use crate::{GlobalArgs, error::CliError};
 
-const VARIABLE: &str = "RAFTQ_TOKEN";
+pub const VARIABLE: &str = "RAFTQ_TOKEN";
 /// The errors that mean that `raftq login` has stored nothing for this user.
 const ABSENT: [io::ErrorKind; 3] =
     [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::PermissionDenied];
@@ -94,9 +94,14 @@ fn server_key(server: &str) -> &str {
 }
 
 fn store_path() -> Option<PathBuf> {
+    Some(config_directory()?.join("credentials.toml"))
+}
+
+/// The directory for this user's raftq settings.
+pub fn config_directory() -> Option<PathBuf> {
     let named = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let config = named.or_else(|| Some(std::env::home_dir()?.join(".config")))?;
-    Some(config.join("raftq").join("credentials.toml"))
+    Some(config.join("raftq"))
 }
 
 fn read(path: &Path) -> Result<BTreeMap<String, String>, CliError> {

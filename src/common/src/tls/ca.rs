@@ -17,6 +17,7 @@ use rustls::{
 use super::{
     error::TlsError,
     files,
+    keyring::CertKeyPair,
     peer_names::{self, PeerNamePattern},
 };
 
@@ -29,13 +30,6 @@ const NODE_CERT_LIFETIME: Duration = Duration::from_secs(365 * DAY.as_secs());
 const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_secs(3_600);
 /// The maximum length of a DNS label.
 const LABEL_BYTES_MAX: usize = 63;
-
-/// A certificate and its key in PEM format.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CertKeyPair {
-    pub certificate: String,
-    pub key: String,
-}
 
 /// The certificates of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +44,8 @@ pub struct ClusterCas {
     cluster: String,
     peer: CertificateAuthority,
     api: CertificateAuthority,
+    /// The lifetime of the certificates that these CAs sign.
+    lifetime: Duration,
 }
 
 struct CertificateAuthority {
@@ -72,6 +68,7 @@ impl ClusterCas {
             peer: CertificateAuthority::generate(&domain, Some(within(&[&domain])), now)?,
             api: CertificateAuthority::generate(&format!("raftq {cluster} api"), api_names, now)?,
             cluster: cluster.to_owned(),
+            lifetime: NODE_CERT_LIFETIME,
         })
     }
 
@@ -82,7 +79,20 @@ impl ClusterCas {
         let cluster = subject.as_deref().and_then(|name| name.strip_prefix("peer.")?.strip_suffix(".raftq.internal"));
         let cluster =
             cluster.ok_or_else(|| TlsError::Rejected("this CA was not created by `raftq certs init`".to_owned()))?;
-        Ok(Self { cluster: cluster.to_owned(), peer, api: CertificateAuthority::from_pem(api)? })
+        Ok(Self {
+            cluster: cluster.to_owned(),
+            peer,
+            api: CertificateAuthority::from_pem(api)?,
+            lifetime: NODE_CERT_LIFETIME,
+        })
+    }
+
+    pub(super) fn with_lifetime(self, lifetime: Duration) -> Self {
+        Self { lifetime, ..self }
+    }
+
+    pub(super) fn cluster_name(&self) -> &str {
+        &self.cluster
     }
 
     /// Returns the peer CA and the API CA.
@@ -103,7 +113,7 @@ impl ClusterCas {
     pub(super) fn sign_peer(&self, id: u64, now: u64) -> Result<CertKeyPair, TlsError> {
         let names = vec![self.peer_names().name(id)];
         let uses = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        self.peer.sign(names, &uses, now)
+        self.peer.sign(names, &uses, self.lifetime, now)
     }
 
     pub(super) fn sign_api(&self, hosts: &[String], now: u64) -> Result<CertKeyPair, TlsError> {
@@ -114,7 +124,7 @@ impl ClusterCas {
             }
         }
         let first = names[0].clone();
-        let signed = self.api.sign(names, &[ExtendedKeyUsagePurpose::ServerAuth], now)?;
+        let signed = self.api.sign(names, &[ExtendedKeyUsagePurpose::ServerAuth], self.lifetime, now)?;
         // Verify the certificate now, so that an error does not first appear when the node loads it.
         files::verify(
             &parse_der_chain(&signed)?,
@@ -152,9 +162,15 @@ impl CertificateAuthority {
         Ok(Self { issuer, pair })
     }
 
-    fn sign(&self, names: Vec<String>, uses: &[ExtendedKeyUsagePurpose], now: u64) -> Result<CertKeyPair, TlsError> {
+    fn sign(
+        &self,
+        names: Vec<String>,
+        uses: &[ExtendedKeyUsagePurpose],
+        lifetime: Duration,
+        now: u64,
+    ) -> Result<CertKeyPair, TlsError> {
         let first = names.first().cloned().unwrap_or_default();
-        let mut params = params(&first, names, NODE_CERT_LIFETIME, now)?;
+        let mut params = params(&first, names, lifetime, now)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = uses.to_vec();
         params.use_authority_key_identifier_extension = true;
@@ -209,7 +225,7 @@ fn first_certificate(pem: &str) -> Option<super::certificate::CertificateInfo> {
     super::certificate::CertificateInfo::parse(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)
 }
 
-fn parse_der_chain(pair: &CertKeyPair) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(super) fn parse_der_chain(pair: &CertKeyPair) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pair.certificate.as_bytes()).collect();
     read.map_err(|error| TlsError::Rejected(format!("cannot read the certificate: {error}")))
 }

@@ -6,31 +6,29 @@
 //! ```
 
 use std::{
-    fs::{self, DirBuilder, File},
-    io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    fs::DirBuilder,
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
 
 use super::{
-    ca::{CertKeyPair, ClusterCas, NodeCertificates},
+    ca::{ClusterCas, NodeCertificates},
     certificate::CertificateInfo,
     error::TlsError,
     files::PortFiles,
+    keyring::CertKeyPair,
     peer_names::PeerNamePattern,
 };
-use crate::small_file;
+use crate::small_file::{self, PRIVATE_MODE, PUBLIC_MODE};
 
 /// A certificate that expires within this time is renewed.
 pub const RENEW_WITHIN_S: u64 = 90 * 86_400;
 
 /// The file name prefixes for the two ports of a node.
 const PORTS: [&str; 2] = ["peer", "api"];
-const PRIVATE_MODE: u32 = 0o600;
-const PUBLIC_MODE: u32 = 0o644;
 
-/// Writes new CAs. Fails instead of overwriting existing CAs or writing into a node's data directory, because no node
-/// should hold the CA keys.
+/// Writes new CAs. Fails instead of overwriting existing CAs or writing into a node's data directory, because these CAs
+/// are meant to stay offline.
 pub fn write_authorities(directory: &Path, authorities: &ClusterCas) -> Result<(), TlsError> {
     if let Some(data) = enclosing_data_directory(directory) {
         let advice = "a node's data directory; store the CA keys elsewhere, preferably on another machine";
@@ -146,7 +144,7 @@ pub fn read_certificate(path: &Path) -> Result<CertificateInfo, TlsError> {
 }
 
 /// Writes the key first. A node that reads between the two writes detects the mismatch and retries later.
-fn write_pair(files: &PortFiles, pair: &CertKeyPair) -> Result<(), TlsError> {
+pub(super) fn write_pair(files: &PortFiles, pair: &CertKeyPair) -> Result<(), TlsError> {
     write(&files.key, &pair.key, PRIVATE_MODE)?;
     write(&files.certificate, &pair.certificate, PUBLIC_MODE)
 }
@@ -171,19 +169,6 @@ fn read(path: &Path) -> Result<String, TlsError> {
     small_file::read_to_string(path).map_err(|error| TlsError::unreadable(path, error))
 }
 
-/// Replaces the file atomically.
-fn write(path: &Path, text: &str, mode: u32) -> Result<(), TlsError> {
-    let new = path.with_extension("new");
-    let written = || -> io::Result<()> {
-        // A temporary file left by an interrupted command might have different permissions.
-        match fs::remove_file(&new) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
-        let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&new, path)
-    };
-    written().map_err(|error| TlsError::unwritable(path, error))
+pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), TlsError> {
+    small_file::replace(path, text, mode).map_err(|error| TlsError::unwritable(path, error))
 }

@@ -11,7 +11,7 @@ use std::{
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, Error, RootCertStore, ServerConfig, SupportedProtocolVersion,
     client::Resumption,
-    pki_types::ServerName,
+    pki_types::{CertificateDer, ServerName, pem::PemObject},
     version::{TLS12, TLS13},
 };
 use tokio::{io::AsyncWriteExt, net::TcpStream, time::timeout};
@@ -166,6 +166,14 @@ impl TrustStore {
     /// Trusts the CAs in this file from now on, in all clones.
     pub fn reload(&self, ca: &Path) -> Result<(), TlsError> {
         let config = client_config(files::read_roots(ca)?)?;
+        *self.config.write().expect("nothing panics under this lock") = config;
+        Ok(())
+    }
+
+    /// Trusts the CAs in this PEM bundle from now on, in all clones.
+    pub fn replace(&self, bundle: &str) -> Result<(), TlsError> {
+        let authorities = CertificateDer::pem_slice_iter(bundle.as_bytes()).flatten().collect();
+        let config = client_config(files::build_root_store(authorities))?;
         *self.config.write().expect("nothing panics under this lock") = config;
         Ok(())
     }

@@ -12,6 +12,9 @@
 //! certificate that a client can obtain. A peer certificate contains the node's ID (`peer_names`) instead of an
 //! address.
 //!
+//! A node that holds the CA keys (`keyring`) writes its own files (`issue`). A joining machine finds the API CA by its
+//! fingerprint (`pin`).
+//!
 //! The [`PortTlsMode`] of a port is `off`, `optional` or `require`. The first byte of a connection shows whether it
 //! uses TLS, so a cluster can migrate from `off` to `require` one node at a time.
 
@@ -25,14 +28,19 @@ mod error;
 mod files;
 mod handshake;
 mod handshake_limit;
+#[cfg(feature = "unix")]
+mod issue;
+mod keyring;
 mod mode;
 mod node;
 mod peer;
 mod peer_names;
+mod pin;
 mod plaintext_tracker;
 mod port;
 mod provider;
 mod reload;
+mod report;
 mod stream;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -46,10 +54,13 @@ pub use connector::Connector;
 pub use error::TlsError;
 pub use files::{Credentials, PortFiles, format_date};
 pub use handshake::{TrustStore, accept, is_client_hello, send_no_tls_alert};
+pub use keyring::{CaPair, CertKeyPair, Keyring, KeyringSlot, Rotation};
 pub use mode::PortTlsMode;
 pub use node::{ActiveCertificate, NEW_HOST_HINT, PortSettings, TlsPorts, TlsSettings};
 pub use peer_names::PeerNamePattern;
+pub use pin::{CaFingerprint, PinError, fetch_pinned_ca};
 pub use plaintext_tracker::PlaintextGuard;
 pub use port::{PeerIdentity, PeerStream, PortConfigWatch, TlsPort};
 pub use reload::{CertReloader, renewal_hint};
+pub use report::{CLIENT_PLAINTEXT_WINDOW, CertificateReport, PEER_PLAINTEXT_WINDOW};
 pub use stream::{MaybeTlsStream, TlsTcpStream};

@@ -9,6 +9,7 @@ use super::{
     error::TlsError,
     files::{Credentials, PortFiles},
     handshake,
+    keyring::KeyringSlot,
     mode::PortTlsMode,
     peer,
     peer_names::PeerNamePattern,
@@ -46,6 +47,8 @@ pub struct TlsPorts {
     pub peer: Arc<TlsPort>,
     /// The files have changed, and can't be used.
     pub reload_failed: Arc<AtomicBool>,
+    /// Empty unless the node issues its own certificates.
+    pub keyring: Arc<KeyringSlot>,
 }
 
 /// A certificate in use. Times are in seconds.
@@ -72,7 +75,7 @@ impl TlsPorts {
     pub fn open(settings: &TlsSettings, id: u64, now: u64) -> Result<Self, TlsError> {
         let api = api_port_config(&settings.api, settings.host.as_deref(), now)?;
         let peer = peer_port_config(&settings.peer, settings.names.as_ref(), id, now)?;
-        Ok(Self { api: Arc::new(TlsPort::new(api)), peer: Arc::new(TlsPort::new(peer)), reload_failed: Arc::default() })
+        Ok(Self { api: Arc::new(TlsPort::new(api)), peer: Arc::new(TlsPort::new(peer)), ..Self::default() })
     }
 
     /// Returns this node's advertised host if the API certificate does not cover it.
@@ -82,13 +85,15 @@ impl TlsPorts {
 
     pub fn certificates(&self) -> Vec<ActiveCertificate> {
         let mut in_use = Vec::new();
+        // A certificate is backdated, so its dates overstate a short lifetime.
+        let issued_for_s = self.keyring.active().map(|keyring| keyring.lifetime_s);
         for (purpose, ca, port) in [("api", "api-ca", &self.api), ("peer", "peer-ca", &self.peer)] {
             if let Some(credentials) = &port.config().credentials {
                 let certificate = &credentials.certificate;
                 in_use.push(ActiveCertificate {
                     purpose,
                     ends: certificate.ends,
-                    lifetime_s: certificate.ends.saturating_sub(certificate.begins),
+                    lifetime_s: issued_for_s.unwrap_or(certificate.ends.saturating_sub(certificate.begins)),
                 });
                 in_use.extend(credentials.ca_ends.map(|ends| ActiveCertificate {
                     purpose: ca,

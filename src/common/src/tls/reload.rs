@@ -110,16 +110,20 @@ impl CertReloader {
             }
             self.warned.retain(|(known, _)| *known != purpose);
             self.warned.push((purpose, due));
-            tracing::warn!(certificate = purpose, days = left, "a certificate expires soon; {}", renewal_hint(purpose));
+            let hint = renewal_hint(purpose, self.ports.keyring.active().as_ref().map(|keyring| keyring.version));
+            tracing::warn!(certificate = purpose, days = left, "a certificate expires soon; {hint}");
         }
     }
 }
 
-/// Returns advice on replacing an expiring certificate from [`TlsPorts::certificates`].
-pub fn renewal_hint(purpose: &str) -> &'static str {
-    match purpose.ends_with("-ca") {
-        true => "replace this CA as in docs/operations/certificates.md, `When certificates expire`",
-        false => "renew it with `raftq certs renew` or your own CA",
+/// Returns advice on replacing an expiring certificate from [`TlsPorts::certificates`]. `keyring_version` is set if the
+/// node issues its own certificates.
+pub fn renewal_hint(purpose: &str, keyring_version: Option<u64>) -> &'static str {
+    match (purpose.ends_with("-ca"), keyring_version) {
+        (true, Some(_)) => "replace the CAs with `raftq cluster rotate-ca`",
+        (true, None) => "replace this CA as in docs/reference/manual-setup.md, `When certificates expire`",
+        (false, Some(_)) => "its automatic renewal has failed, so see the node's log",
+        (false, None) => "renew it with `raftq certs renew` or your own CA",
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
-    access::{AuthMode, Role, Roles, Token, TokenId},
+    access::{AuthMode, Role, Roles, Token, TokenId, TokenPurpose},
     ids::JobId,
 };
 
@@ -22,6 +22,15 @@ pub struct AccessState {
 }
 
 impl AccessState {
+    /// The highest node ID that was reserved with a join token, or 0.
+    pub fn last_reserved_node(&self) -> u64 {
+        let reserved = self.tokens.values().filter_map(|token| match token.purpose {
+            TokenPurpose::JoinNode { last_node } => Some(last_node),
+            _ => None,
+        });
+        reserved.max().unwrap_or(0)
+    }
+
     pub fn load(rows: &dyn RowReader) -> Self {
         let (mode, same_user) = match rows.get(&RowKey::AuthMode) {
             Some(Row::AuthMode(mode)) => mode.parts(),

@@ -121,7 +121,7 @@ impl MaintenanceTask {
     async fn check_raft(&mut self) {
         let metrics = self.core.metrics();
         if let Err(error) = &metrics.running_state {
-            self.core.stop.record_raft_exit(FatalError::Raft(error.to_string()));
+            self.core.stop.record_raft_exit(FatalError::from_raft(error));
         }
         let member = metrics.committed_membership_config.membership().get_node(&self.core.options.id).is_some();
         if self.was_member && !member {

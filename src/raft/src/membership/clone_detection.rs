@@ -12,7 +12,8 @@
 //!
 //! A member that responds at a different address than the one in the membership has moved. Each node switches to the
 //! new address immediately, and the leader updates the membership. Otherwise, two healthy nodes might never find each
-//! other.
+//! other. If all addresses have changed, no member knows where to look, so a node without a leader also greets the
+//! members in its configuration.
 //!
 //! A member that responds with its known disk but another cluster ID was recovered. Its former peers stop when they
 //! learn this ([`super::fence`]).
@@ -180,7 +181,10 @@ impl NodeCore {
     async fn run_hello_round(self: &Arc<Self>) {
         let leads = self.own_leadership().is_some();
         let met = match self.probe_own_addresses().await {
-            Ok(()) if leads || self.leader().is_none() => self.send_hello_to_members().await,
+            Ok(()) if leads => self.send_hello_to_members().await,
+            Ok(()) if self.leader().is_none() => {
+                tokio::join!(self.send_hello_to_members(), self.send_hello_to_configured_members()).0
+            }
             probed => probed.map(|()| Vec::new()),
         };
         let mut remarks = match met {
@@ -222,6 +226,22 @@ impl NodeCore {
             remarks.extend(self.evaluate_probe(id, answer.found)?);
         }
         Ok(remarks)
+    }
+
+    /// Introduces this node at the configured addresses that the membership does not have. A process that responds there
+    /// counts only if it has a member's ID and disk, and this cluster's ID.
+    async fn send_hello_to_configured_members(&self) {
+        let membership = self.membership();
+        let is_recorded =
+            |id: u64, peer: &str| membership.membership().get_node(&id).is_some_and(|member| member.peer == peer);
+        let founders = self.options.founders.iter();
+        let moved = founders.filter(|founder| founder.id != self.options.id && !is_recorded(founder.id, &founder.peer));
+        let asking = moved.map(|founder| async move {
+            if let Ok(answer) = self.send_hello(&founder.peer, ProbeTarget::Nowhere).await {
+                self.record_peer_identity(&answer.receiver).await;
+            }
+        });
+        join_all(asking).await;
     }
 
     fn record_cloned_leader(&self, at: Option<String>) {

@@ -1,7 +1,8 @@
 //! The operations of an administrator: membership changes, leadership transfer, snapshots and backups.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
+use raftq_common::tls::CertificateReport;
 use raftq_types::refusal::Refusal;
 use tokio::time::Instant;
 
@@ -28,6 +29,21 @@ impl Node {
     /// Adds the pristine node at `peer` as a learner. Returns its id, which is `id` if that is given.
     pub async fn add_member(&self, id: Option<u64>, peer: &str) -> Result<u64, MembershipError> {
         self.core.add_member(id, peer).await
+    }
+
+    /// The highest node ID that this cluster has used.
+    pub fn last_node_id(&self) -> u64 {
+        self.core.last_node_id()
+    }
+
+    /// Returns the state of the certificates of this node, and of those nodes in `others` that respond.
+    pub async fn certificate_reports(&self, others: &[u64]) -> BTreeMap<u64, CertificateReport> {
+        self.core.certificate_reports(others).await
+    }
+
+    /// Sends this node's CA keys to the members that have older keys or none.
+    pub async fn share_keyring(&self) {
+        self.core.share_keyring().await;
     }
 
     pub async fn promote_learner(&self, id: u64, deadline: Instant) -> Result<(), MembershipError> {

@@ -550,7 +550,7 @@ async fn watch_raft(core: Arc<NodeCore>) {
         core.publish_leadership();
     }
     core.stop.record_raft_exit(match core.metrics().running_state {
-        Err(error) => FatalError::Raft(error.to_string()),
+        Err(error) => FatalError::from_raft(&error),
         Ok(()) => FatalError::RaftPanicked,
     });
 }

@@ -68,6 +68,10 @@ pub enum RpcKind {
     /// Asks the receiver to read further requests on this connection before it has responded to the earlier ones.
     /// Releases up to 0.11.0 reject this topic, and are then sent one request at a time.
     Pipeline,
+    /// Requests a [`raftq_common::tls::CertificateReport`]. Releases up to 0.12.0 reject this topic.
+    Certificates,
+    /// Offers a newer [`raftq_common::tls::Keyring`]. Sent only to members that support [`Self::Certificates`].
+    Keyring,
 }
 
 /// Addresses a request. A node serves only requests for its own cluster, ID and disk.

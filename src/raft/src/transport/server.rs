@@ -315,7 +315,7 @@ async fn receive_snapshot(body: &mut RequestBody<'_>, core: &Arc<NodeCore>) -> R
         if core.stop.is_set() {
             return failure_rejection(error);
         }
-        core.stop.set(FatalError::Raft(error.to_string()));
+        core.stop.set(FatalError::from_raft(&error));
         failure_rejection("cannot install the snapshot")
     })
 }

@@ -45,6 +45,8 @@ pub async fn handle(core: Arc<NodeCore>, RpcHeader { envelope, topic }: RpcHeade
         RpcKind::OutputSpace => respond(request, |copy| core.has_space_for_copy(copy)).await,
         RpcKind::LastLogId => respond(request, |()| async { Ok(core.log.last_id()) }).await,
         RpcKind::SnapshotSpace => respond(request, |()| async { Ok(core.local_snapshot_space()) }).await,
+        RpcKind::Certificates => respond(request, |()| async { Ok(core.local_certificates()) }).await,
+        RpcKind::Keyring => respond(request, |keyring| async { core.handle_keyring(envelope.from, keyring) }).await,
         RpcKind::Append
         | RpcKind::Vote
         | RpcKind::PreVote

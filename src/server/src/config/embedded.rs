@@ -36,6 +36,7 @@ impl Config {
             init_if_new: true,
             is_alone: true,
             test_clock: false,
+            start_paused: false,
             pool: InitialPoolSettings { active: false, size: 0, queues: vec!["default".to_owned()], timeout_ms: 2_000 },
             pool_machine: PoolMachineSettings::default(),
             timing: TIMERS,

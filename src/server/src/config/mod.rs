@@ -77,6 +77,8 @@ pub struct Config {
     pub is_alone: bool,
     /// Whether the node is a new single-node cluster for an application's tests, which can skip time.
     pub test_clock: bool,
+    /// Whether the node pauses all queues before it serves clients.
+    pub start_paused: bool,
     pub pool: InitialPoolSettings,
     pub pool_machine: PoolMachineSettings,
     pub timing: Timers,
@@ -202,6 +204,7 @@ impl Config {
             init_if_new: test_clock || typed.init_if_new.unwrap_or(false),
             is_alone: false,
             test_clock,
+            start_paused: typed.start_paused.unwrap_or(false),
             pool_machine: typed.pool.machine_settings()?,
             pool: initial_pool_settings(typed.pool, &timing, pool_timeout_ms)?,
             timing,

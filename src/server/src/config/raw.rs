@@ -80,6 +80,9 @@ settings! {
         /// A file cannot set this either, so that it cannot reach a production node through a copied file.
         #[serde(skip)]
         test_clock: bool = "RAFTQ_TEST_CLOCK",
+        /// This is also an explicit action at startup.
+        #[serde(skip)]
+        start_paused: bool = "RAFTQ_PAUSED",
         /// The initial members. Only the main file can set them.
         member: Vec<RawMember>,
     }

@@ -17,7 +17,9 @@ use super::{
     error::ApiError,
     fast_routes::FastRoute,
     handlers::{
-        admin::{backfill, backup, cluster, limits, policy, recover, schedules, settings, test_clock, tokens},
+        admin::{
+            backfill, backup, ca, cluster, join, limits, policy, recover, schedules, settings, test_clock, tokens,
+        },
         jobs::{
             actions, archive, bulk, edit, graph, list, output_upload, read, replay, rerun, results, steps,
             value_stream, wait, why,
@@ -154,6 +156,14 @@ fn cluster_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::AddMember, _>(cluster::add)
         .route::<api::RemoveMember, _>(cluster::remove)
         .route::<api::PromoteMember, _>(cluster::promote)
+        .route::<api::CreateJoinToken, _>(join::create_token)
+        .audited_route::<api::EnrollNode, _>(join::enroll_node)
+        .audited_route::<api::JoinNode, _>(join::join_node)
+        .audited_route::<api::JoinWorker, _>(join::join_worker)
+        .audited_route::<api::RenewWorkerToken, _>(join::renew_worker_token)
+        .route::<api::ShowCa, _>(ca::show)
+        .route::<api::AdoptCa, _>(ca::adopt)
+        .route::<api::RotateCa, _>(ca::rotate)
         .route::<api::Transfer, _>(cluster::transfer)
         .route::<api::Snapshot, _>(cluster::snapshot)
         .route::<api::Backup, _>(backup::backup)

@@ -28,13 +28,15 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ServerError, ShutdownPhase, admin_socket,
+    ServerError, ShutdownPhase, TerminationSignals, admin_socket,
     bootstrap_token::{self, bootstrap_token},
+    certificates,
     listeners::{self, Listeners},
     local_users, output_gc,
     reload::ReloadableSettings,
     scratch_access, service_status,
     shutdown_order::{self, JOBS_TIMEOUT},
+    start_paused,
 };
 use crate::{
     config::Config,
@@ -58,6 +60,7 @@ pub struct NodeComponents {
     runner: Runner,
     /// Runs the connection to the supervisor, so that no request can delay the renewal of the commands' deadline.
     _link_thread: Arc<RuntimeThread>,
+    sharing: JoinHandle<()>,
     clients: JoinHandle<()>,
     clients_stop: CancellationToken,
 }
@@ -91,6 +94,9 @@ impl NodeComponents {
         if resources.found_no_gpu() {
             tracing::warn!("pool.gpus is auto, but no GPU was found; the pool runs only jobs that request no GPU");
         }
+        // Listen before the data is opened, so that a signal during that time also ends the wait for the pause.
+        let pause_signals =
+            config.start_paused.then(TerminationSignals::listen).transpose().map_err(ServerError::Runtime)?;
         let clock = Clock::system();
         let shares = DescriptorBudget::from_limit(rlimit::limit());
         let api_address = listeners.api[0].local_addr().map_err(ServerError::Runtime)?;
@@ -120,6 +126,11 @@ impl NodeComponents {
         let notes = startup_notes(config, &node, local_users.as_ref(), &tls);
         node.serve_peers(peer.with_local_users(local_users.clone()));
         node.start_cluster_discovery(config.init_if_new);
+        if let Some(signals) = pause_signals {
+            start_paused::pause_all_queues(&node, signals).await;
+        }
+        let sharing = certificates::share_keyring(node.clone(), tls.clone());
+        let sharing = tokio::spawn(node.supervise("the task that shares the CA keys", sharing));
         let duties = LeaderTasks::start(node.clone(), leader_config(config, clock, runner.clone(), resources, &tls));
         let pool = Box::new(LocalPoolHandle {
             handover: duties.drain_handle(),
@@ -151,7 +162,7 @@ impl NodeComponents {
         tracing::info!(node = config.id, api = %config.advertise.api, peer = %config.advertise.peer, "node serves");
         // Do not wait for a leader, because the first of three nodes would never become ready.
         systemd::notify("READY=1");
-        Ok(Self { node, notes, duties, runner, _link_thread: link_thread, clients, clients_stop })
+        Ok(Self { node, notes, duties, runner, _link_thread: link_thread, sharing, clients, clients_stop })
     }
 
     /// Runs until the node receives a stop signal or must stop. Then stops all components in order.
@@ -235,6 +246,7 @@ impl NodeComponents {
 
     async fn stop(self) {
         let events = http::ShutdownRecorder::start(&self.node);
+        self.sharing.abort();
         self.duties.stop().await;
         self.clients_stop.cancel();
         if let Err(error) = self.clients.await {

@@ -15,6 +15,7 @@
 
 mod admin_socket;
 mod bootstrap_token;
+mod certificates;
 mod components;
 mod data_lock;
 mod embedded;
@@ -28,6 +29,7 @@ mod scratch_access;
 mod service_status;
 mod shutdown;
 mod shutdown_order;
+mod start_paused;
 mod startup_message;
 mod startup_retry;
 mod terminal;

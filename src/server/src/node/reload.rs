@@ -1,14 +1,9 @@
 //! Reloads the settings that can change without a restart: certificates, the TLS modes of the ports, and the maximum
-//! feature level. The node rereads its configuration on SIGHUP. It also polls its certificate files for changes.
+//! feature level. The node rereads its configuration on SIGHUP. It also keeps its certificates current.
 
 use std::time::Duration;
 
-use raftq_common::{
-    clock::Clock,
-    net::local_users::LocalUsers,
-    os::abort_on_panic::abort_on_panic,
-    tls::{CertReloader, TlsPorts, TlsSettings},
-};
+use raftq_common::{clock::Clock, net::local_users::LocalUsers, os::abort_on_panic::abort_on_panic, tls::TlsPorts};
 use raftq_raft::LevelLimit;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
@@ -16,10 +11,14 @@ use tokio::{
     time::sleep,
 };
 
-use super::{ServerError, logging, terminal::Terminal};
+use super::{
+    ServerError,
+    certificates::{CertificateConfig, NodeCertificates},
+    logging,
+    terminal::Terminal,
+};
 use crate::config::{Config, ConfigError};
 
-const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 const FAILURE: &str = "the configuration reload task failed; exiting without data loss";
 
 /// Reads the configuration again, from the same files, variables and flags.
@@ -47,19 +46,20 @@ pub fn open(config: &Config, reread: ConfigLoader) -> Result<(ReloadableSettings
     level_max.set(config.feature_level_max);
     let terminal = Terminal::at_start();
     let hangup = signal(SignalKind::hangup()).map_err(ServerError::Runtime)?;
-    let opened = config.tls.clone().map(|settings| CertReloader::open(settings, config.id, now())).transpose()?;
+    let opened = CertificateConfig::of(config).map(|config| NodeCertificates::open(config, now())).transpose()?;
     let (tls, certificates) = opened.unzip();
+    let tls = tls.unwrap_or_default();
     let local_users = config.local_users.clone();
     let watcher = ConfigWatcher { certificates, level_max: level_max.clone(), local_users, terminal, reread };
     Ok((
-        ReloadableSettings { tls: tls.unwrap_or_default(), level_max },
-        Some(tokio::spawn(abort_on_panic(FAILURE, watcher.run(hangup)))),
+        ReloadableSettings { tls: tls.clone(), level_max },
+        Some(tokio::spawn(abort_on_panic(FAILURE, watcher.run(hangup, tls)))),
     ))
 }
 
 struct ConfigWatcher {
     /// `None` for a node that was started without a `[tls]` section.
-    certificates: Option<CertReloader>,
+    certificates: Option<NodeCertificates>,
     level_max: LevelLimit,
     /// The setting at startup, which stays in effect.
     local_users: Option<LocalUsers>,
@@ -68,10 +68,13 @@ struct ConfigWatcher {
 }
 
 impl ConfigWatcher {
-    async fn run(mut self, mut hangup: Signal) {
+    async fn run(mut self, mut hangup: Signal, tls: TlsPorts) {
+        let mut keyrings = tls.keyring.watch_offered();
         loop {
+            let interval = self.certificates.as_ref().map_or(Duration::MAX, NodeCertificates::check_interval);
             let settings = tokio::select! {
-                () = sleep(RELOAD_INTERVAL) => None,
+                () = sleep(interval) => None,
+                Ok(()) = keyrings.changed() => None,
                 Some(()) = hangup.recv() => {
                     // For backward compatibility, a node with certificates keeps running when its terminal closes.
                     if self.certificates.is_none() && self.terminal.is_closed() {
@@ -85,10 +88,7 @@ impl ConfigWatcher {
             let Some(mut certificates) = self.certificates.take() else { continue };
             // The files might be on a slow disk.
             let reloaded = spawn_blocking(move || {
-                match settings {
-                    Some(settings) => certificates.apply_settings(settings, now()),
-                    None => certificates.reload_if_changed(now()),
-                }
+                certificates.refresh(settings, now());
                 certificates
             });
             self.certificates = Some(reloaded.await.expect("reading certificates does not panic"));
@@ -96,7 +96,7 @@ impl ConfigWatcher {
     }
 
     /// Rereads the configuration and returns its TLS settings. Returns `None` if it is invalid or has no TLS settings.
-    fn reload(&self) -> Option<TlsSettings> {
+    fn reload(&self) -> Option<CertificateConfig> {
         let config = match (self.reread)() {
             Ok(config) => config,
             Err(error) => {
@@ -116,7 +116,7 @@ impl ConfigWatcher {
             (None, Some(_)) => tracing::error!("a [tls] section was added; restart the node to apply this change"),
             _ => {}
         }
-        config.tls
+        CertificateConfig::of(&config)
     }
 }
 

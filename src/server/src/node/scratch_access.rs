@@ -7,6 +7,8 @@ use std::{
     path::Path,
 };
 
+use crate::keyring_file;
+
 /// The execute bits, which let other users traverse a directory without listing it.
 const TRAVERSE_BITS: u32 = 0o011;
 const OTHERS: u32 = 0o077;
@@ -26,7 +28,9 @@ fn make_path_traversable(data_dir: &Path, scratch_dir: &Path) -> io::Result<()> 
     for entry in fs::read_dir(data_dir)? {
         let entry = entry?;
         let mode = entry.metadata()?.permissions().mode();
-        if entry.path() != scratch_dir && mode & OTHERS != 0 && !entry.file_type()?.is_symlink() {
+        // Commands also need the CA certificate that the node has issued.
+        let is_needed = entry.path() == scratch_dir || entry.file_name() == keyring_file::DIRECTORY;
+        if !is_needed && mode & OTHERS != 0 && !entry.file_type()?.is_symlink() {
             fs::set_permissions(entry.path(), Permissions::from_mode(mode & !OTHERS))?;
         }
     }

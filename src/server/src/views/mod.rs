@@ -14,6 +14,7 @@ pub mod cluster;
 pub mod groups;
 pub mod health;
 pub mod jobs;
+pub mod joined_workers;
 pub mod queues;
 pub mod read_scope;
 pub mod redaction;

@@ -100,6 +100,7 @@ pub fn reader_scope(queues: &str) -> ReadScope {
         digest: [0; 32],
         expires_at: None,
         revoked_at: None,
+        purpose: raftq_types::access::TokenPurpose::General,
         created_at: WallMs(0),
         created_by: "root".into(),
         tenant: None,

@@ -46,11 +46,38 @@ pub struct Token {
     pub created_by: Arc<str>,
     /// The tenant of all jobs that the token submits or edits. `None` lets each job choose.
     pub tenant: Option<Arc<str>>,
+    pub purpose: TokenPurpose,
 }
 
 extended_layout!(Token {
     name, user, roles, queues, speaks_for_others, [run_as], digest, expires_at, revoked_at, created_at, created_by
-} adds { tenant });
+} adds { tenant, purpose });
+
+/// What a token can do apart from its roles. Every purpose but the default requires feature level 13.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TokenPurpose {
+    #[default]
+    General,
+    /// Adds nodes. `last_node` is the highest node ID that was reserved with this token.
+    JoinNode { last_node: u64 },
+    /// Obtains a token for a worker.
+    JoinWorker,
+    /// Belongs to one joined worker, and can obtain its own successor. `ca_version` identifies the CA certificates that
+    /// the worker has stored.
+    Worker { ca_version: u64 },
+}
+
+impl TokenPurpose {
+    /// `None` for the default.
+    pub fn name(self) -> Option<&'static str> {
+        match self {
+            Self::General => None,
+            Self::JoinNode { .. } => Some("join-node"),
+            Self::JoinWorker => Some("join-worker"),
+            Self::Worker { .. } => Some("worker"),
+        }
+    }
+}
 
 /// A set of roles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -219,6 +219,7 @@ impl TokenChange {
             Self::Edit { edit, .. } if edit.tenant.is_some() => {
                 return facts.requires(|rules| rules.token_tenants, "tenant");
             }
+            Self::Join(_) => return facts.requires(|rules| rules.join_tokens, "join tokens"),
             Self::Edit { edit, .. } => edit.roles,
             Self::Create { token, .. } => Some(token.roles),
             Self::Revoke { .. } | Self::Expire { .. } | Self::Forget { .. } => None,

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use self::workflow::Signal;
 pub use crate::command::{registry::*, worker::*};
 use crate::{
-    access::{AuthMode, Roles, TokenId},
+    access::{AuthMode, Roles, TokenId, TokenPurpose},
     codec::extension::extended_layout,
     ids::{ClusterMs, Index, JobId, Priority, WallMs},
     job::{Json, LeaderTerm, Spec},
@@ -293,6 +293,42 @@ pub enum TokenChange {
         id: TokenId,
         edit: Box<TokenEdit>,
     },
+    /// Requires feature level 13.
+    Join(Box<JoinChange>),
+}
+
+/// A step of adding a machine. The node has verified the secret of the token `by`, and the state machine checks that
+/// this token is still valid and has the right purpose.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JoinChange {
+    CreateJoinToken {
+        token: TokenSeed,
+        purpose: TokenPurpose,
+    },
+    /// Rejected unless `node` is above all reserved IDs.
+    ReserveNodeId {
+        by: TokenId,
+        node: u64,
+    },
+    AddWorker {
+        by: TokenId,
+        token: TokenSeed,
+        host: Box<str>,
+        ca_version: u64,
+    },
+    RenewWorker {
+        by: TokenId,
+        token: TokenSeed,
+        ca_version: u64,
+    },
+}
+
+/// A new token whose permissions follow from its purpose.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenSeed {
+    pub id: TokenId,
+    pub digest: [u8; 32],
+    pub lifetime_ms: u64,
 }
 
 /// Changes to a token. `None` leaves a field unchanged.

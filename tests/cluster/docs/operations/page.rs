@@ -3,8 +3,10 @@
 use crate::harness::docs::operations::{PAGES, commands_below, read_page};
 
 /// The sections whose commands are covered by other tests.
-const ELSEWHERE: [(&str, &str); 7] = [
-    ("Three machines from scratch", "tests/system/package/upgrade-scenario"),
+const ELSEWHERE: [(&str, &str); 9] = [
+    ("Three machines from scratch", "tests/cluster/security/deployment.rs"),
+    ("Add or replace machines", "tests/cluster/security/deployment.rs"),
+    ("Connect applications", "tests/cluster/security/deployment.rs"),
     ("Running without TLS", "tests/cluster/security/insecure.rs"),
     ("Without the package", "tests/system/package/upgrade-scenario"),
     ("Catching up after a long outage", "tests/cluster/faults/catch_up.rs"),

@@ -17,6 +17,7 @@ use crate::harness::{
         examples::{Example, console_blocks, run_example},
         terminal::{SEPARATOR, assert_documented_output, run_in_terminal},
     },
+    joined::BackgroundProcesses,
     skip,
 };
 
@@ -49,11 +50,18 @@ fn follow_readme_from_top_to_bottom_prints_the_documented_output() {
 #[test]
 fn follow_tutorial_through_a_failover_prints_the_documented_output() {
     let cluster = Cluster::builder().lay_out();
+    let _processes = BackgroundProcesses(cluster.directory().join("raftq-tutorial"));
     let examples: Vec<Example> = console_blocks("docs/getting-started.md", "").into_iter().flatten().collect();
 
     let transcript = run_in_terminal(&cluster, &examples, |command| match command {
-        _ if command.starts_with("mkdir ") => format!("export PATH=$(dirname \"$RAFTQ_BIN\"):$PATH\n{command}"),
-        _ if command.starts_with("raftq node ") => start_node_and_wait(&cluster, command),
+        _ if command.starts_with("mkdir ") => {
+            format!("unset RAFTQ_SERVER; export RAFTQ_PROFILE=test PATH=$(dirname \"$RAFTQ_BIN\"):$PATH\n{command}")
+        }
+        _ if command.starts_with("raftq cluster init ") => {
+            format!("{command} --api {} --peer {}", cluster.node(1).api, cluster.node(1).peer)
+        }
+        // A person doesn't type quickly enough to remove files that a dying process still creates.
+        _ if command.starts_with("cd .. && rm ") => format!("until ({command}); do sleep 0.1; done"),
         // This job is meant to fail.
         _ if command.ends_with("cat data.csv") => format!("if {command}; then exit 1; fi"),
         _ => with_test_addresses(&cluster, command),
@@ -127,15 +135,4 @@ fn with_test_addresses(cluster: &Cluster, text: &str) -> String {
         let text = text.replace(&format!("127.0.0.1:{}", 7400 + node.id), &node.api);
         text.replace(&format!("127.0.0.1:{}", 7500 + node.id), &node.peer)
     })
-}
-
-/// Adds the test's addresses to a `raftq node ... &` command, and waits until the node responds. A person doesn't type
-/// quickly enough to need that wait.
-fn start_node_and_wait(cluster: &Cluster, command: &str) -> String {
-    let node = cluster.nodes.iter().find(|node| command.contains(&format!("--id {} ", node.id)));
-    let node = node.unwrap_or_else(|| cluster.node(1));
-    let (api, peer) = (&node.api, &node.peer);
-    let start = command.replacen("raftq node", &format!("raftq node --api {api} --peer {peer} --profile test"), 1);
-    let responds = format!("raftq --server {api} --timeout 1s --json cluster status 2>/dev/null | grep -q '\"role\"'");
-    format!("{start}\nuntil {responds}; do kill -0 $!; sleep 0.05; done")
 }

@@ -1,4 +1,4 @@
-//! Runs the numbered steps of docs/operations/security.md command by command, as an operator would.
+//! Runs the numbered steps of the manual security procedures command by command, as an operator would.
 //!
 //! Each node simulates a machine with separate directories. The test replaces the documented addresses and paths with
 //! its own. The harness takes the role of systemd, and everything runs as one user.
@@ -17,7 +17,7 @@ use nix::{
 use super::examples::run_example;
 use crate::harness::{Cluster, Node, Process, SETTLE, eventually};
 
-const PAGE: &str = "docs/operations/security.md";
+const PAGES: [&str; 2] = ["docs/operations/security.md", "docs/reference/manual-setup.md"];
 pub const NEW_CLUSTER: &str = "\n## A new secure cluster\n";
 pub const RUNNING_CLUSTER: &str = "\n## From a running cluster to a secure one\n";
 
@@ -41,7 +41,7 @@ impl Step {
 
 /// Returns the steps in the section `heading`.
 pub fn steps(heading: &str) -> Vec<Step> {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE)).expect("the page is there");
+    let page = PAGES.map(super::operations::read_page).concat();
     let (_, below) = page.split_once(heading).expect("the heading is there");
     let (mut steps, mut is_code) = (Vec::<Step>::new(), false);
     for line in below.split("\n## ").next().expect("a part").lines() {

@@ -209,7 +209,7 @@ fn has_explicit_cluster() -> bool {
     let Some((_, matches)) = matches.subcommand() else { return false };
     let is_named = matches.value_source("server").is_some_and(|source| source != ValueSource::DefaultValue);
     let mut servers = matches.get_many::<String>("server").into_iter().flatten();
-    is_named && servers.any(|server| !server.trim().is_empty())
+    matches.value_source("credentials").is_some() || is_named && servers.any(|server| !server.trim().is_empty())
 }
 
 /// Creates a client. `token_file` is the file that the token came from.

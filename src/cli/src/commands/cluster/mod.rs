@@ -4,6 +4,9 @@
 mod backup;
 #[cfg(feature = "server")]
 mod backup_dir;
+mod ca;
+#[cfg(feature = "server")]
+mod first_node;
 mod level_pin;
 mod recover;
 mod runbook_hints;
@@ -26,7 +29,7 @@ use crate::client_only::backup;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::{security_warnings, tls_status},
+    output::{Console, security_warnings, tls_status},
     parse::units,
 };
 
@@ -47,15 +50,57 @@ pub struct ClusterArgs {
     command: Option<ClusterCommand>,
 }
 
+#[derive(Debug, clap::Args)]
+struct InitArgs {
+    /// Initialize the running nodes even if other machines can reach them without TLS
+    #[arg(long, env = "RAFTQ_INSECURE", hide_env = true, value_parser = FalseyValueParser::new())]
+    insecure: bool,
+    /// Hostname or IP address at which other machines reach this machine [default: none, which sets up no node]
+    #[arg(long, value_name = "HOST")]
+    host: Option<String>,
+    /// Address for clients [default: port 7401 of the host]
+    #[arg(long, value_name = "HOST:PORT", requires = "host")]
+    api: Option<String>,
+    /// Address for other nodes [default: port 7501 of the host]
+    #[arg(long, value_name = "HOST:PORT", requires = "host")]
+    peer: Option<String>,
+    /// Keep all files in this directory, and run the node in the background [default: the package's paths and systemd
+    /// unit]
+    #[arg(long, value_name = "DIR", requires = "host", value_parser = units::parse_path())]
+    dir: Option<PathBuf>,
+    /// Lifetime of the nodes' certificates and the workers' tokens, which are renewed after a third of it
+    #[arg(long, value_name = "TIME", requires = "host", default_value = ca::LIFETIME_DEFAULT, value_parser = units::parse_duration)]
+    lifetime: Duration,
+}
+
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Initialize a new cluster with the members from the configuration files
-    #[command(after_help = "Examples:\n  raftq cluster init")]
-    Init {
-        /// Initialize the cluster even if other machines can reach it without TLS
-        #[arg(long, env = "RAFTQ_INSECURE", hide_env = true, value_parser = FalseyValueParser::new())]
-        insecure: bool,
-    },
+    /// Create a cluster on this machine, or from running nodes
+    #[command(
+        after_help = "With --host, configures and starts this machine's node with TLS and tokens, logs you in, and \
+                      prints the commands that add other machines. Without --host, initializes the running nodes that \
+                      the configuration files list.\n\n\
+                      Examples:\n  raftq cluster init --host 10.0.0.1\n  raftq cluster init"
+    )]
+    Init(InitArgs),
+    /// Print a command that adds a machine as a node or a worker
+    #[command(after_help = "`raftq token list` shows the command's token, and `raftq token revoke` revokes it.\n\n\
+                            Examples:\n  raftq cluster join-command\n  raftq cluster join-command --worker --expires 7d")]
+    JoinCommand(ca::JoinCommandArgs),
+    /// Print the CA certificates that clients must trust
+    #[command(after_help = "Examples:\n  raftq cluster ca > api-ca.pem")]
+    Ca,
+    /// Replace the CAs without downtime, and print the new CA certificates
+    #[command(after_help = "Nodes and joined workers follow automatically. If other clients have a CA file, use two \
+                            steps and distribute the output of the first step in between.\n\n\
+                            Examples:\n  \
+                            raftq cluster rotate-ca\n  \
+                            raftq cluster rotate-ca --prepare > api-ca.pem\n  \
+                            raftq cluster rotate-ca --finish")]
+    RotateCa(ca::RotateArgs),
+    /// Give the keys of an offline CA to the nodes, which then renew their own certificates
+    #[command(after_help = "Examples:\n  raftq cluster adopt-ca ca")]
+    AdoptCa(ca::AdoptArgs),
     /// Show the leader, and each member's reachability and replication lag
     #[command(after_help = "Examples:\n  raftq cluster status")]
     Status,
@@ -145,6 +190,22 @@ enum ClusterCommand {
     },
 }
 
+impl ClusterArgs {
+    /// Whether the command creates a node instead of contacting one.
+    pub fn sets_up_machine(&self) -> bool {
+        matches!(&self.command, Some(ClusterCommand::Init(args)) if args.host.is_some())
+    }
+}
+
+/// Runs a command for which [`ClusterArgs::sets_up_machine`] is true.
+pub fn set_up_machine(output: Console, timeout: Option<Duration>, args: ClusterArgs) -> CliResult {
+    match args.command {
+        #[cfg(feature = "server")]
+        Some(ClusterCommand::Init(args)) => first_node::run(output, timeout, args),
+        _ => Err(CliError::usage("cannot set up a node: this build of raftq has only the client")),
+    }
+}
+
 pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
     let command = args.command.unwrap_or(ClusterCommand::Status);
     let confirmation = command.confirmation();
@@ -155,7 +216,11 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
         ClusterCommand::Recover(args) => return recover::recover(context, &args).await,
         ClusterCommand::Verify { file: Some(file) } => return backup::verify(context, &file),
         ClusterCommand::Verify { file: None } => return verify::verify_members(context).await,
-        ClusterCommand::Init { insecure } => init(context, insecure).await?,
+        ClusterCommand::JoinCommand(args) => return ca::join_command(context, &args).await,
+        ClusterCommand::Ca => return ca::show(context).await,
+        ClusterCommand::RotateCa(args) => return ca::rotate(context, &args).await,
+        ClusterCommand::AdoptCa(args) => return ca::adopt(context, &args).await,
+        ClusterCommand::Init(args) => init(context, args.insecure).await?,
         ClusterCommand::Add { id, api, peer, promote } => {
             add_member(context, &AddMember { peer, id: Some(id), api: Some(api), promote, replaces: None }).await?
         }

@@ -305,7 +305,7 @@ async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
 
 async fn renew(context: &CliContext, id: &str, overlap: Duration, expires: TokenLifetime) -> CliResult {
     let old = context.request(ListTokens).send().await?.tokens.into_iter().find(|record| &*record.token.id == id);
-    let Some(TokenRecord { token: old, tenant }) = old else {
+    let Some(TokenRecord { token: old, tenant, .. }) = old else {
         return Err(CliError::usage(format!("token {id} not found; list the tokens with `raftq token list`")));
     };
     let request = TokenRequest {
@@ -337,7 +337,10 @@ pub async fn login(context: &CliContext, servers: &[String]) -> CliResult {
     let client = context.client.clone_with_token(secret.clone())?;
     let request = LoginRequest { token: secret.reveal().into() };
     let response = client.endpoint(LogIn).body(&request).deadline(context.deadline()).send().await?;
-    let path = token_source::save_token(servers, &secret)?;
+    let path = match &context.credentials {
+        Some(credentials) => credentials.save_token(&secret)?,
+        None => token_source::save_token(servers, &secret)?,
+    };
     let user = response.you.as_ref().map_or("", |you| &*you.user);
     context.output.note(&format!("logged in as {user}; the token is stored in {}", path.display()));
     Ok(ExitKind::Ok)

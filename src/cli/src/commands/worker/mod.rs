@@ -19,6 +19,7 @@
 
 mod idle_exit_warning;
 mod progress;
+mod renewal;
 
 use std::{
     io,
@@ -181,14 +182,18 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
         let resources = resources.map_err(|error| CliError::usage(error.to_string()))?;
         let observer = ProgressPrinter::new(context.output);
         let worker = WorkerContext { client: &context.client, ca: context.ca.as_ref(), observer: &observer };
-        let ended = Box::pin(remote::run(worker, &config, resources, supervisor)).await;
+        let ended = tokio::select! {
+            ended = Box::pin(remote::run(worker, &config, resources, supervisor)) => ended,
+            never = Box::pin(renewal::keep_current(&context)) => match never {},
+        };
         if args.exit_when_idle && ended.is_ok() {
             idle_exit_warning::warn_waiting_jobs(&context, &args.queue).await;
         }
         ended.map(|()| ExitKind::Ok).map_err(CliError::from)
     };
     let ended = runtime.block_on(with_cluster_id_check(context.client.clone(), context.output, working));
-    ended.map_err(|failure| token_source::add_source_hint(failure.with_flag_names(), common))
+    let explain = |failure: CliError| renewal::add_join_hint(token_source::add_source_hint(failure, common), &context);
+    ended.map_err(|failure| explain(failure.with_flag_names()))
 }
 
 fn unusable_dir_error(scratch: &Path, error: &io::Error) -> CliError {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    access::{AuthMode, ID_BYTES, Roles, Token, TokenId, TokenValidity},
+    access::{AuthMode, ID_BYTES, Roles, Token, TokenId, TokenPurpose, TokenValidity},
     applied::{CommandResponse, Effect},
     command::{NewToken, TokenChange, TokenEdit},
     limits::{self, check_count, check_name, check_text},
@@ -11,6 +11,7 @@ use raftq_types::{
     spec::validate::check_token_permissions,
 };
 
+use super::join;
 use crate::{
     context::ApplyContext,
     rows::{Row, RowKey},
@@ -19,12 +20,13 @@ use crate::{
 pub fn change_token(context: &mut ApplyContext, change: &TokenChange) -> CommandResponse {
     let changed = match change {
         TokenChange::Create { id, token } => create(context, id, token),
-        TokenChange::Revoke { id } => revoke(context, id),
+        TokenChange::Revoke { id } => for_lineage(context, id, revoke),
         TokenChange::Expire { id, at } => edit(context, id, |token| {
             token.expires_at = Some(token.expires_at.map_or(*at, |end| end.min(*at)));
         }),
         TokenChange::Forget { id } => forget(context, id),
-        TokenChange::Edit { id, edit } => edit_rights(context, id, edit),
+        TokenChange::Edit { id, edit } => for_lineage(context, id, |context, id| edit_rights(context, id, edit)),
+        TokenChange::Join(change) => join::change(context, change),
     };
     match changed {
         Ok(()) => {
@@ -33,6 +35,17 @@ pub fn change_token(context: &mut ApplyContext, change: &TokenChange) -> Command
         }
         Err(refusal) => CommandResponse::Refused(refusal),
     }
+}
+
+/// Changes a token, and the other tokens of the same joined worker. Otherwise, a predecessor or a successor of the
+/// token could undo the change by renewing itself.
+fn for_lineage(
+    context: &mut ApplyContext,
+    id: &TokenId,
+    change: impl Fn(&mut ApplyContext, &TokenId) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    change(context, id)?;
+    join::other_worker_tokens(context, id).iter().try_for_each(|other| change(context, other))
 }
 
 fn create(context: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<(), Refusal> {
@@ -57,15 +70,21 @@ fn create(context: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<()
         created_at,
         created_by,
         tenant: None,
+        purpose: TokenPurpose::General,
     };
     store(context, id, token);
     Ok(())
 }
 
-fn check(id: &str, new: &NewToken) -> Result<(), Refusal> {
+pub(super) fn check_id(id: &str) -> Result<(), Refusal> {
     if id.len() != ID_BYTES || !id.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7')) {
         return Err(Syntax::TokenId.at("id"));
     }
+    Ok(())
+}
+
+fn check(id: &str, new: &NewToken) -> Result<(), Refusal> {
+    check_id(id)?;
     check_name("name", &new.name)?;
     check_name("user", &new.user)?;
     check_text("run_as", new.run_as.as_deref(), limits::NAME_BYTES_MAX)?;
@@ -124,16 +143,20 @@ fn forget(context: &mut ApplyContext, id: &TokenId) -> Result<(), Refusal> {
     if token.state_at(context.wall()) == TokenValidity::Valid {
         return Err(StateCause::TokenStillValid { name: (&**id).into() }.into());
     }
+    remove(context, id);
+    Ok(())
+}
+
+pub(super) fn remove(context: &mut ApplyContext, id: &TokenId) {
     context.state.access.tokens.remove(id);
     context.state.changes.delete(RowKey::Token(id.clone()));
-    Ok(())
 }
 
 fn unknown(id: &TokenId) -> Refusal {
     Refusal::NoToken { id: (&**id).into() }
 }
 
-fn store(context: &mut ApplyContext, id: &TokenId, token: Token) {
+pub(super) fn store(context: &mut ApplyContext, id: &TokenId, token: Token) {
     context.state.changes.put(RowKey::Token(id.clone()), Row::Token(Box::new(token.clone())));
     context.state.access.tokens.insert(id.clone(), Arc::new(token));
 }

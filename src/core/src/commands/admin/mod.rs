@@ -3,6 +3,7 @@
 pub mod access;
 pub mod drain;
 pub mod fair;
+mod join;
 pub mod limit;
 pub mod pause;
 pub mod pool;

@@ -4,6 +4,7 @@ mod all_queues;
 mod anonymous;
 mod deferred_children;
 mod disclosure;
+mod joins;
 mod one_user;
 mod schedules;
 mod scope;

@@ -14,7 +14,7 @@ use raftq_core::{AccessState, State};
 use raftq_raft::{Consistency, Node};
 use raftq_types::{
     access::{
-        AuthMode, Token, TokenId, TokenValidity,
+        AuthMode, Token, TokenId, TokenPurpose, TokenValidity,
         denial::Denial,
         permissions::{AccessAction, check_action},
     },
@@ -28,11 +28,7 @@ use super::{
     Credentials, Permission, Principal, VerifiedToken,
     denials::{DenialKey, DenialLog},
 };
-use crate::http::error::ApiError;
-
-/// How long before a token expires that responses start to report the expiry time. This is long enough to cover a
-/// vacation.
-const EXPIRY_WARNING_MS: u64 = 14 * 86_400_000;
+use crate::{http::error::ApiError, views::health::credentials::EXPIRY_WARNING_MS};
 
 pub struct Authenticator {
     clock: Clock,
@@ -121,7 +117,7 @@ impl Authenticator {
             Ok(_) | Err(Denial::Unknown) => request,
             Err(_) => RequestSummary { user: &token.user, token: Some(id), ..request },
         };
-        let principal = principal.map_err(|denial| AuthError::from_denial(denial, secret.id(), &token.name));
+        let principal = principal.map_err(|denial| AuthError::from_denial(denial, secret.id(), token));
         Some(self.authorize(access, principal, request))
     }
 
@@ -179,7 +175,9 @@ impl Authenticator {
         check_permission(token, permission)?;
         let id: TokenId = secret.id().into();
         self.used.lock().expect("nothing panics under this lock").insert(Arc::clone(&id), now);
-        let ends_soon_at = token.expires_at.map(|end| end.0).filter(|end| *end <= now.0 + EXPIRY_WARNING_MS);
+        // Join tokens are meant to expire, and joined workers renew their own tokens.
+        let expires_at = token.expires_at.filter(|_| token.purpose == TokenPurpose::General);
+        let ends_soon_at = expires_at.map(|end| end.0).filter(|end| *end <= now.0 + EXPIRY_WARNING_MS);
         let (token, is_required) = (Arc::clone(token), mode == AuthMode::Require);
         Ok(Principal::Token(Arc::new(VerifiedToken { id, token, speaks_for: None, ends_soon_at, is_required })))
     }
@@ -299,9 +297,18 @@ fn path_pattern(path: &str) -> String {
 }
 
 impl AuthError {
-    fn from_denial(denial: Denial, id: &str, name: &str) -> Self {
+    fn from_denial(denial: Denial, id: &str, token: &Token) -> Self {
+        let name = &token.name;
         let day = |at: WallMs| format_date(at.0 / 1000);
         let message = match &denial {
+            Denial::Expired { at } if token.purpose != TokenPurpose::General => {
+                let flag = if matches!(token.purpose, TokenPurpose::JoinNode { .. }) { "" } else { " --worker" };
+                format!(
+                    "the token {id} ({name}) expired on {}; run `raftq cluster join-command{flag}` on the cluster, \
+                     and then run its output on this machine",
+                    day(*at)
+                )
+            }
             Denial::Expired { at } => {
                 format!(
                     "the token {id} ({name}) expired on {}; an administrator can renew it with `raftq token renew \

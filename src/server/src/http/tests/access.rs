@@ -112,6 +112,9 @@ const NEEDS: &[(&str, &str, &str)] = &[
     ("DELETE", "/v1/cluster/members/{id}", "admin"),
     ("POST", "/v1/cluster/members/{id}/promote", "admin"),
     ("POST", "/v1/cluster/transfer", "admin"),
+    ("POST", "/v1/cluster/join-tokens", "admin"),
+    ("PUT", "/v1/cluster/ca", "admin"),
+    ("POST", "/v1/cluster/ca/rotate", "admin"),
     ("POST", "/v1/cluster/snapshot", "admin"),
     ("GET", "/v1/cluster/backup", "backup"),
     ("POST", "/v1/cluster/backup/confirm", "backup"),
@@ -220,7 +223,11 @@ async fn each_route_requires_its_role() {
 /// All routes in the lists above.
 fn listed() -> BTreeSet<(&'static str, &'static str)> {
     let needs = NEEDS.iter().map(|(method, path, _)| (*method, *path));
-    needs.chain(ANY_TOKEN.iter().copied()).chain(OPEN.iter().copied()).collect()
+    needs
+        .chain(ANY_TOKEN.iter().copied())
+        .chain(super::join::ROUTES.map(|(method, path, _)| (method, path)))
+        .chain(OPEN.iter().copied())
+        .collect()
 }
 
 #[test]

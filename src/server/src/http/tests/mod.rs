@@ -16,6 +16,7 @@ mod health;
 mod http1;
 mod isolation;
 mod jobs;
+mod join;
 mod leases;
 mod metrics;
 mod middleware;

@@ -5,13 +5,8 @@ use std::{net::IpAddr, time::Duration};
 use raftq_api::{TlsPortView, TlsView};
 use raftq_common::{
     clock::Clock,
-    tls::{PortTlsMode, TlsPort, TlsPorts},
+    tls::{CLIENT_PLAINTEXT_WINDOW, PEER_PLAINTEXT_WINDOW, PortTlsMode, TlsPort, TlsPorts},
 };
-
-/// Nodes that use plaintext are contacted again every ten seconds, so this long without one means that none remain.
-const PEER_PLAINTEXT_WINDOW: Duration = Duration::from_secs(20);
-/// Scripts that run every hour should be noticed.
-const CLIENT_PLAINTEXT_WINDOW: Duration = Duration::from_secs(3_660);
 
 /// Returns `None` if both ports use plaintext.
 pub fn tls_status(ports: &TlsPorts) -> Option<TlsView> {

@@ -1,7 +1,8 @@
 //! The cluster's health, with problems sorted by severity.
 //!
-//! The web UI and `raftq status` both display this response, so they can't disagree.
+//! The web UI, `raftq status` and `raftq cluster status` all display this response, so they can't disagree.
 
+pub mod credentials;
 pub mod exec_disabled;
 pub mod failing;
 pub mod gpus;
@@ -48,6 +49,8 @@ pub struct HealthInputs<'a> {
     /// Set if another node is the leader and did not report its status.
     pub unasked: Option<HealthProblemView>,
     pub notes: Vec<NoticeView>,
+    /// The problems with the members' certificates.
+    pub certificates: Vec<HealthProblemView>,
     pub failing: Vec<FailingQueue>,
     /// Whether this node has just rejected writes because it is overloaded.
     pub is_shedding: bool,
@@ -57,6 +60,8 @@ pub fn check_health(state: &State, status: &RaftStatus, around: HealthInputs<'_>
     let HealthInputs { now, scope, .. } = around;
     let mut problems: Vec<HealthProblemView> = around.unasked.into_iter().collect();
     problems.extend(cluster_problems(status));
+    problems.extend(around.certificates);
+    problems.extend(credentials::token_problems(state.access(), now));
     problems.extend(around.no_outputs.map(|why| output_problem(status.id, &why)));
     problems.extend(around.is_shedding.then(overload_problem));
     problems.extend(failing_queue_problems(&around.failing));

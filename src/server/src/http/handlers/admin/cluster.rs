@@ -120,7 +120,10 @@ pub async fn snapshot(call: ApiRequest) -> JsonResult<SnapshotResponse> {
     Ok(JsonResponse::json(&SnapshotResponse { index }))
 }
 
-async fn check_membership_result<T>(call: &ApiRequest, outcome: Result<T, MembershipError>) -> Result<T, ApiError> {
+pub(super) async fn check_membership_result<T>(
+    call: &ApiRequest,
+    outcome: Result<T, MembershipError>,
+) -> Result<T, ApiError> {
     match outcome {
         Ok(value) => Ok(value),
         Err(MembershipError::NotLeader { leader: Some(leader) }) => Err(call.send_to_leader(leader.into()).await),

@@ -2,7 +2,9 @@
 
 pub mod backfill;
 pub mod backup;
+pub mod ca;
 pub mod cluster;
+pub mod join;
 pub mod limits;
 pub mod policy;
 pub mod recover;

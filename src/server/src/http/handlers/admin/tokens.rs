@@ -97,6 +97,7 @@ pub async fn list_tokens(call: ApiRequest) -> JsonResult<TokenList> {
         let record = |id, token: &Token| TokenRecord {
             token: TokenView::new(id, token, last_used(id)),
             tenant: token.tenant.clone(),
+            purpose: token.purpose.name().map(str::to_owned),
         };
         tokens.map(|(id, token)| record(id, token)).collect::<Vec<_>>()
     });
@@ -164,7 +165,7 @@ pub async fn delete_token(NamePath(id): NamePath, call: ApiRequest) -> JsonResul
 
 /// Requires an administrator even while tokens are optional. Otherwise any client could create an administrator token
 /// that stays valid once tokens are required.
-async fn propose_change(call: &ApiRequest, change: TokenChange) -> Result<CommittedResponse, ApiError> {
+pub(super) async fn propose_change(call: &ApiRequest, change: TokenChange) -> Result<CommittedResponse, ApiError> {
     if !call.principal.is_administrator() {
         return Err(ApiError::new("forbidden", ADMINISTRATORS_ONLY));
     }

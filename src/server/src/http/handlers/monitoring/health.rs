@@ -42,16 +42,28 @@ pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
         Some(leader) => Some(reachability_unknown(&leader, "was not queried")),
         None => None,
     };
+    let certificates = certificate_problems(&call).await;
     let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
     let (node, scope) = (&call.http.node, call.read_scope());
     let no_outputs = node.outputs().local_store().recent_problem();
     let notes = security_notes(call.http.authenticator.access().mode, call.http.local_users.as_ref(), &call.http.tls);
     let (failing, is_shedding) = (failing_queues(&call).await?, call.http.overload.is_shedding());
     let now = WallMs(node.clock().wall_ms());
-    let inputs = HealthInputs { now, scope: scope.as_ref(), no_outputs, unasked, notes, failing, is_shedding };
+    let inputs =
+        HealthInputs { now, scope: scope.as_ref(), no_outputs, unasked, notes, certificates, failing, is_shedding };
     let status = node.status();
     let result = query_state(&view, |state| health::check_health(state, &status, inputs));
     Ok(JsonResponse::json(&result.value).at_index(result.index))
+}
+
+/// Only the leader knows which members are worth asking, so any other node reports only its own certificates.
+async fn certificate_problems(call: &ApiRequest) -> Vec<HealthProblemView> {
+    let (node, tls) = (&call.http.node, &call.http.tls);
+    let uses_tls = !tls.certificates().is_empty();
+    let members = node.status().members.into_iter().filter(|member| uses_tls && member.reachable == Some(true));
+    let reports = node.certificate_reports(&members.map(|member| member.id).collect::<Vec<_>>()).await;
+    let now = WallMs(node.clock().wall_ms());
+    health::credentials::certificate_problems(&reports, tls.keyring.active().as_deref(), now)
 }
 
 /// Returns the failing queues that the client can access, according to this node.

@@ -1,0 +1,228 @@
+//! `raftq join`: sets up this machine as a node or a worker of a running cluster.
+//!
+//! ```text
+//!   fetch the pinned CA ─► node:   reserve an ID, get the keys ─► write the files ─► start ─► become a voter
+//!                       └► worker: store a new token ─► register its digest ─► store the CA ─► start
+//! ```
+//!
+//! The token is sent only over connections that are verified against the pinned CA.
+
+use std::{io::Read, net::IpAddr, path::PathBuf, time::Duration};
+
+use futures::{StreamExt, stream::FuturesUnordered};
+use raftq_api::endpoints::{EnrollNode, JoinNode, JoinWorker, JoiningNode, JoiningWorker, MachineKind, ShowCa};
+use raftq_client::{Client, ClientError, Options};
+use raftq_common::{
+    net::Authority,
+    tls::{CaFingerprint, PinError, fetch_pinned_ca},
+};
+use raftq_server::keyring_file;
+use serde_json::json;
+use tokio::time::{Instant, timeout};
+
+use crate::{
+    error::{CliError, CliResult, ExitKind},
+    output::Console,
+    parse::units,
+    requests::{
+        credentials::{CredentialsDir, digest_of},
+        join_ticket::JoinTicket,
+    },
+    setup::{self, Layout, NodeAddresses, NodeFiles, Service, persist},
+};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long one request waits for the new node to catch up.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(5);
+/// The members at the last attempt. The node in the command may have failed since then.
+const KNOWN_SERVERS: &str = "join-servers";
+const TOKEN_BYTES_MAX: u64 = 1_000;
+
+#[derive(clap::Args)]
+pub struct JoinArgs {
+    /// Comma-separated addresses of the cluster's nodes
+    #[arg(value_name = "HOST:PORT,...")]
+    servers: String,
+    /// Join token, or `-` to read it from standard input, which hides it from other users of this machine
+    token: String,
+    /// Hostname or IP address at which other machines reach this node [default: the address that reaches the cluster]
+    #[arg(help_heading = "Nodes", long, value_name = "HOST")]
+    host: Option<String>,
+    /// Address for clients [default: port 7401 of the host]
+    #[arg(help_heading = "Nodes", long, value_name = "HOST:PORT")]
+    api: Option<String>,
+    /// Address for other nodes [default: port 7501 of the host]
+    #[arg(help_heading = "Nodes", long, value_name = "HOST:PORT")]
+    peer: Option<String>,
+    /// ID of a dead node that this node replaces [default: the node that had the same address, if any]
+    #[arg(help_heading = "Nodes", long, value_name = "ID")]
+    replace: Option<u64>,
+    /// Keep all files in this directory, and run in the background [default: the package's paths and systemd units]
+    #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
+    dir: Option<PathBuf>,
+}
+
+impl std::fmt::Debug for JoinArgs {
+    /// Omits the token.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("JoinArgs").field("servers", &self.servers).finish_non_exhaustive()
+    }
+}
+
+impl JoinArgs {
+    fn has_addresses(&self) -> bool {
+        self.host.is_some() || self.api.is_some() || self.peer.is_some()
+    }
+}
+
+/// A connection to the cluster that the token names.
+struct Cluster {
+    client: Client,
+    ca: CaFingerprint,
+    /// This machine's address on the way to the cluster.
+    local_address: IpAddr,
+}
+
+pub fn run(output: Console, timeout: Option<Duration>, args: JoinArgs) -> CliResult {
+    let mut token = args.token.clone();
+    if token == "-" {
+        token.clear();
+        std::io::stdin().take(TOKEN_BYTES_MAX).read_to_string(&mut token)?;
+    }
+    let ticket: JoinTicket = token.parse()?;
+    let kind = ticket.kind;
+    if kind == MachineKind::Worker && (args.has_addresses() || args.replace.is_some()) {
+        return Err(CliError::usage(
+            "this token is for workers, but --host, --api, --peer and --replace are for nodes",
+        ));
+    }
+    let layout = Layout::prepare(args.dir.as_deref(), kind)?;
+    setup::block_on(timeout, async |deadline| {
+        let cluster = connect(&layout, &args.servers, ticket).await?;
+        let service = Service { layout: &layout, kind, deadline };
+        match kind {
+            MachineKind::Node => join_as_node(output, &cluster, &service, &args).await,
+            MachineKind::Worker => join_as_worker(output, &cluster, &service).await,
+        }
+    })
+}
+
+async fn connect(layout: &Layout, given: &str, ticket: JoinTicket) -> Result<Cluster, CliError> {
+    let mut servers = Vec::new();
+    for server in given.split(',') {
+        // The token and the address may have been swapped, so the error does not quote the text.
+        let address = Authority::parse(server).filter(|address| !address.is_socket());
+        let address = address.ok_or_else(|| CliError::usage("invalid address of a node: expected HOST:PORT"))?;
+        servers.push(address.to_string());
+    }
+    let known = std::fs::read_to_string(layout.config_dir.join(KNOWN_SERVERS)).unwrap_or_default();
+    let known = known.strip_prefix(&ticket.ca.to_string()).unwrap_or_default().split_whitespace();
+    let known: Vec<String> = known.map(str::to_owned).filter(|server| !servers.contains(server)).collect();
+    servers.extend(known);
+
+    let (server, ca, local_address) = find_ca(&servers, &ticket.ca).await?;
+    let ca_file = layout.write_config("join-ca.pem", &ca)?;
+    let client = Client::with_token(Options::new(servers), Some(&ca_file), Some(ticket.secret));
+    std::fs::remove_file(&ca_file)?;
+    let client = client?;
+    client.prefer(&server);
+    let trust = client.endpoint(ShowCa).send().await?;
+    layout.write_config(KNOWN_SERVERS, &format!("{}\n{}\n", ticket.ca, trust.servers.join("\n")))?;
+    client.learn_members(Instant::now() + CONNECT_TIMEOUT).await;
+    Ok(Cluster { client, ca: ticket.ca, local_address })
+}
+
+/// Returns the first server that presents the CA, the CA's certificate, and this machine's address.
+async fn find_ca(servers: &[String], pin: &CaFingerprint) -> Result<(String, String, IpAddr), CliError> {
+    let ask = |server| async move { (server, timeout(CONNECT_TIMEOUT, fetch_pinned_ca(server, pin)).await) };
+    let mut attempts: FuturesUnordered<_> = servers.iter().map(String::as_str).map(ask).collect();
+    let mut cause = String::new();
+    let mut foreign = None;
+    while let Some((server, outcome)) = attempts.next().await {
+        match outcome {
+            Ok(Ok((ca, local_address))) => return Ok((server.to_owned(), ca, local_address)),
+            Ok(Err(PinError::OtherCa)) => foreign = Some(server),
+            Ok(Err(error)) => cause = error.to_string(),
+            Err(_) => cause = "the connection timed out".to_owned(),
+        }
+    }
+    Err(match foreign {
+        Some(server) => CliError::usage(format!(
+            "cannot join: {server} does not have the CA that the token names, so the token was not sent. Check the \
+             address, or get a new command from `raftq cluster join-command` if the CAs were rotated"
+        )),
+        None => ClientError::Unreachable { servers: servers.join(", "), cause }.into(),
+    })
+}
+
+async fn join_as_node(output: Console, cluster: &Cluster, service: &Service<'_>, args: &JoinArgs) -> CliResult {
+    let layout = service.layout;
+    let client = &cluster.client;
+    let host = args.host.clone().unwrap_or_else(|| cluster.local_address.to_string());
+    let addresses = NodeAddresses::new(&host, args.api.as_deref(), args.peer.as_deref())?;
+    let files = match NodeFiles::read(layout)? {
+        Some(known) if !CaFingerprint::all_in(&known.keyring.api_bundle()).contains(&cluster.ca) => {
+            return Err(NodeFiles::other_cluster_error(layout));
+        }
+        Some(known) if !args.has_addresses() || known.addresses == addresses => known,
+        Some(known) => {
+            service.stop().await?;
+            let moved = NodeFiles { addresses, ..known };
+            moved.write_config(layout)?;
+            moved
+        }
+        None => {
+            let enroll = async || client.endpoint(EnrollNode).without_key().send().await;
+            let enrollment = persist(service.deadline, enroll).await?;
+            let keyring = keyring_file::decode(&enrollment.keyring);
+            let keyring =
+                keyring.ok_or_else(|| CliError::usage("cannot read the CA keys; install the cluster's version"))?;
+            service.stop().await?;
+            let new = NodeFiles { id: enrollment.id, addresses, is_first: false, keyring };
+            new.write(layout)?;
+            new
+        }
+    };
+    service.start().await?;
+    let request = JoiningNode { id: files.id, peer: files.addresses.peer.to_string(), replaces: args.replace };
+    let join = async || client.endpoint(JoinNode).body(&request).without_key().waiting(CATCH_UP_WAIT).send().await;
+    let joined = persist(service.deadline, join).await?;
+    for id in &joined.unreachable {
+        output.note(&format!("node {id} is not responding; if it is lost, run `raftq cluster remove {id}`"));
+    }
+    let replaced = joined.replaced.map(|old| format!(", replacing node {old}")).unwrap_or_default();
+    output.outcome(&format!("Joined the cluster as node {}{replaced}.", joined.id), &json!(joined))?;
+    Ok(ExitKind::Ok)
+}
+
+async fn join_as_worker(output: Console, cluster: &Cluster, service: &Service<'_>) -> CliResult {
+    let owner = service.layout.owner;
+    let credentials = CredentialsDir::new(&service.layout.worker_credentials());
+    let (ca, token) = owner.run(|| credentials.create().map(|()| (credentials.ca(), credentials.token())))?;
+    // The token of another cluster must not be sent to this cluster.
+    let token = token.filter(|_| CaFingerprint::all_in(&ca.unwrap_or_default()).contains(&cluster.ca));
+    let mut valid = None;
+    if let Some(token) = token {
+        match cluster.client.clone_with_token(token.clone())?.endpoint(ShowCa).send().await {
+            Ok(_) => valid = Some(token),
+            Err(ClientError::Refused(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let secret = match valid {
+        Some(secret) => secret,
+        None => {
+            service.stop().await?;
+            let secret = owner.run(|| credentials.forget_token().and_then(|()| credentials.pending_token()))?;
+            let request = JoiningWorker { token: digest_of(&secret), host: raftq_worker::host_name() };
+            let join = async || cluster.client.endpoint(JoinWorker).body(&request).without_key().send().await;
+            let trust = persist(service.deadline, join).await?;
+            // The token comes last, and marks the directory as complete.
+            owner.run(|| credentials.overwrite(&trust).and_then(|()| credentials.save_token(&secret)))?;
+            secret
+        }
+    };
+    service.start().await?;
+    output.outcome("Joined the cluster as a worker.", &json!({ "token": secret.id() }))?;
+    Ok(ExitKind::Ok)
+}

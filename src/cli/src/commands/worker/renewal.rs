@@ -1,0 +1,98 @@
+//! Keeps the credentials of a joined worker current: its token, the CA certificates and the members' addresses.
+//!
+//! The cluster decides when the token is due. The previous token stays valid after a renewal, so no request fails, and
+//! a crash at any point leaves a usable token on disk.
+
+use std::{convert::Infallible, time::Duration};
+
+use raftq_api::{
+    ErrorBody,
+    endpoints::{RenewWorkerToken, ShowCa, TokenRenewal},
+};
+use raftq_client::{Client, ClientError};
+use tokio::{task::spawn_blocking, time::sleep};
+
+use crate::{
+    context::CliContext,
+    error::CliError,
+    requests::credentials::{CredentialsDir, digest_of},
+};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const JOIN_HINT: &str = "To join again, run `raftq cluster join-command --worker` on the cluster, and then run its \
+                         output on this machine";
+
+/// Never returns. Does nothing unless the worker's token comes from a credentials directory.
+pub async fn keep_current(context: &CliContext) -> Infallible {
+    let Some(credentials) = joined_credentials(context) else { return std::future::pending().await };
+    let mut is_failing = false;
+    loop {
+        match check(&context.client, credentials).await {
+            Ok(interval) => {
+                is_failing = false;
+                sleep(interval).await;
+            }
+            Err(failure) => {
+                if !std::mem::replace(&mut is_failing, true) {
+                    context.output.note(&format!(
+                        "cannot renew this worker's credentials; retrying: {failure}. If this machine has missed a \
+                         rotation of the CAs or its token has expired, it cannot recover. {JOIN_HINT}"
+                    ));
+                }
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Says how a joined worker gets a new token after the cluster has rejected its token or its CA is outdated.
+pub fn add_join_hint(failure: CliError, context: &CliContext) -> CliError {
+    match failure {
+        failure if joined_credentials(context).is_none() => failure,
+        CliError::Client(ClientError::Refused(error)) if error.code == "unauthorized" => {
+            ClientError::Refused(ErrorBody { message: format!("{}. {JOIN_HINT}", error.message), ..error }).into()
+        }
+        failure @ CliError::Client(ClientError::Unreachable { .. }) => {
+            context.output.note(&format!("this machine may have missed a rotation of the CAs. {JOIN_HINT}"));
+            failure
+        }
+        failure => failure,
+    }
+}
+
+fn joined_credentials(context: &CliContext) -> Option<&CredentialsDir> {
+    let has_token =
+        |credentials: &&CredentialsDir| std::path::absolute(credentials.token_path()).ok() == context.token_file;
+    context.credentials.as_ref().filter(has_token)
+}
+
+/// Returns the time until the next check.
+async fn check(client: &Client, credentials: &CredentialsDir) -> Result<Duration, CliError> {
+    let trust = client.endpoint(ShowCa).send().await?;
+    let received = trust.clone();
+    let interval = Duration::from_millis(trust.check_after_ms);
+    if !on_disk(credentials, move |directory| directory.update(&received)).await? {
+        return Ok(interval);
+    }
+    if let Some(store) = client.trust_store() {
+        store.replace(&trust.ca)?;
+    }
+    if trust.renew_token {
+        let secret = on_disk(credentials, CredentialsDir::pending_token).await?;
+        let request = TokenRenewal { token: digest_of(&secret), ca_version: trust.ca_version };
+        client.endpoint(RenewWorkerToken).body(&request).without_key().send().await?;
+        let stored = secret.clone();
+        on_disk(credentials, move |directory| directory.save_token(&stored)).await?;
+        client.use_token(secret);
+    }
+    Ok(interval)
+}
+
+/// A slow disk must not delay the renewal of leases, which runs on this thread.
+async fn on_disk<T: Send + 'static>(
+    credentials: &CredentialsDir,
+    access: impl FnOnce(&CredentialsDir) -> Result<T, CliError> + Send + 'static,
+) -> Result<T, CliError> {
+    let credentials = credentials.clone();
+    spawn_blocking(move || access(&credentials)).await.map_err(anyhow::Error::from)?
+}

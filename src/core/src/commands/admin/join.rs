@@ -1,0 +1,129 @@
+//! Join tokens, and the tokens of joined workers.
+//!
+//! A joined worker has its own user, which all of its successive tokens share. The state machine chooses that user and
+//! the roles, so a join token cannot be used to act as anyone else.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    access::{Role, Roles, Token, TokenId, TokenPurpose, TokenValidity, denial::Denial},
+    command::{JoinChange, TokenSeed},
+    ids::{NUMBER_LIMIT, WallMs},
+    limits::{self, check_count, check_name},
+    refusal::{Refusal, StateCause},
+};
+
+use super::access::{check_id, remove, store};
+use crate::context::ApplyContext;
+
+pub fn change(context: &mut ApplyContext, change: &JoinChange) -> Result<(), Refusal> {
+    match change {
+        JoinChange::CreateJoinToken { token, purpose } => {
+            let name = purpose.name().unwrap_or_default();
+            let new = from_seed(context, token, name, name, *purpose);
+            insert(context, &token.id, new)
+        }
+        JoinChange::ReserveNodeId { by, node } => reserve_node_id(context, by, *node),
+        JoinChange::AddWorker { by, token, host, ca_version } => {
+            valid_token(context, by, |purpose| purpose == TokenPurpose::JoinWorker)?;
+            let user = format!("worker-{}", token.id);
+            let new = from_seed(context, token, host, &user, TokenPurpose::Worker { ca_version: *ca_version });
+            insert(context, &token.id, Token { roles: Roles::from_roles([Role::Work]), ..new })
+        }
+        JoinChange::RenewWorker { by, token, ca_version } => renew_worker(context, by, token, *ca_version),
+    }
+}
+
+/// Returns the other unrevoked tokens of the joined worker that has the token `id`, if there is such a worker.
+pub fn other_worker_tokens(context: &ApplyContext, id: &TokenId) -> Vec<TokenId> {
+    let tokens = &context.state.access.tokens;
+    let Some(own) = tokens.get(id).filter(|token| is_worker(token.purpose)) else { return Vec::new() };
+    let is_related = |token: &Token| is_worker(token.purpose) && token.user == own.user && token.revoked_at.is_none();
+    tokens.iter().filter(|(other, token)| *other != id && is_related(token)).map(|(other, _)| other.clone()).collect()
+}
+
+fn is_worker(purpose: TokenPurpose) -> bool {
+    matches!(purpose, TokenPurpose::Worker { .. })
+}
+
+fn reserve_node_id(context: &mut ApplyContext, by: &TokenId, node: u64) -> Result<(), Refusal> {
+    let token = valid_token(context, by, |purpose| matches!(purpose, TokenPurpose::JoinNode { .. }))?;
+    limits::check_range("id", node, context.state.access.last_reserved_node() + 1, NUMBER_LIMIT - 1)?;
+    store(context, by, Token { purpose: TokenPurpose::JoinNode { last_node: node }, ..token });
+    Ok(())
+}
+
+/// The predecessor stays valid, because the worker may never receive the response.
+fn renew_worker(context: &mut ApplyContext, by: &TokenId, seed: &TokenSeed, ca_version: u64) -> Result<(), Refusal> {
+    let predecessor = valid_token(context, by, is_worker)?;
+    let since = predecessor.created_at;
+    let successor = Token {
+        digest: seed.digest,
+        created_at: context.wall(),
+        expires_at: Some(expiry(context, seed)),
+        purpose: TokenPurpose::Worker { ca_version },
+        ..predecessor
+    };
+    insert(context, &seed.id, successor)?;
+    // A worker has at most three tokens. The third is the newest rival of the successor, because two processes that
+    // share a token file can renew at the same time.
+    let created_at = |id: &TokenId| context.state.access.tokens[id].created_at;
+    let mut obsolete = other_worker_tokens(context, by);
+    obsolete.retain(|id| *id != seed.id);
+    obsolete.sort_by_key(created_at);
+    if obsolete.last().is_some_and(|newest| created_at(newest) > since) {
+        obsolete.pop();
+    }
+    for id in &obsolete {
+        remove(context, id);
+    }
+    Ok(())
+}
+
+/// A token with another purpose is rejected as if it did not exist.
+fn valid_token(context: &ApplyContext, id: &TokenId, accepts: impl Fn(TokenPurpose) -> bool) -> Result<Token, Refusal> {
+    let token = context.state.access.tokens.get(id).filter(|token| accepts(token.purpose));
+    let token = token.ok_or(Refusal::Denied(Denial::Unknown))?;
+    match token.state_at(context.wall()) {
+        TokenValidity::Valid => Ok(Token::clone(token)),
+        TokenValidity::Expired => Err(Refusal::Denied(Denial::Expired { at: token.expires_at.unwrap_or_default() })),
+        TokenValidity::Revoked => Err(Refusal::Denied(Denial::Revoked { at: token.revoked_at.unwrap_or_default() })),
+    }
+}
+
+fn expiry(context: &ApplyContext, seed: &TokenSeed) -> WallMs {
+    WallMs(context.wall().0.saturating_add(seed.lifetime_ms))
+}
+
+/// Returns a token without roles.
+fn from_seed(context: &ApplyContext, seed: &TokenSeed, name: &str, user: &str, purpose: TokenPurpose) -> Token {
+    Token {
+        name: name.into(),
+        user: user.into(),
+        roles: Roles::default(),
+        queues: Vec::new(),
+        speaks_for_others: false,
+        run_as: None,
+        digest: seed.digest,
+        expires_at: Some(expiry(context, seed)),
+        revoked_at: None,
+        created_at: context.wall(),
+        created_by: Arc::clone(&context.principal),
+        tenant: None,
+        purpose,
+    }
+}
+
+/// Repeating the creation of a token with the same secret succeeds and changes nothing.
+fn insert(context: &mut ApplyContext, id: &TokenId, token: Token) -> Result<(), Refusal> {
+    check_id(id)?;
+    check_name("name", &token.name)?;
+    let tokens = &context.state.access.tokens;
+    match tokens.get(id) {
+        Some(known) if known.digest == token.digest => return Ok(()),
+        Some(_) => return Err(StateCause::TokenExists { name: (&**id).into() }.into()),
+        None => check_count("tokens", tokens.len() + 1, limits::TOKENS_MAX)?,
+    }
+    store(context, id, token);
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! Join tokens, and the tokens of joined workers.
+
+use raftq_types::{
+    access::{Token, TokenPurpose},
+    command::{JoinChange, TokenEdit, TokenSeed},
+};
+
+use super::*;
+
+const LIFETIME_MS: u64 = 1_000;
+
+fn seed(id: &str) -> TokenSeed {
+    TokenSeed { id: id.into(), digest: [id.as_bytes()[7]; 32], lifetime_ms: LIFETIME_MS }
+}
+
+fn is_done(bench: &mut TestReplica, change: JoinChange) -> bool {
+    bench.advance(1);
+    apply_command(bench, Command::Token(TokenChange::Join(Box::new(change)))) == CommandResponse::Done
+}
+
+fn with_join_tokens() -> TestReplica {
+    let mut bench = bench();
+    for (id, purpose) in [("nodesaaa", TokenPurpose::JoinNode { last_node: 0 }), ("workersa", TokenPurpose::JoinWorker)]
+    {
+        assert!(is_done(&mut bench, JoinChange::CreateJoinToken { token: seed(id), purpose }));
+    }
+    bench
+}
+
+fn reserve(by: &str, node: u64) -> JoinChange {
+    JoinChange::ReserveNodeId { by: by.into(), node }
+}
+
+fn add(by: &str, id: &str) -> JoinChange {
+    JoinChange::AddWorker { by: by.into(), token: seed(id), host: "w1".into(), ca_version: 1 }
+}
+
+fn renew(by: &str, id: &str) -> JoinChange {
+    JoinChange::RenewWorker { by: by.into(), token: seed(id), ca_version: 2 }
+}
+
+fn worker_tokens(bench: &TestReplica) -> Vec<(&str, &Token)> {
+    let tokens = bench.state.access().tokens.iter().filter(|(id, _)| id.starts_with("machine"));
+    tokens.map(|(id, token)| (&**id, &**token)).collect()
+}
+
+#[test]
+fn join_token_serves_only_its_purpose_until_it_expires() {
+    let mut bench = with_join_tokens();
+    assert!(is_done(&mut bench, add("workersa", "machinea")));
+    assert!(is_done(&mut bench, add("workersa", "machinea")), "a repetition succeeds");
+    assert!(is_done(&mut bench, reserve("nodesaaa", 2)));
+    for misuse in [
+        reserve("nodesaaa", 2),
+        reserve("workersa", 3),
+        reserve("machinea", 3),
+        add("nodesaaa", "machineb"),
+        add("machinea", "machineb"),
+        renew("workersa", "machineb"),
+        renew("nodesaaa", "machineb"),
+    ] {
+        assert!(!is_done(&mut bench, misuse.clone()), "{misuse:?}");
+    }
+    bench.advance(LIFETIME_MS);
+    for late in [reserve("nodesaaa", 3), add("workersa", "machineb"), renew("machinea", "machineb")] {
+        assert!(!is_done(&mut bench, late.clone()), "{late:?}");
+    }
+}
+
+#[test]
+fn renew_worker_token_keeps_its_restrictions_and_cannot_escape_revocation() {
+    let mut bench = with_join_tokens();
+    assert!(is_done(&mut bench, add("workersa", "machinea")));
+    for (by, id) in [("machinea", "machineb"), ("machineb", "machinec"), ("machinec", "machined")] {
+        assert!(is_done(&mut bench, renew(by, id)));
+    }
+    assert_eq!(worker_tokens(&bench).iter().map(|(id, _)| *id).collect::<Vec<_>>(), ["machinec", "machined"]);
+
+    let edit = Box::new(TokenEdit { queues: Some(vec!["build".into()]), ..TokenEdit::default() });
+    apply_command(&mut bench, Command::Token(TokenChange::Edit { id: "machined".into(), edit }));
+    for id in ["machinee", "machinef", "machineg"] {
+        assert!(is_done(&mut bench, renew("machinec", id)));
+    }
+    assert_eq!(worker_tokens(&bench).len(), 3);
+    for (_, token) in worker_tokens(&bench) {
+        assert_eq!(&*token.user, "worker-machinea");
+        assert_eq!(token.roles, Roles::from_roles([Role::Work]));
+        assert!(token.reaches("build") && !token.reaches("prod"));
+    }
+
+    apply_command(&mut bench, Command::Token(TokenChange::Revoke { id: "machinec".into() }));
+    assert!(worker_tokens(&bench).iter().all(|(_, token)| token.revoked_at.is_some()));
+    assert!(!is_done(&mut bench, renew("machineg", "machineh")));
+}

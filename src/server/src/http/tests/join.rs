@@ -1,0 +1,28 @@
+//! The routes that depend on a token's purpose instead of its roles.
+
+use raftq_types::access::Role;
+
+use super::access::SecuredCluster;
+
+/// Each route with a valid body.
+pub const ROUTES: [(&str, &str, &str); 5] = [
+    ("GET", "/v1/cluster/ca", ""),
+    ("POST", "/v1/cluster/join/keys", "{}"),
+    ("POST", "/v1/cluster/join/node", r#"{"id": 2, "peer": "127.0.0.1:1"}"#),
+    ("POST", "/v1/cluster/join/worker", r#"{"token": {"id": "aaaaaaaa", "sha256": ""}, "host": "w"}"#),
+    ("POST", "/v1/cluster/join/renew", r#"{"token": {"id": "aaaaaaaa", "sha256": ""}, "ca_version": 1}"#),
+];
+
+#[tokio::test]
+async fn join_with_any_role_is_forbidden() {
+    let guarded = SecuredCluster::start(1).await;
+    let secret = guarded.token("everything", &Role::ALL.map(Role::name), &[]).await;
+    for (method, path, body) in ROUTES {
+        // This cluster has no CA to show.
+        let expected = if method == "GET" { 409 } else { 403 };
+        let method: hyper::Method = method.parse().expect("a method");
+        assert_eq!(guarded.stage.send(0, method.clone(), path, &[], body).await.status, 401, "{path}");
+        assert_eq!(guarded.request(&secret, method, path, body).await.status, expected, "{path}");
+    }
+    guarded.stage.end().await;
+}

@@ -1,0 +1,181 @@
+//! Keeps a node's certificates current.
+//!
+//! Without a keyring, the operator provides the files, and the node only reloads them. With a keyring, the node issues
+//! its own at each start, when the keyring changes, and after a third of their lifetime. That needs no other node, so a
+//! node that was off past its expiry, or has a new address, starts normally.
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use raftq_common::tls::{CertReloader, Keyring, PortFiles, PortTlsMode, TlsError, TlsPorts, TlsSettings, cert_dir};
+use raftq_raft::Node;
+use tokio::time::timeout;
+
+use crate::{config::Config, keyring_file};
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+/// A short lifetime is checked this many times.
+const CHECKS_PER_LIFETIME: u32 = 20;
+/// How often a node looks for members that have missed a change to the keyring.
+const SHARE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The parts of the configuration that determine the certificates.
+#[derive(Clone)]
+pub struct CertificateConfig {
+    id: u64,
+    data_dir: PathBuf,
+    settings: TlsSettings,
+    names: Vec<String>,
+}
+
+pub struct NodeCertificates {
+    config: CertificateConfig,
+    ports: TlsPorts,
+    reloader: CertReloader,
+    /// When the node last issued its certificates, in seconds since 1970. `None` if that is overdue.
+    issued_at: Option<u64>,
+}
+
+impl CertificateConfig {
+    /// `None` if the node has no `[tls]` section.
+    pub fn of(config: &Config) -> Option<Self> {
+        Some(Self {
+            id: config.id,
+            data_dir: config.data_dir.clone(),
+            settings: config.tls.clone()?,
+            names: config.names.iter().cloned().collect(),
+        })
+    }
+
+    fn directory(&self) -> PathBuf {
+        keyring_file::directory(&self.data_dir)
+    }
+
+    /// The configured modes, with the files that the node issues.
+    fn issued_settings(&self) -> TlsSettings {
+        let mut settings = TlsSettings { names: None, ..self.settings.clone() };
+        for (name, port) in [("api", &mut settings.api), ("peer", &mut settings.peer)] {
+            if port.mode != PortTlsMode::Off {
+                port.files = PortFiles::in_directory(&self.directory(), name);
+            }
+        }
+        settings
+    }
+
+    fn names_issued_files(&self) -> bool {
+        self.settings.api.files.certificate.starts_with(self.directory())
+    }
+
+    /// The certificate keeps the names of the one that the operator provided before the cluster adopted its CA.
+    fn issue(&self, keyring: &Keyring, now: u64) -> Result<(), TlsError> {
+        let provided = cert_dir::read_certificate(&self.settings.api.files.certificate).ok();
+        let provided = provided.filter(|_| !self.names_issued_files()).map(|certificate| certificate.names);
+        let required = provided.unwrap_or_else(|| self.settings.host.iter().cloned().collect());
+        let mut hosts = required.clone();
+        hosts.extend(self.names.iter().filter(|name| !required.contains(name)).cloned());
+        match keyring.issue(&self.directory(), self.id, &hosts, now) {
+            // An adopted CA can be restricted to one domain.
+            Err(error @ TlsError::Rejected(_)) => {
+                tracing::warn!(%error, "the certificate omits the additional names of this node");
+                keyring.issue(&self.directory(), self.id, &required, now)
+            }
+            issued => issued,
+        }
+    }
+}
+
+impl NodeCertificates {
+    pub fn open(config: CertificateConfig, now: u64) -> Result<(TlsPorts, Self), TlsError> {
+        let keyring = keyring_file::read(&config.data_dir)?;
+        let settings = match &keyring {
+            Some(keyring) => {
+                config.issue(keyring, now)?;
+                config.issued_settings()
+            }
+            None if config.names_issued_files() && !config.directory().exists() => {
+                return Err(TlsError::Rejected(format!(
+                    "cannot start: {} is missing. If this node's disk is lost, run `raftq cluster join-command` on \
+                     the cluster, and then run its output on this machine",
+                    config.directory().display()
+                )));
+            }
+            None => config.settings.clone(),
+        };
+        let (ports, reloader) = CertReloader::open(settings, config.id, now)?;
+        if let Some(keyring) = keyring {
+            ports.keyring.offer(keyring.clone());
+            ports.keyring.activate(Arc::new(keyring));
+        }
+        Ok((ports.clone(), Self { config, ports, reloader, issued_at: Some(now) }))
+    }
+
+    /// How long to wait before the next call of [`Self::refresh`].
+    pub fn check_interval(&self) -> Duration {
+        let lifetime = self.ports.keyring.offered().map(|keyring| Duration::from_secs(keyring.lifetime_s));
+        lifetime.map_or(RELOAD_INTERVAL, |lifetime| RELOAD_INTERVAL.min(lifetime / CHECKS_PER_LIFETIME))
+    }
+
+    /// Renews or reloads the certificates if that is due. `reread` is the configuration after a SIGHUP. This blocks on
+    /// the disk.
+    pub fn refresh(&mut self, reread: Option<CertificateConfig>, now: u64) {
+        let is_reread = reread.is_some();
+        if let Some(CertificateConfig { settings, names, .. }) = reread {
+            // A new ID or data directory takes effect only after a restart.
+            self.config.settings = settings;
+            self.config.names = names;
+        }
+        if let Some(keyring) = self.ports.keyring.offered().filter(|keyring| is_reread || self.is_due(keyring, now)) {
+            match self.install(keyring, now) {
+                Ok(()) => return,
+                Err(error) => {
+                    self.issued_at = None;
+                    self.ports.reload_failed.store(true, Ordering::Relaxed);
+                    tracing::error!(%error, "cannot issue new certificates; keeping the old certificates");
+                }
+            }
+        }
+        match self.ports.keyring.active() {
+            None if is_reread => self.reloader.apply_settings(self.config.settings.clone(), now),
+            _ => self.reloader.reload_if_changed(now),
+        }
+    }
+
+    fn is_due(&self, keyring: &Keyring, now: u64) -> bool {
+        let is_active = self.ports.keyring.active().is_some_and(|active| active.version == keyring.version);
+        // A clock that was set back can make a certificate invalid too.
+        let is_fresh = self.issued_at.is_some_and(|at| (at..at + keyring.renew_after_s()).contains(&now));
+        !is_active || !is_fresh
+    }
+
+    /// The keyring becomes active last, because the other members then take the next step of a rotation.
+    fn install(&mut self, keyring: Arc<Keyring>, now: u64) -> Result<(), TlsError> {
+        let active = self.ports.keyring.active();
+        if active.is_none() {
+            keyring.check_signed(&self.ports, now)?;
+        }
+        if active.as_ref() != Some(&keyring) {
+            keyring_file::write(&self.config.data_dir, &keyring)?;
+        }
+        self.config.issue(&keyring, now)?;
+        self.reloader.apply_settings(self.config.issued_settings(), now);
+        if !self.ports.has_reload_failed() {
+            self.issued_at = Some(now);
+            self.ports.keyring.activate(keyring);
+        }
+        Ok(())
+    }
+}
+
+/// Passes this node's keyring to members that lack it. Every node does this, because a new leader can be the member
+/// that has missed a change.
+pub async fn share_keyring(node: Node, ports: TlsPorts) {
+    let mut changes = ports.keyring.watch_active();
+    loop {
+        node.share_keyring().await;
+        // A timeout means that the keyring has not changed.
+        drop(timeout(SHARE_INTERVAL, changes.changed()).await);
+    }
+}

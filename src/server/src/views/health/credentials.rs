@@ -1,0 +1,171 @@
+//! Problems with certificates and tokens.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raftq_api::HealthProblemView;
+use raftq_common::tls::{CertificateReport, Keyring, NEW_HOST_HINT, Rotation, format_date, renewal_hint};
+use raftq_core::AccessState;
+use raftq_types::{
+    access::{Token, TokenPurpose, TokenValidity},
+    ids::WallMs,
+};
+
+use crate::views::joined_workers;
+
+/// How long before a token expires that responses and the health report mention it. This is long enough to cover a
+/// vacation.
+pub const EXPIRY_WARNING_MS: u64 = 14 * 86_400_000;
+/// A certificate with less time left is a critical problem.
+const CRITICAL_WITHIN_S: u64 = 86_400;
+
+/// `reports` has the members that responded, and `keyring` is this node's.
+pub fn certificate_problems(
+    reports: &BTreeMap<u64, CertificateReport>,
+    keyring: Option<&Keyring>,
+    now: WallMs,
+) -> Vec<HealthProblemView> {
+    let mut problems = Vec::new();
+    for (&node, report) in reports {
+        let of_node = node_problems(node, report, keyring.is_some(), now.0 / 1_000).into_iter();
+        problems.extend(of_node.map(|problem| HealthProblemView { node: Some(node), ..problem }));
+    }
+    if keyring.is_some_and(|keyring| keyring.rotation != Rotation::Finished) {
+        let text = "The old CAs are still trusted. Complete their rotation with `raftq cluster rotate-ca --finish`.";
+        problems.push(HealthProblemView::warning("ca_rotation", text.to_owned()));
+    }
+    problems
+}
+
+fn node_problems(node: u64, report: &CertificateReport, should_renew: bool, now_s: u64) -> Vec<HealthProblemView> {
+    let mut problems = Vec::new();
+    for (purpose, ends) in &report.expiring {
+        let verb = if *ends <= now_s { "expired" } else { "expires" };
+        let hint = renewal_hint(purpose, report.keyring_version);
+        let text = format!("The certificate {purpose} of node {node} {verb} on {}; {hint}.", format_date(*ends));
+        problems.push(match ends.saturating_sub(now_s) < CRITICAL_WITHIN_S {
+            true => HealthProblemView::critical("certificate", text),
+            false => HealthProblemView::warning("certificate", text),
+        });
+    }
+    let mut warn = |code: &str, text: String| problems.push(HealthProblemView::warning(code, text));
+    if let Some(host) = &report.host_without_certificate {
+        let why = "because its certificate is for other hosts";
+        warn("certificate", format!("Clients reject node {node} at {host}, {why}; {NEW_HOST_HINT}."));
+    }
+    if report.reload_failed {
+        warn("certificate", format!("Node {node} cannot use its new certificates; see its log."));
+    }
+    if should_renew && report.keyring_version.is_none() {
+        warn("certificate", format!("Node {node} does not have the CA keys, so it cannot renew its certificates."));
+    }
+    for (who, sources) in [("Other nodes", &report.plaintext_peers), ("Clients", &report.plaintext_clients)] {
+        if !sources.is_empty() {
+            warn("plaintext", format!("{who} connect to node {node} without TLS, from {}.", sources.join(", ")));
+        }
+    }
+    problems
+}
+
+/// The texts name no token, because only administrators can list tokens.
+pub fn token_problems(access: &AccessState, now: WallMs) -> Vec<HealthProblemView> {
+    let general = access
+        .tokens
+        .values()
+        .map(|token| &**token)
+        .filter(|token| token.purpose == TokenPurpose::General && token.state_at(now) == TokenValidity::Valid);
+    let ends_soon =
+        |token: &Token| token.expires_at.is_some_and(|end| end.0 <= now.0.saturating_add(EXPIRY_WARNING_MS));
+    let renewed: BTreeSet<(&str, &str)> =
+        general.clone().filter(|token| !ends_soon(token)).map(|token| (&*token.user, &*token.name)).collect();
+    // A token for one build or one session is meant to expire.
+    let expiring = general.filter(|token| {
+        ends_soon(token) && lifetime_ms(token) > EXPIRY_WARNING_MS && !renewed.contains(&(&*token.user, &*token.name))
+    });
+    let overdue = joined_workers::newest_tokens(access, now)
+        .map(|(_, token)| token)
+        .filter(|token| ends_soon(token) && now.0.saturating_sub(token.created_at.0) > lifetime_ms(token) / 3 * 2);
+    let problems = [
+        expiry_problem(expiring, "token", "Find the ID with `raftq token list`, and run `raftq token renew ID`."),
+        expiry_problem(
+            overdue,
+            "worker token",
+            "Start the workers, which then renew their tokens, or run `raftq token revoke ID` for retired machines.",
+        ),
+    ];
+    problems.into_iter().flatten().collect()
+}
+
+fn lifetime_ms(token: &Token) -> u64 {
+    token.expires_at.map_or(u64::MAX, |end| end.0.saturating_sub(token.created_at.0))
+}
+
+fn expiry_problem<'a>(tokens: impl Iterator<Item = &'a Token>, noun: &str, advice: &str) -> Option<HealthProblemView> {
+    let ends: Vec<WallMs> = tokens.filter_map(|token| token.expires_at).collect();
+    let first = format_date(ends.iter().min()?.0 / 1_000);
+    let text = match ends.len() {
+        1 => format!("1 {noun} expires on {first}. {advice}"),
+        count => format!("{count} {noun}s expire soon, the first on {first}. {advice}"),
+    };
+    Some(HealthProblemView::warning("tokens_expiring", text))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use raftq_api::HealthLevel;
+    use raftq_types::access::Roles;
+
+    use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+    const NOW: WallMs = WallMs(1_000 * DAY_MS);
+
+    fn token(purpose: TokenPurpose, age_days: u64, days_left: u64) -> Token {
+        Token {
+            name: "ci".into(),
+            user: "ci".into(),
+            roles: Roles::default(),
+            queues: Vec::new(),
+            speaks_for_others: false,
+            run_as: None,
+            digest: [0; 32],
+            expires_at: Some(WallMs(NOW.0 + days_left * DAY_MS)),
+            revoked_at: None,
+            created_at: WallMs(NOW.0 - age_days * DAY_MS),
+            created_by: "ops".into(),
+            tenant: None,
+            purpose,
+        }
+    }
+
+    #[test]
+    fn health_reports_only_tokens_that_expire_unattended() {
+        let general = |age, left| token(TokenPurpose::General, age, left);
+        let worker = |age, left| token(TokenPurpose::Worker { ca_version: 1 }, age, left);
+        for (tokens, is_reported) in [
+            (vec![general(360, 5)], true),
+            (vec![general(300, 65)], false),
+            (vec![general(360, 5), general(0, 365)], false),
+            (vec![general(1, 1)], false),
+            (vec![token(TokenPurpose::JoinWorker, 360, 5)], false),
+            (vec![worker(80, 10)], true),
+            (vec![worker(80, 10), worker(0, 90)], false),
+        ] {
+            let numbered =
+                tokens.iter().enumerate().map(|(id, token)| (id.to_string().into(), Arc::new(token.clone())));
+            let access = AccessState { tokens: numbered.collect(), ..AccessState::default() };
+            assert_eq!(token_problems(&access, NOW).len(), usize::from(is_reported), "{tokens:?}");
+        }
+    }
+
+    #[test]
+    fn health_with_certificate_in_its_last_hour_is_critical() {
+        let expiring = vec![("api".to_owned(), NOW.0 / 1_000 + 3_600)];
+        let reports = BTreeMap::from([(2, CertificateReport { expiring, ..CertificateReport::default() })]);
+        let problems = certificate_problems(&reports, None, NOW);
+        assert_eq!(problems.len(), 1);
+        assert_eq!((problems[0].level, problems[0].node), (HealthLevel::Critical, Some(2)));
+        assert!(problems[0].text.contains("raftq certs renew"), "{}", problems[0].text);
+    }
+}

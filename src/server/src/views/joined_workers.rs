@@ -1,0 +1,43 @@
+//! The state of the joined workers, as their tokens show it.
+
+use std::collections::BTreeMap;
+
+use raftq_common::tls::{Keyring, Rotation};
+use raftq_core::AccessState;
+use raftq_types::{
+    access::{Token, TokenId, TokenPurpose, TokenValidity},
+    ids::WallMs,
+};
+
+/// Whether this is a joined worker's token that should be replaced now. A renewal also records that the worker has
+/// stored the CA that a rotation has prepared.
+pub fn is_due(token: &Token, keyring: &Keyring, now: WallMs) -> bool {
+    let TokenPurpose::Worker { ca_version } = token.purpose else { return false };
+    let lacks_ca = matches!(keyring.rotation, Rotation::Prepared { .. }) && ca_version < keyring.version;
+    let lifetime_ms = token.expires_at.map_or(u64::MAX, |end| end.0.saturating_sub(token.created_at.0));
+    // The token may date from a time when lifetimes were shorter.
+    let renew_after_ms = (keyring.renew_after_s() * 1_000).min(lifetime_ms / 3);
+    lacks_ca || now.0 >= token.created_at.0.saturating_add(renew_after_ms)
+}
+
+/// Describes the workers that could still connect, but have not stored this version of the CA certificates.
+pub fn without_ca(access: &AccessState, version: u64, now: WallMs) -> Vec<String> {
+    let is_behind =
+        |token: &Token| matches!(token.purpose, TokenPurpose::Worker { ca_version } if ca_version < version);
+    let behind = newest_tokens(access, now).filter(|(_, token)| is_behind(token));
+    behind.map(|(id, token)| format!("{id} ({})", token.name)).collect()
+}
+
+/// Returns the newest valid token of each joined worker.
+pub fn newest_tokens(access: &AccessState, now: WallMs) -> impl Iterator<Item = (&TokenId, &Token)> {
+    let mut newest: BTreeMap<&str, (&TokenId, &Token)> = BTreeMap::new();
+    for (id, token) in &access.tokens {
+        if matches!(token.purpose, TokenPurpose::Worker { .. })
+            && token.state_at(now) == TokenValidity::Valid
+            && newest.get(&*token.user).is_none_or(|(_, known)| known.created_at < token.created_at)
+        {
+            newest.insert(&token.user, (id, token));
+        }
+    }
+    newest.into_values()
+}
