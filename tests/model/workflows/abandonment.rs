@@ -105,6 +105,17 @@ fn end_wait_during_run_takes_its_place_in_the_order_and_restarts_time_limit() {
 }
 
 #[test]
+fn record_wait_of_no_length_ends_it_without_a_tick() {
+    let mut replica = Replica::new();
+    let id = replica.begin_with_outcomes(spec());
+    replica.accept(signal(id, "go", "1", None));
+    for wait in [sleep("nap", 0), wait_for("stored", "go", Some(0)), wait_for("none", "go", Some(0))] {
+        replica.call(id, Record(wait));
+    }
+    assert_eq!(replica.statuses(id), [StepStatus::Success, StepStatus::Success, StepStatus::Timeout]);
+}
+
+#[test]
 fn suspend_blocks_only_if_the_worker_knows_the_whole_history() {
     let mut replica = Replica::new();
     let id = replica.begin_with_outcomes(spec());

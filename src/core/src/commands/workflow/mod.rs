@@ -35,12 +35,15 @@ pub fn expire_waits(context: &mut ApplyContext, chunk: usize) -> usize {
         && context.has_budget()
         && let Some(id) = next_due(context)
     {
-        let is_sleep = context.state.waits.get(id).is_some_and(|wait| wait.step_type == StepType::Sleep);
-        let status = if is_sleep { StepStatus::Success } else { StepStatus::Timeout };
+        let status = expired_status(context.state.waits.get(id).expect("a due wait is open").step_type);
         context.run_background_task(BackgroundTask::Job(id.job), |context| context.end_wait(id, status, None));
         ended += 1;
     }
     ended
+}
+
+fn expired_status(step_type: StepType) -> StepStatus {
+    if step_type == StepType::Sleep { StepStatus::Success } else { StepStatus::Timeout }
 }
 
 fn next_due(context: &ApplyContext) -> Option<StepId> {

@@ -184,7 +184,8 @@ fn close_waits(context: &mut ApplyContext, planned: &[PlannedStep]) {
     }
 }
 
-/// Opens the wait of a stored step. A signal that arrived early, or children that have already ended, end the wait.
+/// Opens the wait of a stored step. A signal that arrived early, children that have already ended, or a deadline that
+/// has passed end the wait.
 fn open_wait(context: &mut ApplyContext, planned: &PlannedStep, awaited: &children::AwaitedChildren) {
     if !planned.new.action.opens_wait() {
         return;
@@ -197,6 +198,14 @@ fn open_wait(context: &mut ApplyContext, planned: &PlannedStep, awaited: &childr
         signal::deliver_stored(context, planned.id, &signal);
     } else if step_type == StepType::Children {
         children::begin_waiting(context, planned.id, awaited);
+    }
+    // A worker that follows its waits would otherwise need a tick and another read to learn this outcome.
+    let is_due = deadline.is_some_and(|deadline| deadline <= context.now());
+    if is_due
+        && context.state.waits.get(planned.id).is_some()
+        && context.state.live[&planned.id.job].has_outcome_worker()
+    {
+        context.end_wait(planned.id, super::expired_status(step_type), None);
     }
 }
 
