@@ -1,21 +1,37 @@
-//! Lists the files of the web UI, so that the binary embeds every one of them.
+//! Lists and compresses the files of the web UI, so that the binary embeds every one of them.
 
-use std::{env, fs, io, path::Path};
+use std::{
+    env, fs,
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use flate2::{Compression, write::GzEncoder};
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=ui");
+    let directory = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
     let mut assets = Vec::new();
     for entry in fs::read_dir("ui")? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         // Editors keep lock files and backups next to the sources.
         if let Some(media) = media_type(&name).filter(|_| !name.starts_with('.')) {
-            let text = format!(r#"include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/ui/", {name:?}))"#);
-            assets.push(format!("StaticAsset {{ name: {name:?}, media: {media:?}, text: {text} }},\n"));
+            assets.push(embed(&directory, &name, media)? + ",\n");
         }
     }
     assets.sort();
-    let directory = env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR");
-    fs::write(Path::new(&directory).join("ui_files.rs"), format!("&[\n{}]\n", assets.concat()))
+    fs::write(directory.join("ui_index.rs"), embed(&directory, "index.html", "text/html; charset=utf-8")?)?;
+    fs::write(directory.join("ui_files.rs"), format!("&[\n{}]\n", assets.concat()))
+}
+
+/// Writes the compressed file to `directory`, and returns the expression that embeds both forms.
+fn embed(directory: &Path, name: &str, media: &str) -> io::Result<String> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+    encoder.write_all(&fs::read(Path::new("ui").join(name))?)?;
+    fs::write(directory.join(format!("{name}.gz")), encoder.finish()?)?;
+    let text = format!(r#"include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/ui/", {name:?}))"#);
+    let gzip = format!(r#"include_bytes!(concat!(env!("OUT_DIR"), "/", {name:?}, ".gz"))"#);
+    Ok(format!("StaticAsset {{ name: {name:?}, media: {media:?}, text: {text}, gzip: {gzip} }}"))
 }
 
 /// Returns `None` for files that are not served under /ui/, such as type declarations.

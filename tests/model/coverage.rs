@@ -185,6 +185,7 @@ fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
         }
         CommandResponse::Evicted { .. }
         | CommandResponse::Signaled { .. }
+        | CommandResponse::Deployed(_)
         | CommandResponse::Done
         | CommandResponse::Archived { .. }
         | CommandResponse::Drain(_)

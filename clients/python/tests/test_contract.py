@@ -350,6 +350,15 @@ def schedule(contract: Contract) -> None:
         time.sleep(0.1)
     ask("listSchedules")
     ask("removeSchedule", "soon")
+    declared = {"schedules": {"daily": {**daily, "spec": spec}}, "limits": {"smtp": ["50/s", 4]}}
+    ask("deployApplication", "shop", body={**declared, "prune": True, "dry_run": False})
+    ask("deployApplication", "blog", body=declared, expect=409)
+    ask("addSchedule", "daily", body={**daily, "unless_deployed": True, "spec": spec}, expect=409)
+    ask("showSchedule", "daily")
+    ask("showLimit", "smtp")
+    ask("setQueue", "kept", body={"delete_after_ms": "never", "finish_failed_after_ms": 60_000, "failed_jobs_max": 9})
+    ask("listQueues")
+    ask("setQueue", "kept", body={"delete_after_ms": None, "finish_failed_after_ms": None, "failed_jobs_max": None})
     for name in ("showSchedule", "pauseSchedule", "resumeSchedule", "runSchedule", "removeSchedule"):
         ask(name, "soon", expect=404)
 

@@ -61,6 +61,8 @@ pub use messages::access_responses::{
 #[doc(hidden)]
 pub use messages::activity::*;
 pub use messages::backfill::{BackfillRequest, BackfillResponse, BackfillRun};
+#[doc(hidden)]
+pub use messages::applications::{DeclaredLimitSpec, DeployRequest, DeployResponse, OwnedSchedule};
 pub use messages::bulk::{BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, decode_bulk};
 pub use messages::claim::{
     Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,
@@ -114,6 +116,7 @@ pub use messages::queue_admin::{
 pub use messages::rerun::{RerunJobsRequest, RerunJobsResponse, RerunResult};
 #[doc(hidden)]
 pub use messages::results::{ResultPage, ResultRecord};
+pub use messages::retention::{DeleteAfter, QueueRetentionView};
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
 #[doc(hidden)]
@@ -129,6 +132,8 @@ pub use messages::stream::{StreamEventView, StreamPage};
 pub use messages::submit::{
     LimitDifference, Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission,
 };
+#[doc(hidden)]
+pub use messages::title::{function_name, is_python_kind};
 pub use messages::wait_reason::{WaitCause, WaitReasonView};
 pub use messages::workers::{
     EvictRequest, EvictResponse, GpuView, UnhealthyView, UploadResponse, WorkerListResponse, WorkerPauseResponse,
@@ -138,9 +143,9 @@ pub use messages::workers::{
 pub use messages::workflow_summary::{
     ChildSummary, RunningStepStatus, RunningStepSummary, StepSummary, StoredSignalSummary, WorkflowSummary,
 };
-#[doc(hidden)]
-pub use plain_text::attempt_error_line;
 pub use plain_text::summary_line;
+#[doc(hidden)]
+pub use plain_text::{attempt_error_line, child_error_line};
 pub use raftq_types::job::DEFERRED_CODE as KEPT;
 #[doc(hidden)]
 pub use raftq_types::limits::JOB_BYTES_MAX;

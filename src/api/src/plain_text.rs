@@ -1,21 +1,33 @@
 //! Reduces a command's output to plain text for summaries and search. The output itself is served unchanged.
 
 use anstream::adapter::strip_str;
-use raftq_types::job::Attempt;
-
-/// The prefix of the lines with which a command reports to its worker.
-const CONTROL_LINE_PREFIX: &str = "::raftq ";
+use raftq_types::{job::Attempt, text::last_lines, workflow::ChildOutcome};
 
 /// Returns the last line that has visible text, without escape sequences. Control lines are skipped. A carriage return
 /// also ends a line, because progress bars use it to overwrite their previous text.
 pub fn summary_line(output: &str) -> Option<String> {
-    let lines = output.rsplit(['\n', '\r']).filter(|line| !line.starts_with(CONTROL_LINE_PREFIX));
-    lines.map(|line| strip_str(line).to_string().trim_end().to_owned()).find(|line| !line.is_empty())
+    last_lines(output).find_map(to_plain_text)
 }
 
-/// Returns the line that explains a failed attempt. This is the field `error_line`.
+/// Returns the line that explains a failed attempt. This is the job's `error_line` and the attempt's `summary`.
 pub fn attempt_error_line(attempt: &Attempt) -> Option<String> {
-    attempt.fail_reason.as_ref().and_then(|_| attempt.error_texts().find_map(summary_line))
+    attempt.fail_reason.as_ref().and_then(|_| attempt.error_lines().find_map(to_plain_text))
+}
+
+/// Returns the error line that a child had when its step received the outcome.
+pub fn child_error_line(outcome: &ChildOutcome) -> Option<String> {
+    summary_line(outcome.summary.as_deref().or(outcome.error.as_deref())?)
+}
+
+/// Joins the lines of a reported summary, and removes its escape sequences and control characters.
+pub(crate) fn to_single_line(text: &str) -> Option<Box<str>> {
+    let plain = strip_str(text).to_string();
+    let parts: Vec<&str> = plain.split(char::is_control).map(str::trim).filter(|part| !part.is_empty()).collect();
+    (!parts.is_empty()).then(|| parts.join(" ").into())
+}
+
+fn to_plain_text(line: &str) -> Option<String> {
+    Some(strip_str(line).to_string().trim_end().to_owned()).filter(|line| !line.is_empty())
 }
 
 #[cfg(test)]

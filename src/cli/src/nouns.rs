@@ -67,7 +67,8 @@ pub enum QueueVerb {
     #[command(
         after_help = "In a fair queue, tenants take turns within each priority. A job's tenant is the submitting \
                             user unless you pass `raftq submit --tenant`.\n\n\
-                            Examples:\n  raftq queue set mail --fair\n  raftq queue set mail --no-fair"
+                            Examples:\n  raftq queue set mail --fair\n  raftq queue set mail --no-fair\n  \
+                            raftq queue set mail --delete-after 1d --failed-jobs-max 10000"
     )]
     Set(QueueSetArgs),
 }

@@ -12,6 +12,7 @@ use crate::{
     access::TokenId,
     codec::extension::extended_layout,
     command::EntryClocks,
+    deploy::DeployChange,
     feature_level::Rules,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
     job::{CancelSignal, ChildResult, JobState, LeaderTerm, Status},
@@ -37,7 +38,7 @@ pub enum Activity {
     /// A worker received a job that had been ready for this long.
     Started { job: JobId, queue: Arc<str>, waited_ms: u64 },
     /// A lease ended. `run_ms` is 0 if the op never started.
-    Ended { job: JobId, queue: Arc<str>, outcome: AttemptOutcome, run_ms: u64 },
+    Ended { job: JobId, queue: Arc<str>, kind: Arc<str>, outcome: AttemptOutcome, run_ms: u64 },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +87,7 @@ pub enum CommandResponse {
         created: bool,
         changed: bool,
     },
+    Deployed(Vec<DeployChange>),
 }
 
 impl CommandResponse {
@@ -109,7 +111,8 @@ impl CommandResponse {
             | Self::Drain(_)
             | Self::Pool(_)
             | Self::Evicted { .. }
-            | Self::Signaled { .. } => {}
+            | Self::Signaled { .. }
+            | Self::Deployed(_) => {}
         }
         self
     }

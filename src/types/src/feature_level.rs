@@ -313,6 +313,10 @@ rules! {
         step_outcomes,
         /// A job's log carries the values that the job emits ([`crate::stream`]).
         streams,
+        /// Workers declare what they claim, failures have a summary, and deploys own schedules and limits.
+        applications,
+        /// A queue can have its own retention, which also finishes failed jobs ([`crate::retention`]).
+        queue_retention,
     }
 }
 

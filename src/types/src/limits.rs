@@ -38,6 +38,8 @@ pub const RATE_PERIOD_DAYS_MAX: u64 = 31;
 pub const META_BYTES_MAX: usize = 16 << 10;
 /// Comments, reasons and error messages are meant for humans.
 pub const TEXT_BYTES_MAX: usize = 4 << 10;
+/// The summary of a failure is one line in lists.
+pub const SUMMARY_BYTES_MAX: usize = 1_000;
 /// The size of one log line.
 pub const LOG_LINE_BYTES_MAX: usize = 4 << 10;
 /// The raw size of a checkpoint. A checkpoint is only retained for the next attempt, and larger state belongs in a
@@ -90,6 +92,12 @@ pub const RESOURCE_GROUPS_MAX: usize = 10_000;
 pub const WORKERS_MAX: usize = 10_000;
 pub const SCHEDULES_MAX: usize = 10_000;
 pub const TOKENS_MAX: usize = 10_000;
+/// The number of schedules of one application, and separately of its limits. One entry applies a whole deploy.
+pub const DEPLOYED_ITEMS_MAX: usize = 1_000;
+/// The total size of the job specs in the schedules of one application.
+pub const DEPLOYED_BYTES_MAX: usize = 4 << 20;
+/// The number of names of removed schedules that are retained, so that an old worker does not recreate them.
+pub const REMOVED_SCHEDULES_KEPT: usize = 10_000;
 /// The number of limit groups that operators can always define, and of unused implicit groups that are retained. Implicit groups
 /// with live jobs are not limited.
 pub const LIMIT_GROUPS_MAX: usize = 10_000;

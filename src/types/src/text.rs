@@ -1,4 +1,4 @@
-//! String deserialization and truncation.
+//! String deserialization and truncation, and the selection of error lines.
 
 use std::{borrow::Cow, fmt, sync::Arc};
 
@@ -45,6 +45,25 @@ pub const QUOTED_BYTES_MAX: usize = 200;
 /// Like [`truncate_text`], for text that a message quotes.
 pub fn truncate_for_quote(text: &str) -> Cow<'_, str> {
     truncate_text(text, QUOTED_BYTES_MAX)
+}
+
+/// The prefix of the lines with which a command reports to its worker.
+const CONTROL_LINE_PREFIX: &str = "::raftq ";
+
+/// Returns the lines that have visible text, last first. Control lines are skipped. A carriage return also ends a line,
+/// because progress bars use it to overwrite their previous text.
+pub fn last_lines(output: &str) -> impl Iterator<Item = &str> {
+    let lines = output.rsplit(['\n', '\r']).map(str::trim_end);
+    lines.filter(|line| !line.starts_with(CONTROL_LINE_PREFIX) && has_visible_text(line))
+}
+
+/// Ignores the escape sequences that set colors or move the cursor. Stored rows depend on this function, so it cannot
+/// use a library whose behavior may change.
+fn has_visible_text(line: &str) -> bool {
+    let mut parts = line.split("\u{1b}[");
+    let first = parts.next();
+    let after_sequences = parts.filter_map(|part| Some(part.split_once(|letter| ('@'..='~').contains(&letter))?.1));
+    first.into_iter().chain(after_sequences).any(|text| !text.trim().is_empty())
 }
 
 #[cfg(test)]

@@ -77,14 +77,18 @@ pub struct Child {
 }
 
 /// The copy of a child's outcome in its parent's rows. Later changes to the child do not affect the copy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChildOutcome {
     pub status: Status,
     pub result: Option<Json>,
     pub fail_reason: Option<Box<str>>,
     pub error: Option<Box<str>>,
     pub run_ms: Option<u64>,
+    /// The child's error line, unless it equals `error`. Requires feature level 13.
+    pub summary: Option<Box<str>>,
 }
+
+extended_layout!(ChildOutcome { status, result, fail_reason, error, [run_ms] } adds { summary });
 
 impl StepStatus {
     /// Returns whether a worker must send the step again, as if the step were new.
@@ -114,6 +118,7 @@ impl Step {
 impl ChildOutcome {
     /// The size of the outcome, in addition to the size that its step reserved.
     pub fn bytes(&self) -> u64 {
-        value_bytes(self.result.as_ref()) + self.error.as_ref().map_or(0, |error| error.len() as u64)
+        let texts = [&self.error, &self.summary].into_iter().flatten();
+        value_bytes(self.result.as_ref()) + texts.map(|text| text.len() as u64).sum::<u64>()
     }
 }

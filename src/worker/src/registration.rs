@@ -20,7 +20,10 @@ pub async fn put_entry(
     loop {
         let response = client.endpoint(EnterWorker(name.to_owned())).body(&entry).deadline(deadline).send_raw().await;
         let rejects = |field| matches!(&response, Err(ClientError::Refused(error)) if rejects_field(error, field));
-        if !entry.gpu_ids.is_empty() && rejects("gpu_ids") {
+        if entry.queues.is_some() && (rejects("queues") || rejects("kinds")) {
+            entry.queues = None;
+            entry.kinds = None;
+        } else if !entry.gpu_ids.is_empty() && rejects("gpu_ids") {
             entry.gpu_ids.clear();
         } else if entry.instance.is_some() && rejects("instance") {
             entry.instance = None;

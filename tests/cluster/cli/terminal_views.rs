@@ -29,7 +29,7 @@ fn inspect_pipeline_on_terminal_uses_the_vocabulary() {
 
     assert_view(&cluster, "list", &["1 failed", "exit code 3: no table", "2 waiting", "4 succeeded", "5 on hold"]);
     assert_view(&cluster, "list 1 4 5 -o id,status", &["ID STATUS\n1 failed\n4 succeeded\n5 on hold\n"]);
-    assert_view(&cluster, "list -o +worker", &["ID STATE COMMAND QUEUE", " WORKER\n", "echo no table"]);
+    assert_view(&cluster, "list -o +worker", &["ID STATE TITLE QUEUE", " WORKER\n", "echo no table"]);
     assert_view(&cluster, "show 1", &["State failed: exit code 3\n", "Stderr no table\n", "raftq retry 1"]);
     assert_view(&cluster, "show 5", &["State on hold\n", "Note later", "raftq unhold 5"]);
     assert_view(&cluster, "queues", &["WAITING RUNNING FAILED ON HOLD SUCCEEDED CANCELED\ndefault 2 - 3 1 1 -\n"]);

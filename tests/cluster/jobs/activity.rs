@@ -74,7 +74,7 @@ fn outage_across_failover_and_restart_is_reported_and_counted_once() {
     submit(&world, "send", 40);
     submit(&world, "late", 25);
     fail(&world, 40);
-    let warning = format!("In queue mail, 40 jobs are retrying: {ERROR}");
+    let warning = format!("In queue mail, 40 jobs of task are retrying: {ERROR}");
     let agree = |expected: &Value, warnings: &[&str]| {
         for node in cluster.nodes.iter().filter(|node| node.is_running()) {
             await_counts(&cluster.client_of(node), "mail", expected);
@@ -129,7 +129,7 @@ fn health_on_node_without_a_record_still_reports_the_outage() {
     submit(&flaky, "send", 33);
     succeed(&flaky, 30);
     fail(&flaky, 3);
-    let warning = format!("In queue mail, 5 jobs are retrying: {ERROR}");
+    let warning = format!("In queue mail, 5 jobs of task are retrying: {ERROR}");
     await_counts(&mail.client, "flaky", &json!([["send", 30, 3]]));
     assert_eq!(warnings(&mail.client, "attempts_failing"), [warning.as_str()]);
 

@@ -121,6 +121,7 @@ fn register((name, gpus): Machine) -> Command {
         queues: Vec::new(),
         capabilities: WorkerCapabilities { named_resources, ..WorkerCapabilities::default() },
         gpu_ids: ids(gpus),
+        claims: None,
     })))
 }
 

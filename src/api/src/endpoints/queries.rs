@@ -33,7 +33,7 @@ pub struct JobListQuery {
     pub worker: Option<String>,
     /// The job with this unique key.
     pub unique: Option<String>,
-    /// Selects jobs whose name, queue, groups or command contain all of these words.
+    /// Selects jobs whose name, queue, groups, arguments or error line contain all of these words.
     pub words: Option<String>,
     /// Jobs for which this expression is true, such as `priority < 0 and name =~ "night"`.
     #[cfg_attr(test, schemars(length(max = 4_096)))]
@@ -242,7 +242,7 @@ pub struct FailuresQuery {
     pub name: Option<String>,
     /// Selects the jobs of this tenant.
     pub tenant: Option<String>,
-    /// Selects jobs whose name, queue, groups or command contain all of these words.
+    /// Selects jobs whose name, queue, groups, arguments or error line contain all of these words.
     pub words: Option<String>,
     /// Jobs for which this expression is true.
     #[cfg_attr(test, schemars(length(max = 4_096)))]

@@ -261,7 +261,7 @@ endpoints! {
         /// Counts jobs by queue and status.
         ListQueues = Get "/queues", ReadCluster => api::QueueList;
 
-        /// Pauses or resumes a queue, or sets whether the queue is fair.
+        /// Pauses or resumes a queue, or changes its fairness or retention.
         ///
         /// The name `*` means all queues.
         SetQueue(String) = Put "/queues/{queue}", Administer, body: api::PauseRequest => api::PauseResponse;
@@ -354,6 +354,12 @@ endpoints! {
         /// Submits a schedule's job for each occurrence in a past range.
         BackfillSchedule(String) = Post "/schedules/{name}/backfill", Operate,
             body: api::BackfillRequest => api::BackfillResponse;
+
+        /// Replaces the schedules and limits that an application has declared.
+        ///
+        /// The request changes everything or nothing. An existing name without an owner is adopted, and a name of another
+        /// application is a `conflict`. Limits require a token with access to all queues.
+        DeployApplication(String) = Put "/applications/{name}", Operate, body: api::DeployRequest => api::DeployResponse;
     }
 
     "access" {

@@ -283,6 +283,10 @@ pub struct Capabilities {
     pub step_outcomes: bool,
     /// A line of `log` can have a `value`.
     pub streams: bool,
+    /// A registration accepts `queues` and `kinds`, and a schedule accepts `unless_deployed`.
+    pub declarations: bool,
+    /// A failure accepts `summary`.
+    pub summaries: bool,
 }
 
 impl Capabilities {
@@ -301,6 +305,8 @@ impl Capabilities {
             devices: rules.devices,
             step_outcomes: rules.step_outcomes,
             streams: rules.streams,
+            declarations: rules.applications,
+            summaries: rules.applications,
         }
     }
 }

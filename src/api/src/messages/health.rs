@@ -65,6 +65,10 @@ pub struct HealthProblemView {
     /// The affected job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<JobId>,
+    /// The kinds of the affected functions. Omitted if empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub kinds: Vec<String>,
 }
 
 impl HealthProblemView {

@@ -180,13 +180,13 @@ impl JobParts {
         attempt.wall_ms.or_else(|| Some(attempt.ended_at?.0.saturating_sub(attempt.started_at?.0)))
     }
 
-    /// If the last attempt failed, returns the last line of its standard error, or else of the worker's error, or else
-    /// of its standard output.
+    /// If the last attempt failed, returns the worker's summary, or else the last line of its standard error, of the
+    /// worker's error or of its standard output.
     pub fn error_line(&self) -> Option<&str> {
-        self.last_attempt().filter(|attempt| attempt.fail_reason.is_some())?.error_texts().find_map(last_line)
+        self.last_attempt().filter(|attempt| attempt.fail_reason.is_some())?.error_lines().next()
     }
 
-    /// Like [`Self::error_line`], but without escape sequences and control lines. This is the field `error_line`.
+    /// Like [`Self::error_line`], but without escape sequences. This is the field `error_line`.
     pub fn error_summary(&self) -> Option<String> {
         attempt_error_line(self.last_attempt()?)
     }

@@ -2,6 +2,10 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
+use super::{
+    retention::{DeleteAfter, QueueRetentionView},
+    settings::given,
+};
 #[cfg(test)]
 use raftq_types::limits;
 use raftq_types::{
@@ -10,6 +14,7 @@ use raftq_types::{
     ids::{Index, JobId, WallMs},
     job::Status,
     refusal::Refusal,
+    retention::RetentionChange,
     settings,
     totals::Ends,
 };
@@ -391,6 +396,7 @@ pub struct QueueRequest {
 /// Nodes before feature level 4 accept only [`QueueRequest`].
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[allow(clippy::option_option, reason = "absent leaves a setting unchanged, and null removes the setting")]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SetQueue", extend("required" = [])))]
 pub struct PauseRequest {
     /// Optional if `for_ms` is set.
@@ -405,17 +411,52 @@ pub struct PauseRequest {
     /// Requires feature level 11.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fair: Option<bool>,
+    /// How long after finishing the queue's jobs are deleted, or `never`. Null returns to the cluster's policy. This
+    /// field and the next two cannot be set for `*`.
+    ///
+    /// They require feature level 13.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(transform = schema::nullable))]
+    pub delete_after_ms: Option<Option<DeleteAfter>>,
+    /// How long a failed job waits for a retry before it finishes with the status `error`. Null means forever.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX), transform = schema::nullable))]
+    pub finish_failed_after_ms: Option<Option<u64>>,
+    /// How many failed jobs can wait for a retry. The oldest ones beyond this number finish. Null means any number.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = limits::LIVE_JOBS_MAX_MAX), transform = schema::nullable))]
+    pub failed_jobs_max: Option<Option<u64>>,
 }
 
 impl PauseRequest {
     /// Converts the request to its commands, of which there is at least one. A `queue` of `None` means all queues.
     pub fn into_commands(self, queue: Option<Arc<str>>) -> Result<Vec<Command>, Refusal> {
-        let Some(fair) = self.fair else { return Ok(vec![self.into_queue(queue)?]) };
+        let retention = self.retention_change();
+        if self.fair.is_none() && retention.is_none() {
+            return Ok(vec![self.into_queue(queue)?]);
+        }
         let Some(name) = queue.clone() else {
-            return Err(Refusal::invalid("fair", "cannot set fairness for all queues: specify one queue"));
+            return Err(match self.fair {
+                Some(_) => Refusal::invalid("fair", "cannot set fairness for all queues: specify one queue"),
+                None => Refusal::invalid("queue", "cannot set retention for all queues: change the cluster's policy"),
+            });
         };
+        retention.as_ref().map_or(Ok(()), RetentionChange::check)?;
         let pause = (self.paused.is_some() || self.for_ms.is_some()).then(|| self.into_queue(queue)).transpose()?;
-        Ok(pause.into_iter().chain([Command::Fair { queue: name, fair }]).collect())
+        let fair = self.fair.map(|fair| Command::Fair { queue: name.clone(), fair });
+        let retention = retention.map(|change| Command::Retention { queue: name, change });
+        Ok([pause, fair, retention].into_iter().flatten().collect())
+    }
+
+    /// Returns `None` if the request does not change the queue's retention.
+    #[doc(hidden)]
+    pub fn retention_change(&self) -> Option<RetentionChange> {
+        let change = RetentionChange {
+            deletion: self.delete_after_ms.map(|age| age.map(Into::into)),
+            finish_failed_after_ms: self.finish_failed_after_ms,
+            failed_jobs_max: self.failed_jobs_max,
+        };
+        (change != RetentionChange::default()).then_some(change)
     }
 
     /// Converts the request's pause to a command. A `queue` of `None` means all queues.
@@ -479,4 +520,7 @@ pub struct QueueView {
     /// Jobs finished per hour, extrapolated from the last few minutes on the responding node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_per_hour: Option<u64>,
+    /// Omitted unless the queue has its own retention.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<QueueRetentionView>,
 }

@@ -106,6 +106,10 @@ filterable! {
         pub fail_reason: Option<String>,
         /// The error message.
         pub error: Option<String>,
+        /// One line that explains a failure: the worker's summary, or else the last line of standard error, of `error` or
+        /// of standard output.
+        #[cfg_attr(test, schemars(transform = schema::optional))]
+        pub summary: Option<String>,
         /// The run time.
         pub wall_ms: Option<u64>,
         /// The CPU time.

@@ -124,6 +124,8 @@ pub struct AttemptView {
     /// Older nodes omit this field. [`Self::terminating_signal`] works with every node.
     pub signal: Option<i32>,
     pub process_started: Option<bool>,
+    /// One line that explains a failure. Older nodes omit this field.
+    pub summary: Option<String>,
 }
 
 /// A job that another job waits for.

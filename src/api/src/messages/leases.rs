@@ -30,6 +30,7 @@ use crate::{
         object,
         raw::{raw_value, validate_optional_json},
     },
+    plain_text::to_single_line,
 };
 
 /// Calls about jobs that a worker holds, and an optional claim for the next jobs.
@@ -129,6 +130,11 @@ pub struct LeaseItem {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     #[cfg_attr(test, schemars(length(max = limits::TEXT_BYTES_MAX), transform = schema::truncated))]
     pub error: Option<Box<str>>,
+    /// For a failure: one line that names the cause, which lists show and group by. Longer text is truncated. Requires
+    /// the capability `summaries`.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
+    #[cfg_attr(test, schemars(length(max = limits::SUMMARY_BYTES_MAX), transform = schema::truncated))]
+    pub summary: Option<Box<str>>,
     /// For finish.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
@@ -308,6 +314,7 @@ impl LeaseItem {
             verb: "finish".into(),
             exit_code: report.exit_code,
             error: report.error,
+            summary: report.summary,
             stdout: report.stdout,
             stderr: report.stderr,
             wall_ms: report.wall_ms,
@@ -407,6 +414,10 @@ impl LeaseItem {
         for text in [&mut self.error, &mut self.reason].into_iter().flatten() {
             lossy_text::keep_start(text, limits::TEXT_BYTES_MAX);
         }
+        self.summary = self.summary.as_deref().and_then(to_single_line);
+        if let Some(summary) = &mut self.summary {
+            lossy_text::keep_start(summary, limits::SUMMARY_BYTES_MAX);
+        }
         for text in [&mut self.stdout, &mut self.stderr].into_iter().flatten() {
             lossy_text::keep_end(text, limits::OUTPUT_BYTES_MAX);
         }
@@ -479,6 +490,7 @@ impl LeaseItem {
         FinishReport {
             exit_code: self.exit_code,
             error: self.error.take(),
+            summary: self.summary.take(),
             stdout: self.stdout.take(),
             stderr: self.stderr.take(),
             wall_ms: self.wall_ms,
@@ -525,6 +537,7 @@ impl LeaseItem {
             ("reason", self.reason.is_some(), verb == "release" || verb == "bury"),
             ("exit_code", self.exit_code.is_some(), finish),
             ("error", self.error.is_some(), finish),
+            ("summary", self.summary.is_some(), failure),
             ("stdout", self.stdout.is_some(), finish),
             ("stderr", self.stderr.is_some(), finish),
             ("wall_ms", self.wall_ms.is_some(), finish),

@@ -57,6 +57,9 @@ pub struct LimitGroupView {
     /// When the rate or a delay next allows a claim. Omitted unless the group is blocked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked_until: Option<WallMs>,
+    /// The application whose deploys own the group. Omitted if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub application: Option<Arc<str>>,
 }
 
 /// All limit groups.

@@ -15,7 +15,7 @@ use serde_json::{json, value::RawValue};
 
 use super::{job::JobParts, job_actions::StatusName};
 use crate::{
-    Depends, attempt_process_started, attempt_signal,
+    Depends, attempt_error_line, attempt_process_started, attempt_signal,
     json::{number::to_seconds, raw::RawJson},
 };
 
@@ -149,6 +149,7 @@ struct AttemptDoc<'a> {
     exit_code: Option<i32>,
     fail_reason: Option<&'a str>,
     error: Option<&'a str>,
+    summary: Option<String>,
     wall_ms: Option<u64>,
     cpu_ms: Option<u64>,
     peak_ram_mb: Option<u64>,
@@ -176,6 +177,7 @@ impl Serialize for HistoryDoc<'_> {
                 exit_code: attempt.exit_code,
                 fail_reason: attempt.fail_reason.as_deref(),
                 error: attempt.error.as_deref(),
+                summary: attempt_error_line(attempt),
                 wall_ms: attempt.wall_ms,
                 cpu_ms: attempt.cpu_ms,
                 peak_ram_mb: attempt.peak_ram_mb,

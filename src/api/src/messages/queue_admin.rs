@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(test)]
 use crate::openapi::{schema, untyped};
-use crate::{PolicyView, ScheduleView};
+use crate::{PolicyView, QueueRetentionView, ScheduleView};
 
 /// A queue's settings after a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +23,9 @@ pub struct PauseResponse {
     /// Present only if the request set this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fair: Option<bool>,
+    /// Present only if the request changed the retention.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention: Option<QueueRetentionView>,
 }
 
 /// The name whose statistics were removed.
@@ -96,7 +99,8 @@ mod tests {
 
     #[test]
     fn serialize_pause_without_duration_omits_until() {
-        let response = |until| json!(PauseResponse { name: "mail".into(), paused: true, until, fair: None });
+        let response =
+            |until| json!(PauseResponse { name: "mail".into(), paused: true, until, ..PauseResponse::default() });
         assert_eq!(response(None), json!({ "name": "mail", "paused": true }));
         assert_eq!(response(Some(None)), json!({ "name": "mail", "paused": true, "until": null }));
         assert_eq!(response(Some(Some(WallMs(5))))["until"], 5);

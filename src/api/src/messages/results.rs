@@ -42,4 +42,7 @@ pub struct ResultRecord {
     /// The job's `error_line`, if the job has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The same line as `error`, under the name that attempts and the children of steps use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<String>,
 }

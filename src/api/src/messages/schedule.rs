@@ -50,6 +50,11 @@ pub struct ScheduleRequest {
     /// Rejects the request with `conflict` if the schedule exists.
     #[serde(deserialize_with = "object::or_absent")]
     pub if_absent: bool,
+    /// Rejects the request with `conflict` and the cause `deployed` if a deploy owns or has removed the schedule. Requires
+    /// the capability `declarations`.
+    #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
+    pub unless_deployed: bool,
     /// The job to submit at each occurrence.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
     #[cfg_attr(test, schemars(with = "Spec"))]
@@ -104,7 +109,7 @@ impl ScheduleRequest {
 
 /// A schedule. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Schedule"))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Schedule", transform = schema::add_fields::<ScheduleOwner>))]
 pub struct ScheduleView {
     pub name: Arc<str>,
     /// Minute, hour, day of the month, month, day of the week, as in a crontab. Or @hourly, @daily, @midnight, @weekly,
@@ -147,6 +152,15 @@ pub struct ScheduleView {
     /// The job to submit at each occurrence. Omitted from lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec: Option<Box<Spec>>,
+}
+
+/// The field that [`crate::OwnedSchedule`] adds.
+#[cfg(test)]
+#[derive(schemars::JsonSchema)]
+#[allow(dead_code, reason = "only the schema is used")]
+struct ScheduleOwner {
+    /// The application whose deploys own the schedule. Omitted if there is none.
+    application: String,
 }
 
 /// The outcome of a schedule's occurrence.

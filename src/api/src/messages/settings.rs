@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-#[cfg(test)]
-use raftq_types::limits;
 use raftq_types::settings::PolicySource;
 use raftq_types::{
-    command::{Command, NO_QUEUE, PolicyChange, WorkerCapabilities, WorkerChange, WorkerRegistration},
+    command::{ClaimScope, Command, NO_QUEUE, PolicyChange, WorkerCapabilities, WorkerChange, WorkerRegistration},
     feature_level::FeatureLevel,
     job::{Json, KIND_SLEEP, is_command},
-    limits::CLAIM_MAX,
+    limits::{self, CLAIM_MAX},
     refusal::Refusal,
 };
 use serde::{Deserialize, Deserializer, Serialize};
@@ -167,6 +165,14 @@ pub struct WorkerRequest {
     /// One stable ID for each GPU in `named_resources`, in the same order. Older nodes reject this field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gpu_ids: Vec<Arc<str>>,
+    /// The `queues` of the worker's claims. Requires the capability `declarations`, as does `kinds`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<Vec<schema::QueueName>>", length(max = 1_000)))]
+    pub queues: Option<Vec<Arc<str>>>,
+    /// The `kinds` of the worker's claims. Requires `queues`. By default, the worker accepts any kind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(max = 1_000)))]
+    pub kinds: Option<Vec<Arc<str>>>,
 }
 
 fn string_or_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
@@ -184,6 +190,17 @@ pub const LOSES_OUTPUT: &str = "loses_output";
 /// The default time without a heartbeat after which a worker's registration expires.
 const WORKER_TTL_MS_DEFAULT: u64 = 60_000;
 
+/// Returns the queues from which the worker runs commands, or the placeholder if there is none.
+fn declared_command_queues(claims: &ClaimScope) -> Vec<Arc<str>> {
+    let is_built_in = |kind: &Arc<str>| is_command(kind) || **kind == *KIND_SLEEP;
+    let runs_commands = claims.kinds.as_ref().is_none_or(|kinds| kinds.iter().any(is_built_in));
+    if runs_commands && !claims.queues.is_empty() {
+        claims.queues.iter().cloned().collect()
+    } else {
+        vec![NO_QUEUE.into()]
+    }
+}
+
 impl WorkerRequest {
     pub fn into_queue(mut self, id: Arc<str>, level: FeatureLevel) -> Result<WorkerChange, Refusal> {
         check_worker("id", &id)?;
@@ -192,11 +209,29 @@ impl WorkerRequest {
         let capabilities = self.take_capabilities();
         capabilities.named_resources.check()?;
         let gpu_ids = std::mem::take(&mut self.gpu_ids);
+        let claims = self.take_claims()?;
         let info = json::big_numbers::restore_numbers(serde_json::to_string(&self).expect("plain JSON"));
         json::check(&info).map_err(|message| Refusal::invalid("metadata", message))?;
-        let queues = self.command_queues().or_else(|| self.excludes_commands().then(|| vec![NO_QUEUE.into()]));
+        let queues = match &claims {
+            Some(claims) => Some(declared_command_queues(claims)),
+            None => self.command_queues().or_else(|| self.excludes_commands().then(|| vec![NO_QUEUE.into()])),
+        };
         let (info, ttl_ms, queues) = (Json(info.into()), Some(ttl_ms), queues.unwrap_or_default());
-        Ok(WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids }.into_change(level.rules()))
+        let registration = WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids, claims };
+        Ok(registration.into_change(level.rules()))
+    }
+
+    fn take_claims(&mut self) -> Result<Option<Arc<ClaimScope>>, Refusal> {
+        let kinds = self.kinds.take();
+        let Some(queues) = self.queues.take() else {
+            return kinds.map_or(Ok(None), |_| Err(Refusal::invalid("kinds", "this option requires `queues`")));
+        };
+        limits::check_count("queues", queues.len(), CLAIM_MAX as usize)?;
+        queues.iter().try_for_each(|queue| limits::check_queue("queues", queue))?;
+        limits::check_count("kinds", kinds.as_ref().map_or(0, Vec::len), CLAIM_MAX as usize)?;
+        kinds.iter().flatten().try_for_each(|kind| limits::check_name("kinds", kind))?;
+        let kinds = kinds.map(|kinds| kinds.into_iter().collect());
+        Ok(Some(Arc::new(ClaimScope { queues: queues.into_iter().collect(), kinds })))
     }
 
     /// Removes the fields that the registry stores as typed facts. Without an `instance`, the host and the process ID

@@ -305,6 +305,9 @@ pub struct ChildRecord {
     /// The start of the last attempt's error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Box<str>>,
+    /// The job's `error_line`, if the job has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<Box<str>>,
     /// The time from the job's first start until its outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_ms: Option<u64>,

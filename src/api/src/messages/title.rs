@@ -5,7 +5,7 @@
 
 use raftq_types::job::{KIND_SLEEP, OpSpec, Payload, Spec, is_command};
 
-use crate::spec::exec_args::format_command_line;
+use crate::spec::{exec_args::format_command_line, to_model::KIND_BODY};
 
 const TITLE_CHARS_MAX: usize = 200;
 /// A call shows no further argument after this many characters.
@@ -33,6 +33,20 @@ pub fn title(spec: &Spec) -> String {
         title += &describe_op(op);
     }
     shorten(&title, TITLE_CHARS_MAX).replace(char::is_control, " ")
+}
+
+/// Returns the name of the application's function that jobs of this kind call. Commands, plain bodies and Python's
+/// generic kind name no function.
+pub fn function_name(kind: &str) -> Option<&str> {
+    match kind.split_once(':') {
+        Some((KIND_PYTHON, function)) => Some(function),
+        _ if is_command(kind) || matches!(kind, KIND_SLEEP | KIND_BODY | KIND_PYTHON) => None,
+        _ => Some(kind),
+    }
+}
+
+pub fn is_python_kind(kind: &str) -> bool {
+    kind.split(':').next() == Some(KIND_PYTHON)
 }
 
 fn describe_op(op: &OpSpec) -> String {

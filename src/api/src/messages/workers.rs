@@ -55,6 +55,12 @@ pub struct WorkerView {
     /// Empty unless the worker identifies its GPUs.
     #[cfg_attr(test, schemars(transform = schema::optional))]
     pub gpus: Vec<GpuView>,
+    /// The queues that the worker claims from, as far as the token can see them. Absent unless the worker declares them.
+    #[cfg_attr(test, schemars(with = "Vec<String>", transform = schema::optional))]
+    pub queues: Option<Vec<String>>,
+    /// The kinds that the worker claims. Absent unless the worker declares them.
+    #[cfg_attr(test, schemars(with = "Vec<String>", transform = schema::optional))]
+    pub kinds: Option<Vec<String>>,
 }
 
 /// One GPU of a worker.

@@ -116,4 +116,7 @@ pub struct ChildSummary {
     pub fail_reason: Option<String>,
     /// The start of the last attempt's error.
     pub error: Option<String>,
+    /// The job's `error_line`, if the job has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<String>,
 }

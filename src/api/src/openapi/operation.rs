@@ -71,6 +71,10 @@ impl Components {
             "responses": { "Error": failure, "Redirect": redirect },
             "headers": {
                 "raftq-index": index,
+                "raftq-members": {
+                    "description": "The client addresses of the members, separated by commas. Requires authentication.",
+                    "schema": { "type": "string" },
+                },
                 "retry-after": {
                     "description": "The seconds to wait before a retry. Sent with `no_leader` and `unavailable`.",
                     "schema": { "type": "integer" },
@@ -338,7 +342,10 @@ fn json_content(schema: &Schema) -> Value {
 }
 
 fn response(description: &str, content: &Value) -> Value {
-    let headers = json!({ "raftq-index": component("headers", "raftq-index") });
+    let headers = json!({
+        "raftq-index": component("headers", "raftq-index"),
+        "raftq-members": component("headers", "raftq-members"),
+    });
     let mut response = json!({ "description": description, "headers": headers });
     if !content.is_null() {
         response["content"] = content.clone();

@@ -15,7 +15,7 @@ pub mod redact;
 pub mod resources;
 pub mod run_as;
 mod submit_dir;
-mod to_model;
+pub(crate) mod to_model;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 

@@ -288,6 +288,7 @@ fn lease_action_round_trips() {
                 available_on_peer: false,
                 worker_expired: true,
             },
+            summary: None,
         })
     };
     let log = vec![("t".into(), "l".into())];

@@ -43,7 +43,7 @@ pub fn render_table(groups: &[FailureGroupView], examples: &[JobJson], render_co
     headings.extend([
         ("BLOCKS", ColumnWidth::Content),
         ("EXAMPLE", ColumnWidth::Content),
-        (if is_sweep { "PARAMS" } else { "COMMAND" }, ColumnWidth::Capped),
+        (if is_sweep { "PARAMS" } else { "TITLE" }, ColumnWidth::Capped),
         ("CAUSE", ColumnWidth::Fill),
         ("LAST", ColumnWidth::Optional),
     ]);

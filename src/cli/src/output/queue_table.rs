@@ -1,9 +1,12 @@
 //! The queue tables of `raftq queues` and `raftq status` on a terminal.
 
-use raftq_api::{JobState, QueueList, QueueView};
+use raftq_api::{DeleteAfter, JobState, QueueList, QueueRetentionView, QueueView};
 
 use crate::{
-    output::format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
+    output::{
+        format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
+        humanize,
+    },
     requests::states::Counts,
 };
 
@@ -15,9 +18,25 @@ type QueueRow<'a> = (&'a QueueView, Vec<Cell>);
 
 /// Renders every queue with the number of its jobs in each state.
 pub fn render_all(list: &QueueList, context: RenderContext) -> String {
-    let row = |queue| (queue, vec![Cell::new(settings(list, queue, context.now).join(", "), Style::Held)]);
+    let rows = list.queues.iter().map(|queue| {
+        let mut notes = settings(list, queue, context.now);
+        notes.extend(queue.retention.iter().flat_map(describe_retention));
+        (queue, vec![Cell::new(notes.join(", "), Style::Held)])
+    });
     let states = [&UNFINISHED_STATES[..], &[JobState::Succeeded, JobState::Canceled]].concat();
-    render(&states, &[], list.queues.iter().map(row).collect(), context)
+    render(&states, &[], rows.collect(), context)
+}
+
+/// Returns one phrase for each setting, such as `deletes jobs after 1 h`.
+pub fn describe_retention(retention: &QueueRetentionView) -> Vec<String> {
+    let deletion = retention.delete_after_ms.map(|age| match age {
+        DeleteAfter::Ms(age_ms) => format!("deletes jobs after {}", humanize::duration(age_ms)),
+        DeleteAfter::Never => "never deletes jobs".to_owned(),
+    });
+    let age =
+        retention.finish_failed_after_ms.map(|ms| format!("finishes failed jobs after {}", humanize::duration(ms)));
+    let count = retention.failed_jobs_max.map(|max| format!("keeps at most {max} failed jobs for a retry"));
+    [deletion, age, count].into_iter().flatten().collect()
 }
 
 /// A queue with live jobs, and what is known about its oldest ready job.

@@ -43,6 +43,8 @@ const CAPABILITIES: Capabilities = Capabilities {
     release_causes: true,
     instances: false,
     devices: false,
+    declarations: false,
+    summaries: false,
     steps: true,
     step_outcomes: false,
     streams: false,

@@ -150,6 +150,8 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
             commands::submit::environment::store_environment(context, *digest, value)
         }
         Command::Schedule(change) => commands::schedule::change_schedule(context, change),
+        Command::Deploy(deploy) => commands::deploy::deploy(context, deploy),
+        Command::Retention { queue, change } => commands::queue_retention::configure(context, queue, change),
         Command::Forget { resource_group } => {
             commands::placement::learn::remove_resource_group(context, resource_group)
         }

@@ -120,6 +120,7 @@ pub fn remove_finished(context: &mut ApplyContext, jobs: &[&Job]) {
 /// Removes jobs that finished at `end`, with the same queue and status as `like`, from the indexes and counters.
 pub fn unindex(context: &mut ApplyContext, like: &Job, end: WallMs, ids: JobSpan) {
     context.unindex_finished(like, ids);
+    context.remove_from_retention_index(&like.shape.queue, end, ids);
     let state = &mut *context.state;
     if like.archived {
         state.ended_index.remove_archived(&mut state.changes, context.rows, end, ids);

@@ -11,7 +11,7 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::{archive, delete, delete_plain, legacy},
+    commands::{archive, delete, delete_plain, legacy, queue_retention},
     context::{ApplyContext, budget::deletion_cost, plain_jobs::counted_bytes},
     rows::{Cost, FinishedJob},
     state::ended_index::FinishedPlace,
@@ -159,6 +159,7 @@ fn read_and_process(
         match action {
             RetentionAction::Archive => archive::move_all_to_archive(context, finished),
             RetentionAction::Delete(_) => {
+                let finished = queue_retention::hand_over(context, finished);
                 let finished = spare_inputs(context, finished);
                 delete::remove_finished(context, &finished.iter().map(|ended| &*ended.job).collect::<Vec<_>>());
             }

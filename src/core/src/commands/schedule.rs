@@ -29,7 +29,7 @@ const REASON_SOURCE: &str = "schedule";
 
 pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> CommandResponse {
     let named = match change {
-        ScheduleChange::Put { name, .. } => {
+        ScheduleChange::Put { name, .. } | ScheduleChange::PutUnlessDeployed { name, .. } => {
             context.check_schedule(name).map_err(|_| StateCause::ScheduleNameTaken.into())
         }
         ScheduleChange::Remove { name }
@@ -42,7 +42,13 @@ pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> C
         return CommandResponse::Refused(refusal);
     }
     let changed = match change {
-        ScheduleChange::Put { name, definition, if_absent } => put(context, name, definition, *if_absent),
+        ScheduleChange::PutUnlessDeployed { name, .. } if context.state.owners.is_deployed(name) => {
+            Err(StateCause::Deployed { name: (&**name).into() }.into())
+        }
+        ScheduleChange::Put { name, definition, if_absent }
+        | ScheduleChange::PutUnlessDeployed { name, definition, if_absent } => {
+            put(context, name, definition, *if_absent)
+        }
         ScheduleChange::Remove { name } => remove(context, name),
         ScheduleChange::Pause { name, paused } => pause(context, name, *paused),
         ScheduleChange::Advance(to) => {
@@ -61,7 +67,12 @@ pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> C
 
 /// Creates or replaces a schedule. A replaced schedule retains its history. Applications define their schedules at
 /// every start, so the next slot is recalculated only if the timing has changed.
-fn put(context: &mut ApplyContext, name: &Arc<str>, definition: &Definition, if_absent: bool) -> Result<(), Refusal> {
+pub(super) fn put(
+    context: &mut ApplyContext,
+    name: &Arc<str>,
+    definition: &Definition,
+    if_absent: bool,
+) -> Result<(), Refusal> {
     let old = context.state.schedules.all().get(name).cloned();
     check(context, name, definition)?;
     if if_absent && old.is_some() {
@@ -71,6 +82,9 @@ fn put(context: &mut ApplyContext, name: &Arc<str>, definition: &Definition, if_
         return Err(
             StateCause::LimitReached { kind: ClusterLimit::Schedules, max: limits::SCHEDULES_MAX as u64 }.into()
         );
+    }
+    if old.is_none() {
+        context.state.owners.release_schedule(&mut context.state.changes, name);
     }
     store_spec(context, name, &definition.spec);
     let old = old.unwrap_or_else(|| new_schedule(context, definition));
@@ -100,7 +114,7 @@ fn emit_event(context: &mut ApplyContext, name: &Arc<str>, news: ScheduleEvent) 
     context.emit(Effect::Schedule { name: name.clone(), queue, news });
 }
 
-fn spec_of(context: &ApplyContext, name: &str) -> Arc<Spec> {
+pub(super) fn spec_of(context: &ApplyContext, name: &str) -> Arc<Spec> {
     let Some(Row::Spec(spec)) = context.read(&RowKey::ScheduleSpec(name.into())) else {
         panic!("a schedule has a spec")
     };
@@ -126,7 +140,7 @@ fn new_schedule(context: &ApplyContext, definition: &Definition) -> Schedule {
     }
 }
 
-fn check(context: &ApplyContext, name: &str, definition: &Definition) -> Result<(), Refusal> {
+pub(super) fn check(context: &ApplyContext, name: &str, definition: &Definition) -> Result<(), Refusal> {
     limits::check_name("name", name)?;
     match &definition.timing {
         Timing::Cron { expression, time_zone } => {
@@ -182,11 +196,12 @@ fn store(context: &mut ApplyContext, name: &Arc<str>, schedule: Schedule) {
 }
 
 /// Removes a schedule. Jobs that the schedule submitted are not affected.
-fn remove(context: &mut ApplyContext, name: &Arc<str>) -> Result<(), Refusal> {
+pub(super) fn remove(context: &mut ApplyContext, name: &Arc<str>) -> Result<(), Refusal> {
     context.state.schedules.remove(name).ok_or_else(|| unknown(name))?;
     emit_event(context, name, ScheduleEvent::Removed);
     delete_spec(context, name);
     context.state.changes.delete(RowKey::Schedule(name.clone()));
+    context.state.owners.release_schedule(&mut context.state.changes, name);
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::{CommandResponse, Effect},
-    command::{NO_QUEUE, WorkerCapabilities, WorkerChange, WorkerRegistration},
+    command::{ClaimScope, NO_QUEUE, WorkerCapabilities, WorkerChange, WorkerRegistration},
     ids::ClusterMs,
     job::Json,
     limits,
@@ -30,6 +30,7 @@ pub fn change_worker(context: &mut ApplyContext, change: &WorkerChange) -> Comma
         queues: queues.to_vec(),
         capabilities: WorkerCapabilities::default(),
         gpu_ids: Vec::new(),
+        claims: None,
     };
     let changed = match change {
         WorkerChange::Register(registration) => register(context, registration),
@@ -52,7 +53,7 @@ pub fn change_worker(context: &mut ApplyContext, change: &WorkerChange) -> Comma
 }
 
 fn register(context: &mut ApplyContext, registration: &WorkerRegistration) -> Result<(), Refusal> {
-    let WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids } = registration;
+    let WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids, claims } = registration;
     if let Some(ttl_ms) = ttl_ms {
         limits::check_range("ttl_ms", *ttl_ms, 1, limits::WORKER_TTL_MS_MAX)?;
         limits::check_count("metadata.queues", queues.len(), limits::CLAIM_MAX as usize)?;
@@ -68,12 +69,13 @@ fn register(context: &mut ApplyContext, registration: &WorkerRegistration) -> Re
     let mut suspected_devices = known.map(|known| known.more.suspected_devices.clone()).unwrap_or_default();
     suspected_devices.retain(|gpu, _| gpu_ids.contains(gpu));
     let queues = queues_in_scope(context, queues);
+    let claims = claims.as_ref().map(|claims| claims_in_scope(context, claims));
     let worker = WorkerRecord {
         info: info.clone(),
         expires: ttl_ms.map_or(ClusterMs::NEVER, |ttl_ms| context.now().after(ttl_ms)),
         seen_at: context.wall(),
         resources: *resources,
-        more: WorkerDetails { queues, failure_streak, gpu_ids: gpu_ids.clone(), suspected_devices },
+        more: WorkerDetails { queues, failure_streak, gpu_ids: gpu_ids.clone(), suspected_devices, claims },
         capabilities: capabilities.clone(),
     };
     let before = known.map(WorkerRecord::offer);
@@ -112,6 +114,14 @@ fn queues_in_scope(context: &ApplyContext, queues: &[Arc<str>]) -> Vec<Arc<str>>
         reached.push(NO_QUEUE.into());
     }
     reached
+}
+
+fn claims_in_scope(context: &ApplyContext, claims: &Arc<ClaimScope>) -> Arc<ClaimScope> {
+    let mut claims = claims.clone();
+    if !claims.queues.iter().all(|queue| context.has_queue_access(queue)) {
+        Arc::make_mut(&mut claims).queues.retain(|queue| context.has_queue_access(queue));
+    }
+    claims
 }
 
 /// Rejects a worker that uses a pool's name. The registration would overwrite the pool's resources, which the pool

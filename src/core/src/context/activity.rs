@@ -18,7 +18,7 @@ impl ApplyContext<'_> {
 /// Describes the end of a lease. `attempt` is the latest attempt that the same change recorded.
 pub fn lease_ended(job: &Job, lease: LeaseId, attempt: Option<&Attempt>) -> Activity {
     let attempt = attempt.filter(|attempt| attempt.lease == lease);
-    let op = job.ops.iter().map(Op::runs).find(|runs| runs.last.as_ref().is_some_and(|last| last.lease == lease));
+    let op = job.ops.iter().find(|op| op.runs().last.as_ref().is_some_and(|last| last.lease == lease));
     let was_stopped = attempt.is_some_and(|attempt| attempt.fail_reason.as_deref() == Some(fail_reason::INTERRUPTED))
         || (job.status() == Status::Canceled && job.extras().replaced_by.is_none());
     let outcome = match job.last_of(lease).map(|last| last.ended_by) {
@@ -27,7 +27,9 @@ pub fn lease_ended(job: &Job, lease: LeaseId, attempt: Option<&Attempt>) -> Acti
         Some(LeaseEnd::FinishedFailure | LeaseEnd::Buried | LeaseEnd::Expired) => AttemptOutcome::Failed,
         Some(LeaseEnd::Released | LeaseEnd::Suspended | LeaseEnd::Canceled) | None => AttemptOutcome::Other,
     };
-    let elapsed_ms = || op.and_then(|runs| Some(runs.ended_at.time()?.0.saturating_sub(runs.exec_at.time()?.0)));
+    let elapsed_ms =
+        || op.map(Op::runs).and_then(|runs| Some(runs.ended_at.time()?.0.saturating_sub(runs.exec_at.time()?.0)));
     let run_ms = attempt.and_then(|attempt| attempt.wall_ms).or_else(elapsed_ms).unwrap_or(0);
-    Activity::Ended { job: job.id, queue: job.shape.queue.clone(), outcome, run_ms }
+    let kind = op.unwrap_or_else(|| job.current_op()).kind.clone();
+    Activity::Ended { job: job.id, queue: job.shape.queue.clone(), kind, outcome, run_ms }
 }

@@ -43,6 +43,7 @@ pub fn record(job: &mut Job, writer: &mut JobRowWriter, reason: Option<&str>, re
         signal: report.facts.signal,
         process_started: report.facts.process_started.filter(|_| reason.is_some()),
         gpus: lease.gpus.clone(),
+        summary: report.summary.clone(),
     };
     writer.ran = Some(lease.id);
     put(job, writer, op, attempt);

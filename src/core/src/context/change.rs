@@ -202,6 +202,9 @@ impl ApplyContext<'_> {
         self.bind_batches(job.id, &spec, &deps);
         self.revive_in_batches(&job, &spec);
         self.unindex_finished(&job, job.id.into());
+        if let Some(end) = job.ended_at.time() {
+            self.remove_from_retention_index(&job.shape.queue, end, job.id.into());
+        }
         let (state, was) = (&mut *self.state, job.status());
         let end = job.ended_at.time().expect("an ended job has the time of its end");
         let key = if job.archived {
@@ -275,6 +278,9 @@ impl ApplyContext<'_> {
 
     /// Reports a change to a live job. The `bury_impossible` policy can bury the job here if no worker can run it.
     fn announce(&mut self, id: JobId, queue: Arc<str>, was: Status, (status, state): (Status, JobState)) {
+        if state == JobState::Failed {
+            self.schedule_failure_expiry(&queue);
+        }
         self.effects.push(Effect::Changed { job: id, queue, was, status, state });
         if was == Status::Buried && was != status {
             self.state.dependencies.on_requeued(&mut self.state.changes, id);
@@ -315,6 +321,7 @@ impl ApplyContext<'_> {
         self.finish_in_batches(&job, job.status());
         self.index_finished(&job);
         self.classify_finished(&job);
+        self.index_for_queue_retention(&job);
         let (state, status) = (&mut *self.state, job.status());
         state.shared.release(&job);
         state.live_rows.remove(&mut state.changes, job.id);
@@ -339,7 +346,9 @@ impl ApplyContext<'_> {
         let kills_children = job.workflow().is_some_and(|workflow| workflow.kills_children);
         let ended = FinishedJob { job, attempt: only.map(|(_, attempt)| attempt) };
         state.changes.put(RowKey::Ended(id), ended.into());
-        notices::record_job_failure(self, id, &policy, status);
+        if self.reported_failure != Some(id) {
+            notices::record_job_failure(self, id, &policy, status);
+        }
         self.settle_waits(id, kills_children);
     }
 }

@@ -23,6 +23,7 @@ mod outcomes;
 pub mod panic_isolation;
 mod permissions;
 pub mod plain_jobs;
+mod queue_retention;
 mod resolve_dependencies;
 mod search_index;
 mod shared_results;
@@ -70,6 +71,8 @@ pub struct ApplyContext<'a> {
     batches: BatchContext,
     /// The jobs that have begun to wait again since the last [`crate::commands::settle`].
     waiting_again: Vec<JobId>,
+    /// The job that is finishing with a failure whose hook has already run.
+    reported_failure: Option<JobId>,
     effects: Vec<Effect>,
     pub activity: Vec<Activity>,
     /// Queues that may have newly claimable jobs.
@@ -98,6 +101,7 @@ impl<'a> ApplyContext<'a> {
             last: None,
             batches: BatchContext::default(),
             waiting_again: Vec::new(),
+            reported_failure: None,
             effects: Vec::new(),
             activity: Vec::new(),
             ready: BTreeSet::new(),

@@ -100,6 +100,7 @@ impl ApplyContext<'_> {
             let PendingOutcome { outcome, shared_bytes } = &mut pending;
             if !workflow.has_room_for(outcome.bytes() + shared_bytes.unwrap_or(0)) {
                 outcome.error = None;
+                outcome.summary = None;
                 if outcome.result.take().is_some() || shared_bytes.take().is_some() {
                     outcome.status = Status::Error;
                     outcome.fail_reason = Some(RESULT_TOO_LARGE.into());
@@ -123,6 +124,7 @@ impl ApplyContext<'_> {
                 fail_reason: Some(DELETED.into()),
                 error: None,
                 run_ms: None,
+                summary: None,
             },
         })
     }
@@ -131,7 +133,7 @@ impl ApplyContext<'_> {
         let (op, runs) = (job.current() as u32, job.current_op().runs());
         let ended_at = runs.ended_at.time();
         let run_ms = job.started_at.time().zip(ended_at).map(|(start, end)| end.0.saturating_sub(start.0));
-        let mut outcome = ChildOutcome { status, result: None, fail_reason: None, error: None, run_ms };
+        let mut outcome = ChildOutcome { status, result: None, fail_reason: None, error: None, run_ms, summary: None };
         if status == Status::Success {
             if let Some(Row::Result(stored)) = self.read(&RowKey::Result(job.id, op)) {
                 outcome.result = stored.result;
@@ -144,7 +146,11 @@ impl ApplyContext<'_> {
                     _ => None,
                 };
             if let Some(attempt) = only_attempt.or_else(last) {
-                (outcome.error, outcome.fail_reason) = (error_text(&attempt), attempt.fail_reason);
+                outcome.error = error_text(&attempt);
+                if self.state.rules().applications {
+                    outcome.summary = summary(&attempt).filter(|line| outcome.error.as_ref() != Some(line));
+                }
+                outcome.fail_reason = attempt.fail_reason;
             }
         }
         outcome
@@ -156,4 +162,8 @@ fn error_text(attempt: &Attempt) -> Option<Box<str>> {
     let last_line = || attempt.error_texts().find_map(|text| text.lines().rfind(|line| !line.trim().is_empty()));
     let text = attempt.error.as_deref().or_else(last_line)?;
     Some(limits::truncate_text(text, CHILD_ERROR_BYTES_MAX).into())
+}
+
+fn summary(attempt: &Attempt) -> Option<Box<str>> {
+    Some(limits::truncate_text(attempt.error_lines().next()?, limits::SUMMARY_BYTES_MAX).into())
 }

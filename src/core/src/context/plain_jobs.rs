@@ -68,7 +68,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    fn list_as_not_plain(&mut self, id: JobId) {
+    pub(super) fn list_as_not_plain(&mut self, id: JobId) {
         if self.is_tracked(id) {
             let job = JobSpan::from(id);
             self.update_not_plain(job.span, |bits| bits | job.bits);

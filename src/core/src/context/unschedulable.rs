@@ -80,5 +80,7 @@ pub fn record_departed_offer(context: &mut ApplyContext, offer: WorkerOffer) {
         return;
     }
     let until = context.now().after(DEPARTED_GRACE_MS);
+    // Its successor in a rolling deploy can declare other kinds, so only the queues for commands still count.
+    let offer = WorkerOffer { claims: None, ..offer };
     context.state.feasibility_scan.record_departed(&mut context.state.changes, offer, until);
 }

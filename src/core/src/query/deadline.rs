@@ -47,7 +47,8 @@ impl State {
     }
 
     fn retention_deadline(&self) -> Option<WallMs> {
-        let due = self.ended_index.next_deadline(&self.settings)?;
+        let of_queues = self.retention.due().next().map(|(at, _)| *at);
+        let due = self.ended_index.next_deadline(&self.settings).into_iter().chain(of_queues).min()?;
         Some(due.0.checked_next_multiple_of(RETENTION_INTERVAL_MS).map_or(due, WallMs))
     }
 

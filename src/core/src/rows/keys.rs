@@ -171,6 +171,12 @@ macro_rules! row_keys {
             RetainedInput(reader: JobId, job: JobId) = INDEX 53 Independent;
             /// The readers that have ended, and whose `RetainedInput` rows the next tick must release.
             EndedReaders = SETTINGS 50 Independent;
+            /// The application that has declared or removed a schedule.
+            ScheduleOwner(name: Arc<str>) = SETTINGS 55 Independent;
+            LimitOwner(name: Arc<str>) = SETTINGS 56 Independent;
+            QueueRetention(queue: Arc<str>) = SETTINGS 57 Independent;
+            /// Indexes the finished jobs of a queue that has its own deletion age, like `EndedAt`.
+            QueueEndedAt(queue: Arc<str>, end: WallMs, span: u64) = INDEX 55 Independent;
         }
     };
 }

@@ -8,6 +8,7 @@
 //! Most jobs are submitted, claimed once and finished. A live job gets a dedicated row only after any other change.
 //! Until then, 64 consecutive IDs share a row ([`submitted_only`], [`first_grant`]).
 
+mod applications;
 pub mod batches;
 pub mod first_grant;
 mod job_span;
@@ -44,6 +45,7 @@ use raftq_types::{
 };
 use serde::{Deserialize, Serialize};
 
+pub use applications::{LimitOwner, RetentionRecord};
 pub use job_span::JobSpan;
 pub use keys::RowKey;
 pub use meter::{Cost, Meter};
@@ -174,6 +176,11 @@ pub enum Row {
     StreamEvent(Box<StreamEvent>),
     /// The name of stored signals, whose other keys contain only its hash.
     SignalName(Arc<str>),
+    ScheduleOwner(Arc<str>),
+    /// A schedule that a deploy removed in this entry.
+    RemovedSchedule(Index),
+    LimitOwner(Box<LimitOwner>),
+    QueueRetention(Box<RetentionRecord>),
 }
 
 /// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.

@@ -27,7 +27,7 @@ impl RowChanges {
     }
 
     /// Changes a row of a bitmap index with one lookup, and returns the bits that have changed.
-    pub(super) fn update_bits(&mut self, rows: &dyn RowReader, key: RowKey, change: impl FnOnce(u64) -> u64) -> u64 {
+    pub(crate) fn update_bits(&mut self, rows: &dyn RowReader, key: RowKey, change: impl FnOnce(u64) -> u64) -> u64 {
         let row = self.rows.entry(key).or_insert_with_key(|key| rows.get(key));
         let before = if let Some(Row::Count(bits)) = *row { bits } else { 0 };
         let bits = change(before);

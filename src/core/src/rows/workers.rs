@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    command::{Free, NO_QUEUE, WorkerCapabilities, WorkerDetails},
+    command::{ClaimScope, Free, NO_QUEUE, WorkerCapabilities, WorkerDetails},
     feature_level::Rules,
     ids::{ClusterMs, WallMs},
     job::{JobShape, Json, KIND_SLEEP, is_command},
@@ -49,6 +49,7 @@ impl WorkerRecord {
             queues: self.more.queues.clone(),
             named_resources: self.capabilities.named_resources.clone(),
             exposes_the_node: self.capabilities.exposes_the_node,
+            claims: self.more.claims.clone(),
         }
     }
 
@@ -70,12 +71,20 @@ pub struct WorkerOffer {
     pub queues: Vec<Arc<str>>,
     pub named_resources: Supplies,
     pub exposes_the_node: bool,
+    /// Not stored, because the offers of departed workers share one row, and each worker can list 1,000 kinds.
+    #[serde(skip)]
+    pub claims: Option<Arc<ClaimScope>>,
 }
 
 impl WorkerOffer {
-    /// Returns whether the worker's declared queues let it claim jobs of this kind and shape. A worker that lists
-    /// queues runs commands. As of feature level 8, a worker that declines all commands can claim any other job.
+    /// Returns whether the worker claims jobs of this kind and shape.
+    ///
+    /// If the worker does not declare its claims, a list of queues means that it runs commands. As of feature level 8,
+    /// such a worker that declines all commands is assumed to claim any other job.
     pub fn accepts(&self, rules: &Rules, kind: &str, shape: &JobShape) -> bool {
+        if let Some(claims) = &self.claims {
+            return claims.accepts(&shape.queue, kind);
+        }
         match &self.queues[..] {
             [] => true,
             queues if is_command(kind) || kind == KIND_SLEEP => queues.contains(&shape.queue),

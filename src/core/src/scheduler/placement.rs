@@ -59,6 +59,7 @@ static UNREGISTERED_POOL: WorkerOffer = WorkerOffer {
     queues: Vec::new(),
     named_resources: Supplies(std::collections::BTreeMap::new()),
     exposes_the_node: false,
+    claims: None,
 };
 
 impl Placement<'_> {

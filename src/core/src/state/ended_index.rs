@@ -199,7 +199,7 @@ fn add(changes: &mut RowChanges, rows: &dyn RowReader, index: IndexKeyFn, end: W
 fn remove(changes: &mut RowChanges, rows: &dyn RowReader, index: IndexKeyFn, end: WallMs, ids: JobSpan) {
     let key = index(end, ids.span);
     let stored = changes.read_bits(rows, &key);
-    // The jobs that the bitmap lacks have legacy rows, or no row while they are retained for a callback.
+    // The jobs that the bitmap lacks have legacy rows, or no row while a callback or their queue retains them.
     for id in id_bitmap::ids(ids.span, ids.bits & !stored) {
         if changes.read(rows, &index(end, id.0)) == Some(Row::Mark) {
             changes.delete(index(end, id.0));

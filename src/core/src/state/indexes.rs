@@ -61,6 +61,8 @@ pub struct JobIndexes {
 pub struct QueueIndex {
     by_status: BTreeMap<Status, JobIdSet>,
     ready: BTreeMap<JobClass, PriorityJobSet>,
+    /// The failed jobs that wait for a retry, by the time of their last change.
+    pub failed: BTreeSet<(WallMs, JobId)>,
     pub states: StateCounts,
 }
 
@@ -92,6 +94,9 @@ impl JobIndexes {
         queue_index.by_status.entry(status).or_default().insert(job.id);
         self.with_exclusions += usize::from(!job.excluded_workers().is_empty());
         queue_index.states[job.state_with(status)] += 1;
+        if job.awaits_retry() {
+            queue_index.failed.insert((job.changed_at, job.id));
+        }
         match status {
             Status::Queued => self.changed_classes.extend(queue_index.insert_ready(job, &mut self.limits)),
             Status::Reserved | Status::Running | Status::Canceling => self.insert_held(job),
@@ -349,6 +354,9 @@ impl QueueIndex {
             self.by_status.remove(&status);
         }
         self.states[job.state_with(status)] -= 1;
+        if job.awaits_retry() {
+            self.failed.remove(&(job.changed_at, job.id));
+        }
     }
 
     /// Returns the number of buried jobs that have not failed, because they are on hold or unschedulable.

@@ -110,6 +110,8 @@ impl State {
             feasibility_scan,
             environments,
             schedules,
+            owners,
+            retention,
             totals,
             dependencies,
             deferred_children,
@@ -136,6 +138,7 @@ impl State {
                 == (&other.deferred_children, &other.failure_command, &other.notices)
             && (workers, feasibility_scan) == (&other.workers, &other.feasibility_scan)
             && (access, faults, waits) == (&other.access, &other.faults, &other.waits)
+            && (owners, retention) == (&other.owners, &other.retention)
             && (environments, schedules) == (&other.environments, &other.schedules)
     }
 }

@@ -21,7 +21,9 @@ pub mod invariants;
 pub mod learned;
 pub(crate) mod limit_groups;
 pub(crate) mod live_rows;
+pub mod owners;
 pub mod pauses;
+pub mod queue_retention;
 pub mod ready;
 pub mod schedules;
 pub(crate) mod shapes;
@@ -54,9 +56,9 @@ use crate::{
         access::AccessState, deferred_children::DeferredChildren, dependencies::DependencyIndex,
         ended_index::FinishedIndex, environments::EnvironmentTable, feasibility_scan::FeasibilityScan,
         finished_counts::FinishedCounts, idempotency_keys::IdempotencyKeys, indexes::JobIndexes, intern::Interner,
-        limit_groups::LimitTable, live_rows::LiveRows, pauses::Pauses, ready::ReadyIndex, schedules::Schedules,
-        shapes::ShapeTable, single_use_keys::SingleUseKeys, totals::TotalsByQueue, turns::TurnTable,
-        workers::WorkerRegistry, workflows::WaitIndex,
+        limit_groups::LimitTable, live_rows::LiveRows, owners::Owners, pauses::Pauses, queue_retention::RetentionTable,
+        ready::ReadyIndex, schedules::Schedules, shapes::ShapeTable, single_use_keys::SingleUseKeys,
+        totals::TotalsByQueue, turns::TurnTable, workers::WorkerRegistry, workflows::WaitIndex,
     },
 };
 
@@ -94,6 +96,8 @@ pub struct State {
     pub(crate) feasibility_scan: FeasibilityScan,
     pub(crate) environments: EnvironmentTable,
     pub(crate) schedules: Schedules,
+    pub(crate) owners: Owners,
+    pub(crate) retention: RetentionTable,
     pub(crate) totals: TotalsByQueue,
     pub(crate) dependencies: DependencyIndex,
     pub(crate) deferred_children: DeferredChildren,
@@ -157,6 +161,14 @@ impl State {
         self.paused_devices.get(worker).is_some_and(|paused| paused.contains(gpu))
     }
 
+    pub fn owners(&self) -> &Owners {
+        &self.owners
+    }
+
+    pub fn queue_retention(&self) -> &RetentionTable {
+        &self.retention
+    }
+
     /// Index, clocks and leader term of the last entry.
     pub fn position(&self) -> EntryPosition {
         self.counters.position
@@ -184,6 +196,8 @@ impl State {
         state.feasibility_scan = FeasibilityScan::load(rows);
         state.environments = EnvironmentTable::load(rows);
         state.schedules = Schedules::load(rows);
+        state.owners = Owners::load(rows);
+        state.retention = RetentionTable::load(rows);
         state.totals = TotalsByQueue::load(rows);
         state.dependencies = DependencyIndex::load(rows, &state.live);
         state.deferred_children = DeferredChildren::load(rows);
@@ -212,6 +226,7 @@ impl State {
                 | RowKey::Unique(..)
                 | RowKey::Search(..)
                 | RowKey::NotPlain(_)
+                | RowKey::QueueEndedAt(..)
                 | RowKey::KeySlot(..)
                 | RowKey::WasHeldBy(..)
                 | RowKey::Workflow(..)

@@ -22,6 +22,8 @@ mod placement_waits;
 #[cfg(test)]
 mod prefetch;
 #[cfg(test)]
+mod queue_retention;
+#[cfg(test)]
 mod request_limits;
 #[cfg(test)]
 mod reservation;

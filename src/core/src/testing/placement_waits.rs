@@ -31,6 +31,7 @@ fn register_gpu_worker(leader: &mut TestLeader, name: &str, queues: &[&str]) {
         queues: queues.iter().copied().map(Arc::from).collect(),
         capabilities: WorkerCapabilities { named_resources: one_gpu(), ..WorkerCapabilities::default() },
         gpu_ids: vec!["0".into()],
+        claims: None,
     }))));
 }
 

@@ -508,6 +508,7 @@ fn worker(args: &mut ScriptArgs) -> ParseResult<WorkerChange> {
                 queues,
                 capabilities,
                 gpu_ids: Vec::new(),
+                claims: None,
             }))
         }
         _ if is_pool => WorkerChange::Pool { id, info, resources: free },

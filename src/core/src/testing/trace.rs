@@ -30,6 +30,7 @@ pub fn format_applied(applied: &ApplyResult) -> String {
 
 fn answer(text: &mut String, answer: &CommandResponse) {
     match answer {
+        CommandResponse::Deployed(changes) => drop(writeln!(text, "deployed: {changes:?}")),
         CommandResponse::Evicted { removed, jobs } => drop(writeln!(text, "evicted: removed {removed}, jobs {jobs:?}")),
         CommandResponse::Signaled { id, created, changed } => {
             line(text, Ok(format!("signaled job {id}, created {created}, changed {changed}")));

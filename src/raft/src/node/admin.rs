@@ -21,6 +21,13 @@ impl Node {
         self.core.explain_level_refusal(refusal)
     }
 
+    /// Returns the client addresses of the members, unless they equal `known`. The comparison does not allocate.
+    pub fn changed_member_addresses(&self, known: &[String]) -> Option<Vec<String>> {
+        let stored = self.core.membership();
+        let addresses = || stored.membership().nodes().map(|(_, member)| &member.api);
+        addresses().ne(known).then(|| addresses().cloned().collect())
+    }
+
     /// Bootstraps a cluster of the initial members.
     pub async fn bootstrap(&self, if_open: InsecurePolicy) -> Result<ClusterId, MembershipError> {
         self.core.bootstrap(if_open).await

@@ -3,7 +3,15 @@
 //! The most frequent calls ([`super::fast_routes`]) go directly from here to their handlers. All other requests go
 //! through the router, which is slower because it clones routes and boxes futures for each request.
 
-use std::{convert::Infallible, net::IpAddr, panic::AssertUnwindSafe, sync::Arc};
+use std::{
+    convert::Infallible,
+    net::IpAddr,
+    panic::AssertUnwindSafe,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use axum::{
     Router,
@@ -64,7 +72,7 @@ impl Middleware {
     ) -> impl Future<Output = Result<Response, Infallible>> + Send {
         let (began, http, version) = (Instant::now(), Arc::clone(&self.http), request.version());
         let body_bytes = request.body().size_hint().lower();
-        let request = match should_drain(&request) {
+        let mut request = match should_drain(&request) {
             true => request.map(|body| Body::new(DrainOnDrop::new(body))),
             false => request.map(Body::new),
         };
@@ -75,6 +83,8 @@ impl Middleware {
         let rejection = local_user_rejection(&http, connection.as_deref(), &request).or_else(|| {
             check_origin(&http, request.uri(), version, request.headers()).err().map(ApiError::into_response)
         });
+        let audience =
+            if rejection.is_some() { MembersAudience::Nobody } else { members_audience(&http, &mut request) };
         let answer = match rejection {
             Some(response) => Either::Left(ready((response, None))),
             None => Either::Right(self.dispatch(fast_route, request)),
@@ -82,6 +92,9 @@ impl Middleware {
         answer.map(move |(mut response, made_at)| {
             set_index_header(&http, &mut response, made_at);
             set_token_expiry_header(connection.as_deref(), &mut response);
+            if audience.includes_client() {
+                http.members_header.add_to(&http.node, &mut response);
+            }
             disable_caching(&mut response);
             let other_route = response.extensions_mut().remove::<MatchedPath>();
             let other_route = other_route.as_ref().map(|path| route_label(path.as_str()));
@@ -112,6 +125,34 @@ impl Middleware {
             Ok(reply) => reply.into_parts(),
             Err(failure) => (failure.into_response(), None),
         }))
+    }
+}
+
+/// Whether the client of a request can learn the addresses of the members.
+enum MembersAudience {
+    Nobody,
+    Anybody,
+    TokenHolder(Arc<AtomicBool>),
+}
+
+impl MembersAudience {
+    fn includes_client(&self) -> bool {
+        match self {
+            Self::Nobody => false,
+            Self::Anybody => true,
+            Self::TokenHolder(has_valid_token) => has_valid_token.load(Ordering::Relaxed),
+        }
+    }
+}
+
+/// A client of the admin socket must not move to another node, where it would not be an administrator.
+fn members_audience(http: &HttpState, request: &mut Request) -> MembersAudience {
+    match request.extensions_mut().get_mut::<DisconnectWatcher>().filter(|caller| !caller.is_administrator()) {
+        None => MembersAudience::Nobody,
+        Some(caller) if http.authenticator.access().mode == AuthMode::Require => {
+            MembersAudience::TokenHolder(caller.watch_token())
+        }
+        Some(_) => MembersAudience::Anybody,
     }
 }
 

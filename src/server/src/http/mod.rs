@@ -19,6 +19,7 @@ mod conn;
 mod error;
 mod fast_routes;
 mod handlers;
+mod members_header;
 mod metrics;
 mod middleware;
 mod output;

@@ -18,7 +18,8 @@ use super::{
     fast_routes::FastRoute,
     handlers::{
         admin::{
-            backfill, backup, ca, cluster, join, limits, policy, recover, schedules, settings, test_clock, tokens,
+            applications, backfill, backup, ca, cluster, join, limits, policy, recover, schedules, settings,
+            test_clock, tokens,
         },
         jobs::{
             actions, archive, bulk, edit, graph, list, output_upload, read, replay, rerun, results, steps,
@@ -134,6 +135,7 @@ fn schedule_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::ResumeSchedule, _>(schedules::resume)
         .route::<api::RunSchedule, _>(schedules::run)
         .route::<api::BackfillSchedule, _>(backfill::backfill)
+        .route::<api::DeployApplication, _>(applications::deploy)
 }
 
 fn access_routes(router: GuardedRouter) -> GuardedRouter {

@@ -30,6 +30,7 @@ use super::{
         disconnect::DisconnectWatcher,
     },
     error::ApiError,
+    members_header::MembersHeader,
     metrics::HttpMetrics,
     output::{live_output::LiveOutputCache, local_pool::LocalPool, watchers::OutputWatchers},
     peers::forward::Forwarder,
@@ -68,6 +69,7 @@ pub struct HttpState {
     pub live_output: LiveOutputCache,
     pub output_watchers: OutputWatchers,
     pub metrics: HttpMetrics,
+    pub members_header: MembersHeader,
     pub history: Arc<History>,
     pub activity: Arc<ActivityRecorder>,
     pub overload: OverloadCounter,
@@ -111,6 +113,7 @@ impl HttpState {
             live_output: LiveOutputCache::default(),
             output_watchers: OutputWatchers::default(),
             metrics: HttpMetrics::default(),
+            members_header: MembersHeader::default(),
             history: Arc::new(history),
             leadership,
             applied,
@@ -264,6 +267,7 @@ impl HttpState {
             Ok(principal) => {
                 if let (Some(known), Some(visitor)) = (principal.verified_token(), caller.connection()) {
                     visitor.mark_authenticated(known.ends_soon_at);
+                    caller.record_valid_token();
                 }
             }
             Err(failure) => audit::log_denial(self, context, caller.address(), failure),

@@ -64,6 +64,7 @@ async fn keep_registered<Q: QueueHandle>(queue: &Q, pool: &PoolOptions) {
 
 fn registration(pool: &PoolOptions) -> WorkerRegistration {
     WorkerRegistration {
+        claims: None,
         id: Arc::clone(&pool.worker),
         info: pool_metadata(pool),
         ttl_ms: None,

@@ -161,6 +161,7 @@ fn heartbeat(state: &State, id: Arc<str>) -> Option<WorkerRegistration> {
         queues: worker.more.queues.clone(),
         capabilities: worker.capabilities.clone(),
         gpu_ids: worker.more.gpu_ids.clone(),
+        claims: worker.more.claims.clone(),
     })
 }
 

@@ -45,8 +45,13 @@ pub fn write_attempts(
 }
 
 pub fn write_failing_queues(failing: &[FailingQueue], text: &mut PrometheusWriter) {
-    text.family("raftq_queue_failing", "gauge", "1 for each queue in which most attempts fail, with the error");
-    for failing in failing {
+    text.family(
+        "raftq_queue_failing",
+        "gauge",
+        "1 for each queue in which most attempts, or most attempts of a function, fail",
+    );
+    let mut queues = std::collections::BTreeSet::new();
+    for failing in failing.iter().filter(|failing| queues.insert(&failing.queue)) {
         let queue = PrometheusWriter::label("queue", &failing.queue);
         let error = PrometheusWriter::label("error", &failing.stable_error());
         text.sample("raftq_queue_failing", &format!("{queue},{error}"), 1.0);

@@ -107,6 +107,8 @@ impl Command {
                 facts("replace", ChangeJobs, Small).requires(|rules| rules.successors_take_places, "replacing members")
             }
             Self::Schedule(change) => change.facts(),
+            // The queues that a deploy needs depend on what it replaces, so the command checks them.
+            Self::Deploy(_) => facts("deploy", Operate, Large).requires(|rules| rules.applications, "a deploy"),
 
             Self::Pause { queue, .. } => pause_facts(queue.as_ref()),
             Self::PauseFor { queue, .. } => pause_facts(queue.as_ref()).requires(|rules| rules.timed_pauses, "for_ms"),
@@ -119,6 +121,9 @@ impl Command {
             Self::Fair { queue, .. } => {
                 setting(Operate).in_queues(slice::from_ref(queue)).requires(|rules| rules.tenants, "fair")
             }
+            Self::Retention { queue, .. } => setting(AccessAction::Administer)
+                .in_queues(slice::from_ref(queue))
+                .requires(|rules| rules.queue_retention, "retention per queue"),
             Self::Policy(change) => policy_facts(change, setting(AdministerAll)),
             Self::PolicyAndFailureCommand(change, _) => {
                 policy_facts(change, setting(AdministerAll).requires(|rules| rules.failure_hooks, "on_failure_run"))
@@ -202,6 +207,9 @@ impl ScheduleChange {
             Self::Put { definition, .. } => {
                 schedule(AccessAction::Operate, DiskClass::Large).in_queues(slice::from_ref(&definition.spec.queue))
             }
+            Self::PutUnlessDeployed { definition, .. } => schedule(AccessAction::Operate, DiskClass::Large)
+                .in_queues(slice::from_ref(&definition.spec.queue))
+                .requires(|rules| rules.applications, "unless_deployed"),
             Self::Run { .. } => schedule(AccessAction::Operate, DiskClass::Large),
             Self::Backfill { .. } => {
                 schedule(AccessAction::Operate, DiskClass::Large).requires(|rules| rules.runs_own_batches, "a backfill")

@@ -21,9 +21,13 @@ impl Command {
             Self::Leases { items, claim } => {
                 claim.iter_mut().for_each(|claim| claim.downgrade(rules));
                 items.iter_mut().for_each(|item| item.action.downgrade(rules));
-                if !rules.attempt_facts {
-                    let reports = items.iter_mut().filter_map(|item| item.action.report_mut());
-                    reports.for_each(|report| report.facts = AttemptFacts::default());
+                for report in items.iter_mut().filter_map(|item| item.action.report_mut()) {
+                    if !rules.attempt_facts {
+                        report.facts = AttemptFacts::default();
+                    }
+                    if !rules.applications {
+                        report.summary = None;
+                    }
                 }
             }
             Self::Worker(WorkerChange::Register(registration)) => {
@@ -94,7 +98,10 @@ impl Command {
                 items.iter().try_for_each(|item| item.action.check_level(rules))?;
                 claim.as_ref().map_or(Ok(()), |claim| claim.check_level(rules))
             }
-            Self::Schedule(ScheduleChange::Put { definition, .. }) => definition.spec.check_level(level),
+            Self::Schedule(
+                ScheduleChange::Put { definition, .. } | ScheduleChange::PutUnlessDeployed { definition, .. },
+            ) => definition.spec.check_level(level),
+            Self::Deploy(deploy) => deploy.schedules.values().try_for_each(|it| it.spec.check_level(level)),
             Self::SignalByKey { job: Some(spec), .. } => spec.check_level(level),
             Self::Chunk { command, .. }
             | Self::IfVersion { command, .. }

@@ -10,7 +10,10 @@ mod registry;
 mod worker;
 pub(crate) mod workflow;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -19,12 +22,14 @@ pub use crate::command::{registry::*, worker::*};
 use crate::{
     access::{AuthMode, Roles, TokenId, TokenPurpose},
     codec::extension::extended_layout,
+    deploy::DeclaredLimit,
     ids::{ClusterMs, Index, JobId, Priority, WallMs},
     job::{Json, LeaderTerm, Spec},
     notice::NoticeId,
     rate::Rate,
     refusal::Refusal,
     resources::DeviceIds,
+    retention::RetentionChange,
     schedule::{Missed, NextSlot, Overlap, Timing},
     text,
 };
@@ -257,6 +262,12 @@ pub enum Command {
         signal: Signal,
         job: Option<Arc<Spec>>,
     },
+    /// Requires feature level 13, as does `Retention`.
+    Deploy(Box<Deploy>),
+    Retention {
+        queue: Arc<str>,
+        change: RetentionChange,
+    },
 }
 
 /// A member that leaves its batch, and the member that takes its place, if any.
@@ -481,6 +492,23 @@ pub enum ScheduleChange {
         name: Arc<str>,
         slot: DueSlot,
     },
+    /// Like [`Self::Put`], but rejected if a deploy owns or has removed the name. Requires feature level 13.
+    PutUnlessDeployed {
+        name: Arc<str>,
+        definition: Box<Definition>,
+        if_absent: bool,
+    },
+}
+
+/// Replaces the schedules and limits that an application has declared.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deploy {
+    pub application: Arc<str>,
+    pub schedules: BTreeMap<Arc<str>, Definition>,
+    pub limits: BTreeMap<Arc<str>, DeclaredLimit>,
+    /// Whether to remove what the application no longer declares.
+    pub prune: bool,
+    pub dry_run: bool,
 }
 
 /// The user-supplied definition of a schedule.

@@ -1,6 +1,9 @@
 //! Changes to the worker registry.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -69,9 +72,29 @@ pub struct WorkerRegistration {
     pub capabilities: WorkerCapabilities,
     /// Requires feature level 12.
     pub gpu_ids: DeviceIds,
+    /// Requires feature level 13.
+    pub claims: Option<Arc<ClaimScope>>,
 }
 
-extended_layout!(WorkerRegistration { id, info, [ttl_ms], resources, queues, capabilities } adds { gpu_ids });
+extended_layout!(WorkerRegistration { id, info, [ttl_ms], resources, queues, capabilities } adds { gpu_ids, claims });
+
+/// The queues and kinds that a worker lists in its claims.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ClaimScope {
+    pub queues: BTreeSet<Arc<str>>,
+    /// `None` accepts any kind, as in a claim.
+    pub kinds: Option<BTreeSet<Arc<str>>>,
+}
+
+impl ClaimScope {
+    pub fn accepts(&self, queue: &str, kind: &str) -> bool {
+        self.queues.contains(queue) && self.accepts_kind(kind)
+    }
+
+    pub fn accepts_kind(&self, kind: &str) -> bool {
+        self.kinds.as_ref().is_none_or(|kinds| kinds.contains(kind))
+    }
+}
 
 /// The stored details of a worker, which require feature level 7.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,9 +106,11 @@ pub struct WorkerDetails {
     pub gpu_ids: DeviceIds,
     /// For each GPU, how many jobs have failed there and then succeeded elsewhere since a job last succeeded on it.
     pub suspected_devices: BTreeMap<Arc<str>, u32>,
+    /// Takes precedence over `queues`. Requires feature level 13.
+    pub claims: Option<Arc<ClaimScope>>,
 }
 
-extended_layout!(WorkerDetails { queues, [failure_streak] } adds { (gpu_ids, suspected_devices) });
+extended_layout!(WorkerDetails { queues, [failure_streak] } adds { (gpu_ids, suspected_devices), claims });
 
 /// A streak of jobs that a worker failed to start and passed to other workers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,11 +146,14 @@ impl WorkerRegistration {
         if !rules.devices {
             self.gpu_ids.clear();
         }
+        if !rules.applications {
+            self.claims = None;
+        }
         if rules.worker_controls {
             return WorkerChange::Register(Box::new(self));
         }
         self.queues.retain(|queue| rules.workers_can_serve_no_queue || **queue != *NO_QUEUE);
-        let Self { id, info, ttl_ms, resources, queues, capabilities: _, gpu_ids: _ } = self;
+        let Self { id, info, ttl_ms, resources, queues, capabilities: _, gpu_ids: _, claims: _ } = self;
         match ttl_ms {
             None => WorkerChange::Pool { id, info, resources: resources.unwrap_or_default() },
             Some(ttl_ms) if queues.is_empty() || !rules.workers_declare_queues => {

@@ -348,11 +348,13 @@ pub struct FinishReport {
     pub log: Vec<(Box<str>, Box<str>)>,
     pub log_seq: Option<u64>,
     pub facts: AttemptFacts,
+    /// The line that names the cause of a failure. Requires feature level 13.
+    pub summary: Option<Box<str>>,
 }
 
 extended_layout!(FinishReport {
     exit_code, error, stdout, stderr, wall_ms, cpu_ms, peak_ram_mb, shell, log, [log_seq]
-} adds { facts });
+} adds { facts, summary });
 
 /// What the holder knows about the cause of a failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

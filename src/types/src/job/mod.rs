@@ -31,6 +31,7 @@ use crate::{
     ids::{Index, JobId, LeaseId, OptionalWallMs, Priority, WallMs},
     order::order_by,
     resources::{DeviceIds, ResourceRequests, WorkerDevices},
+    text::last_lines,
 };
 pub use child_result::{ChildResult, DEFERRED_CODE};
 
@@ -302,18 +303,25 @@ pub struct Attempt {
     /// Whether a process was started, if the attempt failed and the worker reported this fact.
     pub process_started: Option<bool>,
     pub gpus: DeviceIds,
+    /// The worker's own error line. Requires feature level 13.
+    pub summary: Option<Box<str>>,
 }
 
 extended_layout!(Attempt {
     number, lease, worker, host, pid, started_at, ended_at, exit_code, fail_reason, error, wall_ms, cpu_ms,
     peak_ram_mb, stdout, stderr, [shell]
-} adds { (signal, process_started), gpus });
+} adds { (signal, process_started), gpus, summary });
 
 impl Attempt {
     /// Returns the texts that can explain a failure, best first. Many test runners report only on standard output.
     pub fn error_texts(&self) -> impl Iterator<Item = &str> {
         let outputs = [&self.stderr, &self.error, &self.stdout].into_iter().flatten();
         outputs.map(|text| &**text).filter(|text| *text != crate::limits::OUTPUT_OMITTED)
+    }
+
+    /// Returns the lines that can summarize a failure, best first. Jobs, steps and groups all show the first one.
+    pub fn error_lines(&self) -> impl Iterator<Item = &str> {
+        self.summary.as_deref().into_iter().chain(self.error_texts().flat_map(last_lines))
     }
 }
 

@@ -194,6 +194,17 @@ pub enum StateCause {
     NoUniqueJob {
         name: Box<str>,
     },
+    /// A deploy owns or has removed the schedule. Requires feature level 13, as do the next two causes.
+    Deployed {
+        name: Box<str>,
+    },
+    /// Another application has declared the schedule or limit group.
+    OwnedByApplication {
+        name: Box<str>,
+        application: Box<str>,
+    },
+    /// The application has a schedule that the request's token cannot see.
+    ApplicationNameTaken,
 }
 
 /// Why a job cannot be claimed by its ID.

@@ -233,6 +233,15 @@ fn describe_state(cause: &StateCause) -> String {
         StateCause::ScheduleExists { name } => {
             format!("there is a schedule {name} already; replace it, or choose another name")
         }
+        StateCause::Deployed { name } => {
+            format!("a deploy owns or has removed the schedule {name}; deploy again to change it")
+        }
+        StateCause::OwnedByApplication { name, application } => {
+            format!("{name} belongs to the application {application}; prune it there first, or choose another name")
+        }
+        StateCause::ApplicationNameTaken => {
+            "an application with this name has schedules in other queues; choose another name".to_owned()
+        }
         StateCause::ScheduleNameTaken => "another schedule has this name".to_owned(),
         StateCause::PoolNameTaken { name } => {
             format!("{name} is the name of a node's pool; choose another worker name")

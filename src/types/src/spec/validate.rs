@@ -319,6 +319,7 @@ impl LeaseAction {
 impl FinishReport {
     fn check(&self) -> Result<(), Refusal> {
         check_text("error", self.error.as_deref(), limits::TEXT_BYTES_MAX)?;
+        check_text("summary", self.summary.as_deref(), limits::SUMMARY_BYTES_MAX)?;
         check_text("stdout", self.stdout.as_deref(), limits::OUTPUT_BYTES_MAX)?;
         check_text("stderr", self.stderr.as_deref(), limits::OUTPUT_BYTES_MAX)?;
         check_text("shell", self.shell.as_deref(), limits::NAME_BYTES_MAX)?;

@@ -89,8 +89,7 @@ impl StatusHeartbeat {
             named_resources: NamedResources::from(supplies),
             metadata: Some(metadata),
             ttl_ms: Some(ENTRY_TTL.as_millis() as u64),
-            instance: None,
-            gpu_ids: Vec::new(),
+            ..WorkerRequest::default()
         }
     }
 }

@@ -72,6 +72,7 @@ pub fn finish(report: &AttemptReport, rest: TaskUpdates, number: u64) -> FinishC
         log: lines(rest),
         log_seq: Some(number),
         facts: failure_facts(report),
+        summary: None,
     });
     let action = match report.outcome {
         AttemptOutcome::Success => LeaseAction::Success {

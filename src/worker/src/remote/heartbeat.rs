@@ -169,6 +169,8 @@ impl Registration<'_> {
             gpu_ids: self.gpu_ids.clone(),
             metadata: Some(metadata),
             ttl_ms: Some(TTL_MS),
+            queues: Some(self.queues.iter().map(|queue| queue.as_str().into()).collect()),
+            kinds: Some(crate::claimable_kinds(&self.kinds).into_iter().map(Into::into).collect()),
         };
         put_entry(self.context.client, &self.name, entry, HEARTBEAT_TIMEOUT).await?;
         self.was_confirmed.set(true);

@@ -235,6 +235,7 @@ fn expect_workers(rows: &mut Expected<'_>, model: &Model) {
             failure_streak: failure_streak.map(Box::new),
             gpu_ids: Vec::new(),
             suspected_devices: [].into(),
+            claims: None,
         };
         let row = if capabilities != WorkerCapabilities::default() {
             Row::CapableWorker(record, None, details, Box::new(capabilities))

@@ -117,6 +117,7 @@ impl Worker {
             queues: if pool { Vec::new() } else { self.queues().to_vec() },
             capabilities: WorkerCapabilities { named_resources, instance: self.instance, exposes_the_node: false },
             gpu_ids,
+            claims: None,
         })))
     }
 

@@ -203,6 +203,7 @@ fn extend_registration(change: &mut WorkerChange, random: &mut StdRng) {
         queues,
         capabilities,
         gpu_ids: Vec::new(),
+        claims: None,
     }));
 }
 

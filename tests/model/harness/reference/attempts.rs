@@ -123,6 +123,7 @@ impl Model {
             signal: report.facts.signal,
             process_started: reason.and(report.facts.process_started),
             gpus: Vec::new(),
+            summary: report.summary.clone(),
         };
         job.push_attempt(op, attempt);
     }

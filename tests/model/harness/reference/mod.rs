@@ -229,6 +229,9 @@ impl Model {
             Command::Signal { .. } | Command::SignalByKey { .. } | Command::RetryFrom { .. } => {
                 unreachable!("workflows/ has the tests of steps")
             }
+            Command::Deploy(_) | Command::Retention { .. } => {
+                unreachable!("src/core/src/testing/ has the tests of these commands")
+            }
             Command::As(..) | Command::Anonymous(_) | Command::Token(_) | Command::AuthMode(_) => {
                 unreachable!("src/core/src/testing/tokens/mod.rs has the tests of tokens")
             }

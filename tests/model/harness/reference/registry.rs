@@ -78,6 +78,7 @@ impl Model {
                 queues: Vec::new(),
                 capabilities,
                 gpu_ids: Vec::new(),
+                claims: None,
             },
             WorkerChange::Serving { id, ttl_ms, resources, info, queues } => WorkerRegistration {
                 id,
@@ -87,6 +88,7 @@ impl Model {
                 queues,
                 capabilities,
                 gpu_ids: Vec::new(),
+                claims: None,
             },
             WorkerChange::Pool { id, resources, info } => {
                 let resources = Some(resources);
@@ -98,6 +100,7 @@ impl Model {
                     queues: Vec::new(),
                     capabilities,
                     gpu_ids: Vec::new(),
+                    claims: None,
                 }
             }
             WorkerChange::Remove { id } => {

@@ -43,6 +43,9 @@ impl Model {
     pub(super) fn schedule(&mut self, change: &ScheduleChange) -> CommandResponse {
         let done = match change {
             ScheduleChange::Put { name, definition, if_absent } => self.define(name, definition, *if_absent),
+            ScheduleChange::PutUnlessDeployed { .. } => {
+                unreachable!("src/core/src/testing/tokens/deploys.rs has its tests")
+            }
             ScheduleChange::Remove { name } => self.remove_schedule(name),
             ScheduleChange::Pause { name, paused } => self.pause_schedule(name, *paused),
             ScheduleChange::Advance(to) => self.advance(to),

@@ -61,6 +61,8 @@ pub const ACTIONS: &[(u32, Action)] = &[
     (4, outcomes::signal_by_key),
     (5, operator::pause_device),
     (3, operator::change_token),
+    (3, operator::set_retention),
+    (3, operator::deploy),
     (20, operator::lift_restrictions),
     (50, faults::pass_time),
     (10, faults::restart),

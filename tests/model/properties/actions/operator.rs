@@ -1,14 +1,17 @@
-//! The operator manages tokens and devices, and lifts the restrictions that other actions impose.
+//! The operator manages tokens, devices, deploys and retention, and lifts the restrictions that other actions impose.
 
 use raftq_types::{
     access::{AuthMode, Role, Roles},
-    command::{Command, NewToken, PolicyChange, TokenChange, TokenEdit},
+    command::{Command, Definition, Deploy, NewToken, PolicyChange, TokenChange, TokenEdit},
+    deploy::DeclaredLimit,
+    retention::{Deletion, RetentionChange},
+    schedule::{Missed, Overlap, Timing},
     settings::ClusterPolicy,
 };
 use rand::RngExt;
 
 use super::{
-    token_of,
+    specs, token_of,
     workers::{GPU_ID, GPU_QUEUES, WORKER_USER},
 };
 use crate::{harness::random::pick, properties::run::Run};
@@ -52,6 +55,34 @@ pub fn pause_device(run: &mut Run) {
     let worker = pick(&mut run.random, &GPU_QUEUES).into();
     let paused = run.random.random_bool(0.5);
     run.send("ops", Command::PauseDevices { worker, gpus: vec![GPU_ID.into()], paused });
+}
+
+pub fn set_retention(run: &mut Run) {
+    let deletions = [None, Some(Deletion::Never), Some(Deletion::AfterMs(0)), Some(Deletion::AfterMs(60_000))];
+    let change = RetentionChange {
+        deletion: Some(pick(&mut run.random, &deletions)),
+        finish_failed_after_ms: Some(pick(&mut run.random, &[None, Some(0), Some(60_000)])),
+        failed_jobs_max: Some(pick(&mut run.random, &[None, Some(0), Some(2)])),
+    };
+    if run.replica.state.rules().queue_retention {
+        run.send("ops", Command::Retention { queue: "default".into(), change });
+    }
+}
+
+pub fn deploy(run: &mut Run) {
+    let timing = Timing::Every { ms: 60_000 };
+    let spec = specs::job(run).into();
+    let definition = Definition { timing, missed: Missed::Once, overlap: Overlap::Allow, paused: None, spec };
+    let deploy = Deploy {
+        application: pick(&mut run.random, &["shop", "blog"]).into(),
+        schedules: [(pick(&mut run.random, &["digest", "backup"]).into(), definition)].into(),
+        limits: [(pick(&mut run.random, &["smtp", "api"]).into(), DeclaredLimit { max: Some(2), rate: None })].into(),
+        prune: run.random.random(),
+        dry_run: run.random.random_bool(0.2),
+    };
+    if run.replica.state.rules().applications {
+        run.send("ops", Command::Deploy(Box::new(deploy)));
+    }
 }
 
 pub fn lift_restrictions(run: &mut Run) {

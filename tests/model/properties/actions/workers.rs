@@ -38,6 +38,7 @@ pub fn send_heartbeats(run: &mut Run) {
             queues: Vec::new(),
             capabilities: WorkerCapabilities { named_resources, ..WorkerCapabilities::default() },
             gpu_ids,
+            claims: None,
         };
         run.send(WORKER_USER, Command::Worker(WorkerChange::Register(Box::new(registration))));
     }

@@ -149,7 +149,7 @@ fields! {
     /// The failure reason of the latest attempt.
     fail_reason: Option<String> = FailReason, since 1, display [Dedicated],
         from Ops => &doc.parts.last_attempt()?.fail_reason;
-    /// The last line of a failed attempt's standard error, or else of the worker's error or of standard output.
+    /// The `summary` of the latest attempt, if that attempt failed.
     error_line: Option<String> = ErrorLine, since 5 else [], display [Dedicated],
         from Ops => doc.parts.error_summary();
     /// The worker that holds the job.

@@ -198,7 +198,7 @@ fn standard_columns(jobs: &[JobJson], render_context: RenderContext) -> Vec<Colu
         Column::new("NAME", ColumnWidth::Capped, jobs, |job| text(name(job, render_context.capped_width())))
             .if_nonempty(),
         (is_wide || !is_sweep)
-            .then(|| Column::new("COMMAND", ColumnWidth::Fill, jobs, |job| job_text::title(job).into())),
+            .then(|| Column::new("TITLE", ColumnWidth::Fill, jobs, |job| job_text::title(job).into())),
         params.filter(|_| is_wide || is_sweep),
         Some(Column::new("QUEUE", ColumnWidth::Capped, jobs, |job| job.queue.clone().into())),
         has_time.then(|| {

@@ -101,12 +101,14 @@ fn render(groups: &[LimitGroupView], context: RenderContext) -> String {
             None if group.max.is_some_and(|max| group.running >= max) => "full".to_owned(),
             None => String::new(),
         };
+        let owner = group.application.as_ref().map(|name| format!("deployed by {name}"));
+        let notes: Vec<String> = Some(note).filter(|note| !note.is_empty()).into_iter().chain(owner).collect();
         vec![
             Cell::from(&*group.name),
             Cell::count(group.running.into(), Style::Busy),
             group.max.map_or_else(|| "unlimited".to_owned(), |max| max.to_string()).into(),
             group.rate.as_deref().unwrap_or("unlimited").into(),
-            Cell::new(note, Style::Held),
+            Cell::new(notes.join(", "), Style::Held),
         ]
     };
     let headings = ["LIMIT GROUP", "RUNNING", "MAX", "RATE", ""].map(|name| (name, ColumnWidth::Content));

@@ -4,10 +4,11 @@ mod limit;
 mod pause;
 mod pause_worker;
 mod policy;
+mod set;
 
 use raftq_api::{
-    JobStatus, PauseRequest, QueueList, QueueTotals, QueueView,
-    endpoints::{ForgetQueue, ListQueues, SetQueue},
+    JobStatus, QueueList, QueueTotals, QueueView,
+    endpoints::{ForgetQueue, ListQueues},
 };
 use serde_json::json;
 
@@ -15,6 +16,7 @@ pub use self::{
     limit::{LimitArgs, limit},
     pause::{PauseArgs, ResumeArgs, pause, resume},
     policy::{PolicyArgs, policy},
+    set::{QueueSetArgs, set},
 };
 use crate::{
     context::CliContext,
@@ -29,20 +31,6 @@ pub struct QueuesArgs {
     /// 10,000 queues
     #[arg(long, value_name = "QUEUE", value_parser = units::parse_name)]
     forget: Option<String>,
-}
-
-#[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("fairness").required(true).args(["fair", "no_fair"]))]
-pub struct QueueSetArgs {
-    /// Queue name
-    #[arg(value_parser = units::parse_name)]
-    queue: String,
-    /// Let the queue's tenants take turns within each priority
-    #[arg(long)]
-    fair: bool,
-    /// Start jobs of equal priority in submission order, which is the default for a queue
-    #[arg(long)]
-    no_fair: bool,
 }
 
 pub async fn queues(context: &CliContext, args: QueuesArgs) -> CliResult {
@@ -66,16 +54,6 @@ pub async fn queues(context: &CliContext, args: QueuesArgs) -> CliResult {
     if let Some(QueueTotals { success, error, canceled }) = list.other_totals {
         context.output.note(&format!("in other queues: {success} succeeded, {error} failed, {canceled} canceled"));
     }
-    Ok(ExitKind::Ok)
-}
-
-/// `raftq queue set`.
-pub async fn set(context: &CliContext, args: QueueSetArgs) -> CliResult {
-    let request = PauseRequest { fair: Some(!args.no_fair), ..PauseRequest::default() };
-    let response = context.request(SetQueue(args.queue.clone())).body(&request).send_json().await?;
-    let effect =
-        if args.fair { "fair: its tenants take turns" } else { "not fair: its jobs start in submission order" };
-    context.output.outcome(&format!("Queue {} is {effect} within each priority.", args.queue), &response)?;
     Ok(ExitKind::Ok)
 }
 

@@ -123,7 +123,7 @@ async fn set_paused(context: &CliContext, target: &PauseTarget, paused: bool) ->
 }
 
 async fn pause_for(context: &CliContext, target: &PauseTarget, time: Duration) -> Result<(), CliError> {
-    let request = PauseRequest { paused: Some(true), for_ms: Some(time.as_millis() as u64), fair: None };
+    let request = PauseRequest { paused: Some(true), for_ms: Some(time.as_millis() as u64), ..PauseRequest::default() };
     let response =
         context.request(target.endpoint()).body(&request).send_decoded().await.map_err(CliError::with_flag_names)?;
     let now = context.output.render_context().now;

@@ -17,6 +17,7 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::units,
+    requests::decoded::Decoded,
     spec_args::{SpecArgs, conflict_args::PolicyArg},
 };
 
@@ -150,6 +151,7 @@ impl AddArgs {
             },
             paused: self.paused.then_some(true),
             if_absent: !self.replace,
+            unless_deployed: false,
             spec: Some(Box::new(spec)),
         })
     }
@@ -161,21 +163,21 @@ pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
             context.warn_about_timeout();
             add.spec.warnings().iter().for_each(|remark| context.output.note(remark));
             let (name, replaces) = (add.schedule.clone(), add.replace);
-            match context.request(AddSchedule(name.clone())).body(&add.into_request()?).send().await {
+            match context.request(AddSchedule(name.clone())).body(&add.into_request()?).send_decoded().await {
                 Ok(schedule) => show(context, &schedule),
                 Err(failure) if replaces => Err(failure.with_flag_names()),
                 Err(failure) => Err(add_replace_hint(failure.with_flag_names(), &name)),
             }
         }
         ScheduleCommand::List => list(context).await,
-        ScheduleCommand::Show { name } => show(context, &context.request(ShowSchedule(name)).send().await?),
+        ScheduleCommand::Show { name } => show(context, &context.request(ShowSchedule(name)).send_decoded().await?),
         ScheduleCommand::Remove { name } => {
             let response = context.request(RemoveSchedule(name.clone())).send_json().await?;
             context.output.outcome(&format!("Removed schedule {name}."), &response)?;
             Ok(ExitKind::Ok)
         }
-        ScheduleCommand::Pause { name } => show(context, &context.request(PauseSchedule(name)).send().await?),
-        ScheduleCommand::Resume { name } => show(context, &context.request(ResumeSchedule(name)).send().await?),
+        ScheduleCommand::Pause { name } => show(context, &context.request(PauseSchedule(name)).send_decoded().await?),
+        ScheduleCommand::Resume { name } => show(context, &context.request(ResumeSchedule(name)).send_decoded().await?),
         ScheduleCommand::Run { name } => submit_now(context, &name).await,
         ScheduleCommand::Backfill(args) => backfill::run(context, args).await,
     }
@@ -234,13 +236,15 @@ async fn list(context: &CliContext) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
-fn show(context: &CliContext, schedule: &ScheduleView) -> CliResult {
+fn show(context: &CliContext, response: &Decoded<ScheduleView>) -> CliResult {
+    let schedule = &response.typed;
+    let application = response.raw["application"].as_str();
     if context.output.is_json() {
-        context.output.json(&json!(schedule))?;
+        context.output.json(&response.raw)?;
         return Ok(ExitKind::Ok);
     }
     if context.output.is_terminal() {
-        context.output.details(&view::describe(schedule, context.output.render_context().now))?;
+        context.output.details(&view::describe(schedule, application, context.output.render_context().now))?;
         return Ok(ExitKind::Ok);
     }
     let next: Vec<String> = schedule.next.iter().flatten().copied().map(units::format_time).collect();
@@ -260,6 +264,7 @@ fn show(context: &CliContext, schedule: &ScheduleView) -> CliResult {
     record.extend(schedule.last_job.map(|job| ("last job", job.to_string())));
     let created = format!("{} by {}", units::format_time(schedule.created_at), schedule.created_by);
     record.extend([("created", created), ("spec", json!(schedule.spec).to_string())]);
+    record.extend(application.map(|name| ("application", name.to_owned())));
     record.extend(schedule.notes.iter().map(|note| ("note", note.to_string())));
     context.output.record(&record)?;
     Ok(ExitKind::Ok)

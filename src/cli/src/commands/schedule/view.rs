@@ -33,7 +33,7 @@ pub fn render_list(schedules: &[ScheduleView], context: RenderContext) -> String
     render_columns(&headings, &schedules.iter().map(row).collect::<Vec<_>>(), context)
 }
 
-pub fn describe(schedule: &ScheduleView, now: u64) -> Details {
+pub fn describe(schedule: &ScheduleView, application: Option<&str>, now: u64) -> Details {
     let mut details = Details::default();
     details.add("Schedule", &*schedule.name);
     details.add("When", timing(schedule));
@@ -51,6 +51,7 @@ pub fn describe(schedule: &ScheduleView, now: u64) -> Details {
     details.add("Missed runs", if matches!(schedule.missed, Missed::Once) { "run once" } else { "skipped" });
     details.add("Overlapping runs", if matches!(schedule.overlap, Overlap::Allow) { "allowed" } else { "skipped" });
     details.add("Created", format!("{} by {}", humanize::timestamp(schedule.created_at, now), schedule.created_by));
+    details.add_optional("Application", application.map(str::to_owned));
     for note in &schedule.notes {
         details.add_styled("Note", note, Style::Held);
     }

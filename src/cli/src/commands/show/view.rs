@@ -125,12 +125,27 @@ fn has_arguments(op: &OpRecord) -> bool {
     !is_command(&op.kind) && op.kind != "sleep" && !op.args.is_null()
 }
 
+/// Shows the arguments of a Python function without the envelope in which the client submits them.
+fn add_call(details: &mut Details, kind: &str, args: &serde_json::Value, lines_max: usize) {
+    let Some(function) = args["function"].as_str().filter(|_| raftq_api::is_python_kind(kind)) else {
+        details.add("Kind", kind);
+        details.add("Arguments", job_text::indented_json(args, lines_max));
+        return;
+    };
+    details.add("Function", function);
+    if args["args"].as_array().is_some_and(|values| !values.is_empty()) {
+        details.add("Arguments", job_text::indented_json(&args["args"], lines_max));
+    }
+    if args["kwargs"].as_object().is_some_and(|values| !values.is_empty()) {
+        details.add("Keyword arguments", job_text::indented_json(&args["kwargs"], lines_max));
+    }
+}
+
 fn add_op(details: &mut Details, op: &OpRecord, job: &JobJson, mode: DetailMode) {
     let lines_max = if mode == DetailMode::All { usize::MAX } else { JSON_LINES_MAX };
     let mut args = op.args.to_value();
     if has_arguments(op) {
-        details.add("Kind", &op.kind);
-        details.add("Arguments", job_text::indented_json(&args.take(), lines_max));
+        add_call(details, &op.kind, &args.take(), lines_max);
     } else {
         details.add("Command", command(std::slice::from_ref(op)));
     }

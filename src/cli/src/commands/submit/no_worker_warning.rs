@@ -8,7 +8,7 @@ use crate::{context::CliContext, requests::legacy::sentences};
 pub async fn warn_if_unserved(context: &CliContext, id: u64, queue: Option<&str>) {
     let Some(queue) = queue.filter(|_| context.output.is_terminal()) else { return };
     // The job is already submitted, so ignore read errors.
-    let Ok(job) = context.read_job(id, &[Field::WaitReasons]).await else {
+    let Ok(job) = context.read_job(id, &[Field::WaitReasons, Field::Ops]).await else {
         return;
     };
     let Ok(pool) = context.request(ShowPool).send().await else { return };
@@ -22,6 +22,9 @@ fn unserved_warning(queue: &str, job: &JobRecord, pool: &PoolView) -> Option<Str
         || job.held_by.iter().any(|reason| sentences::is_no_worker(reason));
     if !is_unserved {
         return None;
+    }
+    if let Some(function) = job.ops.first().and_then(|op| raftq_api::function_name(&op.kind)) {
+        return Some(format!("no worker runs {function} in queue `{queue}`: start the application's worker"));
     }
     let served: Vec<&str> = pool.queues.iter().map(|name| &**name).collect();
     let then = match near(queue, &served) {

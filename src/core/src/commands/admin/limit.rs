@@ -26,6 +26,12 @@ pub fn change_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitC
     if let Err(refusal) = check(context.state, name, change) {
         return CommandResponse::Refused(refusal);
     }
+    apply_change(context, name, change);
+    CommandResponse::Done
+}
+
+/// Applies a change that has been checked.
+pub fn apply_change(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) {
     let (before, now) = (context.state.limit(name), context.now());
     context.state.edit_limit(name, |group| {
         group.max = change.max.unwrap_or(group.max);
@@ -45,7 +51,6 @@ pub fn change_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitC
         context.wake_limit(name);
         context.emit(Effect::SettingsChanged);
     }
-    CommandResponse::Done
 }
 
 fn check(state: &State, name: &str, change: &LimitChange) -> Result<(), Refusal> {
@@ -57,9 +62,12 @@ fn check(state: &State, name: &str, change: &LimitChange) -> Result<(), Refusal>
         true => (state.limits.explicit_count(), state.limits.get(name).is_some_and(|group| !group.is_implicit)),
         false => (state.limits.all().len(), state.limits.get(name).is_some()),
     };
-    // Jobs stop pinning groups at the first half of this quota, so the second half is always left for operators.
-    let max = limits::LIMIT_GROUPS_MAX * if state.rules().operators_have_own_limit_quota { 2 } else { 1 };
-    limits::check_count("name", count + usize::from(defines && !is_counted), max)
+    limits::check_count("name", count + usize::from(defines && !is_counted), explicit_groups_max(state))
+}
+
+/// Jobs stop pinning groups at the first half of this quota, so the second half is always left for operators.
+pub fn explicit_groups_max(state: &State) -> usize {
+    limits::LIMIT_GROUPS_MAX * if state.rules().operators_have_own_limit_quota { 2 } else { 1 }
 }
 
 /// Creates the groups that a spec declares, and protects the groups that the spec only refers to from eviction. The

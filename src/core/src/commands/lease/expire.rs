@@ -19,7 +19,7 @@ use crate::{
         lease::{release::is_canceling, stop},
         legacy,
         placement::{devices, reservation, unschedulable},
-        retention,
+        queue_retention, retention,
         submit::deferred_children,
         worker, workflow,
     },
@@ -57,6 +57,7 @@ fn run_due_work(context: &mut ApplyContext, hold_wall: bool) {
     if !hold_wall {
         chunk -= queue_due_jobs(context, chunk);
         context.run_background_task(BackgroundTask::ArchiveAndDelete, |context| {
+            queue_retention::apply_policies(context);
             retention::apply_policy(context, chunk);
             context.expire_batches();
         });

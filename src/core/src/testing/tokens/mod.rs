@@ -3,6 +3,7 @@
 mod all_queues;
 mod anonymous;
 mod deferred_children;
+mod deploys;
 mod disclosure;
 mod joins;
 mod one_user;

@@ -1,6 +1,7 @@
 //! Sends a state with every kind of row, and a value in every field, as a snapshot. The receiver must have the same
 //! rows, also after a restart.
 
+mod applications;
 mod inventory;
 mod runs;
 mod step_outcomes;
@@ -25,12 +26,15 @@ use raftq_types::{
     workflow::{NewStep, NewSteps, Signal, StepAction},
 };
 
-use self::inventory::{fields, kind, kinds};
+use self::{
+    applications::applications,
+    inventory::{fields, kind, kinds},
+};
 use super::*;
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-const UNSET_FIELDS: [&str; 25] = [
+const UNSET_FIELDS: [&str; 26] = [
     ".Batch.finished.fair.error",
     ".Batch.legacy",
     ".Batch.owner",
@@ -50,6 +54,7 @@ const UNSET_FIELDS: [&str; 25] = [
     ".Job.wait.Facts[].reservation",
     ".LearnedProportionally[].cores_milli",
     ".LearnedProportionally[].disk_mb",
+    ".QueueRetention.unindexed_span",
     ".Step.op",
     ".StreamEvent.op",
     ".Upgrade.last_job",
@@ -193,6 +198,7 @@ fn report() -> Box<FinishReport> {
         log: Vec::new(),
         log_seq: None,
         facts: AttemptFacts::default(),
+        summary: Some("line".into()),
     })
 }
 
@@ -275,6 +281,7 @@ async fn take_turns(leader: &Node) {
         queues: Vec::new(),
         capabilities,
         gpu_ids: Vec::new(),
+        claims: None,
     };
     propose_ok(leader, Command::Worker(WorkerChange::Register(Box::new(worker)))).await;
     propose_ok(leader, Command::Fair { queue: "fair".into(), fair: true }).await;
@@ -365,6 +372,7 @@ async fn devices(leader: &Node) {
         queues,
         capabilities,
         gpu_ids: gpu_ids.clone(),
+        claims: None,
     };
     propose_ok(leader, Command::Worker(WorkerChange::Register(Box::new(registration)))).await;
     let job = spec(|spec| {
@@ -442,6 +450,7 @@ async fn fill(leader: &Node) {
     batches(leader).await;
     runs::submit_from_run(leader).await;
     devices(leader).await;
+    applications(leader).await;
     tokens(leader).await;
     let parent = spec(|spec| spec.unique = Some("done".into()));
     let parent = propose_ok(leader, Command::Submit { jobs: vec![Ok(parent)], atomic: false }).await;

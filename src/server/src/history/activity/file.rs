@@ -8,12 +8,15 @@ use raftq_types::codec::{self, Format};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{intervals::Intervals, recent::RecentAttempts};
+use super::{
+    intervals::Intervals,
+    recent::{RecentAttempts, RecentAttemptsV1},
+};
 use crate::history::persist::replace_file;
 
 pub const FILE: &str = "activity.bin";
-/// The file's first byte. Increase it when the layout changes, so that the previous file is ignored.
-const VERSION: u8 = 1;
+/// The file's first byte. Increase it when the layout changes.
+const VERSION: u8 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActivityFile {
@@ -24,6 +27,8 @@ pub struct ActivityFile {
     pub intervals: Intervals,
     pub recent: RecentAttempts,
 }
+
+type ActivityFileV1 = (Option<u128>, u64, Intervals, RecentAttemptsV1);
 
 impl ActivityFile {
     pub fn read(data_dir: &Path) -> Self {
@@ -44,9 +49,16 @@ impl ActivityFile {
     }
 
     fn decode(bytes: &[u8]) -> io::Result<Self> {
-        match bytes.strip_prefix(&[VERSION]).and_then(<[u8]>::split_first_chunk) {
-            Some((checksum, body)) if u64::from_le_bytes(*checksum) == xxh3_64(body) => {
-                codec::decode(Format::META, body).map_err(io::Error::other)
+        let checked = bytes.split_first().and_then(|(version, rest)| {
+            let (checksum, body) = rest.split_first_chunk()?;
+            (u64::from_le_bytes(*checksum) == xxh3_64(body)).then_some((*version, body))
+        });
+        match checked {
+            Some((VERSION, body)) => codec::decode(Format::META, body).map_err(io::Error::other),
+            Some((1, body)) => {
+                let old: ActivityFileV1 = codec::decode(Format::META, body).map_err(io::Error::other)?;
+                let (cluster, index, intervals, recent) = old;
+                Ok(Self { cluster, index, intervals, recent: recent.into() })
             }
             _ => Err(io::Error::other("the file is damaged or was written by another version")),
         }
@@ -75,5 +87,15 @@ mod tests {
         *bytes.last_mut().expect("not empty") ^= 1;
         fs::write(data.path().join(FILE), bytes).expect("written");
         assert_eq!(ActivityFile::read(data.path()), ActivityFile::default());
+    }
+
+    #[test]
+    fn decode_of_first_version_keeps_the_statistics() {
+        let mut file = ActivityFile { cluster: Some(3), index: 7, ..ActivityFile::default() };
+        file.intervals.advance(60_000, 60_000);
+        let body =
+            codec::encode(Format::META, &(file.cluster, file.index, &file.intervals, RecentAttemptsV1::default()));
+        let bytes = [&[1][..], &xxh3_64(&body).to_le_bytes(), &body].concat();
+        assert_eq!(ActivityFile::decode(&bytes).expect("a valid file"), file);
     }
 }

@@ -43,7 +43,7 @@ pub use self::{
     file::FILE,
     histogram::Histogram,
     intervals::{ActivityRange, AttemptStats, Intervals, SeriesKey},
-    recent::FailureRatio,
+    recent::{AttemptSource, FailureRatio},
     record::ActivityRecord,
 };
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The latest attempts of each queue, from which the health check decides whether the queue is failing.
+//! The latest attempts of each queue and of each of its functions, from which the health check decides what is failing.
 //!
 //! A busy queue is judged by its last few seconds. A quiet queue is judged by its last few attempts, however old they
 //! are, because failed jobs in a long backoff make no attempts at all.
@@ -9,6 +9,7 @@ use std::{
     sync::Arc,
 };
 
+use raftq_api::function_name;
 use raftq_types::ids::JobId;
 use serde::{Deserialize, Serialize};
 
@@ -17,11 +18,22 @@ pub const ATTEMPTS_MAX: usize = 20;
 const WINDOW_SECONDS: u64 = 15;
 /// A success this much older than the latest attempt says nothing about the present, and neither do earlier attempts.
 const SUCCESS_LIFETIME_MS: u64 = 15 * 60_000;
-/// At this number of queues, the half that has gone the longest without a failure is dropped.
-const QUEUES_MAX: usize = 2_000;
+/// At this number of queues and functions, the half that has gone the longest without a failure is dropped.
+const SOURCES_MAX: usize = 4_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecentAttempts(BTreeMap<Arc<str>, QueueAttempts>);
+pub struct RecentAttempts(BTreeMap<AttemptSource, QueueAttempts>);
+
+/// The layout of the file's first version, which has no functions.
+#[derive(Default, Serialize, Deserialize)]
+pub struct RecentAttemptsV1(BTreeMap<Arc<str>, QueueAttempts>);
+
+/// A whole queue, or one function of a queue.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct AttemptSource {
+    pub queue: Arc<str>,
+    pub kind: Option<Arc<str>>,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndedAttempt {
@@ -31,10 +43,10 @@ pub struct EndedAttempt {
     pub has_failed: bool,
 }
 
-/// A queue in which at least half of the recent attempts failed.
+/// A queue or function of which at least half of the recent attempts failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailureRatio {
-    pub queue: Arc<str>,
+    pub source: AttemptSource,
     pub failed: u64,
     pub attempts: u64,
     /// The latest failed attempt of some of the jobs, newest first.
@@ -55,15 +67,29 @@ struct SecondCounts {
     failed: u64,
 }
 
+impl AttemptSource {
+    /// Returns the sources that count an attempt of this kind.
+    pub fn all_of(queue: &Arc<str>, kind: &Arc<str>) -> impl Iterator<Item = Self> {
+        let function = function_name(kind).map(|_| Self { queue: Arc::clone(queue), kind: Some(Arc::clone(kind)) });
+        [Self { queue: Arc::clone(queue), kind: None }].into_iter().chain(function)
+    }
+}
+
+impl From<RecentAttemptsV1> for RecentAttempts {
+    fn from(old: RecentAttemptsV1) -> Self {
+        Self(old.0.into_iter().map(|(queue, attempts)| (AttemptSource { queue, kind: None }, attempts)).collect())
+    }
+}
+
 impl RecentAttempts {
-    pub fn record(&mut self, queue: &Arc<str>, attempt: EndedAttempt) {
-        self.0.entry(Arc::clone(queue)).or_default().record(attempt);
+    pub fn record(&mut self, source: AttemptSource, attempt: EndedAttempt) {
+        self.0.entry(source).or_default().record(attempt);
         self.limit_size();
     }
 
     /// Adds attempts that this node may have missed.
-    pub fn restore(&mut self, queue: &Arc<str>, mut attempts: Vec<EndedAttempt>) {
-        let latest = &mut self.0.entry(Arc::clone(queue)).or_default().latest;
+    pub fn restore(&mut self, source: AttemptSource, mut attempts: Vec<EndedAttempt>) {
+        let latest = &mut self.0.entry(source).or_default().latest;
         attempts.retain(|attempt| !latest.contains(attempt));
         attempts.extend(latest.iter());
         attempts.sort_by_key(|attempt| attempt.at);
@@ -72,11 +98,11 @@ impl RecentAttempts {
     }
 
     pub fn high_failure_ratios(&self, now: u64) -> Vec<FailureRatio> {
-        self.0.iter().filter_map(|(queue, attempts)| attempts.high_failure_ratio(queue, now)).collect()
+        self.0.iter().filter_map(|(source, attempts)| attempts.high_failure_ratio(source, now)).collect()
     }
 
     fn limit_size(&mut self) {
-        if self.0.len() < QUEUES_MAX {
+        if self.0.len() < SOURCES_MAX {
             return;
         }
         let mut queues: Vec<_> = std::mem::take(&mut self.0).into_iter().collect();
@@ -84,7 +110,7 @@ impl RecentAttempts {
             let last_failure = latest.iter().rfind(|attempt| attempt.has_failed);
             Reverse([last_failure, latest.back()].map(|attempt| attempt.map(|attempt| attempt.at)))
         });
-        self.0 = queues.into_iter().take(QUEUES_MAX / 2).collect();
+        self.0 = queues.into_iter().take(SOURCES_MAX / 2).collect();
     }
 }
 
@@ -104,7 +130,7 @@ impl QueueAttempts {
         self.seconds.push_back(SecondCounts { second, attempts: 1, failed });
     }
 
-    fn high_failure_ratio(&self, queue: &Arc<str>, now: u64) -> Option<FailureRatio> {
+    fn high_failure_ratio(&self, source: &AttemptSource, now: u64) -> Option<FailureRatio> {
         let newest = self.latest.back()?.at;
         let is_relevant = |attempt: &&EndedAttempt| attempt.has_failed || attempt.at + SUCCESS_LIFETIME_MS > newest;
         let relevant = self.latest.iter().rev().take_while(is_relevant);
@@ -124,7 +150,7 @@ impl QueueAttempts {
                 examples.push(*failure);
             }
         }
-        Some(FailureRatio { queue: Arc::clone(queue), failed, attempts, examples })
+        Some(FailureRatio { source: source.clone(), failed, attempts, examples })
     }
 }
 
@@ -136,12 +162,16 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
+    fn queue(name: &str) -> AttemptSource {
+        AttemptSource { queue: name.into(), kind: None }
+    }
+
     fn attempts(at: u64, jobs: Range<u64>, has_failed: bool) -> Vec<EndedAttempt> {
         jobs.map(|job| EndedAttempt { at, job: JobId(job), has_failed }).collect()
     }
 
     fn record(recent: &mut RecentAttempts, attempts: Vec<EndedAttempt>) {
-        attempts.into_iter().for_each(|attempt| recent.record(&"q".into(), attempt));
+        attempts.into_iter().for_each(|attempt| recent.record(queue("q"), attempt));
     }
 
     fn ratio(recent: &RecentAttempts, now: u64) -> Option<(u64, u64)> {
@@ -174,7 +204,7 @@ mod tests {
     fn restore_known_attempts_counts_them_once() {
         let mut recent = RecentAttempts::default();
         record(&mut recent, attempts(5, 0..3, true));
-        recent.restore(&"q".into(), attempts(5, 0..4, true));
+        recent.restore(queue("q"), attempts(5, 0..4, true));
         assert_eq!(ratio(&recent, HOUR_MS), Some((4, 4)));
     }
 
@@ -183,9 +213,9 @@ mod tests {
         let mut recent = RecentAttempts::default();
         record(&mut recent, attempts(0, 0..3, true));
         for at in 1..5_000 {
-            recent.record(&at.to_string().into(), EndedAttempt { at, job: JobId(at), has_failed: false });
+            recent.record(queue(&at.to_string()), EndedAttempt { at, job: JobId(at), has_failed: false });
         }
-        assert!(recent.0.len() < QUEUES_MAX);
+        assert!(recent.0.len() < SOURCES_MAX);
         assert_eq!(ratio(&recent, HOUR_MS), Some((3, 3)));
     }
 }

@@ -14,7 +14,7 @@ use super::{
     file::ActivityFile,
     intervals::{Sample, SeriesKey},
     names::JobNames,
-    recent::EndedAttempt,
+    recent::{AttemptSource, EndedAttempt},
 };
 use crate::views::jobs::read::stored_spec;
 
@@ -55,9 +55,13 @@ impl ActivityRecord {
             let key = SeriesKey { queue: Some(Arc::clone(queue)), name };
             self.stored.intervals.record(&key, sample);
             self.counters.record(&key, sample, at, || self.stored.intervals.recent_sample_count(&key));
-            if !matches!(sample, Sample::Started { .. }) {
-                let has_failed = matches!(sample, Sample::Failed { .. });
-                self.stored.recent.record(queue, EndedAttempt { at, job, has_failed });
+        }
+        for activity in &entry.activity {
+            if let Activity::Ended { job, queue, kind, outcome, .. } = activity
+                && *outcome != AttemptOutcome::Other
+            {
+                let attempt = EndedAttempt { at, job: *job, has_failed: *outcome == AttemptOutcome::Failed };
+                AttemptSource::all_of(queue, kind).for_each(|source| self.stored.recent.record(source, attempt));
             }
         }
     }
@@ -78,7 +82,7 @@ fn to_sample(activity: &Activity) -> Option<(JobId, &Arc<str>, Sample)> {
     match *activity {
         Activity::Named { .. } => None,
         Activity::Started { job, ref queue, waited_ms } => Some((job, queue, Sample::Started { waited_ms })),
-        Activity::Ended { job, ref queue, outcome, run_ms } => match outcome {
+        Activity::Ended { job, ref queue, outcome, run_ms, .. } => match outcome {
             AttemptOutcome::Succeeded => Some((job, queue, Sample::Succeeded { run_ms })),
             AttemptOutcome::Failed => Some((job, queue, Sample::Failed { run_ms })),
             AttemptOutcome::Other => None,
@@ -98,7 +102,13 @@ mod tests {
     fn add_replayed_entry_counts_once_under_stored_and_reported_names() {
         let mut queue = TestQueue::default();
         let (old, new) = (queue.submit(json!({ "kind": "x", "name": "stored" })), JobId(2));
-        let ended = |job| Activity::Ended { job, queue: "q".into(), outcome: AttemptOutcome::Failed, run_ms: 1 };
+        let ended = |job| Activity::Ended {
+            job,
+            queue: "q".into(),
+            kind: "x".into(),
+            outcome: AttemptOutcome::Failed,
+            run_ms: 1,
+        };
         let activity = vec![ended(old), ended(new), Activity::Named { job: new, name: "reported".into() }];
         let clocks = EntryClocks { wall: WallMs(1), ..EntryClocks::default() };
         let entry = AppliedEntry { index: 5, clocks, effects: Vec::new(), activity };

@@ -3,7 +3,7 @@
 //! A node that has missed entries can become the leader, and must then report the same failing queues as its
 //! predecessor.
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use raftq_core::{State, query::jobs::LiveJobFilter};
 use raftq_raft::StateView;
@@ -12,7 +12,7 @@ use raftq_types::{
     job::{JobState, Status},
 };
 
-use super::recent::{ATTEMPTS_MAX, EndedAttempt, RecentAttempts};
+use super::recent::{ATTEMPTS_MAX, AttemptSource, EndedAttempt, RecentAttempts};
 use crate::views::jobs::select::{IdCursor, JobSelector};
 
 /// Only the queues with the most retrying jobs are restored.
@@ -28,22 +28,30 @@ pub fn restore_recent_attempts(view: &StateView, recent: &mut RecentAttempts) {
     for (queue, _) in queues.into_iter().take(QUEUES_MAX) {
         let mut attempts = view.with_state(|reading| failures(reading.state(), &queue));
         attempts.extend(successes(view, &queue));
-        recent.restore(&queue, attempts);
+        let mut by_source: BTreeMap<AttemptSource, Vec<EndedAttempt>> = BTreeMap::new();
+        for (kind, attempt) in attempts {
+            AttemptSource::all_of(&queue, &kind).for_each(|source| by_source.entry(source).or_default().push(attempt));
+        }
+        by_source.into_iter().for_each(|(source, attempts)| recent.restore(source, attempts));
     }
 }
 
-fn failures(state: &State, queue: &str) -> Vec<EndedAttempt> {
+fn failures(state: &State, queue: &str) -> Vec<(Arc<str>, EndedAttempt)> {
     let delayed = LiveJobFilter { queue: Some(queue), status: Some(Status::Delayed) };
     let jobs = state.ids_before(delayed, JobId(u64::MAX), EXAMINED_MAX).into_iter().filter_map(|id| state.job(id));
     let retrying = jobs.filter(|job| job.state() == JobState::Retrying);
-    let ended = retrying.filter_map(|job| Some((job.id, job.current_op().runs().ended_at.time()?)));
-    ended.map(|(job, at)| EndedAttempt { at: at.0, job, has_failed: true }).collect()
+    let ended = retrying.filter_map(|job| Some((job, job.current_op().runs().ended_at.time()?)));
+    ended
+        .map(|(job, at)| (job.current_op().kind.clone(), EndedAttempt { at: at.0, job: job.id, has_failed: true }))
+        .collect()
 }
 
-fn successes(view: &StateView, queue: &Arc<str>) -> Vec<EndedAttempt> {
+fn successes(view: &StateView, queue: &Arc<str>) -> Vec<(Arc<str>, EndedAttempt)> {
     let statuses = [Status::Success].into();
     let selector = JobSelector { statuses, queue: Some(queue.to_string()), ..JobSelector::default() };
     let newest = selector.page(view, IdCursor::Before(JobId(u64::MAX)), ATTEMPTS_MAX, &[]).jobs;
-    let ended = newest.iter().filter_map(|details| Some((details.job.id, details.job.ended_at.time()?)));
-    ended.map(|(job, at)| EndedAttempt { at: at.0, job, has_failed: false }).collect()
+    let ended = newest.iter().filter_map(|details| Some((&details.job, details.job.ended_at.time()?)));
+    ended
+        .map(|(job, at)| (job.current_op().kind.clone(), EndedAttempt { at: at.0, job: job.id, has_failed: false }))
+        .collect()
 }

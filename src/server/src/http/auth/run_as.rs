@@ -21,7 +21,10 @@ pub fn apply_run_as(command: &mut Command, user: &str, rules: &Rules) {
             jobs.iter_mut().flatten().for_each(force);
         }
         Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => edit.spec.iter_mut().flatten().for_each(force),
-        Command::Schedule(ScheduleChange::Put { definition, .. }) => force(&mut definition.spec),
+        Command::Schedule(
+            ScheduleChange::Put { definition, .. } | ScheduleChange::PutUnlessDeployed { definition, .. },
+        ) => force(&mut definition.spec),
+        Command::Deploy(deploy) => deploy.schedules.values_mut().for_each(|definition| force(&mut definition.spec)),
         Command::SignalByKey { job: Some(spec), .. } => force(spec),
         Command::IfVersion { command, .. } => apply_run_as(command, user, rules),
         _ => {}

@@ -1,7 +1,10 @@
 //! The client that sent a request. Detects when the client stops sending, so that no handler waits on behalf of a
 //! disconnected client.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use super::{client_connection::ClientConnection, http1_stream::Http1Stream};
 
@@ -12,11 +15,13 @@ pub struct DisconnectWatcher {
     stream: Option<Http1Stream>,
     visitor: Option<Arc<ClientConnection>>,
     is_secure: bool,
+    /// Belongs to one request, because a proxy sends the requests of many clients over one connection.
+    has_valid_token: Option<Arc<AtomicBool>>,
 }
 
 impl DisconnectWatcher {
     pub fn new(stream: Http1Stream, is_secure: bool, visitor: Arc<ClientConnection>) -> Self {
-        Self { stream: Some(stream), visitor: Some(visitor), is_secure }
+        Self { stream: Some(stream), visitor: Some(visitor), is_secure, has_valid_token: None }
     }
 
     /// Creates a caller whose connection cancels waiting requests on disconnect.
@@ -27,6 +32,17 @@ impl DisconnectWatcher {
     /// Returns whether the client is connected through the admin socket.
     pub fn is_administrator(&self) -> bool {
         self.visitor.as_ref().is_some_and(|visitor| visitor.address().is_none())
+    }
+
+    /// Returns a flag that is set once this request has presented a valid token.
+    pub fn watch_token(&mut self) -> Arc<AtomicBool> {
+        Arc::clone(self.has_valid_token.insert(Arc::default()))
+    }
+
+    pub fn record_valid_token(&self) {
+        if let Some(flag) = &self.has_valid_token {
+            flag.store(true, Ordering::Relaxed);
+        }
     }
 
     pub fn connection(&self) -> Option<&Arc<ClientConnection>> {

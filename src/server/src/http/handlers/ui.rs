@@ -20,11 +20,11 @@ struct StaticAsset {
     name: &'static str,
     media: &'static str,
     text: &'static str,
+    gzip: &'static [u8],
 }
 
-const INDEX: StaticAsset =
-    StaticAsset { name: "index.html", media: "text/html; charset=utf-8", text: include_str!("../../../ui/index.html") };
-/// The build script lists the files.
+/// The build script lists and compresses the files.
+const INDEX: StaticAsset = include!(concat!(env!("OUT_DIR"), "/ui_index.rs"));
 static FILES: &[StaticAsset] = include!(concat!(env!("OUT_DIR"), "/ui_files.rs"));
 
 pub async fn index(headers: HeaderMap) -> Response {
@@ -40,7 +40,9 @@ pub async fn file(Path(name): Path<String>, headers: HeaderMap) -> Result<Respon
 impl StaticAsset {
     /// Browsers revalidate their cached copy on every load, so they never mix old and new files after an upgrade.
     fn respond(&self, request_headers: &HeaderMap) -> Response {
-        let tag = self.etag();
+        let is_compressed = accepts_gzip(request_headers);
+        let body = if is_compressed { self.gzip } else { self.text.as_bytes() };
+        let tag = etag(body);
         let known = request_headers.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
         let is_current = known.is_some_and(|tags| tags.contains(&tag));
         let headers = [
@@ -50,24 +52,35 @@ impl StaticAsset {
             (header::REFERRER_POLICY, "no-referrer"),
             (header::CACHE_CONTROL, "no-cache"),
             (header::ETAG, &tag),
+            (header::VARY, "accept-encoding"),
         ];
         match is_current {
             true => (StatusCode::NOT_MODIFIED, headers).into_response(),
-            false => (headers, self.text).into_response(),
+            false if is_compressed => (headers, [(header::CONTENT_ENCODING, "gzip")], body).into_response(),
+            false => (headers, body).into_response(),
         }
     }
+}
 
-    /// Returns an ETag derived from the file's content.
-    fn etag(&self) -> String {
-        let mut hasher = DefaultHasher::new();
-        self.text.hash(&mut hasher);
-        format!("\"{:016x}\"", hasher.finish())
-    }
+/// Returns whether `Accept-Encoding` lists gzip without a weight of 0.
+fn accepts_gzip(request_headers: &HeaderMap) -> bool {
+    let lists = request_headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|list| list.to_str().ok());
+    lists.flat_map(|list| list.split(',')).any(|coding| {
+        let (name, parameter) = coding.split_once(';').unwrap_or((coding, ""));
+        let weight = parameter.trim().strip_prefix("q=").and_then(|weight| weight.parse::<f32>().ok());
+        name.trim().eq_ignore_ascii_case("gzip") && weight.is_none_or(|weight| weight > 0.0)
+    })
+}
+
+fn etag(body: &[u8]) -> String {
+    let mut hasher = DefaultHasher::new();
+    body.hash(&mut hasher);
+    format!("\"{:016x}\"", hasher.finish())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::{fs, io};
 
     use super::*;
 
@@ -95,13 +108,28 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn respond_compresses_only_for_clients_that_accept_gzip() {
+        for (accepted, is_compressed) in [("br, GZip;q=0.5", true), ("gzip;q=0", false), ("br", false)] {
+            let response = INDEX.respond(&HeaderMap::from_iter([(header::ACCEPT_ENCODING, accepted.parse().unwrap())]));
+            assert_eq!(response.headers().contains_key(header::CONTENT_ENCODING), is_compressed, "{accepted}");
+            assert_eq!(response.headers()[header::CONTENT_TYPE], INDEX.media);
+            let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
+            let text = match is_compressed {
+                true => io::read_to_string(flate2::read::GzDecoder::new(&*body)),
+                false => io::read_to_string(&*body),
+            };
+            assert_eq!(text.unwrap(), INDEX.text);
+        }
+    }
+
     #[test]
     fn matching_etag_returns_not_modified() {
         let status = |tags: &str| {
             let request_headers = HeaderMap::from_iter([(header::IF_NONE_MATCH, tags.parse().expect("a value"))]);
             INDEX.respond(&request_headers).status()
         };
-        assert_eq!(status(&format!("\"0\", {}", INDEX.etag())), StatusCode::NOT_MODIFIED);
+        assert_eq!(status(&format!("\"0\", {}", etag(INDEX.text.as_bytes()))), StatusCode::NOT_MODIFIED);
         assert_eq!(status("\"0\""), StatusCode::OK);
     }
 }

@@ -3,6 +3,7 @@
 mod access;
 mod admin;
 mod anonymous_clients;
+mod applications;
 mod audit;
 mod blocking_work;
 mod bootstrap;

@@ -1,18 +1,29 @@
-//! Finds queues in which most attempts fail, and the error that they fail with.
+//! Finds the functions and queues whose attempts mostly fail, and the error that they fail with. A queue is reported
+//! only if its failing functions do not explain its failures.
 //!
 //! A high ratio alone is not a problem: the jobs may have succeeded or been canceled since. The replicated state
 //! decides whether the failures still matter.
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use raftq_api::{Field, HealthLevel, HealthProblemView, JobDetails};
-use raftq_core::rows::RowReader;
+use raftq_api::{Field, HealthProblemView, JobDetails, function_name};
+use raftq_core::{State, query::jobs::LiveJobFilter, rows::RowReader};
 use raftq_raft::StateView;
-use raftq_types::job::JobState;
+use raftq_types::{
+    ids::JobId,
+    job::{JobState, Status},
+};
 
-use super::{LISTED_MAX, queues::problems_per_queue};
+use super::{
+    LISTED_MAX,
+    queues::{in_queue, largest_problems},
+};
 use crate::{
-    history::activity::FailureRatio,
+    history::activity::{AttemptSource, FailureRatio},
     views::{jobs::read, read_scope::ReadScope},
 };
 
@@ -23,9 +34,10 @@ const RETRIED_ATTEMPTS_MIN: u64 = 3;
 const FINAL_ATTEMPTS_MIN: u64 = 10;
 /// How long a permanently failed job counts as a current failure.
 const FINAL_FAILURE_MS: u64 = 5 * 60_000;
-const QUEUES_MAX: usize = 100;
-/// How many jobs per queue are read to find the error.
-const ERRORS_READ_MAX: usize = 7;
+/// How many queues and functions are examined.
+const SOURCES_MAX: usize = 200;
+/// How many delayed jobs are examined in total, to divide the retrying jobs of the queues among their functions.
+const DELAYED_EXAMINED_MAX: usize = 50_000;
 const ERROR_CHARS_MAX: usize = 160;
 /// Numbers with more digits are assumed to be IDs, times or ports.
 const STABLE_DIGITS_MAX: usize = 3;
@@ -33,6 +45,8 @@ const STABLE_DIGITS_MAX: usize = 3;
 #[derive(Clone, Debug)]
 pub struct FailingQueue {
     pub queue: Arc<str>,
+    /// Set if only this function of the queue is meant.
+    kind: Option<Arc<str>>,
     retrying: u64,
     failed: u64,
     attempts: u64,
@@ -49,38 +63,83 @@ pub fn failing_queues(
     now: u64,
 ) -> Vec<FailingQueue> {
     ratios.retain(|ratio| ratio.failed >= RETRIED_ATTEMPTS_MIN);
-    ratios.retain(|ratio| scope.is_none_or(|scope| scope.includes_queue(&ratio.queue)));
+    ratios.retain(|ratio| scope.is_none_or(|scope| scope.includes_queue(&ratio.source.queue)));
     if ratios.is_empty() {
         return Vec::new();
     }
     let mut candidates: Vec<(u64, FailureRatio)> = view.with_state(|reading| {
-        let (state, counts) = (reading.state(), reading.state().state_counts());
+        let state = reading.state();
         for ratio in &mut ratios {
             ratio.examples.retain(|failure| failure.at + FINAL_FAILURE_MS > now || state.job(failure.job).is_some());
         }
-        let retrying = |queue: &str| counts.get(queue).map_or(0, |counts| counts[JobState::Retrying]);
-        ratios.into_iter().map(|ratio| (retrying(&ratio.queue), ratio)).collect()
+        let retrying = count_retrying(state, ratios.iter().map(|ratio| &ratio.source.queue).collect());
+        ratios.into_iter().map(|ratio| (retrying.get(&ratio.source).copied().unwrap_or(0), ratio)).collect()
     });
     candidates.retain(|(retrying, ratio)| (*retrying).max(ratio.examples.len() as u64) >= JOBS_MIN);
     candidates.sort_by_key(|(retrying, ratio)| Reverse((*retrying, ratio.examples.first().map(|failure| failure.at))));
-    let mut failing = Vec::new();
-    for (retrying, ratio) in candidates.into_iter().take(QUEUES_MAX) {
+    let mut found = Vec::new();
+    for (retrying, ratio) in candidates.into_iter().take(SOURCES_MAX) {
         let ids: Vec<_> = ratio.examples.iter().map(|failure| failure.job).collect();
         let jobs = read::read_jobs(view, &ids, &[]);
         let examples = current_failures(&ratio, jobs.value, now);
         if is_failing(&ratio, retrying, &examples) {
-            let read_max = if failing.len() <= LISTED_MAX { ERRORS_READ_MAX } else { 0 };
-            let errors = examples.into_iter().take(read_max).filter_map(|job| error_of(&*jobs.rows, job)).collect();
-            let FailureRatio { queue, failed, attempts, .. } = ratio;
-            failing.push(FailingQueue { queue, retrying, failed, attempts, errors });
+            found.push((retrying, ratio, examples, jobs.rows));
         }
     }
-    failing
+    let sources: BTreeSet<AttemptSource> = found.iter().map(|(_, ratio, ..)| ratio.source.clone()).collect();
+    found.retain(|(_, ratio, examples, _)| !is_explained_by_functions(&ratio.source, examples, &sources));
+    let failing = found.into_iter().enumerate().map(|(rank, (retrying, ratio, examples, rows))| {
+        let examples = if rank <= LISTED_MAX { examples } else { Vec::new() };
+        let errors = examples.into_iter().filter_map(|job| error_of(&*rows, job)).collect();
+        let FailureRatio { source: AttemptSource { queue, kind }, failed, attempts, .. } = ratio;
+        FailingQueue { queue, kind, retrying, failed, attempts, errors }
+    });
+    failing.collect()
 }
 
 pub fn failing_queue_problems(failing: &[FailingQueue]) -> Vec<HealthProblemView> {
-    let found = failing.iter().map(|failing| (&*failing.queue, failing.retrying as usize, failing.describe()));
-    problems_per_queue(HealthLevel::Warning, "attempts_failing", found.collect(), "queues have mostly failing attempts")
+    let found = failing.iter().map(|failing| {
+        let problem = in_queue(&failing.queue, HealthProblemView::warning("attempts_failing", failing.describe()));
+        let kinds = failing.kind.iter().map(ToString::to_string).collect();
+        (failing.retrying as usize, HealthProblemView { kinds, ..problem })
+    });
+    largest_problems(found.collect(), "queues or functions have mostly failing attempts")
+}
+
+/// Counts the retrying jobs of these queues and of their functions. The count of a function can be too low if a queue
+/// has very many delayed jobs.
+fn count_retrying(state: &State, queues: BTreeSet<&Arc<str>>) -> BTreeMap<AttemptSource, u64> {
+    let totals = state.state_counts();
+    let examined_max = DELAYED_EXAMINED_MAX / queues.len().max(1);
+    let mut counts = BTreeMap::new();
+    for queue in queues {
+        let total = totals.get(queue).map_or(0, |counts| counts[JobState::Retrying]);
+        let delayed = LiveJobFilter { queue: Some(queue), status: Some(Status::Delayed) };
+        let ids = if total > 0 { state.ids_before(delayed, JobId(u64::MAX), examined_max) } else { Vec::new() };
+        let mut kinds: BTreeMap<&Arc<str>, u64> = BTreeMap::new();
+        for job in ids.into_iter().filter_map(|id| state.job(id)).filter(|job| job.state() == JobState::Retrying) {
+            *kinds.entry(&job.current_op().kind).or_default() += 1;
+        }
+        let source = |kind: Option<&Arc<str>>| AttemptSource { queue: Arc::clone(queue), kind: kind.cloned() };
+        let has_one_kind = kinds.len() == 1;
+        counts.extend(
+            kinds.into_iter().map(|(kind, count)| (source(Some(kind)), if has_one_kind { total } else { count })),
+        );
+        counts.insert(source(None), total);
+    }
+    counts
+}
+
+fn is_explained_by_functions(
+    source: &AttemptSource,
+    examples: &[JobDetails],
+    failing: &BTreeSet<AttemptSource>,
+) -> bool {
+    let has_failing_function = |details: &JobDetails| {
+        failing.contains(&AttemptSource { kind: Some(details.job.current_op().kind.clone()), ..source.clone() })
+    };
+    let has_functions = failing.iter().any(|other| other.queue == source.queue && other.kind.is_some());
+    source.kind.is_none() && has_functions && examples.iter().all(has_failing_function)
 }
 
 impl FailingQueue {
@@ -97,9 +156,11 @@ impl FailingQueue {
 
     fn describe(&self) -> String {
         let Self { queue, retrying, failed, attempts, .. } = self;
+        let function =
+            self.kind.as_deref().and_then(function_name).map(|name| format!(" of {name}")).unwrap_or_default();
         let what = match *retrying >= JOBS_MIN {
-            true => format!("In queue {queue}, {retrying} jobs are retrying"),
-            false => format!("In queue {queue}, {failed} of the last {attempts} attempts failed"),
+            true => format!("In queue {queue}, {retrying} jobs{function} are retrying"),
+            false => format!("In queue {queue}, {failed} of the last {attempts} attempts{function} failed"),
         };
         match self.most_common_errors().as_slice() {
             [] => format!("{what}."),
@@ -166,7 +227,7 @@ fn is_number(part: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use raftq_types::{command::Command, ids::JobId};
+    use raftq_types::command::Command;
     use serde_json::json;
 
     use super::*;
@@ -180,7 +241,8 @@ mod tests {
             queue.finish(&claimed[0], &json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "exit_code": 7 }));
         }
         let examples = ids.into_iter().map(|job| EndedAttempt { at: 0, job, has_failed: true }).collect();
-        FailureRatio { queue: "default".into(), failed: count as u64, attempts: count as u64, examples }
+        let source = AttemptSource { queue: "default".into(), kind: None };
+        FailureRatio { source, failed: count as u64, attempts: count as u64, examples }
     }
 
     fn warns(queue: &TestQueue, ratio: &FailureRatio, now: u64) -> bool {
@@ -209,7 +271,7 @@ mod tests {
     fn describe_mixed_errors_names_the_most_common() {
         let errors = ["timeout", "order 7 at 1800000000: 503 Überlastet", "order 12 at 1800000000: 503 Überlastet"];
         let errors = errors.map(str::to_owned).into();
-        let failing = FailingQueue { queue: "mail".into(), retrying: 0, failed: 12, attempts: 20, errors };
+        let failing = FailingQueue { queue: "mail".into(), kind: None, retrying: 0, failed: 12, attempts: 20, errors };
         assert_eq!(
             failing.describe(),
             "In queue mail, 12 of the last 20 attempts failed. The most common error is: order 7 at 1800000000: 503 \

@@ -8,6 +8,7 @@ pub mod failing;
 pub mod gpus;
 mod queues;
 pub mod stalled_queue;
+mod unserved;
 
 use std::sync::Arc;
 

@@ -2,23 +2,21 @@
 
 use std::cmp::Reverse;
 
-use raftq_api::{HealthLevel, HealthProblemView, near};
+use raftq_api::{HealthLevel, HealthProblemView};
 use raftq_core::{
     State,
     query::{jobs::LiveJobFilter, wait_reasons::WaitReason},
 };
 use raftq_types::{
     ids::{JobId, WallMs},
-    job::{Job, Status as JobStatus},
+    job::Status as JobStatus,
 };
 
-use super::LISTED_MAX;
+use super::{
+    LISTED_MAX,
+    unserved::{UNSERVED_MS, format_waiting_count, unserved_jobs},
+};
 
-/// The Python client submits functions with this kind, optionally followed by a colon and the function's name.
-const PYTHON_KIND: &str = "python";
-/// How long a job can wait without a known worker before that is a problem. By then, restarted workers are back, and
-/// workers that never register have claimed the job.
-const UNSERVED_MS: u64 = 60_000;
 /// If a queue's oldest job is too large for every worker, this many jobs are examined to decide whether the queue is
 /// stalled.
 const OTHER_JOBS_SCANNED_MAX: usize = 20;
@@ -36,14 +34,17 @@ pub fn unserved_queue_problems(state: &State, now: WallMs, is_seen: impl Fn(&str
     });
     let mut waiting: Vec<_> = waiting.filter(|(job, ..)| job.changed_at.0 + UNSERVED_MS < now.0).collect();
     waiting.sort_unstable_by_key(|(job, ..)| (job.changed_at, job.id));
-    let has_workers =
-        state.pool().active && state.pool().size > 0 || state.workers().values().any(|one| !one.is_pool());
     // `stalled` holds entire queues. `outliers` holds single jobs with a misspelled queue or excessive resource requests.
-    let (mut stalled, mut outliers) = (Vec::new(), Vec::new());
+    let (mut stalled, outliers): (Vec<_>, Vec<_>) = unserved_jobs(state, now, &is_seen)
+        .into_iter()
+        .partition(|(_, problem)| problem.level == HealthLevel::Critical);
+    let mut outliers: Vec<HealthProblemView> = outliers.into_iter().map(|(_, problem)| problem).collect();
     for (job, name, jobs) in waiting.into_iter().take(QUEUES_CHECKED_MAX) {
         let id = job.id;
-        let stalled_queue =
-            |why: String| (&**name, jobs, format!("{} in queue {name}, but {why}", format_waiting_count(jobs)));
+        let stalled_queue = |why: String| {
+            let text = format!("{} in queue {name}, but {why}", format_waiting_count(jobs));
+            (jobs, in_queue(name, HealthProblemView::critical("no_worker", text)))
+        };
         match state.wait_reasons(id).into_iter().find(is_unserved) {
             Some(WaitReason::PoolInactive) => {
                 stalled.push(stalled_queue("the built-in pool is disabled, and no other worker serves it.".to_owned()));
@@ -51,13 +52,6 @@ pub fn unserved_queue_problems(state: &State, now: WallMs, is_seen: impl Fn(&str
             Some(WaitReason::WorkerPaused) => {
                 let cause = "the workers that serve it are paused. Resume one with `raftq resume --worker NAME`.";
                 stalled.push(stalled_queue(cause.to_owned()));
-            }
-            Some(WaitReason::NoWorker) => {
-                let (_, _, text) = stalled_queue(format!("no worker serves it. {}", worker_hint(state, job, &is_seen)));
-                match jobs == 1 && has_workers {
-                    true => outliers.push(job_problem(id, name, "no_worker", text)),
-                    false => stalled.push((&**name, jobs, text)),
-                }
             }
             Some(WaitReason::NoFittingWorker) if jobs > 1 && are_too_large(state, name) => {
                 stalled.push(stalled_queue("each needs more than any worker has.".to_owned()));
@@ -71,17 +65,13 @@ pub fn unserved_queue_problems(state: &State, now: WallMs, is_seen: impl Fn(&str
     let buried = buried.filter(|(_, name)| is_seen(name)).take(LISTED_MAX);
     outliers.extend(buried.map(|(id, name)| oversized_job_problem(state, id, name)));
     outliers.truncate(LISTED_MAX);
-    let mut problems =
-        problems_per_queue(HealthLevel::Critical, "no_worker", stalled, "queues have jobs that no worker serves");
+    let mut problems = largest_problems(stalled, "queues have jobs that no worker serves");
     problems.extend(outliers);
     problems
 }
 
 fn is_unserved(reason: &WaitReason) -> bool {
-    matches!(
-        reason,
-        WaitReason::PoolInactive | WaitReason::WorkerPaused | WaitReason::NoWorker | WaitReason::NoFittingWorker
-    )
+    matches!(reason, WaitReason::PoolInactive | WaitReason::WorkerPaused | WaitReason::NoFittingWorker)
 }
 
 /// Returns whether nothing in this queue can run, judging by its oldest jobs.
@@ -91,19 +81,8 @@ fn are_too_large(state: &State, queue: &str) -> bool {
     oldest.into_iter().all(|id| state.wait_reasons(id).contains(&WaitReason::NoFittingWorker))
 }
 
-/// Suggests starting a worker, or a similar queue name in case this one is misspelled.
-fn worker_hint(state: &State, job: &Job, is_seen: impl Fn(&str) -> bool) -> String {
-    let (queue, kind) = (&*job.shape.queue, &*job.current_op().kind);
-    if kind.split(':').next() == Some(PYTHON_KIND) {
-        return "Start a worker for the module of its functions: `raftq-python worker MODULE`.".to_owned();
-    }
-    let served: Vec<&str> = state.pool().queues.iter().map(|name| &**name).filter(|name| is_seen(name)).collect();
-    let suggestion = near(queue, &served).map(|name| format!(" Did you mean queue {name}?")).unwrap_or_default();
-    format!("Start a worker: `raftq worker --queue {queue}`.{suggestion}")
-}
-
-fn job_problem(id: JobId, queue: &str, code: &'static str, text: String) -> HealthProblemView {
-    HealthProblemView { queue: Some(queue.to_owned()), job: Some(id), ..HealthProblemView::warning(code, text) }
+pub fn in_queue(queue: &str, problem: HealthProblemView) -> HealthProblemView {
+    HealthProblemView { queue: Some(queue.to_owned()), ..problem }
 }
 
 /// Reports a single oversized job in a queue that otherwise keeps running.
@@ -112,38 +91,33 @@ fn oversized_job_problem(state: &State, id: JobId, queue: &str) -> HealthProblem
     let text = format!(
         "Job {id} needs more than any worker has{detail}. Lower its resource requests, cancel it, or start a larger worker."
     );
-    job_problem(id, queue, "job_too_large", text)
+    HealthProblemView { job: Some(id), ..in_queue(queue, HealthProblemView::warning("job_too_large", text)) }
 }
 
 pub fn paused_queue_problems(state: &State, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblemView> {
-    let found = state.paused_queues().filter(|name| is_seen(name)).map(|name| match state.ready_count(name) {
-        0 => (&**name, 0, format!("Queue {name} is paused.")),
-        jobs => (&**name, jobs, format!("Queue {name} is paused, and {} in it.", format_waiting_count(jobs))),
+    let found = state.paused_queues().filter(|name| is_seen(name)).map(|name| {
+        let jobs = state.ready_count(name);
+        let text = match jobs {
+            0 => format!("Queue {name} is paused."),
+            _ => format!("Queue {name} is paused, and {} in it.", format_waiting_count(jobs)),
+        };
+        (jobs, in_queue(name, HealthProblemView::warning("queue_paused", text)))
     });
-    problems_per_queue(HealthLevel::Warning, "queue_paused", found.collect(), "queues are paused")
+    largest_problems(found.collect(), "queues are paused")
 }
 
-/// Returns one problem per queue, with the most waiting jobs first. Queues beyond the limit are only counted.
-pub fn problems_per_queue(
-    level: HealthLevel,
-    code: &'static str,
-    mut queues: Vec<(&str, usize, String)>,
-    what: &str,
-) -> Vec<HealthProblemView> {
-    queues.sort_by_key(|(_, jobs, _)| Reverse(*jobs));
-    // List a single extra queue too, because that takes no more space than counting it.
-    let count = if queues.len() == LISTED_MAX + 1 { queues.len() } else { LISTED_MAX };
-    let others = queues.len().saturating_sub(count);
-    let each = queues.into_iter().take(count);
-    let each = each.map(|(name, _, text)| HealthProblemView {
-        queue: Some(name.to_owned()),
-        ..HealthProblemView::new(level, code, text)
-    });
-    let rest = (others > 0).then(|| HealthProblemView::new(level, code, format!("{others} more {what}.")));
-    each.chain(rest).collect()
-}
-
-/// `1 job is waiting` or `2 jobs are waiting`.
-fn format_waiting_count(jobs: usize) -> String {
-    if jobs == 1 { "1 job is waiting".to_owned() } else { format!("{jobs} jobs are waiting") }
+/// Sorts problems with the same code by their number of jobs. Problems beyond the limit are only counted.
+pub fn largest_problems(mut found: Vec<(usize, HealthProblemView)>, what: &str) -> Vec<HealthProblemView> {
+    found.sort_by_key(|(jobs, _)| Reverse(*jobs));
+    let mut problems: Vec<HealthProblemView> = found.into_iter().map(|(_, problem)| problem).collect();
+    // List a single extra problem too, because that takes no more space than counting it.
+    if problems.len() > LISTED_MAX + 1 {
+        let others = problems.split_off(LISTED_MAX);
+        problems.push(HealthProblemView::new(
+            others[0].level,
+            &others[0].code,
+            format!("{} more {what}.", others.len()),
+        ));
+    }
+    problems
 }

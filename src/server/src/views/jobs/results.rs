@@ -157,7 +157,7 @@ impl<'a> ResultReader<'a> {
 
     fn push(&mut self, record: ResultRecord) -> bool {
         let bytes = record.result.as_ref().map_or(0, |result| result.get().len());
-        let fits = self.budget.try_add((bytes + record.error.as_ref().map_or(0, String::len)) as u64);
+        let fits = self.budget.try_add((bytes + 2 * record.error.as_ref().map_or(0, String::len)) as u64);
         self.page.results.extend(fits.then_some(record));
         fits
     }
@@ -167,6 +167,7 @@ fn describe(rows: &dyn RowReader, mut parts: JobDetails) -> ResultRecord {
     read::load_fields(rows, &mut parts, &[Field::Ops]);
     let (job, has_failed) = (&parts.job, parts.job.has_failed());
     let stored = parts.results.get(&(job.current() as u32)).filter(|_| job.status() == Status::Success);
+    let summary = has_failed.then(|| parts.error_summary()).flatten();
     ResultRecord {
         id: job.id,
         name: parts.spec.as_ref().and_then(|spec| spec.name.clone()),
@@ -175,6 +176,7 @@ fn describe(rows: &dyn RowReader, mut parts: JobDetails) -> ResultRecord {
         status: Some(job.status().into()),
         result: stored.and_then(|stored| raw_value(stored.result.as_ref()?)),
         fail_reason: parts.last_attempt().filter(|_| has_failed).and_then(|attempt| attempt.fail_reason.clone()),
-        error: has_failed.then(|| parts.error_summary()).flatten(),
+        error: summary.clone(),
+        summary,
     }
 }

@@ -240,6 +240,7 @@ fn describe_child(step: &Step, index: u32, child: Child, outcome: Option<Box<Chi
     let Some(outcome) = outcome else { return record };
     ChildRecord {
         status: Some(outcome.status.into()),
+        summary: raftq_api::child_error_line(&outcome).map(Into::into),
         result: outcome.result.as_ref().and_then(raw_value),
         fail_reason: outcome.fail_reason,
         error: outcome.error,

@@ -11,7 +11,12 @@ pub fn describe(state: &State, job: &Job) -> Vec<(WaitReasonView, String)> {
     let describe = |reason: WaitReason| {
         // No release has a sentence for the wait of a step.
         let released = (!matches!(reason, WaitReason::Step(_))).then(|| released_text::held_by(&reason));
-        let view = WaitReasonView::from(to_cause(state, job, reason));
+        let mut view = WaitReasonView::from(to_cause(state, job, reason));
+        if view.cause == WaitCause::NoWorker
+            && let Some(function) = raftq_api::function_name(&job.current_op().kind)
+        {
+            view.message = format!("no known worker serves {function} in queue {}", job.shape.queue);
+        }
         let sentence = released.unwrap_or_else(|| view.message.clone());
         (view, sentence)
     };

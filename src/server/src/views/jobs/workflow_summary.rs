@@ -195,6 +195,7 @@ fn describe_child(id: JobId, outcome: Option<&ChildOutcome>) -> ChildSummary {
         result_preview: outcome.result.as_ref().map(preview_json),
         fail_reason: outcome.fail_reason.as_deref().map(str::to_owned),
         error: outcome.error.as_deref().map(preview),
+        summary: raftq_api::child_error_line(outcome).as_deref().map(preview),
         ..ChildSummary::default()
     }
 }

@@ -11,7 +11,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_api::{PoolView, QueueList, QueueView};
 use raftq_core::State;
-use raftq_types::job::{StateCounts, Status};
+use raftq_types::{
+    job::{StateCounts, Status},
+    retention::QueueRetention,
+};
 
 use super::read_scope::ReadScope;
 use crate::history::{History, oldest_wait_start_in};
@@ -26,7 +29,7 @@ pub fn pool_view(state: &State, scope: Option<&ReadScope>) -> PoolView {
     pool
 }
 
-/// Lists the accessible queues that have live or finished jobs, or are paused or fair. `now` is in milliseconds since 1970.
+/// Lists the accessible queues that have live or finished jobs, or settings of their own. `now` is in milliseconds since 1970.
 pub fn queue_list(state: &State, history: &History, now: u64, scope: Option<&ReadScope>) -> QueueList {
     let mut queues: BTreeMap<&Arc<str>, QueueView> = BTreeMap::new();
     for (name, counts) in state.queues() {
@@ -45,6 +48,11 @@ pub fn queue_list(state: &State, history: &History, now: u64, scope: Option<&Rea
     }
     for name in state.fair_queues() {
         entry(&mut queues, name).fair = true;
+    }
+    for (name, record) in state.queue_retention().all() {
+        if record.settings != QueueRetention::default() {
+            entry(&mut queues, name).retention = Some(record.settings.into());
+        }
     }
     queues.retain(|name, _| scope.is_none_or(|scope| scope.includes_queue(name)));
     for queue in queues.values_mut() {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{ScheduleView, Spec, hidden, hide_values};
+use raftq_api::{OwnedSchedule, ScheduleView, Spec, hidden, hide_values};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::{
@@ -26,12 +26,16 @@ use raftq_calendar::{Calendar, definition};
 const UPCOMING_RUNS_SHOWN: usize = 5;
 
 /// Lists the schedules that the token can access, without their specs.
-pub fn list_schedules(view: &StateView, history: &History, scope: Option<&ReadScope>) -> AtIndex<Vec<ScheduleView>> {
+pub fn list_schedules(view: &StateView, history: &History, scope: Option<&ReadScope>) -> AtIndex<Vec<OwnedSchedule>> {
     let WithRows { index, rows, mut value } = query_and_pin(view, |state| {
         let known = state.schedules().all().iter();
-        known.map(|(name, schedule)| schedule_view(history, name, schedule)).collect::<Vec<_>>()
+        let owned = known.map(|(name, schedule)| OwnedSchedule {
+            schedule: schedule_view(history, name, schedule),
+            application: state.owners().of_schedule(name).cloned(),
+        });
+        owned.collect::<Vec<_>>()
     });
-    value.retain(|schedule| scope.is_none_or(|scope| is_in_scope(&*rows, &schedule.name, scope)));
+    value.retain(|owned| scope.is_none_or(|scope| is_in_scope(&*rows, &owned.schedule.name, scope)));
     AtIndex { index, value }
 }
 
@@ -44,6 +48,7 @@ pub fn is_in_scope(rows: &dyn RowReader, name: &Arc<str>, scope: &ReadScope) -> 
 /// A schedule, and the rows of the same log index.
 pub struct ScheduleWithRows {
     pub index: u64,
+    pub application: Option<Arc<str>>,
     rows: Arc<PinnedRows>,
     name: Arc<str>,
     schedule: Schedule,
@@ -53,10 +58,12 @@ pub struct ScheduleWithRows {
 
 impl ScheduleWithRows {
     pub fn find(view: &StateView, name: &str) -> Result<Self, Refusal> {
-        let WithRows { index, rows, value: (schedule, now) } =
-            query_and_pin(view, |state| (state.schedules().all().get(name).cloned(), state.position().clocks.wall));
+        let WithRows { index, rows, value: (schedule, application, now) } = query_and_pin(view, |state| {
+            let schedule = state.schedules().all().get(name).cloned();
+            (schedule, state.owners().of_schedule(name).cloned(), state.position().clocks.wall)
+        });
         let schedule = schedule.ok_or_else(|| Refusal::NoSchedule { name: name.into() })?;
-        Ok(Self { index, rows, name: name.into(), schedule, now })
+        Ok(Self { index, application, rows, name: name.into(), schedule, now })
     }
 
     pub fn is_in_scope(&self, scope: &ReadScope) -> bool {

@@ -31,6 +31,14 @@ pub fn list_workers(state: &State, viewer: &ViewerContext<'_>) -> Vec<Value> {
     let now = state.position().clocks.cluster;
     let describe = |(id, worker): (&Arc<str>, &WorkerRecord)| {
         let mut fields = describe_worker(state, id, worker, now);
+        if let Some(claims) = &worker.more.claims {
+            let is_visible = |queue: &&Arc<str>| viewer.scope.is_none_or(|scope| scope.includes_queue(queue));
+            let queues: Vec<_> = claims.queues.iter().filter(is_visible).collect();
+            // The names of functions belong to the queues that they run in.
+            let kinds = claims.kinds.as_ref().filter(|_| !queues.is_empty() || viewer.scope.is_none());
+            fields.extend(kinds.map(|kinds| ("kinds".to_owned(), json!(kinds))));
+            fields.insert("queues".to_owned(), json!(queues));
+        }
         if let Some(scope) = viewer.scope {
             hide_queues(&mut fields, scope);
         }

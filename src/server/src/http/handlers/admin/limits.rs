@@ -36,12 +36,16 @@ pub async fn limits(
 fn named_groups(state: &State, names: &str) -> LimitListResponse {
     let groups = names.split(',').collect::<BTreeSet<_>>().into_iter().map(|name| (name, state.limit(name)));
     let known = groups.filter(|(_, status)| *status != LimitStatus::default());
-    LimitListResponse { limits: known.map(|(name, status)| limit_view(name.into(), &status)).collect(), next: None }
+    LimitListResponse {
+        limits: known.map(|(name, status)| limit_view(state, name.into(), &status)).collect(),
+        next: None,
+    }
 }
 
 fn page(state: &State, after: &str, limit: usize) -> LimitListResponse {
     let mut names = state.limits_after(after, limit.saturating_add(1));
-    let limits: Vec<_> = names.by_ref().take(limit).map(|name| limit_view(name.clone(), &state.limit(name))).collect();
+    let limits: Vec<_> =
+        names.by_ref().take(limit).map(|name| limit_view(state, name.clone(), &state.limit(name))).collect();
     let next = names.next().and(limits.last()).map(|last| last.name.to_string());
     LimitListResponse { limits, next }
 }
@@ -49,7 +53,7 @@ fn page(state: &State, after: &str, limit: usize) -> LimitListResponse {
 /// An unknown group is unlimited and has nothing running.
 pub async fn limit(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<LimitGroupView> {
     let view = call.view().await?;
-    let result = query_state(&view, |state| limit_view(name.as_str().into(), &state.limit(&name)));
+    let result = query_state(&view, |state| limit_view(state, name.as_str().into(), &state.limit(&name)));
     Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
@@ -75,10 +79,12 @@ fn changed_view(state: &State, name: &str, change: LimitChange) -> LimitGroupVie
     let mut status = state.limit(name);
     status.max = change.max.unwrap_or(status.max);
     status.rate = change.rate.unwrap_or(status.rate);
-    limit_view(name.into(), &status)
+    limit_view(state, name.into(), &status)
 }
 
-fn limit_view(name: Arc<str>, status: &LimitStatus) -> LimitGroupView {
+fn limit_view(state: &State, name: Arc<str>, status: &LimitStatus) -> LimitGroupView {
     let rate = status.rate.map(|rate| rate.to_string());
-    LimitGroupView { name, max: status.max, running: status.running, rate, blocked_until: status.blocked_until }
+    let application = state.owners().of_limit(&name).map(|owner| owner.application.clone());
+    let LimitStatus { max, running, blocked_until, .. } = *status;
+    LimitGroupView { name, max, running, rate, blocked_until, application }
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use raftq_api::{
-    Nothing, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse, ScheduleRequest,
-    ScheduleView, endpoints::ScheduleQuery, write_environment,
+    Nothing, OwnedSchedule, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse,
+    ScheduleRequest, ScheduleView, endpoints::ScheduleQuery, write_environment,
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
     applied::CommandResponse,
-    command::{Command, ScheduleChange},
+    command::{Command, Definition, ScheduleChange},
     ids::WallMs,
     refusal::Refusal,
     schedule::Timing,
@@ -37,7 +37,7 @@ use raftq_calendar::{Calendar, definition};
 pub async fn schedules(call: ApiRequest) -> JsonResult<ScheduleListResponse> {
     let view = call.view().await?;
     let result = schedules::list_schedules(&view, &call.http.history, call.read_scope().as_ref());
-    Ok(JsonResponse::json(&ScheduleListResponse { schedules: result.value }).at_index(result.index))
+    Ok(JsonResponse::equivalent(&ScheduleListResponse { schedules: result.value }).at_index(result.index))
 }
 
 pub async fn schedule(
@@ -58,7 +58,7 @@ fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> Jso
     }
     let mut schedule = found.describe(&call.http.history, &call.redaction(), is_whole);
     schedule.notes.extend(clock_skew::skew_warning(&call.http.node.status()).map(Into::into));
-    Ok(JsonResponse::json(&schedule).at_index(found.index))
+    Ok(JsonResponse::equivalent(&OwnedSchedule { schedule, application: found.application }).at_index(found.index))
 }
 
 pub async fn put(
@@ -66,24 +66,40 @@ pub async fn put(
     WithBody(call, request): WithBody<ScheduleRequest>,
 ) -> JsonResult<ScheduleView> {
     let if_absent = request.if_absent;
-    let ScheduleDefinition { mut definition, environment } = request.into_queue()?;
-    if let Timing::Cron { expression, .. } = &mut definition.timing {
+    // No deploy can exist at an older level.
+    let unless_deployed = request.unless_deployed && call.http.node.feature_level().rules().applications;
+    let definition = Box::new(with_environment(&call, check_definition(request)?).await?);
+    call.require_level(|level| definition.spec.check_level(level))?;
+    let change = match unless_deployed {
+        true => ScheduleChange::PutUnlessDeployed { name: name.as_str().into(), definition, if_absent },
+        false => ScheduleChange::Put { name: name.as_str().into(), definition, if_absent },
+    };
+    propose_change(&call, change, &name).await
+}
+
+/// Converts a request, and checks its timing against the calendar.
+pub(super) fn check_definition(request: ScheduleRequest) -> Result<ScheduleDefinition, Refusal> {
+    let mut checked = request.into_queue()?;
+    if let Timing::Cron { expression, .. } = &mut checked.definition.timing {
         *expression = definition::to_stored_form(expression)?.into();
     }
-    Calendar::from_timing(&definition.timing, WallMs(0))?;
-    if let Some((digest, value)) = environment
-        && !store_environment(&call, digest, value.clone()).await?
-    {
-        // On a blocking thread, because this may build megabytes.
-        definition = run_blocking(move || {
-            write_environment(Arc::make_mut(&mut definition.spec), &value)?;
-            Ok(definition)
-        })
-        .await?;
+    Calendar::from_timing(&checked.definition.timing, WallMs(0))?;
+    Ok(checked)
+}
+
+/// Stores the environment of the definition, or else copies it into the spec.
+pub(super) async fn with_environment(call: &ApiRequest, checked: ScheduleDefinition) -> Result<Definition, ApiError> {
+    let ScheduleDefinition { mut definition, environment } = checked;
+    let Some((digest, value)) = environment else { return Ok(definition) };
+    if store_environment(call, digest, value.clone()).await? {
+        return Ok(definition);
     }
-    call.require_level(|level| definition.spec.check_level(level))?;
-    let definition = Box::new(definition);
-    propose_change(&call, ScheduleChange::Put { name: name.as_str().into(), definition, if_absent }, &name).await
+    // On a blocking thread, because this may build megabytes.
+    run_blocking(move || {
+        write_environment(Arc::make_mut(&mut definition.spec), &value)?;
+        Ok(definition)
+    })
+    .await
 }
 
 pub async fn pause(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<ScheduleView> {

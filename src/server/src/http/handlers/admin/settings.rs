@@ -88,13 +88,17 @@ pub async fn set_queue(
         };
     }
     let paused = request.paused.or(request.for_ms.map(|_| true));
-    let mut answer = PauseResponse { name, paused: paused.unwrap_or_default(), until: None, fair: request.fair };
-    if paused.is_none() || request.for_ms.is_some() {
+    let mut answer =
+        PauseResponse { name, paused: paused.unwrap_or_default(), fair: request.fair, ..PauseResponse::default() };
+    let retention = request.retention_change();
+    if paused.is_none() || request.for_ms.is_some() || retention.is_some() {
         let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
         let queue = queue.as_deref().unwrap_or("");
         let (is_paused, end) = query_state(&view, |state| (state.is_paused(queue), state.pause_end(queue))).value;
         answer.paused = paused.unwrap_or(is_paused);
         answer.until = request.for_ms.map(|_| end);
+        let current = query_state(&view, |state| state.queue_retention().get(queue).settings).value;
+        answer.retention = retention.map(|change| change.applied_to(current).into());
     }
     Ok(JsonResponse::json(&answer).at_index(index))
 }

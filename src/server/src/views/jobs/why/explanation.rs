@@ -111,7 +111,8 @@ fn describe_last_attempt(parts: &JobDetails) -> Vec<String> {
     }];
     let stderr_line = attempt.stderr.as_deref().and_then(summary_line);
     // The first line already has the worker's error.
-    let stdout_line = attempt_error_line(attempt).filter(|_| stderr_line.is_none() && attempt.error.is_none());
+    let stdout_line = attempt_error_line(attempt)
+        .filter(|_| stderr_line.is_none() && attempt.error.is_none() && attempt.summary.is_none());
     lines.extend(stderr_line.map(|line| format!("last line of stderr: {line}")));
     lines.extend(stdout_line.map(|line| format!("last line of stdout: {line}")));
     match history::output_files(parts) {
@@ -125,7 +126,7 @@ fn describe_last_attempt(parts: &JobDetails) -> Vec<String> {
 }
 
 fn describe_failure(attempt: &Attempt, reason: &str) -> String {
-    let error = attempt.error.as_deref().and_then(summary_line);
+    let error = attempt.summary.as_deref().or(attempt.error.as_deref()).and_then(summary_line);
     match (reason, attempt_signal(attempt), error, attempt.exit_code) {
         (fail_reason::TIME, ..) => "time limit exceeded".to_owned(),
         (fail_reason::KILLED, ..) => "canceled while running".to_owned(),

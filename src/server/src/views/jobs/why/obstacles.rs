@@ -47,10 +47,12 @@ pub struct BusySlots {
 #[derive(Deserialize)]
 struct WorkerInfo {
     slots: u32,
+    #[serde(default)]
     metadata: WorkerMetadata,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 struct WorkerMetadata {
     queues: Vec<String>,
     /// Only an autoscaler sets this field.
@@ -176,8 +178,9 @@ fn eligible_workers<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = 
 }
 
 /// Returns a remote worker's report, if the report covers the job's queue. Placement assumes that a function worker
-/// serves every queue, but the reported slots apply only to the listed queues.
+/// without a declaration serves every queue, but the reported slots apply only to the listed queues.
 fn reported_info(worker: &WorkerRecord, job: &Job) -> Option<WorkerInfo> {
     let info: WorkerInfo = serde_json::from_str(&worker.info.0).ok().filter(|_| !worker.is_pool())?;
-    info.metadata.queues.iter().any(|queue| **queue == *job.shape.queue).then_some(info)
+    let lists_queue = info.metadata.queues.iter().any(|queue| **queue == *job.shape.queue);
+    (worker.more.claims.is_some() || lists_queue).then_some(info)
 }

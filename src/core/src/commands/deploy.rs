@@ -1,0 +1,200 @@
+//! The `deploy` command, which replaces the schedules and limits that an application has declared.
+//!
+//! A deploy is planned completely before anything changes. It therefore applies entirely or not at all, and a dry run
+//! gets the same response as the deploy itself.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    access::denial::ALL_QUEUES,
+    applied::CommandResponse,
+    codec,
+    command::{Definition, Deploy, LimitChange},
+    deploy::{DeclaredLimit, DeployAction, DeployChange, DeployedType},
+    job::Spec,
+    limits,
+    refusal::{ClusterLimit, FieldCause, Refusal, StateCause},
+    schedule::Schedule,
+};
+
+use crate::{
+    commands::{admin::limit, schedule},
+    context::ApplyContext,
+    rows::LimitOwner,
+};
+
+/// How many bytes of stored specs a deploy reads. Direct changes can enlarge an application's schedules beyond
+/// [`limits::DEPLOYED_BYTES_MAX`], and the next deploy must still be able to replace them.
+const READ_BYTES_MAX: usize = 2 * limits::DEPLOYED_BYTES_MAX;
+
+pub fn deploy(context: &mut ApplyContext, deploy: &Deploy) -> CommandResponse {
+    let changes = match plan(context, deploy) {
+        Ok(changes) => changes,
+        Err(refusal) => return CommandResponse::Refused(refusal),
+    };
+    if !deploy.dry_run {
+        // Removals come first, because they make room for new names.
+        let (removals, others): (Vec<_>, Vec<_>) = changes.iter().partition(|it| it.action == DeployAction::Remove);
+        for DeployChange { item_type, name, action } in removals.into_iter().chain(others) {
+            match item_type {
+                _ if *action == DeployAction::Obsolete => {}
+                DeployedType::Schedule => apply_schedule(context, deploy, name, *action),
+                DeployedType::Limit => apply_limit(context, deploy, name),
+            }
+        }
+    }
+    CommandResponse::Deployed(changes)
+}
+
+fn plan(context: &ApplyContext, deploy: &Deploy) -> Result<Vec<DeployChange>, Refusal> {
+    limits::check_name("name", &deploy.application)?;
+    let mut changes = plan_schedules(context, deploy)?;
+    changes.extend(plan_limits(context, deploy)?);
+    Ok(changes)
+}
+
+fn plan_schedules(context: &ApplyContext, deploy: &Deploy) -> Result<Vec<DeployChange>, Refusal> {
+    limits::check_count("schedules", deploy.schedules.len(), limits::DEPLOYED_ITEMS_MAX)?;
+    let mut names = context.state.owners.names(&deploy.application, DeployedType::Schedule);
+    names.extend(deploy.schedules.keys().cloned());
+    let mut changes = Vec::new();
+    let mut read_bytes = 0;
+    let mut owned_bytes = 0;
+    for name in names {
+        let stored = context.state.schedules.all().get(&name).map(|old| (old, schedule::spec_of(context, &name)));
+        let stored_bytes = stored.as_ref().map_or(0, |(_, spec)| codec::encoded_len(spec));
+        read_bytes += stored_bytes;
+        let action = if let Some(definition) = deploy.schedules.get(&name) {
+            check_declared_schedule(context, deploy, &name, definition)?;
+            owned_bytes += codec::encoded_len(&definition.spec);
+            match &stored {
+                None => DeployAction::Create,
+                Some((old, spec)) if is_unchanged(context, old, spec, definition) => DeployAction::Unchanged,
+                Some(_) => DeployAction::Update,
+            }
+        } else {
+            context.check_schedule(&name).map_err(|_| StateCause::ApplicationNameTaken)?;
+            owned_bytes += if deploy.prune { 0 } else { stored_bytes };
+            undeclared_action(deploy)
+        };
+        if owned_bytes > limits::DEPLOYED_BYTES_MAX || read_bytes > READ_BYTES_MAX {
+            return Err(FieldCause::TooLong { max: limits::DEPLOYED_BYTES_MAX as u64 }.at("schedules"));
+        }
+        changes.push(DeployChange { item_type: DeployedType::Schedule, name, action });
+    }
+    let removed = count(&changes, DeployAction::Remove);
+    limits::check_count("schedules", changes.len() - removed, limits::DEPLOYED_ITEMS_MAX)?;
+    if context.state.schedules.all().len() + count(&changes, DeployAction::Create) - removed > limits::SCHEDULES_MAX {
+        let max = limits::SCHEDULES_MAX as u64;
+        return Err(StateCause::LimitReached { kind: ClusterLimit::Schedules, max }.into());
+    }
+    Ok(changes)
+}
+
+fn check_declared_schedule(
+    context: &ApplyContext,
+    deploy: &Deploy,
+    name: &Arc<str>,
+    definition: &Definition,
+) -> Result<(), Refusal> {
+    limits::check_name("schedules", name)?;
+    context.authorize_new_job(&definition.spec.queue, None)?;
+    context.check_schedule(name).map_err(|_| StateCause::ScheduleNameTaken)?;
+    check_owner(deploy, name, context.state.owners.of_schedule(name))?;
+    schedule::check(context, name, definition).map_err(|refusal| refusal.within(&format!("schedules.{name}")))
+}
+
+fn is_unchanged(context: &ApplyContext, old: &Schedule, old_spec: &Arc<Spec>, new: &Definition) -> bool {
+    let mut new_spec = new.spec.clone();
+    context.apply_token_tenant(&mut new_spec);
+    (&old.timing, old.missed, old.overlap) == (&new.timing, new.missed, new.overlap)
+        && new.paused.is_none_or(|paused| paused == old.paused)
+        && *old_spec == new_spec
+}
+
+fn plan_limits(context: &ApplyContext, deploy: &Deploy) -> Result<Vec<DeployChange>, Refusal> {
+    limits::check_count("limits", deploy.limits.len(), limits::DEPLOYED_ITEMS_MAX)?;
+    let state = &*context.state;
+    let mut names = state.owners.names(&deploy.application, DeployedType::Limit);
+    if !deploy.limits.is_empty() || (deploy.prune && !names.is_empty()) {
+        // A limit group can hold back the jobs of any queue.
+        context.authorize_new_job(ALL_QUEUES, None)?;
+    }
+    names.extend(deploy.limits.keys().cloned());
+    let mut changes = Vec::new();
+    for name in names {
+        let action = match deploy.limits.get(&name) {
+            Some(declared) => plan_declared_limit(context, deploy, &name, declared)?,
+            None => undeclared_action(deploy),
+        };
+        changes.push(DeployChange { item_type: DeployedType::Limit, name, action });
+    }
+    limits::check_count("limits", changes.len() - count(&changes, DeployAction::Remove), limits::DEPLOYED_ITEMS_MAX)?;
+    let declared = || deploy.limits.keys();
+    let new_groups = declared().filter(|name| state.limits.get(name).is_none_or(|group| group.is_implicit)).count();
+    let new_owners = declared().filter(|name| state.owners.of_limit(name).is_none()).count();
+    let groups = (state.limits.explicit_count() + new_groups).max(state.owners.limit_count() + new_owners);
+    limits::check_count("limits", groups, limit::explicit_groups_max(state))?;
+    Ok(changes)
+}
+
+fn plan_declared_limit(
+    context: &ApplyContext,
+    deploy: &Deploy,
+    name: &Arc<str>,
+    declared: &DeclaredLimit,
+) -> Result<DeployAction, Refusal> {
+    limits::check_name("limits", name)?;
+    declared.rate.map_or(Ok(()), |rate| rate.check(&format!("limits.{name}")))?;
+    check_owner(deploy, name, context.state.owners.of_limit(name).map(|owner| &owner.application))?;
+    let Some(group) = context.state.limits.get(name).filter(|group| group.is_defined()) else {
+        return Ok(DeployAction::Create);
+    };
+    let LimitChange { max, rate, .. } = limit_change(context, name, *declared);
+    let is_unchanged = max.is_none_or(|max| max == group.max) && rate.is_none_or(|rate| rate == group.rate);
+    Ok(if is_unchanged { DeployAction::Unchanged } else { DeployAction::Update })
+}
+
+/// Sets what the application declares, and removes what it declared before. Any other setting is an operator's.
+fn limit_change(context: &ApplyContext, name: &str, new: DeclaredLimit) -> LimitChange {
+    let old = context.state.owners.of_limit(name).map(|owner| owner.declared).unwrap_or_default();
+    LimitChange {
+        max: (new.max.is_some() || old.max.is_some()).then_some(new.max),
+        rate: (new.rate.is_some() || old.rate.is_some()).then_some(new.rate),
+        delay_ms: None,
+    }
+}
+
+fn check_owner(deploy: &Deploy, name: &str, owner: Option<&Arc<str>>) -> Result<(), Refusal> {
+    match owner.filter(|owner| **owner != deploy.application) {
+        Some(owner) => Err(StateCause::OwnedByApplication { name: name.into(), application: (&**owner).into() }.into()),
+        None => Ok(()),
+    }
+}
+
+fn undeclared_action(deploy: &Deploy) -> DeployAction {
+    if deploy.prune { DeployAction::Remove } else { DeployAction::Obsolete }
+}
+
+fn count(changes: &[DeployChange], action: DeployAction) -> usize {
+    changes.iter().filter(|change| change.action == action).count()
+}
+
+fn apply_schedule(context: &mut ApplyContext, deploy: &Deploy, name: &Arc<str>, action: DeployAction) {
+    let Some(definition) = deploy.schedules.get(name) else {
+        schedule::remove(context, name).expect("a schedule loses its owner when it is removed");
+        return context.state.owners.add_tombstone(&mut context.state.changes, name, context.index);
+    };
+    if action != DeployAction::Unchanged {
+        schedule::put(context, name, definition, false).expect("the plan has checked the schedule");
+    }
+    context.state.owners.own_schedule(&mut context.state.changes, name, &deploy.application);
+}
+
+fn apply_limit(context: &mut ApplyContext, deploy: &Deploy, name: &Arc<str>) {
+    let declared = deploy.limits.get(name).copied();
+    let change = limit_change(context, name, declared.unwrap_or_default());
+    limit::apply_change(context, name, &change);
+    let owner = declared.map(|declared| LimitOwner { application: deploy.application.clone(), declared });
+    context.state.owners.set_limit(&mut context.state.changes, name, owner);
+}

@@ -1,0 +1,76 @@
+//! Tests what a deploy owns, and which tokens can change it.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    command::Deploy,
+    deploy::{DeclaredLimit, DeployAction},
+    limits,
+};
+
+use super::*;
+
+fn definition(queue: &str) -> Definition {
+    let timing = Timing::Every { ms: 60_000 };
+    Definition {
+        timing,
+        missed: Missed::default(),
+        overlap: Overlap::default(),
+        paused: None,
+        spec: spec(queue).into(),
+    }
+}
+
+/// Returns a pruning deploy with one schedule for each queue, named after the queue.
+fn deploy(application: &str, queues: &[&str]) -> Deploy {
+    let schedules = queues.iter().map(|queue| (Arc::from(*queue), definition(queue))).collect();
+    Deploy { application: application.into(), schedules, prune: true, ..Deploy::default() }
+}
+
+fn send(bench: &mut TestReplica, name: &str, deploy: Deploy) -> Result<Vec<DeployAction>, Refusal> {
+    match by(bench, name, Command::Deploy(Box::new(deploy))) {
+        CommandResponse::Deployed(changes) => Ok(changes.into_iter().map(|change| change.action).collect()),
+        CommandResponse::Refused(refusal) => Err(refusal),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn deploy_with_narrow_token_changes_only_its_queues_and_no_limits() {
+    let mut bench = bench();
+    token(&mut bench, "aaaaaaaa", &[Role::Operate], &[]);
+    token(&mut bench, "bbbbbbbb", &[Role::Operate], &["build"]);
+    let db = [("db".into(), DeclaredLimit { max: Some(1), rate: None })];
+    send(&mut bench, "aaaaaaaa", deploy("shop", &["prod"])).expect("allowed");
+    send(&mut bench, "aaaaaaaa", Deploy { limits: db.clone().into(), ..deploy("limits", &[]) }).expect("allowed");
+    let before = (bench.state.schedules().clone(), bench.state.owners().clone());
+
+    let mut disguised = deploy("ci", &[]);
+    disguised.schedules.insert("prod".into(), definition("build"));
+    assert_eq!(send(&mut bench, "bbbbbbbb", disguised), Err(StateCause::ScheduleNameTaken.into()));
+    assert_eq!(send(&mut bench, "bbbbbbbb", deploy("shop", &["build"])), Err(StateCause::ApplicationNameTaken.into()));
+    let with_limit = Deploy { limits: db.into(), ..deploy("ci", &["build"]) };
+    for denied in [deploy("ci", &["build", "test"]), with_limit, deploy("limits", &[])] {
+        assert!(matches!(send(&mut bench, "bbbbbbbb", denied), Err(Refusal::Denied(Denial::Queue { .. }))));
+    }
+    assert_eq!((bench.state.schedules().clone(), bench.state.owners().clone()), before);
+    assert_eq!(send(&mut bench, "bbbbbbbb", deploy("ci", &["build"])), Ok(vec![DeployAction::Create]));
+}
+
+#[test]
+fn largest_deploys_stay_within_the_budget_and_drop_the_oldest_tombstones() {
+    let mut bench = bench();
+    token(&mut bench, "aaaaaaaa", &[Role::Operate], &[]);
+    let version = |number: usize| {
+        let names = (0..limits::DEPLOYED_ITEMS_MAX).map(|at| Arc::<str>::from(format!("{number}-{at}")));
+        Deploy { schedules: names.map(|name| (name, definition("q"))).collect(), ..deploy("shop", &[]) }
+    };
+    let last = limits::REMOVED_SCHEDULES_KEPT / limits::DEPLOYED_ITEMS_MAX + 1;
+    for number in 0..=last {
+        send(&mut bench, "aaaaaaaa", version(number)).expect("within the limits");
+        assert!(bench.state.last_entry_cost().rows < limits::ENTRY_ROWS, "{:?}", bench.state.last_entry_cost());
+    }
+    assert_eq!(["0-999", "1-0"].map(|name| bench.state.owners().is_deployed(name)), [false, true]);
+    let accumulating = Deploy { prune: false, ..deploy("shop", &["one-more"]) };
+    assert_eq!(send(&mut bench, "aaaaaaaa", accumulating).expect_err("too many").field(), Some("schedules"));
+}
