@@ -66,10 +66,26 @@ export function inputSection(job) {
     ops.map((op) =>
       isCommand(op.kind)
         ? [h("pre.command", { tabindex: "0" }, command(op)), files(op, job.id).map((line) => h("p.dim", {}, line))]
-        : [ops.length > 1 && h("p.dim", {}, `Op ${op.index}: ${op.kind}`), jsonBlock(op.body ?? op.args ?? null)],
+        : [ops.length > 1 && h("p.dim", {}, `Op ${op.index}: ${op.kind}`), callInput(op)],
     ),
     directory && h("p.dim", {}, `Working directory: ${directory}`),
   );
+}
+
+/**
+ * Shows the arguments of a Python function without the envelope in which the client submits them.
+ * @param {Op} op
+ */
+function callInput({ kind, body, args }) {
+  const call = /** @type {{ function?: unknown, args?: unknown, kwargs?: unknown } | null | undefined} */ (args);
+  if (kind.split(":")[0] !== "python" || typeof call?.function !== "string") return jsonBlock(body ?? args ?? null);
+  const hasPositional = Object.keys(call.args ?? []).length > 0;
+  const hasKeywords = Object.keys(call.kwargs ?? {}).length > 0;
+  return [
+    h("p.dim", {}, `Function ${call.function}${hasPositional || hasKeywords ? "" : ", without arguments"}`),
+    hasPositional && jsonBlock(call.args),
+    hasKeywords && [h("p.dim", {}, "Keyword arguments"), jsonBlock(call.kwargs)],
+  ];
 }
 
 /** @param {Job} job */

@@ -164,7 +164,7 @@ function childItem(child) {
       child.state ? stateBadge(child.state) : h("span.badge.canceled", {}, "unknown"),
       [h("a", { href: jobHref(child.id) }, `job ${child.id}`), child.name !== null && ` ${child.name}`],
       child.run_ms,
-      [outcome(child.result_preview, child.error ?? cause)],
+      [outcome(child.result_preview, child.summary ?? child.error ?? cause)],
     ),
   );
 }

@@ -3,6 +3,7 @@
 import { h, when } from "./dom.js";
 import { jobDetails, jobTitle } from "./job-row.js";
 import { jobBadge } from "./job-state.js";
+import { isCommand } from "./job-text.js";
 import { styled } from "./render.js";
 import { href, jobHref } from "./routes.js";
 import { limitsOf, liveMemory, memoryTaken, runTime } from "./usage.js";
@@ -18,6 +19,7 @@ export class JobTable {
   #anchorId = null;
   #positions = new QueuePositions();
   #memory = liveMemory();
+  #hasMemoryColumn = true;
   /** @type {Map<string | null, string>} */
   #workerWarnings = new Map();
   #onSelect;
@@ -42,6 +44,8 @@ export class JobTable {
    */
   build(rows, { openId, timeColumn }) {
     this.#rows = rows;
+    // Only the workers that run commands measure memory, unless an application reports it.
+    this.#hasMemoryColumn = rows.some((job) => isCommand(job.kind) || Boolean(job.peak_ram_mb));
     for (const job of rows) if (this.selected.has(job.id)) this.selected.set(job.id, job);
     const isAllSelected = rows.every((job) => this.selected.has(job.id));
     const selectAll = h("input", {
@@ -58,9 +62,9 @@ export class JobTable {
       ["job", "Job"],
       ["queue", "Queue"],
       ["timing", "Run time"],
-      ["memory", "Memory"],
-      ["time", timeColumn],
     ];
+    if (this.#hasMemoryColumn) columns.push(["memory", "Memory"]);
+    columns.push(["time", timeColumn]);
     const body = rows.map((job) =>
       this.#row(
         job,
@@ -154,7 +158,7 @@ export class JobTable {
       ),
       h("td.queue", {}, job.queue),
       h("td.timing", {}, runTime(job, limits)),
-      h("td.memory", {}, memoryTaken(job, limits, this.#memory.of(job))),
+      this.#hasMemoryColumn && h("td.memory", {}, memoryTaken(job, limits, this.#memory.of(job))),
       h("td.time", {}, when(time)),
     );
   }

@@ -34,7 +34,7 @@ export function failureCause({ exit_code: exitCode, fail_reason: reason, signal 
 }
 
 /**
- * Returns the last line of a failure's error output, unless the line is only the worker's description of a signal.
+ * Returns the line that summarizes a failure, unless the line is only the worker's description of a signal.
  * Only the attempts reveal that, so a job without `ops` never has a line for a signal.
  * @param {Failure & { ops?: Op[] }} failure
  */

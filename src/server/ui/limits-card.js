@@ -52,10 +52,11 @@ function mostRelevant(limits, text) {
 
 /** @param {Limit} limit */
 function limitRow(limit) {
-  const { name, running, max, rate, blocked_until: blockedUntil = 0 } = limit;
+  const { name, running, max, rate, application, blocked_until: blockedUntil = 0 } = limit;
   const facts = [
     max === null ? `${digits(running)} running` : `${digits(running)} of ${digits(max)} running`,
     rate ? `rate ${rate}` : max === null && "no limit",
+    application && `deployed by ${application}`,
     blockedUntil > now() && h("span.warning-text", {}, "the next job can start ", coming(blockedUntil)),
   ];
   return h(

@@ -3,15 +3,15 @@
 import { ask, now } from "./api.js";
 import { Attention } from "./attention.js";
 import { QueryCache } from "./cache.js";
-import { card, emptyState } from "./controls.js";
+import { card, emptyState, joined } from "./controls.js";
 import { count, digits, duration, firstCommand, h } from "./dom.js";
 import { health, latest } from "./health.js";
 import { fetchPage } from "./job-queries.js";
 import { sum, totalCounts } from "./job-state.js";
-import { render } from "./render.js";
+import { render, styled } from "./render.js";
 import { href, queueHref } from "./routes.js";
 import { RUNNING_FIELDS, runningJobs } from "./running-jobs.js";
-import { stateTile, workloadBar } from "./state-bar.js";
+import { stateLegend, stateTile, workloadBar } from "./state-bar.js";
 import { newJob } from "./submit.js";
 import { Throughput } from "./throughput.js";
 import { liveMemory } from "./usage.js";
@@ -128,31 +128,42 @@ function waitingNote(queues, backlogs) {
 
 /** @param {QueueList} list */
 function queueSummary({ queues, paused }) {
+  /** @type {(queues: Queue[]) => StateCounts} */
+  const workload = (some) => ({ ...totalCounts(some), succeeded: 0, canceled: 0 });
   /** @type {(queue: Queue) => number} */
-  const load = (queue) => sum(Object.values(queue.counts));
+  const load = (queue) => sum(Object.values(workload([queue])));
   const busiest = queues
     .toSorted((a, b) => load(b) - load(a))
     .slice(0, MAX_QUEUES)
     .sort((a, b) => a.name.localeCompare(b.name));
-  return h(
-    "ul.queue-summary",
-    {},
-    busiest.map((queue) => {
-      const counts = totalCounts([queue]);
-      return h(
-        "li",
-        { "data-key": queue.name },
-        h("a.truncate", { href: queueHref(queue.name) }, queue.name),
-        workloadBar(counts),
-        paused || queue.paused ? h("span.badge.on-hold", {}, "paused") : mainCount(counts),
-      );
-    }),
-  );
+  const largestLoad = Math.max(1, ...busiest.map(load));
+  const rows = busiest.map((queue) => {
+    const counts = workload([queue]);
+    return h(
+      "li",
+      { "data-key": queue.name },
+      h("a.truncate", { href: queueHref(queue.name) }, queue.name),
+      styled(workloadBar(counts), { width: `${(100 * load(queue)) / largestLoad}%` }),
+      paused || queue.paused ? h("span.badge.on-hold", {}, "paused") : mainCounts(counts),
+    );
+  });
+  return [
+    h("ul.queue-summary", {}, rows),
+    h(
+      "div.card-text",
+      {},
+      stateLegend(workload(queues), (state) => href("jobs", { state })),
+    ),
+  ];
 }
 
 /** @param {StateCounts} counts */
-function mainCount({ waiting, retrying, failed }) {
-  if (retrying > 0) return h("span.retry-text", {}, `${digits(retrying)} retrying`);
-  if (failed > 0 && waiting === 0) return h("span.error-text", {}, `${digits(failed)} failed`);
-  return h("span.dim", {}, `${digits(waiting)} waiting`);
+function mainCounts({ waiting, retrying, failed }) {
+  const parts = [
+    failed > 0 && h("span.error-text", {}, `${digits(failed)} failed`),
+    retrying > 0 && h("span.retry-text", {}, `${digits(retrying)} retrying`),
+    (waiting > 0 || failed + retrying === 0) && h("span.dim", {}, `${digits(waiting)} waiting`),
+  ];
+  // A third count would leave no room for the bar on a phone.
+  return h("span", {}, joined(parts.filter(Boolean).slice(0, 2), ", "));
 }

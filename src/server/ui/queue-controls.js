@@ -78,6 +78,18 @@ export function servedBy(name, { pool, workers }) {
   );
 }
 
+/** @param {Pick<Queue, "retention">} queue */
+export function retentionFacts({ retention }) {
+  if (!retention) return [];
+  const { delete_after_ms: deleteAfter, finish_failed_after_ms: finishAfter, failed_jobs_max: failedMax } = retention;
+  return [
+    deleteAfter === "never" && "never deletes jobs",
+    typeof deleteAfter === "number" && `deletes jobs after ${duration(deleteAfter)}`,
+    typeof finishAfter === "number" && `finishes failed jobs after ${duration(finishAfter)}`,
+    typeof failedMax === "number" && `keeps at most ${count(failedMax, "failed job")} for a retry`,
+  ];
+}
+
 /** @param {Pick<Queue, "waiting_since">} queue */
 export function longestWait({ waiting_since: since }) {
   return since ? duration(now() - since) : "";

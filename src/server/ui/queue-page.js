@@ -16,6 +16,7 @@ import {
   longestWait,
   pauseButton,
   recentRate,
+  retentionFacts,
   servedBy,
 } from "./queue-controls.js";
 import { render } from "./render.js";
@@ -75,6 +76,7 @@ export function queuePage(name) {
         rate,
         wait && `longest wait ${wait}`,
         backlog && `backlog clears in ${backlog}`,
+        ...retentionFacts(queue),
       ];
       render(
         header,

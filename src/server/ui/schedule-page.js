@@ -134,13 +134,14 @@ function upcomingCard(schedule) {
 }
 
 /** @param {Schedule} schedule */
-function jobCard({ spec = {}, overlap, missed, created_by: owner }) {
+function jobCard({ spec = {}, overlap, missed, created_by: owner, application }) {
   const { ops = [], queue = "default" } = spec;
   /** @type {[string, Content][]} */
   const facts = [
     ["Queue", h("a", { href: queueHref(queue) }, queue)],
     ["Working directory", ops[0]?.cwd],
     ["Submitted as", owner],
+    ["Deployed by", application],
     ["If the last job is unfinished", OVERLAP_LABELS[overlap]],
     ["After an outage", MISSED_LABELS[missed]],
   ];

@@ -5,7 +5,7 @@ import { button, meter } from "./controls.js";
 import { count, digits, h, memory, when } from "./dom.js";
 import { icon } from "./icons.js";
 import { sum } from "./job-state.js";
-import { failureCause } from "./job-text.js";
+import { failureCause, isCommand } from "./job-text.js";
 import { formatAmount, GPU, requestedAmount } from "./named-resources.js";
 import { guarded } from "./permissions.js";
 import { href, jobHref, queueHref } from "./routes.js";
@@ -57,6 +57,7 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
         labelsOf(worker).map((label) => h("span.tag.resource", { title: `Label ${label}` }, label)),
       ),
       worker.unhealthy && unhealthyText(worker.unhealthy),
+      functionList(worker),
       h(
         "dl.capacity",
         {},
@@ -115,6 +116,27 @@ function unhealthyText({ jobs, job, reason, error, since }) {
     ". ",
     h("a", { href: jobHref(job) }, `Job ${job}`),
     `: ${error ?? failureCause({ fail_reason: reason, exit_code: null })}`,
+  );
+}
+
+/** @param {RegisteredWorker} worker */
+function functionList({ kinds = [] }) {
+  // The kind `python` stands for any function, and the others are `python:NAME`.
+  const names = kinds
+    .filter((kind) => !isCommand(kind) && kind !== "python")
+    .map((kind) => kind.replace(/^python:/, ""));
+  return (
+    names.length > 0 &&
+    h(
+      "details.functions",
+      {},
+      h("summary.dim", {}, `Runs ${count(names.length, "function")}`),
+      h(
+        "p.tags",
+        {},
+        names.map((name) => h("span.tag", { title: name }, name)),
+      ),
+    )
   );
 }
 

@@ -39,10 +39,10 @@ export async function fetchWorkerWarnings(jobs) {
 }
 
 /**
- * Returns the queues that an external worker reports. Workers can put any value in their metadata.
+ * Returns the queues that an external worker declares. An older worker may list them in its metadata, among any values.
  * @param {RegisteredWorker} worker
  */
 export function reportedQueues(worker) {
-  const queues = worker.metadata?.queues;
+  const queues = worker.queues ?? worker.metadata?.queues;
   return Array.isArray(queues) ? queues.map(String) : [];
 }

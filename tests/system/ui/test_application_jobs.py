@@ -35,6 +35,7 @@ def test_list_large_payload_shows_title_and_run_time_without_downloading_it(page
     assert page.see(row(failed), 'send_mail("ann"').count("send_mail") == 1
     page.see_all(f"{row(failed)} .details", ["ValueError: no such mailbox"])
     page.see(f"{row(failed)} .timing", "s")
+    assert "memory" not in page.see(".job-table thead").lower()
     assert 0 < page.browser.run(RESPONSE_BYTES) < 200_000
 
 
@@ -43,7 +44,8 @@ def test_edit_and_retry_replaces_arguments_exactly_and_shows_result(page: Page, 
     raise_error(node)
     page.open(f"jobs/{job}")
     arguments = page.see("[data-key=input] .json", '"<b>ann</b>"', f'{BIG}, "{BIG}"')
-    assert json.loads(arguments) == node.field("ops", job)[0][0]["args"]
+    assert json.loads(arguments) == node.field("ops", job)[0][0]["args"]["args"]
+    assert "kwargs" not in page.see("[data-key=input]", "Function tasks:send_mail", "Keyword arguments", '"cc": "bob"')
     assert "no output" not in page.see(".panel", "Arguments")
 
     page.click(".panel button", "Edit and retry")
@@ -78,3 +80,27 @@ def test_edit_after_concurrent_edit_keeps_other_change(page: Page, node: Node) -
     page.confirm("Save")
     page.see("dialog [role=alert]", "was edited while this dialog was open")
     assert node.field("ops", job)[0][0]["args"]["args"] == ["eve"]
+
+
+def test_declarations_appear_with_the_worker_the_queue_and_the_deployed_items(page: Page, node: Node) -> None:
+    submit_call(node, "ann")
+    summary = "OperationalError: no such table: users"
+    call(node, claim(node, "mail"), "finish", outcome="failure", fail_reason="exception", error="See the manual", summary=summary)
+    submit_call(node, "eve")
+    node.request("PUT", "workers/mailer", {"queues": ["mail"], "kinds": ["python", "python:tasks:digest"], "ttl_ms": 3_600_000})
+    node.request("PUT", "queues/mail", {"delete_after_ms": "never", "failed_jobs_max": 100})
+    schedules = {"digest": {"every_ms": 3_600_000, "spec": {"kind": "python:tasks:digest", "queue": "mail"}}}
+    node.request("PUT", "applications/shop", {"schedules": schedules, "limits": {"smtp": "5/s"}})
+    page.open()
+    page.see(".failure", summary)
+    page.see(".queue-summary", "1 failed, 1 waiting")
+    page.open("jobs")
+    page.see(".job-table", "no worker accepts jobs of kind python:tasks:send_mail in queue mail")
+    page.open("queues/mail")
+    page.see(".page-header", "mailer", "never deletes jobs", "keeps at most 100 failed jobs for a retry")
+    page.open("workers")
+    page.click("[data-key=mailer] summary", "Runs 1 function")
+    page.see("[data-key=mailer] .functions", "tasks:digest")
+    page.see(".limits", "deployed by shop")
+    page.open("schedules/digest")
+    page.see(".schedule-facts", "Deployed by", "shop")
