@@ -60,9 +60,9 @@ pub use messages::access_responses::{
 };
 #[doc(hidden)]
 pub use messages::activity::*;
-pub use messages::backfill::{BackfillRequest, BackfillResponse, BackfillRun};
 #[doc(hidden)]
 pub use messages::applications::{DeclaredLimitSpec, DeployRequest, DeployResponse, OwnedSchedule};
+pub use messages::backfill::{BackfillRequest, BackfillResponse, BackfillRun};
 pub use messages::bulk::{BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, decode_bulk};
 pub use messages::claim::{
     Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,

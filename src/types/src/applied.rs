@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     access::TokenId,
     codec::extension::extended_layout,
-    command::EntryClocks,
-    deploy::DeployChange,
+    command::{EntryClocks, deploy::DeployChange},
     feature_level::Rules,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
     job::{CancelSignal, ChildResult, JobState, LeaderTerm, Status},

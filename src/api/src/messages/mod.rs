@@ -3,8 +3,8 @@
 pub mod access;
 pub mod access_responses;
 pub mod activity;
-pub mod backfill;
 pub mod applications;
+pub mod backfill;
 pub mod bulk;
 pub mod claim;
 pub mod cluster;

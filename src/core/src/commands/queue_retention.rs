@@ -16,7 +16,7 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::{archive, delete},
+    commands::{archive, delete, retention},
     context::ApplyContext,
     rows::{FinishedJob, JobSpan, Row, RowKey, search::SearchTerm},
 };
@@ -138,14 +138,16 @@ fn process_index(context: &mut ApplyContext, queue: &Arc<str>, max: usize) {
 
 fn process_job(context: &mut ApplyContext, queue: &Arc<str>, end: WallMs, id: JobId) {
     context.remove_from_retention_index(queue, end, id.into());
-    let job = context.finished_job(id).expect("an indexed job has a row");
+    let ended = context.finished_row(id).expect("an indexed job has a row");
     if context.state.retention.overrides_deletion(queue) {
-        delete::remove_finished(context, &[&job]);
-    } else if job.archived {
+        for unneeded in retention::spare_inputs(context, vec![ended]) {
+            delete::remove_finished(context, &[&unneeded.job]);
+        }
+    } else if ended.job.archived {
         let state = &mut *context.state;
         // The job may still have a legacy row in the cluster's index, and must not be listed twice.
-        state.ended_index.remove_archived(&mut state.changes, context.rows, end_of(&job), id);
-        state.ended_index.add_archived(&mut state.changes, context.rows, end_of(&job), id);
+        state.ended_index.remove_archived(&mut state.changes, context.rows, end, id);
+        state.ended_index.add_archived(&mut state.changes, context.rows, end, id);
     }
 }
 

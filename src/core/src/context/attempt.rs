@@ -145,9 +145,11 @@ pub fn give_up(job: &mut Job, writer: &mut JobRowWriter) {
         return job.cancel_rest(writer.clocks.wall);
     }
     // A final run that has recorded nothing must not hide why the job ran out of attempts.
-    if let Some(cause) = job.final_run().cloned() {
+    if let Some(FinalRun { reason, error, summary }) = job.final_run().cloned() {
         job.step_state_mut().final_run = None;
-        record_without_lease(job, writer, job.current(), &cause.reason, cause.error.as_deref());
+        let ended_at = Some(writer.clocks.wall);
+        let attempt = Attempt { ended_at, fail_reason: Some(reason), error, summary, ..Attempt::default() };
+        put(job, writer, job.current(), attempt);
     }
     writer.give_up();
     match job.policy.on_failure.action() {
@@ -163,7 +165,11 @@ pub fn run_out_of_attempts(job: &mut Job, writer: &mut JobRowWriter) {
     }
     let (_, attempt) = writer.attempt.as_ref().expect("the last attempt was just recorded");
     let reason = attempt.fail_reason.clone().unwrap_or_else(|| fail_reason::OTHER.into());
-    job.step_state_mut().begin_final_run(FinalRun { reason, error: attempt.error.clone() });
+    job.step_state_mut().begin_final_run(FinalRun {
+        reason,
+        error: attempt.error.clone(),
+        summary: attempt.summary.clone(),
+    });
 }
 
 /// Suspends a waiting job. Before feature level 11, a job stores only one fact, so this erases its start time.

@@ -147,6 +147,21 @@ fn finishing_a_failed_job_resolves_its_callbacks_and_dependents() {
 }
 
 #[test]
+fn deletion_spares_the_inputs_of_a_live_callback_until_it_has_ended() {
+    let mut leader = TestLeader::default();
+    configure(&mut leader, "q", deletion(Some(Deletion::AfterMs(0))));
+    let ids = leader.submit(&["queue=q groups=g", "depends=0:group:g:success"]);
+    for id in &ids {
+        assert!(exists(&leader, ids[0]));
+        leader.claim(&format!("ids={id}"));
+        leader.call(&[*id], &succeed(None));
+        pass(&mut leader, MINUTE_MS);
+    }
+    pass(&mut leader, MINUTE_MS);
+    assert!(!exists(&leader, ids[0]));
+}
+
+#[test]
 fn parent_keeps_the_outcome_of_a_child_that_retention_finishes_and_deletes() {
     let mut leader = TestLeader::default();
     configure(&mut leader, "q", RetentionChange { deletion: Some(Some(Deletion::AfterMs(0))), ..failed_jobs_max(0) });

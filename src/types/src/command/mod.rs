@@ -3,10 +3,12 @@
 //! One entry carries many requests, because the leader batches the requests that arrive while it writes the previous
 //! entry. Each request gets one response. A retry with the same idempotency key gets the same response (P7).
 
+pub mod deploy;
 pub mod facts;
 mod level;
 pub mod panic_record;
 mod registry;
+pub mod retention;
 mod worker;
 pub(crate) mod workflow;
 
@@ -17,19 +19,17 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use self::workflow::Signal;
+use self::{deploy::DeclaredLimit, retention::RetentionChange, workflow::Signal};
 pub use crate::command::{registry::*, worker::*};
 use crate::{
     access::{AuthMode, Roles, TokenId, TokenPurpose},
     codec::extension::extended_layout,
-    deploy::DeclaredLimit,
     ids::{ClusterMs, Index, JobId, Priority, WallMs},
     job::{Json, LeaderTerm, Spec},
     notice::NoticeId,
     rate::Rate,
     refusal::Refusal,
     resources::DeviceIds,
-    retention::RetentionChange,
     schedule::{Missed, NextSlot, Overlap, Timing},
     text,
 };

@@ -49,6 +49,7 @@ pub struct RunningStep {
 pub struct FinalRun {
     pub reason: Box<str>,
     pub error: Option<Box<str>>,
+    pub summary: Option<Box<str>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,7 +184,7 @@ impl Job {
         }
         let state = self.step_state_mut();
         state.compensation = Compensation::Begun;
-        state.begin_final_run(FinalRun { reason: fail_reason::CANCELED.into(), error: None });
+        state.begin_final_run(FinalRun { reason: fail_reason::CANCELED.into(), error: None, summary: None });
         self.update_workflow(|workflow| workflow.is_suspended = false);
         self.wait.suspension = None;
         self.wait.set_not_before(None);

@@ -46,7 +46,8 @@ impl ApplyContext<'_> {
             self.state.changes.delete(RowKey::RetainedInput(JobId(reader), id));
             // A user may have deleted or retried the job in the meantime.
             let archived = self.finished_job(id).filter(|job| job.archived);
-            if let Some(ended_at) = archived.and_then(|job| job.ended_at.time()) {
+            if let Some((job, ended_at)) = archived.as_ref().and_then(|job| Some((job, job.ended_at.time()?))) {
+                self.index_for_queue_retention(job);
                 let state = &mut *self.state;
                 state.ended_index.add_archived(&mut state.changes, self.rows, ended_at, id);
             }

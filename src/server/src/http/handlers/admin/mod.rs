@@ -1,7 +1,7 @@
 //! Routes that administer the cluster.
 
-pub mod backfill;
 pub mod applications;
+pub mod backfill;
 pub mod backup;
 pub mod ca;
 pub mod cluster;
