@@ -179,7 +179,7 @@ class Outbox:
             return
         if run.is_over:
             return
-        run.task.claimed["job"]["failures"] = result["failures"]
+        run.task.claimed["job"]["failures"] = result.get("failures", run.task.failures)
         since = fields.get("since")
         own_results = {step.name: step.outcome["result"] for step in steps if "result" in step.outcome}
         pages = run.read_steps(since, result.get("steps"))
