@@ -13,7 +13,7 @@ pub enum StopSignal {
     Terminate,
     /// SIGHUP. When a terminal closes, both the kernel and the shell can send this signal.
     Hangup,
-    /// SIGUSR2, which LSF sends when an allocation expires.
+    /// SIGUSR2, which LSF sends when an allocation expires, and Slurm if `raftq runners` submitted the worker.
     AllocationExpired,
 }
 

@@ -285,8 +285,9 @@ fn worker_on_slurm_learns_its_deadline_and_expiry_counts() {
         Err(reason) => return skip(Tier::Release, &reason),
     };
     let world = World::new(&cluster, "etl");
-    // The autoscaler cannot know that the allocation shrinks to a minute.
-    let _runners = slurm.runners(&cluster, &[], &["--setup", "scontrol update JobId=$SLURM_JOB_ID TimeLimit=1"]);
+    // The autoscaler cannot know that the allocation shrinks to a minute, and no signal warns the worker.
+    let shrink = "scontrol update JobId=$SLURM_JOB_ID TimeLimit=1";
+    let _runners = slurm.runners(&cluster, &[], &["--setup", shrink, "--", "--signal=B:CONT@1"]);
     let id = world.submit(&json!({"queue": "etl", "shell": "sleep 600"}));
     eventually("the job requests more time", 3 * SOON, || {
         let demand = world.get("/v1/demand?exact=true&queues=etl").ok();

@@ -173,7 +173,8 @@ fn arguments(
         "--open-mode=append".to_owned(),
         format!("--output={log}"),
     ];
-    words.extend(has_room_for_warning(*time_s).then(|| "--signal=B:TERM@60".to_owned()));
+    // The time limit can shrink after the worker has read it. Unlike SIGTERM, this signal tells the worker of an expiry.
+    words.extend(has_room_for_warning(*time_s).then(|| "--signal=B:USR2@60".to_owned()));
     // Slurm rejects any memory request if the machines' memory is not configured.
     words.extend(is_ram_known.then(|| format!("--mem={ram_mb}M")));
     let gpus = match (options.gpus_to_request(size.gpus), &options.gpu_model) {
