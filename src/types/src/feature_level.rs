@@ -306,6 +306,8 @@ rules! {
         membership_defines_batches,
         /// A rerun or a replacement takes a job's place in batches and in waiting steps, whatever that job's status is.
         successors_take_places,
+        /// A GPU is paused on its host instead of under the name of a worker.
+        gpu_pauses_belong_to_hosts,
         /// A request can start a batch, and each run of a schedule has its own batches.
         runs_own_batches,
         /// Every step ends with a recorded outcome, a workflow without attempts gets a final run, and a worker can read

@@ -217,4 +217,10 @@ fn health_with_jobs_that_fail_on_one_gpu_names_it_until_it_is_paused() {
     assert!(world.get("/metrics").text.contains("raftq_gpu_suspected{worker=\"tester\",gpu=\"0\"} 1\n"));
     world.post("/v1/workers/tester/pause", &json!({ "gpus": ["0"] })).ok();
     assert_eq!(warnings(&world.client, "gpu_suspected"), [""; 0]);
+
+    world.submit(&world.task_with(1, spec));
+    assert_eq!(warnings(&world.client, "gpus_paused"), [""; 0]);
+    let blocked = world.submit(&world.task_with(1, json!({ "resources": { "gpu": 2 } })));
+    let warnings = warnings(&world.client, "gpus_paused");
+    assert!(warnings.concat().starts_with(&format!("Job {blocked} in queue")), "{warnings:?}");
 }

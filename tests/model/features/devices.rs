@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::CommandResponse,
-    command::{Claim, Command, WorkerCapabilities, WorkerChange, WorkerRegistration},
+    command::{Claim, Command, GpuHost, WorkerCapabilities, WorkerChange, WorkerRegistration},
     ids::JobId,
     job::{Json, Spec, Status},
     resources::{GPU, Supplies, Supply, UNIT_MILLI},
@@ -46,6 +46,42 @@ fn sweep_with_one_dead_gpu_and_one_retry_succeeds_and_suspects_that_gpu() {
     assert!(failures > 30, "the dead GPU received only {failures} jobs");
     assert_eq!(replica.state.workers()["first"].more.suspected_devices, [("2".into(), failures)].into());
     assert!(replica.state.workers()["second"].more.suspected_devices.is_empty());
+}
+
+#[test]
+fn pause_follows_the_device_of_a_host_through_restarts_and_renumbering() {
+    let register_on_host = |replica: &mut Replica, (name, gpus): Machine, uuids: &[&str]| {
+        let named_resources = supplies(vec![UNIT_MILLI; gpus.len()]);
+        replica.accept(Command::Worker(WorkerChange::Register(Box::new(WorkerRegistration {
+            id: name.into(),
+            info: Json("{}".into()),
+            ttl_ms: Some(60_000),
+            resources: None,
+            queues: Vec::new(),
+            capabilities: WorkerCapabilities { named_resources, ..WorkerCapabilities::default() },
+            gpu_ids: ids(gpus),
+            claims: None,
+            gpu_host: GpuHost::of_worker("node7", &ids(gpus), ids(uuids)),
+        }))));
+    };
+    let mut replica = with_machines(&[]);
+    let before: Machine = ("before", &["0", "1"]);
+    register_on_host(&mut replica, before, &["GPU-a", "GPU-b"]);
+    replica.accept(pause(("before", &["1"]), true));
+    replica.accept(Command::Worker(WorkerChange::Remove { id: "before".into() }));
+    replica.reload();
+
+    replica.submit_all(vec![gpu_job(); 2]);
+    let unregistered = Claim { host: "node7".into(), ..offer(&replica, ("after", &["0", "1"])) };
+    let granted: Vec<JobId> = replica.claim(unregistered).iter().map(|grant| grant.job).collect();
+    assert_eq!(granted.iter().flat_map(|job| gpus(&replica, *job)).collect::<Vec<_>>(), ["0"]);
+
+    register_on_host(&mut replica, ("renumbered", &["0", "1"]), &["GPU-b", "GPU-c"]);
+    register_on_host(&mut replica, ("without_driver", &["0", "1"]), &[]);
+    let paused = |replica: &Replica, worker| ["0", "1"].map(|id| replica.state.is_device_paused(worker, id));
+    assert_eq!([paused(&replica, "renumbered"), paused(&replica, "without_driver")], [[true, false], [false, true]]);
+    replica.accept(pause(("renumbered", &["0"]), false));
+    assert!(!replica.state.has_paused_devices());
 }
 
 #[test]
@@ -122,6 +158,7 @@ fn register((name, gpus): Machine) -> Command {
         capabilities: WorkerCapabilities { named_resources, ..WorkerCapabilities::default() },
         gpu_ids: ids(gpus),
         claims: None,
+        gpu_host: None,
     })))
 }
 

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use raftq_types::settings::PolicySource;
 use raftq_types::{
-    command::{ClaimScope, Command, NO_QUEUE, PolicyChange, WorkerCapabilities, WorkerChange, WorkerRegistration},
+    command::{
+        ClaimScope, Command, GpuHost, NO_QUEUE, PolicyChange, WorkerCapabilities, WorkerChange, WorkerRegistration,
+    },
     feature_level::FeatureLevel,
     job::{Json, KIND_SLEEP, is_command},
     limits::{self, CLAIM_MAX},
@@ -209,6 +211,7 @@ impl WorkerRequest {
         let capabilities = self.take_capabilities();
         capabilities.named_resources.check()?;
         let gpu_ids = std::mem::take(&mut self.gpu_ids);
+        let gpu_host = GpuHost::of_worker(self.host.as_deref().unwrap_or_default(), &gpu_ids, self.gpu_uuids());
         let claims = self.take_claims()?;
         let info = json::big_numbers::restore_numbers(serde_json::to_string(&self).expect("plain JSON"));
         json::check(&info).map_err(|message| Refusal::invalid("metadata", message))?;
@@ -217,8 +220,14 @@ impl WorkerRequest {
             None => self.command_queues().or_else(|| self.excludes_commands().then(|| vec![NO_QUEUE.into()])),
         };
         let (info, ttl_ms, queues) = (Json(info.into()), Some(ttl_ms), queues.unwrap_or_default());
-        let registration = WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids, claims };
+        let registration =
+            WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids, claims, gpu_host };
         Ok(registration.into_change(level.rules()))
+    }
+
+    fn gpu_uuids(&self) -> Vec<Arc<str>> {
+        let uuids = self.metadata.as_ref().and_then(|metadata| metadata.get("gpu_hardware")?.get("uuids")?.as_array());
+        uuids.into_iter().flatten().filter_map(Value::as_str).map(Arc::from).collect()
     }
 
     fn take_claims(&mut self) -> Result<Option<Arc<ClaimScope>>, Refusal> {
@@ -255,9 +264,9 @@ impl WorkerRequest {
         kinds.is_some_and(|kinds| !kinds.iter().filter_map(Value::as_str).any(is_own))
     }
 
-    /// Returns the queues from which a `raftq worker` claims commands. They are unknown for other workers.
+    /// Returns the queues from which `raftq worker` or `raftq runners` runs commands. They are unknown for others.
     fn command_queues(&self) -> Option<Vec<Arc<str>>> {
-        let metadata = self.metadata.as_ref().filter(|_| self.kind.as_deref() == Some("runner"))?;
+        let metadata = self.metadata.as_ref().filter(|_| matches!(self.kind.as_deref(), Some("runner" | "runners")))?;
         let texts = |name: &str| {
             let list = metadata.get(name)?.as_array()?;
             Some(list.iter().filter_map(Value::as_str).map(Arc::from).collect::<Vec<Arc<str>>>())

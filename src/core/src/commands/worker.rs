@@ -31,6 +31,7 @@ pub fn change_worker(context: &mut ApplyContext, change: &WorkerChange) -> Comma
         capabilities: WorkerCapabilities::default(),
         gpu_ids: Vec::new(),
         claims: None,
+        gpu_host: None,
     };
     let changed = match change {
         WorkerChange::Register(registration) => register(context, registration),
@@ -53,7 +54,8 @@ pub fn change_worker(context: &mut ApplyContext, change: &WorkerChange) -> Comma
 }
 
 fn register(context: &mut ApplyContext, registration: &WorkerRegistration) -> Result<(), Refusal> {
-    let WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids, claims } = registration;
+    let WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids, claims, gpu_host } =
+        registration;
     if let Some(ttl_ms) = ttl_ms {
         limits::check_range("ttl_ms", *ttl_ms, 1, limits::WORKER_TTL_MS_MAX)?;
         limits::check_count("metadata.queues", queues.len(), limits::CLAIM_MAX as usize)?;
@@ -75,7 +77,14 @@ fn register(context: &mut ApplyContext, registration: &WorkerRegistration) -> Re
         expires: ttl_ms.map_or(ClusterMs::NEVER, |ttl_ms| context.now().after(ttl_ms)),
         seen_at: context.wall(),
         resources: *resources,
-        more: WorkerDetails { queues, failure_streak, gpu_ids: gpu_ids.clone(), suspected_devices, claims },
+        more: WorkerDetails {
+            queues,
+            failure_streak,
+            gpu_ids: gpu_ids.clone(),
+            suspected_devices,
+            claims,
+            gpu_host: gpu_host.clone(),
+        },
         capabilities: capabilities.clone(),
     };
     let before = known.map(WorkerRecord::offer);

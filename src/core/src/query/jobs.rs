@@ -163,6 +163,13 @@ impl State {
         self.indexes.unschedulable().filter_map(|(_, jobs)| jobs.first()).map(|(_, id)| id)
     }
 
+    /// Returns one ready job for each kind and shape that requests a GPU.
+    pub fn ready_gpu_examples(&self) -> impl Iterator<Item = JobId> {
+        let classes = self.indexes.queues().flat_map(|(_, queue)| queue.ready());
+        let with_gpus = classes.filter(|(class, _)| class.shape.resources.contains_key(raftq_types::resources::GPU));
+        with_gpus.filter_map(|(_, jobs)| jobs.first()).map(|(_, id)| id)
+    }
+
     /// Returns the jobs that currently block this job.
     pub fn blocked_by(&self, id: JobId) -> Vec<JobId> {
         let Some(job) = self.job(id).filter(|job| job.status() == Status::Blocked) else { return Vec::new() };

@@ -161,6 +161,8 @@ macro_rules! row_keys {
             SharedResultUses(child: JobId) = INDEX 33 Independent;
             /// Indexes the [guests](crate::rows::batches::BatchRole::Guest) of a batch.
             Guest(batch: u64, job: JobId) = INDEX 25 Independent;
+            /// See [`crate::state::gpu_pauses`].
+            PausedHostGpu(host: Arc<str>, id: Arc<str>, identity: Arc<str>) = SETTINGS 90 Independent;
             /// A batch that a request or a run of a schedule has started explicitly.
             DeclaredBatch(batch: u64) = INDEX 50 Independent;
             /// The batch that a run of a schedule has started in a group.

@@ -11,6 +11,7 @@ use raftq_types::{
     resources::{DeviceIds, GPU, Supplies, WorkerDevices},
 };
 
+use crate::state::gpu_pauses::HostGpu;
 use crate::{rows::WorkerOffer, scheduler::legacy, state::State};
 
 /// How a job compares with a worker that serves its queue and kind.
@@ -50,6 +51,8 @@ pub struct Capacity {
     pub named: Supplies,
     /// `None` if the claim does not identify its GPUs.
     pub gpus: Option<Arc<WorkerDevices>>,
+    /// The host of these GPUs.
+    gpu_host: Option<Arc<str>>,
 }
 
 /// The leader's pool before it has registered. Like any worker that does not report resources, it is assumed to fit.
@@ -79,7 +82,8 @@ impl Capacity {
     pub fn of_claim(claim: &Claim) -> Self {
         let devices = || Arc::new(WorkerDevices { worker: claim.worker.clone(), ids: claim.gpu_ids.clone() });
         let gpus = (!claim.gpu_ids.is_empty()).then(devices);
-        Self { free: claim.free.unwrap_or_default(), named: claim.named_resources.clone(), gpus }
+        let gpu_host = gpus.is_some().then(|| Arc::from(&*claim.host));
+        Self { free: claim.free.unwrap_or_default(), named: claim.named_resources.clone(), gpus, gpu_host }
     }
 
     /// Subtracts the effective needs of a job, including learned and raised values. Returns the job's GPUs.
@@ -103,7 +107,14 @@ impl Capacity {
 
     fn usable_gpus(&self, state: &State, job: &Job) -> Option<Vec<bool>> {
         let gpus = self.gpus.as_ref().filter(|_| job.shape.resources.contains_key(GPU))?;
-        Some(state.usable_gpus(job, &gpus.worker, &gpus.ids))
+        let mut is_usable = state.usable_gpus(job, &gpus.worker, &gpus.ids);
+        // The first claim of a restarted worker can overtake its registration.
+        if let Some(host) = self.gpu_host.as_deref().filter(|_| !state.workers.all().contains_key(&gpus.worker)) {
+            for (id, is_usable) in gpus.ids.iter().zip(&mut is_usable) {
+                *is_usable &= !state.gpu_pauses.contains(HostGpu { host, id, uuid: None });
+            }
+        }
+        Some(is_usable)
     }
 
     /// Adds the needs of a leased job back, on the GPUs that its lease names if there are any.

@@ -12,6 +12,7 @@ pub mod ended_index;
 pub(crate) mod environments;
 pub mod feasibility_scan;
 pub(crate) mod finished_counts;
+pub(crate) mod gpu_pauses;
 pub(crate) mod group_counts;
 pub(crate) mod groups;
 pub mod idempotency_keys;
@@ -87,6 +88,7 @@ pub struct State {
     pub(crate) paused_workers: BTreeSet<Arc<str>>,
     /// The paused GPUs of each worker.
     pub(crate) paused_devices: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
+    pub(crate) gpu_pauses: gpu_pauses::GpuPauses,
     /// The groups that are being put on hold, each with the last member that was examined.
     pub(crate) halting: BTreeMap<Arc<str>, JobId>,
     /// `None` until the first entry at feature level 11.
@@ -158,7 +160,13 @@ impl State {
     }
 
     pub fn is_device_paused(&self, worker: &str, gpu: &str) -> bool {
+        let on_host = || gpu_pauses::HostGpu::of_worker(&self.workers.all().get(worker)?.more, gpu);
         self.paused_devices.get(worker).is_some_and(|paused| paused.contains(gpu))
+            || (!self.gpu_pauses.is_empty() && on_host().is_some_and(|gpu| self.gpu_pauses.contains(gpu)))
+    }
+
+    pub fn has_paused_devices(&self) -> bool {
+        !self.paused_devices.is_empty() || !self.gpu_pauses.is_empty()
     }
 
     pub fn owners(&self) -> &Owners {
@@ -272,6 +280,7 @@ impl State {
             RowKey::PausedWorker("".into()),
             RowKey::PausedWorker(worker), Row::Mark => self.paused_workers.insert(worker),
         );
+        self.gpu_pauses = gpu_pauses::GpuPauses::load(rows);
         load!(
             rows,
             RowKey::PausedDevice("".into(), "".into()),

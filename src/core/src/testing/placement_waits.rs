@@ -32,6 +32,7 @@ fn register_gpu_worker(leader: &mut TestLeader, name: &str, queues: &[&str]) {
         capabilities: WorkerCapabilities { named_resources: one_gpu(), ..WorkerCapabilities::default() },
         gpu_ids: vec!["0".into()],
         claims: None,
+        gpu_host: None,
     }))));
 }
 

@@ -509,6 +509,7 @@ fn worker(args: &mut ScriptArgs) -> ParseResult<WorkerChange> {
                 capabilities,
                 gpu_ids: Vec::new(),
                 claims: None,
+                gpu_host: None,
             }))
         }
         _ if is_pool => WorkerChange::Pool { id, info, resources: free },

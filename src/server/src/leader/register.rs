@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use raftq_core::{State, rows::EXPOSES_THE_NODE};
 use raftq_types::{
     applied::CommandResponse,
-    command::{Command, Free, WorkerCapabilities, WorkerChange, WorkerRegistration},
+    command::{Command, Free, GpuHost, WorkerCapabilities, WorkerChange, WorkerRegistration},
     job::{Json, LeaderTerm},
     refusal::Refusal,
 };
@@ -76,6 +76,7 @@ fn registration(pool: &PoolOptions) -> WorkerRegistration {
             ..WorkerCapabilities::default()
         },
         gpu_ids: pool.inventory().gpu_ids(),
+        gpu_host: GpuHost::of_worker(&pool.host, &pool.inventory().gpu_ids(), Vec::new()),
     }
 }
 

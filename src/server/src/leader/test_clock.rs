@@ -162,6 +162,7 @@ fn heartbeat(state: &State, id: Arc<str>) -> Option<WorkerRegistration> {
         capabilities: worker.capabilities.clone(),
         gpu_ids: worker.more.gpu_ids.clone(),
         claims: worker.more.claims.clone(),
+        gpu_host: worker.more.gpu_host.clone(),
     })
 }
 

@@ -74,9 +74,30 @@ pub struct WorkerRegistration {
     pub gpu_ids: DeviceIds,
     /// Requires feature level 13.
     pub claims: Option<Arc<ClaimScope>>,
+    /// Requires feature level 13.
+    pub gpu_host: Option<Arc<GpuHost>>,
 }
 
-extended_layout!(WorkerRegistration { id, info, [ttl_ms], resources, queues, capabilities } adds { gpu_ids, claims });
+extended_layout!(WorkerRegistration { id, info, [ttl_ms], resources, queues, capabilities } adds { gpu_ids, claims, gpu_host });
+
+/// The machine that has a worker's GPUs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GpuHost {
+    pub name: Arc<str>,
+    /// One UUID for each of the worker's GPU IDs, or none. Unlike an index, it is the same in every allocation.
+    pub uuids: Vec<Arc<str>>,
+}
+
+impl GpuHost {
+    /// Returns `None` for a worker without GPUs or a valid host name, and ignores an incomplete list of UUIDs.
+    pub fn of_worker(name: &str, gpu_ids: &[Arc<str>], mut uuids: Vec<Arc<str>>) -> Option<Arc<Self>> {
+        let is_name = |text: &str| crate::limits::check_name("host", text).is_ok();
+        if uuids.len() != gpu_ids.len() || !uuids.iter().all(|uuid| is_name(uuid)) {
+            uuids.clear();
+        }
+        (!gpu_ids.is_empty() && is_name(name)).then(|| Arc::new(Self { name: name.into(), uuids }))
+    }
+}
 
 /// The queues and kinds that a worker lists in its claims.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -108,9 +129,11 @@ pub struct WorkerDetails {
     pub suspected_devices: BTreeMap<Arc<str>, u32>,
     /// Takes precedence over `queues`. Requires feature level 13.
     pub claims: Option<Arc<ClaimScope>>,
+    /// Requires feature level 13.
+    pub gpu_host: Option<Arc<GpuHost>>,
 }
 
-extended_layout!(WorkerDetails { queues, [failure_streak] } adds { (gpu_ids, suspected_devices), claims });
+extended_layout!(WorkerDetails { queues, [failure_streak] } adds { (gpu_ids, suspected_devices), claims, gpu_host });
 
 /// A streak of jobs that a worker failed to start and passed to other workers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,11 +172,14 @@ impl WorkerRegistration {
         if !rules.applications {
             self.claims = None;
         }
+        if !rules.gpu_pauses_belong_to_hosts {
+            self.gpu_host = None;
+        }
         if rules.worker_controls {
             return WorkerChange::Register(Box::new(self));
         }
         self.queues.retain(|queue| rules.workers_can_serve_no_queue || **queue != *NO_QUEUE);
-        let Self { id, info, ttl_ms, resources, queues, capabilities: _, gpu_ids: _, claims: _ } = self;
+        let Self { id, info, ttl_ms, resources, queues, capabilities: _, gpu_ids: _, claims: _, gpu_host: _ } = self;
         match ttl_ms {
             None => WorkerChange::Pool { id, info, resources: resources.unwrap_or_default() },
             Some(ttl_ms) if queues.is_empty() || !rules.workers_declare_queues => {

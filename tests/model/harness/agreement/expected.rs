@@ -236,6 +236,7 @@ fn expect_workers(rows: &mut Expected<'_>, model: &Model) {
             gpu_ids: Vec::new(),
             suspected_devices: [].into(),
             claims: None,
+            gpu_host: None,
         };
         let row = if capabilities != WorkerCapabilities::default() {
             Row::CapableWorker(record, None, details, Box::new(capabilities))

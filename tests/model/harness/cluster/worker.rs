@@ -118,6 +118,7 @@ impl Worker {
             capabilities: WorkerCapabilities { named_resources, instance: self.instance, exposes_the_node: false },
             gpu_ids,
             claims: None,
+            gpu_host: None,
         })))
     }
 

@@ -204,6 +204,7 @@ fn extend_registration(change: &mut WorkerChange, random: &mut StdRng) {
         capabilities,
         gpu_ids: Vec::new(),
         claims: None,
+        gpu_host: None,
     }));
 }
 

@@ -79,6 +79,7 @@ impl Model {
                 capabilities,
                 gpu_ids: Vec::new(),
                 claims: None,
+                gpu_host: None,
             },
             WorkerChange::Serving { id, ttl_ms, resources, info, queues } => WorkerRegistration {
                 id,
@@ -89,6 +90,7 @@ impl Model {
                 capabilities,
                 gpu_ids: Vec::new(),
                 claims: None,
+                gpu_host: None,
             },
             WorkerChange::Pool { id, resources, info } => {
                 let resources = Some(resources);
@@ -101,6 +103,7 @@ impl Model {
                     capabilities,
                     gpu_ids: Vec::new(),
                     claims: None,
+                    gpu_host: None,
                 }
             }
             WorkerChange::Remove { id } => {

@@ -39,6 +39,7 @@ pub fn send_heartbeats(run: &mut Run) {
             capabilities: WorkerCapabilities { named_resources, ..WorkerCapabilities::default() },
             gpu_ids,
             claims: None,
+            gpu_host: None,
         };
         run.send(WORKER_USER, Command::Worker(WorkerChange::Register(Box::new(registration))));
     }

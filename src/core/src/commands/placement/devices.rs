@@ -14,7 +14,7 @@ use raftq_types::{
 use crate::{
     context::ApplyContext,
     rows::{Row, RowKey},
-    state::State,
+    state::{State, gpu_pauses::HostGpu},
 };
 
 /// Pauses or resumes GPUs. Their running jobs continue, and a pause outlasts the worker's registration.
@@ -23,17 +23,16 @@ pub fn pause(context: &mut ApplyContext, worker: &Arc<str>, gpus: &[Arc<str>], p
     if let Err(refusal) = check(state, worker, gpus, paused) {
         return CommandResponse::Refused(refusal);
     }
-    let devices = state.paused_devices.entry(worker.clone()).or_default();
-    for gpu in gpus {
-        if paused {
-            devices.insert(gpu.clone())
-        } else {
-            devices.remove(gpu)
-        };
-        state.changes.set(RowKey::PausedDevice(worker.clone(), gpu.clone()), paused.then_some(Row::Mark));
-    }
-    if devices.is_empty() {
-        state.paused_devices.remove(worker);
+    let details = state.workers.all().get(worker).map(|record| record.more.clone()).unwrap_or_default();
+    for id in gpus {
+        match HostGpu::of_worker(&details, id) {
+            Some(gpu) if paused => state.gpu_pauses.insert(&mut state.changes, gpu),
+            Some(gpu) => {
+                state.gpu_pauses.remove(&mut state.changes, gpu);
+                set_paused_by_name(state, worker, id, false);
+            }
+            None => set_paused_by_name(state, worker, id, paused),
+        }
     }
     if !paused {
         // The operator has presumably repaired the device.
@@ -45,6 +44,20 @@ pub fn pause(context: &mut ApplyContext, worker: &Arc<str>, gpus: &[Arc<str>], p
     CommandResponse::Done
 }
 
+/// Pauses a GPU of a worker whose host is unknown, as every host is below feature level 13.
+fn set_paused_by_name(state: &mut State, worker: &Arc<str>, gpu: &Arc<str>, paused: bool) {
+    let devices = state.paused_devices.entry(worker.clone()).or_default();
+    if paused {
+        devices.insert(gpu.clone());
+    } else {
+        devices.remove(gpu);
+    }
+    if devices.is_empty() {
+        state.paused_devices.remove(worker);
+    }
+    state.changes.set(RowKey::PausedDevice(worker.clone(), gpu.clone()), paused.then_some(Row::Mark));
+}
+
 fn check(state: &State, worker: &str, gpus: &[Arc<str>], paused: bool) -> Result<(), Refusal> {
     limits::check_count("gpus", gpus.len(), limits::DEVICES_MAX)?;
     let (record, already_paused) = (state.workers.all().get(worker), state.paused_devices.get(worker));
@@ -54,6 +67,15 @@ fn check(state: &State, worker: &str, gpus: &[Arc<str>], paused: bool) -> Result
     let is_registered = |gpu| record.is_some_and(|record| record.more.gpu_ids.contains(gpu));
     if gpus.is_empty() || !gpus.iter().all(|gpu| is_registered(gpu) || state.is_device_paused(worker, gpu)) {
         return Err(Constraint::UnknownGpu.at("gpus"));
+    }
+    if let Some(host) = record.and_then(|record| record.more.gpu_host.as_ref()).filter(|_| paused) {
+        let on_host = state.gpu_pauses.count_on(&host.name);
+        limits::check_count("gpus", on_host + 1, limits::DEVICES_MAX)?;
+        return limits::check_count(
+            "id",
+            state.gpu_pauses.host_count() + usize::from(on_host == 0),
+            limits::WORKERS_MAX,
+        );
     }
     let is_new = paused && already_paused.is_none();
     limits::check_count("id", state.paused_devices.len() + usize::from(is_new), limits::WORKERS_MAX)

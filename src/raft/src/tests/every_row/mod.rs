@@ -282,6 +282,7 @@ async fn take_turns(leader: &Node) {
         capabilities,
         gpu_ids: Vec::new(),
         claims: None,
+        gpu_host: None,
     };
     propose_ok(leader, Command::Worker(WorkerChange::Register(Box::new(worker)))).await;
     propose_ok(leader, Command::Fair { queue: "fair".into(), fair: true }).await;
@@ -373,7 +374,13 @@ async fn devices(leader: &Node) {
         capabilities,
         gpu_ids: gpu_ids.clone(),
         claims: None,
+        gpu_host: None,
     };
+    let gpu_host = raftq_types::command::GpuHost::of_worker("node7", &gpu_ids, vec!["GPU-a".into(), "GPU-b".into()]);
+    let on_host =
+        WorkerRegistration { id: "hosted".into(), queues: vec!["other".into()], gpu_host, ..registration.clone() };
+    propose_ok(leader, Command::Worker(WorkerChange::Register(Box::new(on_host)))).await;
+    propose_ok(leader, Command::PauseDevices { worker: "hosted".into(), gpus: vec!["a".into()], paused: true }).await;
     propose_ok(leader, Command::Worker(WorkerChange::Register(Box::new(registration)))).await;
     let job = spec(|spec| {
         (spec.queue, spec.resources) = ("gpus".into(), [(GPU.into(), 1_000)].into());

@@ -21,7 +21,7 @@ use super::{
     cluster::{self, clock_skew},
     health::{
         failing::{FailingQueue, failing_queue_problems},
-        gpus::suspected_gpu_problems,
+        gpus::{paused_gpu_problem, suspected_gpu_problems},
         queues::{paused_queue_problems, unserved_queue_problems},
         stalled_queue::stalled_queue_problem,
     },
@@ -192,6 +192,7 @@ fn queue_problems(state: &State, now: WallMs, scope: Option<&ReadScope>) -> Vec<
     } else {
         problems.extend(unserved_queue_problems(state, now, is_seen));
         problems.extend(paused_queue_problems(state, is_seen));
+        problems.extend(paused_gpu_problem(state, is_seen));
     }
     let pool = state.pool();
     // A cluster that has only remote workers has a pool of size 0.

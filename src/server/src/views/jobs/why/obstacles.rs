@@ -100,7 +100,7 @@ pub fn collect(state: &State, job: &Job) -> Vec<Obstacle> {
     if job.status() != Status::Queued || !obstacles.is_empty() {
         return obstacles;
     }
-    if holds_for_all_workers(state, job, |name, worker| lacks_gpus_in_service(state, name, worker, job)) {
+    if is_blocked_by_paused_gpus(state, job) {
         return vec![Obstacle::GpusPaused];
     }
     if holds_for_all_workers(state, job, |name, _| state.is_reserved_ahead_of(name, job)) {
@@ -119,6 +119,11 @@ pub fn collect(state: &State, job: &Job) -> Vec<Obstacle> {
     let statuses = serving.filter_map(|(_, worker)| reported_info(worker, job)?.metadata.runners);
     obstacles.extend(statuses.map(Obstacle::BatchSystem));
     obstacles
+}
+
+/// Returns whether every worker that could run the job has too few GPUs in service.
+pub fn is_blocked_by_paused_gpus(state: &State, job: &Job) -> bool {
+    holds_for_all_workers(state, job, |name, worker| lacks_gpus_in_service(state, name, worker, job))
 }
 
 /// Returns the slots that could run the job, if all of them are busy.
