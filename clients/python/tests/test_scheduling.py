@@ -14,7 +14,6 @@ from local_cluster import Cluster
 import raftq
 import raftq.aio
 from raftq.__main__ import main
-from raftq.worker.resources import device_ids
 
 GPU_MODULE = """
 import os, signal, raftq
@@ -100,12 +99,17 @@ def test_worker_command_with_invalid_resource_exits(option: str, capsys: pytest.
     assert "invalid" in capsys.readouterr().err
 
 
-def test_gpus_auto_uses_visible_devices(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "2,GPU-8f6d")
-    assert device_ids("auto") == ["2", "GPU-8f6d"]
-    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
-    with pytest.raises(ValueError, match="cannot detect any GPU"):
-        device_ids("auto")
+def test_paused_gpu_gets_no_job_after_the_worker_restarts(client: raftq.Client, queue: str) -> None:
+    with client.worker(queue, name=f"{queue}-before", gpus=[11, 12]) as worker:
+        client.submit(queue=queue, body="x", gpus=1)
+        next(worker).succeed()
+        eventually(lambda: "gpu_hardware" in registration(client, worker.name).get("metadata", {}))
+        client.request("POST", f"/v1/workers/{worker.name}/pause", {"gpus": ["11"]})
+    client.submit(queue=queue, body="x", gpus=1)
+    with client.worker(queue, name=f"{queue}-after", gpus=[11, 12]) as worker:
+        task = next(worker)
+        assert task.gpus == ["12"]
+        task.succeed()
 
 
 def test_edit_with_gpus_changes_only_that_resource(client: raftq.Client, queue: str) -> None:

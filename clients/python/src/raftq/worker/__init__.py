@@ -257,7 +257,7 @@ class Worker:
         with self._exclusive_claim():
             if self.stopping:
                 return None
-            offer, sent = self._resources.offer(), now()
+            offer, sent = self._resources.offer(identifies_gpus=self._supports("devices")), now()
             grants = session.call(endpoints.claim({**request, "ids": [job_id], "start": True, **offer.fields}), math.inf)
             offer.assign(grants)
             tasks = self._accept(grants, sent, has_started=True)
@@ -399,11 +399,13 @@ class Worker:
         return {**self._claim, **{name: True for name in ("steps", "step_outcomes") if self._supports(name)}}
 
     def _declare(self) -> None:
-        """Registers again if the cluster has gained or lost the capability `declarations`."""
+        """Registers again once the capabilities are known, and if the cluster gains or loses `declarations`."""
         is_declared = self._supports("declarations")
-        if is_declared != self._is_declared and (is_declared or self._is_declared):
+        has_gpus = bool(self._resources.gpus) and self._supports("devices")
+        if is_declared != self._is_declared and (is_declared or self._is_declared or has_gpus):
             declaration = self._registration["metadata"] if is_declared else {}
-            self._heartbeat.enter(self.name, **self._registration, **declaration)
+            entry = self._resources.with_gpu_identities(self._registration) if has_gpus else self._registration
+            self._heartbeat.enter(self.name, **entry, **declaration)
         if self._is_declared is None:
             self._has_capabilities.set()
         self._is_declared = is_declared
@@ -432,7 +434,7 @@ class Worker:
                 request["start_rerunnable"] = True
         try:
             with self._exclusive_claim():
-                offer, sent = self._resources.offer(), now()
+                offer, sent = self._resources.offer(identifies_gpus=self._supports("devices")), now()
                 grants = self._offers.send(request, offer)
                 self._lease_keeper.capabilities = grants.capabilities
                 self._has_claimed = not is_probe or bool(grants)

@@ -1,19 +1,19 @@
 """Tracks a worker's named resources: GPUs, amounts and labels.
 
-Each claim offers the resources that are free. The cluster grants only jobs that fit, and this module then assigns devices by
-the cluster's rule and in the cluster's order, so that every granted job finds room. Amounts are integers in thousandths.
+Each claim offers the resources that are free. The cluster grants only jobs that fit, and chooses their devices. Below feature
+level 12, this module assigns the devices by the cluster's rule and in the cluster's order, so that every granted job finds room.
+Amounts are integers in thousandths.
 """
 
 from __future__ import annotations
 
 import math
-import os
 import re
-import subprocess
 import threading
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Union
+
+from .gpus import Gpus, resolve
 
 if TYPE_CHECKING:
     from .task import Task
@@ -21,12 +21,7 @@ if TYPE_CHECKING:
 GPU = "gpu"
 UNIT = 1000
 NAME = re.compile(r"[A-Za-z0-9_./-]+")
-#: The variables that select devices for NVIDIA and AMD libraries.
-DEVICE_VARIABLES = ("CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES")
-DETECTION_TIMEOUT_S = 30
 
-#: Device IDs as a list or a comma-separated string, or `auto`.
-Gpus = Union[str, Iterable[Union[int, str]]]
 #: The amount of each resource, or `True` for a label.
 Resources = Mapping[str, Union[float, bool]]
 
@@ -39,6 +34,8 @@ class Offer:
         self._amounts = amounts
         #: The free share of each GPU, by device ID.
         self._devices = devices
+        #: Whether the cluster chooses the devices, which lets it skip those that are paused or have failed the job.
+        self.identifies_gpus = False
         #: The tasks that were using the other resources.
         self.users: list[Task] = []
 
@@ -54,13 +51,14 @@ class Offer:
         named.update((name, amount / UNIT) for name, amount in self._amounts.items())
         if self._devices:
             named[GPU] = [share / UNIT for share in self._devices.values()]
-        return {"named_resources": named} if named else {}
+        identified = {"gpu_ids": list(self._devices)} if self._devices and self.identifies_gpus else {}
+        return {"named_resources": named, **identified} if named else {}
 
     def assign(self, granted: Iterable[dict[str, Any]]) -> None:
         """Adds the assigned device IDs to each job of a claim response, as `gpus`."""
         for claimed in granted if self._devices else ():
             if claimed.get("ok", True):
-                claimed["gpus"] = self._select_devices(_requests(claimed).get(GPU, 0))
+                claimed["gpus"] = claimed["job"].get("gpus") or self._select_devices(_requests(claimed).get(GPU, 0))
                 self.subtract(claimed)
 
     def subtract(self, claimed: Mapping[str, Any]) -> None:
@@ -82,7 +80,8 @@ class ResourceLedger:
 
     def __init__(self, gpus: Gpus = (), resources: Resources | None = None) -> None:
         """Raises `ValueError` for an invalid device list, name or amount."""
-        self.gpus = device_ids(gpus)
+        self._devices = resolve(gpus)
+        self.gpus = [device.id for device in self._devices]
         resources = resources or {}
         for name, amount in resources.items():
             check_resource(name, amount)
@@ -103,9 +102,15 @@ class ResourceLedger:
         """Whether any task is using resources."""
         return any(not task.ended for task in self._tasks)
 
-    def offer(self) -> Offer:
+    def with_gpu_identities(self, registration: Mapping[str, Any]) -> dict[str, Any]:
+        """Adds what identifies the devices to a registration, so that they can be paused."""
+        uuids = [device.uuid for device in self._devices if device.uuid is not None]
+        return {**registration, "gpu_ids": self.gpus, "metadata": {**registration["metadata"], "gpu_hardware": {"uuids": uuids}}}
+
+    def offer(self, *, identifies_gpus: bool = False) -> Offer:
         """Returns the free resources. A task that has lost its lease keeps its resources until its code has stopped."""
         offer = self.capacity
+        offer.identifies_gpus = identifies_gpus
         offer.users = [task for task in self._tasks if not task.ended]
         for task in offer.users:
             offer.subtract(task.claimed)
@@ -125,45 +130,6 @@ def check_resource(name: str, amount: object) -> None:
     is_amount = isinstance(amount, (int, float)) and 0 <= amount < math.inf and math.isclose(amount, round(amount, 3))
     if not is_amount:
         raise ValueError(f"invalid amount {amount!r} for {name}: expected a nonnegative number with at most three decimals")
-
-
-def device_ids(gpus: Gpus) -> list[str]:
-    """Converts a device list to IDs. Raises `ValueError` if the list is invalid."""
-    if gpus == "auto":
-        return _detect_devices()
-    if isinstance(gpus, (int, float)):
-        raise ValueError(f'invalid gpus {gpus!r}: expected device IDs such as [0, 1], or "auto"')
-    ids = [str(device).strip() for device in (gpus.split(",") if isinstance(gpus, str) else gpus)]
-    if len(set(ids)) < len(ids) or not all(NAME.fullmatch(device) and device[0] != "-" for device in ids):
-        raise ValueError(f"invalid gpus {gpus!r}: expected distinct device IDs such as 0,1, or auto")
-    return ids
-
-
-def device_environment(gpus: Iterable[str]) -> dict[str, str]:
-    """Returns the variables that restrict a process to these devices."""
-    listed = ",".join(gpus)
-    return {_device_variable(): listed} if listed else dict.fromkeys(DEVICE_VARIABLES, "")
-
-
-def _device_variable() -> str:
-    """Returns the variable that selects this machine's devices. Setting several would apply the indexes twice on AMD."""
-    is_amd = os.path.exists("/dev/kfd") and not os.path.exists("/dev/nvidiactl")
-    default = "ROCR_VISIBLE_DEVICES" if is_amd else "CUDA_VISIBLE_DEVICES"
-    return next((name for name in DEVICE_VARIABLES if name in os.environ), default)
-
-
-def _detect_devices() -> list[str]:
-    """Returns the devices in this process's device list, or else the devices that `nvidia-smi` reports."""
-    listed = os.environ.get(_device_variable())
-    if listed is None:
-        command = ["nvidia-smi", "--query-gpu=index", "--format=csv,noheader"]
-        with suppress(OSError, subprocess.SubprocessError):
-            found = subprocess.run(command, capture_output=True, text=True, check=True, timeout=DETECTION_TIMEOUT_S)
-            listed = ",".join(found.stdout.split())
-    # These values mean that no device is visible.
-    if listed in (None, "", "-1", "NoDevFiles"):
-        raise ValueError("cannot detect any GPU: list the device IDs instead of auto, for example 0,1")
-    return device_ids(str(listed).split(","))
 
 
 def _requests(claimed: Mapping[str, Any]) -> dict[str, int]:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
-from ..resources import device_environment
+from ..gpus import restricted_environment
 from . import watchdog
 from .channel import RESULTS_VARIABLE
 
@@ -42,7 +42,7 @@ class SpawnedProcess:
 
     def __init__(self, program: str, modules: list[str], gpus: list[str] | None, channel: int, results: int) -> None:
         """`program` is a module of this package. With `gpus`, the process sees only those devices."""
-        environment = {**os.environ, **({} if gpus is None else device_environment(gpus)), RESULTS_VARIABLE: str(results)}
+        environment = {**(os.environ if gpus is None else restricted_environment(gpus)), RESULTS_VARIABLE: str(results)}
         command = [sys.executable, "-m", f"{__package__}.{program}", str(channel), *modules]
         # A separate session prevents Ctrl-C from reaching the child.
         self._process = subprocess.Popen(
