@@ -58,6 +58,12 @@ def test_max_fails_holds_the_rest_until_unhold(client: raftq.Client, queue: str)
     assert client.group(queue).counts["waiting"] == 3
 
 
+def test_start_batch_leaves_earlier_jobs_behind(client: raftq.Client, queue: str) -> None:
+    client.submit(queue=queue, body="", groups=[queue])
+    client.start_batch(queue)
+    assert client.group(queue).fields["total"] == 0
+
+
 def test_group_dependency_runs_only_matching_callback(client: raftq.Client, queue: str) -> None:
     group = client.submit_array([0], group=queue, shell="exit 1", on_failure="error")
     on_error, on_success = (client.submit(sleep=0, depends=[group.dependency(outcome)]) for outcome in ("error", "success"))

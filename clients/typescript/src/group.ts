@@ -4,6 +4,7 @@ import type { Api } from "./api.js";
 import type { FinalStatus } from "./definition.js";
 import { withQuery } from "./request.js";
 import { type JobOutcome, readOutcomes } from "./results.js";
+import { runningJobId } from "./running-job.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
 import { checkOptionNames } from "./validate.js";
@@ -41,6 +42,11 @@ export class Group {
   /** Reads the group's progress. An unknown group causes a `not_found` error. */
   async info({ signal }: CallOptions = {}): Promise<GroupInfo> {
     return toGroupInfo(await this.#api.send(new Call("GET", this.#path), signal));
+  }
+
+  /** Starts a new, empty batch. The previous batch keeps its jobs and callbacks. Requires raftq 0.13.0. */
+  async startBatch({ signal }: CallOptions = {}): Promise<void> {
+    await this.#api.send(new Call("POST", `${this.#path}/batches`, { body: "{}", parentJob: runningJobId() }), signal);
   }
 
   /** Waits until the group has settled. A failed member causes no error, so check `outcome`. */

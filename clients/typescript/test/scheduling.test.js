@@ -153,3 +153,10 @@ test("merge_accepts_only_the_default_conflict_policy", () => {
   const drafts = [{ onConflict: "keep" }, { onConflict: "replace" }, { spec: { on_conflict: "retry_failed" } }];
   assert.deepEqual(drafts.map(isMergeable), [true, false, false]);
 });
+
+test("start_batch_leaves_earlier_jobs_behind", async (t) => {
+  const { raftq, name, task } = await setUp(t, clients.cluster);
+  await raftq.submit(task, null, { groups: [name] });
+  await raftq.group(name).startBatch();
+  assert.equal((await raftq.group(name).info()).total, 0);
+});

@@ -272,6 +272,10 @@ def group(name: str, seconds: float = 0) -> Request[Fields]:
     return get(f"/v1/groups/{segment(name)}", identity, {"wait_ms": wait_ms or None}, wait_ms / 1000)
 
 
+def start_batch(name: str) -> Request[Fields]:
+    return Request("POST", f"/v1/groups/{segment(name)}/batches", b"{}", identity, 0, False, parent_header())
+
+
 def group_results(name: str, after: str | None) -> Request[Fields]:
     return get(f"/v1/groups/{segment(name)}/results", identity, {"after": after})
 

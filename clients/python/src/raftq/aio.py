@@ -312,6 +312,10 @@ class Client(PicklableClient):
         """Fetches a group's counts and outcome. Raises `NotFound` if the group has no jobs."""
         return await Group(self, name).refresh()
 
+    async def start_batch(self, group: str) -> None:
+        """Starts a new, empty batch in a group. The previous batch keeps its jobs and callbacks. Requires raftq 0.13.0."""
+        await self.call(endpoints.start_batch(group))
+
     async def groups(self, prefix: str | None = None, *, active: bool = False) -> AsyncIterator[Group]:
         """Lists the groups by name. With `active`, lists only the groups that have unfinished jobs."""
         after: str | None = None
