@@ -16,11 +16,12 @@ from .errors import ApiError
 from .functions.loader import LoadError, load
 from .functions.schedules import sync_in_background
 from .worker import Worker, log_setup, orphan_reaper
+from .worker.gpus import device_ids
 from .worker.lifespan import SHUTDOWN_S
 from .worker.prefork import autoreload
 from .worker.prefork.dispatcher import Dispatcher
 from .worker.prefork.pool import ProcessPool, RecyclePolicy
-from .worker.resources import check_resource, device_ids
+from .worker.resources import check_resource
 from .worker.workflow.worker_link import HISTORY_CACHE_MB, PENDING_WORK_S
 
 log = logging.getLogger("raftq")

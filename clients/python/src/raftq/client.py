@@ -35,9 +35,10 @@ from .job import JobFields, JobWaiter
 from .spec import FunctionOptions, LimitSettings, Priority, Spec, SubmitOptions, Timing, serialize_spec
 from .testing import FakeCluster, Handler
 from .worker import Worker, WorkerOptions
+from .worker.gpus import Gpus
 from .worker.lifespan import L
 from .worker.middleware import A
-from .worker.resources import Gpus, Resources
+from .worker.resources import Resources
 from .worker.slots import blocking_wait
 
 if TYPE_CHECKING:

@@ -28,12 +28,13 @@ from .._transport.contact import CONTACT_TIMEOUT_S, ContactMonitor
 from .._transport.request import to_json
 from .._transport.session import Session, SessionClosed
 from ..errors import ApiError, Error
+from .gpus import Gpus
 from .heartbeat import Heartbeat
 from .lease_keeper import PAUSE_S, TRANSIENT_CODES, LeaseKeeper
 from .lender import Lender
 from .middleware import A, Pipeline
 from .offers import WAIT_MS, WITHDRAW_INTERVAL_S, OfferSender
-from .resources import Gpus, ResourceLedger, Resources
+from .resources import ResourceLedger, Resources
 from .signals import Stopped, StopSignals
 from .slots import SlotThreads
 from .stop_watcher import StopWatcher
