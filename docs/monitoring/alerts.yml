@@ -143,7 +143,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The certificate `{{ $labels.use }}` of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}. After that nobody can connect."
-          help: "operations/certificates.md#when-certificates-expire"
+          help: "operations/certificates.md#automatic-renewal"
 
       - alert: RaftqCertificateReloadFailed
         expr: max by (instance) (raftq_certificate_reload_failed) == 1
@@ -151,7 +151,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} can't use its new certificates, and keeps the old ones until they end. Its log says why."
-          help: "operations/certificates.md#when-certificates-expire"
+          help: "operations/certificates.md#automatic-renewal"
 
       - alert: RaftqTokenEnds
         expr: min by (token) (raftq_token_expires_seconds) - time() < 14 * 86400
