@@ -198,6 +198,10 @@ impl Call {
         self.method == Method::GET
     }
 
+    pub(super) fn is_local(&self) -> bool {
+        self.consistency == Consistency::Local
+    }
+
     pub(super) fn is_membership_change(&self) -> bool {
         self.path.starts_with(ShowCluster::ROUTE.path)
     }

@@ -17,8 +17,8 @@ use super::security::SecurityConfig;
 /// How often the client checks the files for changes. Nodes check their certificates at the same interval.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A file's inode and modification time.
-type FileVersion = Option<(u64, i64, i64)>;
+/// A file's inode, size and modification time.
+type FileVersion = Option<(u64, u64, i64, i64)>;
 
 #[derive(Debug)]
 pub(super) struct CredentialFiles {
@@ -43,11 +43,20 @@ impl CredentialFiles {
 
     /// Reloads changed files, at most once per [`RELOAD_INTERVAL`]. The files are small enough to read synchronously.
     pub fn reload_if_changed(&self, security: &SecurityConfig) {
+        self.reload_after(RELOAD_INTERVAL, security);
+    }
+
+    /// Reloads changed files, regardless of when they were last checked.
+    pub fn reload_now(&self, security: &SecurityConfig) {
+        self.reload_after(Duration::ZERO, security);
+    }
+
+    fn reload_after(&self, interval: Duration, security: &SecurityConfig) {
         if self.token.is_none() && self.ca.is_none() {
             return;
         }
         let mut loaded = self.loaded.lock().expect("nothing panics under this lock");
-        if loaded.at.elapsed() < RELOAD_INTERVAL {
+        if loaded.at.elapsed() < interval {
             return;
         }
         loaded.at = Instant::now();
@@ -80,5 +89,5 @@ impl CredentialFiles {
 
 fn version(path: &Path) -> FileVersion {
     let file = fs::metadata(path).ok()?;
-    Some((file.ino(), file.mtime(), file.mtime_nsec()))
+    Some((file.ino(), file.size(), file.mtime(), file.mtime_nsec()))
 }

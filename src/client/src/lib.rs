@@ -71,6 +71,7 @@ use std::{
     time::Duration,
 };
 
+use hyper::HeaderMap;
 use hyper_util::client::legacy::connect::capture_connection;
 use tokio::time::Instant;
 
@@ -105,7 +106,7 @@ pub use {
 
 use raftq_api::{
     ClusterStatus,
-    endpoints::{Endpoint, ShowCluster},
+    endpoints::{Endpoint, IsAlive, ShowCluster},
 };
 use raftq_common::{
     net::{self, Authority, NodeConnection},
@@ -138,8 +139,8 @@ pub struct Options {
     pub attempt: Duration,
     /// The user's name, shown as `submitted_by` and the like. Keys are separate for each user.
     pub user: Option<String>,
-    /// How long a call keeps retrying if no node has ever responded to this client. A write that a node may have
-    /// received is retried until its deadline.
+    /// How long a call keeps retrying if every address refuses the connection, and no node has ever responded to this
+    /// client.
     pub patience: Duration,
 }
 
@@ -176,6 +177,8 @@ struct ClientInner {
 
 /// The response header with the token's expiry in milliseconds since 1970. It is sent only if the token expires soon.
 const TOKEN_EXPIRES: &str = "raftq-token-expires";
+/// The response header with the client addresses of the members.
+const MEMBERS: &str = "raftq-members";
 /// The error code for a rejected token.
 const UNAUTHORIZED: &str = "unauthorized";
 
@@ -231,7 +234,9 @@ impl Client {
     /// A client for one node. It trusts the same CAs as this client.
     pub fn for_node(&self, server: &str, patience: Duration) -> Result<Self, ClientError> {
         let options = Options { patience, ..Options::new(vec![server.to_owned()]) };
-        Self::from_parts(options, self.shared.security.clone(), CredentialFiles::new(None, None))
+        let client = Self::from_parts(options, self.shared.security.clone(), CredentialFiles::new(None, None))?;
+        client.shared.nodes.pin();
+        Ok(client)
     }
 
     /// Creates a client with the same credentials but independent node selection, so that failures of long-running
@@ -314,13 +319,35 @@ impl Client {
         known.join(",")
     }
 
-    /// Fetches the member list from the preferred node, so that the client can still find the cluster after all
-    /// configured nodes have been replaced. The known nodes are unchanged if no response arrives by `end`.
+    /// Asks the preferred node for the members, so that a client without other calls can still find the cluster after
+    /// all configured nodes have been replaced. The known nodes are unchanged if no response arrives by `end`.
     pub async fn learn_members(&self, end: Instant) {
-        if let Some(members) = self.shared.members_seen_by(&self.shared.nodes.current(), end).await {
+        let node = self.shared.nodes.current();
+        if self.shared.nodes.has_member_list() {
+            // The cheapest request is enough for the header.
+            if let Some(answer) = self.shared.read_from(&node, IsAlive.path(), end).await {
+                self.read_member_list(&node, &answer.headers);
+            }
+        } else if let Some(members) = self.shared.members_seen_by(&node, end).await {
             self.shared.nodes.set_members(members);
         }
         self.resolve_nodes();
+    }
+
+    /// Learns the members from a node that has served or redirected a call. A node that is cut off from the leader can
+    /// have an outdated list, and still serves local reads.
+    fn follow_members(&self, node: &Authority, call: &Call, headers: &HeaderMap) {
+        if !call.is_local() {
+            self.read_member_list(node, headers);
+        }
+    }
+
+    fn read_member_list(&self, node: &Authority, headers: &HeaderMap) {
+        // The user of a node's socket has other permissions on the network.
+        let list = headers.get(MEMBERS).filter(|_| !node.is_socket()).and_then(|list| list.to_str().ok());
+        if list.is_some_and(|list| self.shared.nodes.set_member_list(list)) {
+            self.resolve_nodes();
+        }
     }
 
     /// Looks up all known nodes in the background, so that a later failover does not depend on the name server.
@@ -367,7 +394,12 @@ impl Client {
             let (mut request, sent_token) = (call.request(&node, &headers)?, headers.token);
             let connection = capture_connection(&mut request);
             let decision = tokio::select! {
-                outcome = self.shared.transport.send(request, retry_state.attempt_deadline()) => retry::decide(&call, outcome),
+                outcome = self.shared.transport.send(request, retry_state.attempt_deadline()) => {
+                    if let Some(answer) = outcome.as_ref().ok().filter(|answer| !answer.status.is_server_error()) {
+                        self.follow_members(&node, &call, &answer.headers);
+                    }
+                    retry::decide(&call, outcome)
+                }
                 leader = self.find_new_leader(&node, &call), if !retry_state.forwards => retry_state.abandon_attempt(leader),
             };
             match decision {
@@ -466,12 +498,15 @@ impl ClientInner {
         Some(addresses).filter(|addresses| !addresses.is_empty())
     }
 
-    /// Bypasses [`Client::call`], because a node without a leader can serve this request too.
     async fn cluster_seen_by(&self, node: &Authority, end: Instant) -> Option<ClusterStatus> {
-        let call = Call::read(ShowCluster.path(), end).local();
+        self.read_from(node, ShowCluster.path(), end).await?.json().ok()
+    }
+
+    /// Bypasses [`Client::call`], because a node without a leader can serve this request too.
+    async fn read_from(&self, node: &Authority, path: String, end: Instant) -> Option<Answer> {
+        let call = Call::read(path, end).local();
         let timeout = end.saturating_duration_since(Instant::now());
         let headers = AttemptHeaders { key: None, user: None, token: self.security.token(), timeout, forwards: false };
-        let answer = self.transport.send(call.request(node, &headers).ok()?, end).await.ok()?;
-        answer.json().ok()
+        self.transport.send(call.request(node, &headers).ok()?, end).await.ok()
     }
 }

@@ -28,6 +28,12 @@ struct Inner {
     heard: BTreeSet<Authority>,
     /// When the first failed attempt since the last successful call began.
     unserved_since: Option<Instant>,
+    /// Why the latest attempt failed.
+    outage_cause: String,
+    /// The latest valid list of members in a response header.
+    member_list: Option<String>,
+    /// The client is for one specific node, and ignores those lists.
+    is_pinned: bool,
     /// The redirect target that this client could not reach, and when it tried.
     out_of_reach: Option<(Authority, Instant)>,
 }
@@ -51,6 +57,9 @@ impl NodeSelector {
             at: 0,
             heard: BTreeSet::new(),
             unserved_since: None,
+            outage_cause: String::new(),
+            member_list: None,
+            is_pinned: false,
             out_of_reach: None,
         };
         Ok(Self { inner: Mutex::new(inner) })
@@ -104,6 +113,14 @@ impl NodeSelector {
         self.lock().unserved_since
     }
 
+    pub fn explain_outage(&self, cause: String) {
+        self.lock().outage_cause = cause;
+    }
+
+    pub fn outage_cause(&self) -> String {
+        self.lock().outage_cause.clone()
+    }
+
     /// Records that the leader from a redirect was unreachable.
     pub fn mark_unreachable(&self, leader: &Authority) {
         self.lock().out_of_reach = Some((leader.clone(), Instant::now()));
@@ -146,23 +163,54 @@ impl NodeSelector {
         from.iter().chain(before).cloned().collect()
     }
 
+    pub fn pin(&self) {
+        self.lock().is_pinned = true;
+    }
+
+    /// Returns whether the cluster lists its members in its responses.
+    pub fn has_member_list(&self) -> bool {
+        self.lock().member_list.is_some()
+    }
+
+    /// Sets the members from a response header, unless it is malformed. Returns whether the list is new.
+    pub fn set_member_list(&self, list: &str) -> bool {
+        let mut inner = self.lock();
+        if inner.is_pinned || inner.member_list.as_deref() == Some(list) {
+            return false;
+        }
+        let Some(members) = list.split(',').map(parse_member).collect::<Option<Vec<_>>>() else { return false };
+        inner.member_list = Some(list.to_owned());
+        inner.set_members(members);
+        true
+    }
+
     /// Sets the members of the cluster. Learned nodes that are no longer members are forgotten.
     pub fn set_members(&self, members: Vec<Authority>) {
-        let mut inner = self.lock();
-        let current = inner.known[inner.at].clone();
-        let named = inner.named;
-        inner.known.truncate(named);
-        for node in std::iter::once(current.clone()).chain(members).take(KNOWN_MAX) {
-            if !inner.known.contains(&node) {
-                inner.known.push(node);
-            }
-        }
-        inner.at = inner.known.iter().position(|known| *known == current).unwrap_or(0);
+        self.lock().set_members(members);
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
         self.inner.lock().expect("no code panics while it holds this lock")
     }
+}
+
+impl Inner {
+    fn set_members(&mut self, members: Vec<Authority>) {
+        let current = self.known[self.at].clone();
+        self.known.truncate(self.named);
+        for node in std::iter::once(current.clone()).chain(members).take(KNOWN_MAX) {
+            if !self.known.contains(&node) {
+                self.known.push(node);
+            }
+        }
+        self.at = self.known.iter().position(|known| *known == current).unwrap_or(0);
+    }
+}
+
+/// Accepts only `host:port`, so that a response can never direct the client to a local socket.
+fn parse_member(text: &str) -> Option<Authority> {
+    let is_valid_in_uri = text.trim().parse::<hyper::http::uri::Authority>().is_ok();
+    Authority::parse(text).filter(|member| is_valid_in_uri && !member.is_socket())
 }
 
 #[cfg(test)]
@@ -213,6 +261,18 @@ mod tests {
         nodes.set_members(vec![parse("e:5")]);
         assert_eq!(known(&nodes), "d:4,e:5,a:1,b:2", "the one that answers stays");
         assert_eq!(nodes.configured_list(), "a:1, b:2");
+    }
+
+    #[test]
+    fn set_member_list_ignores_malformed_lists_and_pinned_clients() {
+        let nodes = NodeSelector::new(&["a:1".into()]).expect("valid list");
+        assert!(nodes.set_member_list("b:2,c:3") && nodes.set_member_list("c:3, d:4"));
+        for list in ["c:3, d:4", "", "e:5,f", "unix:socket", "https://e:5", "e<:5"] {
+            assert!(!nodes.set_member_list(list), "{list}");
+        }
+        nodes.pin();
+        assert!(!nodes.set_member_list("e:5"));
+        assert_eq!(nodes.known().iter().map(ToString::to_string).collect::<Vec<_>>(), ["a:1", "c:3", "d:4"]);
     }
 
     #[test]

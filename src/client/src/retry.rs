@@ -32,6 +32,8 @@ pub(super) enum RetryReason {
     NotSent(String),
     #[error("{0}")]
     Lost(String),
+    #[error("no answer in time")]
+    Silent,
     /// There is no leader. The string is the reason, if the node reported one.
     #[error("no leader")]
     NoLeader(Option<String>),
@@ -56,13 +58,13 @@ impl RetryReason {
         match self {
             // A proxy sends these statuses after it has forwarded the request.
             RetryReason::Foreign(status) => status.is_success() || status.is_server_error(),
-            _ => matches!(self, RetryReason::Lost(_) | RetryReason::Unknown),
+            _ => matches!(self, RetryReason::Lost(_) | RetryReason::Silent | RetryReason::Unknown),
         }
     }
 
     /// Returns whether the node responded at all.
     pub fn has_response(&self) -> bool {
-        !matches!(self, RetryReason::NotSent(_) | RetryReason::Lost(_) | RetryReason::Foreign(_))
+        !matches!(self, RetryReason::NotSent(_) | RetryReason::Lost(_) | RetryReason::Silent | RetryReason::Foreign(_))
     }
 }
 
@@ -70,6 +72,7 @@ pub(super) fn decide(call: &Call, outcome: Result<Answer, TransportError>) -> Re
     match outcome {
         Err(TransportError::NotSent(cause)) => RetryDecision::Retry(RetryReason::NotSent(cause)),
         Err(TransportError::Lost(cause)) => RetryDecision::Retry(RetryReason::Lost(cause)),
+        Err(TransportError::Silent) => RetryDecision::Retry(RetryReason::Silent),
         Ok(answer) if answer.status.is_success() => match is_foreign_page(&answer.headers) {
             true => decide_foreign(answer.status),
             false => RetryDecision::Done(answer),

@@ -39,6 +39,8 @@ pub(super) struct RetryState<'a> {
     foreign: BTreeMap<Authority, usize>,
     /// Consecutive attempts that could not connect.
     unconnected: usize,
+    /// The node that accepted a connection and then did not respond in time.
+    slow_node: Option<Authority>,
     /// A node reported that there is no leader.
     leaderless: bool,
     /// The reason for that, if a node gave one.
@@ -71,6 +73,7 @@ impl<'a> RetryState<'a> {
             failed: BTreeSet::new(),
             foreign: BTreeMap::new(),
             unconnected: 0,
+            slow_node: None,
             leaderless: false,
             problem: None,
             last: None,
@@ -154,6 +157,12 @@ impl<'a> RetryState<'a> {
         reason: retry::RetryReason,
     ) -> Result<(), ClientError> {
         self.shared.nodes.avoid(node, reason.has_response());
+        self.shared.nodes.explain_outage(format!("{node}: {reason}"));
+        self.track_slow_node(node, connection, &reason);
+        if matches!(reason, retry::RetryReason::NotSent(_)) {
+            // The node might have a certificate from a CA that was just added to the file.
+            self.shared.files.reload_now(&self.shared.security);
+        }
         // New connections would only add to a busy node's load.
         if !matches!(reason, retry::RetryReason::Busy(_)) {
             self.shared.transport.avoid_address(node, connection);
@@ -181,13 +190,26 @@ impl<'a> RetryState<'a> {
         self.follows = 0;
         // A response from one node explains the failure better than a refused connection to the next node.
         let is_explained = matches!(self.last, Some(retry::RetryReason::Busy(_) | retry::RetryReason::TimedOut));
-        if !(self.call.is_persistent() && is_explained && self.unconnected > 0) {
+        if !(is_explained && self.unconnected > 0) {
             self.last = Some(reason);
         }
         if self.should_fail_fast() {
             return Err(self.give_up());
         }
         self.back_off().await
+    }
+
+    fn track_slow_node(&mut self, node: &Authority, connection: &CaptureConnection, reason: &retry::RetryReason) {
+        // The pool reports a connection only after its handshake, which a frozen node does not complete. At a node that
+        // has failed in another way, the deadline has probably cut the attempt short instead.
+        let has_failed_otherwise = self.failed.contains(node) && self.slow_node.as_ref() != Some(node);
+        let is_in_handshake = self.shared.security.uses_tls() && !has_failed_otherwise;
+        let is_accepted = connection.connection_metadata().is_some() || is_in_handshake;
+        if matches!(reason, retry::RetryReason::Silent) && is_accepted {
+            self.slow_node = Some(node.clone());
+        } else if reason.has_response() || self.slow_node.as_ref() == Some(node) {
+            self.slow_node = None;
+        }
     }
 
     /// The attempts at a node rotate through the addresses of its name, so counting them is enough.
@@ -198,9 +220,10 @@ impl<'a> RetryState<'a> {
             && nodes.known().iter().all(|node| self.failed.contains(node))
     }
 
-    /// No node has ever been reached. A person at a terminal should learn that soon, not at the deadline.
+    /// Every address has refused every connection. A person at a terminal should learn that soon, not at the deadline.
     fn should_fail_fast(&self) -> bool {
         !self.maybe_done
+            && self.unconnected == self.failures as usize
             && !self.shared.nodes.ever_reached()
             && self.started.elapsed() >= self.shared.options.patience
             && self.failures as usize >= self.shared.nodes.known().iter().map(address_count).sum::<usize>()
@@ -222,7 +245,11 @@ impl<'a> RetryState<'a> {
         if let (Some(retry::RetryReason::Busy(error)), false) = (&self.last, self.maybe_done) {
             return ClientError::Refused(error.clone());
         }
-        let is_awaiting_response = self.call.is_persistent() && matches!(self.last, Some(retry::RetryReason::Lost(_)));
+        if let Some(node) = self.slow_node.as_ref().filter(|_| !self.leaderless) {
+            return self.slow_node_error(node);
+        }
+        let is_awaiting_response = self.call.is_persistent()
+            && matches!(self.last, Some(retry::RetryReason::Lost(_) | retry::RetryReason::Silent));
         let servers = self.shared.nodes.configured_list();
         let unsaid = if self.follows > 0 { "redirected without end" } else { "no time was left for it" };
         let cause = self.last.as_ref().map_or_else(|| unsaid.into(), ToString::to_string);
@@ -237,6 +264,16 @@ impl<'a> RetryState<'a> {
                 ClientError::Unreachable { servers, cause }
             }
             _ => ClientError::Timeout { servers, cause },
+        }
+    }
+
+    fn slow_node_error(&self, node: &Authority) -> ClientError {
+        match &self.key {
+            Some(key) if self.maybe_done => ClientError::OutcomeUnknown {
+                key: key.to_string(),
+                cause: format!("the node {node} is slow to respond"),
+            },
+            _ => ClientError::Timeout { servers: node.to_string(), cause: "the node is slow to respond".to_owned() },
         }
     }
 }

@@ -70,6 +70,10 @@ impl SecurityConfig {
         self.trust.as_ref()
     }
 
+    pub fn uses_tls(&self) -> bool {
+        self.trust.is_some()
+    }
+
     pub fn connector(&self) -> Connector {
         Connector::new(self.trust.clone())
     }
@@ -84,7 +88,7 @@ impl SecurityConfig {
 
     /// Returns the prefix for `host:port` that makes another client use TLS if this one does.
     pub fn scheme(&self) -> &'static str {
-        if self.trust.is_some() { HTTPS } else { "" }
+        if self.uses_tls() { HTTPS } else { "" }
     }
 }
 

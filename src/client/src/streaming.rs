@@ -71,13 +71,15 @@ impl Client {
         let shared = &self.shared;
         let mut retry_state = RetryState::new(shared, &call, None);
         loop {
+            shared.files.reload_if_changed(&shared.security);
             let node = shared.nodes.current();
             let mut request = call.request(&node, &retry_state.headers())?;
             let connection = capture_connection(&mut request);
             let head = tokio::time::timeout_at(retry_state.attempt_deadline(), shared.transport.open(request)).await;
-            let outcome = match head.unwrap_or_else(|_| Err(TransportError::Lost("no answer in time".into()))) {
+            let outcome = match head.unwrap_or(Err(TransportError::Silent)) {
                 Ok(response) if response.status().is_success() && !retry::is_foreign_page(response.headers()) => {
                     shared.nodes.mark_served(&node);
+                    self.follow_members(&node, &call, response.headers());
                     return Ok(response);
                 }
                 Ok(response) => Answer::collect(response, retry_state.attempt_deadline()).await,
@@ -135,6 +137,7 @@ impl Client {
             }
             Err(TransportError::NotSent(cause)) => Err(ClientError::Unreachable { servers: node.to_string(), cause }),
             Err(TransportError::Lost(cause)) => Err(unknown(cause)),
+            Err(TransportError::Silent) => Err(unknown(retry::RetryReason::Silent.to_string())),
         }
     }
 }

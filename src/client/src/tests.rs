@@ -464,6 +464,15 @@ async fn unreachable_servers_fail_fast_and_are_listed() {
 }
 
 #[tokio::test]
+async fn read_from_slow_node_among_refusing_addresses_does_not_fail_fast() {
+    let script = [ScriptedReply::Hang].into_iter().chain((0..100).map(|_| ScriptedReply::Respond(200, json!({}))));
+    let slow = MockNode::start(script).await;
+    let servers = vec![slow.address.clone(), nobody().await];
+    let options = Options { attempt: SOON, patience: Duration::ZERO, ..Options::new(servers) };
+    Client::new(options).expect("valid addresses").call(read(LATER * 6)).await.expect("the node recovers");
+}
+
+#[tokio::test]
 async fn dead_node_in_the_list_is_skipped() {
     let alive = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     client_of(vec![nobody().await, alive.address.clone()]).call(write(LATER)).await.expect("answered");

@@ -39,7 +39,7 @@ impl Answer {
         match tokio::time::timeout_at(end, Limited::new(body, RESPONSE_BYTES_MAX).collect()).await {
             Ok(Ok(body)) => Ok(Self { status: parts.status, headers: parts.headers, body: body.to_bytes() }),
             Ok(Err(error)) => Err(TransportError::Lost(format!("the answer broke off: {error}"))),
-            Err(_) => Err(TransportError::Lost("no answer in time".into())),
+            Err(_) => Err(TransportError::Silent),
         }
     }
 
@@ -57,8 +57,10 @@ impl Answer {
 pub(super) enum TransportError {
     /// The connection failed, so the node has not received the request.
     NotSent(String),
-    /// The connection broke or the time ran out. The node may have received the request.
+    /// The connection broke. The node may have received the request.
     Lost(String),
+    /// The time ran out. The node may have received the request.
+    Silent,
 }
 
 /// What a request carries: bytes in memory, or a file as it is read.
@@ -112,7 +114,7 @@ impl Transport {
         }
         match tokio::time::timeout_at(end, self.open(request)).await {
             Ok(response) => Answer::collect(response?, end).await,
-            Err(_) => Err(TransportError::Lost("no answer in time".into())),
+            Err(_) => Err(TransportError::Silent),
         }
     }
 
