@@ -84,14 +84,14 @@ pub use events::{Event, Events};
 pub use hyper::Method;
 pub use jobs::{
     Batch, GroupInfo, GroupOutcome, JobFailure, JobFilter, JobHandle, JobInfo, JobOutcome, JobStatus, Kind, NewJob,
-    ResultError, Results, Schedule, ScheduleInfo, Submit, WaitError,
+    ResultError, Results, Schedule, ScheduleInfo, Submit, UniqueSignal, WaitError,
 };
 pub use raftq_api as api;
 pub use raftq_api::{JobState, OnConflict, OnFailure, SubmitOutcome};
 pub use streaming::Download;
 pub use trace::TraceContext;
 pub use transport::Answer;
-pub use worker::{ChildJob, Failure, Interrupt, Next, StepError, Task, WaitFor, Worker};
+pub use worker::{ChildJob, Failure, Interrupt, Next, StepError, StepOptions, Task, WaitFor, Worker};
 
 pub use crate::raw::{
     connection::{RawAnswer, RawConnection, RawRequest},

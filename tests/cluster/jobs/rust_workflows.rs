@@ -1,6 +1,6 @@
 //! The Rust client's workflows on a `TestNode`. Tests that also run on a `TestCluster` keep that model faithful.
 
-use std::time::Duration;
+use std::{future::pending, time::Duration};
 
 use anyhow::Context;
 use raftq_client::{
@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::harness::BINARY;
 
 const DEADLINE: Duration = Duration::from_secs(120);
+const SHORT: Duration = Duration::from_millis(100);
 /// More than one page of results, and than one request of the waiter.
 const MANY: u64 = 1001;
 
@@ -29,6 +30,10 @@ enum Flow {
     InvalidChild,
     Sum,
     FanOut,
+    TimerRace,
+    ChangedRace,
+    TryJoin,
+    Channel,
 }
 
 impl Kind for Square {
@@ -55,12 +60,36 @@ async fn run_flow(flow: Flow, task: Task) -> Result<Value, Failure> {
         Flow::Race => {
             let winner = tokio::select! {
                 biased;
-                _ = task.wait_for::<Value>("approval") => "signal",
-                _ = task.step("hang", std::future::pending::<Result<(), _>>) => "hang",
+                _ = task.wait_for::<Value>("objection") => "signal",
+                _ = task.step("hang", pending::<Result<(), _>>) => "hang",
                 _ = task.step("quick", async || Ok(())) => "quick",
             };
             task.sleep("pause", Duration::from_millis(1)).await?;
             json!(winner)
+        }
+        Flow::TimerRace | Flow::ChangedRace => {
+            // Only the first run is slow, so a replay that ran the step again would take the other branch.
+            let card = task.step("card", async || if task.attempt() > 1 { Ok(()) } else { pending().await });
+            let outcome = match flow {
+                Flow::ChangedRace if task.attempt() > 1 => json!(card.await.expect_err("abandoned").reason()),
+                _ => json!(tokio::time::timeout(SHORT, card).await.is_ok_and(|paid| paid.is_ok())),
+            };
+            task.step("invoice", async || Ok(())).await?;
+            if task.attempt() == 1 {
+                return Err(Failure::snooze(Duration::ZERO));
+            }
+            outcome
+        }
+        Flow::TryJoin => {
+            let is_first = task.attempt() == 1;
+            let failing = task.step("failing", async || if is_first { Err("broken".into()) } else { Ok(1) });
+            let sibling = task.step("sibling", async || if is_first { pending().await } else { Ok(2) });
+            json!(tokio::try_join!(failing, sibling)?)
+        }
+        Flow::Channel => {
+            let (sender, receiver) = tokio::sync::oneshot::channel();
+            let forward = async { task.wait_for::<u8>("number").await.map(|number| sender.send(number)) };
+            json!(tokio::join!(forward, receiver).1?)
         }
         Flow::FailingChild => json!(task.all("parts", [2, 0].map(Square)).await.context("cannot build")?),
         Flow::Cycle => task.child("loop", NewJob::new(&Square(1)).after(task.id())).await?,
@@ -79,10 +108,10 @@ async fn with_worker(
     slots: u32,
     test: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
-    let worker =
-        Worker::new(client.clone()).slots(slots).handle(run_flow).handle(async |Square(number), task: Task| {
-            if number == 0 && task.attempt() == 1 { Err("zero".into()) } else { Ok(number * number) }
-        });
+    let worker = Worker::new(client.clone()).slots(slots).pending_work_timeout(SHORT);
+    let worker = worker.handle(run_flow).handle(async |Square(number), task: Task| {
+        if number == 0 && task.attempt() == 1 { Err("zero".into()) } else { Ok(number * number) }
+    });
     let mut result = None;
     Box::pin(worker.run_until(async { result = Some(tokio::time::timeout(DEADLINE, test).await) })).await?;
     result.context("the worker stopped early")??
@@ -128,11 +157,31 @@ async fn check_rules(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Rust gives up steps by dropping them, which the conformance suite covers only for a plain race.
+async fn check_dropped_steps(client: &Client) -> anyhow::Result<()> {
+    assert_eq!(client.submit(Flow::TimerRace).await?.wait().await?, false);
+    assert_eq!(client.submit(Flow::ChangedRace).await?.wait().await?, "abandoned");
+
+    let job = client.submit(Flow::TryJoin).await?;
+    assert!(error_of(&job).await.ends_with("broken"));
+    job.retry().await?;
+    assert_eq!(job.wait().await?, json!([1, 2]), "the failure has not abandoned the sibling");
+
+    let job = client.submit(Flow::Channel).unique("channel").await?;
+    while job.info().await?.status != JobStatus::Blocked {
+        tokio::time::sleep(SHORT).await;
+    }
+    assert!(format!("{:?}", job.log().await?).contains("move I/O and timers into a step"));
+    assert_eq!(client.signal("channel", "number", 7).await?.wait().await?, 7);
+    Ok(())
+}
+
 #[tokio::test]
 async fn run_workflows_on_node_with_one_slot_follows_rules() -> anyhow::Result<()> {
     let node = start_node().await;
     let client = node.client();
-    with_worker(&client, 1, Box::pin(check_rules(&client))).await
+    with_worker(&client, 1, Box::pin(check_rules(&client))).await?;
+    with_worker(&client, 1, Box::pin(check_dropped_steps(&client))).await
 }
 
 #[tokio::test]

@@ -11,11 +11,8 @@ use serde_json::{Value, json, value::RawValue};
 
 use crate::{
     output::emit,
-    workflow::{self, Workflow},
+    workflow::{self, CompensatingWorkflow, EXIT_STATUS, POLL_INTERVAL, Workflow},
 };
-
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-const EXIT_STATUS: i32 = 70;
 
 #[derive(Serialize, Deserialize)]
 struct Echo(Value);
@@ -25,6 +22,15 @@ struct Fail {
     message: String,
     #[serde(default)]
     permanent: bool,
+    cause: Option<String>,
+    members: Option<Vec<String>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+struct ChainedError {
+    message: String,
+    source: std::io::Error,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -67,15 +73,14 @@ macro_rules! kinds {
 
 kinds!(Echo => "echo", Fail => "fail", Crash => "crash", Snooze => "snooze");
 kinds!(Hold => "hold", Report => "report", Block => "block", Exit => "exit", Workflow => "workflow");
+kinds!(CompensatingWorkflow => "compensating_workflow");
 
 #[expect(clippy::exit, reason = "the `exit` handler simulates a crash of the process")]
 pub fn worker(client: Client) -> Worker {
     Worker::new(client)
         .middleware(emit_events)
         .handle(async |Echo(args), _task| Ok(args))
-        .handle(async |job: Fail, _task| {
-            Err(if job.permanent { Failure::permanent(job.message) } else { job.message.into() })
-        })
+        .handle(async |job: Fail, _task| Err(job.into_failure()))
         .handle(async |_: Crash, _task| panic!("the job asked for a crash"))
         .handle(async |_: Exit, _task| std::process::exit(EXIT_STATUS))
         .handle(async |job: Snooze, task: Task| match job.times {
@@ -88,7 +93,11 @@ pub fn worker(client: Client) -> Worker {
             task.log(job.log);
             hold(&job.path, &task).await
         })
-        .handle(workflow::follow)
+        .handle(workflow::run)
+        .handle(async |CompensatingWorkflow(instructions), task: Task| {
+            task.compensate_on_cancel()?;
+            workflow::run(instructions, task).await
+        })
         // This deliberately blocks a thread of the runtime, which is harder on the worker than `handle_blocking`.
         .handle(async |job: Block, _task| {
             while !job.path.exists() {
@@ -96,6 +105,18 @@ pub fn worker(client: Client) -> Worker {
             }
             Ok(Value::Null)
         })
+}
+
+impl Fail {
+    fn into_failure(self) -> Failure {
+        let message = self.message;
+        match (self.cause, self.members) {
+            (Some(cause), _) => ChainedError { message, source: std::io::Error::other(cause) }.into(),
+            (None, Some(members)) => format!("{message}: {}", members.join("; ")).into(),
+            (None, None) if self.permanent => Failure::permanent(message),
+            (None, None) => message.into(),
+        }
+    }
 }
 
 async fn emit_events(task: Task, next: Next) -> Result<Box<RawValue>, Failure> {

@@ -2,10 +2,24 @@
 
 use raftq_client::{ClientError, ResultError, WaitError, api::ErrorBody};
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::{Layer, layer::Context};
 
 #[derive(Serialize)]
 pub struct DriverError(ErrorBody);
+
+/// Turns the worker's log records about its contact with the cluster into events.
+pub struct ContactEvents;
+
+impl<S: Subscriber> Layer<S> for ContactEvents {
+    fn on_event(&self, event: &Event<'_>, _context: Context<'_, S>) {
+        if event.metadata().target() == "raftq_client::worker::contact" {
+            let is_lost = *event.metadata().level() == Level::ERROR;
+            emit(json!({ "event": if is_lost { "contact_lost" } else { "contact_restored" } }));
+        }
+    }
+}
 
 pub fn emit(message: Value) {
     println!("{message}");

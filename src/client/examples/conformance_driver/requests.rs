@@ -44,9 +44,11 @@ pub enum Request {
     Wait { job: JobId, timeout_ms: u64 },
     Cancel { job: JobId },
     Signal { job: JobId, name: String, value: Value, key: Option<String> },
+    SignalUnique { unique: String, name: String, value: Value, job: Option<Job> },
+    Retry { job: JobId, from_step: String },
     GroupResults { group: String },
     Schedule { name: String, cron: String, job: Job },
-    Work { queue: String, slots: u32, grace_ms: u64 },
+    Work { queue: String, slots: u32, grace_ms: u64, pending_work_ms: Option<u64>, contact_ms: Option<u64> },
     Simulate { job: Job },
     Stop,
 }
@@ -103,15 +105,30 @@ impl Driver {
             Request::Signal { job, name, value, key: None } => {
                 self.client?.job::<Value>(job).send_signal(&name, value).await?;
             }
+            Request::SignalUnique { unique, name, value, job } => {
+                let mut signal = self.client?.signal(&unique, &name, value);
+                if let Some(job) = job {
+                    signal = signal.or_submit(job.into());
+                }
+                let job = signal.await?;
+                return Ok(json!({ "job": job.id(), "created": !job.existed() }));
+            }
+            Request::Retry { job, from_step } => self.client?.job::<Value>(job).retry_from(&from_step).await?,
             Request::GroupResults { group } => {
                 return Ok(json!({ "results": self.client?.group_results(&group).values::<Value>().await? }));
             }
             Request::Schedule { name, cron, job } => {
                 self.client?.set_schedule(&name, Schedule::cron(&cron, job.into())).await?;
             }
-            Request::Work { queue, slots, grace_ms } => {
+            Request::Work { queue, slots, grace_ms, pending_work_ms, contact_ms } => {
                 let grace_period = Duration::from_millis(grace_ms);
-                let worker = handlers::worker(self.client?).queue(&queue).slots(slots).grace_period(grace_period);
+                let mut worker = handlers::worker(self.client?).queue(&queue).slots(slots).grace_period(grace_period);
+                if let Some(ms) = pending_work_ms {
+                    worker = worker.pending_work_timeout(Duration::from_millis(ms));
+                }
+                if let Some(ms) = contact_ms {
+                    worker = worker.contact_timeout(Duration::from_millis(ms));
+                }
                 tokio::spawn(async move {
                     emit(match worker.run_until(self.stop.cancelled()).await {
                         Ok(()) => json!({ "event": "stopped" }),

@@ -1,15 +1,25 @@
 //! The `workflow` handler, which follows a list of instructions.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
-use raftq_client::{Failure, NewJob, StepError, Task};
+use futures::future::{BoxFuture, select_all, try_join};
+use raftq_client::{Failure, NewJob, StepError, StepOptions, Task};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::{output::emit, requests::Job};
 
+pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
+pub const EXIT_STATUS: i32 = 70;
+
 #[derive(Serialize, Deserialize)]
 pub struct Workflow(Vec<Instruction>);
+
+#[derive(Serialize, Deserialize)]
+pub struct CompensatingWorkflow(pub Workflow);
 
 #[derive(Serialize, Deserialize)]
 struct Instruction {
@@ -25,11 +35,21 @@ struct Instruction {
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum Action {
+    Step(Box<Step>),
+    Race { race: Vec<Step> },
+    Parallel { parallel: (Workflow, Workflow) },
+    Pause { pause: PathBuf },
+    Log { log: String },
+    Inputs { inputs: bool },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Step {
     Run(Run),
     All { all: String, jobs: Vec<Job> },
     Sleep { sleep: String, ms: u64 },
     Wait { wait: String, signal: Option<String>, timeout_ms: Option<u64> },
-    Inputs { inputs: bool },
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -38,33 +58,91 @@ struct Run {
     name: String,
     fail: Option<String>,
     unless: Option<PathBuf>,
-    /// An `Option` would not distinguish a null `result` from an absent one.
+    hold: Option<PathBuf>,
+    reason: Option<String>,
+    timeout_ms: Option<u64>,
+    retries: Option<u32>,
+    /// Has `result` and `data`, for which an `Option` would not distinguish null from an absent field.
     #[serde(flatten)]
     other_fields: Map<String, Value>,
 }
 
-pub async fn follow(Workflow(instructions): Workflow, task: Task) -> Result<Value, Failure> {
-    let mut results = Vec::new();
-    for Instruction { action, catch, compensate, swallow } in instructions {
-        results.push(match action.execute(&task).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(error)) if catch => describe(&error),
-            _ if swallow => Value::Null,
-            Ok(Err(error)) => {
-                if let Some(name) = compensate {
-                    Run { name, ..Run::default() }.execute(&task).await?;
+#[derive(Debug, thiserror::Error)]
+#[error("the step failed")]
+struct ScriptedError;
+
+/// Emits an event unless the step's code finishes first.
+struct InterruptionEvent(Option<Value>);
+
+pub async fn run(workflow: Workflow, task: Task) -> Result<Value, Failure> {
+    follow(workflow, &task).await
+}
+
+fn follow(Workflow(instructions): Workflow, task: &Task) -> BoxFuture<'_, Result<Value, Failure>> {
+    Box::pin(async move {
+        let mut results = Vec::new();
+        for Instruction { action, catch, compensate, swallow } in instructions {
+            results.push(match action.execute(task).await {
+                Ok(Ok(result)) => result,
+                Ok(Err(error)) if catch => {
+                    emit_caught(task, &error)?;
+                    describe(&error)
                 }
-                return Err(error.into());
-            }
-            Err(failure) => return Err(failure),
-        });
-    }
-    Ok(results.into())
+                _ if swallow => Value::Null,
+                Ok(Err(error)) => {
+                    if let Some(name) = compensate {
+                        emit_caught(task, &error)?;
+                        Run { name, ..Run::default() }.execute(task).await?;
+                    }
+                    return Err(error.into());
+                }
+                Err(failure) => return Err(failure),
+            });
+        }
+        Ok(results.into())
+    })
 }
 
 impl Action {
     async fn execute(self, task: &Task) -> Result<Result<Value, StepError>, Failure> {
         Ok(match self {
+            Self::Step(step) => step.execute(task).await,
+            Self::Race { race } => {
+                let names: Vec<String> = race.iter().map(|step| step.name().to_owned()).collect();
+                // Like `select!`, for a list whose length is not fixed.
+                let (outcome, winner, _losers) =
+                    select_all(race.into_iter().map(|step| Box::pin(step.execute(task)))).await;
+                outcome.map(|value| json!({ "winner": names[winner], "value": value }))
+            }
+            Self::Parallel { parallel: (first, second) } => {
+                Ok(json!(try_join(follow(first, task), follow(second, task)).await?))
+            }
+            Self::Pause { pause } => {
+                wait_for_file(&pause, task).await?;
+                Ok(Value::Null)
+            }
+            Self::Log { log } => {
+                task.log(&log);
+                task.set_progress(log)?;
+                Ok(Value::Null)
+            }
+            Self::Inputs { .. } => Ok(task.inputs().values::<Value>().await?.into()),
+        })
+    }
+}
+
+impl Step {
+    fn name(&self) -> &str {
+        match self {
+            Self::Run(Run { name, .. })
+            | Self::All { all: name, .. }
+            | Self::Sleep { sleep: name, .. }
+            | Self::Wait { wait: name, .. } => name,
+        }
+    }
+
+    async fn execute(self, task: &Task) -> Result<Value, StepError> {
+        match self {
             Self::Run(run) => run.execute(task).await,
             Self::All { all, jobs } => {
                 let jobs: Vec<NewJob> = jobs.into_iter().map(NewJob::from).collect();
@@ -81,25 +159,72 @@ impl Action {
                 }
                 wait.await
             }
-            Self::Inputs { .. } => Ok(task.inputs().values::<Value>().await?.into()),
-        })
+        }
     }
 }
 
 impl Run {
     async fn execute(self, task: &Task) -> Result<Value, StepError> {
-        task.step(&self.name, || std::future::ready(self.run_code(task))).await
+        let mut options = StepOptions::new();
+        if let Some(timeout_ms) = self.timeout_ms {
+            options = options.timeout(Duration::from_millis(timeout_ms));
+        }
+        if let Some(retries) = self.retries {
+            options = options.retries(retries);
+        }
+        task.step_with(&self.name, options, || self.run_code(task)).await
     }
 
-    fn run_code(&self, task: &Task) -> Result<Value, Failure> {
+    async fn run_code(&self, task: &Task) -> Result<Value, Failure> {
         emit(json!({ "event": "step", "job": task.id(), "name": self.name, "lease": task.lease() }));
-        let is_fixed = self.unless.as_ref().is_some_and(|path| path.exists());
-        match self.fail.as_deref().filter(|_| !is_fixed) {
-            Some("permanent") => Err(Failure::permanent("the step failed")),
-            Some(_) => Err("the step failed".into()),
-            None => Ok(self.other_fields.get("result").cloned().unwrap_or_else(|| json!(task.lease()))),
+        if let Some(path) = &self.hold {
+            let mut event =
+                InterruptionEvent(Some(json!({ "event": "step_interrupted", "job": task.id(), "name": self.name })));
+            wait_for_file(path, task).await?;
+            event.0.take();
         }
+        let is_fixed = self.unless.as_ref().is_some_and(|path| path.exists());
+        let mut failure = match self.fail.as_deref().filter(|_| !is_fixed) {
+            Some("exit") => std::process::exit(EXIT_STATUS),
+            Some("permanent") => Failure::permanent(ScriptedError),
+            Some(_) => ScriptedError.into(),
+            None => return Ok(self.other_fields.get("result").cloned().unwrap_or_else(|| json!(task.lease()))),
+        };
+        if let Some(reason) = &self.reason {
+            failure = failure.with_reason(reason);
+        }
+        if let Some(data) = self.other_fields.get("data") {
+            failure = failure.with_data(data);
+        }
+        Err(failure)
     }
+}
+
+impl Drop for InterruptionEvent {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(emit);
+    }
+}
+
+async fn wait_for_file(path: &Path, task: &Task) -> Result<(), Failure> {
+    while !path.exists() {
+        task.check_interrupt()?;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+fn emit_caught(task: &Task, error: &StepError) -> Result<(), Failure> {
+    emit(json!({
+        "event": "caught",
+        "job": task.id(),
+        "name": error.name(),
+        "error": error.message(),
+        "error_type": error.error_type(),
+        "reason": error.reason(),
+        "data": error.data::<Value>()?,
+    }));
+    Ok(())
 }
 
 fn describe(error: &StepError) -> Value {

@@ -3,8 +3,8 @@
 use std::{fmt, marker::PhantomData, time::Duration};
 
 use raftq_api::{
-    CancelRequest, JobId, LogDoc, SignalRequest, SubmitOutcome, UserJson,
-    endpoints::{CancelJob, DeleteJob, KickJob, LogQuery, LogResponse, SendSignal, ShowJob, ShowLog},
+    CancelRequest, JobId, LogDoc, RetryRequest, SignalRequest, SubmitOutcome, UserJson,
+    endpoints::{CancelJob, DeleteJob, KickJob, LogQuery, LogResponse, RetryJob, SendSignal, ShowJob, ShowLog},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, value::to_raw_value};
@@ -40,7 +40,7 @@ pub enum WaitError {
 
 /// Describes a job that did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("job {id} did not succeed ({status}){}", .error.as_ref().or(.reason.as_ref()).map(|cause| format!(": {cause}")).unwrap_or_default())]
+#[error("job {id} did not succeed ({status}){}", .summary.as_ref().or(.error.as_ref()).or(.reason.as_ref()).map(|cause| format!(": {cause}")).unwrap_or_default())]
 #[non_exhaustive]
 pub struct JobFailure {
     pub id: JobId,
@@ -49,6 +49,8 @@ pub struct JobFailure {
     pub reason: Option<String>,
     /// The handler's error message.
     pub error: Option<String>,
+    /// The error in one line. Older nodes do not report it.
+    pub summary: Option<String>,
 }
 
 impl Client {
@@ -104,6 +106,11 @@ impl<T> JobHandle<T> {
         self.client.endpoint(KickJob(self.id)).execute().await
     }
 
+    /// Retries a workflow from this step, which runs again together with all later steps. Requires feature level 13.
+    pub async fn retry_from(&self, step: &str) -> Result<(), ClientError> {
+        self.client.endpoint(RetryJob(self.id)).body(&RetryRequest { from_step: Some(step.into()) }).execute().await
+    }
+
     /// Deletes the job, unless a worker holds it.
     pub async fn delete(&self) -> Result<(), ClientError> {
         self.client.endpoint(DeleteJob(self.id)).execute().await
@@ -111,7 +118,7 @@ impl<T> JobHandle<T> {
 
     /// Sends a signal, which the job stores until a step [waits for it](crate::Task::wait_for).
     pub async fn send_signal(&self, name: &str, value: impl Serialize) -> Result<(), ClientError> {
-        self.send_signal_with_key(name, value, &format!("{:032x}", rand::random::<u128>())).await
+        self.send_signal_with_key(name, value, &random_signal_key()).await
     }
 
     /// Like [`JobHandle::send_signal`], but safe to repeat: the job accepts only the first signal with this key.
@@ -134,8 +141,10 @@ impl<T: DeserializeOwned> JobHandle<T> {
             let result = job.ops.last().map_or_else(|| UserJson(None).decode(), |op| op.result.decode());
             return result.map_err(|error| WaitError::Decode(self.id, error));
         }
-        let error = job.ops.iter().rev().find_map(|op| op.history.last()?.error.clone());
-        Err(WaitError::Failed(JobFailure { id: self.id, status, reason: job.fail_reason.clone(), error }))
+        let attempt = job.ops.iter().rev().find_map(|op| op.history.last().filter(|attempt| attempt.error.is_some()));
+        let error = attempt.and_then(|attempt| attempt.error.clone());
+        let summary = attempt.and_then(|attempt| attempt.summary.clone());
+        Err(WaitError::Failed(JobFailure { id: self.id, status, reason: job.fail_reason.clone(), error, summary }))
     }
 
     /// Like [`JobHandle::wait`], but returns [`WaitError::Timeout`] after `timeout`.
@@ -158,4 +167,8 @@ impl<T> fmt::Debug for JobHandle<T> {
             .field("outcome", &self.outcome)
             .finish_non_exhaustive()
     }
+}
+
+pub(super) fn random_signal_key() -> String {
+    format!("{:032x}", rand::random::<u128>())
 }

@@ -8,6 +8,7 @@ mod list;
 mod new_job;
 mod results;
 mod schedule;
+mod signal;
 mod submit;
 mod waiter;
 
@@ -19,6 +20,7 @@ pub use list::JobFilter;
 pub use new_job::{Kind, NewJob};
 pub use results::{JobOutcome, ResultError, Results};
 pub use schedule::{Schedule, ScheduleInfo};
+pub use signal::UniqueSignal;
 pub use submit::{Batch, Submit};
 pub(crate) use submit::{SubmitMiddleware, Submitted};
 pub(crate) use waiter::{OUTAGE_PAUSE, Waiter, is_outage};

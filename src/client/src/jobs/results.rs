@@ -24,6 +24,8 @@ pub struct JobOutcome {
     pub reason: Option<String>,
     /// The job's error message, which can be shortened.
     pub error: Option<String>,
+    /// The error in one line. Older nodes do not report it.
+    pub summary: Option<String>,
     result: Option<Box<RawValue>>,
 }
 
@@ -146,6 +148,7 @@ impl JobOutcome {
                 status,
                 reason: self.reason.clone(),
                 error: self.error.clone(),
+                summary: self.summary.clone(),
             })),
             Some(status) => Err(ResultError::Unfinished(id, status)),
             None => Err(ResultError::Deleted(id)),
@@ -153,13 +156,14 @@ impl JobOutcome {
     }
 
     pub(crate) fn of_child(child: ChildRecord) -> Self {
-        let ChildRecord { id, status, result, fail_reason, error, .. } = child;
+        let ChildRecord { id, status, result, fail_reason, error, summary, .. } = child;
         Self::of_record(ResultRecord {
             id,
             status,
             result,
             fail_reason,
             error: error.map(Into::into),
+            summary: summary.map(Into::into),
             ..ResultRecord::default()
         })
     }
@@ -171,6 +175,7 @@ impl JobOutcome {
             name: record.name.map(Into::into),
             reason: record.fail_reason.map(Into::into),
             error: record.error,
+            summary: record.summary,
             result: record.result,
         }
     }

@@ -108,7 +108,7 @@ impl Client {
         self
     }
 
-    /// Encodes a job that a step submits.
+    /// Encodes a job that a step or a signal submits.
     pub(crate) fn encode_child(&self, job: NewJob) -> Result<Box<RawValue>, ClientError> {
         to_raw_value(&self.finalize(job).into_spec()?).map_err(|error| encoding_error("the job", &error))
     }

@@ -17,7 +17,7 @@ use super::{
     TestCluster,
     tests::{Double, HOUR, TIMEOUT, doubler, failure_of, statuses},
 };
-use crate::{Failure, JobHandle, JobStatus, Kind, NewJob, Next, StepError, Task, Worker};
+use crate::{Failure, JobHandle, JobStatus, Kind, NewJob, Next, StepError, StepOptions, Task, Worker};
 
 #[derive(Serialize, Deserialize)]
 struct Flow;
@@ -292,6 +292,44 @@ async fn misuse_fails_job_permanently_even_if_handler_ignores_errors() {
         fixture.assert_fails_once_with(hint).await;
         assert!(fixture.effects.list().is_empty(), "{hint}");
     }
+}
+
+#[tokio::test]
+async fn options_of_level_13_fail_job_once_and_name_the_level() {
+    for has_step_options in [false, true] {
+        let fixture = Fixture::start(3, move |task, effects| async move {
+            if !has_step_options {
+                task.compensate_on_cancel()?;
+            }
+            Ok(json!(task.step_with("a", StepOptions::new().retries(0), async || Ok(effects.add("a"))).await?))
+        })
+        .await;
+        fixture.assert_fails_once_with("feature level 13").await;
+        assert!(fixture.effects.list().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn suspension_waits_for_timer_but_not_for_interrupt_and_replay_repeats_no_log_line() {
+    let fixture = Fixture::start(0, async |task, effects| {
+        task.log("begin");
+        let ask = async {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            effects.step(&task, "ask").await
+        };
+        tokio::select! {
+            reason = task.interrupted() => return Err(reason.into()),
+            result = future::try_join(task.wait_for::<()>("answer"), ask) => result?,
+        };
+        task.log("end");
+        Ok(Value::Null)
+    })
+    .await;
+    assert_eq!(fixture.effects.list(), ["ask"]);
+    fixture.job.send_signal("answer", ()).await.unwrap();
+    assert_eq!(fixture.drain().await, JobStatus::Success);
+    let log = fixture.job.log().await.unwrap();
+    assert_eq!(log.iter().map(|line| &*line.text).collect::<Vec<_>>(), ["begin", "end"]);
 }
 
 #[tokio::test]

@@ -12,8 +12,9 @@ use super::{
     lease::{self, Lease, LeaseError},
     session::Session,
     supervisor::Supervisor,
-    workflow::{self, Workflow},
+    workflow::{self, HistoryPage, Protocol, RunSettings, Workflow},
 };
+use crate::error::unexpected_response;
 
 /// Limits how often progress and log lines cause a write to the cluster.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
@@ -32,10 +33,27 @@ pub(super) async fn run(session: Arc<Session>, mut grant: Grant, slot: Slot, gra
     let is_started = grant.started;
     grant.op.attempts += u32::from(!is_started);
     let lease = Lease::new(Arc::clone(&session), &grant, granted_at);
-    let task = Task::new(session.application_client.clone(), grant, Workflow::new(session.capabilities().steps));
+    let workflow = Workflow::new(run_settings(&session, &grant));
+    let task = Task::new(session.application_client.clone(), grant, workflow);
     let mut attempt = Attempt { session, task, lease, is_started };
     if let Err(error) = attempt.run(slot).await {
         tracing::warn!(job = attempt.task.id().0, %error, "cannot report the job's outcome; the job might run again");
+    }
+}
+
+fn run_settings(session: &Session, grant: &Grant) -> RunSettings {
+    let protocol = match grant.job.step_outcomes {
+        true => Protocol::StepOutcomes,
+        false if session.capabilities().steps => Protocol::Legacy,
+        false => Protocol::NoSteps,
+    };
+    RunSettings {
+        protocol,
+        failures: grant.job.failures,
+        is_last_attempt: grant.job.last_attempt,
+        final_run: grant.job.final_run.clone(),
+        time_limit: grant.op.timeout_ms.map(Duration::from_millis),
+        pending_work_timeout: session.pending_work_timeout,
     }
 }
 
@@ -90,10 +108,28 @@ impl Attempt {
             }
         };
         let outcome = tokio::join!(handling, renewing).0?;
-        while self.task.workflow().change(|run| !run.outbox.is_empty()) {
+        if outcome.outcome.as_deref() == Some(LeaseItem::SUCCESS) {
+            self.task.workflow().change(|run| run.prepare_success());
+        }
+        while self.task.workflow().inspect(|run| run.demand().has_call) {
             self.record(&supervisor).await;
         }
-        Ok(self.task.workflow().change(|run| run.conclude(outcome)))
+        Ok(self.conclude_workflow(outcome))
+    }
+
+    /// Returns the attempt's last call, and keeps the history if the job is likely to run again.
+    fn conclude_workflow(&self, outcome: LeaseItem) -> LeaseItem {
+        let workflow = self.task.workflow();
+        if let Some(warning) = workflow.inspect(|run| run.suspension_warning()) {
+            self.task.updates().push_log(warning);
+        }
+        let call = workflow.change(|run| run.conclude(outcome));
+        let has_job_ended = call.outcome.as_deref() == Some(LeaseItem::SUCCESS) || call.retryable == Some(false);
+        if !has_job_ended {
+            let history = workflow.change(|run| run.take_history());
+            self.session.histories().insert(self.task.id(), history);
+        }
+        call
     }
 
     async fn renew_until(&mut self, stopped: &CancellationToken, supervisor: &Supervisor) -> Result<(), LeaseError> {
@@ -123,21 +159,46 @@ impl Attempt {
 
     /// Records the next steps from the outbox, and tells the handler the result.
     async fn record(&mut self, supervisor: &Supervisor) {
-        let steps = self.task.workflow().change(|run| run.outbox.take_call());
-        let recorded = watch_expiry(self.lease.expiry(), supervisor, self.lease.record(steps.clone())).await;
+        let call = self.task.workflow().change(|run| run.take_call());
+        let steps = call.steps.clone();
+        let recorded = watch_expiry(self.lease.expiry(), supervisor, Box::pin(self.send_record(call))).await;
         // The stop comes first, so that the next step does not start.
         if let Some(request) = self.lease.stop {
             supervisor.stop(request);
         }
         let (failure, interrupt) = match recorded {
-            Ok(()) => return self.task.workflow().change(|run| run.commit(steps)),
+            Ok((changes, failures)) => return self.task.workflow().change(|run| run.commit(steps, changes, failures)),
             Err(LeaseError::Rejected(error)) => workflow::rejection(&steps, &error),
             Err(error) => {
                 supervisor.signal_lost_lease();
                 (error.into(), Some(Interrupt::LeaseLost))
             }
         };
-        self.task.workflow().change(|run| run.end(failure, interrupt));
+        self.task.workflow().change(|run| run.fail_call(failure, interrupt));
+    }
+
+    /// Sends the buffered updates first, because a replay does not repeat them.
+    async fn send_record(&mut self, call: LeaseItem) -> Result<(HistoryPage, Option<u32>), LeaseError> {
+        self.flush_updates().await;
+        let since = call.since.clone();
+        let status = self.lease.record(call).await?;
+        let Some(first_page) = status.steps else { return Ok((HistoryPage::default(), None)) };
+        let first_page = serde_json::from_str(first_page.get()).map_err(|error| {
+            LeaseError::Rejected(unexpected_response(format!("cannot decode the job's steps: {error}")))
+        })?;
+        let changes = workflow::read_remaining_pages(&self.session, &self.task, since.as_deref(), first_page).await;
+        Ok((changes.map_err(LeaseError::Revoked)?, status.failures))
+    }
+
+    async fn flush_updates(&mut self) {
+        // The count is fixed, because another task could keep logging.
+        let touches = self.task.updates().pending_touches();
+        for _ in 0..touches {
+            // The cluster can still accept other calls after it has stopped accepting renewals.
+            if self.touch().await.is_err() {
+                break;
+            }
+        }
     }
 
     /// Sends pending updates, and renews the lease even if the cluster rejects the updates.
@@ -153,14 +214,7 @@ impl Attempt {
     }
 
     async fn report(&mut self, mut outcome: LeaseItem, slot: Slot) -> Result<(), LeaseError> {
-        // The count is fixed, because a task that the handler left behind could keep logging.
-        let touches = self.task.updates().pending_touches();
-        for _ in 0..touches {
-            // The cluster can still accept the outcome after it has stopped accepting renewals.
-            if self.touch().await.is_err() {
-                break;
-            }
-        }
+        self.flush_updates().await;
         if outcome.delay_limit.is_some() {
             let Err(error) = self.lease.send_alone(outcome.clone()).await else { return Ok(()) };
             tracing::warn!(job = self.task.id().0, %error, "cannot delay the limit group; snoozing only the job");

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{attempt, lease::LeaseStatus, session::Session, stops::StopRequest};
+use super::{attempt, lease::LeaseStatus, session::Session, stops::StopRequest, workflow::FinalRun};
 use crate::{
     Client, ClientError, TIMEOUT_DEFAULT,
     batcher::{self, BatchRequest, BatchRoute, Batcher},
@@ -60,6 +60,11 @@ pub(super) struct GrantedJob {
     pub grace_ms: Option<u64>,
     /// Decoded separately, so that one job's steps cannot invalidate a whole claim.
     pub steps: Option<Box<RawValue>>,
+    #[serde(default)]
+    pub step_outcomes: bool,
+    #[serde(default)]
+    pub last_attempt: bool,
+    pub final_run: Option<FinalRun>,
 }
 
 #[derive(Deserialize)]
@@ -86,12 +91,23 @@ struct ItemResult {
     cancel: Option<String>,
     stop: Option<StopCause>,
     lease_ms: Option<u64>,
+    steps: Option<Box<RawValue>>,
+    failures: Option<u32>,
     error: Option<ResponseError>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ClaimStage {
+    /// Asks only for the capabilities. A workflow that this claim received would have to run without them.
+    Probe,
+    /// Starts the jobs that are already waiting, which takes one request on any cluster.
+    First,
+    Offer,
 }
 
 /// Claims jobs until the shutdown begins or the cluster rejects the worker.
 pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError> {
-    let mut knows_capabilities = false;
+    let mut stage = ClaimStage::Probe;
     loop {
         let slots = tokio::select! {
             biased;
@@ -99,11 +115,17 @@ pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError
             slots = acquire_free_slots(session) => slots,
         };
         let mut claim = ClaimRequest { max: Some(slots.len() as u32), ..session.claim.clone() };
-        if knows_capabilities {
-            (claim.wait_ms, claim.start_rerunnable) = (millis(LONG_POLL), session.capabilities().offers);
+        if stage != ClaimStage::Probe {
             claim.steps = session.capabilities().steps;
-        } else {
-            claim.start = true;
+            claim.step_outcomes = session.capabilities().step_outcomes;
+        }
+        match stage {
+            ClaimStage::Probe => claim.kinds = Some(Vec::new()),
+            ClaimStage::First => claim.start = true,
+            ClaimStage::Offer => {
+                claim.wait_ms = millis(LONG_POLL);
+                claim.start_rerunnable = session.capabilities().offers;
+            }
         }
         let sent_at = Instant::now();
         let result = tokio::select! {
@@ -113,12 +135,12 @@ pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError
         };
         match result {
             Ok(mut response) => {
-                knows_capabilities = true;
+                stage = if stage == ClaimStage::Probe { ClaimStage::First } else { ClaimStage::Offer };
                 start_attempts(session, &claim, sent_at, &mut response, slots);
             }
             // The address can lead to an older cluster than before.
             Err(error) if error.code() == Some("invalid") && (claim.start_rerunnable || claim.steps) => {
-                knows_capabilities = false;
+                stage = ClaimStage::Probe;
             }
             Err(error) if matches!(error.code(), Some("invalid" | "unauthorized" | "forbidden")) => return Err(error),
             Err(error) => pause_after(session, &error).await,
@@ -217,8 +239,9 @@ impl BatchRoute for Arc<Session> {
     async fn send(&self, request: BatchRequest<Slot>) -> Result<Vec<Result<LeaseStatus, ClientError>>, ClientError> {
         let slots = request.attachments;
         let mut body = batcher::begin_object("items", &request.items);
-        let steps = self.capabilities().steps;
-        let claim = ClaimRequest { max: Some(slots.len() as u32), start: true, steps, ..self.claim.clone() };
+        let Capabilities { steps, step_outcomes, .. } = self.capabilities();
+        let claim =
+            ClaimRequest { max: Some(slots.len() as u32), start: true, steps, step_outcomes, ..self.claim.clone() };
         if !slots.is_empty() && !self.stopping.is_cancelled() {
             body.extend_from_slice(b",\"claim\":");
             serde_json::to_writer(&mut body, &claim).expect("a claim has only strings and numbers");
@@ -259,6 +282,7 @@ impl ItemResult {
             return Err(error.into());
         }
         let stop = StopRequest::decode(self.stop, self.cancel.as_deref());
-        Ok(LeaseStatus { stop, duration: self.lease_ms.filter(|ms| *ms > 0).map(Duration::from_millis) })
+        let duration = self.lease_ms.filter(|ms| *ms > 0).map(Duration::from_millis);
+        Ok(LeaseStatus { stop, duration, steps: self.steps, failures: self.failures })
     }
 }

@@ -2,15 +2,19 @@
 
 use std::{any::Any, error::Error, fmt, sync::Arc, time::Duration};
 
-use raftq_api::{DelayLimit, LeaseItem, ReleaseCause};
+use raftq_api::{DelayLimit, LeaseItem, ReleaseCause, StepSpec};
+use serde::Serialize;
+use serde_json::value::RawValue;
 
-use super::{lease, updates::truncate, workflow::StepCause};
+use super::{lease, summary, task::encode, updates::truncate, workflow::StepCause};
 use crate::request::millis;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
 /// The longest delay that the cluster accepts, which is ten years.
 const DELAY_MS_MAX: u64 = 316_224_000_000;
+const DATA_BYTES_MAX: usize = 64 << 10;
+const REASON_BYTES_MAX: usize = 200;
 
 /// The error of a handler. `?` converts any error or string to a failure that uses one of the job's retries, except
 /// that a [`StepError`](crate::StepError) is permanent.
@@ -22,6 +26,16 @@ pub struct Failure {
     /// Formatted on creation, so that the worker's thread never runs the application's `Display` code.
     message: String,
     source: Option<BoxError>,
+    details: Box<Details>,
+}
+
+/// What the cluster stores besides the message.
+#[derive(Clone, Debug, Default)]
+struct Details {
+    summary: Box<str>,
+    error_type: Option<Box<str>>,
+    reason: Option<Box<str>>,
+    data: Option<Box<RawValue>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +86,7 @@ impl Failure {
 
     /// Runs the job again after `delay`, without using a retry.
     pub fn snooze(delay: Duration) -> Self {
-        Self { action: Action::Snooze(delay), message: format!("the job is snoozed for {delay:?}"), source: None }
+        Self::without_source(Action::Snooze(delay), format!("the job is snoozed for {delay:?}"))
     }
 
     /// Like [`Failure::snooze`], but also keeps every worker from starting jobs of one of the job's limit groups for
@@ -86,6 +100,29 @@ impl Failure {
         Self { action: Action::SnoozeLimit(delay, None), ..Self::snooze(delay) }
     }
 
+    /// Replaces the reason `error` with a word of your own, such as `declined`. It becomes the job's `fail_reason`, or
+    /// the [step's reason](crate::StepError::reason).
+    #[must_use]
+    pub fn with_reason(mut self, reason: &str) -> Self {
+        let reason = summary::shorten(reason, REASON_BYTES_MAX);
+        self.details.reason = (!reason.is_empty()).then(|| reason.into());
+        self
+    }
+
+    /// Attaches a value to a step's failure, which [`StepError::data`](crate::StepError::data) returns in every run.
+    /// A value that is not JSON of at most 64 KiB is omitted, and the failure's message says so.
+    #[must_use]
+    pub fn with_data(mut self, data: impl Serialize) -> Self {
+        match encode("failure's data", &data, DATA_BYTES_MAX) {
+            Ok(data) => self.details.data = Some(data),
+            Err(error) => {
+                self.message = format!("{} ({error})", self.message);
+                self.details.summary = summary::one_line(&format!("{} ({error})", self.details.summary));
+            }
+        }
+        self
+    }
+
     /// Returns whether the failure is [permanent](Self::permanent).
     pub fn is_permanent(&self) -> bool {
         self.action == Action::Permanent
@@ -96,7 +133,8 @@ impl Failure {
         matches!(self.action, Action::Snooze(_) | Action::SnoozeLimit(..) | Action::Suspend)
     }
 
-    /// Returns whether the handler was stopped because its job waits for children, a time or a signal.
+    /// Returns whether the handler was stopped because its job waits for children, a time or a signal, or
+    /// continues on another worker after a shutdown.
     pub fn is_suspension(&self) -> bool {
         self.action == Action::Suspend
     }
@@ -114,30 +152,38 @@ impl Failure {
     pub(super) fn from_panic(payload: Box<dyn Any + Send>) -> Self {
         let text = payload.downcast_ref::<String>().map(String::as_str).or_else(|| payload.downcast_ref().copied());
         let message = format!("the handler panicked: {}", text.unwrap_or("no message"));
-        Self { action: Action::Panic, message, source: None }
+        Self::without_source(Action::Panic, message)
     }
 
     pub(super) fn suspension() -> Self {
-        Self { action: Action::Suspend, message: "the job is suspended".to_owned(), source: None }
+        Self::without_source(Action::Suspend, "the job is suspended".to_owned())
     }
 
     /// Returns a copy, and moves the original error into the copy.
     pub(super) fn take_source(&mut self) -> Self {
-        Self { action: self.action.clone(), message: self.message.clone(), source: self.source.take() }
+        Self {
+            action: self.action.clone(),
+            message: self.message.clone(),
+            source: self.source.take(),
+            details: self.details.clone(),
+        }
+    }
+
+    /// Returns the fields of a step that has failed in this way.
+    pub(super) fn to_step_spec(&self) -> StepSpec {
+        let Details { summary, error_type, data, .. } = (*self.details).clone();
+        StepSpec { error: Some(summary), error_type, reason: Some(self.reason().into()), data, ..StepSpec::default() }
     }
 
     pub(super) fn to_lease_call(&self, interrupt: Option<Interrupt>) -> LeaseItem {
         let delay_ms = |delay| Some(millis(delay).min(DELAY_MS_MAX));
         let has_timed_out = interrupt == Some(Interrupt::TimedOut);
-        let reason = match self.action {
-            _ if has_timed_out => "time",
-            Action::Panic => "panic",
-            _ => "error",
-        };
+        let reason = if has_timed_out { "time" } else { self.reason() };
         let failure = LeaseItem {
             outcome: Some("failure".into()),
             fail_reason: Some(reason.into()),
             error: Some(truncate(&self.message).into()),
+            summary: Some(self.details.summary.clone()).filter(|summary| !summary.is_empty()),
             ..lease::call("finish")
         };
         match self.action.clone() {
@@ -157,6 +203,15 @@ impl Failure {
             },
         }
     }
+
+    fn without_source(action: Action, message: String) -> Self {
+        let details = Box::new(Details { summary: summary::one_line(&message), ..Details::default() });
+        Self { action, message, source: None, details }
+    }
+
+    fn reason(&self) -> &str {
+        self.details.reason.as_deref().unwrap_or(if self.is_panic() { "panic" } else { "error" })
+    }
 }
 
 impl<E: Into<BoxError>> From<E> for Failure {
@@ -166,7 +221,10 @@ impl<E: Into<BoxError>> From<E> for Failure {
         // A retry would only replay the step's error.
         let action = if chain.clone().any(<dyn Error>::is::<StepCause>) { Action::Permanent } else { Action::Retry };
         let message = chain.map(ToString::to_string).collect::<Vec<_>>().join(": ");
-        Self { action, message, source: Some(error) }
+        let error_type = summary::type_name::<E>();
+        let summary = summary::summarize(error_type.as_deref(), &*error);
+        let details = Box::new(Details { summary, error_type, ..Details::default() });
+        Self { action, message, source: Some(error), details }
     }
 }
 

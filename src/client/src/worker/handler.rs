@@ -45,7 +45,10 @@ impl Next {
                 LeaseItem { outcome: Some(LeaseItem::SUCCESS.into()), result: Some(result), ..lease::call("finish") }
             }
             Err(failure) => {
-                let call = failure.to_lease_call(task.interrupt());
+                let mut call = failure.to_lease_call(task.interrupt());
+                // The handler has had its chance to compensate. If a step has ended the attempt, its call replaces this one.
+                call.raised_by_handler =
+                    task.has_step_outcomes() && call.fail_reason.is_some() && task.interrupt().is_none();
                 if let Some(error) = call.error.as_deref() {
                     tracing::warn!(parent: &span, error, "job failed");
                 }

@@ -3,8 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use raftq_api::{JobId, LeaseId, LeaseItem, LeasesRequest, ReleaseCause, StepSpec, endpoints::UpdateLeases};
+use raftq_api::{JobId, LeaseId, LeaseItem, LeasesRequest, ReleaseCause, endpoints::UpdateLeases};
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use super::{
@@ -36,6 +37,9 @@ pub(super) struct Lease {
 pub(super) struct LeaseStatus {
     pub stop: Option<StopRequest>,
     pub duration: Option<Duration>,
+    /// After a `record` call: the first page of the history's changes, and the job's count of failures.
+    pub steps: Option<Box<RawValue>>,
+    pub failures: Option<u32>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -91,10 +95,10 @@ impl Lease {
     }
 
     /// Like [`Lease::send`], for a call that stores steps and does not renew the lease.
-    pub async fn record(&mut self, steps: Vec<StepSpec>) -> Result<(), LeaseError> {
-        let status = self.retry(&self.address(LeaseItem { steps, ..call("record") }), None).await?;
+    pub async fn record(&mut self, call: LeaseItem) -> Result<LeaseStatus, LeaseError> {
+        let status = self.retry(&self.address(call), None).await?;
         self.stop = status.stop.or(self.stop);
-        Ok(())
+        Ok(status)
     }
 
     /// Sends a call that a cluster at an older feature level rejects together with the rest of its request. The call
@@ -110,8 +114,10 @@ impl Lease {
 
     /// Completes a call for this lease and this cluster.
     fn address(&self, call: LeaseItem) -> LeaseItem {
-        let cause = call.cause.filter(|_| self.session.capabilities().release_causes);
-        LeaseItem { job: self.job, lease: self.id, cause, ..call }
+        let capabilities = self.session.capabilities();
+        let cause = call.cause.filter(|_| capabilities.release_causes);
+        let summary = call.summary.filter(|_| capabilities.summaries);
+        LeaseItem { job: self.job, lease: self.id, cause, summary, ..call }
     }
 
     async fn retry(&self, call: &LeaseItem, mut slot: Option<Slot>) -> Result<LeaseStatus, LeaseError> {

@@ -13,11 +13,13 @@
 
 mod attempt;
 mod claim;
+mod contact;
 mod failure;
 mod handler;
 mod lease;
 mod session;
 mod stops;
+mod summary;
 mod supervisor;
 mod task;
 mod updates;
@@ -37,7 +39,7 @@ pub use self::{
     failure::{Failure, Interrupt},
     handler::Next,
     task::Task,
-    workflow::{ChildJob, StepError, WaitFor},
+    workflow::{ChildJob, StepError, StepOptions, WaitFor},
 };
 use self::{
     handler::{Handler, HandlerResult, Middleware},
@@ -47,6 +49,11 @@ use crate::{Client, ClientError, Kind, transport::Transport};
 
 const SLOTS_DEFAULT: u32 = 10;
 const GRACE_PERIOD_DEFAULT: Duration = Duration::from_secs(5);
+const PENDING_WORK_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+/// Practically unlimited, but small enough that adding the timeout to an instant cannot overflow.
+const PENDING_WORK_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const CONTACT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+const HISTORY_CACHE_BYTES_DEFAULT: usize = 64 << 20;
 
 /// Claims jobs and runs their handlers as tasks of the current tokio runtime.
 ///
@@ -61,6 +68,9 @@ pub struct Worker {
     slots: u32,
     grace_period: Duration,
     stop_timeout: Option<Duration>,
+    pending_work_timeout: Duration,
+    contact_timeout: Duration,
+    history_cache_bytes: usize,
     handlers: BTreeMap<Arc<str>, Handler>,
     duplicate_kind: Option<&'static str>,
     middleware: Vec<Middleware>,
@@ -77,6 +87,9 @@ impl Worker {
             slots: SLOTS_DEFAULT,
             grace_period: GRACE_PERIOD_DEFAULT,
             stop_timeout: None,
+            pending_work_timeout: PENDING_WORK_TIMEOUT_DEFAULT,
+            contact_timeout: CONTACT_TIMEOUT_DEFAULT,
+            history_cache_bytes: HISTORY_CACHE_BYTES_DEFAULT,
             handlers: BTreeMap::new(),
             duplicate_kind: None,
             middleware: Vec::new(),
@@ -110,6 +123,23 @@ impl Worker {
     /// cancellation.
     pub fn stop_timeout(self, stop_timeout: Duration) -> Self {
         Self { stop_timeout: Some(stop_timeout), ..self }
+    }
+
+    /// Sets how long a workflow that needs a wait keeps its slot for I/O or timers outside its steps. After that, the job
+    /// suspends with a warning in its log. The default is 30 s.
+    pub fn pending_work_timeout(self, timeout: Duration) -> Self {
+        Self { pending_work_timeout: timeout.min(PENDING_WORK_TIMEOUT_MAX), ..self }
+    }
+
+    /// Sets how long the cluster can be unavailable before the worker logs an error. The default is 30 s.
+    pub fn contact_timeout(self, contact_timeout: Duration) -> Self {
+        Self { contact_timeout, ..self }
+    }
+
+    /// Limits the memory for the steps of suspended workflows, which the worker otherwise fetches again for each replay.
+    /// The default is 64 MiB.
+    pub fn history_cache_bytes(self, history_cache_bytes: usize) -> Self {
+        Self { history_cache_bytes, ..self }
     }
 
     /// Runs jobs of the kind `K` with an async function.

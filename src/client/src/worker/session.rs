@@ -15,15 +15,17 @@ use raftq_api::{
 use tokio::{
     runtime::Handle,
     sync::{Notify, Semaphore, watch},
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     Next, Worker,
     claim::{self, Slot},
+    contact,
     lease::LeaseStatus,
     stops::{self, StopList},
+    workflow::HistoryCache,
 };
 use crate::{Client, ClientError, batcher::Batcher, request::millis};
 
@@ -51,7 +53,10 @@ pub(super) struct Session {
     pub stopping: CancellationToken,
     /// The second step interrupts the handlers.
     pub interrupting: CancellationToken,
-    capabilities: Mutex<Capabilities>,
+    pub pending_work_timeout: Duration,
+    capabilities: watch::Sender<Capabilities>,
+    histories: Mutex<HistoryCache>,
+    contact_timeout: Duration,
     slot_count: u32,
     grace_period: Duration,
 }
@@ -84,7 +89,10 @@ impl Session {
             stop_timeout: worker.stop_timeout,
             stopping,
             interrupting: CancellationToken::new(),
-            capabilities: Mutex::default(),
+            pending_work_timeout: worker.pending_work_timeout,
+            capabilities: watch::Sender::default(),
+            histories: Mutex::new(HistoryCache::new(worker.history_cache_bytes)),
+            contact_timeout: worker.contact_timeout,
             slot_count: worker.slots,
             grace_period: worker.grace_period,
         }))
@@ -95,6 +103,7 @@ impl Session {
             result = self.work() => result,
             never = self.interrupt_after_grace_period() => match never {},
             never = stops::watch(&self) => match never {},
+            never = contact::watch(&self.client, self.contact_timeout) => match never {},
             never = self.stay_registered() => match never {},
         };
         self.unregister().await;
@@ -107,15 +116,19 @@ impl Session {
 
     /// Returns what the latest response listed.
     pub fn capabilities(&self) -> Capabilities {
-        *self.lock_capabilities()
+        *self.capabilities.borrow()
     }
 
     pub fn set_capabilities(&self, capabilities: Capabilities) {
-        *self.lock_capabilities() = capabilities;
+        self.capabilities.send_if_modified(|known| std::mem::replace(known, capabilities) != capabilities);
     }
 
-    fn lock_capabilities(&self) -> MutexGuard<'_, Capabilities> {
-        self.capabilities.lock().expect("nothing panics under this lock")
+    pub fn has_free_slot(&self) -> bool {
+        self.attempts.len() < self.slot_count as usize
+    }
+
+    pub fn histories(&self) -> MutexGuard<'_, HistoryCache> {
+        self.histories.lock().expect("nothing panics under this lock")
     }
 
     async fn work(self: &Arc<Self>) -> Result<(), ClientError> {
@@ -146,7 +159,7 @@ impl Session {
 
     /// Lists the worker in `raftq workers`. Claims work without a registration, so errors are only logged.
     async fn stay_registered(&self) -> Infallible {
-        let registration = WorkerRequest {
+        let mut registration = WorkerRequest {
             kind: Some("rust".into()),
             host: Some(self.claim.worker.host.to_string()),
             pid: Some(self.claim.worker.pid),
@@ -155,12 +168,17 @@ impl Session {
             ttl_ms: Some(millis(REGISTRATION_TTL)),
             ..WorkerRequest::default()
         };
+        let mut capabilities = self.capabilities.subscribe();
         loop {
+            let declares = self.capabilities().declarations;
+            registration.queues = self.claim.queues.clone().filter(|_| declares);
+            registration.kinds = self.claim.kinds.clone().filter(|_| declares);
             let call = self.client.endpoint(EnterWorker(self.worker_id())).body(&registration);
             if let Err(error) = call.execute().await {
                 tracing::warn!(%error, "cannot register the worker");
             }
-            sleep(REGISTRATION_TTL / 3).await;
+            let changed = capabilities.wait_for(|capabilities| capabilities.declarations != declares);
+            drop(timeout(REGISTRATION_TTL / 3, changed).await);
         }
     }
 

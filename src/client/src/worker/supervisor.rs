@@ -3,7 +3,10 @@
 use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
 use raftq_api::{LeaseItem, ReleaseCause};
-use tokio::{sync::Notify, time::sleep};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
@@ -48,6 +51,8 @@ impl Supervisor {
             biased;
             outcome = self.run_handler() => Ok(outcome),
             never = self.relay_stop_requests() => match never {},
+            never = self.task.workflow().run_timers() => match never {},
+            never = workflow::follow_waits(&self.session, &self.task) => match never {},
             never = self.enforce_time_limit() => match never {},
             // A handler that still runs must not be released, so its lease is left to expire.
             () = outlasts_shutdown => Err(LeaseError::Abandoned),
@@ -105,17 +110,18 @@ impl Supervisor {
     async fn load_steps(&self) -> Result<(), Failure> {
         tokio::select! {
             biased;
-            loaded = workflow::load_replay(&self.session.client, &self.task) => {
+            loaded = workflow::load_history(&self.session, &self.task) => {
                 loaded.map_err(|error| format!("cannot read the job's steps: {error}").into())
             }
             reason = self.task.interrupted() => Err(reason.into()),
         }
     }
 
-    /// The limit counts from the handler's start, so it has also expired in the cluster when the touch arrives.
+    /// The limit counts from the handler's start, or from when the run learned that a wait has opened or ended. It has
+    /// therefore also expired in the cluster when the touch arrives.
     async fn enforce_time_limit(&self) -> Infallible {
         if let Some(limit) = self.task.time_limit() {
-            sleep(limit).await;
+            while timeout(limit, self.task.workflow().wait_for_time_limit_restart()).await.is_ok() {}
             self.task.signal(Interrupt::TimedOut);
             self.renewal_requested.notify_one();
         }
@@ -136,6 +142,8 @@ impl Supervisor {
     }
 
     async fn relay_shutdown(&self) {
+        self.session.stopping.cancelled().await;
+        self.task.workflow().change(|run| run.begin_stop());
         self.session.interrupting.cancelled().await;
         self.task.signal(Interrupt::Shutdown);
     }

@@ -15,7 +15,12 @@ use serde_json::{
 use tokio::sync::Notify;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{Interrupt, claim::Grant, updates::Updates, workflow::Workflow};
+use super::{
+    Interrupt,
+    claim::Grant,
+    updates::Updates,
+    workflow::{self, Workflow},
+};
 use crate::{Client, ClientError, Results, TraceContext};
 
 const PROGRESS_BYTES_MAX: usize = 4 << 10;
@@ -68,7 +73,7 @@ impl Task {
     /// [`Task::attempt`], the count excludes snoozes and lost leases, and each recorded step resets it. Older nodes do
     /// not report the count.
     pub fn failures(&self) -> Option<u32> {
-        if self.workflow().has_recorded() { Some(0) } else { self.state.grant.job.failures }
+        self.workflow().inspect(|run| run.failures())
     }
 
     /// Returns the job's retry limit, which older nodes do not report.
@@ -119,7 +124,7 @@ impl Task {
 
     /// Completes when the handler should stop. This method is cancel safe.
     pub async fn interrupted(&self) -> Interrupt {
-        self.state.interrupted.cancelled().await;
+        workflow::ignore_as_pending_work(self, self.state.interrupted.cancelled()).await;
         self.interrupt().expect("the reason is set before the token is canceled")
     }
 
@@ -128,16 +133,21 @@ impl Task {
         self.interrupt().map_or(Ok(()), Err)
     }
 
-    /// Appends a line to the job's log. The line is truncated to 4 KiB.
+    /// Appends a line to the job's log. The line is truncated to 4 KiB, and dropped during a
+    /// [replay](Task::is_replaying).
     pub fn log(&self, line: impl AsRef<str>) {
         let line = line.as_ref();
-        self.update(|updates| updates.push_log(line));
+        if !self.is_replaying() {
+            self.update(|updates| updates.push_log(line));
+        }
     }
 
     /// Shows a value while the job runs. Fails if the value is not JSON of at most 4 KiB.
     pub fn set_progress(&self, progress: impl Serialize) -> Result<(), ClientError> {
         let progress = encode("progress", &progress, PROGRESS_BYTES_MAX)?;
-        self.update(|updates| updates.progress = Some(progress));
+        if !self.is_replaying() {
+            self.update(|updates| updates.progress = Some(progress));
+        }
         Ok(())
     }
 
@@ -186,6 +196,11 @@ impl Task {
     pub(super) fn signal(&self, reason: Interrupt) {
         self.state.interrupt.get_or_init(|| reason);
         self.state.interrupted.cancel();
+        self.workflow().inspect(|run| run.wake_driver());
+    }
+
+    pub(super) fn has_step_outcomes(&self) -> bool {
+        self.state.grant.job.step_outcomes
     }
 
     pub(super) fn workflow(&self) -> &Workflow {

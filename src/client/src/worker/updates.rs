@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use raftq_api::{LeaseItem, LogEntry};
 use serde_json::value::RawValue;
 
-use super::lease;
+use super::{lease, summary::shorten};
 
 const TEXT_BYTES_MAX: usize = 4096;
 /// Bounds the memory of a handler that logs faster than the cluster stores lines. The oldest lines are dropped.
@@ -50,5 +50,5 @@ impl Updates {
 
 /// Shortens an error or a log line to the length that the cluster accepts.
 pub(super) fn truncate(text: &str) -> &str {
-    (0..=TEXT_BYTES_MAX).rev().find_map(|end| text.get(..end.min(text.len()))).unwrap_or_default()
+    shorten(text, TEXT_BYTES_MAX)
 }

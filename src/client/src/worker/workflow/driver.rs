@@ -56,6 +56,16 @@ pub(in crate::worker) async fn drive<F: Future>(task: &Task, future: F) -> Resul
     poll_fn(|context| driver.poll(future.as_mut(), context)).await
 }
 
+/// Runs a future of the library itself, which must not keep a handler that awaits it from suspending.
+pub(in crate::worker) async fn ignore_as_pending_work<F: Future>(task: &Task, future: F) -> F::Output {
+    let mut future = pin!(future);
+    poll_fn(|context| {
+        let uncounted = task.workflow().inspect(|run| run.uncounted_waker(context.waker()));
+        future.as_mut().poll(&mut Context::from_waker(uncounted.as_ref().unwrap_or(context.waker())))
+    })
+    .await
+}
+
 impl Task {
     /// Runs steps in a [blocking handler](crate::Worker::handle_blocking). The steps' code can block.
     ///
@@ -99,10 +109,13 @@ impl<'a> Driver<'a> {
         if !self.is_in_charge {
             return Scope::Other.enter(|| future.poll(context)).map(Ok);
         }
-        let (workflow, waker) = (self.task.workflow(), Waker::from(Arc::clone(&self.wakeup)));
+        let workflow = self.task.workflow();
+        let waker = workflow.change(Run::probe_waker).unwrap_or_else(|| Arc::clone(&self.wakeup).into());
         self.wakeup.executor.register(context.waker());
         self.wakeup.is_due.store(false, Ordering::SeqCst);
         let polled = Scope::Handler(self.task.lease()).enter(|| future.poll(&mut Context::from_waker(&waker)));
+        // The probe counts the clones of this waker.
+        drop(waker);
         if let Poll::Ready(output) = polled {
             return Poll::Ready(workflow.change(Run::take_failure).map_or(Ok(output), Err));
         }

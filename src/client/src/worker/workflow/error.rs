@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use raftq_api::{StepRecord, StepStatus};
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 
 use crate::{JobOutcome, JobStatus};
 
@@ -17,6 +19,14 @@ pub struct StepError {
     cause: StepCause,
     is_timeout: bool,
     children: Vec<JobOutcome>,
+    details: Box<Details>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Details {
+    error_type: Option<Box<str>>,
+    reason: Option<Box<str>>,
+    data: Option<Box<RawValue>>,
 }
 
 /// The source of every [`StepError`]. A wrapper such as `anyhow::Error` hides an error's type, but not its source.
@@ -35,6 +45,22 @@ impl StepError {
         &self.cause.0
     }
 
+    /// Returns the name of the original error's type, such as `ParseIntError`. A string or a boxed error has none.
+    pub fn error_type(&self) -> Option<&str> {
+        self.details.error_type.as_deref()
+    }
+
+    /// Returns why the step failed, as a word: the [code's own reason](crate::Failure::with_reason), `error`, `panic`,
+    /// `time`, `lost_contact`, `canceled` or `abandoned`. A wait that has failed by itself has no reason.
+    pub fn reason(&self) -> Option<&str> {
+        self.details.reason.as_deref()
+    }
+
+    /// Returns the value that the step's code [attached](crate::Failure::with_data) to its failure.
+    pub fn data<T: DeserializeOwned>(&self) -> Result<Option<T>, serde_json::Error> {
+        self.details.data.as_deref().map(|data| serde_json::from_str(data.get())).transpose()
+    }
+
     /// Returns whether the step waited for a signal until its timeout expired.
     pub fn is_timeout(&self) -> bool {
         self.is_timeout
@@ -46,19 +72,33 @@ impl StepError {
     }
 
     pub(super) fn new(name: &Arc<str>, message: impl Into<Box<str>>) -> Self {
-        Self { name: Arc::clone(name), cause: StepCause(message.into()), is_timeout: false, children: Vec::new() }
+        Self {
+            name: Arc::clone(name),
+            cause: StepCause(message.into()),
+            is_timeout: false,
+            children: Vec::new(),
+            details: Box::default(),
+        }
     }
 
-    pub(super) fn from_record(record: StepRecord, children: Vec<JobOutcome>) -> Self {
+    pub(super) fn abandoned(name: &Arc<str>) -> Self {
+        let details = Box::new(Details { reason: Some("abandoned".into()), ..Details::default() });
+        Self { details, ..Self::new(name, "an earlier run abandoned the step, but this run still awaits it") }
+    }
+
+    pub(super) fn from_record(record: &StepRecord, children: Vec<JobOutcome>) -> Self {
         let is_timeout = record.status == StepStatus::Timeout;
         let mut failed = children.iter().filter(|child| child.status != Some(JobStatus::Success));
-        let message = match failed.next().and_then(|first| first.require_success().err()) {
-            Some(first) => format!("{} of {} children failed; {first}", 1 + failed.count(), children.len()),
-            None if is_timeout => {
+        let message = match (&record.error, failed.next().and_then(|first| first.require_success().err())) {
+            (Some(error), _) => error.to_string(),
+            (None, Some(first)) => format!("{} of {} children failed; {first}", 1 + failed.count(), children.len()),
+            (None, None) if is_timeout => {
                 format!("the signal '{}' did not arrive in time", record.signal.as_ref().unwrap_or(&record.name))
             }
-            None => record.error.unwrap_or_default().into(),
+            (None, None) => String::new(),
         };
-        Self { is_timeout, children, ..Self::new(&record.name, message) }
+        let details =
+            Details { error_type: record.error_type.clone(), reason: record.reason.clone(), data: record.data.clone() };
+        Self { is_timeout, children, details: Box::new(details), ..Self::new(&record.name, message) }
     }
 }

@@ -5,59 +5,93 @@
 //!   driver ── polls ──► handler ── polls ──► steps
 //!     │                                        │
 //!     └──── when idle: advance ──► Run ◄───────┘
-//!                                   └──── outbox ──► record, suspend ──► commit ──► Run
+//!                                   ├──── outbox ──► record, suspend ──► commit ──► Run
+//!                                   └──── open waits ──► replay (long poll) ──────► Run
 //! ```
 //!
 //! A step never completes in its first poll. Whenever the handler is idle, the [`driver`] delivers one outcome, in the
 //! order of the commits. A `select!` therefore sees only one ready branch, and the same branch in every replay.
 
+mod cache;
 mod driver;
 mod error;
+mod history;
+mod options;
 mod outbox;
 mod replay;
 mod run;
 mod signal_wait;
 mod steps;
 
-use std::sync::{Mutex, MutexGuard};
+use std::{
+    convert::Infallible,
+    sync::{Mutex, MutexGuard},
+};
 
-use tokio::sync::Notify;
+use tokio::{sync::watch, time::sleep_until};
 
-use self::run::Run;
-pub(super) use self::{driver::drive, error::StepCause, outbox::rejection, replay::load_replay};
-pub use self::{error::StepError, signal_wait::WaitFor, steps::ChildJob};
+use self::run::{Demand, Run};
+pub(super) use self::{
+    cache::HistoryCache,
+    driver::{drive, ignore_as_pending_work},
+    error::StepCause,
+    history::HistoryPage,
+    outbox::rejection,
+    replay::{follow_waits, load_history, read_remaining_pages},
+    run::{FinalRun, Protocol, RunSettings},
+};
+pub use self::{error::StepError, options::StepOptions, signal_wait::WaitFor, steps::ChildJob};
 
 /// The steps of one attempt, which the handler and the worker's thread share.
 pub(super) struct Workflow {
     run: Mutex<Run>,
-    outbox_filled: Notify,
+    demand: watch::Sender<Demand>,
 }
 
 impl Workflow {
-    pub fn new(is_supported: bool) -> Self {
-        Self { run: Mutex::new(Run::new(is_supported)), outbox_filled: Notify::new() }
+    pub fn new(settings: RunSettings) -> Self {
+        let run = Run::new(settings);
+        Self { demand: watch::Sender::new(run.demand()), run: Mutex::new(run) }
     }
 
-    /// Changes the run, and tells the worker's thread about any steps to record.
+    /// Changes the run, and tells the worker's thread what the run needs now.
     pub fn change<T>(&self, edit: impl FnOnce(&mut Run) -> T) -> T {
         let mut run = self.lock();
         let result = edit(&mut run);
-        if !run.outbox.is_empty() {
-            self.outbox_filled.notify_one();
-        }
+        let demand = run.demand();
+        self.demand.send_if_modified(|known| std::mem::replace(known, demand) != demand);
         result
     }
 
-    /// Returns whether a step precedes this attempt's outcome, which resets the job's count of failures.
-    pub fn has_recorded(&self) -> bool {
-        self.lock().outbox.was_used()
+    pub fn inspect<T>(&self, read: impl FnOnce(&Run) -> T) -> T {
+        read(&self.lock())
     }
 
-    /// Completes when there are steps to record. This method is cancel safe.
+    /// Completes when a `record` call is due. This method is cancel safe.
     pub async fn wait_for_outbox(&self) {
-        while self.lock().outbox.is_empty() {
-            self.outbox_filled.notified().await;
+        self.wait_until(|demand| demand.has_call).await;
+    }
+
+    /// Completes when a wait opens or ends, which restarts the job's time limit.
+    pub async fn wait_for_time_limit_restart(&self) {
+        let started_at = self.demand.borrow().time_limit_started_at;
+        self.wait_until(|demand| demand.time_limit_started_at != started_at).await;
+    }
+
+    /// Runs the run's timers, because a blocking handler has no runtime of its own.
+    pub async fn run_timers(&self) -> Infallible {
+        loop {
+            let Some(due) = self.wait_until(|demand| demand.timer.is_some()).await.timer else { continue };
+            tokio::select! {
+                () = sleep_until(due.into()) => self.change(|run| run.fire_timers(due)),
+                _ = self.wait_until(|demand| demand.timer != Some(due)) => {}
+            }
         }
+    }
+
+    async fn wait_until(&self, condition: impl FnMut(&Demand) -> bool) -> Demand {
+        let mut receiver = self.demand.subscribe();
+        *receiver.wait_for(condition).await.expect("the workflow owns the sender")
     }
 
     fn lock(&self) -> MutexGuard<'_, Run> {

@@ -1,6 +1,10 @@
 //! Queues the steps that the worker's thread must record, and divides them into lease calls.
 
-use std::collections::VecDeque;
+use std::{
+    collections::{HashSet, VecDeque},
+    mem,
+    sync::Arc,
+};
 
 use raftq_api::{StepSpec, StepType};
 
@@ -12,43 +16,98 @@ const CHILDREN_PER_CALL_MAX: usize = 10_000;
 const STEPS_PER_CALL_MAX: usize = 1000;
 
 #[derive(Default)]
-pub(in crate::worker) struct Outbox {
+pub(super) struct Outbox {
     queue: VecDeque<StepSpec>,
-    /// New waits are held back, because they can usually share the call that suspends the job.
+    /// New waits are held back, because they can often share the call that suspends the job.
     held_waits: VecDeque<StepSpec>,
+    /// Abandonments are held back until the handler goes on, because they are void if it fails first.
+    held_abandonments: Vec<StepSpec>,
+    /// A call is due even without steps, for its list of running steps.
+    is_call_requested: bool,
+    is_call_in_flight: bool,
+    /// No step can start until everything that is queued has committed.
+    blocks_next_step: bool,
     was_used: bool,
 }
 
 impl Outbox {
+    pub fn has_call(&self) -> bool {
+        self.is_call_requested || !self.queue.is_empty()
+    }
+
+    /// Returns whether no call is due or in flight.
+    pub fn is_settled(&self) -> bool {
+        !self.has_call() && !self.is_call_in_flight
+    }
+
+    /// Returns whether the cluster has everything.
     pub fn is_empty(&self) -> bool {
-        self.queue.is_empty()
+        self.is_settled() && self.held_waits.is_empty() && self.held_abandonments.is_empty()
+    }
+
+    /// Returns whether a `suspend` call can take all that the cluster lacks.
+    pub fn fits_in_suspension(&self) -> bool {
+        self.is_settled()
+            && self.held_abandonments.is_empty()
+            && steps_in_call(&self.held_waits) == self.held_waits.len()
+    }
+
+    pub fn blocks_next_step(&self) -> bool {
+        self.blocks_next_step
+    }
+
+    pub fn was_used(&self) -> bool {
+        self.was_used
     }
 
     /// Returns the steps of the next `record` call.
     pub fn take_call(&mut self) -> Vec<StepSpec> {
+        self.is_call_requested = false;
+        self.is_call_in_flight = true;
         self.queue.drain(..steps_in_call(&self.queue)).collect()
     }
 
-    pub(super) fn was_used(&self) -> bool {
-        self.was_used
+    pub fn finish_call(&mut self) {
+        self.is_call_in_flight = false;
+        self.blocks_next_step &= self.has_call();
     }
 
-    pub(super) fn push(&mut self, step: StepSpec) {
+    pub fn request_call(&mut self) {
+        self.is_call_requested = true;
+    }
+
+    pub fn request_call_before_next_step(&mut self) {
+        self.request_call();
+        self.blocks_next_step = true;
+    }
+
+    pub fn push(&mut self, step: StepSpec) {
         self.queue.push_back(step);
         self.was_used = true;
     }
 
-    pub(super) fn hold_wait(&mut self, wait: StepSpec) {
+    pub fn hold_wait(&mut self, wait: StepSpec) {
         self.held_waits.push_back(wait);
     }
 
-    pub(super) fn release_waits(&mut self) {
+    /// A wait that has not been sent never opens.
+    pub fn hold_abandonment(&mut self, step: StepSpec) {
+        self.held_waits.retain(|wait| wait.name != step.name);
+        self.held_abandonments.push(step);
+    }
+
+    pub fn release_waits(&mut self) {
         self.was_used |= !self.held_waits.is_empty();
         self.queue.append(&mut self.held_waits);
     }
 
+    pub fn release_abandonments(&mut self) {
+        self.blocks_next_step |= !self.held_abandonments.is_empty();
+        self.queue.extend(mem::take(&mut self.held_abandonments));
+    }
+
     /// Returns the waits for the `suspend` call, and queues those that do not fit.
-    pub(super) fn take_waits(&mut self) -> Vec<StepSpec> {
+    pub fn take_waits(&mut self) -> Vec<StepSpec> {
         loop {
             let count = steps_in_call(&self.held_waits);
             if count == self.held_waits.len() {
@@ -59,10 +118,15 @@ impl Outbox {
     }
 }
 
+/// Returns whether the step ends with this call, instead of opening a wait.
+pub(super) fn is_outcome(step: &StepSpec) -> bool {
+    step.step_type == StepType::Run || step.abandoned || step.error.is_some()
+}
+
 /// Returns how the attempt ends after the cluster has rejected these steps.
 pub(in crate::worker) fn rejection(steps: &[StepSpec], error: &ClientError) -> (Failure, Option<Interrupt>) {
     let message = match steps {
-        [] => format!("cannot suspend the job: {error}"),
+        [] => format!("cannot update the workflow: {error}"),
         [step] => format!("cannot record step '{}': {error}", step.name),
         [first, others @ ..] => format!("cannot record step '{}' and {} more: {error}", first.name, others.len()),
     };
@@ -73,14 +137,18 @@ pub(in crate::worker) fn rejection(steps: &[StepSpec], error: &ClientError) -> (
     }
 }
 
-/// Finished code never shares a call with waits, whose rejection would discard its result.
+/// Outcomes never share a call with new waits, whose rejection would discard them. The abandonment of a step does not
+/// share a call with the result that it overrides.
 fn steps_in_call(steps: &VecDeque<StepSpec>) -> usize {
     let Some(first) = steps.front() else { return 0 };
-    let (mut bytes, mut children) = (0, 0);
+    let mut bytes = 0;
+    let mut children = 0;
+    let mut names = HashSet::new();
     let fitting = steps.iter().take(STEPS_PER_CALL_MAX).take_while(|step| {
-        bytes += step.result.iter().chain(&step.jobs).map(|json| json.get().len()).sum::<usize>();
+        bytes += step.result.iter().chain(&step.data).chain(&step.jobs).map(|json| json.get().len()).sum::<usize>();
         children += step.jobs.len();
-        (step.step_type == StepType::Run) == (first.step_type == StepType::Run)
+        is_outcome(step) == is_outcome(first)
+            && names.insert(Arc::clone(&step.name))
             && bytes <= BYTES_PER_CALL_MAX
             && children <= CHILDREN_PER_CALL_MAX
     });
@@ -95,14 +163,15 @@ mod tests {
     use super::*;
 
     fn children(count: usize) -> StepSpec {
-        StepSpec { step_type: StepType::Children, jobs: vec![RawValue::NULL.to_owned(); count], ..StepSpec::default() }
+        let jobs = vec![RawValue::NULL.to_owned(); count];
+        StepSpec { name: count.to_string().into(), step_type: StepType::Children, jobs, ..StepSpec::default() }
     }
 
     #[test]
     fn take_call_separates_results_from_waits_and_respects_limits() {
         let large = StepSpec { result: to_raw_value(&"x".repeat(3 << 19)).ok(), ..StepSpec::default() };
         let mut outbox = Outbox::default();
-        [large.clone(), large.clone(), large].into_iter().for_each(|step| outbox.push(step));
+        ["a", "b", "c"].into_iter().for_each(|name| outbox.push(StepSpec { name: name.into(), ..large.clone() }));
         [6000, 4000, 1, 2].into_iter().for_each(|count| outbox.hold_wait(children(count)));
         assert_eq!(outbox.take_waits().len(), 2);
         assert_eq!([(); 4].map(|()| outbox.take_call().len()), [2, 1, 2, 0]);

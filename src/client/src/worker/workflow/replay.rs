@@ -1,96 +1,106 @@
-//! Reads the steps that earlier runs have stored.
+//! Reads a job's history from the cluster: before a run, and whenever an open wait ends during the run.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{convert::Infallible, time::Duration};
 
-use raftq_api::{
-    StepPage, StepRecord, StepStatus, StepType,
-    endpoints::{ReplayQuery, ReplaySteps},
+use raftq_api::endpoints::{ReplayQuery, ReplaySteps};
+use tokio::time::sleep;
+
+use super::{
+    history::{History, HistoryPage},
+    run::{Follow, Run},
 };
-use serde_json::value::RawValue;
-
-use super::StepError;
 use crate::{
-    Client, ClientError, JobOutcome, Task,
+    ClientError, Task,
     error::unexpected_response,
     jobs::{OUTAGE_PAUSE, is_outage},
+    request::millis,
+    worker::{claim::LONG_POLL, session::Session},
 };
 
-pub(super) type StepOutcome = Result<StepOutput, StepError>;
+/// Every `record` call also returns the changes, and abandoning a long poll closes its connection. Steps that follow each
+/// other more quickly than this therefore cause no poll.
+const BACKGROUND_POLL_DELAY: Duration = Duration::from_millis(50);
 
-#[derive(Default)]
-pub(super) struct StepOutput {
-    pub result: Option<Box<RawValue>>,
-    pub children: Vec<JobOutcome>,
-}
-
-/// What must not change between runs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct StepShape {
-    pub step_type: StepType,
-    pub children: usize,
-}
-
-pub(super) struct StoredStep {
-    pub shape: StepShape,
-    /// The outcome and its order, unless the step is still waiting.
-    pub outcome: Option<(u64, StepOutcome)>,
-}
-
-/// Reads all pages of the job's steps, even through an outage.
-pub(in crate::worker) async fn load_replay(client: &Client, task: &Task) -> Result<(), ClientError> {
+/// Gives the run all of the job's steps, even through an outage.
+pub(in crate::worker) async fn load_history(session: &Session, task: &Task) -> Result<(), ClientError> {
+    let cached = session.histories().remove(task.id());
     let Some(granted) = task.granted_steps() else { return Ok(()) };
-    let mut all: StepPage = serde_json::from_str(granted.get())
+    let mut first_page: HistoryPage = serde_json::from_str(granted.get())
         .map_err(|error| unexpected_response(format!("cannot decode the job's steps: {error}")))?;
-    while all.next.is_some() {
-        let query = ReplayQuery { lease: task.lease().0, after: all.next.clone(), ..ReplayQuery::default() };
-        match client.endpoint(ReplaySteps(task.id())).query(&query).fetch::<StepPage>().await {
-            Ok(page) => {
-                all.steps.extend(page.steps);
-                all.children.extend(page.children);
-                all.next = page.next;
-            }
-            Err(error) if is_outage(&error) => {
-                tracing::warn!(job = task.id().0, %error, "cannot read the job's steps; retrying");
-                tokio::time::sleep(OUTAGE_PAUSE).await;
-            }
-            Err(error) => return Err(error),
-        }
+    let mut history = History::default();
+    if let Some(cached) = cached.filter(|_| first_page.next.is_some() && task.has_step_outcomes()) {
+        history = cached;
+        first_page = read_page(session, task, &changes_query(task, history.version.as_deref())).await?;
     }
-    let stored = index_by_name(all);
-    task.workflow().change(|run| run.set_stored(stored));
+    let changes = read_remaining_pages(session, task, history.version.as_deref(), first_page).await?;
+    history.apply(changes);
+    task.workflow().change(|run| run.begin_replay(history));
     Ok(())
 }
 
-fn index_by_name(all: StepPage) -> HashMap<Arc<str>, StoredStep> {
-    let mut children = HashMap::<Arc<str>, Vec<JobOutcome>>::new();
-    for child in all.children {
-        children.entry(Arc::clone(&child.step)).or_default().push(JobOutcome::of_child(child));
+/// Completes a read of the changes after the version `since`.
+pub(in crate::worker) async fn read_remaining_pages(
+    session: &Session,
+    task: &Task,
+    since: Option<&str>,
+    mut pages: HistoryPage,
+) -> Result<HistoryPage, ClientError> {
+    while let Some(after) = pages.next.take() {
+        let query = ReplayQuery { after: Some(after), ..changes_query(task, since) };
+        pages.append(read_page(session, task, &query).await?);
     }
-    let steps = all.steps.into_iter().map(|record| {
-        let (name, children) = (Arc::clone(&record.name), children.remove(&record.name).unwrap_or_default());
-        (name, StoredStep::new(record, children))
-    });
-    steps.collect()
+    Ok(pages)
 }
 
-impl StoredStep {
-    fn new(record: StepRecord, children: Vec<JobOutcome>) -> Self {
-        let shape = StepShape { step_type: record.step_type, children: record.children.unwrap_or(0) as usize };
-        let outcome = record.order.map(|order| match record.status {
-            StepStatus::Success => (order, Ok(StepOutput { result: record.result, children })),
-            _ => (order, Err(StepError::from_record(record, children))),
-        });
-        Self { shape, outcome }
+/// Tells the run about the waits that end while it continues.
+pub(in crate::worker) async fn follow_waits(session: &Session, task: &Task) -> Infallible {
+    let workflow = task.workflow();
+    loop {
+        let Some(follow) = workflow.wait_until(|demand| demand.follow.is_some()).await.follow else { continue };
+        tokio::select! {
+            biased;
+            _ = workflow.wait_until(|demand| demand.follow != Some(follow)) => {}
+            result = poll_changes(session, task, follow) => {
+                // The run suspends without these reads, and the next lease call reports a lost lease.
+                if let Err(error) = result {
+                    tracing::debug!(job = task.id().0, %error, "cannot follow the job's waits; retrying");
+                    sleep(OUTAGE_PAUSE).await;
+                }
+            }
+        }
     }
 }
 
-impl StepShape {
-    pub fn describe(self) -> String {
-        match self.step_type {
-            StepType::Children => format!("a wait for {} children", self.children),
-            StepType::Sleep => "a sleep".to_owned(),
-            StepType::Signal => "a wait for a signal".to_owned(),
-            _ => "a step that runs code".to_owned(),
+async fn poll_changes(session: &Session, task: &Task, follow: Follow) -> Result<(), ClientError> {
+    if follow == Follow::InBackground {
+        sleep(BACKGROUND_POLL_DELAY).await;
+    }
+    let since = task.workflow().inspect(Run::version);
+    let should_yield = follow == Follow::Lingering && !session.has_free_slot();
+    let query = ReplayQuery {
+        wait_ms: Some(millis(LONG_POLL)),
+        yield_to: session.claim.queues.as_ref().filter(|_| should_yield).map(|queues| queues.join(",")),
+        ..changes_query(task, since.as_deref())
+    };
+    let call = session.client.endpoint(ReplaySteps(task.id())).query(&query);
+    let first_page = call.waiting(LONG_POLL).deadline(session.client.deadline() + LONG_POLL).fetch().await?;
+    let changes = read_remaining_pages(session, task, since.as_deref(), first_page).await?;
+    task.workflow().change(|run| run.apply_polled_changes(since.as_deref(), changes));
+    Ok(())
+}
+
+fn changes_query(task: &Task, since: Option<&str>) -> ReplayQuery {
+    ReplayQuery { lease: task.lease().0, since: since.map(Into::into), ..ReplayQuery::default() }
+}
+
+async fn read_page(session: &Session, task: &Task, query: &ReplayQuery) -> Result<HistoryPage, ClientError> {
+    loop {
+        match session.client.endpoint(ReplaySteps(task.id())).query(query).fetch().await {
+            Err(error) if is_outage(&error) => {
+                tracing::warn!(job = task.id().0, %error, "cannot read the job's steps; retrying");
+                sleep(OUTAGE_PAUSE).await;
+            }
+            result => return result,
         }
     }
 }

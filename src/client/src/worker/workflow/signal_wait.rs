@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use raftq_api::{StepSpec, StepType};
 use serde::de::DeserializeOwned;
 
-use super::{StepError, replay::StepShape, steps::Step};
+use super::{StepError, history::StepShape, steps::Step};
 use crate::{Task, request::millis};
 
 /// The future of [`Task::wait_for`]. Set its options before you await it.
@@ -22,7 +22,7 @@ pub struct WaitFor<T> {
 }
 
 impl Task {
-    /// Suspends the job until it has received a [signal](crate::JobHandle::send_signal), and returns its value.
+    /// Waits until the job has received a [signal](crate::JobHandle::send_signal), and returns its value.
     /// A value that is not a `T` fails the job permanently.
     pub fn wait_for<T: DeserializeOwned>(&self, name: impl AsRef<str>) -> WaitFor<T> {
         WaitFor {

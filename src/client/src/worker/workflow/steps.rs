@@ -5,7 +5,7 @@ use std::{
     panic::AssertUnwindSafe,
     pin::pin,
     sync::Arc,
-    task::Poll,
+    task::{Context, Poll},
     time::{Duration, Instant},
 };
 
@@ -15,10 +15,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, value::RawValue};
 
 use super::{
-    StepError,
+    StepError, StepOptions,
     driver::Scope,
-    replay::{StepOutcome, StepOutput, StepShape},
-    run::Turn,
+    history::{StepOutcome, StepOutput, StepShape},
+    run::{Run, StepCall, Turn},
 };
 use crate::{
     ClientError, Failure, Kind, NewJob, Submit, Task,
@@ -27,6 +27,7 @@ use crate::{
 };
 
 const RESULT_BYTES_MAX: usize = 2 << 20;
+const NEEDS_STEP_OUTCOMES: &str = "this requires feature level 13; upgrade the cluster to raftq 0.13.0";
 
 /// A job that a step can submit: a [`Kind`], a [`NewJob`] of any kind, or a job from
 /// [`Client::submit`](crate::Client::submit) that you have not awaited, which has both options and a typed result.
@@ -44,10 +45,11 @@ enum CodeOutcome {
     Unstorable(ClientError),
 }
 
-/// A step that the handler has reached. Dropping it withdraws the handler's interest.
+/// A step that the handler has reached. Dropping it before its outcome abandons it.
 pub(super) struct Step<'a> {
     task: &'a Task,
     name: Arc<str>,
+    retries: Option<u32>,
     /// A repeated name belongs to another step.
     is_open: bool,
 }
@@ -59,22 +61,55 @@ impl Task {
     /// the error is [permanent](Failure::permanent), the step returns a [`StepError`].
     ///
     /// Await steps in the handler's own task, and combine them with `join!` or `select!`. Dropping the future stops
-    /// `code`, but code that has finished is still recorded.
+    /// `code` and abandons the step, which then never runs again.
     pub async fn step<T, F, R>(&self, name: impl AsRef<str>, code: F) -> Result<T, StepError>
     where
         T: Serialize + DeserializeOwned,
         F: FnOnce() -> R,
         R: Future<Output = Result<T, Failure>>,
     {
+        self.step_with(name, StepOptions::new(), code).await
+    }
+
+    /// Like [`Task::step`], with the step's own time limit or retries.
+    pub async fn step_with<T, F, R>(&self, name: impl AsRef<str>, options: StepOptions, code: F) -> Result<T, StepError>
+    where
+        T: Serialize + DeserializeOwned,
+        F: FnOnce() -> R,
+        R: Future<Output = Result<T, Failure>>,
+    {
         let mut step = Step::new(self, name.as_ref());
-        if step.admit(StepShape { step_type: StepType::Run, children: 0 }) {
-            step.open(None);
+        step.retries = options.retries;
+        let shape = StepShape { step_type: StepType::Run, children: 0 };
+        if options != StepOptions::new() && !self.has_step_outcomes() {
+            step.fail_job(&format!("it has its own time limit or retries, and {NEEDS_STEP_OUTCOMES}"));
+        } else if step.admit(shape) {
+            step.open(shape, None);
         }
-        let output = step.complete(run_code(code)).await?;
+        let output = step.complete(run_code(code, options.timeout)).await?;
         step.decode(output).await
     }
 
-    /// Submits child jobs, suspends this job until each has ended, and returns their results in input order.
+    /// Requests a final run if the job is canceled, in which the unfinished step fails with the reason `canceled` and
+    /// later steps can compensate. Call this method before the first step. The job still ends as canceled.
+    ///
+    /// # Errors
+    /// A permanent failure, if the cluster is below feature level 13.
+    pub fn compensate_on_cancel(&self) -> Result<(), Failure> {
+        if !self.has_step_outcomes() {
+            return Err(Failure::permanent(format!("cannot compensate on cancellation: {NEEDS_STEP_OUTCOMES}")));
+        }
+        self.workflow().change(Run::compensate_on_cancel);
+        Ok(())
+    }
+
+    /// Returns whether the handler is repeating what an earlier run has done. Meanwhile, [`Task::log`] and
+    /// [`Task::set_progress`] have no effect.
+    pub fn is_replaying(&self) -> bool {
+        self.workflow().inspect(Run::is_replaying)
+    }
+
+    /// Submits child jobs, waits until each has ended, and returns their results in input order.
     ///
     /// # Errors
     /// If any child did not succeed. [`StepError::children`] has every outcome.
@@ -103,7 +138,7 @@ impl Task {
         Ok(self.all(name, [job]).await?.pop().expect("a step that has succeeded has a result for each child"))
     }
 
-    /// Suspends the job for `duration`, which counts from the first time that a run reaches this step.
+    /// Waits for `duration`, which counts from the first time that a run reaches this step.
     pub async fn sleep(&self, name: impl AsRef<str>, duration: Duration) -> Result<(), StepError> {
         let mut step = Step::new(self, name.as_ref());
         let define = || Ok(StepSpec { ms: Some(millis(duration)), ..StepSpec::default() });
@@ -113,7 +148,7 @@ impl Task {
 
 impl<'a> Step<'a> {
     pub fn new(task: &'a Task, name: &str) -> Self {
-        Self { task, name: name.into(), is_open: false }
+        Self { task, name: name.into(), retries: None, is_open: false }
     }
 
     /// Returns the outcome of a wait. `define` runs only if the wait is new.
@@ -126,10 +161,10 @@ impl<'a> Step<'a> {
             if shape.step_type == StepType::Children && shape.children == 0 {
                 return Ok(StepOutput::default());
             }
-            let is_new = !self.task.workflow().change(|run| run.is_stored(&self.name));
+            let is_new = !self.task.workflow().inspect(|run| run.is_stored(&self.name));
             let (name, step_type) = (Arc::clone(&self.name), shape.step_type);
             match is_new.then(define).transpose() {
-                Ok(wait) => self.open(wait.map(|wait| StepSpec { name, step_type, ..wait })),
+                Ok(wait) => self.open(shape, wait.map(|wait| StepSpec { name, step_type, ..wait })),
                 Err(error) => self.fail_job(&error.to_string()),
             }
         }
@@ -147,15 +182,16 @@ impl<'a> Step<'a> {
 
     /// Returns whether the step can proceed. If not, the run has ended.
     fn admit(&self, shape: StepShape) -> bool {
-        if !self.check_scope() || self.task.workflow().change(|run| run.has_ended()) {
+        if !self.check_scope() || self.task.workflow().inspect(Run::has_ended) {
             return false;
         }
         let admission = self.task.workflow().change(|run| run.admit(&self.name, shape));
         admission.inspect_err(|problem| self.fail_job(problem)).is_ok()
     }
 
-    fn open(&mut self, new_wait: Option<StepSpec>) {
-        self.task.workflow().change(|run| run.open(&self.name, new_wait));
+    fn open(&mut self, shape: StepShape, new_wait: Option<StepSpec>) {
+        let call = StepCall { shape, retries: self.retries, new_wait };
+        self.task.workflow().change(|run| run.open(&self.name, call));
         self.is_open = true;
     }
 
@@ -172,8 +208,9 @@ impl<'a> Step<'a> {
             }
             match self.task.workflow().change(|run| run.poll_step(&self.name, context.waker(), self.task.interrupt())) {
                 Turn::Return(outcome) => return Poll::Ready(outcome),
-                Turn::RunCode => {
-                    if let Poll::Ready(outcome) = Scope::StepCode.enter(|| code.as_mut().poll(context)) {
+                Turn::RunCode(waker) => {
+                    let mut context = Context::from_waker(&waker);
+                    if let Poll::Ready(outcome) = Scope::StepCode.enter(|| code.as_mut().poll(&mut context)) {
                         self.finish_code(outcome);
                     }
                 }
@@ -185,21 +222,32 @@ impl<'a> Step<'a> {
     }
 
     fn finish_code(&self, outcome: CodeOutcome) {
-        let (result, error, elapsed) = match outcome {
-            CodeOutcome::Returned(Ok(result), elapsed) => (Some(result), None, elapsed),
+        let (spec, elapsed) = match outcome {
+            CodeOutcome::Returned(Ok(result), elapsed) => {
+                (StepSpec { result: Some(result), ..StepSpec::default() }, elapsed)
+            }
             CodeOutcome::Returned(Err(failure), elapsed) if self.is_final(&failure) => {
-                (None, Some(truncate(&failure.to_string()).into()), elapsed)
+                // The handler sees only what is recorded.
+                tracing::warn!(step = &*self.name, error = %failure, "step failed");
+                (self.describe_failure(&failure), elapsed)
             }
             CodeOutcome::Returned(Err(failure), _) => return self.fail_attempt(failure),
             CodeOutcome::Unstorable(error) => return self.fail_job(&error.to_string()),
         };
-        let (name, wall_ms) = (Arc::clone(&self.name), Some(millis(elapsed)));
-        self.task.workflow().change(|run| run.record(StepSpec { name, result, error, wall_ms, ..StepSpec::default() }));
+        let spec = StepSpec { name: Arc::clone(&self.name), wall_ms: Some(millis(elapsed)), ..spec };
+        self.task.workflow().change(|run| run.record(spec));
+    }
+
+    fn describe_failure(&self, failure: &Failure) -> StepSpec {
+        if self.task.has_step_outcomes() {
+            return failure.to_step_spec();
+        }
+        StepSpec { error: Some(truncate(&failure.to_string()).into()), ..StepSpec::default() }
     }
 
     /// An ordinary error after an interrupt counts as its consequence, and not as the step's outcome.
     fn is_final(&self, failure: &Failure) -> bool {
-        let has_retries = self.task.failures().unwrap_or(0) < self.task.retries().unwrap_or(0);
+        let has_retries = self.task.failures().unwrap_or(0) < self.retries.or(self.task.retries()).unwrap_or(0);
         failure.is_permanent() || !(has_retries || failure.is_snooze() || self.task.interrupt().is_some())
     }
 
@@ -242,14 +290,28 @@ impl<'a> Step<'a> {
 impl Drop for Step<'_> {
     fn drop(&mut self) {
         if self.is_open {
-            self.task.workflow().change(|run| run.close(&self.name));
+            self.task.workflow().change(|run| run.close(&self.name, self.task.interrupt()));
         }
     }
 }
 
-async fn run_code<T: Serialize, R: Future<Output = Result<T, Failure>>>(code: impl FnOnce() -> R) -> CodeOutcome {
+async fn run_code<T: Serialize, R: Future<Output = Result<T, Failure>>>(
+    code: impl FnOnce() -> R,
+    limit: Option<Duration>,
+) -> CodeOutcome {
     let started = Instant::now();
-    let encoded = async { code().await.map(|value| encode("result", &value, RESULT_BYTES_MAX)) };
+    let encoded = async {
+        let mut running = pin!(async { code().await });
+        let result = match limit {
+            None => running.await,
+            // Code that blocks returns late, without giving the timer a turn.
+            Some(limit) => match tokio::time::timeout(limit, &mut running).await {
+                Ok(result) if started.elapsed() <= limit => result,
+                _ => Err(Failure::from(format!("the step exceeded its time limit of {limit:?}")).with_reason("time")),
+            },
+        };
+        result.map(|value| encode("result", &value, RESULT_BYTES_MAX))
+    };
     match AssertUnwindSafe(encoded).catch_unwind().await.unwrap_or_else(|payload| Err(Failure::from_panic(payload))) {
         Ok(Ok(result)) => CodeOutcome::Returned(Ok(result), started.elapsed()),
         Ok(Err(error)) => CodeOutcome::Unstorable(error),

@@ -1,0 +1,79 @@
+//! Signals a workflow by its unique key, so that an application need not store job IDs.
+
+use std::marker::PhantomData;
+
+use futures::future::BoxFuture;
+use raftq_api::{SubmitOutcome, UniqueSignalRequest, UniqueSignalResponse, endpoints::SignalByKey};
+use serde::Serialize;
+use serde_json::value::to_raw_value;
+
+use super::{JobHandle, NewJob, handle::random_signal_key, new_job::encoding_error};
+use crate::{Client, ClientError, retry::is_unknown_route};
+
+/// A signal from [`Client::signal`]. Awaiting it returns the job that has received it.
+#[must_use = "a signal is not sent until you await it"]
+pub struct UniqueSignal {
+    client: Client,
+    request: Result<UniqueSignalRequest, ClientError>,
+}
+
+impl Client {
+    /// Prepares a signal for the unfinished job with this [unique key](NewJob::unique). Without such a job, the call
+    /// fails with the code `not_found`, unless you use [`UniqueSignal::or_submit`]. Requires feature level 13.
+    pub fn signal(&self, unique: &str, name: &str, value: impl Serialize) -> UniqueSignal {
+        let value = to_raw_value(&value).map_err(|error| encoding_error("the signal's value", &error));
+        let request = value.map(|value| UniqueSignalRequest {
+            unique: unique.into(),
+            name: name.into(),
+            value: Some(value),
+            key: Some(random_signal_key().into()),
+            job: None,
+        });
+        UniqueSignal { client: self.clone(), request }
+    }
+}
+
+impl UniqueSignal {
+    /// Submits `job` under the unique key if no job has it, and signals that job in the same write.
+    /// [`JobHandle::existed`] tells which has happened.
+    pub fn or_submit(self, job: NewJob) -> Self {
+        let Self { client, request } = self;
+        let request =
+            request.and_then(|request| Ok(UniqueSignalRequest { job: Some(client.encode_child(job)?), ..request }));
+        Self { client, request }
+    }
+
+    /// Makes the signal safe to repeat: a job accepts only the first signal with this key.
+    pub fn key(mut self, key: &str) -> Self {
+        if let Ok(request) = &mut self.request {
+            request.key = Some(key.into());
+        }
+        self
+    }
+}
+
+impl IntoFuture for UniqueSignal {
+    type Output = Result<JobHandle, ClientError>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let Self { client, request } = self;
+        Box::pin(async move {
+            let call = client.endpoint(SignalByKey).body(&request?);
+            let response: UniqueSignalResponse = call.fetch().await.map_err(explain_missing_route)?;
+            let outcome = if response.created { SubmitOutcome::Created } else { SubmitOutcome::Existing };
+            Ok(JobHandle { client, id: response.id, outcome, output: PhantomData })
+        })
+    }
+}
+
+/// An older node responds with `not_found`, which would read as if the job did not exist.
+fn explain_missing_route(error: ClientError) -> ClientError {
+    match error {
+        ClientError::Refused(refused) if is_unknown_route(&refused) => ClientError::Usage(
+            "cannot signal a job by its unique key: this requires feature level 13; upgrade the cluster to raftq 0.13.0"
+                .to_owned(),
+        ),
+        error => error,
+    }
+}

@@ -1,0 +1,148 @@
+//! A worker's copy of the steps that the cluster has stored for a job.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use raftq_api::{ChildRecord, StepRecord, StepStatus, StepType};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::StepError;
+use crate::JobOutcome;
+
+/// An estimate of the memory that a step or a child needs besides its values.
+const BYTES_PER_RECORD: usize = 256;
+
+pub(in crate::worker) type StepOutcome = Result<StepOutput, StepError>;
+
+#[derive(Default)]
+pub(in crate::worker) struct StepOutput {
+    pub result: Option<Box<RawValue>>,
+    pub children: Vec<JobOutcome>,
+}
+
+/// What must not change between runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::worker) struct StepShape {
+    pub step_type: StepType,
+    pub children: usize,
+}
+
+/// One page of a history or of its changes, or all of those pages together.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(in crate::worker) struct HistoryPage {
+    pub steps: Vec<StepRecord>,
+    pub children: Vec<ChildRecord>,
+    pub next: Option<String>,
+    pub version: Option<String>,
+    /// The pages list everything, instead of the changes.
+    pub reset: bool,
+    /// Another job could use the slot.
+    pub contended: bool,
+}
+
+#[derive(Default)]
+pub(in crate::worker) struct History {
+    steps: HashMap<Arc<str>, StoredStep>,
+    /// `None` if the job has no steps, or the cluster has no versions.
+    pub version: Option<String>,
+}
+
+pub(in crate::worker) struct StoredStep {
+    pub record: StepRecord,
+    children: Vec<ChildRecord>,
+}
+
+impl HistoryPage {
+    pub fn append(&mut self, page: Self) {
+        self.steps.extend(page.steps);
+        self.children.extend(page.children);
+        self.next = page.next;
+        self.version = page.version;
+    }
+}
+
+impl History {
+    pub fn get(&self, name: &str) -> Option<&StoredStep> {
+        self.steps.get(name)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.steps.is_empty()
+    }
+
+    pub fn records(&self) -> impl Iterator<Item = &StepRecord> {
+        self.steps.values().map(|step| &step.record)
+    }
+
+    /// Returns the approximate size in memory.
+    pub fn bytes(&self) -> usize {
+        self.steps.values().map(StoredStep::bytes).sum()
+    }
+
+    /// Applies all pages of one read.
+    pub fn apply(&mut self, changes: HistoryPage) {
+        if changes.reset {
+            self.steps.clear();
+        }
+        let mut children = HashMap::<Arc<str>, Vec<ChildRecord>>::new();
+        for child in changes.children {
+            children.entry(Arc::clone(&child.step)).or_default().push(child);
+        }
+        for record in changes.steps {
+            if matches!(record.status, StepStatus::Canceled | StepStatus::Reopened) {
+                self.steps.remove(&record.name);
+            } else {
+                let children = children.remove(&record.name).unwrap_or_default();
+                self.steps.insert(Arc::clone(&record.name), StoredStep { record, children });
+            }
+        }
+        self.version = changes.version;
+    }
+}
+
+impl StoredStep {
+    pub fn shape(&self) -> StepShape {
+        StepShape { step_type: self.record.step_type, children: self.record.children.unwrap_or(0) as usize }
+    }
+
+    pub fn is_abandoned(&self) -> bool {
+        self.record.status == StepStatus::Abandoned
+    }
+
+    /// Returns how long the step took until its outcome.
+    pub fn duration(&self) -> Duration {
+        Duration::from_millis(self.record.ended_at.map_or(0, |end| end.0.saturating_sub(self.record.started_at.0)))
+    }
+
+    /// Returns the outcome of a step that has an order.
+    pub fn outcome(&self) -> StepOutcome {
+        let children = self.children.iter().cloned().map(JobOutcome::of_child).collect();
+        match self.record.status {
+            StepStatus::Success => Ok(StepOutput { result: self.record.result.clone(), children }),
+            _ => Err(StepError::from_record(&self.record, children)),
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        let record = &self.record;
+        let child_bytes = |child: &ChildRecord| record_bytes(child.result.as_deref(), child.error.as_deref());
+        let value = record.result.as_deref().or(record.data.as_deref());
+        record_bytes(value, record.error.as_deref()) + self.children.iter().map(child_bytes).sum::<usize>()
+    }
+}
+
+impl StepShape {
+    pub fn describe(self) -> String {
+        match self.step_type {
+            StepType::Children => format!("a wait for {} children", self.children),
+            StepType::Sleep => "a sleep".to_owned(),
+            StepType::Signal => "a wait for a signal".to_owned(),
+            _ => "a step that runs code".to_owned(),
+        }
+    }
+}
+
+fn record_bytes(value: Option<&RawValue>, error: Option<&str>) -> usize {
+    BYTES_PER_RECORD + value.map_or(0, |value| value.get().len()) + error.map_or(0, str::len)
+}

@@ -1,0 +1,483 @@
+//! The state of one run of a workflow. Nothing here waits or calls the application.
+//!
+//! This file decides which step goes next. [`recording`] exchanges steps with the cluster, and [`suspension`] decides
+//! when an idle handler gives up its slot.
+
+mod legacy;
+mod recording;
+mod suspension;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    mem,
+    sync::Arc,
+    task::Waker,
+    time::{Duration, Instant},
+};
+
+use raftq_api::{LeaseItem, StepSpec, StepType};
+use serde::Deserialize;
+
+pub(in crate::worker) use self::suspension::Follow;
+use self::suspension::{Idleness, Probe};
+use super::{
+    StepError,
+    history::{History, StepOutcome, StepShape},
+    outbox::Outbox,
+};
+use crate::{Failure, Interrupt};
+
+const NAME_BYTES_MAX: usize = 200;
+
+/// What the cluster supports for this run.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::worker) enum Protocol {
+    #[default]
+    NoSteps,
+    /// Feature level 12, which stores only results, errors and waits.
+    Legacy,
+    StepOutcomes,
+}
+
+/// Why a job without attempts left runs once more.
+#[derive(Clone, Deserialize)]
+pub(in crate::worker) struct FinalRun {
+    reason: Box<str>,
+    error: Option<Box<str>>,
+}
+
+#[derive(Default)]
+pub(in crate::worker) struct RunSettings {
+    pub protocol: Protocol,
+    pub failures: Option<u32>,
+    pub is_last_attempt: bool,
+    pub final_run: Option<FinalRun>,
+    pub time_limit: Option<Duration>,
+    pub pending_work_timeout: Duration,
+}
+
+/// What the run needs from the worker's thread.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::worker) struct Demand {
+    pub has_call: bool,
+    pub follow: Option<Follow>,
+    pub timer: Option<Instant>,
+    pub time_limit_started_at: Option<Instant>,
+}
+
+#[derive(Default)]
+pub(in crate::worker) struct Run {
+    /// Wakes the driver, if the handler has one.
+    pub driver: Option<Waker>,
+    settings: RunSettings,
+    history: History,
+    outbox: Outbox,
+    used_names: HashSet<Arc<str>>,
+    /// The used names whose steps have an outcome.
+    reached: HashSet<Arc<str>>,
+    /// The stored steps that the handler must pass before the replay is over.
+    unreplayed: HashSet<Arc<str>>,
+    /// The highest order at the start of the run.
+    last_stored_order: Option<u64>,
+    /// The steps whose futures exist. The next five fields index them by phase.
+    open: HashMap<Arc<str>, OpenStep>,
+    queued: Vec<Arc<str>>,
+    in_flight: BTreeSet<Arc<str>>,
+    waiting: BTreeSet<Arc<str>>,
+    ready: BTreeMap<u64, Arc<str>>,
+    /// By order, with the time by which the handler must give the step up again.
+    abandoned: BTreeMap<u64, (Arc<str>, Instant)>,
+    /// The step that can take its outcome before the handler is idle again. If the handler is not polling that step,
+    /// the step gets another turn after its next poll.
+    offered: Option<Arc<str>>,
+    /// The steps to list as running, with their own retries. A step that has ended the attempt stays listed, because
+    /// the cluster charges the failure to its retries.
+    running: BTreeMap<Arc<str>, Option<u32>>,
+    /// When the list of running steps is sent, unless a `record` call takes it along first.
+    announce_at: Option<Instant>,
+    /// When the driver must look at the run again.
+    wake_at: Option<Instant>,
+    time_limit_started_at: Option<Instant>,
+    legacy_commits: u64,
+    failed_steps: Vec<Arc<str>>,
+    /// In a final run, later steps run normally.
+    has_received_final_failure: bool,
+    compensates_on_cancel: bool,
+    /// The worker is shutting down, so no further step starts.
+    is_stopping: bool,
+    probe: Probe,
+    idleness: Idleness,
+    ending: Option<Ending>,
+    /// The run ends without waiting for the steps in flight.
+    is_aborted: bool,
+}
+
+struct OpenStep {
+    phase: Phase,
+    waker: Waker,
+    shape: StepShape,
+    retries: Option<u32>,
+    opened_at: Instant,
+    /// When a sleep ends.
+    sleep_end: Option<Instant>,
+    /// The step fails with the cause of the final run, instead of running or waiting.
+    is_final_failure: bool,
+}
+
+enum Phase {
+    /// A new step waits for the replay, because it might have lost a race to a stored step.
+    Queued,
+    Permitted,
+    Running,
+    Committing,
+    Waiting,
+    Decided(u64, StepOutcome),
+    /// An earlier run gave the step up, with this order. Later stored outcomes wait until this run has done so too.
+    Abandoned(u64),
+    /// The step has no further outcome in this run.
+    Halted,
+}
+
+/// The outcome that replaces the handler's.
+struct Ending {
+    failure: Failure,
+    /// `None` if the attempt already had an outcome.
+    call: Option<LeaseItem>,
+}
+
+/// What the handler has stated about a step that it has reached.
+pub(in crate::worker) struct StepCall {
+    pub shape: StepShape,
+    pub retries: Option<u32>,
+    /// The definition of a wait that is not stored.
+    pub new_wait: Option<StepSpec>,
+}
+
+/// What a step's future does in this poll.
+pub(in crate::worker) enum Turn {
+    Wait,
+    /// Polls the code with this waker.
+    RunCode(Waker),
+    Return(StepOutcome),
+}
+
+/// What the driver does with an idle handler.
+pub(in crate::worker) enum Progress {
+    PollAgain,
+    Sleep,
+    Stop(Failure),
+}
+
+impl Run {
+    pub fn new(settings: RunSettings) -> Self {
+        Self { settings, time_limit_started_at: Some(Instant::now()), ..Self::default() }
+    }
+
+    pub fn begin_replay(&mut self, history: History) {
+        let last_outcome = history.records().max_by_key(|record| record.order);
+        self.last_stored_order = last_outcome.and_then(|record| record.order);
+        let open_waits = history.records().filter(|record| record.order.is_none());
+        self.unreplayed = open_waits.chain(last_outcome).map(|record| Arc::clone(&record.name)).collect();
+        self.history = history;
+    }
+
+    pub fn is_replaying(&self) -> bool {
+        !self.unreplayed.is_empty()
+    }
+
+    pub fn is_stored(&self, name: &str) -> bool {
+        self.history.get(name).is_some()
+    }
+
+    pub fn has_step_outcomes(&self) -> bool {
+        self.settings.protocol == Protocol::StepOutcomes
+    }
+
+    pub fn failures(&self) -> Option<u32> {
+        self.legacy_failures().or(self.settings.failures)
+    }
+
+    pub fn compensate_on_cancel(&mut self) {
+        self.compensates_on_cancel = true;
+    }
+
+    /// Lets the running steps commit, and suspends the job instead of starting another step.
+    pub fn begin_stop(&mut self) {
+        self.is_stopping = self.has_step_outcomes();
+        self.wake_driver();
+    }
+
+    pub fn demand(&self) -> Demand {
+        Demand {
+            has_call: self.outbox.has_call(),
+            follow: self.follow(),
+            timer: self.announce_at.into_iter().chain(self.wake_at).min(),
+            time_limit_started_at: self.time_limit_started_at,
+        }
+    }
+
+    pub fn fire_timers(&mut self, now: Instant) {
+        if self.announce_at.take_if(|at| *at <= now).is_some() && self.ending.is_none() {
+            self.outbox.request_call();
+        }
+        if self.wake_at.take_if(|at| *at <= now).is_some() {
+            self.wake_driver();
+        }
+    }
+
+    /// Checks a step that the handler has reached, and reserves its name.
+    pub fn admit(&mut self, name: &Arc<str>, shape: StepShape) -> Result<(), String> {
+        self.failed_steps.clear();
+        if self.settings.protocol == Protocol::NoSteps {
+            return Err("the cluster does not support workflows; upgrade it to feature level 12".to_owned());
+        }
+        if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
+            return Err(format!("expected a name of 1 to {NAME_BYTES_MAX} bytes without control characters"));
+        }
+        if !self.used_names.insert(Arc::clone(name)) {
+            return Err("the name is used twice; in a loop, put the index in the name".to_owned());
+        }
+        match self.history.get(name).filter(|stored| stored.shape() != shape) {
+            Some(stored) => Err(format!(
+                "it was recorded as {}, but is now {}; give the changed step a new name",
+                stored.shape().describe(),
+                shape.describe()
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Opens an admitted step.
+    pub fn open(&mut self, name: &Arc<str>, call: StepCall) {
+        self.outbox.release_abandonments();
+        let stored = self.history.get(name);
+        let order = stored.and_then(|stored| stored.record.order);
+        let opened_at = Instant::now();
+        let sleep_end = suspension::sleep_end(stored, call.new_wait.as_ref());
+        let is_final_failure = self.settings.final_run.is_some() && !self.has_received_final_failure && order.is_none();
+        if stored.is_none() {
+            self.unreplayed.clear();
+        } else if order.is_some() {
+            self.reached.insert(Arc::clone(name));
+        } else {
+            self.unreplayed.remove(name);
+        }
+        let phase = match stored.zip(order) {
+            Some((stored, order)) if stored.is_abandoned() => {
+                let deadline = opened_at + stored.duration() + self.settings.pending_work_timeout;
+                self.abandoned.insert(order, (Arc::clone(name), deadline));
+                Phase::Abandoned(order)
+            }
+            Some((stored, order)) => Phase::Decided(order, stored.outcome()),
+            None if is_final_failure || call.shape.step_type == StepType::Run => {
+                self.queued.push(Arc::clone(name));
+                Phase::Queued
+            }
+            None => {
+                call.new_wait.into_iter().for_each(|wait| self.outbox.hold_wait(wait));
+                self.waiting.insert(Arc::clone(name));
+                Phase::Waiting
+            }
+        };
+        let StepCall { shape, retries, .. } = call;
+        let waker = Waker::noop().clone();
+        let step = OpenStep { phase, waker, shape, retries, opened_at, sleep_end, is_final_failure };
+        self.open.insert(Arc::clone(name), step);
+        self.note_activity();
+    }
+
+    /// Forgets a step whose future is gone, and abandons it if the handler has not received its outcome.
+    pub fn close(&mut self, name: &Arc<str>, interrupt: Option<Interrupt>) {
+        let Some(step) = self.open.remove(name) else { return };
+        let has_outcome = match step.phase {
+            Phase::Decided(order, _) => {
+                self.ready.remove(&order);
+                self.history.get(name).is_some_and(|stored| stored.is_abandoned())
+            }
+            Phase::Abandoned(order) => self.abandoned.remove(&order).is_some(),
+            Phase::Halted => true,
+            _ => false,
+        };
+        // A step that the end of the run has cut short must be able to run again.
+        if !has_outcome && self.has_step_outcomes() && self.ending.is_none() && interrupt.is_none() {
+            self.outbox.hold_abandonment(recording::abandonment(name, &step));
+        }
+        self.in_flight.remove(name);
+        self.waiting.remove(name);
+        self.unreplayed.remove(name);
+        self.note_activity();
+    }
+
+    pub fn poll_step(&mut self, name: &Arc<str>, waker: &Waker, interrupt: Option<Interrupt>) -> Turn {
+        let waker = self.observe_step_waker(waker);
+        let Some(step) = self.open.get_mut(name).filter(|_| !self.is_aborted) else { return Turn::Wait };
+        step.waker.clone_from(&waker);
+        match (&step.phase, interrupt) {
+            (Phase::Running, _) => {
+                self.probe.saw_code = true;
+                return Turn::RunCode(waker);
+            }
+            _ if self.ending.is_some() => {}
+            (Phase::Permitted, Some(reason)) => self.end(reason.into(), interrupt),
+            (Phase::Permitted, None) if self.is_stopping => {
+                step.phase = Phase::Queued;
+                self.queued.push(Arc::clone(name));
+            }
+            (Phase::Permitted, None) => {
+                step.phase = Phase::Running;
+                let retries = step.retries;
+                self.in_flight.insert(Arc::clone(name));
+                self.list_as_running(name, retries);
+                self.note_activity();
+                return Turn::RunCode(waker);
+            }
+            (Phase::Committing, _) => self.probe.saw_code = true,
+            (Phase::Waiting, _) => self.probe.saw_wait = true,
+            (Phase::Decided(..), _) if self.offered.as_ref() == Some(name) => {
+                if let Phase::Decided(_, outcome) = mem::replace(&mut step.phase, Phase::Halted) {
+                    if let Err(error) = &outcome {
+                        // A wait can fail by itself before the cluster receives the final run's failure for it.
+                        let cause = self.settings.final_run.as_ref().map(|cause| &*cause.reason);
+                        self.has_received_final_failure |= step.is_final_failure && error.reason() == cause;
+                        self.failed_steps.push(Arc::clone(name));
+                    }
+                    return Turn::Return(outcome);
+                }
+            }
+            (Phase::Decided(order, _), _) => drop(self.ready.insert(*order, Arc::clone(name))),
+            (Phase::Queued | Phase::Abandoned(_) | Phase::Halted, _) => {}
+        }
+        Turn::Wait
+    }
+
+    /// Ends the run because of a step's code, and records nothing for the step.
+    pub fn fail_step(&mut self, name: &str, failure: Failure, interrupt: Option<Interrupt>) {
+        self.set_phase(name, Phase::Halted);
+        self.in_flight.remove(name);
+        self.end(failure, interrupt);
+    }
+
+    /// Decides the attempt's outcome. Code in flight can finish and is recorded, so that no later run repeats it.
+    /// The first failure takes precedence, and a suspension is void if its waits cannot be recorded.
+    pub fn end(&mut self, failure: Failure, interrupt: Option<Interrupt>) {
+        if self.ending.as_ref().is_none_or(|ending| ending.failure.is_suspension()) {
+            let call = (interrupt != Some(Interrupt::Ended)).then(|| failure.to_lease_call(interrupt));
+            self.ending = Some(Ending { failure, call });
+        }
+        self.probe = Probe::default();
+        self.wake_driver();
+    }
+
+    /// Like [`Run::end`], but gives up the code in flight.
+    pub fn abort(&mut self, failure: Failure, interrupt: Option<Interrupt>) {
+        self.is_aborted = true;
+        if self.ending.is_none() {
+            self.end(failure, interrupt);
+        }
+        self.wake_driver();
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.ending.is_some()
+    }
+
+    /// Returns why the run has ended. Only the first caller receives the original error.
+    pub fn take_failure(&mut self) -> Option<Failure> {
+        self.ending.as_mut().map(|ending| ending.failure.take_source())
+    }
+
+    /// Returns the attempt's last lease call, given the call for the handler's outcome.
+    pub fn conclude(&mut self, outcome: LeaseItem) -> LeaseItem {
+        let mut call = self.ending.as_mut().and_then(|ending| ending.call.take()).unwrap_or(outcome);
+        if call.fail_reason.is_some() {
+            call.failed_steps = mem::take(&mut self.failed_steps);
+        }
+        call
+    }
+
+    /// Takes the next action for a handler that is idle.
+    pub fn advance(&mut self, interrupt: Option<Interrupt>) -> Progress {
+        self.offered = None;
+        if self.ending.is_none() && (self.offer_next_outcome() || self.start_queued_steps()) {
+            self.note_activity();
+            return Progress::PollAgain;
+        }
+        self.rest(interrupt)
+    }
+
+    pub fn wake_driver(&self) {
+        self.driver.iter().for_each(Waker::wake_by_ref);
+    }
+
+    fn offer_next_outcome(&mut self) -> bool {
+        self.expire_abandoned_step();
+        // A new outcome passes, because a retry can reopen the winner of a race whose loser stays abandoned.
+        let held_back = self.abandoned.keys().next().zip(self.last_stored_order).map(|(first, last)| *first..=last);
+        let next = self.ready.first_entry().filter(|next| held_back.is_none_or(|orders| !orders.contains(next.key())));
+        self.offered = next.map(|next| next.remove());
+        self.offered.as_ref().inspect(|name| self.wake(name)).is_some()
+    }
+
+    /// Fails an abandoned step that the handler keeps awaiting, because nothing else would ever complete it.
+    fn expire_abandoned_step(&mut self) {
+        let Some(first) = self.abandoned.first_entry() else { return };
+        let deadline = first.get().1;
+        if Instant::now() < deadline {
+            self.wake_at = Some(deadline);
+            return;
+        }
+        let (order, (name, _)) = first.remove_entry();
+        self.decide(&name, order, Err(StepError::abandoned(&name)));
+    }
+
+    /// Returns whether the handler has anything new to poll.
+    fn start_queued_steps(&mut self) -> bool {
+        let mut queued = mem::take(&mut self.queued);
+        queued.retain(|name| self.open.get(name).is_some_and(|step| matches!(step.phase, Phase::Queued)));
+        if queued.is_empty() || self.is_stopping || !self.ready.is_empty() || !self.is_cleared_to_start(&queued) {
+            self.queued = queued;
+            return false;
+        }
+        for name in &queued {
+            match self.final_failure(name) {
+                Some(failure) => self.record(failure),
+                None => self.set_phase(name, Phase::Permitted),
+            }
+            self.wake(name);
+        }
+        // Children and deadlines must not wait for concurrent code.
+        self.outbox.release_waits();
+        true
+    }
+
+    /// Makes an outcome available to a step that the handler still wants.
+    fn decide(&mut self, name: &Arc<str>, order: u64, outcome: StepOutcome) {
+        self.in_flight.remove(name);
+        self.waiting.remove(name);
+        self.set_phase(name, Phase::Decided(order, outcome));
+        self.ready.insert(order, Arc::clone(name));
+    }
+
+    fn set_phase(&mut self, name: &str, phase: Phase) {
+        if let Some(step) = self.open.get_mut(name) {
+            step.phase = phase;
+        }
+    }
+
+    fn wake(&self, name: &str) {
+        if let Some(step) = self.open.get(name) {
+            step.waker.wake_by_ref();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn admit_without_capability_names_the_feature_level() {
+        let shape = StepShape { step_type: StepType::Run, children: 0 };
+        assert!(Run::default().admit(&"a".into(), shape).unwrap_err().contains("feature level 12"));
+    }
+}
