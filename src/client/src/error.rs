@@ -25,7 +25,7 @@ pub enum ClientError {
     #[error("no answer from {servers} in time ({cause})")]
     Timeout { servers: String, cause: String },
     /// The response is not understood, because the server is a different program or a newer raftq.
-    #[error("{server} answered what raftq does not: {message}")]
+    #[error("cannot understand the response of {server}: {message}")]
     Protocol { server: String, message: String },
     /// The request could not be built.
     #[error("{0}")]

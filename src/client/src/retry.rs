@@ -48,7 +48,7 @@ pub(super) enum RetryReason {
     #[error("{}", .0.message)]
     Failed(ErrorBody),
     /// The response does not come from a node, but from a proxy or an unrelated server.
-    #[error("status {}, which is not a response of a node", .0.as_u16())]
+    #[error("status {} without a raftq response; the address might be a peer port or another server", .0.as_u16())]
     Foreign(StatusCode),
 }
 
