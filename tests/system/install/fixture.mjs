@@ -1,0 +1,38 @@
+// Runs a job on a node that the fixture of the installed client starts. Then stops a worker through the npm launcher.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
+import { defineJob } from "raftq";
+import { startNode } from "raftq/testing";
+
+const double = defineJob("double");
+
+async function runJob(node) {
+  const worker = node.raftq.worker().handle(double, (number) => 2 * number);
+  void worker.run();
+  const job = await node.raftq.submit(double, 21);
+  assert.equal(await job.result(), 42);
+}
+
+async function stopLaunchedWorker(node) {
+  const command = ["node_modules/.bin/raftq", "worker", "--server", node.server, "--name", "launched"];
+  const launcher = spawn(process.execPath, command, { stdio: "ignore", timeout: 60_000 });
+  const exited = once(launcher, "exit");
+  const listWorkers = async () => (await fetch(`${node.server}/v1/workers`)).text();
+  while (!(await listWorkers()).includes("launched")) {
+    assert.ok(launcher.exitCode === null && !launcher.killed, "the worker did not register");
+    await sleep(50);
+  }
+  launcher.kill("SIGTERM");
+  assert.deepEqual(await exited, [0, null]);
+}
+
+const node = await startNode();
+try {
+  await runJob(node);
+  await stopLaunchedWorker(node);
+} finally {
+  await node.stop();
+}
