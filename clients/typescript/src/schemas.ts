@@ -45,6 +45,7 @@ export type ArchiveAnswer = {
 };
 
 export type Attempt = {
+  summary?: string | null;
   attempt: number;
   cpu_ms: number | null;
   ended_at: number | null;
@@ -75,6 +76,22 @@ export type Auth = {
 
 export type AuthMode = "off" | "observe" | "require";
 
+export type Backfill = {
+  dry_run?: boolean;
+  from: number;
+  to: number;
+};
+
+export type BackfillRun = {
+  id: number | null;
+  existed: boolean;
+  slot_at: number;
+};
+
+export type BackfillRuns = {
+  runs: BackfillRun[];
+};
+
 export type Backoff = {
   base_ms?: number;
   cap_ms?: number;
@@ -99,6 +116,10 @@ export type Batch = {
   jobs: Spec[];
   on_conflict?: OnConflict;
   once?: boolean;
+};
+
+export type BatchStarted = {
+  name: string;
 };
 
 export type Blocker = {
@@ -133,6 +154,7 @@ export type BulkAnswer = {
   results?: Record<string, unknown>[];
   skipped_on_hold?: number;
   unchanged: number;
+  would_change?: number;
 };
 
 export type BulkVerb = "cancel" | "kick" | "bury" | "priority" | "archive" | "delete" | "retry" | "hold" | "unhold" | "edit";
@@ -141,21 +163,46 @@ export type Bury = {
   reason?: Text;
 };
 
+export type CaAdoption = {
+  api_certificate: string;
+  api_key: string;
+  lifetime_s: number;
+  peer_certificate: string;
+  peer_key: string;
+};
+
+export type CaProgress = {
+  ca: string;
+  done: boolean;
+  waiting_for_nodes: number[];
+  waiting_for_workers: string[];
+};
+
+export type CaRotation = {
+  force?: boolean;
+  until: "prepared" | "finished";
+};
+
 export type Cancel = {
   after_op?: boolean;
+  force?: boolean;
   kill?: boolean;
   reason?: Text;
 };
 
 export type Capabilities = {
   attempt_facts: boolean;
+  declarations: boolean;
   devices: boolean;
   instances: boolean;
   offers: boolean;
   prefetch: boolean;
   release_causes: boolean;
+  step_outcomes: boolean;
   steps: boolean;
   stop_requests: boolean;
+  streams: boolean;
+  summaries: boolean;
 };
 
 export type ChangedAuth = {
@@ -177,6 +224,7 @@ export type ChangedPolicy = {
 };
 
 export type ChildSummary = {
+  summary?: string;
   id: number;
   name: string | null;
   error: string | null;
@@ -204,6 +252,7 @@ export type Claim = {
   resource_groups?: string[];
   start?: boolean;
   start_rerunnable?: boolean;
+  step_outcomes?: boolean;
   steps?: boolean;
   wait_ms?: number;
   worker: Claimer;
@@ -252,6 +301,14 @@ export type Cluster = {
   version: string;
 };
 
+export type ClusterTrust = {
+  ca: string;
+  ca_version: number;
+  check_after_ms: number;
+  renew_token: boolean;
+  servers: string[];
+};
+
 export type ConfirmedBackup = {
   confirmed_at: number;
 };
@@ -281,6 +338,27 @@ export type DemandList = {
 };
 
 export type Depends = [number | string, ("success" | "error" | "canceled")[]?];
+
+export type Deploy = {
+  dry_run?: boolean;
+  limits?: Record<string, string | number | (string | number)[]>;
+  prune?: boolean;
+  schedules?: Record<string, ScheduleEntry>;
+};
+
+export type DeployAction = "create" | "update" | "unchanged" | "remove" | "obsolete";
+
+export type DeployChange = {
+  name: string;
+  type: DeployedType;
+  action: DeployAction;
+};
+
+export type Deployed = {
+  changes: DeployChange[];
+};
+
+export type DeployedType = "schedule" | "limit";
 
 export type Drain = {
   by: string | null;
@@ -462,6 +540,11 @@ export type Failures = {
   groups: FailureGroup[];
 };
 
+export type FinalRun = {
+  error: string;
+  reason: string;
+};
+
 export type Forgotten = {
   name: string;
   forgotten: boolean;
@@ -520,10 +603,12 @@ export type GrantedJob = {
   checkpoint: unknown;
   environment?: Record<string, string>;
   failures?: number;
+  final_run?: FinalRun;
   gpus?: string[];
   grace_ms?: number;
   groups: string[];
   keep_output?: boolean;
+  last_attempt?: boolean;
   meta: unknown;
   needs?: Needs;
   priority?: number;
@@ -532,6 +617,7 @@ export type GrantedJob = {
   results: unknown[];
   retries?: number;
   scheduled_at?: number;
+  step_outcomes?: boolean;
   steps?: StepPage;
   tenant?: string;
 };
@@ -749,6 +835,7 @@ export type JobOp = {
 };
 
 export type JobResult = {
+  summary?: string;
   id: number;
   name?: string;
   error?: string;
@@ -760,6 +847,28 @@ export type JobResult = {
 };
 
 export type JobState = "waiting" | "scheduled" | "retrying" | "running" | "succeeded" | "failed" | "on_hold" | "canceled";
+
+export type JoinTarget = {
+  ca_sha256: string;
+  servers: string[];
+};
+
+export type JoinedNode = {
+  id: number;
+  replaced: number | null;
+  unreachable: number[];
+};
+
+export type JoiningNode = {
+  id: number;
+  peer: string;
+  replaces?: number;
+};
+
+export type JoiningWorker = {
+  host: string;
+  token: TokenDigest;
+};
 
 export type Kept = {
   next: number;
@@ -777,9 +886,11 @@ export type Learned = {
 };
 
 export type LeaseItem = {
+  summary?: string;
   atomic_children?: boolean;
   cause?: ReleaseCause;
   checkpoint?: unknown;
+  compensate_on_cancel?: boolean;
   cpu_ms?: number;
   delay_limit?: DelayLimit;
   delay_ms?: number;
@@ -805,12 +916,17 @@ export type LeaseItem = {
   priority?: Priority;
   process_started?: boolean;
   progress?: unknown;
+  raised_by_handler?: boolean;
+  reached?: number;
   reason?: string;
   remove?: boolean;
   result?: unknown;
+  resume?: boolean;
   retryable?: boolean;
+  running?: RunningStepSpec[];
   shell?: string;
   signal?: number;
+  since?: string;
   stderr?: string;
   stdout?: string;
   steps?: StepSpec[];
@@ -823,8 +939,10 @@ export type LeasePhase = "reserved" | "running" | "canceling" | "prefetched";
 export type LeaseResult = {
   cancel?: "none" | "term" | "kill";
   error?: ErrorBody;
+  failures?: number;
   lease_ms?: number;
   ok: boolean;
+  steps?: StepPage;
   stop?: string;
 };
 
@@ -847,6 +965,7 @@ export type LevelHold = {
 
 export type Limit = {
   name: string;
+  application?: string;
   blocked_until?: number;
   max: number | null;
   rate?: string;
@@ -872,7 +991,9 @@ export type Log = {
 
 export type LogEntry = {
   type?: string;
-  text: string;
+  step?: string;
+  text?: string;
+  value?: unknown;
 };
 
 export type LogIn = {
@@ -905,6 +1026,10 @@ export type MemberAnswer = {
   output_left?: string;
 };
 
+export type MembersReplaced = {
+  replaced: number[];
+};
+
 export type Missed = "skip" | "once";
 
 export type Name = string;
@@ -919,6 +1044,12 @@ export type Needs = {
 };
 
 export type NeedsOverride = 0 | 1 | 2;
+
+export type NewJoinToken = {
+  kind: "node" | "worker";
+  lifetime_ms: number;
+  token: TokenDigest;
+};
 
 export type NewMember = {
   id?: number;
@@ -943,6 +1074,11 @@ export type NewToken = {
 export type News = {
   job: Job;
   log: LogLine[];
+};
+
+export type NodeEnrollment = {
+  id: number;
+  keyring: string;
 };
 
 export type Nothing = Record<string, never>;
@@ -1026,6 +1162,7 @@ export type Priority = number | string;
 export type Problem = {
   code: string;
   job?: number;
+  kinds?: string[];
   level: "warning" | "critical";
   node?: number;
   queue?: string;
@@ -1044,6 +1181,7 @@ export type Queue = {
   ended_per_hour?: number;
   fair?: boolean;
   paused: boolean;
+  retention?: QueueRetention;
   states?: Counts;
   totals: Totals;
   until?: number;
@@ -1063,7 +1201,14 @@ export type QueuePause = {
   name: string;
   fair?: boolean;
   paused: boolean;
+  retention?: QueueRetention;
   until?: number;
+};
+
+export type QueueRetention = {
+  delete_after_ms: number | "never" | null;
+  failed_jobs_max: number | null;
+  finish_failed_after_ms: number | null;
 };
 
 export type Ready = {
@@ -1134,6 +1279,15 @@ export type RemovedWorker = {
   removed: boolean;
 };
 
+export type ReplaceMembers = {
+  jobs: ReplacedMember[];
+};
+
+export type ReplacedMember = {
+  new?: number;
+  old: number;
+};
+
 export type Rerun = {
   depends?: Depends[];
   set?: Edit;
@@ -1173,6 +1327,10 @@ export type ResultPage = {
   results: JobResult[];
 };
 
+export type Retry = {
+  from_step?: Name;
+};
+
 export type RevokeToken = {
   at?: number | null;
   release?: boolean;
@@ -1198,8 +1356,21 @@ export type RunAnswer = {
   existed: boolean;
 };
 
+export type RunningStepSpec = {
+  name: Name;
+  retries?: number;
+};
+
+export type RunningStepSummary = {
+  name: string;
+  retries: number | null;
+  started_at: number;
+  status: "running" | "retrying" | "interrupted";
+};
+
 export type Schedule = {
   name: string;
+  application?: string;
   created_at: number;
   created_by: string;
   cron?: string;
@@ -1230,6 +1401,7 @@ export type ScheduleEntry = {
   paused?: boolean;
   spec: Spec;
   time_zone?: Name;
+  unless_deployed?: boolean;
 };
 
 export type ScheduleList = {
@@ -1289,7 +1461,10 @@ export type SetPriority = {
 };
 
 export type SetQueue = {
+  delete_after_ms?: number | "never" | null;
+  failed_jobs_max?: number | null;
   fair?: boolean;
+  finish_failed_after_ms?: number | null;
   for_ms?: number;
   paused?: boolean;
 };
@@ -1298,6 +1473,12 @@ export type Signal = {
   name: Name;
   key?: string;
   value?: unknown;
+};
+
+export type SignaledJob = {
+  id: number;
+  changed: boolean;
+  created: boolean;
 };
 
 export type Slot = {
@@ -1365,6 +1546,10 @@ export type Spec = {
   unique_until?: "start" | "end";
 };
 
+export type StartBatch = {
+  only_for_run?: boolean;
+};
+
 export type StateHash = {
   index: number;
   value: string;
@@ -1400,10 +1585,13 @@ export type Step = {
   name: string;
   type: StepType;
   children?: number;
+  data?: unknown;
   ended_at?: number;
   error?: string;
+  error_type?: string;
   op: number;
   order?: number;
+  reason?: string;
   result?: unknown;
   signal?: string;
   started_at: number;
@@ -1412,6 +1600,7 @@ export type Step = {
 };
 
 export type StepChild = {
+  summary?: string;
   id: number;
   error?: string;
   fail_reason?: string;
@@ -1425,23 +1614,31 @@ export type StepChild = {
 
 export type StepPage = {
   children: StepChild[];
+  contended?: boolean;
   next: string | null;
+  reset?: boolean;
   steps: Step[];
+  version?: string;
 };
 
 export type StepSpec = {
   name: Name;
   type: StepType;
+  abandoned?: boolean;
+  children?: number;
+  data?: unknown;
   error?: string;
+  error_type?: string;
   jobs?: Spec[];
   ms?: number;
+  reason?: string;
   result?: unknown;
   signal?: string;
   timeout_ms?: number;
   wall_ms?: number;
 };
 
-export type StepStatus = "waiting" | "success" | "error" | "timeout" | "canceled" | "reopened";
+export type StepStatus = "waiting" | "success" | "error" | "timeout" | "canceled" | "reopened" | "abandoned";
 
 export type StepSummary = {
   name: string;
@@ -1470,6 +1667,26 @@ export type Stop = {
 export type StopList = {
   stops: Stop[];
   version: number;
+};
+
+export type StoredSignalSummary = {
+  name: string;
+  count: number;
+};
+
+export type StreamEvent = {
+  id: number;
+  type: string;
+  attempt?: number;
+  step?: string;
+  value?: unknown;
+};
+
+export type StreamPage = {
+  done: boolean;
+  events: StreamEvent[];
+  next: number;
+  status: Status;
 };
 
 export type Submission = Spec | Batch;
@@ -1524,6 +1741,7 @@ export type Token = {
   created_by: string;
   expires_at: number | null;
   last_used_at: number | null;
+  purpose?: string;
   queues: string[];
   revoked_at: number | null;
   roles: Role[];
@@ -1531,6 +1749,11 @@ export type Token = {
   speaks_for_others: boolean;
   tenant?: string;
   user: string;
+};
+
+export type TokenDigest = {
+  id: TokenId;
+  sha256: string;
 };
 
 export type TokenId = string;
@@ -1541,6 +1764,11 @@ export type TokenList = {
 
 export type TokenRef = {
   id: TokenId;
+};
+
+export type TokenRenewal = {
+  ca_version: number;
+  token: TokenDigest;
 };
 
 export type TokenUser = {
@@ -1577,6 +1805,14 @@ export type Unhealthy = {
   jobs: number;
   reason: string;
   since: number;
+};
+
+export type UniqueSignal = {
+  name: Name;
+  job?: Spec;
+  key?: string;
+  unique: Name;
+  value?: unknown;
 };
 
 export type Verb = {
@@ -1642,11 +1878,13 @@ export type Worker = {
   held: number;
   host?: string;
   kind?: string;
+  kinds?: string[];
   last_seen_at: number;
   metadata?: Record<string, unknown>;
   named_resources?: NamedResources;
   paused?: boolean;
   pid?: number;
+  queues?: string[];
   resources: Free | null;
   slots?: number;
   trouble?: string;
@@ -1659,9 +1897,11 @@ export type WorkerEntry = {
   host?: string;
   instance?: string | number;
   kind?: string;
+  kinds?: string[];
   metadata?: Record<string, unknown>;
   named_resources?: NamedResources;
   pid?: number;
+  queues?: QueueName[];
   resources?: Free;
   slots?: number;
   ttl_ms?: number;
@@ -1679,6 +1919,11 @@ export type WorkerPause = {
 };
 
 export type WorkflowSummary = {
+  compensating?: boolean;
+  final_run?: FinalRun;
   omitted: number;
+  running?: RunningStepSummary[];
+  signals?: StoredSignalSummary[];
   steps: StepSummary[];
+  stored_failure?: string;
 };
