@@ -157,10 +157,10 @@ async fn members_header_follows_the_membership() {
 async fn members_header_requires_a_token_on_each_request() {
     let guarded = SecuredCluster::start(1).await;
     let worker = guarded.token("worker", &["work"], &[]).await;
-    for path in ["/v1/auth", "/v1/tokens"] {
-        let response = guarded.request(&worker, Method::GET, path, "").await;
-        assert_eq!(response.header("raftq-members"), guarded.stage.nodes[0].api, "{path}");
-    }
+    let permitted = guarded.request(&worker, Method::GET, "/v1/auth", "").await;
+    assert_eq!(permitted.header("raftq-members"), guarded.stage.nodes[0].api);
+    let denied = guarded.request(&worker, Method::GET, "/v1/tokens", "").await;
+    assert!(!denied.headers.contains_key("raftq-members"));
     for path in ["/v1/jobs", "/healthz", "/unknown"] {
         assert!(!guarded.stage.get(0, path).await.headers.contains_key("raftq-members"), "{path}");
     }
