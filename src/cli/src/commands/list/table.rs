@@ -340,7 +340,7 @@ mod tests {
         let render = |typed| render_table(&[sample(job.clone())], &Layout::new(Some(typed)), render_context);
         assert_eq!(
             render("+queue,run_ms"),
-            "ID  STATE    COMMAND  QUEUE  TIME  WHEN  RUN\n7   on hold           q      2.0s        2s\n"
+            "ID  STATE    TITLE  QUEUE  TIME  WHEN  RUN\n7   on hold         q      2.0s        2s\n"
         );
         assert_eq!(render("status,id"), "STATUS   ID\non hold  7\n");
         assert_eq!(Layout::new(Some("status,command")).api_fields(), "status,ops,state");
