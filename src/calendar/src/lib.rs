@@ -104,6 +104,11 @@ impl Calendar {
     }
 }
 
+/// Formats a time in UTC and in whole seconds, which `date -d` and most libraries can parse.
+pub fn format_utc(moment: WallMs) -> Option<String> {
+    timestamp(moment).map(|time| time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string())
+}
+
 fn timestamp(moment: WallMs) -> Option<Timestamp> {
     Timestamp::from_millisecond(i64::try_from(moment.0).ok()?).ok()
 }

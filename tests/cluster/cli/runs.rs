@@ -69,7 +69,7 @@ fn backfill_schedule_gives_each_run_its_time_and_its_batch() {
         {BINARY} wait -g night >&2; echo "$day $? $({BINARY} results -g night | wc -l)" >> days"#
     );
     std::fs::write(cluster.directory().join("night.sh"), script).expect("the directory is writable");
-    bash_ok(&cluster, "raftq pool --size 4 && raftq schedule add nightly --cron @daily --paused -- sh night.sh");
+    bash_ok(&cluster, "raftq pool resize 4 && raftq schedule add nightly --cron @daily --paused -- sh night.sh");
     let range = "--from 2020-01-01T00:00:00Z --to 2020-01-03T00:00:00Z";
     assert_eq!(bash_ok(&cluster, &format!("raftq schedule backfill nightly {range} --dry-run")).lines().count(), 3);
     bash_ok(&cluster, &format!("raftq wait $(raftq schedule backfill nightly {range})"));

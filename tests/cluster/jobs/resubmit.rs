@@ -104,11 +104,11 @@ fn rerun_ignores_old_dependencies_and_reports_partial_progress() {
     let cluster = Cluster::of_one();
     bash(&cluster, "raftq submit -g parts --wait -- test -e ok; raftq submit -d group:parts -- true; touch ok");
     assert_eq!(
-        bash(&cluster, "raftq rerun 1 2 && raftq wait 4 >&2 && raftq list 4 -o status").stdout,
+        bash(&cluster, "raftq rerun 1 2 && raftq wait 2 4 >&2 && raftq list 4 -o status").stdout,
         "3\n4\nsuccess\n"
     );
     let printed =
-        bash(&cluster, "raftq pause default; raftq policy --live-jobs-max 3; raftq --json rerun 1 2 2>&1").stdout;
+        bash(&cluster, "raftq pause default; raftq policy --live-jobs-max 2; raftq --json rerun 1 2 2>&1").stdout;
     assert!(printed.contains(r#""id":5"#) && printed.contains("queue_full"), "{printed}");
 }
 

@@ -167,13 +167,8 @@ fn raftq_variables(shared: &RunnerInner, task: &Task) -> Vec<(&'static str, Stri
         (LEASE_VARIABLE, task.lease.to_string()),
         (MARKER_VARIABLE, shared.marker.clone()),
     ];
-    let scheduled_at = task.scheduled_at.and_then(|at| format_time(at.0)).map(|at| ("RAFTQ_SCHEDULED_AT", at));
+    let scheduled_at = task.scheduled_at.and_then(raftq_calendar::format_utc).map(|at| ("RAFTQ_SCHEDULED_AT", at));
     own.into_iter().chain(ca).chain(scheduled_at).collect()
-}
-
-/// Formats a time in UTC and in whole seconds, which `date -d` and most libraries can parse.
-fn format_time(milliseconds: u64) -> Option<String> {
-    Some(jiff::Timestamp::from_second(i64::try_from(milliseconds / 1_000).ok()?).ok()?.to_string())
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use crate::harness::{
 };
 
 #[test]
-fn fail_grandchild_runs_error_callback_but_not_dependency_without_status() {
+fn fail_grandchild_runs_error_callback_and_dependency_without_status() {
     for child in [member(), Spec { groups: [].into(), ..member() }] {
         let (mut replica, mut job, callbacks) = running_member();
         let plain = replica.submit(after(JobRef::Group(GROUP.into())));
@@ -28,9 +28,10 @@ fn fail_grandchild_runs_error_callback_but_not_dependency_without_status() {
             replica.start(job);
             replica.reload();
             assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Blocked; 2]);
-            assert_eq!(replica.status(plain), Status::Queued);
+            assert_eq!(replica.status(plain), Status::Blocked);
         }
         replica.call(job, failure());
+        assert_eq!(replica.status(plain), Status::Queued);
         assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Canceled, Status::Queued]);
     }
 }

@@ -31,10 +31,10 @@ fn delete_failed_members_by_retention_keeps_outcome() {
     let mut replica = Replica::new();
     replica.accept(delete_after(1_000));
     let [first, second, third] = [(); 3].map(|()| replica.submit(member()));
-    let callbacks = replica.submit_callbacks();
     [first, second].into_iter().for_each(|id| replica.run_to_failure(id));
     replica.advance(120_000);
     assert!(replica.spec(first).is_none() && replica.spec(second).is_none());
+    let callbacks = replica.submit_callbacks();
     replica.reload();
     replica.run_to_success(third);
     assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Canceled, Status::Queued]);

@@ -70,6 +70,7 @@ fn for_each_spec(command: &mut Command, each: &mut dyn FnMut(&mut Arc<Spec>)) {
         Command::Schedule(ScheduleChange::Put { definition, .. }) => each(&mut definition.spec),
         Command::Leases { items, .. } => items.iter_mut().flat_map(|it| it.action.jobs_mut()).flatten().for_each(each),
         Command::IfVersion { command, .. } => for_each_spec(command, each),
+        Command::Tell(notifications) => notifications.iter_mut().filter_map(|it| it.job.as_mut()).for_each(each),
         _ => {}
     }
 }

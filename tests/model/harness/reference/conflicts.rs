@@ -55,8 +55,9 @@ impl Job {
                 (op.kind, op.payload, op.priority) = (new.kind.clone(), new.payload.clone(), new.priority);
             }
         }
-        let Spec { ops, groups, reasons, batch_name, when, submitted_by, parent, tenant, .. } = spec;
-        let (tenant, new) = (new.tenant.clone().or(tenant), without_conflict_options(new));
+        let Spec { ops, groups, reasons, batch_name, when, submitted_by, parent, tenant, schedule, .. } = spec;
+        let tenant = new.tenant.clone().or(tenant);
+        let new = Spec { schedule, ..without_conflict_options(new) };
         let is_same_length = ops.len() == new.ops.len();
         is_same_length.then_some(Spec { ops, groups, reasons, batch_name, when, submitted_by, parent, tenant, ..new })
     }

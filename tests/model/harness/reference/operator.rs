@@ -271,7 +271,8 @@ impl Model {
         }
         let (submitted_by, parent) = (job.spec.submitted_by.clone(), job.spec.parent);
         let tenant = spec.tenant.clone().or(job.spec.tenant.clone());
-        job.spec = Arc::new(Spec { submitted_by, parent, tenant, ..without_conflict_options(spec) });
+        let schedule = job.spec.schedule.clone();
+        job.spec = Arc::new(Spec { submitted_by, parent, tenant, schedule, ..without_conflict_options(spec) });
         job.evict_log_lines();
         self.changed(id);
         Ok(self.jobs[&id].brief(true))

@@ -3,7 +3,7 @@
 //! Retention takes the oldest jobs from an index, so a job that it must spare leaves that index until the callback has
 //! ended. Skipping the job instead would make every later tick read it again.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     ids::{JobId, WallMs},
@@ -19,13 +19,28 @@ use crate::{
 const RELEASED_JOBS_MAX: usize = 256;
 
 impl ApplyContext<'_> {
-    /// Returns a live callback that has this finished job among its inputs.
-    pub fn reader_of(&self, id: JobId) -> Option<JobId> {
-        if !self.state.rules().membership_defines_batches || self.state.dependencies.batches.last_id == 0 {
-            return None;
+    /// Finds the finished jobs that are inputs of a live callback, and returns that callback for each.
+    pub fn readers_of(&self, mut ids: Vec<JobId>) -> BTreeMap<JobId, JobId> {
+        let mut readers = BTreeMap::new();
+        if !self.has_readers() {
+            return readers;
         }
-        let mut inputs = self.stored_memberships(id).into_iter().filter(|it| it.is_counted() && it.has_result());
-        inputs.find_map(|it| self.first_reader(it.batch, it.rank(id)))
+        ids.sort_unstable();
+        let mut rows = Vec::new();
+        self.state.changes.read_each(self.rows, &ids, RowKey::Memberships, |id, row| rows.push((id, row)));
+        rows.sort_unstable_by_key(|(id, _)| *id);
+        // Most batches have no live callback, so each batch is checked once before its members are.
+        let mut is_read = BTreeMap::new();
+        for (id, row) in rows {
+            let Row::Memberships(mut memberships) = row else { panic!("the row of job {id} holds something else") };
+            memberships.retain(|it| {
+                let has_reader = || self.first_reader(it.batch, JobId(0)).is_some();
+                it.is_counted() && it.has_result() && *is_read.entry(it.batch).or_insert_with(has_reader)
+            });
+            let reader = memberships.iter().find_map(|it| self.first_reader(it.batch, it.rank(id)));
+            readers.extend(reader.map(|reader| (id, reader)));
+        }
+        readers
     }
 
     /// Hides an archived job from retention until `reader` has ended.
@@ -88,6 +103,19 @@ impl ApplyContext<'_> {
             false
         });
         reader
+    }
+
+    fn has_readers(&self) -> bool {
+        let index = &self.state.dependencies.batches;
+        if !self.state.rules().membership_defines_batches || index.last_id == 0 {
+            return false;
+        }
+        let mut has_readers = index.has_callbacks();
+        self.state.changes.scan(self.rows, &RowKey::BatchReader(0, JobId(0)), &mut |_, _| {
+            has_readers = true;
+            false
+        });
+        has_readers
     }
 
     fn retained_inputs(&self, reader: JobId, limit: usize) -> Vec<JobId> {

@@ -327,6 +327,10 @@ impl BatchIndex {
         }
     }
 
+    pub fn has_callbacks(&self) -> bool {
+        !self.callbacks.is_empty()
+    }
+
     pub fn has_descendants(&self) -> bool {
         !self.descendants.is_empty()
     }

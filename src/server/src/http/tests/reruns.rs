@@ -56,7 +56,7 @@ async fn rerun_group_with_callback_ignores_failed_original() {
 }
 
 #[tokio::test]
-async fn rerun_callback_keeps_its_inputs_until_the_group_runs_again() {
+async fn rerun_callback_keeps_its_inputs_after_the_group_runs_again() {
     let cluster = TestCluster::single_at_newest_level().await;
     let member = json!({ "body": "", "groups": ["sweep"] });
     let callback = json!({ "body": "", "groups": ["sweep"], "depends": [["group:sweep", ["success"]]] });
@@ -71,7 +71,10 @@ async fn rerun_callback_keeps_its_inputs_until_the_group_runs_again() {
         cluster.run_job(&json!(copy), SUCCESS).await;
     }
     cluster.submit_json(&member).await;
-    assert_eq!(dependencies(&cluster, &rerun(&cluster, &[2]).await[0]).await, json!([]));
+    let copy = rerun(&cluster, &[2]).await[0]["id"].take();
+    let inputs = cluster.get(0, &format!("/v1/jobs/{copy}/dependencies")).await.ok();
+    assert_eq!(json!([inputs["results"][0]["id"], inputs["results"][1]]), json!([1, null]), "{inputs}");
+    assert_eq!(cluster.job_json(&copy).await["status"], "queued");
     cluster.end().await;
 }
 
