@@ -24,6 +24,8 @@ from raftq.testing import Node
 from raftq.worker.workflow import suspender
 from raftq.worker.workflow.history import History, HistoryCache
 
+pytestmark = pytest.mark.filterwarnings("ignore::raftq.testing.IgnoredOptionWarning")
+
 DAY_S = 86_400
 
 SAGAS = """
