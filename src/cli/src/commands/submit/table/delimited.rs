@@ -92,7 +92,8 @@ impl Header {
     fn parse_row(&self, Record { line, fields }: &Record) -> Result<Row, SyntaxError> {
         if fields.iter().skip(self.columns.len()).any(|field| !field.is_blank()) {
             let what = format!(
-                "the row has {} values, but the header has {}; quote a value that contains the delimiter",
+                "the row has {} values, but the header has {}; quote a value that contains the delimiter, or remove \
+                 any rows above the column names",
                 fields.len(),
                 self.columns.len()
             );

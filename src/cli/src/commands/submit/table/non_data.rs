@@ -46,7 +46,7 @@ fn is_units(row: &Row, below: &[Row]) -> bool {
     };
     let mut filled = texts(row).enumerate().filter(|(_, text)| !text.is_empty());
     filled.clone().all(|(_, text)| is_unit(text))
-        && filled.any(|(column, text)| text != "-" && sum(below, column).is_some())
+        && filled.any(|(column, text)| (text != "-" || row.cells.len() > 1) && sum(below, column).is_some())
 }
 
 /// Returns whether the row has a label such as `Total` and otherwise only numbers, or adds up the rows above.

@@ -96,6 +96,7 @@ fn read_invalid_table_reports_the_line() {
         (b"a, b\n1, \"2\"\n", "line 2:", "remove the space"),
         (b"Sweep of May,,\n\nmodel,lr,n\nsmall,1,2\n", "line 1:", "title"),
         (b"Sweep of May\nmodel,lr\nsmall,1\n", "line 1:", "title"),
+        (b"model,lr,n\n,-,-\nsmall,1,2\n", "line 2:", "units"),
         (b"model,mass\n,kg\nsmall,1\n", "line 2:", "units"),
         (b"model,n\nsmall,1\nlarge,2\nTotal,3\n", "line 4:", "totals"),
         (b"model,n\nsmall,1\nlarge,2\n,3\n", "line 4:", "totals"),
