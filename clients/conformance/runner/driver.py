@@ -44,11 +44,11 @@ class Driver:
     def error(self, op: str, **fields: object) -> Json:
         return self.send(op, **fields).error()
 
-    def events(self, name: str, **fields: object) -> list[Json]:
+    def events(self, name: str, /, **fields: object) -> list[Json]:
         """The events so far that have this name and these field values."""
         return [event for event in list(self._events[name]) if fields.items() <= event.items()]
 
-    def wait_for_event(self, name: str, **fields: object) -> Json:
+    def wait_for_event(self, name: str, /, **fields: object) -> Json:
         return self._wait(f"the event {name} {fields}", lambda: self.events(name, **fields))[0]
 
     def wait_for_events(self, name: str, count: int) -> None:
