@@ -21,7 +21,10 @@ fn systemd_units_sandbox_the_node_but_not_the_worker() {
     let (worker, node) = (settings("raftq-worker.service"), settings("raftq.service"));
     assert_eq!([&worker["User"], &node["User"]], ["raftq-worker", "raftq"]);
 
-    assert_eq!(worker["EnvironmentFile"], "-/etc/default/raftq");
+    // The file that `raftq join` writes comes last, so that it overrides the packaged server address.
+    let unit = read("raftq-worker.service");
+    let files: Vec<&str> = unit.lines().filter_map(|line| line.strip_prefix("EnvironmentFile=")).collect();
+    assert_eq!(files, ["-/etc/default/raftq", "-/etc/raftq/worker.env"]);
     assert!(worker["ExecStart"].ends_with(" $RAFTQ_WORKER_FLAGS") && read("default").contains("\nRAFTQ_WORKER_FLAGS="));
     // Each of these settings would prevent switching users or change the file system that commands see.
     let sandboxing = ["NoNewPrivileges", "CapabilityBoundingSet", "SystemCallFilter", "ProtectSystem", "PrivateTmp"];

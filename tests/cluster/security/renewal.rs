@@ -143,7 +143,7 @@ fn start_after_expiry_or_move_recovers_or_says_what_to_run() {
     cluster.await_voters(3);
     assert_same_problems(&cluster, "All queues are paused");
     assert!(cluster.run("raftq certs show m2/data/pki").contains("queue.example.org"));
-    cluster.run("raftq resume");
+    cluster.run("raftq resume --all");
 
     let job = cluster.run("raftq submit -- true");
     let expired = cluster.shell("timeout 100 raftq worker --credentials w1/worker/credentials").run();

@@ -6,13 +6,15 @@ use raftq_types::{command::TokenSeed, refusal::Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::messages::access::parse_digest;
+#[cfg(test)]
+use crate::openapi::schema;
 
 /// The public part of a token that the client generated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TokenDigest {
-    #[cfg_attr(test, schemars(with = "crate::openapi::schema::TokenId"))]
+    #[cfg_attr(test, schemars(with = "schema::TokenId"))]
     pub id: Arc<str>,
     /// SHA-256 of the secret, in hexadecimal.
     pub sha256: String,

@@ -23,7 +23,7 @@ pub async fn pause_all_queues(node: &Node, mut signals: TerminationSignals) {
         while node.propose_or_forward(request.clone(), Instant::now() + ATTEMPT_TIMEOUT).await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
-        tracing::warn!("all queues are paused; continue with `raftq resume`");
+        tracing::warn!("all queues are paused; continue with `raftq resume --all`");
     };
     let mut stopped = node.watch_fatal_error();
     tokio::select! {

@@ -494,7 +494,7 @@ async fn fill(leader: &Node) {
     call(leader, job, claimed[0].as_ref().expect("granted").lease, success).await;
 }
 
-/// Creates two tokens. One is revoked, and the other has held a job and holds it again.
+/// Creates a join token and two others. One is revoked, and the other has held a job and holds it again.
 async fn tokens(leader: &Node) {
     let token = NewToken {
         name: "n".into(),
@@ -520,6 +520,10 @@ async fn tokens(leader: &Node) {
             edit: Box::new(TokenEdit { tenant: Some(Some("t".into())), run_as: Some(None), ..TokenEdit::default() }),
         }),
         Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() }),
+        Command::Token(TokenChange::Join(Box::new(raftq_types::command::JoinChange::CreateJoinToken {
+            token: raftq_types::command::TokenSeed { id: "cccccccc".into(), digest: [2; 32], lifetime_ms: 60_000 },
+            purpose: raftq_types::access::TokenPurpose::JoinNode { last_node: 4 },
+        }))),
         Command::AuthMode(AuthMode::Require),
     ] {
         propose_ok(leader, command).await;
