@@ -124,7 +124,7 @@ fn inspect_application_job_shows_title_arguments_log_and_error() {
 
     let list = on_terminal(&cluster, "list");
     assert!(list.contains("1 failed send_mail(\"ann\", ") && list.matches("ValueError").count() == 1, "{list}");
-    assert_view(&cluster, "show 1", &["\nRun time ", "Arguments {\n\"args\": [\n\"ann\",\n"]);
+    assert_view(&cluster, "show 1", &["\nRun time ", "Arguments [\n\"ann\",\n"]);
     assert_view(&cluster, "show 2", &["Result {\n\"sent\": [\n1\n]\n}\n"]);
     assert_view(&cluster, "logs 1", &[" connecting\nTraceback:\nValueError: no address\n"]);
     let logs = bash(&cluster, "raftq logs 1 --tail 1");
