@@ -72,7 +72,8 @@ pub fn set_retention(run: &mut Run) {
 pub fn deploy(run: &mut Run) {
     let timing = Timing::Every { ms: 60_000 };
     let spec = specs::job(run).into();
-    let definition = Definition { timing, missed: Missed::Once, overlap: Overlap::Allow, paused: None, spec };
+    // An active schedule would submit jobs forever, but every log must end without live jobs.
+    let definition = Definition { timing, missed: Missed::Once, overlap: Overlap::Allow, paused: Some(true), spec };
     let deploy = Deploy {
         application: pick(&mut run.random, &["shop", "blog"]).into(),
         schedules: [(pick(&mut run.random, &["digest", "backup"]).into(), definition)].into(),
