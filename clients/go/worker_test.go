@@ -50,7 +50,12 @@ func TestWork_HandlerFails_UsesRetriesUnlessPermanent(t *testing.T) {
 		})
 		for args, want := range map[string]string{"temporary": "attempt 3", "permanent": "wrapped attempt 1"} {
 			job := e.submit(args, raftq.Retries(2), raftq.Backoff(0, time.Millisecond))
-			assertEqual(e.T, *e.awaitFailure(job), raftq.JobError{JobID: job.ID, Status: raftq.StatusBuried, Reason: "error", Message: want})
+			expected := raftq.JobError{JobID: job.ID, Status: raftq.StatusBuried, Reason: "error", Message: want}
+			// The cluster in memory has no summaries.
+			if strings.HasSuffix(e.Name(), "/node") {
+				expected.Summary = want
+			}
+			assertEqual(e.T, *e.awaitFailure(job), expected)
 		}
 	})
 }
