@@ -63,7 +63,7 @@ fn wait_for_command_that_cannot_start_prints_the_cause() {
         (&["--", "./dos.sh"][..], "convert it with dos2unix"),
         (&["--", "no-such-program"], "no-such-program"),
         (&["--cwd", "/no/such/place", "--", "true"], "/no/such/place"),
-        (&["--stdout", "no/such/place", "--", "true"], "no/such/place"),
+        (&["--stdout", "dos.sh/logs/out", "--", "true"], "dos.sh/logs/out"),
     ] {
         for command in [&["submit", "--wait"][..], &["run"]] {
             let output = raftq(&cluster, &[command, arguments].concat());

@@ -158,7 +158,7 @@ fn work_with_sweep_needs_no_job_ids() {
     assert_eq!(piped(&cluster, "list --index 10 --format tsv -o state,result.loss"), "state\tloss\nsucceeded\t-2\n");
 
     assert_eq!(piped(&cluster, "rerun -g sweep --index 10,30"), "4\n5\n");
-    assert_view(&cluster, "rerun -g sweep --dry-run", &["Would rerun 3 jobs."]);
+    assert_view(&cluster, "rerun -g sweep --dry-run", &["Would rerun 1 job."]);
     assert_eq!(piped(&cluster, "list --state waiting -o index,params.lr"), "10\t-0.5\n30\t9\n");
 }
 

@@ -57,9 +57,9 @@ fn redirect_output_writes_to_specified_files() {
             (read(&format!("out-{id}.txt")), read("100%.err")),
             ("attempt 1\nattempt 2\n".into(), "oops\noops\n".into())
         );
-        let nowhere = world.submit(&json!({"queue": queue, "shell": "true", "stdout_file": "/no/such/directory/x"}));
+        let nowhere = world.submit(&json!({"queue": queue, "shell": "true", "stdout_file": "/dev/null/directory/x"}));
         let error = world.wait_status(nowhere, "buried")["ops"][0]["history"][0]["error"].to_string();
-        assert!(error.contains("stdout_file /no/such/directory/x: No such file"), "{queue}: {error}");
+        assert!(error.contains("stdout_file /dev/null/directory/x: Not a directory"), "{queue}: {error}");
     });
 }
 
