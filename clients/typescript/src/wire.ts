@@ -17,23 +17,21 @@ export type Submitted = Present<Schema.SubmitResult, "id" | "existed"> &
   Pick<Schema.SubmitResult, "outcome" | "limit_differences">;
 export type SubmitResult = ItemResult<Submitted>;
 export type LeaseResult = ItemResult<
-  Pick<Schema.LeaseResult, "cancel" | "stop" | "lease_ms"> & { steps?: WireStepPage; failures?: number }
+  Pick<Schema.LeaseResult, "cancel" | "stop" | "lease_ms" | "failures"> & { steps?: WireStepPage }
 >;
 
 export interface Grant extends Present<Schema.Grant, "lease" | "lease_ms">, Pick<Schema.Grant, "started"> {
   job: Present<Schema.GrantedJob, "id" | "queue" | "name" | "checkpoint"> &
     Pick<Schema.GrantedJob, "tenant" | "failures" | "retries" | "scheduled_at" | "grace_ms"> &
-    Present<Schema.Job, "meta"> & {
-      steps?: WireStepPage;
-      step_outcomes?: boolean;
-      last_attempt?: boolean;
-      final_run?: { reason: string; error: string };
-    };
+    Pick<Schema.GrantedJob, "step_outcomes" | "last_attempt" | "final_run"> &
+    Present<Schema.Job, "meta"> & { steps?: WireStepPage };
   op: Pick<Schema.GrantedOp, "kind" | "args" | "attempts" | "timeout_ms">;
 }
 
-export type Capabilities = Partial<Pick<Schema.Capabilities, "offers" | "stop_requests" | "release_causes" | "steps">> &
-  Partial<Record<"step_outcomes" | "streams" | "declarations" | "summaries", boolean>>;
+type Capability =
+  "offers" | "stop_requests" | "release_causes" | "steps" | "step_outcomes" | "streams" | "declarations" | "summaries";
+
+export type Capabilities = Partial<Pick<Schema.Capabilities, Capability>>;
 
 /** The response to a claim, alone or within a request with lease calls. */
 export interface ClaimResponse {
@@ -53,7 +51,7 @@ type JobField =
 export interface WireJob
   extends Present<Schema.Job, JobField>, Pick<Schema.Job, "state" | "title" | "index" | "params"> {
   ops: (Pick<Schema.JobOp, "kind" | "args" | "result"> & {
-    history: (Pick<Schema.Attempt, "error"> & { summary?: string | null })[];
+    history: (Pick<Schema.Attempt, "error"> & Nullable<Pick<Schema.Attempt, "summary">>)[];
   })[];
 }
 
@@ -66,26 +64,15 @@ export interface SettledJob extends Pick<WireJob, "id" | "fail_reason" | "ops"> 
 type Nullable<Fields> = { [Key in keyof Fields]?: Fields[Key] | null };
 
 export type StepType = Schema.Step["type"];
-export type WireStep = Present<Schema.Step, "name" | "type"> & {
-  status: Schema.Step["status"] | "abandoned";
-} & Nullable<
-    Pick<Schema.Step, "order" | "result" | "error" | "children" | "started_at" | "ended_at"> & {
-      error_type: string;
-      reason: string;
-      data: unknown;
-      until: number;
-    }
-  >;
-export type WireResult = Present<Schema.JobResult, "id" | "status"> &
-  Nullable<Omit<Schema.JobResult, "id" | "status"> & { summary?: string | null }>;
+export type WireStep = Present<Schema.Step, "name" | "type" | "status"> &
+  Nullable<Omit<Schema.Step, "name" | "type" | "status">>;
+export type WireResult = Present<Schema.JobResult, "id" | "status"> & Nullable<Omit<Schema.JobResult, "id" | "status">>;
 export type WireChild = WireResult & Present<Schema.StepChild, "step" | "index">;
 
-export interface WireStepPage extends Present<Schema.StepPage, "next"> {
+export interface WireStepPage
+  extends Present<Schema.StepPage, "next">, Pick<Schema.StepPage, "version" | "reset" | "contended"> {
   steps: WireStep[];
   children: WireChild[];
-  version?: string | null;
-  reset?: boolean;
-  contended?: boolean;
 }
 
 export interface WireResultPage extends Present<Schema.ResultPage, "deleted" | "next"> {
