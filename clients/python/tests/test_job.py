@@ -40,7 +40,7 @@ def test_other_processes_use_the_client_and_its_jobs(client: raftq.Client, queue
 
 def test_wait_ends_after_its_time(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, body="x")
-    with pytest.raises(TimeoutError, match="queued"):
+    with pytest.raises(TimeoutError, match="is waiting"):
         job.wait(0.2)
 
 

@@ -250,7 +250,7 @@ def test_misuse_fails_job_without_retry(flows: Flows, message: str) -> None:
             MISUSES[message](current_task())
 
     error = failure(flows.start(parent, retries=3))
-    reasons = [attempt["fail_reason"] for attempt in error.fields["ops"][0]["history"] if attempt["fail_reason"]]
+    reasons = [attempt["fail_reason"] for attempt in error.fields["ops"][0]["history"] if attempt["fail_reason"] != "released"]
     assert (error.reason, reasons) == ("invalid_step", ["invalid_step"])
     assert message in error.error
 
