@@ -106,7 +106,7 @@ pub use {
 
 use raftq_api::{
     ClusterStatus,
-    endpoints::{Endpoint, IsAlive, ShowCluster},
+    endpoints::{Endpoint, ShowAuth, ShowCluster},
 };
 use raftq_common::{
     net::{self, Authority, NodeConnection},
@@ -324,8 +324,8 @@ impl Client {
     pub async fn learn_members(&self, end: Instant) {
         let node = self.shared.nodes.current();
         if self.shared.nodes.has_member_list() {
-            // The cheapest request is enough for the header.
-            if let Some(answer) = self.shared.read_from(&node, IsAlive.path(), end).await {
+            // Any cheap request will do, except for a public route, which lacks the header if tokens are required.
+            if let Some(answer) = self.shared.read_from(&node, ShowAuth.path(), end).await {
                 self.read_member_list(&node, &answer.headers);
             }
         } else if let Some(members) = self.shared.members_seen_by(&node, end).await {
