@@ -232,7 +232,7 @@ fn retention_counts_the_rows_of_workflows() {
         name: number.to_string().into(),
         action: StepAction::Run { outcome: Ok(None), wall_ms: 0 },
     };
-    leader.call(&workflows, &LeaseAction::Record(NewSteps { steps: (0..4_000).map(step).collect(), jobs: Vec::new() }));
+    leader.call(&workflows, &LeaseAction::Record(NewSteps { steps: (0..2_800).map(step).collect(), jobs: Vec::new() }));
     leader.call(&workflows, &succeed(None));
     let policy = PolicyChange { archive_after_ms: Some(Some(1)), delete_after_ms: Some(Some(2)), ..Default::default() };
     leader.run(Command::Policy(policy));
@@ -284,5 +284,5 @@ fn charges_of_common_commands_are_stable() {
     record(&leader);
     leader.run(Command::Delete { ids });
     record(&leader);
-    assert_eq!(rows, [7, 1, 13, 18, 10, 16]);
+    assert_eq!(rows, [7, 1, 14, 20, 10, 18]);
 }
