@@ -197,6 +197,7 @@ function timeline(job, liveMemoryMb) {
     const verb = job.lease_phase === "canceling" ? "stopping after " : "running for ";
     return [submitted, runsSince(job) !== null && [verb, runTime(job, limits)], memory && [memory, " memory"]];
   }
+  const ms = totalRunMs(job);
   const hasRun = !isPending(job) && runsSince(job) !== null;
   return [
     submitted,
@@ -204,8 +205,17 @@ function timeline(job, liveMemoryMb) {
     job.failed_at !== null
       ? ["failed ", when(job.failed_at)]
       : job.ended_at !== null && ["finished ", when(job.ended_at)],
-    hasRun && job.run_ms !== null && `ran for ${duration(job.run_ms)}`,
+    hasRun && ms !== null && `ran for ${duration(ms)}`,
   ];
+}
+
+/**
+ * A workflow spreads its work over many runs, so its time counts from its first start.
+ * @param {Job} job
+ */
+function totalRunMs(job) {
+  const end = job.ended_at ?? job.failed_at;
+  return job.step_count > 0 && end !== null && job.started_at !== null ? end - job.started_at : job.run_ms;
 }
 
 /** @param {Job} job */

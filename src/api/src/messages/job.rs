@@ -169,13 +169,8 @@ impl JobParts {
         self.last_attempt().filter(|_| self.job.lease().is_none())
     }
 
-    /// Returns the duration of the last attempt. Only the workers that run commands measure it themselves. A workflow
-    /// spreads its work over many runs, so its time counts from its first start.
+    /// Returns the duration of the last attempt. Only the workers that run commands measure it themselves.
     pub(super) fn run_ms(&self) -> Option<u64> {
-        if self.job.has_steps() {
-            let end = self.job.ended_at.time().or_else(|| self.job.failed_at())?;
-            return Some(end.0.saturating_sub(self.job.started_at.time()?.0));
-        }
         let attempt = self.last_run()?;
         attempt.wall_ms.or_else(|| Some(attempt.ended_at?.0.saturating_sub(attempt.started_at?.0)))
     }

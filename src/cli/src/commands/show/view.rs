@@ -117,7 +117,15 @@ fn add_times(details: &mut Details, job: &JobJson, now: u64) {
     details.add_optional("Started", time(job.started_at));
     details.add_optional("Failed", time(job.failed_at.filter(|_| job.ended_at.is_none())));
     details.add_optional("Finished", time(job.ended_at));
-    details.add_optional("Run time", job.run_ms.map(humanize::duration));
+    details.add_optional("Run time", run_ms(job).map(humanize::duration));
+}
+
+/// A workflow spreads its work over many runs, so its time counts from its first start.
+fn run_ms(job: &JobJson) -> Option<u64> {
+    match job.step_count {
+        0 => job.run_ms,
+        _ => Some(job.ended_at.or(job.failed_at)?.saturating_sub(job.started_at?)),
+    }
 }
 
 /// Returns whether the op belongs to an application, which defines the meaning of its JSON arguments.
