@@ -38,8 +38,8 @@ pub struct SignalArgs {
     #[arg(long, value_name = "KEY", value_parser = units::parse_name, conflicts_with = "value")]
     unique: Option<String>,
     /// With --unique: the spec of a job to submit if no unfinished job has the key, as JSON or @FILE [default: fail]
-    #[arg(long, value_name = "SPEC", requires = "unique", value_parser = parse_spec)]
-    or_submit: Option<Box<RawValue>>,
+    #[arg(long, value_name = "SPEC", requires = "unique")]
+    or_submit: Option<String>,
 }
 
 pub async fn run(context: &CliContext, args: SignalArgs) -> CliResult {
@@ -48,9 +48,10 @@ pub async fn run(context: &CliContext, args: SignalArgs) -> CliResult {
         let id = units::parse_job_id(&id).map_err(CliError::usage)?;
         return send_by_id(context, id, build_signal(&name.unwrap_or_default(), value, text, key)?).await;
     };
+    let job = or_submit.as_deref().map(parse_spec).transpose().map_err(CliError::usage)?;
     // Without an ID, the name and the value are the first two words.
     let SignalRequest { name, value, key } = build_signal(&id, name, text, key)?;
-    send_by_key(context, &UniqueSignalRequest { unique: unique.into(), name, value, key, job: or_submit }).await
+    send_by_key(context, &UniqueSignalRequest { unique: unique.into(), name, value, key, job }).await
 }
 
 fn build_signal(
@@ -119,7 +120,7 @@ async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> Cl
 
 fn parse_spec(spec: &str) -> Result<Box<RawValue>, String> {
     let json = spec.strip_prefix('@').map_or_else(|| Ok(spec.to_owned()), input::read_text)?;
-    serde_json::from_str(&json).map_err(|error| format!("invalid JSON: {error}"))
+    serde_json::from_str(&json).map_err(|error| format!("invalid JSON for --or-submit: {error}"))
 }
 
 /// Text is not accepted in place of JSON, because `no` or a misspelled `false` would arrive as a truthy string.
