@@ -22,6 +22,8 @@ pub struct SignalsAreConserved {
 #[derive(Default)]
 pub struct OrdersAreTotal {
     before: BTreeMap<JobId, BTreeSet<u64>>,
+    /// The jobs that such a worker had before this entry, which can end one run and begin another.
+    with_outcome_worker: BTreeSet<JobId>,
 }
 
 /// A lost worker fails a workflow only after a final run, and a workflow that compensates is not canceled at once.
@@ -61,12 +63,14 @@ impl Property for OrdersAreTotal {
             let orders: BTreeSet<u64> = listed.iter().copied().collect();
             let before = self.before.entry(job.id).or_default();
             let is_early = orders.difference(before).any(|new| before.last().is_some_and(|last| new < last));
-            if orders.len() < listed.len() || (is_early && job.has_outcome_worker()) {
+            if orders.len() < listed.len() || (is_early && self.with_outcome_worker.contains(&job.id)) {
                 let details = format!("job {} has the orders {listed:?} after {before:?}", job.id);
                 violations.push(Fault::OutcomeOutOfOrder.because(details));
             }
             *before = orders;
         }
+        self.with_outcome_worker =
+            entry.api.live_jobs().filter(|job| job.has_outcome_worker()).map(|job| job.id).collect();
     }
 }
 
@@ -76,6 +80,8 @@ impl Property for FinalRunsHappen {
         let has_failed = |id: &&JobId| entry.api.job(**id).is_some_and(|job| job.has_failed());
         for exchange in entry.exchanges {
             let skipped = match exchange.command {
+                // This policy fails a job that no worker can run, even if its final run is due.
+                Command::Tick { .. } if entry.api.buries_impossible_jobs() => None,
                 Command::Tick { .. } => self.running.difference(&self.had_final_run).find(has_failed),
                 Command::Cancel { ids, how, .. } if *how != CancelHow::Force => {
                     let is_skipped =
