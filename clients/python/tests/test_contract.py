@@ -34,6 +34,7 @@ def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
         suspend(contract)
         run(contract)
         operate(contract)
+        declare_batches(contract)
         schedule(contract)
         authenticate(contract, cluster)
         look(contract)
@@ -298,9 +299,6 @@ def operate(contract: Contract) -> None:
     ask("showGroup", "unknown", expect=404)
     ask("resetGroup", "sweep")
     ask("resetGroup", "unknown", expect=404)
-    ask("replaceMembers", "sweep", body={"jobs": [{"old": 1, "new": 2}]})
-    ask("startBatch", "empty", body={"only_for_run": False})
-    ask("listJobs", group="empty", members="batch")
     ask("setQueue", "sweep", body={"fair": True})
     ask("setLimit", "smtp", body={"rate": "100/m", "delay_ms": 1000})
     ask("removeWorker", "another")
@@ -332,6 +330,13 @@ def operate(contract: Contract) -> None:
     ask("setPolicy", body={"live_jobs_max": -1}, expect=400)
     ask("forgetResourceGroup", "r")
     ask("forgetResourceGroup", "r", expect=404)
+
+
+def declare_batches(contract: Contract) -> None:
+    ask = contract.ask
+    ask("replaceMembers", "sweep", body={"jobs": [{"old": 1, "new": 2}]})
+    ask("startBatch", "empty", body={"only_for_run": False})
+    ask("listJobs", group="empty", members="batch")
 
 
 def schedule(contract: Contract) -> None:

@@ -79,6 +79,10 @@ impl SubmittedJobsAreMembers {
         match exchange.command {
             Command::EndBatch { group } => self.close(group),
             Command::StartBatch { group, .. } => drop(self.batches.remove(&(group.clone(), owner))),
+            // A child of a run can start a batch even if its key finds an existing job.
+            Command::Leases { items, .. } if items.iter().any(|item| is_run(entry.history, item.job)) => {
+                self.batches.clear();
+            }
             Command::ReplaceMembers { replacements, .. } => {
                 replacements.iter().for_each(|it| self.forget_edited(entry.history, it.old));
             }
