@@ -4,7 +4,7 @@ use raftq_api::{DeleteAfter, JobState, QueueList, QueueRetentionView, QueueView}
 
 use crate::{
     output::{
-        format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
+        format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns},
         humanize,
     },
     requests::states::Counts,
@@ -27,7 +27,7 @@ pub fn render_all(list: &QueueList, context: RenderContext) -> String {
     render(&states, &[], rows.collect(), context)
 }
 
-/// Returns one phrase for each setting, such as `deletes jobs after 1 h`.
+/// Returns one phrase for each setting, such as `deletes jobs after 1h`.
 pub fn describe_retention(retention: &QueueRetentionView) -> Vec<String> {
     let deletion = retention.delete_after_ms.map(|age| match age {
         DeleteAfter::Ms(age_ms) => format!("deletes jobs after {}", humanize::duration(age_ms)),
@@ -35,7 +35,8 @@ pub fn describe_retention(retention: &QueueRetentionView) -> Vec<String> {
     });
     let age =
         retention.finish_failed_after_ms.map(|ms| format!("finishes failed jobs after {}", humanize::duration(ms)));
-    let count = retention.failed_jobs_max.map(|max| format!("keeps at most {max} failed jobs for a retry"));
+    let count =
+        retention.failed_jobs_max.map(|max| format!("keeps at most {} for a retry", pluralize(max, "failed job")));
     [deletion, age, count].into_iter().flatten().collect()
 }
 
