@@ -18,8 +18,8 @@ const (
 	runLabelKey = "raftq_run"
 	// stepLabel replaces the run's label inside a step, so that whatever a step leaves behind is not pending work.
 	stepLabel = "step"
-	// censusRestFactor limits the share of a core that profiles take in a process with very many goroutines.
-	censusRestFactor = 4
+	// restPerGoroutine spaces out the profiles of a process with very many goroutines, so that they don't occupy a core.
+	restPerGoroutine = 10 * time.Microsecond
 )
 
 // An activity is what a handler's goroutines do besides waiting in steps. The busiest goroutine counts.
@@ -94,7 +94,6 @@ func (c *goroutineCensus) activityOf(label string) activity {
 
 func (c *goroutineCensus) serve() {
 	for requests := c.takeRequests(); requests != nil; requests = c.takeRequests() {
-		startedAt := time.Now()
 		var profile strings.Builder
 		_ = pprof.Lookup("goroutine").WriteTo(&profile, 1) // A strings.Builder never fails.
 		activities := map[string]activity{}
@@ -106,8 +105,7 @@ func (c *goroutineCensus) serve() {
 		for label, response := range requests {
 			response <- activities[label]
 		}
-		// The bound keeps a stall of the process from delaying the next profile several times as long.
-		time.Sleep(min(censusRestFactor*time.Since(startedAt), maxCensusPause))
+		time.Sleep(time.Duration(runtime.NumGoroutine()) * restPerGoroutine)
 	}
 }
 

@@ -63,10 +63,16 @@ func TestWorkflow_HandlerOnAChannelReachesAStepAfterTheSuspension_RunsBeforeTheJ
 		suspended := make(chan struct{})
 		markSuspended := sync.OnceFunc(func() { close(suspended) })
 		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-			approval := inBackground(func() error { defer markSuspended(); return waitFor(ctx, "approval") })
+			var approval sync.WaitGroup
+			defer approval.Wait()
+			approval.Add(1)
+			go func() {
+				defer approval.Done()
+				_ = waitFor(ctx, "approval")
+				markSuspended()
+			}()
 			<-suspended
-			_, _ = log.step(ctx, "ask", nil)
-			return "", <-approval
+			return log.step(ctx, "ask", nil)
 		})
 		e.awaitStatus(e.submitFlow("").ID, raftq.StatusBlocked)
 		assertEqual(e.T, log.String(), "ask")
