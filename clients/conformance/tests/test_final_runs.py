@@ -5,8 +5,19 @@ from collections import Counter
 import pytest
 
 from runner.markers import function_workers
-from runner.scenario import Scenario, timing_sensitive
+from runner.polling import until
+from runner.scenario import FINAL_STATUSES, Scenario, timing_sensitive
 from runner.workflows import enqueue, held_step, result_of, step_names, step_statuses, wait_until_suspended_at
+
+
+def lose_worker_during(scenario: Scenario, job_id: int, step: str) -> None:
+    """Starts a worker, and kills it in this step unless the step has crashed it."""
+    worker = scenario.driver()
+    worker.send("work", queue=scenario.queue, slots=1, grace_ms=0)
+    # After a stall, the short lease can expire before the step starts.
+    until(f"the step {step}", lambda: worker.events("step", name=step) or scenario.job(job_id)["status"] in FINAL_STATUSES)
+    assert worker.events("step", name=step), "the job ended before its step started"
+    worker.close()
 
 
 @function_workers
@@ -30,10 +41,7 @@ def test_loss_of_last_attempt_fails_running_step_and_compensates(scenario: Scena
         program = [{"run": "charge"}, held_step(scenario, "ship", compensate="refund")]
     successor = scenario.driver()
     job_id = enqueue(scenario, *program, lease_ms=scenario.short_ms, lost_limit=0)
-    lost = scenario.driver()
-    lost.send("work", queue=scenario.queue, slots=1, grace_ms=0)
-    lost.wait_for_event("step", name="ship")
-    lost.close()
+    lose_worker_during(scenario, job_id, "ship")
 
     scenario.worker(driver=successor)
     assert scenario.finished_job(job_id)["status"] == "buried"
@@ -80,10 +88,7 @@ def test_step_without_retries_runs_at_most_once_despite_crash(scenario: Scenario
     successor = scenario.driver()
     charge = {"run": "charge", "fail": "exit", "retries": 0, "catch": True}
     job_id = enqueue(scenario, charge, {"run": "alert"}, lease_ms=scenario.short_ms, retries=5)
-    lost = scenario.driver()
-    lost.send("work", queue=scenario.queue, slots=1, grace_ms=0)
-    lost.wait_for_event("step", name="charge")
-    lost.close()
+    lose_worker_during(scenario, job_id, "charge")
 
     scenario.worker(driver=successor)
     result_of(scenario, job_id)
