@@ -191,7 +191,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     let account = nix::unistd::User::from_uid(nix::unistd::geteuid()).expect("looked up").expect("a user").name;
     assert!(operator.run("raftq list --json -o submitted_by").contains(&format!("\"{account}\"")));
 
-    assert!(steps[0].text.contains("steps 1 and 2 of [a new cluster]"));
+    assert!(steps[0].text.contains("steps 1 and 2 of the [manual setup]"));
     new[..2].iter().for_each(|step| operator.follow(step));
     operator.follow(&steps[1]);
     eventually("no node is reached without TLS by another", SETTLE * 4, || {
@@ -200,7 +200,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     operator.follow(&steps[2]);
     crowd.goes_on();
 
-    assert!(steps[3].text.contains("as in step 5 of a new cluster, but without `cluster init`"));
+    assert!(steps[3].text.contains("as in step 5 of the manual setup, but without `cluster init`"));
     operator.follow(&new[4].without("raftq cluster init"));
     operator.follow(&steps[3]);
     eventually("those without TLS and without a token are listed", SETTLE, || {
