@@ -25,9 +25,12 @@ def call_all(contract: Contract, directory: Path) -> None:
 
 def _call_all(contract: Contract, directory: Path, api: str, peer: str) -> None:
     def ask(name: str, token: str, body: object = None) -> None:
-        headers = {"authorization": f"Bearer {token}", "raftq-timeout-ms": "20000"}
-        contract.ask(name, body=body, node=api, headers=headers)
-        contract.ask(name, body=body, node=api, headers={"authorization": "Bearer none"}, expect=401)
+        previous = contract.token
+        contract.token = token
+        contract.ask(name, body=body, node=api, headers={"raftq-timeout-ms": "20000"})
+        contract.token = None
+        contract.ask(name, body=body, node=api, expect=401)
+        contract.token = previous
 
     admin = (directory / "admin/token").read_text().strip()
     for_nodes, for_workers, worker, renewed = (run_raftq("token", "draw").strip() for _ in range(4))

@@ -58,9 +58,9 @@ fn node_problems(node: u64, report: &CertificateReport, should_renew: bool, now_
     if should_renew && report.keyring_version.is_none() {
         warn("certificate", format!("Node {node} does not have the CA keys, so it cannot renew its certificates."));
     }
-    for (who, sources) in [("Other nodes", &report.plaintext_peers), ("Clients", &report.plaintext_clients)] {
+    for (who, sources) in [("other nodes", &report.plaintext_peers), ("clients", &report.plaintext_clients)] {
         if !sources.is_empty() {
-            warn("plaintext", format!("{who} connect to node {node} without TLS, from {}.", sources.join(", ")));
+            warn("plaintext", format!("Some {who} connect to node {node} without TLS, from {}.", sources.join(", ")));
         }
     }
     problems
