@@ -53,7 +53,7 @@ def test_recover_workflow_shows_running_step_final_run_and_stored_failure(page: 
     page.see(".step", "running", "ship")
     page.see(".panel", "Signals stored for a later wait: paid (1)")
     page.click(".panel button", "Show all results")
-    page.click("dialog summary", "charge")
+    page.click("dialog summary", "charge: succeeded")
     page.see("dialog details", "x end")
     page.click("dialog button", "Close")
 
