@@ -2,6 +2,7 @@
 
 import pathlib
 
+import pytest
 from browser import ENTER
 from cluster import Cluster, Node, wait_command
 from page import Page, row
@@ -55,7 +56,8 @@ def test_reschedule_changes_start_time_and_start_requires_confirmation(page: Pag
     page.see(".panel .callout", "Starts 2 Jan 2099 03:04")
     assert node.field("ready_at", job) == [chosen]
     page.click("#notice button", "Undo")
-    page.expect(lambda: node.field("ready_at", job), [original])
+    # A delay uses the cluster clock, so its wall-clock time differs slightly between reads.
+    page.expect(lambda: node.field("ready_at", job), [pytest.approx(original, abs=1_000)])
 
     assert "Retry" not in page.see(".panel .actions", "Start now")
     page.click(".panel button", "Start now")
