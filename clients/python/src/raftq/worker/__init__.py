@@ -173,7 +173,9 @@ class Worker:
             "instance": uuid.uuid4().hex,
             **self._resources.capacity.fields,
         }
-        self._heartbeat.enter(self.name, **self._registration)
+        # A registration without the devices would hide their pauses from the first claim, so it waits for the capabilities.
+        if not self._resources.gpus:
+            self._heartbeat.enter(self.name, **self._registration)
         if not self._in_processes:
             self._free.put(self.slots)
         self._lease_keeper.start()
@@ -402,10 +404,12 @@ class Worker:
     def _declare(self) -> None:
         """Registers again once the capabilities are known, and if the cluster gains or loses `declarations`."""
         is_declared = self._supports("declarations")
-        has_gpus = bool(self._resources.gpus) and self._supports("devices")
+        has_gpus = bool(self._resources.gpus)
         if is_declared != self._is_declared and (is_declared or self._is_declared or has_gpus):
             declaration = self._registration["metadata"] if is_declared else {}
-            entry = self._resources.with_gpu_identities(self._registration) if has_gpus else self._registration
+            entry = self._registration
+            if has_gpus and self._supports("devices"):
+                entry = self._resources.with_gpu_identities(entry)
             self._heartbeat.enter(self.name, **entry, **declaration)
         if self._is_declared is None:
             self._has_capabilities.set()
