@@ -207,7 +207,7 @@ def test_parent_of_ten_thousand_children_reads_results_in_pages(scenario: Scenar
 @pytest.mark.usefixtures("_restore_nodes")
 def test_orders_on_one_slot_survive_deploy_crash_and_failover(scenario: Scenario) -> None:
     # One client runs the full number, because the orders are processed one commit at a time.
-    count = 300 if scenario.client.name == "go" else 40
+    count = 1_000 if scenario.client.name == "go" else 40
     queue = f"{scenario.queue}-children"
     order = [{"run": "charge"}, {"all": "pack", "jobs": [scenario.spec(args="packed", queue=queue)]}, {"run": "notify"}]
     orders = scenario.enqueue_all([scenario.spec("workflow", order, lease_ms=2 * scenario.short_ms)] * count)
