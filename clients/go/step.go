@@ -30,7 +30,7 @@ type WaitOptions struct {
 	Signal string
 }
 
-// A StepOption configures a [Step]. The options need feature level 13.
+// A StepOption configures a step in [StepWith] or [StepCase]. The options need feature level 13.
 type StepOption func(*stepOptions)
 
 type stepOptions struct {
@@ -62,7 +62,12 @@ func StepRetries(count int) StepOption { return func(o *stepOptions) { o.retries
 // handler cancels the context and the function then fails, the step is abandoned, and returns [context.Canceled] in every
 // run. After any other error from a step, including [ErrSuspended], the handler should return. Further steps then run
 // nothing, and the handler's outcome is ignored.
-func Step[R any](ctx context.Context, name string, function func(ctx context.Context) (R, error), options ...StepOption) (R, error) {
+func Step[R any](ctx context.Context, name string, function func(ctx context.Context) (R, error)) (R, error) {
+	return StepWith(ctx, name, function)
+}
+
+// StepWith is a [Step] with options.
+func StepWith[R any](ctx context.Context, name string, function func(ctx context.Context) (R, error), options ...StepOption) (R, error) {
 	var result R
 	_, err := Race(ctx, StepCase(name, function, &result, options...))
 	return result, err

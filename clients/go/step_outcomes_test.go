@@ -56,7 +56,7 @@ func TestStep_IgnoresItsTimeLimitOrLosesARace_DoesNotHoldUpTheHandler(t *testing
 	stubborn := func(context.Context) (string, error) { <-e.ctx.Done(); return "late", nil }
 	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
 		var failure *raftq.StepError
-		if _, err := raftq.Step(ctx, "limited", stubborn, raftq.StepTimeLimit(time.Millisecond)); !errors.As(err, &failure) {
+		if _, err := raftq.StepWith(ctx, "limited", stubborn, raftq.StepTimeLimit(time.Millisecond)); !errors.As(err, &failure) {
 			return "", err
 		}
 		winner, _ := raftq.Race(ctx, raftq.StepCase("loser", stubborn, nil), raftq.SleepCase("nap", 0))

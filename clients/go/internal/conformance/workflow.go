@@ -80,7 +80,7 @@ func (i instruction) handleErrors(ctx context.Context, t *workflowTask) (any, er
 func (i instruction) execute(ctx context.Context, t *workflowTask) (any, error) {
 	switch {
 	case i.Run != "":
-		return raftq.Step(ctx, i.Run, i.code(t), i.stepOptions()...)
+		return raftq.StepWith(ctx, i.Run, i.code(t), i.stepOptions()...)
 	case i.All != "":
 		return raftq.All(ctx, i.All, i.children()...)
 	case i.Sleep != "":
