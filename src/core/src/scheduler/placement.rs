@@ -109,7 +109,8 @@ impl Capacity {
         let gpus = self.gpus.as_ref().filter(|_| job.shape.resources.contains_key(GPU))?;
         let mut is_usable = state.usable_gpus(job, &gpus.worker, &gpus.ids);
         // The first claim of a restarted worker can overtake its registration.
-        if let Some(host) = self.gpu_host.as_deref().filter(|_| !state.workers.all().contains_key(&*gpus.worker)) {
+        let is_registered = state.workers.all().get(&*gpus.worker).is_some_and(|it| it.more.gpu_host.is_some());
+        if let Some(host) = self.gpu_host.as_deref().filter(|_| !is_registered) {
             for (id, is_usable) in gpus.ids.iter().zip(&mut is_usable) {
                 *is_usable &= !state.gpu_pauses.contains(HostGpu { host, id, uuid: None });
             }
