@@ -14,6 +14,8 @@ const GENERATED_CLIENT: &str = "raftq_api";
 const ARRAY_INDEX_KEY: &str = "raftq_index";
 const DJANGO_COMMAND: &str = "raftq_worker";
 const RUST_CLIENT: &str = "raftq_client";
+/// An attribute of the Python worker's log records, and a profiler label of the Go worker.
+const WORKER_LABELS: [&str; 2] = ["raftq_event", "raftq_run"];
 /// The attributes of the Python worker's log record for a failed attempt.
 const FAILURE_FIELDS: [&str; 6] =
     ["raftq_attempt", "raftq_function", "raftq_is_final", "raftq_job_id", "raftq_queue", "raftq_reason"];
@@ -121,7 +123,8 @@ async fn every_documented_metric_is_exported() {
         let page = fs::read_to_string(&path).expect("the page can be read");
         let words = page.split(|char: char| !(char.is_ascii_alphanumeric() || char == '_'));
         let other_names =
-            [&[GENERATED_CLIENT, ARRAY_INDEX_KEY, DJANGO_COMMAND, RUST_CLIENT][..], &FAILURE_FIELDS].concat();
+            [&[GENERATED_CLIENT, ARRAY_INDEX_KEY, DJANGO_COMMAND, RUST_CLIENT][..], &FAILURE_FIELDS, &WORKER_LABELS]
+                .concat();
         let words = words.filter(|word| !other_names.contains(word) && !LOG_TARGETS.contains(word));
         // In package names, a digit follows the prefix.
         let is_metric =

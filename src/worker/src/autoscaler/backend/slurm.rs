@@ -1,6 +1,8 @@
 //! Slurm: `sinfo`, `squeue`, `sbatch`, `scancel`.
 
-use std::{collections::BTreeMap, env, iter, time::SystemTime};
+use std::{collections::BTreeMap, env, iter};
+
+use raftq_common::clock::Clock;
 
 use super::exec::{BackendError, run};
 use crate::autoscaler::{
@@ -76,7 +78,7 @@ pub async fn own_time_left_s() -> Result<Option<u64>, BackendError> {
     let Ok(id) = env::var("SLURM_JOB_ID") else { return Ok(None) };
     // Slurm sets this variable from version 23.02, which saves a request to the controller.
     if let Some(end_s) = env::var("SLURM_JOB_END_TIME").ok().and_then(|end| end.parse::<u64>().ok()) {
-        let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let now_s = Clock::system().wall_ms() / 1000;
         return Ok(end_s.checked_sub(now_s));
     }
     // One task of an array has the array's ID, which selects all of the tasks.
