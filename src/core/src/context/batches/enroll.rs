@@ -75,8 +75,13 @@ impl ApplyContext<'_> {
             }
         }
         let batch = self.open_batch(id, group, owner, how);
-        // The job that has superseded this job already does its work in the batch.
-        if in_batch(batch).is_none_or(|it| !matches!(it.standing, Standing::Dropped | Standing::Replaced)) {
+        // A successor already does this job's work in the batch. A job that was only removed returns.
+        let is_superseded = match in_batch(batch).map(|it| it.standing) {
+            Some(Standing::Dropped) => true,
+            Some(Standing::Replaced) => self.find_unchecked(id).and_then(|it| self.current_job(it.job())).is_some(),
+            _ => false,
+        };
+        if !is_superseded {
             self.take_place(id, spec, Membership::new(batch, BatchRole::Member));
         }
     }
