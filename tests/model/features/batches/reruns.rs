@@ -64,6 +64,21 @@ fn resubmit_key_after_rerun_finds_the_rerun_unless_it_failed() {
 }
 
 #[test]
+fn resubmit_key_of_corrected_row_makes_it_a_member_again() {
+    let once = || Spec { unique: Some("key".into()), on_conflict: Some(OnConflict::SkipSucceeded), ..member() };
+    let mut replica = Replica::new();
+    let old = replica.submit(once());
+    let new = replica.submit(member());
+    replica.run_to_success(old);
+    let replacements = vec![MemberReplacement { old, new: Some(new) }];
+    replica.accept(Command::ReplaceMembers { group: GROUP.into(), replacements });
+    replica.submit(once());
+    assert_eq!(replica.results(None), [old, new]);
+    let copy = replica.rerun(old, member());
+    assert_eq!(replica.results(None), [new, copy]);
+}
+
+#[test]
 fn rerun_awaited_child_makes_step_wait_for_the_copy() {
     let mut replica = Replica::new();
     let parent = replica.submit(spec());

@@ -75,15 +75,21 @@ impl ApplyContext<'_> {
             }
         }
         let batch = self.open_batch(id, group, owner, how);
-        // A successor already does this job's work in the batch. A job that was only removed returns.
+        // A successor with the same key already does this job's work. A job that was removed or corrected returns.
         let is_superseded = match in_batch(batch).map(|it| it.standing) {
             Some(Standing::Dropped) => true,
-            Some(Standing::Replaced) => self.find_unchecked(id).and_then(|it| self.current_job(it.job())).is_some(),
+            Some(Standing::Replaced) => self.has_successor_with_key(id, spec),
             _ => false,
         };
         if !is_superseded {
             self.take_place(id, spec, Membership::new(batch, BatchRole::Member));
         }
+    }
+
+    fn has_successor_with_key(&self, id: JobId, spec: &Spec) -> bool {
+        let successor = self.find_unchecked(id).and_then(|found| self.current_job(found.job()));
+        let successor = successor.and_then(|successor| self.find_unchecked(successor));
+        successor.is_some_and(|found| found.job().extras().unique == spec.unique)
     }
 
     /// Gives an existing job this place. If the job is already in the batch, the earlier of its two ranks applies.

@@ -64,7 +64,7 @@ impl ApplyContext<'_> {
         let mut places = self.give_up_places(&job, own.clone(), copy);
         if let Some(current) = self.current_job(&job).and_then(|id| self.changeable_job(id)) {
             let mut passed_on = self.memberships_of(&current);
-            passed_on.retain(|it| own.iter().any(|own| own.batch == it.batch));
+            passed_on.retain(|it| own.iter().any(|own| own.batch == it.batch && own.standing == Standing::Replaced));
             places.extend(self.give_up_places(&current, passed_on, copy));
         }
         self.record_successor(original, copy);
