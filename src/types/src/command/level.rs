@@ -120,6 +120,7 @@ impl Claim {
         if !rules.backfilling {
             self.rivals = Vec::new();
         }
+        self.rivals.iter_mut().for_each(|rival| rival.step_outcomes &= rules.step_outcomes);
         if !rules.devices {
             (self.gpu_ids, self.gpu_jobs_only) = (Vec::new(), false);
         }

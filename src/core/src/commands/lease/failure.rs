@@ -114,6 +114,7 @@ pub fn finish_with_failure(
             relocation.apply(job);
         } else if ended_by == LeaseEnd::Expired && rule.then == RetryAction::Never {
             // The cluster, and not the handler, has ruled out a retry.
+            job.current_op_mut().runs_mut().start_failures = 0;
             attempt::run_out_of_attempts(job, writer);
         } else {
             retry_or_give_up(job, writer, rule, failed, ran_ms);
