@@ -76,6 +76,7 @@ fn replace_one(
 fn is_unneeded(context: &ApplyContext, job: &Job) -> bool {
     let state = &*context.state;
     job.lease().is_none()
+        && (!job.has_steps() || job.awaits_retry())
         && state.dependencies.batches.counted_memberships(job.id).is_empty()
         && !state.has_dependents(job.id)
         && !state.waits.is_awaited(job.id)

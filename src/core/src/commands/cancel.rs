@@ -59,7 +59,7 @@ pub fn cancel_one(
 
 /// Returns how the cancellation continues.
 fn skip_compensation(context: &mut ApplyContext, target: AuthorizedJob) -> CancelHow {
-    context.change_silently(target, |job, _| job.update_step_state(|state| state.compensation = Compensation::Off));
+    context.change(target, |job, _| job.update_step_state(|state| state.compensation = Compensation::Off));
     CancelHow::Kill
 }
 
