@@ -10,7 +10,9 @@
 use std::{io::Read, net::IpAddr, path::PathBuf, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use raftq_api::endpoints::{EnrollNode, JoinNode, JoinWorker, JoiningNode, JoiningWorker, MachineKind, ShowCa};
+use raftq_api::endpoints::{
+    EnrollNode, JoinNode, JoinWorker, JoiningNode, JoiningWorker, MachineKind, ShowAuth, ShowCa,
+};
 use raftq_client::{Client, ClientError, Options};
 use raftq_common::{
     net::Authority,
@@ -203,8 +205,9 @@ async fn join_as_worker(output: Console, cluster: &Cluster, service: &Service<'_
     let token = token.filter(|_| CaFingerprint::all_in(&ca.unwrap_or_default()).contains(&cluster.ca));
     let mut valid = None;
     if let Some(token) = token {
-        match cluster.client.clone_with_token(token.clone())?.endpoint(ShowCa).send().await {
-            Ok(_) => valid = Some(token),
+        match cluster.client.clone_with_token(token.clone())?.endpoint(ShowAuth).send().await {
+            // A cluster that does not require tokens admits a revoked token as anonymous.
+            Ok(auth) => valid = auth.you.map(|_| token),
             Err(ClientError::Refused(_)) => {}
             Err(error) => return Err(error.into()),
         }

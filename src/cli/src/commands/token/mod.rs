@@ -305,9 +305,13 @@ async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
 
 async fn renew(context: &CliContext, id: &str, overlap: Duration, expires: TokenLifetime) -> CliResult {
     let old = context.request(ListTokens).send().await?.tokens.into_iter().find(|record| &*record.token.id == id);
-    let Some(TokenRecord { token: old, tenant, .. }) = old else {
+    let Some(TokenRecord { token: old, tenant, purpose }) = old else {
         return Err(CliError::usage(format!("token {id} not found; list the tokens with `raftq token list`")));
     };
+    if purpose.is_some() {
+        let hint = "joined workers renew their own tokens, and `raftq cluster join-command` creates a new join token";
+        return Err(CliError::usage(format!("cannot renew token {id}: {hint}")));
+    }
     let request = TokenRequest {
         id: "".into(),
         name: old.name,

@@ -21,8 +21,10 @@ pub fn change_token(context: &mut ApplyContext, change: &TokenChange) -> Command
     let changed = match change {
         TokenChange::Create { id, token } => create(context, id, token),
         TokenChange::Revoke { id } => for_lineage(context, id, revoke),
-        TokenChange::Expire { id, at } => edit(context, id, |token| {
-            token.expires_at = Some(token.expires_at.map_or(*at, |end| end.min(*at)));
+        TokenChange::Expire { id, at } => join::check_expiry(context, id).and_then(|()| {
+            edit(context, id, |token| {
+                token.expires_at = Some(token.expires_at.map_or(*at, |end| end.min(*at)));
+            })
         }),
         TokenChange::Forget { id } => forget(context, id),
         TokenChange::Edit { id, edit } => for_lineage(context, id, |context, id| edit_rights(context, id, edit)),

@@ -27,6 +27,11 @@ pub fn change(context: &mut ApplyContext, change: &JoinChange) -> Result<(), Ref
         JoinChange::AddWorker { by, token, host, ca_version } => {
             valid_token(context, by, |purpose| purpose == TokenPurpose::JoinWorker)?;
             let user = format!("worker-{}", token.id);
+            // Renewals delete a worker's first token, whose ID must not let another machine become the same user.
+            let tokens = &context.state.access.tokens;
+            if !tokens.contains_key(&token.id) && tokens.values().any(|known| *known.user == *user) {
+                return Err(StateCause::TokenExists { name: (&*token.id).into() }.into());
+            }
             let new = from_seed(context, token, host, &user, TokenPurpose::Worker { ca_version: *ca_version });
             insert(context, &token.id, Token { roles: Roles::from_roles([Role::Work]), ..new })
         }
@@ -40,6 +45,17 @@ pub fn other_worker_tokens(context: &ApplyContext, id: &TokenId) -> Vec<TokenId>
     let Some(own) = tokens.get(id).filter(|token| is_worker(token.purpose)) else { return Vec::new() };
     let is_related = |token: &Token| is_worker(token.purpose) && token.user == own.user && token.revoked_at.is_none();
     tokens.iter().filter(|(other, token)| *other != id && is_related(token)).map(|(other, _)| other.clone()).collect()
+}
+
+/// Rejects an expiry for a joined worker's token, because the worker would renew the token before then.
+pub fn check_expiry(context: &ApplyContext, id: &TokenId) -> Result<(), Refusal> {
+    if context.state.access.tokens.get(id).is_some_and(|token| is_worker(token.purpose)) {
+        return Err(Refusal::invalid(
+            "at",
+            "a joined worker renews its own token; revoke the token immediately instead",
+        ));
+    }
+    Ok(())
 }
 
 fn is_worker(purpose: TokenPurpose) -> bool {

@@ -75,6 +75,9 @@ fn renew_worker_token_keeps_its_restrictions_and_cannot_escape_revocation() {
         assert!(is_done(&mut bench, renew(by, id)));
     }
     assert_eq!(worker_tokens(&bench).iter().map(|(id, _)| *id).collect::<Vec<_>>(), ["machinec", "machined"]);
+    assert!(!is_done(&mut bench, add("workersa", "machinea")), "the deleted ID still names the worker's user");
+    let expire = TokenChange::Expire { id: "machined".into(), at: raftq_types::ids::WallMs(0) };
+    assert!(matches!(apply_command(&mut bench, Command::Token(expire)), CommandResponse::Refused(_)));
 
     let edit = Box::new(TokenEdit { queues: Some(vec!["build".into()]), ..TokenEdit::default() });
     apply_command(&mut bench, Command::Token(TokenChange::Edit { id: "machined".into(), edit }));

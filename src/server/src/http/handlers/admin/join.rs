@@ -136,7 +136,12 @@ pub async fn renew_worker_token(WithBody(call, request): WithBody<TokenRenewal>)
     let is_worker = |purpose: TokenPurpose| matches!(purpose, TokenPurpose::Worker { .. });
     let by = token_for(&call, is_worker, "the token of a joined worker")?;
     call.leader_only().await?;
-    let token = request.token.into_seed(active_keyring(&call)?.lifetime_s * 1_000)?;
+    let keyring = active_keyring(&call)?;
+    // Renewals delete older tokens, so a worker that renewed at will could outrun a revocation by ID.
+    if !ca::trust(&call, &keyring).renew_token {
+        return Err(ApiError::new("conflict", "cannot renew the token: it is not due yet"));
+    }
+    let token = request.token.into_seed(keyring.lifetime_s * 1_000)?;
     let id = token.id.to_string();
     propose(&call, JoinChange::RenewWorker { by, token, ca_version: request.ca_version }).await??;
     Ok(JsonResponse::json(&TokenIdResponse { id }))

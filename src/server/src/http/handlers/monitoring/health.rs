@@ -59,8 +59,9 @@ pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
 /// Only the leader knows which members are worth asking, so any other node reports only its own certificates.
 async fn certificate_problems(call: &ApiRequest) -> Vec<HealthProblemView> {
     let (node, tls) = (&call.http.node, &call.http.tls);
-    let uses_tls = !tls.certificates().is_empty();
-    let members = node.status().members.into_iter().filter(|member| uses_tls && member.reachable == Some(true));
+    // Older members cannot decode the question.
+    let asks_members = !tls.certificates().is_empty() && node.feature_level().rules().join_tokens;
+    let members = node.status().members.into_iter().filter(|member| asks_members && member.reachable == Some(true));
     let reports = node.certificate_reports(&members.map(|member| member.id).collect::<Vec<_>>()).await;
     let now = WallMs(node.clock().wall_ms());
     health::credentials::certificate_problems(&reports, tls.keyring.active().as_deref(), now)
