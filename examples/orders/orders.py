@@ -13,13 +13,14 @@ QUEUE = os.environ.get("ORDER_QUEUE", "orders")
 client = raftq.Client()
 
 
-def charge(customer: str) -> str:
+def charge(order_id: int, customer: str) -> None:
+    """A real payment service takes the order's ID as an idempotency key."""
     print(f"charged {customer}", flush=True)
-    return f"receipt-{customer}"
 
 
-def refund(receipt: str) -> None:
-    print(f"refunded {receipt}", flush=True)
+def refund(order_id: int) -> None:
+    """A real refund must do nothing if the order was never charged, or was already refunded."""
+    print(f"refunded order {order_id}", flush=True)
 
 
 @client.task(queue=QUEUE)
@@ -31,18 +32,17 @@ def pack(item: str) -> str:
 @client.task(queue=QUEUE, retries=3, compensate_on_cancel=True)
 def order(customer: str, items: list[str]) -> str:
     task = raftq.current_task()
-    receipt = task.using(timeout_s=30).step("charge", charge, customer)
     try:
+        task.using(timeout_s=30).step("charge", charge, task.id, customer)
         parcels = task.all("pack", [pack.with_args(item) for item in items])
-        approved = task.wait_for("approval", timeout=24 * 3600)
-        if approved is True:
-            task.sleep("cool-off", 1)
-            return f"shipped {len(parcels)} parcels to {customer}"
+        if task.wait_for("approval", timeout=24 * 3600) is not True:
+            task.step("refund", refund, task.id)
+            return f"refunded {customer}"
+        task.sleep("cool-off", 1)
     except raftq.StepFailed:
-        task.step("refund", refund, receipt)
+        task.step("compensate", refund, task.id)
         raise
-    task.step("refund", refund, receipt)
-    return f"refunded {customer}"
+    return f"shipped {len(parcels)} parcels to {customer}"
 
 
 if __name__ == "__main__":

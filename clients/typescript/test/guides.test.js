@@ -43,8 +43,9 @@ service.closeAllConnections();
   "guides/workflows.md": `
 import { EventEmitter, once } from "node:events";
 const bank = new EventEmitter();
-function charge(customer: string) { return "receipt-" + customer; }
-function refund(receipt: string) { bank.emit("refund", receipt); }
+const receipts = new Map<number, string>();
+function charge(order: number, customer: string) { receipts.set(order, "receipt-" + customer); }
+function refund(order: number) { bank.emit("refund", receipts.get(order)); }
 const refunded = once(bank, "refund");
 const rejected = await raftq.submit(order, { customer: "bob", items: ["book"] });
 await rejected.sendSignal("approval", false);
