@@ -518,7 +518,7 @@ def check_step_outcomes(contract: Contract) -> None:
         {"name": "card", "type": "run", "error": "no", "error_type": "Declined", "reason": "error", "data": 1},
         {"name": "parts", "type": "children", "children": 2, "abandoned": True},
     ]
-    calls = [
+    calls: list[dict[str, Any]] = [
         {"do": "record", "steps": steps, "running": [{"name": "ship", "retries": 0}], "reached": 2},
         {"do": "touch", "log": [{"value": 1, "step": "ship"}]},
         {"do": "finish", "outcome": "failure", "fail_reason": "time"},
