@@ -7,7 +7,9 @@ import json
 import os
 import signal
 from pathlib import Path
+from typing import Any
 
+from conftest import eventually
 from contract import CA_FILES, Contract
 from local_cluster import free_ports, run_raftq
 
@@ -24,13 +26,14 @@ def call_all(contract: Contract, directory: Path) -> None:
 
 
 def _call_all(contract: Contract, directory: Path, api: str, peer: str) -> None:
-    def ask(name: str, token: str, body: object = None) -> None:
+    def ask(name: str, token: str, body: object = None, expect: int = 200) -> Any:
         previous = contract.token
         contract.token = token
-        contract.ask(name, body=body, node=api, headers={"raftq-timeout-ms": "20000"})
+        response = contract.ask(name, body=body, node=api, headers={"raftq-timeout-ms": "20000"}, expect=expect)
         contract.token = None
         contract.ask(name, body=body, node=api, expect=401)
         contract.token = previous
+        return response
 
     admin = (directory / "admin/token").read_text().strip()
     for_nodes, for_workers, worker, renewed = (run_raftq("token", "draw").strip() for _ in range(4))
@@ -39,13 +42,21 @@ def _call_all(contract: Contract, directory: Path, api: str, peer: str) -> None:
     ask("enrollNode", for_nodes)
     ask("joinNode", for_nodes, {"id": 1, "peer": peer})
     ask("joinWorker", for_workers, {"token": _digest(worker), "host": "w1"})
-    ask("renewWorkerToken", worker, {"token": _digest(renewed), "ca_version": 1})
-    ask("showCa", renewed)
+    renewal = {"token": _digest(renewed), "ca_version": 1}
+    ask("renewWorkerToken", worker, renewal, expect=409)
     ask("listTokens", admin)
     signer = json.loads((directory / "data/pki/keyring.json").read_text())["signer"]
     files = {f"{port}_{part}": signer[port][part] for port in ("peer", "api") for part in ("certificate", "key")}
     ask("adoptCa", admin, {**files, "lifetime_s": 3600})
-    ask("rotateCa", admin, {"until": "finished"})
+
+    def prepare_rotation() -> bool:
+        """A prepared rotation makes the worker's token due."""
+        ask("rotateCa", admin, {"until": "prepared"})
+        return bool(ask("showCa", worker)["renew_token"])
+
+    eventually(prepare_rotation)
+    ask("renewWorkerToken", worker, renewal)
+    ask("showCa", renewed)
 
 
 def _digest(token: str) -> dict[str, str]:

@@ -335,7 +335,9 @@ def operate(contract: Contract) -> None:
 def declare_batches(contract: Contract) -> None:
     ask = contract.ask
     ask("replaceMembers", "sweep", body={"jobs": [{"old": 1, "new": 2}]})
+    ask("replaceMembers", "sweep", body={"jobs": 1}, expect=400)
     ask("startBatch", "empty", body={"only_for_run": False})
+    ask("startBatch", "empty", body={"only_for_run": 1}, expect=400)
     ask("listJobs", group="empty", members="batch")
 
 
@@ -351,6 +353,7 @@ def schedule(contract: Contract) -> None:
     ask("resumeSchedule", "daily")
     ask("runSchedule", "daily")
     ask("backfillSchedule", "daily", body={"from": 1_600_000_000_000, "to": 1_600_086_400_000})
+    ask("backfillSchedule", "missing", body={"from": 1_600_000_000_000, "to": 1_600_086_400_000}, expect=404)
     while not ask("showSchedule", "soon")["last"]:
         time.sleep(0.1)
     ask("listSchedules")
