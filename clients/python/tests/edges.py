@@ -55,6 +55,9 @@ BESIDE: dict[tuple[str, str], Fields] = {
     ("LeaseItem", "priority"): {"do": "release"},
     ("LeaseItem", "cause"): {"do": "release"},
     ("LeaseItem", "steps"): {"do": "record"},
+    ("LeaseItem", "reached"): {"do": "record"},
+    ("LeaseItem", "running"): {"do": "record"},
+    ("WorkerEntry", "kinds"): {"queues": ["edges"]},
     ("SetQueue", "for_ms"): {"paused": True},
 }
 # These fields have constraints other than ranges, or require a real job and lease.
@@ -91,13 +94,18 @@ def faults_of_parameters(contract: Contract, name: str) -> Iterator[str]:
     parameters = [contract.resolved(parameter) for parameter in contract.operations[name].described.get("parameters", [])]
     # Use the first job, and the schedule that another part created.
     path = tuple(1 if parameter["name"] == "id" else "s" for parameter in parameters if parameter["in"] == "path")
+    if name == "readStream":
+        # A finished job makes the long poll return immediately.
+        path = (submitted(contract, {"queue": "edges", "body": ""}),)
+        contract.ask("cancelJob", *path, body={})
     for parameter in parameters:
         is_range = parameter["in"] != "path" and (name, parameter["name"]) not in OTHERS
         for value, fits in edges(contract, parameter["schema"]) if is_range else ():
             given = {parameter["name"]: str(value)}
             headers, query = (given, {}) if parameter["in"] == "header" else ({}, given)
             outdated = {"since": "1"} if name == "watchStops" else {}  # Makes the long poll return immediately.
-            answer = contract.send(name, path, headers=headers, query={**outdated, **query})
+            group = {"group": "edges"} if parameter["name"] == "members" else {}
+            answer = contract.send(name, path, headers=headers, query={**outdated, **group, **query})
             if (answer.status == 400) == fits:
                 yield f"{name}: {given} is answered {answer.status} {answer.body!r}"
 
@@ -188,7 +196,14 @@ def different(item: Fields, count: int) -> list[Any]:
     examples: dict[str, Callable[[int], Any]] = {
         "integer": lambda number: number + 1,
         "array": lambda _: [1, []],
-        "object": lambda number: {"name": f"s{number}", "type": "run"} if "wall_ms" in item["properties"] else {"body": ""},
+        "object": lambda number: example_object(item["properties"], number),
         "string": lambda number: f"l{number}",
     }
     return [examples[item["type"]](number) for number in range(count)]
+
+
+def example_object(properties: Fields, number: int) -> Fields:
+    """Returns a job, a step to record or a running step."""
+    if "body" in properties:
+        return {"body": ""}
+    return {"name": f"s{number}", **({"type": "run"} if "type" in properties else {})}
