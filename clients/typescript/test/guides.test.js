@@ -43,13 +43,12 @@ service.closeAllConnections();
   "guides/workflows.md": `
 import { EventEmitter, once } from "node:events";
 const bank = new EventEmitter();
-const receipts = new Map<number, string>();
-function charge(order: number, customer: string) { receipts.set(order, "receipt-" + customer); }
-function refund(order: number) { bank.emit("refund", receipts.get(order)); }
+function charge(order: number, customer: string) { return customer + order; }
+function refund(order: number) { bank.emit("refund", order); }
 const refunded = once(bank, "refund");
 const rejected = await raftq.submit(order, { customer: "bob", items: ["book"] });
 await rejected.sendSignal("approval", false);
-console.log(await rejected.result(), ...(await refunded)); // refunded bob receipt-bob
+console.log(await rejected.result(), (await refunded)[0] === rejected.id); // refunded bob true
 `,
 };
 
