@@ -30,8 +30,10 @@ fn join_interrupted_simultaneous_or_misused_is_safe() {
     let joined = cluster.json(&format!("{} --json", on(4)));
     assert_eq!(cluster.json(&format!("{} --json", on(4)))["id"], joined["id"], "a repetition changes nothing");
 
-    let replacement =
-        cluster.json(&format!("{} --json --replace 1", on(5).replace(&join, "$(raftq cluster join-command)")));
+    let on_fifth = on(5).replace(&join, "$(raftq cluster join-command)");
+    let rejected = cluster.shell(&format!("{on_fifth} --replace 99")).run();
+    assert!(rejected.code != 0 && rejected.stderr.contains("stopped the new node"), "{rejected:?}");
+    let replacement = cluster.json(&format!("{on_fifth} --json --replace 1"));
     assert_eq!(replacement["replaced"], 1);
     cluster.await_voters(4);
 }

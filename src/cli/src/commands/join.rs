@@ -162,7 +162,9 @@ async fn join_as_node(output: Console, cluster: &Cluster, service: &Service<'_>,
     let client = &cluster.client;
     let host = args.host.clone().unwrap_or_else(|| cluster.local_address.to_string());
     let addresses = NodeAddresses::new(&host, args.api.as_deref(), args.peer.as_deref())?;
-    let files = match NodeFiles::read(layout)? {
+    let known = NodeFiles::read(layout)?;
+    let is_new = known.is_none();
+    let files = match known {
         Some(known) if !CaFingerprint::all_in(&known.keyring.api_bundle()).contains(&cluster.ca) => {
             return Err(NodeFiles::other_cluster_error(layout));
         }
@@ -188,7 +190,21 @@ async fn join_as_node(output: Console, cluster: &Cluster, service: &Service<'_>,
     service.start().await?;
     let request = JoiningNode { id: files.id, peer: files.addresses.peer.to_string(), replaces: args.replace };
     let join = async || client.endpoint(JoinNode).body(&request).without_key().waiting(CATCH_UP_WAIT).send().await;
-    let joined = persist(service.deadline, join).await?;
+    let joined = match persist(service.deadline, join).await {
+        Ok(joined) => joined,
+        // The cluster checks `--replace` before it adds the node, which must not keep running outside the cluster.
+        Err(CliError::Client(ClientError::Refused(refusal)))
+            if is_new && args.replace.is_some() && matches!(&*refusal.code, "not_found" | "conflict") =>
+        {
+            service.stop().await?;
+            output.note(&format!(
+                "stopped the new node; {} keeps the CA keys for another join",
+                layout.state_dir.display()
+            ));
+            return Err(ClientError::Refused(refusal).into());
+        }
+        Err(error) => return Err(error),
+    };
     for id in &joined.unreachable {
         output.note(&format!("node {id} is not responding; if it is lost, run `raftq cluster remove {id}`"));
     }
