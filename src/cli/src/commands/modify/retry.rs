@@ -115,7 +115,8 @@ async fn find_stored_failure(context: &CliContext, selection: &SelectorArgs) -> 
     Ok(step.map(|step| {
         format!(
             "this retry only replays the stored failure of step {step}; to run that step and the later ones again, use \
-             `raftq retry {id} --from {}` once the job has failed",
+             `raftq retry {id} --from {}` once the job has failed. If a later step undid an earlier one, as a \
+             refund does, retry from that earlier step",
             format_command_line([step.as_str()])
         )
     }))

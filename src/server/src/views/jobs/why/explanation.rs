@@ -152,7 +152,8 @@ fn next_step(rows: &dyn RowReader, parts: &JobDetails) -> Option<String> {
             match stored_failure(rows, job) {
                 Some(step) => format!(
                     "a plain retry only replays the stored failure of step {step}; to run that step and the later ones \
-                     again, use `raftq retry {id} --from {}`",
+                     again, use `raftq retry {id} --from {}`. If a later step undid an earlier one, as a refund does, \
+                     retry from that earlier step",
                     format_command_line([step.as_str()])
                 ),
                 None => format!("{first}retry the job with `raftq retry {id}`"),
