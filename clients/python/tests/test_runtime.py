@@ -325,7 +325,7 @@ def test_failure_terminates_retained_processes_and_logs_why(app: App) -> None:
     with pytest.raises(raftq.JobFailed):
         tasks.use_pool.delay(fail=True).get(60)
     assert not is_alive(pool_process)
-    assert "left processes running" in app.stop()
+    assert "left processes or steps running" in app.stop()
 
 
 def test_success_terminates_abandoned_processes(app: App) -> None:
