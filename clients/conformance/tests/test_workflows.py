@@ -222,8 +222,13 @@ def test_orders_on_one_slot_survive_deploy_crash_and_failover(scenario: Scenario
         workers[-1].close()
         start_worker()
 
+    def count_steps() -> int:
+        return sum(len(worker.events("step")) for worker in workers)
+
     def wait_for_steps(share: float) -> None:
-        until(f"{share:.0%} of the steps", lambda: sum(len(worker.events("step")) for worker in workers) >= share * 2 * count)
+        """Fails only without progress, because the total time depends on the machine."""
+        while (done := count_steps()) < share * 2 * count:
+            until(f"a step after the first {done}", lambda: count_steps() > done)
 
     replaced = start_worker()
     wait_for_steps(0.1)
