@@ -55,8 +55,8 @@ export class SuspensionRule {
   }
 
   /**
-   * Returns when to ask again if pending work could still lead the handler to a step whose outcome has to come first.
-   * The step might be gone from the code, so a run waits in vain only once.
+   * Returns the time of the next check if pending work could still lead the handler to a step with an earlier outcome.
+   * A deploy may have removed that step, so this wait times out at most once per run.
    */
   holdOutcomesUntil(activeAt: number): number | undefined {
     if (!this.#holdsOutcomes || !this.#mightHaveWork()) return undefined;

@@ -20,7 +20,7 @@ pub(super) struct Outbox {
     queue: VecDeque<StepSpec>,
     /// New waits are held back, because they can often share the call that suspends the job.
     held_waits: VecDeque<StepSpec>,
-    /// Abandonments are held back until the handler goes on, because they are void if it fails first.
+    /// Abandonments are held back until the next step, because a failure of the handler discards them.
     held_abandonments: Vec<StepSpec>,
     /// A call is due even without steps, for its list of running steps.
     is_call_requested: bool,
@@ -40,12 +40,12 @@ impl Outbox {
         !self.has_call() && !self.is_call_in_flight
     }
 
-    /// Returns whether the cluster has everything.
+    /// Returns whether every queued step has committed.
     pub fn is_empty(&self) -> bool {
         self.is_settled() && self.held_waits.is_empty() && self.held_abandonments.is_empty()
     }
 
-    /// Returns whether a `suspend` call can take all that the cluster lacks.
+    /// Returns whether a `suspend` call can carry all uncommitted steps.
     pub fn fits_in_suspension(&self) -> bool {
         self.is_settled()
             && self.held_abandonments.is_empty()

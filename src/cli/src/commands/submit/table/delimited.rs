@@ -32,7 +32,8 @@ struct Header {
 /// Parses a table whose first record names the columns. Its delimiter is one of `candidates`, unless it declares one.
 pub fn parse(text: &str, candidates: &[u8]) -> Result<Table, SyntaxError> {
     let (delimiter, text) = declared_delimiter(text).unwrap_or_else(|| (detect_delimiter(text, candidates), text));
-    let (mut table, mut records) = (Table::default(), records(text, delimiter).peekable());
+    let mut table = Table::default();
+    let mut records = records(text, delimiter).peekable();
     let Some(names) = records.next().transpose()? else { return Ok(table) };
     if let Some(Ok(next)) = records.peek() {
         non_data::check_title(names.line, &names.texts(), &next.texts())?;

@@ -83,7 +83,8 @@ impl TableJobs {
 
     /// Like [`Self::spec`], for a row of any table.
     pub(super) fn spec_of(&self, table: &Table, row: &Row, identity: RowIdentity) -> Result<Spec, String> {
-        let (index, shared) = (identity.index, &self.template.spec);
+        let index = identity.index;
+        let shared = &self.template.spec;
         let fill = |text: &str| table.substitute(text, row, str::to_owned, str::to_owned);
         let fill_output = |path: &str| {
             table.substitute(path, row, |text| expand_index(text, index), |value| value.replace('%', "%%"))
@@ -135,7 +136,8 @@ impl TableJobs {
 
     /// Returns hints about the file, and about references to columns that will not work.
     pub fn warnings(&self) -> Vec<String> {
-        let (spec, columns) = (&self.template.spec, &self.table.columns);
+        let spec = &self.template.spec;
+        let columns = &self.table.columns;
         let labels = spec.groups.iter().chain(&spec.queue).chain(&spec.tenant).map(|label| &**label);
         let fixed = labels.chain(spec.limits.iter().chain(&spec.comment).map(|text| &**text));
 

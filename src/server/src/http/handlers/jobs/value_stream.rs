@@ -75,7 +75,7 @@ fn parse_last_event_id(call: &ApiRequest) -> Result<Option<u64>, ApiError> {
 }
 
 impl StreamReader {
-    /// Waits until there are events or the job has ended. The page is empty if the wait is over first.
+    /// Waits until there are events or the job has ended. The page is empty if the wait times out.
     async fn next_page(&mut self, until: Instant) -> Result<StreamPage, ApiError> {
         let call = &self.call;
         let waiter = call.http.waiters.jobs.register(self.job);
@@ -111,7 +111,7 @@ impl StreamReader {
         (headers, Body::from_stream(chunks)).into_response()
     }
 
-    /// Returns `None` if the client has left or lost its access, the job was deleted, or this node is stopping.
+    /// Returns `None` if the client has disconnected or lost access, the job was deleted, or this node is stopping.
     async fn follow(&mut self) -> Option<StreamPage> {
         if !self.call.http.authenticator.is_still_authorized(&self.call.principal) {
             return None;
