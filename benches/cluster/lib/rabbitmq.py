@@ -6,8 +6,8 @@ import contextlib
 import os
 import pathlib
 import secrets
-import shutil
 import socket
+import subprocess
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -16,11 +16,24 @@ from local_cluster import free_ports
 
 from .cpu import read_stat
 from .processes import Process, run_process, start_process, temporary_directory, wait_until
+from .report import print_progress
 
 NODES = 3
 START_SECONDS = 120.0
-# The commands that Linux packages put on the PATH are wrappers, which switch to the system's RabbitMQ user.
-PACKAGE_DIRECTORY = "/usr/lib/rabbitmq/bin"
+CURRENT_VERSION = "4.2.5"
+TOOLCHAINS = pathlib.Path(__file__).resolve().parents[3] / "scripts/lib/toolchains"
+INSTALL_CURRENT = '. "$1"; use_conda_package rabbitmq "rabbitmq-server=$2" || exit; command -v rabbitmq-server'
+# The commands that Debian puts on the PATH are wrappers, which switch to the system's RabbitMQ user.
+DEBIAN_PROGRAMS = pathlib.Path("/usr/lib/rabbitmq/bin")
+DEBIAN_ERLANG_PROGRAMS = pathlib.Path("/usr/bin")
+
+
+@dataclass
+class Installation:
+    """The directories of a RabbitMQ release's commands, and of the Erlang release that it was built for."""
+
+    programs: pathlib.Path
+    erlang_programs: pathlib.Path
 
 
 @dataclass
@@ -45,13 +58,25 @@ class RabbitMqCluster:
         return self.cpu_seconds() - before < 0.03
 
 
-def find_program(name: str) -> str:
-    """Returns the path of a RabbitMQ command, or only its name if the command is not in the package's directory."""
-    return shutil.which(name, path=PACKAGE_DIRECTORY) or name
+def find_installations() -> list[Installation]:
+    """Returns conda-forge's release, which is installed into the cache on first use, and Debian's if the machine has it."""
+    installations = []
+    command = ["bash", "-ec", INSTALL_CURRENT, "bash", str(TOOLCHAINS), CURRENT_VERSION]
+    result = subprocess.run(command, stdout=subprocess.PIPE, text=True)
+    if result.returncode == 0:
+        programs = pathlib.Path(result.stdout.strip()).parent
+        installations.append(Installation(programs, programs))
+    else:
+        print_progress(f"skipping RabbitMQ {CURRENT_VERSION}: cannot install it with micromamba")
+    if (DEBIAN_PROGRAMS / "rabbitmq-server").exists():
+        installations.append(Installation(DEBIAN_PROGRAMS, DEBIAN_ERLANG_PROGRAMS))
+    else:
+        print_progress("skipping Debian's RabbitMQ: the package rabbitmq-server is not installed")
+    return installations
 
 
 @contextlib.contextmanager
-def start_rabbitmq() -> Iterator[RabbitMqCluster]:
+def start_rabbitmq(installation: Installation) -> Iterator[RabbitMqCluster]:
     """Runs the nodes without plugins, independently of any RabbitMQ service on the machine."""
     with temporary_directory() as directory, contextlib.ExitStack() as stack:
         cookie = directory / ".erlang.cookie"
@@ -59,31 +84,35 @@ def start_rabbitmq() -> Iterator[RabbitMqCluster]:
         cookie.chmod(0o400)
         variables = {
             "HOME": str(directory),
+            # RabbitMQ's scripts run the first `erl` on the PATH.
+            "PATH": os.pathsep.join([str(installation.erlang_programs), *os.get_exec_path()]),
             "ERL_EPMD_ADDRESS": "127.0.0.1",
-            "ERL_EPMD_PORT": str(stack.enter_context(start_port_mapper())),
+            "ERL_EPMD_PORT": str(stack.enter_context(start_port_mapper(installation))),
             # Unlike RabbitMQ's own variables, this variable also applies to the temporary Erlang nodes of its scripts.
             "ERL_FLAGS": "-kernel inet_dist_use_interface {127,0,0,1}",
             "RABBITMQ_CONF_ENV_FILE": os.devnull,
         }
         # The nodes start one at a time, so that they cannot form separate clusters.
-        nodes = [stack.enter_context(start_node(directory, number, variables)) for number in range(1, NODES + 1)]
-        control = [find_program("rabbitmqctl"), "--node", node_name(1)]
+        nodes = [stack.enter_context(start_node(installation, directory, number, variables)) for number in range(1, NODES + 1)]
+        control = [str(installation.programs / "rabbitmqctl"), "--node", node_name(1)]
         # A quorum queue silently gets fewer replicas if a node has not joined.
         run_process([*control, "await_online_nodes", str(NODES)], START_SECONDS, variables)
         yield RabbitMqCluster(run_process([*control, "version"], START_SECONDS, variables).strip(), nodes)
 
 
 @contextlib.contextmanager
-def start_port_mapper() -> Iterator[int]:
+def start_port_mapper(installation: Installation) -> Iterator[int]:
     """Runs epmd and yields its port. Otherwise, Erlang would start epmd as a daemon that outlives the benchmark."""
     [port] = free_ports(1)
-    with start_process(["epmd", "-address", "127.0.0.1", "-port", str(port)]) as process:
+    with start_process([installation.erlang_programs / "epmd", "-address", "127.0.0.1", "-port", str(port)]) as process:
         wait_until("epmd is ready", lambda: is_listening(process, port))
         yield port
 
 
 @contextlib.contextmanager
-def start_node(parent: pathlib.Path, number: int, cluster_variables: Mapping[str, str]) -> Iterator[RabbitMqNode]:
+def start_node(
+    installation: Installation, parent: pathlib.Path, number: int, cluster_variables: Mapping[str, str]
+) -> Iterator[RabbitMqNode]:
     amqp_port, distribution_port = free_ports(2)
     directory = parent / f"node{number}"
     directory.mkdir()
@@ -106,7 +135,7 @@ def start_node(parent: pathlib.Path, number: int, cluster_variables: Mapping[str
         # With this variable, the start script replaces itself with the Erlang VM, so the process ID is the node's.
         "RABBITMQ_ALLOW_INPUT": "true",
     }
-    with start_process([find_program("rabbitmq-server"), "-noinput"], variables) as process:
+    with start_process([installation.programs / "rabbitmq-server", "-noinput"], variables) as process:
         wait_until(f"RabbitMQ node {number} is ready", lambda: is_listening(process, amqp_port), 0.1, START_SECONDS)
         yield RabbitMqNode(process, amqp_port)
 
