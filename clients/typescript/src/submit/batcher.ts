@@ -45,20 +45,15 @@ export class SubmitBatcher {
     this.#clock = new QueueClock(timeoutMs);
   }
 
-  async submit(spec: string, signal: AbortSignal | undefined): Promise<SubmitResult> {
+  submit(spec: string, signal: AbortSignal | undefined): Promise<SubmitResult> {
     let entry!: Entry;
     const result = new Promise<SubmitResult>((resolve, reject) => {
       const arrival = this.#clock.arrive();
       entry = { spec, arrival, deadline: Infinity, maxBatchItems: MAX_BATCH_ITEMS, settled: false, resolve, reject };
     });
-    const unsubscribe = onAbort(signal, () => reject(entry, signal?.reason));
     this.#queue.push(entry);
     this.#scheduleFlush();
-    try {
-      return await result;
-    } finally {
-      unsubscribe();
-    }
+    return signal ? result.finally(onAbort(signal, () => reject(entry, signal.reason))) : result;
   }
 
   #scheduleFlush(): void {

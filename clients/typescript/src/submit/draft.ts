@@ -40,7 +40,8 @@ export function createDraft({ definition, payload, options }: JobRequest): JobDr
   }
   checkOptionNames(options, JOB_OPTION_NAMES);
   const { defaults, kind } = definition;
-  const draft: JobDraft = { ...defaults, kind, payload, meta: {} };
+  // V8 gives each object that adds properties to a leading spread its own hidden class, which makes every read slow.
+  const draft: JobDraft = Object.assign({}, defaults, { kind, payload, meta: {} });
   // A submission's start time replaces the default start time in either form.
   if (options.runAt !== undefined || options.delayMs !== undefined) draft.runAt = draft.delayMs = undefined;
   for (const [name, value] of Object.entries(options)) {
@@ -77,7 +78,7 @@ export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
     meta: Object.keys(draft.meta).length > 0 ? draft.meta : undefined,
     ...draft.spec,
   };
-  return `${encodeJson(fields, "options").slice(0, -1)},"args":${encodeJson(draft.payload, "payload")}}`;
+  return `${encodeJson(withoutUndefined(fields), "options").slice(0, -1)},"args":${encodeJson(draft.payload, "payload")}}`;
 }
 
 /** Whether the job means the same next to the jobs of other callers. Names and group dependencies do not. */
@@ -86,6 +87,13 @@ export function isMergeable({ dependsOn = [], onConflict, spec }: JobDraft): boo
   if ((spec?.on_conflict ?? onConflict ?? "keep") !== "keep") return false;
   if (spec && ("as" in spec || "depends" in spec || "ops" in spec)) return false;
   return !dependsOn.some((dependency) => isRecord(dependency) && "group" in dependency);
+}
+
+/** Most options are unset, and `encodeJson` would run its replacer for each. */
+function withoutUndefined(fields: Record<string, unknown>): Record<string, unknown> {
+  const defined: Record<string, unknown> = {};
+  for (const name in fields) if (fields[name] !== undefined) defined[name] = fields[name];
+  return defined;
 }
 
 function encodeBackoff(backoff: NonNullable<JobOptions["backoff"]>): object {

@@ -103,7 +103,7 @@ export class Submitter {
   }
 
   #prepareOne<T>(
-    submission: Omit<Submission, "jobs">,
+    { operation, idempotencyKey }: Omit<Submission, "jobs">,
     request: JobRequest,
     send: (draft: JobDraft) => Promise<T>,
   ): Promise<T> {
@@ -111,7 +111,9 @@ export class Submitter {
       const draft = createDraft(request);
       const { schema } = request.definition;
       if (schema) await parsePayload(schema, request.payload);
-      return this.#intercept({ ...submission, jobs: [draft] }, () => send(draft));
+      // Each promise costs several calls of the async hooks once the process runs a worker or a tracer.
+      if (this.middleware.length === 0) return await send(draft);
+      return this.#intercept({ operation, idempotencyKey, jobs: [draft] }, () => send(draft));
     });
   }
 

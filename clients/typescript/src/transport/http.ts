@@ -136,9 +136,9 @@ export class HttpClient {
   }
 
   #createRequest({ node, method, path, headers }: HttpRequest): http.ClientRequest {
-    const connection = { ...splitNode(node), agent: this.#agent, lookup: this.#resolver.lookupFor(node) };
-    const options = { ...connection, method, path, headers };
+    const { host, port } = splitNode(node);
+    const options = { host, port, agent: this.#agent, lookup: this.#resolver.lookupFor(node), method, path, headers };
     // The agent keeps separate connections for each value of `ca`.
-    return this.#tls ? https.request({ ...options, ca: this.#ca.current() }) : http.request(options);
+    return this.#tls ? https.request({ ca: this.#ca.current(), ...options }) : http.request(options);
   }
 }
