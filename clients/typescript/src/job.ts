@@ -113,16 +113,16 @@ export class Job<Result = unknown> {
     checkOptionNames(options, ["timeoutMs", "signal"]);
     const { timeoutMs = Infinity, signal } = options;
     checkRange("timeoutMs", timeoutMs, 0, Infinity);
+    // A controller is costly on Node.js 20, and only a timeout needs one.
+    if (timeoutMs > MAX_TIMER_MS) return this.#awaitResult(signal);
     return withLinkedController([signal], async (controller) => {
       const expire = (): void => {
         const message = `cannot get the result of job ${this.id}: it did not finish within ${timeoutMs} ms; wait again or cancel the job`;
         controller.abort(new RaftqError("wait_timeout", message));
       };
-      const timer = timeoutMs <= MAX_TIMER_MS ? setTimeout(expire, timeoutMs) : undefined;
+      const timer = setTimeout(expire, timeoutMs);
       try {
-        const job = await this.#api.waiter.wait(this.id, controller.signal);
-        if (job.status === "success") return resultOf(job) as Result;
-        throw new JobFailedError({ jobId: this.id, status: job.status, reason: job.fail_reason, ...failureOf(job) });
+        return await this.#awaitResult(controller.signal);
       } finally {
         clearTimeout(timer);
       }
@@ -219,6 +219,12 @@ export class Job<Result = unknown> {
       this.#api.sendPatiently<{ job?: WireJob }>(new Call("GET", `${path}&fields=${fields}`, { waitMs }), signal),
     );
     return job;
+  }
+
+  async #awaitResult(signal: AbortSignal | undefined): Promise<Result> {
+    const job = await this.#api.waiter.wait(this.id, signal);
+    if (job.status === "success") return resultOf(job) as Result;
+    throw new JobFailedError({ jobId: this.id, status: job.status, reason: job.fail_reason, ...failureOf(job) });
   }
 }
 

@@ -46,9 +46,9 @@ export class JobWaiter {
   constructor(private readonly api: Api) {}
 
   /** Resolves when the job has finished or is buried. */
-  async wait(id: number, signal: AbortSignal): Promise<SettledJob> {
+  async wait(id: number, signal: AbortSignal | undefined): Promise<SettledJob> {
     this.api.checkOpen();
-    signal.throwIfAborted();
+    signal?.throwIfAborted();
     let caller!: Caller;
     const settled = new Promise<SettledJob>((resolve, reject) => (caller = { resolve, reject }));
     if (!this.#callers.has(id)) this.#queue.add(id);
@@ -56,7 +56,7 @@ export class JobWaiter {
     this.#callers.set(id, callers);
     this.#scheduleDispatch();
     const unsubscribe = onAbort(signal, () => {
-      caller.reject(signal.reason);
+      caller.reject(signal?.reason);
       callers.delete(caller);
       if (callers.size === 0 && this.#callers.get(id) === callers) this.#remove(id);
     });
@@ -100,13 +100,16 @@ export class JobWaiter {
     try {
       const call = new Call("GET", `/v1/jobs?ids=${[...ids].join(",")}&${SELECTION}&wait_ms=${waitMs}`, { waitMs });
       const { jobs } = await this.api.sendPatiently<{ jobs: ListedJob[] }>(call, poll.controller.signal);
-      for (const job of jobs) if (ids.has(job.id)) this.#deliver(job);
+      // Delivering the last job of an open poll would abort the finished request, which is costly.
+      this.#polls.delete(poll);
+      for (const job of jobs) if (ids.delete(job.id)) this.#deliver(job);
     } catch (error) {
-      for (const id of [...ids]) for (const caller of this.#remove(id)) caller.reject(error);
+      this.#polls.delete(poll);
+      for (const id of ids) for (const caller of this.#remove(id)) caller.reject(error);
+      ids.clear();
     }
-    this.#polls.delete(poll);
     for (const id of ids) this.#queue.add(id);
-    this.#scheduleDispatch();
+    if (this.#queue.size > 0) this.#scheduleDispatch();
   }
 
   #chooseWaitMs(jobCount: number): number {

@@ -77,6 +77,27 @@ test("abort_wait_closes_the_request_only_after_its_last_caller", async () => {
   assert.deepEqual(sizes, [1, 0]);
 });
 
+test("wait_for_last_job_of_a_poll_aborts_nothing", async (t) => {
+  const { polls, result } = setUp();
+  const abort = t.mock.method(AbortController.prototype, "abort");
+  const finished = result(1);
+  await nextTurn();
+  [...polls][0].respond([succeeded(1)]);
+  assert.equal(await finished, 1);
+  await nextTurn();
+  assert.deepEqual([abort.mock.callCount(), polls.size], [0, 0]);
+});
+
+test("wait_with_malformed_response_fails_and_stops_polling", async () => {
+  const { polls, result } = setUp();
+  const failed = assert.rejects(result(1), TypeError);
+  await nextTurn();
+  [...polls][0].respond(null);
+  await failed;
+  await nextTurn();
+  assert.equal(polls.size, 0);
+});
+
 test("read_results_with_deleted_jobs_reports_each_as_an_error", async () => {
   const pages = {
     first: { results: [], deleted: 2, next: "second" },

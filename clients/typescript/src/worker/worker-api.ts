@@ -73,22 +73,24 @@ export class WorkerApi {
     this.#hasClaimed = !isProbe;
     const call = new Call("POST", "/v1/claim", { body, waitMs, retryCodes: RETRY_CODES });
     const sentAt = monotonicNow();
-    return withLinkedController([this.exiting], async (returned) => {
-      const unsubscribe = onAbort(withdrawn, () => {
-        call.isUnwanted = true;
-        if (waitMs > 0) void this.#withdrawUntil(returned.signal);
-      });
-      try {
-        const response = (await this.#sendPersistently(call, this.settings.timeoutMs, onOutage)) as ClaimResponse;
-        return { grants: this.#readGrants(response, waitMs === 0), grantedAt: sentAt + (response.waited_ms ?? 0) };
-      } catch (error) {
-        if (call.isAbandoned) return { grants: [], grantedAt: sentAt };
-        throw error;
-      } finally {
-        unsubscribe();
-        returned.abort();
-      }
+    // Few claims are withdrawn, and aborting a controller for every claim would delay the start of its jobs.
+    let returned: AbortController | undefined;
+    const unsubscribe = onAbort(withdrawn, () => {
+      call.isUnwanted = true;
+      if (waitMs === 0) return;
+      returned = new AbortController();
+      void withLinkedController([this.exiting, returned.signal], ({ signal }) => this.#withdrawUntil(signal));
     });
+    try {
+      const response = (await this.#sendPersistently(call, this.settings.timeoutMs, onOutage)) as ClaimResponse;
+      return { grants: this.#readGrants(response, waitMs === 0), grantedAt: sentAt + (response.waited_ms ?? 0) };
+    } catch (error) {
+      if (call.isAbandoned) return { grants: [], grantedAt: sentAt };
+      throw error;
+    } finally {
+      unsubscribe();
+      returned?.abort();
+    }
   }
 
   async sendLeases(
