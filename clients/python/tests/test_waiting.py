@@ -43,6 +43,24 @@ def test_many_waits_share_four_connections_and_rotate(mock: Mock, monkeypatch: p
     assert mock.connections <= _waiting.POLLERS_MAX
 
 
+def test_lone_wait_skips_intermediate_versions(mock: Mock) -> None:
+    def respond(request: Request) -> tuple[int, Any]:
+        url = urlsplit(request.path)
+        query = parse_qs(url.query)
+        if url.path == "/v1/jobs":
+            return 200, {"jobs": [{"id": int(query["ids"][0]), "version": 9, "status": "success"}], "next": None}
+        version = int(query["since"][0]) + 1
+        return 200, {
+            "job": {"id": int(url.path.split("/")[3]), "version": version, "status": "success" if version == 9 else "queued"}
+        }
+
+    mock.otherwise = respond
+    client = raftq.Client(mock.address, timeout=60)
+    for number in (1, 2):
+        assert raftq.Job(client, number).wait(60).status == "success"
+    assert [urlsplit(request.path).path for request in mock.requests] == ["/v1/jobs/1/wait", "/v1/jobs", "/v1/jobs"]
+
+
 def test_listed_outcomes_match_those_of_single_jobs(client: raftq.Client, queue: str) -> None:
     specs: list[Any] = [{"shell": "true"}, {"shell": "exit 3"}, *[{"queue": queue, "body": "x"}] * 4]
     good, bad, held, canceled, deleted, waiting = jobs = client.submit_all(specs)
@@ -58,6 +76,28 @@ def test_listed_outcomes_match_those_of_single_jobs(client: raftq.Client, queue:
     eventually(lambda: not client._waiter._pollers, 10)
     with pytest.raises(TimeoutError, match="is waiting"):
         waiting.wait(0.01)
+
+
+def test_listed_outcome_has_a_step_count_only_for_a_workflow(client: raftq.Client, queue: str) -> None:
+    with client.worker(queue) as worker:
+        for steps in ([], ["a"], []):
+            job = client.submit(queue=queue, body="x")
+            with next(worker) as task:
+                for name in steps:
+                    task.step(name, int)
+            assert job.wait(60).fields.get("step_count") == (len(steps) or None)
+
+
+def test_wait_on_node_without_step_counts_keeps_the_other_counters(mock: Mock) -> None:
+    def respond(request: Request) -> tuple[int, Any]:
+        if "/wait" in request.path:
+            return 200, {"job": {"id": 7, "version": 1, "status": "queued"}}
+        if "step_count" in request.path:
+            return 400, {"error": {"code": "invalid", "message": "unknown field", "details": {"field": "fields"}}}
+        return 200, {"jobs": [{"id": 7, "status": "success", "kicks": int("kicks" in request.path)}], "next": None}
+
+    mock.otherwise = respond
+    assert raftq.Job(raftq.Client(mock.address, timeout=60), 7).wait(60).fields["kicks"] == 1
 
 
 def test_new_wait_is_served_while_all_connections_are_waiting(client: raftq.Client, queue: str) -> None:

@@ -35,8 +35,8 @@ ROTATION_S = 0.5
 # The time limit of one request, and the delay before the next request during an outage.
 REQUEST_S = 60.0
 PAUSE_S = 0.25
-#: A job includes these fields only if they are not zero.
-COUNTERS = ("releases", "buries", "kicks")
+#: A job includes these fields only if they are not zero. The newest field is last.
+COUNTERS = ("releases", "buries", "kicks", "step_count")
 
 
 class _Wait:
@@ -187,7 +187,7 @@ class SharedWaiter:
 
     def _poll(self, poller: _Poller, waits: list[_Wait]) -> None:
         names = self._field_names
-        if len(waits) == 1 or names is None:
+        if names is None:
             return self._poll_one(poller, waits[0], poller.seconds if len(waits) == 1 else 0)
         ids = list(dict.fromkeys(wait.job_id for wait in waits))
         try:
@@ -195,7 +195,8 @@ class SharedWaiter:
         except Invalid as error:
             if error.details.get("field") != "fields":
                 raise
-            self._field_names, self._counters = None, ()  # The node is older than the node that listed the names.
+            # The node is older than the newest counter, or than the node that listed the names.
+            self._field_names, self._counters = None, self._counters[:-1]
             return None
         poller.has_response = True
         jobs = {row["id"]: {name: value for name, value in row.items() if value or name not in COUNTERS} for row in rows}
@@ -205,7 +206,7 @@ class SharedWaiter:
         return None
 
     def _poll_one(self, poller: _Poller, wait: _Wait, seconds: float) -> None:
-        """Uses the job's own route, which reports a change immediately, whereas a list is reread at intervals."""
+        """Learns the field names from the job's own route, which unlike a list costs a request for each change of the job."""
         try:
             fields = poller.session.call(endpoints.wait(wait.job_id, wait.version if seconds else 0, seconds), REQUEST_S)
         except NotFound as error:
