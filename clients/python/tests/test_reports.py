@@ -135,6 +135,16 @@ def test_tasks_that_came_together_are_reported_together(mock: Mock, monkeypatch:
     assert [len(items) for items in sent] == [3, 3], "they are started together, and end together"
 
 
+def test_renewal_of_a_lone_task_waits_for_no_cohort(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_GAP_S", 600)
+    monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_WINDOW_S", 600)
+    queue = Queue(mock, jobs=1)
+    with raftq.Client(mock.address, timeout=5).worker("q") as worker, next(worker) as task:
+        worker._lease_keeper.renew(task)
+        eventually(lambda: queue.calls)
+    assert [item["do"] for item in queue.calls] == ["touch", "finish"]
+
+
 def test_outcome_that_the_cluster_does_not_take_becomes_a_failure(mock: Mock) -> None:
     queue = Queue(mock, jobs=1)
     queue.refusals = [{1: "too_large"}]

@@ -232,12 +232,17 @@ class LeaseKeeper:
                 left = self._next_touch - now()
                 self._take(self._inbox.get(timeout=None if left == math.inf else max(left, 0)))
             while True:
-                waits = self._outbox and self._cohort > self._records and now() < self._cohort_at + COHORT_WINDOW_S
-                self._take(self._inbox.get(timeout=COHORT_GAP_S) if waits else self._inbox.get_nowait())
+                self._take(self._inbox.get(timeout=COHORT_GAP_S) if self._awaits_cohort() else self._inbox.get_nowait())
         except Empty:
             pass
         if now() >= self._next_touch:
             self._touch_due()
+
+    def _awaits_cohort(self) -> bool:
+        if self._cohort <= self._records or now() >= self._cohort_at + COHORT_WINDOW_S:
+            return False
+        # A running task's own update would otherwise wait for that task to finish.
+        return self._records > 0 or any(call.ends for call in self._outbox)
 
     def _take(self, message: Any) -> None:
         if isinstance(message, LeaseCall):
