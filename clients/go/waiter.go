@@ -16,7 +16,7 @@ const (
 	maxJobsPerPoll     = 1000
 	// rotationPeriod is the duration of a poll while other jobs wait for a connection.
 	rotationPeriod = 250 * time.Millisecond
-	// regroupDelay gives a poll time to return by itself, because interrupting a poll closes its connection.
+	// regroupDelay gives a new poll time to return by itself, because interrupting a poll closes its connection.
 	regroupDelay = 20 * time.Millisecond
 )
 
@@ -45,6 +45,7 @@ type waitCall struct {
 
 type jobPoll struct {
 	calls     []*waitCall
+	sentAt    time.Time
 	duration  time.Duration
 	interrupt context.CancelFunc
 }
@@ -83,17 +84,24 @@ func (w *jobWaiter) serveQueue() {
 	case w.pollers < maxWaitConnections:
 		w.pollers++
 		go w.pollQueued()
+	case time.Since(w.polls[len(w.polls)-1].sentAt) >= regroupDelay:
+		// Even the newest poll waits for slow jobs, so a delay would probably free no connection.
+		w.regroup()
 	case !w.isRegrouping:
 		w.isRegrouping = true
-		time.AfterFunc(regroupDelay, w.regroup)
+		time.AfterFunc(regroupDelay, w.regroupAfterDelay)
 	}
+}
+
+func (w *jobWaiter) regroupAfterDelay() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.isRegrouping = false
+	w.regroup()
 }
 
 // regroup makes room for queued calls by merging the polls that are not full, or else by starting a rotation.
 func (w *jobWaiter) regroup() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.isRegrouping = false
 	isRotating := slices.ContainsFunc(w.polls, func(poll *jobPoll) bool { return poll.duration == rotationPeriod })
 	if len(w.queue) == 0 || len(w.polls) < maxWaitConnections || isRotating {
 		return
@@ -129,7 +137,7 @@ func (w *jobWaiter) take() []*waitCall {
 func (w *jobWaiter) poll(calls []*waitCall) {
 	ctx, interrupt := context.WithCancel(context.Background())
 	defer interrupt()
-	poll := &jobPoll{calls: calls, duration: longPollDuration, interrupt: interrupt}
+	poll := &jobPoll{calls: calls, sentAt: time.Now(), duration: longPollDuration, interrupt: interrupt}
 	w.polls = append(w.polls, poll)
 	if len(w.queue) > 0 && len(w.polls) == maxWaitConnections {
 		poll.duration = rotationPeriod
