@@ -78,13 +78,20 @@ impl State {
         self.result_members(rows, group, &self.batches_for(rows, group, user), JobId(u64::MAX))
     }
 
-    /// Returns the members of the batch that the run with job `run` has in the group, if it has one.
-    pub fn run_members(&self, rows: &dyn RowReader, group: &Arc<str>, run: JobId) -> Option<ResultMembers> {
-        Some(self.result_members(rows, group, &[self.run_batch(rows, run, group)?], JobId(u64::MAX)))
+    /// Returns the members of the batch that the run with job `run` has started for the user, if there is one.
+    pub fn run_members(
+        &self,
+        rows: &dyn RowReader,
+        group: &Arc<str>,
+        run: JobId,
+        user: Option<&str>,
+    ) -> Option<ResultMembers> {
+        let batch = self.run_batch(rows, run, group, self.batch_owner(user))?;
+        Some(self.result_members(rows, group, &[batch], JobId(u64::MAX)))
     }
 
-    pub(crate) fn run_batch(&self, rows: &dyn RowReader, run: JobId, group: &Arc<str>) -> Option<Batch> {
-        match self.changes.read(rows, &RowKey::RunBatch(run, group.clone())) {
+    pub(crate) fn run_batch(&self, rows: &dyn RowReader, run: JobId, group: &Arc<str>, owner: &str) -> Option<Batch> {
+        match self.changes.read(rows, &RowKey::RunBatch(run, group.clone(), owner.into())) {
             Some(Row::Count(batch)) => Some(self.batch(rows, batch)),
             _ => None,
         }

@@ -61,15 +61,17 @@ impl State {
         })
     }
 
-    /// Summarizes the batch that the run with job `run` has in the group, if it has one.
+    /// Summarizes the batch that the run with job `run` has started for the user, if there is one.
     pub fn group_of_run(
         &self,
         rows: &dyn RowReader,
         name: &str,
         run: JobId,
+        user: Option<&str>,
         in_scope: impl Fn(&str) -> bool,
     ) -> Option<GroupSummary> {
-        Some(self.summarize(rows, &[self.run_batch(rows, run, &name.into())?], in_scope))
+        let batch = self.run_batch(rows, run, &name.into(), self.batch_owner(user))?;
+        Some(self.summarize(rows, &[batch], in_scope))
     }
 
     /// Summarizes the batches that a job's dependency on the group is bound to.

@@ -166,7 +166,7 @@ macro_rules! row_keys {
             /// A batch that a request or a run of a schedule has started explicitly.
             DeclaredBatch(batch: u64) = INDEX 50 Independent;
             /// The batch that a run of a schedule has started in a group.
-            RunBatch(run: JobId, group: Arc<str>) = INDEX 51 Independent;
+            RunBatch(run: JobId, group: Arc<str>, owner: Arc<str>) = INDEX 51 Independent;
             /// A live job that depends on a batch, and can therefore read its results.
             BatchReader(batch: u64, reader: JobId) = INDEX 52 Independent;
             /// An archived job that is missing from `ArchivedAt`, because a live job can still read its result.

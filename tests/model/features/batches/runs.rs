@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
+    access::Role,
     command::{Command, Definition, DueSlot, LeaseAction, ScheduleChange},
     ids::{JobId, WallMs},
     job::{Origin, Spec, Status},
@@ -11,6 +12,7 @@ use raftq_types::{
 
 use crate::harness::{
     batches::{GROUP, callback, member, success_with},
+    clients::{submit, two_users},
     generate::StateView,
     jobs::in_group,
     log::spec,
@@ -85,6 +87,22 @@ fn submit_callback_from_run_without_jobs_has_no_inputs_unless_another_schedule_f
         let on_success = replica.submit(from(run, callback(Status::Success)));
         assert_eq!((replica.status(on_success), replica.results(Some(on_success))), (Status::Queued, inputs));
     }
+}
+
+#[test]
+fn submit_from_runs_with_tokens_of_other_users_starts_a_batch_for_each_run_and_user() {
+    let (mut replica, ann, bob) = two_users(Role::Submit, "*");
+    let bad_run = start_run(&mut replica, "nightly");
+    let failed = submit(&mut replica, &bob, from(bad_run, member()));
+    replica.run_to_failure(failed);
+
+    let run = start_run(&mut replica, "nightly");
+    let work = submit(&mut replica, &bob, from(run, member()));
+    let unrelated = submit(&mut replica, &ann, from(run, member()));
+    let on_success = submit(&mut replica, &bob, from(run, callback(Status::Success)));
+    replica.run_to_failure(unrelated);
+    replica.run_to_success(work);
+    assert_eq!((replica.status(on_success), replica.results(Some(on_success))), (Status::Queued, vec![work]));
 }
 
 /// Backfills a run of the schedule, and starts its job.

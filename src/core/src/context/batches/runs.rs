@@ -1,7 +1,8 @@
 //! Starts the batches that a request or a run of a schedule declares. Applies since feature level 13.
 //!
 //! A run has one batch in each group to which it submits. The batch is stored under the ID of the run's job, so a retry
-//! of that job continues it, and runs that overlap do not mix.
+//! of that job continues it, and runs that overlap do not mix. The batch belongs to the user whose token the run uses,
+//! so naming a run needs no permission: it affects only the user's own batches.
 
 use std::sync::Arc;
 
@@ -31,7 +32,8 @@ impl ApplyContext<'_> {
         let Some(run) = self.sending_run(sender.map(Origin::RunningJob)) else { return false };
         let owner = self.state.batch_owner(Some(&self.principal)).into();
         // In a group to which the run's own job belongs, the run's submissions join the batch of that job.
-        if self.batch_memberships(run.job).iter().all(|it| self.batch(it.batch).group != *group) {
+        let is_member = self.batch_memberships(run.job).iter().any(|it| self.batch(it.batch).group == *group);
+        if !(is_member && self.can_submit_for(run.job)) {
             self.open_run_batch(&run, group, &owner);
         }
         true
@@ -68,7 +70,7 @@ impl ApplyContext<'_> {
         let owner = self.owner_of(spec);
         let mut bindings: Vec<(Arc<str>, BatchId)> = Vec::new();
         for (_, group) in group_dependencies(spec) {
-            let is_own = self.state.run_batch(self.rows, run.job, &group).is_some()
+            let is_own = self.state.run_batch(self.rows, run.job, &group, &owner).is_some()
                 || self.current_batch(&group, &owner).is_some_and(|batch| self.is_of_schedule(batch.id, &run.schedule));
             if is_own && bindings.iter().all(|(bound, _)| *bound != group) {
                 let batch = self.open_run_batch(&run, &group, &owner);
@@ -86,16 +88,16 @@ impl ApplyContext<'_> {
         let Some(Row::DeclaredBatch(run)) = self.read(&RowKey::DeclaredBatch(batch.id)) else { return };
         self.state.changes.delete(RowKey::DeclaredBatch(batch.id));
         if let Some(run) = run {
-            self.state.changes.delete(RowKey::RunBatch(run.job, batch.group.clone()));
+            self.state.changes.delete(RowKey::RunBatch(run.job, batch.group.clone(), batch.owner.clone()));
         }
     }
 
     fn open_run_batch(&mut self, run: &ScheduleRun, group: &Arc<str>, owner: &Arc<str>) -> BatchId {
-        if let Some(batch) = self.state.run_batch(self.rows, run.job, group) {
+        if let Some(batch) = self.state.run_batch(self.rows, run.job, group, owner) {
             return batch.id;
         }
         let batch = self.start_declared_batch(group, owner, Some(run.clone()));
-        self.state.changes.put(RowKey::RunBatch(run.job, group.clone()), Row::Count(batch));
+        self.state.changes.put(RowKey::RunBatch(run.job, group.clone(), owner.clone()), Row::Count(batch));
         batch
     }
 
@@ -125,7 +127,7 @@ impl ApplyContext<'_> {
         let job = match (self.batches.parent, origin) {
             _ if !self.state.rules().runs_own_batches => return None,
             (Some(Parent::Finishing(id) | Parent::Deferred(id) | Parent::Step(id)), _) => id,
-            (None, Some(Origin::RunningJob(id))) if self.can_submit_for(id) => id,
+            (None, Some(Origin::RunningJob(id))) if self.live_job(id).is_some_and(|job| job.lease().is_some()) => id,
             (None, _) => return None,
         };
         if self.batches.last_sender.as_ref().is_none_or(|(last, _)| *last != job) {

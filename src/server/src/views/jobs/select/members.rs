@@ -28,8 +28,9 @@ pub struct MemberFilter {
 /// Returns the members of the batches that the group's name means to a user, or to the run that sends the request.
 pub fn current_members(view: &StateView, group: &Arc<str>, user: Option<&str>, sender: Option<JobId>) -> ResultMembers {
     view.with_state(|reading| {
-        let (state, rows) = (reading.state(), &**reading.rows());
-        let of_run = sender.and_then(|run| state.run_members(rows, group, run));
+        let state = reading.state();
+        let rows = &**reading.rows();
+        let of_run = sender.and_then(|run| state.run_members(rows, group, run, user));
         of_run.unwrap_or_else(|| state.group_members(rows, group, user))
     })
 }
