@@ -13,15 +13,30 @@ use crate::rows::{RowChanges, RowKey, RowReader};
 
 /// Returns the job with the spec's unique key that succeeded, or that may have succeeded and must not run twice.
 pub fn find_completed(changes: &RowChanges, rows: &dyn RowReader, level: FeatureLevel, spec: &Spec) -> Option<JobId> {
+    find_completed_after(changes, rows, level, spec, JobId(0))
+}
+
+pub(crate) fn find_completed_after(
+    changes: &RowChanges,
+    rows: &dyn RowReader,
+    level: FeatureLevel,
+    spec: &Spec,
+    after: JobId,
+) -> Option<JobId> {
     let unique = spec.unique.as_ref()?;
     let minds_losses = !spec.policy.rerun_on_loss && level.rules().resubmission_skips_finished_lost_jobs;
-    find_succeeded(changes, rows, unique).or_else(|| minds_losses.then(|| find_in_doubt(changes, rows, unique))?)
+    let in_doubt = || minds_losses.then(|| find_in_doubt(changes, rows, unique))?.filter(|id| *id > after);
+    find_succeeded_after(changes, rows, unique, after).or_else(in_doubt)
 }
 
 /// Returns the first existing job that succeeded with this unique key.
 pub fn find_succeeded(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<str>) -> Option<JobId> {
+    find_succeeded_after(changes, rows, unique, JobId(0))
+}
+
+fn find_succeeded_after(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<str>, after: JobId) -> Option<JobId> {
     let mut first = None;
-    changes.scan(rows, &RowKey::Succeeded(unique.clone(), JobId(0)), &mut |key, _| {
+    changes.scan(rows, &RowKey::Succeeded(unique.clone(), JobId(after.0 + 1)), &mut |key, _| {
         if let RowKey::Succeeded(of, id) = key {
             first = (of == unique).then_some(*id);
         }

@@ -79,6 +79,26 @@ fn resubmit_key_of_corrected_row_makes_it_a_member_again() {
 }
 
 #[test]
+fn restore_row_whose_index_was_taken_runs_it_again_once() {
+    let row = |key: &str, index| Spec {
+        unique: Some(key.into()),
+        index: Some(index),
+        on_conflict: Some(OnConflict::SkipSucceeded),
+        ..member()
+    };
+    let mut replica = Replica::new();
+    let old = replica.submit(row("old", 1));
+    replica.run_to_success(old);
+    let new = replica.submit(row("new", 1));
+    let replacements = vec![MemberReplacement { old, new: Some(new) }];
+    replica.accept(Command::ReplaceMembers { group: GROUP.into(), replacements });
+    let restored = replica.submit(row("old", 2));
+    assert_eq!(replica.results(None), [new, restored]);
+    replica.run_to_success(restored);
+    assert_eq!(replica.submit(row("old", 2)), restored);
+}
+
+#[test]
 fn rerun_awaited_child_makes_step_wait_for_the_copy() {
     let mut replica = Replica::new();
     let parent = replica.submit(spec());

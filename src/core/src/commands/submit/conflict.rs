@@ -16,6 +16,9 @@ use crate::{
     query::{once, resubmitted_list},
 };
 
+/// The maximum number of replaced rows that are examined for one key. Beyond that, the row runs again.
+const REPLACED_ROWS_MAX: usize = 16;
+
 /// Returns whether a live job keeps this spec from creating a new job.
 pub fn holds_key(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnConflict) -> bool {
     let until_start = spec.unique_until_start || policy == OnConflict::Replace;
@@ -24,13 +27,25 @@ pub fn holds_key(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnCo
 }
 
 /// Returns the finished job that has done the work of this spec. If that job was rerun, the rerun decides.
+///
+/// A corrected row takes the index of its predecessor, and can overwrite that job's files. The work of a replaced row
+/// therefore no longer counts as done.
 pub fn completed_job(context: &ApplyContext, spec: &Spec) -> Option<JobId> {
-    let first = once::find_completed(&context.state.changes, context.rows, context.state.level, spec)?;
-    let current = context.finished_job(first).and_then(|job| context.finished_job(context.current_job(&job)?));
-    match current.filter(|job| job.extras().unique == spec.unique) {
-        Some(job) => (job.status() == Status::Success || job.is_in_doubt()).then_some(job.id),
-        None => Some(first),
+    let mut id = JobId(0);
+    for _ in 0..REPLACED_ROWS_MAX {
+        id = once::find_completed_after(&context.state.changes, context.rows, context.state.level, spec, id)?;
+        let current = context.finished_job(id).and_then(|job| context.find_unchecked(context.current_job(&job)?));
+        let Some(current) = current.as_ref().map(|found| found.job()) else { return Some(id) };
+        let has_same_key = current.extras().unique == spec.unique;
+        if has_same_key && current.status().is_final() {
+            return (current.status() == Status::Success || current.is_in_doubt()).then_some(current.id);
+        }
+        let is_corrected_row = spec.index.is_some() && !has_same_key && current.extras().unique.is_some();
+        if !is_corrected_row {
+            return Some(id);
+        }
     }
+    None
 }
 
 /// Checks that [`resolve`] would succeed, so that an atomic batch can be rejected before anything changes.
