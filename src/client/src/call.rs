@@ -42,7 +42,7 @@ pub fn path_segment(name: &str) -> String {
 /// A request that may be sent to any node, any number of times.
 #[derive(Clone, Debug)]
 pub struct Call {
-    method: Method,
+    pub(super) method: Method,
     pub(super) path: String,
     pub(super) body: Bytes,
     consistency: Consistency,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{
-    Method, Request, Response,
+    Method, Response,
     body::{Frame, Incoming},
     header,
 };
@@ -21,7 +21,6 @@ use super::{
 
 /// The connection is considered broken if a node stalls for this long in the middle of a response.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-const MEDIA_TYPE: &str = "application/octet-stream";
 
 /// A response that arrives in chunks.
 pub struct Download {
@@ -114,15 +113,11 @@ impl Client {
         deadline: Instant,
     ) -> Result<Answer, ClientError> {
         let node = self.shared.nodes.current();
+        let mut call = Call::put_bytes(path, Bytes::new(), deadline);
+        call.method = Method::POST;
         let body = StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync();
-        let request = Request::builder()
-            .method(Method::POST)
-            .uri(format!("http://{}{path}", node.as_str()))
-            .header(header::HOST, if node.is_socket() { "localhost" } else { node.as_str() })
-            .header(header::CONTENT_TYPE, MEDIA_TYPE)
-            .header(header::CONTENT_LENGTH, length)
-            .body(body)
-            .map_err(|error| ClientError::Usage(format!("`{path}` cannot be asked for: {error}")))?;
+        let mut request = call.request(&node, &RetryState::new(&self.shared, &call, None).headers())?.map(|_| body);
+        request.headers_mut().insert(header::CONTENT_LENGTH, length.into());
         let outcome = self.shared.transport.send(request, deadline).await;
         let unknown = |cause| ClientError::OutcomeUnknown { key: "none".to_owned(), cause };
         match outcome {

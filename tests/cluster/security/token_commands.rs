@@ -129,7 +129,8 @@ fn revoke_with_flags_releases_or_cancels_jobs() {
         let made = with_token(&cluster, &ops, &["token", "create", name, "--role", role]);
         save_token(&cluster, name, made)
     };
-    let (ci, worker_token) = (create("ci", "submit"), create("builder", "work"));
+    let ci = create("ci", "submit");
+    let worker_token = create("builder", "work");
     let id = |file: &Path| fs::read_to_string(file).expect("there")[6..14].to_owned();
     let environment = [("RAFTQ_TOKEN_FILE", text(&worker_token))];
     let worker = ["worker", "-q", "remote", "--slots", "1", "--lease", "10m"];
@@ -263,4 +264,16 @@ fn backup_role_permits_only_backups() {
         assert_ne!(with_token(&cluster, &vault, command).0, Some(0), "{command:?}");
     }
     assert_ne!(with_token(&cluster, &ops, &["token", "create", "part", "--role", "backup", "--queue", "a"]).0, Some(0));
+}
+
+#[test]
+fn restore_into_cluster_that_requires_tokens_sends_the_token() {
+    let old = Cluster::of_one();
+    let backup = old.directory().join("backup");
+    assert_eq!(Process::output(&old, &["cluster", "backup", "--out", text(&backup)]).0, Some(0));
+
+    let (new, ops) = guarded();
+    let restore = ["cluster", "restore", text(&backup)];
+    assert_ne!(Process::output(&new, &restore).0, Some(0));
+    assert_eq!(with_token(&new, &ops, &restore).0, Some(0));
 }
