@@ -1,19 +1,22 @@
 //! The requests that wait for a log entry, in two lanes.
 //!
 //! Submissions can arrive faster than the cluster commits them, so they have a lane of their own. All other requests,
-//! such as renewals, results, cancellations and ticks, never wait behind that backlog. Each lane keeps the order of
+//! such as renewals, results, cancellations and ticks, never wait behind that backlog. Their lane keeps the order of
 //! arrival, so a tick never overtakes a renewal. A lease request that is rejected or abandoned leaves a
 //! [renewal](super::renewal) in its place.
 
+mod turns;
+
 use std::{
-    collections::{HashMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard},
+    collections::VecDeque,
+    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 
 use raftq_types::command::CommandRequest;
 use tokio::{sync::Notify, time::Instant};
 
+use self::turns::SubmissionTurns;
 use crate::proposal::{
     admission::Lane,
     handle::{Proposal, ProposeError},
@@ -29,10 +32,10 @@ const ENTRY_MAX: Size = Size { requests: 2048, bytes: 1 << 20 };
 const SUBMISSION_SHARE: Size = Size { requests: ENTRY_MAX.requests / 4, bytes: ENTRY_MAX.bytes / 4 };
 /// The size that an entry never exceeds. Released versions reject entries larger than 64 MiB.
 const ENTRY_BYTES_LIMIT: usize = 56 << 20;
-/// Submissions are rejected while the backlog would take longer than this to commit.
+/// A user's submissions are rejected while that user's backlog would take longer than this to commit.
 const DELAY_MAX: Duration = Duration::from_secs(1);
-/// The same limit for a user who has no submission in the backlog, so that one user's flood does not lock out the others.
-const BYSTANDER_DELAY_MAX: Duration = Duration::from_secs(3);
+/// Submissions are also rejected while one turn of every other user would take longer than this.
+const ROUND_MAX: Duration = Duration::from_secs(3);
 /// How long a backlog must last before its rate means anything.
 const MEASUREMENT_MIN: Duration = Duration::from_millis(250);
 /// The rate of a backlog that lasts longer than this forgets its older half.
@@ -53,18 +56,13 @@ pub struct Postponed {
 
 #[derive(Default)]
 struct Lanes {
-    control: LaneQueue,
-    submissions: LaneQueue,
+    control: VecDeque<Proposal>,
+    submissions: SubmissionTurns,
     /// Present while submissions are waiting.
     drain: Option<DrainRate>,
+    /// Whether the last entry left an oversized submission waiting.
+    has_passed_oversized: bool,
     is_closed: bool,
-}
-
-#[derive(Default)]
-struct LaneQueue {
-    proposals: VecDeque<Proposal>,
-    counts_by_user: HashMap<Arc<str>, usize>,
-    bytes: usize,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -96,7 +94,7 @@ impl ProposalQueue {
             return Err(ProposeError::Busy);
         }
         match lane {
-            Lane::Control | Lane::Renewal => lanes.control.push(proposal),
+            Lane::Control | Lane::Renewal => lanes.control.push_back(proposal),
             Lane::Submission => {
                 lanes.submissions.push(proposal);
                 lanes.drain.get_or_insert_with(|| DrainRate { since: Instant::now(), bytes: 0 });
@@ -127,12 +125,10 @@ impl ProposalQueue {
             return;
         }
         for Postponed { proposal, .. } in not_begun.into_iter().rev() {
-            lanes.control.count(&proposal);
-            lanes.control.proposals.push_front(proposal);
+            lanes.control.push_front(proposal);
         }
         for Postponed { proposal, .. } in begun {
-            lanes.control.count(&proposal);
-            lanes.control.proposals.push_back(proposal);
+            lanes.control.push_back(proposal);
         }
         drop(lanes);
         self.arrival.notify_one();
@@ -160,15 +156,23 @@ impl ProposalQueue {
     /// All requests of an entry are answered together, so their order delays none of them. Submissions come first, so
     /// that every claim in the entry can take their jobs, starting with the claims that were already waiting.
     pub fn take_entry(&self) -> Vec<Proposal> {
-        let (mut lanes, mut entry) = (self.lock(), Vec::new());
-        let control = lanes.control.take(ENTRY_MAX, &mut entry);
+        let mut lanes = self.lock();
+        let mut entry = Vec::new();
+        let control = fill_entry(&mut entry, ENTRY_MAX, |_| lanes.control.pop_front());
         let share = Size {
             requests: ENTRY_MAX.requests.saturating_sub(control.requests).max(SUBMISSION_SHARE.requests),
             bytes: ENTRY_MAX.bytes.saturating_sub(control.bytes).max(SUBMISSION_SHARE.bytes),
         };
-        let is_too_large = |next: &Proposal| control.bytes + share.bytes + next.bytes() > ENTRY_BYTES_LIMIT;
-        let taken = lanes.submissions.take_unless(share, is_too_large, &mut entry);
-        let has_backlog = !lanes.submissions.proposals.is_empty();
+        // Small requests would wait for an oversized submission in their entry, so they pass it, but only once.
+        let must_take_oversized = lanes.has_passed_oversized;
+        let fits = |next: &Proposal| match next.bytes() > ENTRY_MAX.bytes {
+            true => must_take_oversized && control.bytes + share.bytes + next.bytes() <= ENTRY_BYTES_LIMIT,
+            false => true,
+        };
+        let taken = fill_entry(&mut entry, share, |is_empty| lanes.submissions.pop_if(|next| is_empty || fits(next)));
+        let is_oversized_next = lanes.submissions.first().is_some_and(|next| next.bytes() > ENTRY_MAX.bytes);
+        lanes.has_passed_oversized = is_oversized_next && taken.bytes <= ENTRY_MAX.bytes;
+        let has_backlog = lanes.submissions.count() > 0;
         lanes.drain = lanes.drain.filter(|_| has_backlog).map(|drain| drain.add(taken.bytes));
         let companions = entry.iter_mut().flat_map(|proposal| std::mem::take(&mut proposal.companions));
         let companions: Vec<_> = companions.map(|companion| companion.0).filter(Proposal::try_mark_proposed).collect();
@@ -185,8 +189,8 @@ impl ProposalQueue {
     pub fn take_all(&self) -> impl Iterator<Item = Proposal> + use<> {
         let mut lanes = self.lock();
         lanes.drain = None;
-        let (control, submissions) = (std::mem::take(&mut lanes.control), std::mem::take(&mut lanes.submissions));
-        control.proposals.into_iter().chain(submissions.proposals)
+        let control = std::mem::take(&mut lanes.control);
+        control.into_iter().chain(std::mem::take(&mut lanes.submissions).into_proposals())
     }
 
     /// Drops the waiting requests and rejects further ones.
@@ -197,7 +201,7 @@ impl ProposalQueue {
 
     fn is_empty(&self) -> bool {
         let lanes = self.lock();
-        lanes.control.proposals.is_empty() && lanes.submissions.proposals.is_empty()
+        lanes.control.is_empty() && lanes.submissions.count() == 0
     }
 
     fn lock(&self) -> MutexGuard<'_, Lanes> {
@@ -208,69 +212,43 @@ impl ProposalQueue {
 impl Lanes {
     fn has_room(&self, lane: Lane, user: &str) -> bool {
         match lane {
-            Lane::Control => self.control.proposals.len() < WAITING_MAX,
-            Lane::Renewal => self.control.proposals.len() < WAITING_MAX_FOR_RENEWALS,
-            Lane::Submission => self.submissions.proposals.len() < WAITING_MAX && !self.is_overloaded_for(user),
+            Lane::Control => self.control.len() < WAITING_MAX,
+            Lane::Renewal => self.control.len() < WAITING_MAX_FOR_RENEWALS,
+            Lane::Submission => self.submissions.count() < WAITING_MAX && !self.is_overloaded_for(user),
         }
     }
 
     fn has_backlog(&self) -> bool {
-        let LaneQueue { proposals, bytes, .. } = &self.submissions;
-        proposals.len() > 1 && (proposals.len() > ENTRY_MAX.requests || *bytes > ENTRY_MAX.bytes)
+        let count = self.submissions.count();
+        count > 1 && (count > ENTRY_MAX.requests || self.submissions.bytes() > ENTRY_MAX.bytes)
     }
 
     /// Submissions that fit into one entry are never an overload, however slow the cluster is.
     fn is_overloaded_for(&self, user: &str) -> bool {
         let Some(drain) = self.drain.filter(|_| self.has_backlog()) else { return false };
-        let limit = if self.submissions.counts_by_user.contains_key(user) { DELAY_MAX } else { BYSTANDER_DELAY_MAX };
-        drain.takes_longer_than(limit, self.submissions.bytes)
+        drain.takes_longer_than(DELAY_MAX, self.submissions.bytes_to_drain(user))
+            || drain.takes_longer_than(ROUND_MAX, self.submissions.bytes_per_round(user))
     }
 }
 
-impl LaneQueue {
-    fn push(&mut self, proposal: Proposal) {
-        self.count(&proposal);
-        self.proposals.push_back(proposal);
-    }
-
-    fn count(&mut self, proposal: &Proposal) {
-        self.bytes += proposal.bytes();
-        *self.counts_by_user.entry(Arc::clone(&proposal.request.principal)).or_default() += 1;
-    }
-
-    fn pop(&mut self) -> Option<Proposal> {
-        let proposal = self.proposals.pop_front()?;
-        self.bytes -= proposal.bytes();
-        match self.counts_by_user.get_mut(&proposal.request.principal) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => _ = self.counts_by_user.remove(&proposal.request.principal),
+/// Moves requests to `entry` until they have reached `share`, and returns their size. `next` is told whether the entry is
+/// still empty.
+fn fill_entry(entry: &mut Vec<Proposal>, share: Size, mut next: impl FnMut(bool) -> Option<Proposal>) -> Size {
+    let mut taken = Size::default();
+    while taken.requests < share.requests
+        && taken.bytes < share.bytes
+        && let Some(proposal) = next(entry.is_empty())
+    {
+        let proposal = match proposal.try_mark_proposed() {
+            true => Some(proposal),
+            false => Proposal::renewal_for(&proposal.request),
+        };
+        if let Some(proposal) = proposal {
+            taken = Size { requests: taken.requests + 1, bytes: taken.bytes + proposal.bytes() };
+            entry.push(proposal);
         }
-        Some(proposal)
     }
-
-    /// Moves requests to `entry` until they have reached `share`, and returns their size.
-    fn take(&mut self, share: Size, entry: &mut Vec<Proposal>) -> Size {
-        self.take_unless(share, |_| false, entry)
-    }
-
-    fn take_unless(&mut self, share: Size, must_wait: impl Fn(&Proposal) -> bool, entry: &mut Vec<Proposal>) -> Size {
-        let mut taken = Size::default();
-        while taken.requests < share.requests
-            && taken.bytes < share.bytes
-            && self.proposals.front().is_some_and(|next| entry.is_empty() || !must_wait(next))
-            && let Some(proposal) = self.pop()
-        {
-            let proposal = match proposal.try_mark_proposed() {
-                true => Some(proposal),
-                false => Proposal::renewal_for(&proposal.request),
-            };
-            if let Some(proposal) = proposal {
-                taken = Size { requests: taken.requests + 1, bytes: taken.bytes + proposal.bytes() };
-                entry.push(proposal);
-            }
-        }
-        taken
-    }
+    taken
 }
 
 impl DrainRate {

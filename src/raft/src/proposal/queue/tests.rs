@@ -95,6 +95,16 @@ fn two_requests_of_the_maximum_size_take_two_entries() {
 }
 
 #[test]
+fn renewals_pass_each_oversized_submission_once() {
+    let mut callers = Callers::default();
+    (0..2).for_each(|_| callers.push(Lane::Submission, "huge", 3 * ENTRY_MAX.bytes).unwrap());
+    for expected in [&["renewal"][..], &["huge", "renewal"], &["renewal"], &["huge", "renewal"]] {
+        callers.push(Lane::Renewal, "renewal", 100).unwrap();
+        assert_eq!(callers.next_entry(), expected);
+    }
+}
+
+#[test]
 fn request_whose_caller_left_is_not_proposed() {
     let mut callers = Callers::default();
     callers.push(Lane::Submission, "abandoned", 100).unwrap();
@@ -114,7 +124,7 @@ async fn overload_keeps_the_cluster_busy_and_the_delay_bounded() {
                 assert!(matches!(result, Ok(()) | Err(ProposeError::Busy)));
             }
             callers.push(Lane::Control, "renewal", 100).unwrap();
-            longest_backlog = longest_backlog.max(callers.queue.lock().submissions.proposals.len());
+            longest_backlog = longest_backlog.max(callers.queue.lock().submissions.count());
             assert_eq!(callers.next_entry(), ["submission", "renewal"]);
             advance(Duration::from_millis(100)).await;
         }
@@ -136,18 +146,45 @@ async fn small_backlog_is_accepted_while_the_cluster_stalls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn flood_of_one_user_leaves_a_place_for_another_user() {
+async fn flood_of_one_user_delays_another_user_by_one_request() {
     let mut callers = Callers::default();
     for step in 1..=100 {
-        let flood = [(); 3].map(|()| callers.push(Lane::Submission, "flooder", ENTRY_MAX.bytes));
+        let flood = [(); 3].map(|()| callers.push(Lane::Submission, "flooder", 4 * ENTRY_MAX.bytes));
         if step % 20 == 0 {
             assert_eq!(flood[2], Err(ProposeError::Busy));
-            assert_eq!(callers.push(Lane::Submission, "bystander", 100), Ok(()));
-            assert_eq!(callers.push(Lane::Submission, "bystander", 100), Err(ProposeError::Busy));
+            (0..5).for_each(|_| callers.push(Lane::Submission, "bystander", 100).unwrap());
+            let served = [callers.next_entry(), callers.next_entry()].concat();
+            assert_eq!(served.iter().filter(|user| *user == "bystander").count(), 5);
         }
         callers.next_entry();
         advance(Duration::from_millis(100)).await;
     }
+}
+
+#[test]
+fn backlog_is_served_among_users_who_send_one_request_at_a_time() {
+    let mut callers = Callers::default();
+    for user in ["backlog", "backlog", "a", "b", "c"] {
+        callers.push(Lane::Submission, user, ENTRY_MAX.bytes).unwrap();
+    }
+    let mut served = Vec::new();
+    for _ in 0..12 {
+        let user = callers.next_entry().remove(0);
+        if user != "backlog" {
+            callers.push(Lane::Submission, &user, ENTRY_MAX.bytes).unwrap();
+        }
+        served.push(user);
+    }
+    assert_eq!(served.iter().filter(|user| *user == "backlog").count(), 2, "{served:?}");
+}
+
+#[test]
+fn users_with_backlogs_share_the_log_by_bytes() {
+    let mut callers = Callers::default();
+    (0..3).for_each(|_| callers.push(Lane::Submission, "large", 2 * ENTRY_MAX.bytes).unwrap());
+    (0..4).for_each(|_| callers.push(Lane::Submission, "small", ENTRY_MAX.bytes).unwrap());
+    let order = [(); 7].map(|()| callers.next_entry()).concat();
+    assert_eq!(order, ["large", "small", "small", "large", "small", "small", "large"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -160,9 +197,8 @@ async fn flood_under_many_user_names_keeps_the_delay_bounded() {
             advance(Duration::from_millis(100)).await;
         }
     }
-    let lane = &callers.queue.lock().submissions;
-    assert!((25..=35).contains(&lane.proposals.len()), "{} submissions wait", lane.proposals.len());
-    assert_eq!(lane.counts_by_user.len(), lane.proposals.len());
+    let waiting = callers.queue.lock().submissions.count();
+    assert!((25..=35).contains(&waiting), "{waiting} submissions wait");
 }
 
 fn lease_request(action: LeaseAction, key: Option<IdempotencyKey>) -> CommandRequest {
