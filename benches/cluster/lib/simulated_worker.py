@@ -12,8 +12,6 @@ CLAIM_WAIT_SECONDS = 20
 # The first claims are spread over this time, and each waits until a different point of the later intervals.
 RAMP_UP_SECONDS = 3
 HEARTBEAT_SECONDS = 10
-# The interval of an idle worker. A worker that has held a job in the last minute refreshes every second.
-MEMBER_REFRESH_SECONDS = 10
 SLOTS = 4
 RESOURCES = {"cores": SLOTS, "ram_mb": 16_000, "disk_mb": 100_000}
 KINDS = ["exec", "exec_to_files", "exec_as", "sleep"]
@@ -24,8 +22,6 @@ class SimulatedWorker:
     name: str
     queue: str
     client: AsyncClient
-    # Sends `raftq-consistency: local`.
-    local_client: AsyncClient
     next_wait_seconds: float = CLAIM_WAIT_SECONDS
 
     def activities(self, phase: float) -> list[Activity]:
@@ -34,16 +30,12 @@ class SimulatedWorker:
         return [
             Activity("Worker claims", self.claim_and_finish, 0, phase * RAMP_UP_SECONDS),
             Activity("Worker heartbeats", self.register, HEARTBEAT_SECONDS, phase * HEARTBEAT_SECONDS),
-            Activity("Worker member refreshes", self.refresh_members, MEMBER_REFRESH_SECONDS, phase * MEMBER_REFRESH_SECONDS),
         ]
 
     async def register(self) -> None:
         metadata = {"queues": [self.queue], "kinds": KINDS, "heartbeat_ms": HEARTBEAT_SECONDS * 1000}
         entry = {"kind": "runner", "host": self.name, "pid": 1, "slots": SLOTS, "resources": RESOURCES, "ttl_ms": 70_000}
         await self.client.send("PUT", f"/v1/workers/{self.name}", {**entry, "metadata": metadata})
-
-    async def refresh_members(self) -> None:
-        await self.local_client.send("GET", "/v1/cluster")
 
     async def claim_and_finish(self) -> None:
         worker = {"id": self.name, "host": self.name, "pid": 1}

@@ -334,6 +334,12 @@ impl Client {
         self.resolve_nodes();
     }
 
+    /// Returns whether every response lists the members, which makes [`Self::learn_members`] unnecessary between calls.
+    #[doc(hidden)]
+    pub fn hears_of_members(&self) -> bool {
+        self.shared.nodes.has_member_list()
+    }
+
     /// Learns the members from a node that has served or redirected a call. A node that is cut off from the leader can
     /// have an outdated list, and still serves local reads.
     fn follow_members(&self, node: &Authority, call: &Call, headers: &HeaderMap) {

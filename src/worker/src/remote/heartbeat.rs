@@ -108,28 +108,30 @@ impl Registration<'_> {
     /// Sends heartbeats and never returns. A worker without an entry still runs jobs but is not listed. Between
     /// heartbeats, refreshes the member list for the worker and its commands, which also detects a frozen leader. That
     /// takes only a trivial request if the cluster lists its members in a header. An idle worker refreshes only after a
-    /// change of leader and halfway between heartbeats, because a cluster can have thousands of idle workers.
+    /// change of leader, because a cluster can have thousands of them. Its heartbeats serve both purposes, unless the
+    /// cluster is too old to list its members.
     pub async fn run(&self) {
         let client = self.context.client;
         let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
         let mut members = tokio::time::interval(MEMBER_REFRESH_INTERVAL);
         members.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut idle_refresh_at, mut refreshed_from) = (None, client.current());
+        let mut refreshed_from = client.current();
+        let mut is_refresh_due = false;
         let mut unchecked_gpus = self.gpu_hardware.as_ref();
         loop {
             tokio::select! {
                 biased;
                 _ = heartbeat.tick() => {
-                    idle_refresh_at = Some(Instant::now() + HEARTBEAT_INTERVAL / 2);
                     if let Err(error) = self.renew().await {
                         self.context.observer.note(&format!("cannot register this worker, so `raftq workers` might not list it: {error}"));
                     } else if let Some(gpus) = unchecked_gpus.take() {
                         gpus.warn_about_overlap(self.context).await;
                     }
+                    is_refresh_due = !client.hears_of_members();
                 }
                 _ = members.tick() => {
-                    let is_due = idle_refresh_at.take_if(|at| *at <= Instant::now()).is_some();
-                    if !is_due && self.active_at.get().elapsed() > ACTIVE_PERIOD && client.current() == refreshed_from {
+                    let is_idle = self.active_at.get().elapsed() > ACTIVE_PERIOD;
+                    if !std::mem::take(&mut is_refresh_due) && is_idle && client.current() == refreshed_from {
                         continue;
                     }
                     refreshed_from = client.current();

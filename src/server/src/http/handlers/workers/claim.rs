@@ -54,7 +54,7 @@ pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     let (attempt, waited_ms) = if !wait.is_zero() && matches!(offer.claim.wanted, ClaimTarget::Queues(_)) {
         call.release_read_buffer();
         call.context.wait = wait;
-        let attempt = wait_for_work(&call, &offer, arrived_at + wait).await?;
+        let attempt = wait_for_work(&call, &offer, call.http.idle_pacing.end_of_wait(arrived_at, wait)).await?;
         let waited_ms = waited_ms(&call, &attempt, arrived_at).await?;
         (attempt, waited_ms)
     } else {

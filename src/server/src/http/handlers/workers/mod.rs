@@ -4,6 +4,7 @@
 pub mod claim;
 pub mod demand;
 pub mod leases;
+pub mod pacing;
 mod record_results;
 pub mod stops;
 
@@ -11,12 +12,15 @@ use raftq_api::{
     EvictRequest, EvictResponse, Nothing, WorkerListResponse, WorkerPauseResponse, WorkerRegisteredResponse,
     WorkerRemovedResponse, WorkerRequest, decode, endpoints::WorkerPauseRequest, json::big_numbers,
 };
+use raftq_core::State;
+use raftq_raft::Consistency;
 use raftq_types::{
     applied::CommandResponse,
-    command::{Command, WorkerChange},
+    command::{Command, WorkerChange, WorkerRegistration},
     refusal::Refusal,
 };
 use serde_json::value::RawValue;
+use tokio::time::Instant;
 
 use crate::{
     http::{
@@ -33,6 +37,9 @@ use crate::{
         queues::workers::{ViewerContext, list_workers},
     },
 };
+
+/// A heartbeat is never delayed if the registration would expire within this time.
+const EXPIRY_MARGIN_MS: u64 = 5_000;
 
 pub async fn workers(call: ApiRequest) -> JsonResult<WorkerListResponse> {
     let view = call.view().await?;
@@ -59,9 +66,51 @@ fn decode_request(body: &[u8]) -> Result<WorkerRequest, Refusal> {
 
 pub async fn put(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<WorkerRegisteredResponse> {
     let request = call.decode_with(|body| Ok(decode_request(body)?)).await?;
-    let committed =
-        call.propose(Command::Worker(request.into_queue(id.as_str().into(), call.http.node.feature_level())?)).await?;
-    Ok(JsonResponse::json(&WorkerRegisteredResponse { id }).at_index(committed.index))
+    let change = request.into_queue(id.as_str().into(), call.http.node.feature_level())?;
+    let response = JsonResponse::json(&WorkerRegisteredResponse { id });
+    if let WorkerChange::Register(registration) = &change
+        && let Some(index) = wait_for_other_heartbeats(&call, registration).await?
+    {
+        return Ok(response.at_index(index));
+    }
+    Ok(response.at_index(call.propose(Command::Worker(change)).await?.index))
+}
+
+/// Delays an unchanged registration until others can share its log entry. Returns the applied index if the worker was
+/// registered again or removed meanwhile. The heartbeat then counts as the earlier request, because proposing it would undo that
+/// change.
+async fn wait_for_other_heartbeats(
+    call: &ApiRequest,
+    registration: &WorkerRegistration,
+) -> Result<Option<u64>, ApiError> {
+    let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
+    let last_seen = |state: &State| state.workers().get(&registration.id).map(|known| known.seen_at);
+    let seen_at = view.with_state(|reading| {
+        let state = reading.state();
+        last_seen(state).filter(|_| is_unchanged(state, registration))
+    });
+    if seen_at.is_none() || !call.http.is_leader() {
+        return Ok(None);
+    }
+    let now = Instant::now();
+    let at = call.http.idle_pacing.heartbeat_time(now);
+    // Half of the timeout is left for the entry.
+    if at == now || at + call.context.timeout / 2 > call.context.deadline {
+        return Ok(None);
+    }
+    // A worker that stops closes this connection before it removes its registration.
+    call.wait(at, std::future::pending::<()>()).await;
+    Ok(view.with_state(|reading| (last_seen(reading.state()) != seen_at).then(|| reading.index())))
+}
+
+fn is_unchanged(state: &State, registration: &WorkerRegistration) -> bool {
+    state.workers().get(&registration.id).is_some_and(|known| {
+        known.info == registration.info
+            && known.resources == registration.resources
+            && known.capabilities == registration.capabilities
+            && known.more.claims == registration.claims
+            && known.expires > state.position().clocks.cluster.after(EXPIRY_MARGIN_MS)
+    })
 }
 
 /// Removes a worker from the registry. A live worker registers again. A remote worker does so with the next heartbeat,
