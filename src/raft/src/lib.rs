@@ -103,7 +103,7 @@ pub use leadership::read_index::{Consistency, ReadError};
 pub use membership::error::MembershipError;
 pub use membership::insecure_guard::ExposureError;
 pub use membership::joint_config::JointConfig;
-pub use node::{Node, OpenError};
+pub use node::{Node, OpenError, read_start::ReadStart};
 pub use options::{Exposure, InitialMember, InsecurePolicy, NodeOptions, RaftOptions, Timers};
 pub use outputs::locate::{CHUNK_BYTES_MAX, ClusterOutputs, OutputLocation};
 pub use proposal::admission::DiskState;

@@ -4,6 +4,7 @@
 mod admin;
 mod bootstrap;
 mod opened_storage;
+pub mod read_start;
 
 use std::{
     path::PathBuf,

@@ -42,3 +42,27 @@ async fn linearizable_reads_under_load_see_acknowledged_writes() {
     drop(nodes);
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn start_read_is_confirmed_only_by_a_later_commit_of_the_same_leader() {
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
+    let leader = cluster.leader().await;
+    let start_read = async || loop {
+        leader.propose(submit(1), test_deadline()).await.expect("commits");
+        if let Some(start) = leader.start_read() {
+            break start;
+        }
+    };
+    let start = start_read().await;
+    assert!(cluster.running().all(|node| node.id() == leader.id() || node.start_read().is_none()));
+    leader.propose(submit(1), test_deadline()).await.expect("commits");
+    assert!(leader.is_read_confirmed(start));
+
+    let start = start_read().await;
+    leader.transfer_leadership(None, test_deadline()).await.expect("transfers");
+    cluster.leader().await.propose(submit(1), test_deadline()).await.expect("commits");
+    cluster.wait_for_convergence().await;
+    assert!(!leader.is_read_confirmed(start));
+    drop(leader);
+    cluster.shutdown().await;
+}

@@ -89,6 +89,10 @@ impl<K: Clone + Ord> Inbox<K> {
 }
 
 impl<K: Clone + Ord> KeyedWaiter<'_, K> {
+    pub fn keys(&self) -> &[K] {
+        &self.keys
+    }
+
     pub fn changed(&self) -> &Notify {
         &self.inbox.changed
     }

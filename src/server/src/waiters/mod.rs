@@ -40,11 +40,13 @@ pub use keyed::{KeyedWaiter, KeyedWaiters};
 pub use restart::ShutdownRecorder;
 
 use raftq_raft::{AppliedBatch, Consistency, Node, RaftRole};
-use raftq_types::{applied::Effect, ids::JobId};
+use raftq_types::{applied::Effect, ids::JobId, job::Status};
 
 #[derive(Default)]
 pub struct Waiters {
     pub jobs: KeyedWaiters<JobId>,
+    /// Woken only if the job is removed or [settled](is_settled), so that its steps and renewals cost them nothing.
+    pub settled_jobs: KeyedWaiters<JobId>,
     /// The workflow runs that give up their slot when one of these queues has a ready job.
     pub ready_queues: KeyedWaiters<Arc<str>>,
     pub claims: ClaimQueue,
@@ -80,12 +82,18 @@ impl Waiters {
         self.claims.close_all();
         self.stops.send_replace(());
         self.jobs.wake_all();
+        self.settled_jobs.wake_all();
         self.events.wake_all();
     }
 
     pub fn is_shut_down(&self) -> bool {
         self.ended.load(Ordering::Acquire)
     }
+}
+
+/// Returns whether a job with this status makes no further progress by itself.
+pub fn is_settled(status: Status) -> bool {
+    status.is_final() || status == Status::Buried
 }
 
 /// A notification that [`run`] delivers before it wakes requests for applied entries.
@@ -150,7 +158,11 @@ fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
     let (mut have_settings_changed, mut has_stops) = (false, false);
     for effect in batch.entries.iter().flat_map(|entry| &entry.effects) {
         match effect {
-            Effect::Changed { job, .. } | Effect::Removed { job, .. } => waiters.jobs.wake(job),
+            Effect::Changed { job, status, .. } if !is_settled(*status) => waiters.jobs.wake(job),
+            Effect::Changed { job, .. } | Effect::Removed { job, .. } => {
+                waiters.jobs.wake(job);
+                waiters.settled_jobs.wake(job);
+            }
             Effect::Ready { queue } => {
                 waiters.claims.record_change(queue, batch.index);
                 waiters.ready_queues.wake(queue);
@@ -176,6 +188,7 @@ fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
 
 fn wake_all(waiters: &Waiters, index: u64) {
     waiters.jobs.wake_all();
+    waiters.settled_jobs.wake_all();
     waiters.stops.send_replace(());
     waiters.claims.record_change_everywhere(index);
 }

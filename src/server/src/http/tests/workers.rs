@@ -125,3 +125,30 @@ async fn release_with_delay_limit_blocks_the_group() {
     assert!(cluster.get(0, "/v1/limits/smtp").await.ok()["blocked_until"].is_u64());
     cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wait_for_settled_jobs_ignores_their_start_and_returns_those_that_settle() {
+    let cluster = start_cluster().await;
+    let ids = [cluster.submit(r#"{"sleep": 0}"#).await, cluster.submit(r#"{"sleep": 0}"#).await];
+    let path = format!("/v1/jobs?ids={},{}&status=success,buried&fields=id&wait_ms=25000", ids[0], ids[1]);
+    let finish = async {
+        let is_waiting = async || cluster.get(0, "/metrics").await.text.contains("raftq_waiting_for_jobs 1\n");
+        cluster.until("a waiter", is_waiting).await;
+        let granted = claim(&cluster, "w1", json!({ "max": 2 })).await;
+        call_lease(&cluster, &granted[1], json!({ "do": "finish", "outcome": "success" })).await;
+    };
+    let (settled, ()) = tokio::join!(cluster.get(0, &path), finish);
+    assert_eq!(settled.ok()["jobs"], json!([{ "id": ids[1] }]));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unchanged_heartbeats_are_committed_before_their_responses() {
+    let cluster = start_cluster().await;
+    let heartbeat = async |number: usize| cluster.put(0, &format!("/v1/workers/w{number}"), "{}").await.ok();
+    join_all((0..20).map(heartbeat)).await;
+    let requests_before = node(&cluster).status().proposed_requests;
+    join_all((0..20).map(heartbeat)).await;
+    assert!(node(&cluster).status().proposed_requests >= requests_before + 20);
+    cluster.end().await;
+}

@@ -86,18 +86,14 @@ impl ListRequest {
         let WithRows { index, rows, mut value } =
             read::read_jobs(view, ids, &self.selection.with_filter_fields(&self.fields));
         self.selection.retain_visible(&*rows, &mut value);
-        let fits: Vec<bool> = value
-            .iter_mut()
-            .map(|parts| parts.as_mut().is_none_or(|parts| self.selection.matches(&*rows, parts)))
-            .collect();
-        for parts in value.iter_mut().flatten() {
-            self.selection.redaction.load_and_redact(&*rows, parts, &self.fields);
-        }
-        let listed = ids.iter().zip(value).map(|(id, parts)| match parts {
-            Some(parts) => self.project(parts),
-            None => ListItem::Missing(*id),
-        });
-        let jobs = listed.zip(fits).filter_map(|(listed, fits)| fits.then_some(listed)).collect();
+        let describe = |(id, parts): (&JobId, Option<JobDetails>)| {
+            let Some(mut parts) = parts else { return Some(ListItem::Missing(*id)) };
+            self.selection.matches(&*rows, &mut parts).then(|| {
+                self.selection.redaction.load_and_redact(&*rows, &mut parts, &self.fields);
+                self.project(parts)
+            })
+        };
+        let jobs = ids.iter().zip(value).filter_map(describe).collect();
         AtIndex { index, value: JobList { jobs, next: None } }
     }
 

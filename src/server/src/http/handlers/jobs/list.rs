@@ -10,7 +10,10 @@ use raftq_raft::Consistency;
 use raftq_types::ids::{JobId, Priority};
 use tokio::time::Instant;
 
-use super::read::{observe_hidden_jobs, parse_fields};
+use super::{
+    list_wait::ListWaiter,
+    read::{observe_hidden_jobs, parse_fields},
+};
 use crate::{
     http::{
         error::ApiError,
@@ -28,14 +31,13 @@ use crate::{
             parse_ids,
         },
     },
-    waiters::KeyedWaiter,
 };
 
 const LIMIT_DEFAULT: usize = 100;
 /// The maximum number of IDs in a request, which equals the maximum page size.
 const IDS_MAX: usize = LIMIT_MAX;
-/// The minimum interval between state reads while a list request waits for a change to any job.
-const REREAD_INTERVAL: Duration = Duration::from_millis(20);
+/// More jobs are read on a blocking thread.
+const INLINE_IDS_MAX: usize = 4;
 
 pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiRequest) -> JsonResult<JobListResponse> {
     let wait_ms = params.wait_ms.unwrap_or(0);
@@ -48,90 +50,42 @@ pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiReque
         return Err(ApiError::invalid("members", "requires `group`"));
     }
     let sender = headers::parent_job(&call.headers)?;
-    // A filter or a group can begin to match without a change to the job itself.
-    let follows_own_changes = params.filter.is_none() && params.group.is_none();
     let mut request = parse_query(params, &call.time_parser())?;
-    let awaited_ids = match &request.listing {
-        ListMode::ExplicitIds(ids) if follows_own_changes => Some(ids.clone()),
-        _ => None,
-    };
     request.selection.scope = call.read_scope();
     request.selection.redaction = call.redaction();
-    let mut newest = call.http.waiters.events.subscribe();
-    let job_waiter = awaited_ids.filter(|_| wait_ms > 0).map(|ids| call.http.waiters.jobs.register_all(ids));
-    let mut view = call.view().await?;
+    let mut waiter = (wait_ms > 0).then(|| ListWaiter::register(&call, &request));
+    let mut view = match &waiter {
+        Some(waiter) => Box::pin(waiter.first_view(&call, until)).await?,
+        None => call.view().await?,
+    };
     if let ListMode::ExplicitIds(ids) = &request.listing {
         observe_hidden_jobs(&call, &view, ids);
     }
+    let is_small = matches!(&request.listing, ListMode::ExplicitIds(ids) if ids.len() <= INLINE_IDS_MAX)
+        && request.selection.filter.is_none()
+        && request.selection.words.is_none()
+        && members.is_none();
     loop {
-        newest.mark_unchanged();
+        waiter.iter_mut().for_each(ListWaiter::mark_unchanged);
         let mut page_request = request.clone();
         let user = call.context.principal.clone();
-        // Rows come from disk, so they are read on a blocking thread.
-        let listing = run_blocking(move || {
+        let mut read = move || {
             if let Some((scope, group)) = members.zip(page_request.selection.group.as_deref()) {
                 let batch = current_members(&view, &group.into(), Some(&user), sender);
                 page_request.selection.members = Some(MemberFilter { scope, batch });
             }
             let result = page_request.execute(&view);
             Ok((JsonResponse::equivalent(&result.value).at_index(result.index), !result.value.jobs.is_empty()))
-        });
-        let (reply, found) = listing.await?;
-        if found || call.http.waiters.is_shut_down() {
-            return Ok(reply);
-        }
-        let may_match = match &job_waiter {
-            Some(waiter) => Box::pin(wait_for_match(&call, &request, waiter, until)).await?,
-            None => wait_for_change(&call, &mut newest, until).await,
         };
-        if !may_match {
+        let (reply, found) = if is_small { read()? } else { run_blocking(read).await? };
+        let Some(waiter) = waiter.as_mut().filter(|_| !found && !call.http.waiters.is_shut_down()) else {
+            return Ok(reply);
+        };
+        if !Box::pin(waiter.wait(&call, &request, until)).await? {
             return Ok(reply);
         }
         view = call.http.view(Consistency::Local, 0, until.max(call.context.deadline)).await?;
     }
-}
-
-/// Waits until one of the request's jobs matches. Only the jobs that have changed are read, so no pause is needed.
-async fn wait_for_match(
-    call: &ApiRequest,
-    request: &ListRequest,
-    waiter: &KeyedWaiter<'_, JobId>,
-    until: Instant,
-) -> Result<bool, ApiError> {
-    while Instant::now() < until && !call.http.waiters.is_shut_down() {
-        let woken = waiter.changed().notified();
-        let changed = waiter.take_changed();
-        if changed.is_empty() {
-            if call.wait(until, woken).await.is_none() {
-                break;
-            }
-            continue;
-        }
-        // If all jobs have changed, the probe would be the whole read.
-        if matches!(&request.listing, ListMode::ExplicitIds(ids) if ids.len() == changed.len()) {
-            return Ok(true);
-        }
-        let listing = ListMode::ExplicitIds(changed.into_iter().collect());
-        let probe =
-            ListRequest { listing, selection: request.selection.clone(), fields: [Field::Id].into(), ..*request };
-        let view = call.http.view(Consistency::Local, 0, until.max(call.context.deadline)).await?;
-        if run_blocking(move || Ok(!probe.execute(&view).value.jobs.is_empty())).await? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// Waits for a change. Returns false if the wait times out or the client stops sending.
-async fn wait_for_change(
-    call: &ApiRequest,
-    newest: &mut tokio::sync::watch::Receiver<(u64, u32)>,
-    until: Instant,
-) -> bool {
-    let soonest = Instant::now() + REREAD_INTERVAL;
-    let heard = call.wait(until, newest.changed()).await;
-    tokio::time::sleep_until(soonest.min(until)).await;
-    matches!(heard, Some(Ok(())))
 }
 
 fn parse_query(params: JobListQuery, times: Times<'_>) -> Result<ListRequest, ApiError> {

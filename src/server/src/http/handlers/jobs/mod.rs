@@ -15,6 +15,7 @@ mod leased;
 mod legacy;
 mod limit_differences;
 pub mod list;
+mod list_wait;
 pub mod output_upload;
 mod paging;
 pub mod read;

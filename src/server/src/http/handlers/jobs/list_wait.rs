@@ -1,0 +1,129 @@
+//! Waits until a list of jobs may have a match.
+
+use std::time::Duration;
+
+use raftq_api::Field;
+use raftq_raft::{Consistency, StateView};
+use raftq_types::{ids::JobId, job::Status};
+use tokio::{sync::watch, time::Instant};
+
+use crate::{
+    http::{
+        error::ApiError,
+        request::{ApiRequest, run_blocking},
+    },
+    views::jobs::list::{ListMode, ListRequest},
+    waiters::{KeyedWaiter, is_settled},
+};
+
+/// The minimum interval between state reads while a request waits for a change to any job.
+const REREAD_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a request can wait for its jobs before it makes sure that this node is still the leader.
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(10);
+
+/// The changes that can give a list a match.
+pub enum ListWaiter<'a> {
+    /// One of the listed jobs finishes, fails or is put on hold.
+    Settling(KeyedWaiter<'a, JobId>),
+    /// One of the listed jobs changes.
+    Changing(KeyedWaiter<'a, JobId>),
+    Anything(watch::Receiver<(u64, u32)>),
+}
+
+impl<'a> ListWaiter<'a> {
+    /// Call this before the first read, so that no change is missed.
+    pub fn register(call: &'a ApiRequest, request: &ListRequest) -> Self {
+        let waiters = &call.http.waiters;
+        let selection = &request.selection;
+        let needs_settled_job = Status::ALL.into_iter().all(|it| is_settled(it) || !selection.includes_status(it));
+        // A filter or a group can begin to match without a change to the job itself.
+        let follows_own_changes = selection.filter.is_none() && selection.group.is_none();
+        match &request.listing {
+            ListMode::ExplicitIds(ids) if follows_own_changes && needs_settled_job => {
+                Self::Settling(waiters.settled_jobs.register_all(ids.clone()))
+            }
+            ListMode::ExplicitIds(ids) if follows_own_changes => Self::Changing(waiters.jobs.register_all(ids.clone())),
+            _ => Self::Anything(waiters.events.subscribe()),
+        }
+    }
+
+    /// Opens the view for the first read. A short job ends with a write that confirms the leader, so the request waits
+    /// for that write instead of competing with it.
+    pub async fn first_view(&self, call: &ApiRequest, until: Instant) -> Result<StateView, ApiError> {
+        let Self::Settling(waiter) = self else { return call.view().await };
+        let node = &call.http.node;
+        let is_linearizable = call.context.consistency == Consistency::Linearizable;
+        let Some(start) = node.start_read().filter(|_| is_linearizable) else { return call.view().await };
+        let woken = waiter.changed().notified();
+        let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
+        let are_unsettled = view.with_state(|reading| {
+            waiter.keys().iter().all(|id| reading.state().job(*id).is_some_and(|job| !is_settled(job.status())))
+        });
+        if are_unsettled {
+            let delay = CONFIRMATION_DELAY.min(call.context.timeout / 4);
+            call.wait(until.min(Instant::now() + delay), woken).await;
+        }
+        if !node.is_read_confirmed(start) {
+            return call.view().await;
+        }
+        call.authorize_read()?;
+        Ok(view)
+    }
+
+    /// Forgets the changes so far. Call this before each read.
+    pub fn mark_unchanged(&mut self) {
+        match self {
+            Self::Settling(waiter) | Self::Changing(waiter) => drop(waiter.take_changed()),
+            Self::Anything(newest) => newest.mark_unchanged(),
+        }
+    }
+
+    /// Returns false if the wait times out or the client stops sending.
+    pub async fn wait(&mut self, call: &ApiRequest, request: &ListRequest, until: Instant) -> Result<bool, ApiError> {
+        match self {
+            Self::Settling(waiter) => Ok(!wait_for_jobs(call, waiter, until).await.is_empty()),
+            Self::Changing(waiter) => wait_for_match(call, request, waiter, until).await,
+            Self::Anything(newest) => {
+                let soonest = Instant::now() + REREAD_INTERVAL;
+                let heard = call.wait(until, newest.changed()).await;
+                tokio::time::sleep_until(soonest.min(until)).await;
+                Ok(matches!(heard, Some(Ok(()))))
+            }
+        }
+    }
+}
+
+/// Returns the jobs that have changed, or none if the wait is over.
+async fn wait_for_jobs(call: &ApiRequest, waiter: &KeyedWaiter<'_, JobId>, until: Instant) -> Vec<JobId> {
+    while Instant::now() < until && !call.http.waiters.is_shut_down() {
+        let woken = waiter.changed().notified();
+        let changed = waiter.take_changed();
+        if !changed.is_empty() || call.wait(until, woken).await.is_none() {
+            return changed.into_iter().collect();
+        }
+    }
+    Vec::new()
+}
+
+/// Waits until one of the request's jobs matches. Only the jobs that have changed are read, so no pause is needed.
+async fn wait_for_match(
+    call: &ApiRequest,
+    request: &ListRequest,
+    waiter: &KeyedWaiter<'_, JobId>,
+    until: Instant,
+) -> Result<bool, ApiError> {
+    loop {
+        let changed = wait_for_jobs(call, waiter, until).await;
+        // If all jobs have changed, the probe would be the whole read.
+        if changed.is_empty() || changed.len() == waiter.keys().len() {
+            return Ok(!changed.is_empty());
+        }
+        let listing = ListMode::ExplicitIds(changed);
+        let probe =
+            ListRequest { listing, selection: request.selection.clone(), fields: [Field::Id].into(), ..*request };
+        let view = call.http.view(Consistency::Local, 0, until.max(call.context.deadline)).await?;
+        if run_blocking(move || Ok(!probe.execute(&view).value.jobs.is_empty())).await? {
+            return Ok(true);
+        }
+    }
+}
