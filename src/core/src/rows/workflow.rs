@@ -139,6 +139,14 @@ pub fn scan_changes(rows: &dyn RowReader, job: JobId, from: u32, mut each: impl 
     });
 }
 
+/// Returns the position of the step whose latest change has this number.
+pub fn read_change(rows: &dyn RowReader, job: JobId, change: u32) -> Option<u32> {
+    match rows.get(&change_key(job, change))? {
+        Row::Count(position) => Some(position as u32),
+        _ => None,
+    }
+}
+
 /// Visits the names of a job's stored signals in no particular order, with the number of those signals, until `each`
 /// returns false.
 pub fn scan_stored_signals(rows: &dyn RowReader, job: JobId, mut each: impl FnMut(Arc<str>, u32) -> bool) {

@@ -7,17 +7,18 @@
 //! All pages of one read describe the version of its first page. Otherwise, a later page could have an outcome whose
 //! predecessor an earlier page still listed as waiting.
 
-use std::{collections::BTreeSet, fmt, num::ParseIntError, str::FromStr, sync::Arc};
+use std::{collections::BTreeSet, fmt, num::ParseIntError, ops::RangeInclusive, str::FromStr, sync::Arc};
 
 use raftq_api::{FinalRunView, StepPage, StepVersion, summary_line};
 use raftq_core::rows::{
     RowReader,
-    workflow::{StepId, read_step, scan_changes},
+    workflow::{StepId, read_change, read_step, scan_changes},
 };
 use raftq_raft::{Node, StateView};
 use raftq_types::{
     command::EntryClocks,
     fail_reason,
+    ids::JobId,
     job::Job,
     limits,
     workflow::{FinalRun, Workflow},
@@ -137,24 +138,26 @@ impl HistoryReader {
 /// Adds the steps whose latest change is from `first` to `last`, and then their children. Returns the first entry that
 /// did not fit.
 fn add_changes(builder: &mut PageBuilder<'_>, first: u32, last: u32, from: StepCursor) -> Option<StepCursor> {
-    let (rows, job) = (builder.rows, builder.job.id);
+    let (from_step, from_child) = match from {
+        StepCursor::Step(change) => (change.max(first), (first, 0)),
+        StepCursor::Child(change, index) => (u32::MAX, (change, index)),
+    };
+    let rows = builder.rows;
+    let job = builder.job.id;
     let mut next = None;
-    if let StepCursor::Step(from) = from {
-        scan_changes(rows, job, from.max(first), |change, position| {
-            let step = (change <= last).then(|| read_step(rows, StepId { job, position })).flatten();
-            let Some(step) = step else { return false };
-            next = (!builder.try_add_step(*step)).then_some(StepCursor::Step(change));
-            next.is_none()
-        });
-    }
-    if next.is_some() {
+    // The steps of earlier pages are unknown.
+    let mut may_have_children = from_step > first;
+    visit_changes(rows, job, from_step..=last, |change, position| {
+        let Some(step) = read_step(rows, StepId { job, position }) else { return false };
+        may_have_children |= step.children > 0;
+        next = (!builder.try_add_step(*step)).then_some(StepCursor::Step(change));
+        next.is_none()
+    });
+    if next.is_some() || !may_have_children {
         return next;
     }
-    let (from, first_index) = if let StepCursor::Child(change, index) = from { (change, index) } else { (first, 0) };
-    scan_changes(rows, job, from, |change, position| {
-        if change > last {
-            return false;
-        }
+    let (from, first_index) = from_child;
+    visit_changes(rows, job, from..=last, |change, position| {
         let index = if change == from { first_index } else { 0 };
         // Most steps have no children, and their rows can be large.
         if rows.get(&StepId { job, position }.child_key(0)).is_some() {
@@ -163,6 +166,23 @@ fn add_changes(builder: &mut PageBuilder<'_>, first: u32, last: u32, from: StepC
         next.is_none()
     });
     next
+}
+
+/// Visits these changes with the positions of their steps, until `each` returns false.
+fn visit_changes(
+    rows: &dyn RowReader,
+    job: JobId,
+    changes: RangeInclusive<u32>,
+    mut each: impl FnMut(u32, u32) -> bool,
+) {
+    match changes.end().checked_sub(*changes.start()) {
+        None => {}
+        // A lookup is much cheaper than a scan, and most calls record one step.
+        Some(0) => _ = read_change(rows, job, *changes.end()).map(|position| each(*changes.end(), position)),
+        Some(_) => scan_changes(rows, job, *changes.start(), |change, position| {
+            changes.contains(&change) && each(change, position)
+        }),
+    }
 }
 
 pub fn describe_final_run(cause: &FinalRun) -> FinalRunView {
