@@ -129,7 +129,7 @@ impl Client {
         }
         let key = job.key();
         let request = SubmitRequest { jobs: vec![job.into_spec()?], ..SubmitRequest::default() };
-        self.submit_separately(&request, key).await?.swap_remove(0)
+        Box::pin(self.submit_separately(&request, key)).await?.swap_remove(0)
     }
 
     async fn submit_separately(

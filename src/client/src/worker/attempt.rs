@@ -29,6 +29,7 @@ struct Attempt {
     is_started: bool,
 }
 
+/// Every job moves this future several times, so the calls that a short job never makes are boxed.
 pub(super) async fn run(session: Arc<Session>, mut grant: Grant, slot: Slot, granted_at: Instant) {
     let is_started = grant.started;
     grant.op.attempts += u32::from(!is_started);
@@ -103,7 +104,7 @@ impl Attempt {
                 supervisor.signal_lost_lease();
                 // A step that is finishing must still learn whether it was recorded.
                 while stopped.run_until_cancelled(self.task.workflow().wait_for_outbox()).await.is_some() {
-                    self.record(&supervisor).await;
+                    Box::pin(self.record(&supervisor)).await;
                 }
             }
         };
@@ -112,7 +113,7 @@ impl Attempt {
             self.task.workflow().change(|run| run.prepare_success());
         }
         while self.task.workflow().inspect(|run| run.demand().has_call) {
-            self.record(&supervisor).await;
+            Box::pin(self.record(&supervisor)).await;
         }
         Ok(self.conclude_workflow(outcome))
     }
@@ -145,12 +146,12 @@ impl Attempt {
                 () = sleep_until(self.lease.renewed_at + self.lease.duration / 3) => {}
                 () = updates_due => {}
                 () = self.task.workflow().wait_for_outbox() => {
-                    self.record(supervisor).await;
+                    Box::pin(self.record(supervisor)).await;
                     continue;
                 }
             }
             let expiry = self.lease.expiry();
-            watch_expiry(expiry, supervisor, self.touch()).await?;
+            Box::pin(watch_expiry(expiry, supervisor, self.touch())).await?;
             if let Some(request) = self.lease.stop {
                 supervisor.stop(request);
             }
@@ -161,7 +162,7 @@ impl Attempt {
     async fn record(&mut self, supervisor: &Supervisor) {
         let call = self.task.workflow().change(|run| run.take_call());
         let steps = call.steps.clone();
-        let recorded = watch_expiry(self.lease.expiry(), supervisor, Box::pin(self.send_record(call))).await;
+        let recorded = watch_expiry(self.lease.expiry(), supervisor, self.send_record(call)).await;
         // The stop comes first, so that the next step does not start.
         if let Some(request) = self.lease.stop {
             supervisor.stop(request);
@@ -195,7 +196,7 @@ impl Attempt {
         let touches = self.task.updates().pending_touches();
         for _ in 0..touches {
             // The cluster can still accept other calls after it has stopped accepting renewals.
-            if self.touch().await.is_err() {
+            if Box::pin(self.touch()).await.is_err() {
                 break;
             }
         }
@@ -216,7 +217,7 @@ impl Attempt {
     async fn report(&mut self, mut outcome: LeaseItem, slot: Slot) -> Result<(), LeaseError> {
         self.flush_updates().await;
         if outcome.delay_limit.is_some() {
-            let Err(error) = self.lease.send_alone(outcome.clone()).await else { return Ok(()) };
+            let Err(error) = Box::pin(self.lease.send_alone(outcome.clone())).await else { return Ok(()) };
             tracing::warn!(job = self.task.id().0, %error, "cannot delay the limit group; snoozing only the job");
             outcome.delay_limit = None;
         }

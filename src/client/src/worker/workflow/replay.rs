@@ -30,7 +30,7 @@ pub(in crate::worker) async fn load_history(session: &Session, task: &Task) -> R
     let mut history = History::default();
     if let Some(cached) = cached.filter(|_| first_page.next.is_some() && task.has_step_outcomes()) {
         history = cached;
-        first_page = read_page(session, task, &changes_query(task, history.version.as_deref())).await?;
+        first_page = Box::pin(read_page(session, task, &changes_query(task, history.version.as_deref()))).await?;
     }
     let changes = read_remaining_pages(session, task, history.version.as_deref(), first_page).await?;
     history.apply(changes);
@@ -47,7 +47,7 @@ pub(in crate::worker) async fn read_remaining_pages(
 ) -> Result<HistoryPage, ClientError> {
     while let Some(after) = pages.next.take() {
         let query = ReplayQuery { after: Some(after), ..changes_query(task, since) };
-        pages.append(read_page(session, task, &query).await?);
+        pages.append(Box::pin(read_page(session, task, &query)).await?);
     }
     Ok(pages)
 }
@@ -60,7 +60,7 @@ pub(in crate::worker) async fn follow_waits(session: &Session, task: &Task) -> I
         tokio::select! {
             biased;
             _ = workflow.wait_until(|demand| demand.follow != Some(follow)) => {}
-            result = poll_changes(session, task, follow) => {
+            result = Box::pin(poll_changes(session, task, follow)) => {
                 // The run suspends without these reads, and the next lease call reports a lost lease.
                 if let Err(error) = result {
                     tracing::debug!(job = task.id().0, %error, "cannot follow the job's waits; retrying");
