@@ -446,3 +446,24 @@ test("advance_past_a_sleep_resumes_the_workflow", async () => {
   }
   assert.deepEqual(statuses, ["blocked", "blocked", "success"]);
 });
+
+test("block_in_step_of_another_job_does_not_count_toward_a_steps_time_limit", async (t) => {
+  const LIMIT_MS = 2_000;
+  const raftq = clients.cluster();
+  t.after(() => raftq.close());
+  const flow = defineJob("flow", { queue: randomUUID() });
+  const block = () => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, LIMIT_MS + 1);
+  const arrivals = [];
+  const handler = async (_, job) => {
+    const isFirst = arrivals.length === 0;
+    // Both handlers call their steps in the same turn of the event loop.
+    await new Promise((resolve) => {
+      if (arrivals.push(resolve) === 2) for (const release of arrivals) release();
+    });
+    return isFirst ? job.step("quick", () => "quick", { timeLimitMs: LIMIT_MS }) : job.step("slow", block);
+  };
+  void raftq.worker({ concurrency: 2 }).handle(flow, handler).run();
+  const jobs = await Promise.all([raftq.submit(flow, null, { retries: 1 }), raftq.submit(flow, null, { retries: 1 })]);
+  const results = await Promise.all(jobs.map((job) => job.result()));
+  assert.deepEqual([results.includes("quick"), arrivals.length], [true, 2]);
+});

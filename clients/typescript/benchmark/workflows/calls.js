@@ -56,7 +56,8 @@ process.stdout.write(`${measurement}\n`, () => process.exit(0));
 /** @returns {Caller} */
 function startRaftq() {
   const raftq = new Raftq({ servers: settings.servers, timeoutMs: 60_000 });
-  const flow = defineJob("flow");
+  // Restate retries too. A workflow without retries needs one more write, which announces its first step.
+  const flow = defineJob("flow", { retries: 3 });
   const worker = raftq.worker({ concurrency: settings.callers });
   void worker.handle(flow, (_, job) => WORKLOADS[settings.workload](job)).run();
   return async () => (await raftq.submit(flow, null)).result();

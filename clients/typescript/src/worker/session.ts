@@ -91,8 +91,11 @@ export class Session implements AttemptSession {
   }
 
   send(message: SessionMessage): void {
-    this.#outbox.push(message);
-    this.#flush();
+    const isFirst = this.#outbox.push(message) === 1;
+    // Like outcomes, the steps from one turn of the event loop share a message. Other messages cannot wait, because their
+    // handler might block the event loop next.
+    if (message.type !== "record") this.#flush();
+    else if (isFirst) afterCurrentTurn(() => this.#flush());
   }
 
   receivePending(): void {

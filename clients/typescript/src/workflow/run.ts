@@ -84,6 +84,8 @@ export class WorkflowRun {
   #isContended = false;
   /** When to stop waiting for the steps that ignore an abort. */
   #graceEndsAt = Infinity;
+  #hasEnded = false;
+  /** Created on first use, because most runs end without a pending step, and a stack trace is costly. */
   #endError: RunEndedError | undefined;
   #callsAfterEnd = 0;
   #onDrained: (() => void) | undefined;
@@ -105,6 +107,7 @@ export class WorkflowRun {
           ? this.#suspension.holdOutcomesUntil(this.#scheduler.activeAt)
           : undefined,
       onDelivered: (step, outcome) => this.#onDelivered(step, outcome),
+      hasStepToStart: () => this.#unstarted.size > 0,
       onIdle: () => this.#advance(),
     });
     host.observer.markAsWorkflow();
@@ -201,12 +204,12 @@ export class WorkflowRun {
 
   /** Unwinds the parts of the handler that await steps. No further step starts. */
   end(): void {
-    this.#endError ??= new RunEndedError(this.interruption?.cause);
+    this.#hasEnded = true;
     this.#newWaits = [];
     this.#unstarted.clear();
     this.#follower.stop();
     if (this.#scheduler.pending.size > 0) this.host.observer.expectRejections();
-    this.#scheduler.rejectAll(this.#endError);
+    this.#scheduler.rejectAll(() => (this.#endError ??= new RunEndedError(this.interruption?.cause)));
   }
 
   /** Before a success: starts the steps that the handler has called without awaiting them. Their outcomes are not recorded. */
@@ -257,11 +260,11 @@ export class WorkflowRun {
       this.#interruptIfAborted();
       const step = this.#scheduler.create(name, type, childCount);
       try {
-        if (!this.#endError) this.#accept(step, outer, begin);
+        if (!this.#hasEnded) this.#accept(step, outer, begin);
       } catch (error) {
         this.#failPermanently(name, error);
       }
-      return this.#endError && step.position === undefined ? this.#rejectAfterEnd(step) : step.promise;
+      return this.#hasEnded && step.position === undefined ? this.#rejectAfterEnd(step) : step.promise;
     });
   }
 
@@ -325,7 +328,7 @@ export class WorkflowRun {
 
   /** Gives up a step, unless the handler has received its outcome. */
   #abandon(step: PendingStep): void {
-    if (this.#endError || this.#scheduler.pending.get(step.name) !== step) return;
+    if (this.#hasEnded || this.#scheduler.pending.get(step.name) !== step) return;
     const { name } = step;
     const action = this.#started.get(name);
     step.isAbandoned = true;
@@ -345,7 +348,7 @@ export class WorkflowRun {
 
   /** Decides the attempt's outcome, unless the run has already ended. */
   #interrupt(interruption: Interruption): void {
-    if (this.#endError) return;
+    if (this.#hasEnded) return;
     this.interruption = interruption;
     this.end();
   }
@@ -431,7 +434,7 @@ export class WorkflowRun {
       const changed = await this.#recorder.readChanges(page);
       // The handler may end before it receives an error, as with `Promise.all`. One retry must reopen all such steps.
       for (const { name, type, status } of changed) {
-        const isWanted = this.#endError !== undefined || this.#scheduler.pending.has(name);
+        const isWanted = this.#hasEnded || this.#scheduler.pending.has(name);
         if (type === "run" && status === "error" && isWanted) this.failedSteps.add(name);
       }
       this.#applyChanges(changed);
@@ -470,7 +473,7 @@ export class WorkflowRun {
     }
     if (this.#outcomes.length > 0 || unannounced.length > 0) return this.#record(takeCall(this.#outcomes), unannounced);
     const isBusy = this.#hasRunningAction || this.#childrenInPreparation > 0;
-    if (!this.#endError) this.#advanceWaits(isBusy);
+    if (!this.#hasEnded) this.#advanceWaits(isBusy);
     else if (!isBusy) this.#onDrained?.();
     if (this.#hasStepOutcomes && !this.#recorder.inFlight) this.#announceSlowActions();
   }
@@ -522,7 +525,7 @@ export class WorkflowRun {
     const isAwaited = this.#scheduler.hasAwaitedStep;
     const isBlocked = isAwaited && !isBusy && !hasStepForNextRun && this.#newWaits.length === 0;
     if (isBlocked && this.#hasStepOutcomes) this.#interruptIfAborted();
-    if (this.#endError) return;
+    if (this.#hasEnded) return;
     const action = isBlocked ? this.#decideWhileBlocked(waits) : undefined;
     if (action?.type === "fail") return this.#interrupt({ cause: action.error });
     if (action?.type === "suspend") {

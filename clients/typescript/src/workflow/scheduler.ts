@@ -12,6 +12,9 @@ import type { StepOutcome } from "./history.js";
 import { StepPromise } from "./promises.js";
 import { outsideHandler } from "../scope.js";
 
+/** The steps of one callback share a request. With a limit, the cluster commits some while the handlers finish others. */
+const TURNS_PER_CALLBACK = 64;
+
 /** A step that the handler has called. */
 export interface PendingStep {
   readonly name: string;
@@ -41,11 +44,14 @@ export interface SchedulerListener {
   /** Returns when to ask again if the outcome with this order has to wait for an earlier one. */
   holdUntil(order: number): number | undefined;
   onDelivered(step: PendingStep, outcome: StepOutcome): void;
+  hasStepToStart(): boolean;
   /** Called when no outcome can be delivered. */
   onIdle(): void;
 }
 
 export class StepScheduler {
+  /** The schedulers of a callback that has room for more. Runs can share a callback, because they are independent. */
+  static #openGroup: StepScheduler[] | undefined;
   /** The steps whose promises have not settled, by name. */
   readonly pending = new Map<string, PendingStep>();
   /** When the handler last called a step or received an outcome. */
@@ -104,16 +110,31 @@ export class StepScheduler {
     this.#markSettled(step);
   }
 
-  rejectAll(error: Error): void {
+  rejectAll(getError: () => Error): void {
     this.#deliveries = [];
-    for (const step of this.pending.values()) this.reject(step, error);
+    for (const step of this.pending.values()) this.reject(step, getError());
     this.#cancelTimer();
   }
 
   scheduleTurn(): void {
     if (this.#turnScheduled) return;
     this.#turnScheduled = true;
-    outsideHandler(() => setImmediate(() => this.#runTurn()));
+    StepScheduler.#openGroup ??= StepScheduler.#scheduleGroup();
+    if (StepScheduler.#openGroup.push(this) === TURNS_PER_CALLBACK) StepScheduler.#openGroup = undefined;
+  }
+
+  static #scheduleGroup(): StepScheduler[] {
+    const group: StepScheduler[] = [];
+    const runTurns = (): void => {
+      if (StepScheduler.#openGroup === group) StepScheduler.#openGroup = undefined;
+      for (const scheduler of group) {
+        // A step's code can block, which must not delay the records of other runs, or count toward their time limits.
+        if (scheduler.listener.hasStepToStart()) setImmediate(() => scheduler.#runTurn());
+        else scheduler.#runTurn();
+      }
+    };
+    outsideHandler(() => setImmediate(runTurns));
+    return group;
   }
 
   /** Makes sure that a turn follows by `time`. Each turn has to repeat its request. */
