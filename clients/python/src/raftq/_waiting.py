@@ -190,13 +190,15 @@ class SharedWaiter:
         if names is None:
             return self._poll_one(poller, waits[0], poller.seconds if len(waits) == 1 else 0)
         ids = list(dict.fromkeys(wait.job_id for wait in waits))
+        counters = self._counters
         try:
-            rows = poller.session.call(endpoints.settled(ids, [*names, *self._counters], poller.seconds), REQUEST_S)
+            rows = poller.session.call(endpoints.settled(ids, [*names, *counters], poller.seconds), REQUEST_S)
         except Invalid as error:
             if error.details.get("field") != "fields":
                 raise
             # The node is older than the newest counter, or than the node that listed the names.
-            self._field_names, self._counters = None, self._counters[:-1]
+            self._field_names = None
+            self._counters = counters[:-1]
             return None
         poller.has_response = True
         jobs = {row["id"]: {name: value for name, value in row.items() if value or name not in COUNTERS} for row in rows}
