@@ -268,7 +268,7 @@ fn describe_state(cause: &StateCause) -> String {
         ),
         StateCause::NoStep { name } => format!("the job has recorded no step '{name}'; `raftq show` lists its steps"),
         StateCause::NoUniqueJob { name } => {
-            format!("no unfinished job has the unique key '{name}'; add a job to submit in that case")
+            format!("no unfinished job has the unique key '{name}'; to start one, pass a spec (--or-submit in the CLI)")
         }
         StateCause::TooManySteps { max } => format!("a job can have at most {max} steps; move some into child jobs"),
         StateCause::TooManySignals { max } => format!("a job can receive at most {max} signals"),

@@ -169,7 +169,9 @@ fn add_op(details: &mut Details, op: &OpRecord, job: &JobJson, mode: DetailMode)
     }
     details.add_optional("Worker", location(op.worker.as_deref(), op.host.as_deref()));
     details.add_optional("GPUs", op.worker.as_ref().map(|_| job.gpus.join(", ")));
-    details.add_optional("Retries left", (op.retries_left > 0).then(|| op.retries_left.to_string()));
+    // A permanent error fails a job without using its retries.
+    let can_retry = op.retries_left > 0 && job.failed_at.is_none();
+    details.add_optional("Retries left", can_retry.then(|| op.retries_left.to_string()));
     // A command without a result file has the result 0.
     let result =
         Some(op.result.to_value()).filter(|result| !(result.is_null() || is_command(&op.kind) && *result == 0));
