@@ -120,7 +120,8 @@ fn full_disk_costs_remote_worker_no_job() {
 fn low_disk_rejects_child_jobs_and_lets_other_work_finish() {
     let cluster = Cluster::failing();
     let world = World::new(&cluster, "q");
-    let (go, done) = (cluster.directory().join("go"), cluster.directory().join("done"));
+    let go = cluster.directory().join("go");
+    let done = cluster.directory().join("done");
     let child = r#"echo '{"queue": "children", "sleep": 0}' > $RAFTQ_JOBS_FILE"#;
     let shell = format!("until test -e {}; do sleep 0.05; done; {child}; touch {}", go.display(), done.display());
     let parent = world.submit(&json!({"shell": shell}));

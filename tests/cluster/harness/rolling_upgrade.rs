@@ -28,7 +28,8 @@ const LEASE: Duration = Duration::from_secs(60);
 /// Upgrades a cluster from `release` to the binary under test, one node at a time.
 pub fn rolling_upgrade(release: &str) {
     let Some((cluster, released)) = released_cluster(release) else { return };
-    let (stop, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let rounds = AtomicU64::new(0);
     // Taking the write lock pauses the load, so that all members reach the same log index.
     let pause = RwLock::new(());
     let _workers = [
@@ -39,7 +40,10 @@ pub fn rolling_upgrade(release: &str) {
         // Stop the load if an assertion fails, because the scope would otherwise block forever.
         let _stops = StopOnDrop(&stop);
         for thread in 0..2 {
-            let (cluster, stop, rounds, pause) = (&cluster, &stop, &rounds, &pause);
+            let cluster = &cluster;
+            let stop = &stop;
+            let rounds = &rounds;
+            let pause = &pause;
             scope.spawn(move || {
                 let world = World::new(cluster, "load");
                 while !stop.load(Ordering::Relaxed) {

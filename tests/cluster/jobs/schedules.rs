@@ -26,7 +26,8 @@ fn schedule_submits_each_run_once_across_failovers() {
         cluster.heal();
     }
     let paused = world.post("/v1/schedules/tick/pause", &json!({})).ok();
-    let (taken, slots) = (paused["submitted"].as_u64().expect("a count"), scheduled_times(&world, "tick"));
+    let taken = paused["submitted"].as_u64().expect("a count");
+    let slots = scheduled_times(&world, "tick");
     assert_eq!(slots.len() as u64, taken, "as many jobs as slots: {slots:?}");
     assert!(slots.is_sorted() && slots.windows(2).all(|pair| pair[0] != pair[1]), "each slot once: {slots:?}");
     let last = &paused["last"];

@@ -135,7 +135,8 @@ impl Crowd {
 #[test]
 fn tls_1_2_works_on_client_port_but_not_on_peer_port() {
     let cluster = start_tls_cluster();
-    let (node, ca) = (cluster.node(1), ca_file(&cluster));
+    let node = cluster.node(1);
+    let ca = ca_file(&cluster);
     let handshake = |address: &str, version: &str| {
         let url = format!("https://{address}/healthz");
         let output = Command::new("curl").args(["--silent", "--tls-max", version, &url, "--cacert"]).arg(&ca).output();

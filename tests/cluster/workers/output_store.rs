@@ -37,7 +37,8 @@ fn running_stream_on_a_disk_that_fills_up_stops_growing() {
     let world = World::new(&cluster, "default");
     let line = "seq 5000; until test -e go; do sleep 0.05; done; seq 2000000";
     let id = world.submit(&json!({ "shell": line, "cwd": cluster.directory() }));
-    let (leader, length) = (cluster.leader(), seq_output(5000).len() as u64);
+    let leader = cluster.leader();
+    let length = seq_output(5000).len() as u64;
     eventually("the first lines are stored", SOON, || (stored_bytes(leader, 1) == length).then_some(()));
     leader.fail(little_space(&cluster));
     fs::write(cluster.directory().join("go"), "").expect("written");

@@ -43,7 +43,8 @@ fn follow_fast_command_prints_and_stores_every_line() {
 fn logs_with_missing_output_reports_unreachable_member() {
     let cluster = Cluster::start();
     assert_eq!(Process::output(&cluster, &["submit", "--wait", "--shell", "seq 200000"]).0, Some(0));
-    let (holder, runner) = (wait_for_output_copy(&cluster), cluster.leader());
+    let holder = wait_for_output_copy(&cluster);
+    let runner = cluster.leader();
     holder.kill();
     runner.kill();
     fs::remove_dir_all(output_directory(runner)).expect("it loses its own");
@@ -290,7 +291,8 @@ fn remove_member_waits_for_output_copies_and_resumes_on_retry() {
 fn output_during_rolling_upgrade_is_complete() {
     let Some((cluster, released)) = released_cluster(LATEST_RELEASE) else { return };
     let _worker = Process::start_version(&released, &cluster, "old-worker", &["worker", "-q", "old", "--slots", "1"]);
-    let (expected, last) = (seq_output(300_000), cluster.leader().id);
+    let expected = seq_output(300_000);
+    let last = cluster.leader().id;
     let others = cluster.nodes.iter().filter(|node| node.id != last).map(Some);
     let mut jobs = 0;
     for upgraded in [None].into_iter().chain(others).chain([Some(cluster.node(last))]) {

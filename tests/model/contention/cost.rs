@@ -24,7 +24,8 @@ fn cost(spec: impl Fn(usize) -> Spec) -> Duration {
     for first in (0..jobs()).step_by(1_000) {
         cluster.replica.submit_all((first..first + 1_000).map(&spec));
     }
-    let (claim, mut replica) = (cluster.workers[0].offer().expect("the worker is idle"), cluster.replica);
+    let claim = cluster.workers[0].offer().expect("the worker is idle");
+    let mut replica = cluster.replica;
     let round = |_| {
         let began = Instant::now();
         for _ in 0..2 {

@@ -40,7 +40,8 @@ impl RandomRun {
     pub fn complete(seed: u64, entries: usize) -> (Self, Vec<LogStep>) {
         let levels = [FeatureLevel::NEWEST, PREVIOUS_SCHEDULER_LEVEL, FeatureLevel::NEWEST, GROUP_TOTALS_LEVEL];
         let first_level = levels[(seed % 4) as usize];
-        let (mut run, mut applied) = (Self::at(first_level), Vec::new());
+        let mut run = Self::at(first_level);
+        let mut applied = Vec::new();
         for (number, entry) in seeded_log(seed, entries).iter().enumerate() {
             if number == entries / 2 {
                 run.replica.state.set_level(FeatureLevel::NEWEST);
@@ -62,7 +63,8 @@ impl RandomRun {
         }
         let (clocks, leader_term) = self.builder.begin(seed);
         let per_entry = if seed.requests.len() > REQUESTS_PER_ENTRY_MAX { 1 } else { REQUESTS_PER_ENTRY_MAX };
-        let (level, mut applied) = (self.replica.state.level(), Vec::new());
+        let level = self.replica.state.level();
+        let mut applied = Vec::new();
         for steps in seed.requests.chunks(per_entry) {
             let requests: Vec<CommandRequest> =
                 steps.iter().map(|(key, step)| self.builder.request(&self.replica, *key, step)).collect();

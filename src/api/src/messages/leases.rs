@@ -365,7 +365,9 @@ impl LeaseItem {
     pub fn into_call(mut self) -> Result<command::LeaseItem, Refusal> {
         self.check_fields()?;
         self.truncate_texts();
-        let (job, lease, modifiers) = (self.job, self.lease, self.take_modifiers()?);
+        let job = self.job;
+        let lease = self.lease;
+        let modifiers = self.take_modifiers()?;
         let action = match &*self.verb {
             "start" => LeaseAction::Start { host: self.host, pid: self.pid },
             "touch" => LeaseAction::Touch {

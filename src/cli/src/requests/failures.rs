@@ -46,7 +46,8 @@ pub async fn fetch_examples(
     }
     let mut ids: Vec<u64> = groups.iter().map(|group| group.example).collect();
     ids.sort_unstable();
-    let (ids, fields) = (Some(join_ids(&ids)), Some(Field::join(fields)));
+    let ids = Some(join_ids(&ids));
+    let fields = Some(Field::join(fields));
     let page = context.read_job_page::<JobJson>(&JobListQuery { ids, fields, ..JobListQuery::default() }).await?;
     Ok(page.jobs.into_iter().filter(|job| !job.missing).collect())
 }

@@ -155,7 +155,9 @@ async fn until_all_settled(
         Some(_) => ProgressBar::hidden(),
         None => context.output.job_progress(ids.len() as u64, "finished"),
     };
-    let (mut open, mut failed, mut reporter) = (ids.to_vec(), 0, BlockerReporter::default());
+    let mut open = ids.to_vec();
+    let mut failed = 0;
+    let mut reporter = BlockerReporter::default();
     let mut report_at = Instant::now() + BATCH_POLL_INTERVAL;
     while !open.is_empty() {
         let read_at = Instant::now();

@@ -94,7 +94,8 @@ pub fn store_response(context: &mut ApplyContext, key: &IdempotencyKey, answer: 
     let stored = StoredResponse { number: key.number, digest: key.digest, index: context.index, answer };
     if context.state.keys.get(&context.principal, &key.name).is_none() {
         if let Some(place) = free_single_use_location(context, key) {
-            let (principal, name) = (context.principal.clone(), key.name.clone());
+            let principal = context.principal.clone();
+            let name = key.name.clone();
             let single = SingleUseKey { principal, name, digest: stored.digest, answer: stored.answer };
             return store_single_use(context, place, Box::new(single));
         }

@@ -48,7 +48,8 @@ pub fn move_all_to_archive(context: &mut ApplyContext, finished: Vec<FinishedJob
     let jobs: Vec<&Job> = finished.iter().map(|ended| &*ended.job).collect();
     for (job, ids) in JobSpan::of_finished(&jobs) {
         context.index_as_archived(job, ids);
-        let (state, end) = (&mut *context.state, job.ended_at.time().expect("an ended job has the time of its end"));
+        let state = &mut *context.state;
+        let end = job.ended_at.time().expect("an ended job has the time of its end");
         state.ended_index.remove_finished(&mut state.changes, context.rows, end, ids);
         state.ended_index.add_archived(&mut state.changes, context.rows, end, ids);
         state.counters.archived += ids.count();

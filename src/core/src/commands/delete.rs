@@ -78,7 +78,8 @@ fn check_deletable(context: &ApplyContext, id: JobId) -> Result<DeletableJob, Re
     }
     found.check_not_leased()?;
     deferred_children::check_deletion(context, job)?;
-    let (target, brief) = (found.authorized(), brief(job, true));
+    let target = found.authorized();
+    let brief = brief(job, true);
     let ended = match found {
         FoundJob::Live(_) => None,
         FoundJob::Ended(job) => Some(job),

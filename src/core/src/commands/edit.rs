@@ -43,7 +43,8 @@ pub fn restart_delay(context: &mut ApplyContext, id: JobId) {
         return;
     }
     let (spec, _) = context.spec(id).expect("a live job has a spec");
-    let (not_before, submitted_at) = (context.not_before(spec.when), context.submitted_at());
+    let not_before = context.not_before(spec.when);
+    let submitted_at = context.submitted_at();
     context.change(AuthorizedJob::system(id), |job, _| job.wait.set_not_before(not_before));
     context.put_spec(id, spec, submitted_at);
 }

@@ -58,7 +58,8 @@ pub fn evict(context: &mut ApplyContext, id: &Arc<str>, force: bool) -> Result<C
     let registered_until = context.state.workers.all().get(id).map(|record| record.expires);
     let alive_until = held.iter().filter_map(|job| presumed_alive_until(job)).chain(registered_until).max();
     if let Some(until) = alive_until.filter(|until| !force && !held.is_empty() && *until > context.now()) {
-        let (held, wait_ms) = (held.len() as u64, until.0 - context.now().0);
+        let held = held.len() as u64;
+        let wait_ms = until.0 - context.now().0;
         return Err(Refusal::WorkerAlive { worker: (&**id).into(), held, wait_ms });
     }
     let jobs: Vec<JobId> = held.iter().map(|job| job.id).collect();

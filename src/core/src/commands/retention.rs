@@ -91,7 +91,8 @@ impl RetentionBudget {
 
 /// Deletes and archives the jobs that are due. `tick_chunk` is the part of the tick's budget that is left.
 pub fn apply_policy(context: &mut ApplyContext, tick_chunk: usize) {
-    let (now, settings) = (context.wall(), &context.state.settings);
+    let now = context.wall();
+    let settings = &context.state.settings;
     if context.state.ended_index.next_deadline(settings).is_none_or(|due| due > now) {
         return;
     }
@@ -114,7 +115,9 @@ pub fn apply_policy(context: &mut ApplyContext, tick_chunk: usize) {
 
 /// Like [`process`], but avoids reading the plain jobs.
 fn delete_due(context: &mut ApplyContext, place: FinishedPlace, cutoff: WallMs, budget: &mut RetentionBudget) {
-    let (state, action, limit) = (&*context.state, RetentionAction::Delete(place), budget.jobs);
+    let state = &*context.state;
+    let action = RetentionAction::Delete(place);
+    let limit = budget.jobs;
     let due = state.ended_index.oldest_jobs((&state.changes, context.rows), place, None, cutoff, limit);
     let mut is_plain = context.plain_job_filter();
     let (mut plain, others): (Vec<_>, Vec<_>) = due.into_iter().partition(move |(_, id)| is_plain(*id));
@@ -137,7 +140,8 @@ pub fn process(
     cutoff: WallMs,
     budget: &mut RetentionBudget,
 ) -> Vec<(WallMs, JobId)> {
-    let (state, limit) = (&*context.state, budget.jobs);
+    let state = &*context.state;
+    let limit = budget.jobs;
     let mut due = state.ended_index.oldest_jobs((&state.changes, context.rows), action.place(), after, cutoff, limit);
     read_and_process(context, action, &due, budget);
     due.truncate(limit - budget.jobs);

@@ -242,7 +242,8 @@ fn advance(context: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refus
                 notices::record_skipped_slot(context, &to.name, notice);
             }
             SlotOutcome::Refused(refusal) => {
-                let (schedule, rules) = (to.name.clone(), context.state.rules());
+                let schedule = to.name.clone();
+                let rules = context.state.rules();
                 let notice = FailureNotice::rejected_slot(schedule, slot.at, &slot.text, refusal.clone(), rules);
                 notices::record_skipped_slot(context, &to.name, notice);
             }

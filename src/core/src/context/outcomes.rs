@@ -130,7 +130,8 @@ impl ApplyContext<'_> {
     }
 
     fn describe_outcome(&self, job: &Job, status: Status, only_attempt: Option<Box<Attempt>>) -> ChildOutcome {
-        let (op, runs) = (job.current() as u32, job.current_op().runs());
+        let op = job.current() as u32;
+        let runs = job.current_op().runs();
         let ended_at = runs.ended_at.time();
         let run_ms = job.started_at.time().zip(ended_at).map(|(start, end)| end.0.saturating_sub(start.0));
         let mut outcome = ChildOutcome { status, result: None, fail_reason: None, error: None, run_ms, summary: None };

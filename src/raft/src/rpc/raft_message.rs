@@ -232,7 +232,8 @@ mod tests {
             request,
             "010702010107020402070205000702060102010101070203",
         );
-        let (previous, last) = (Some(log_id(4)), Some(log_id(6)));
+        let previous = Some(log_id(4));
+        let last = Some(log_id(6));
         let convert =
             |response: AppendResponse| AppendResponse::from_result(response.into_result(previous, last), last);
         assert_released_through(AppendResponse::Success, "0100", convert);
@@ -255,7 +256,8 @@ mod tests {
     #[test]
     fn transfer_overrides_only_the_lease_of_the_previous_term() {
         let request = VoteRequest { vote: Vote::new(8, 3), last_log_id: Some(log_id(6)), is_transfer: true };
-        let (authorizing, later) = (Vote::new_committed(7, 2), Vote::new_committed(8, 1));
+        let authorizing = Vote::new_committed(7, 2);
+        let later = Vote::new_committed(8, 1);
         assert_eq!(request.for_voter(authorizing).leadership_transfer_from, Some(authorizing));
         assert_eq!(request.for_voter(later).leadership_transfer_from, None);
     }

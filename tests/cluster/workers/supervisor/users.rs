@@ -47,7 +47,8 @@ async fn command_as_other_user_has_only_that_users_permissions() {
     }
     let rig = bench_of_user();
     let key = key(rig.directory.path());
-    let (node, supervisor) = (std::process::id(), rig.supervisor);
+    let node = std::process::id();
+    let supervisor = rig.supervisor;
     let report = rig.shell("id -un; id -Gn; echo $HOME $USER $LOGNAME; umask; grep -E 'CapEff|NoNewPrivs' /proc/self/status; ls /proc/self/fd | wc -l").await;
     assert_succeeded(&report);
     let words: Vec<&str> = report.stdout.text.split_whitespace().collect();

@@ -119,7 +119,8 @@ impl Cluster {
 
     /// A job that has been lost repeatedly can wait until the worker holds no other job that was lost.
     fn may_be_isolated(&self, job: &Job, worker: &Worker) -> bool {
-        let (state, losses) = (&self.replica.state, |job: &Job| job.current_op().runs().lost);
+        let state = &self.replica.state;
+        let losses = |job: &Job| job.current_op().runs().lost;
         let is_at_limit = |job: &Job| losses(job) >= job.policy.lost_limit;
         let mut held = state.jobs_leased_by(worker.name()).filter_map(|id| state.job(id));
         losses(job) > 0 && held.any(|held| losses(held) > 0 && (is_at_limit(held) || is_at_limit(job)))
@@ -127,7 +128,8 @@ impl Cluster {
 
     fn limits_allow(&self, task: &Task) -> bool {
         task.spec.limits.iter().all(|(name, _)| {
-            let (group, now) = (&self.limit_groups[name], self.replica.now());
+            let group = &self.limit_groups[name];
+            let now = self.replica.now();
             group.max.is_none_or(|max| self.lease_count(name) < max)
                 && group.rate.is_none_or(|rate| group.grants_within(rate.per_ms, now) < rate.count)
         })

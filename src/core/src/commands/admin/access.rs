@@ -58,7 +58,8 @@ fn create(context: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<()
     }
     check_count("tokens", tokens.len() + 1, limits::TOKENS_MAX)?;
     let NewToken { name, user, roles, queues, speaks_for_others, run_as, digest, expires_at } = new.clone();
-    let (created_at, created_by) = (context.wall(), Arc::clone(&context.principal));
+    let created_at = context.wall();
+    let created_by = Arc::clone(&context.principal);
     let token = Token {
         name,
         user,
@@ -166,7 +167,8 @@ pub(super) fn store(context: &mut ApplyContext, id: &TokenId, token: Token) {
 pub fn set_auth_mode(context: &mut ApplyContext, mode: AuthMode) -> CommandResponse {
     // Write the row even if the mode is unchanged, to record that the mode was set explicitly.
     context.state.changes.put(RowKey::AuthMode, Row::AuthMode(mode));
-    let (now, access) = (mode.parts(), &mut context.state.access);
+    let now = mode.parts();
+    let access = &mut context.state.access;
     if (access.mode, access.same_user) != now {
         (access.mode, access.same_user) = now;
         context.emit(Effect::AccessChanged);

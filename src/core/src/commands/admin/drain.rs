@@ -18,7 +18,8 @@ pub fn drain(context: &mut ApplyContext, drained: bool, reason: Option<&str>) ->
         return CommandResponse::Refused(refusal);
     }
     if drained != context.state.drain.drained {
-        let (by, since) = ((&*context.principal).into(), Some(context.wall()));
+        let by = (&*context.principal).into();
+        let since = Some(context.wall());
         context.state.drain = Drain { drained, reason: reason.map(Into::into), by, since };
         context.state.changes.put(RowKey::Drain, Row::Drain(Box::new(context.state.drain.clone())));
         context.emit(Effect::SettingsChanged);

@@ -32,7 +32,8 @@ pub fn change_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitC
 
 /// Applies a change that has been checked.
 pub fn apply_change(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) {
-    let (before, now) = (context.state.limit(name), context.now());
+    let before = context.state.limit(name);
+    let now = context.now();
     context.state.edit_limit(name, |group| {
         group.max = change.max.unwrap_or(group.max);
         group.rate = change.rate.unwrap_or(group.rate);

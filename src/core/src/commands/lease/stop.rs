@@ -19,7 +19,8 @@ use crate::{
 
 /// Rejects a renewal after the grace period. The first renewal whose result says to stop begins that period.
 pub fn check_renewal(context: &mut ApplyContext, target: AuthorizedJob) -> Result<(), Refusal> {
-    let (now, job) = (context.now(), context.live_job(target.id()).expect("a job under a lease is live"));
+    let now = context.now();
+    let job = context.live_job(target.id()).expect("a job under a lease is live");
     let lease = job.lease().expect("the caller holds the lease");
     if !context.state.rules().enforced_stops || lease.holder.leader_term.is_some() {
         return Ok(());

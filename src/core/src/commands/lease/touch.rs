@@ -82,7 +82,9 @@ pub fn add_entries(context: &mut ApplyContext, target: AuthorizedJob, entries: &
 
 fn wake_readers(context: &mut ApplyContext, id: JobId) {
     let job = context.live_job(id).expect("a job under a lease is live");
-    let (queue, status, state) = (job.shape.queue.clone(), job.status(), job.state());
+    let queue = job.shape.queue.clone();
+    let status = job.status();
+    let state = job.state();
     context.emit(Effect::Changed { job: id, queue, was: status, status, state });
 }
 

@@ -123,7 +123,8 @@ fn find_starved_job(context: &mut ApplyContext, claim_context: &ClaimContext, qu
     if claim_context.claim.free.is_none() && claim_context.claim.named_resources.is_empty() {
         return None;
     }
-    let (mut idle, mut last_held) = (claim_context.capacity.clone(), None);
+    let mut idle = claim_context.capacity.clone();
+    let mut last_held = None;
     for held in context.state.indexes.held_by(&claim_context.claim.worker).filter_map(|id| context.live_job(id)) {
         idle.give(context.state, held);
         last_held = last_held.max(Some(context.state.rank(held)));
@@ -165,7 +166,8 @@ pub fn reserve_limit_slots_among(context: &mut ApplyContext, classes: &[JobClass
 pub fn reserve(context: &mut ApplyContext, id: JobId, worker: Option<&str>) {
     let job = context.live_job(id).expect("a job in the index is live");
     if !job.reservation().is_some_and(|next| context.moment().is_fresh(next)) {
-        let (worker, until) = (worker.map(Into::into), context.now().after(RESERVATION_MS));
+        let worker = worker.map(Into::into);
+        let until = context.now().after(RESERVATION_MS);
         store(context, id, Some(CapacityReservation { worker, until, ..CapacityReservation::default() }));
     }
 }

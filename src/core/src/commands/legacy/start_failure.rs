@@ -39,7 +39,8 @@ pub fn exclude_failed_workers(context: &mut ApplyContext, id: JobId, failed: &Fa
         return None;
     }
     let unable = excluded_workers(context, job);
-    let (has_another, is_had) = (has_eligible_worker(context, job, &unable), available_on_peer(job, failed));
+    let has_another = has_eligible_worker(context, job, &unable);
+    let is_had = available_on_peer(job, failed);
     if (has_another || is_had) && unable.len() < EXCLUDED_WORKERS_MAX {
         if has_another || context.state.rules().lone_pool_can_be_unhealthy {
             record_start_failure(context, id, failed);
@@ -145,7 +146,8 @@ fn record_start_failure(context: &mut ApplyContext, id: JobId, failed: &FailureD
     if context.is_foreign_worker(&holder.worker) {
         return;
     }
-    let (rests_until, wall) = (cooldown_deadline(context, &holder.worker), context.wall());
+    let rests_until = cooldown_deadline(context, &holder.worker);
+    let wall = context.wall();
     context.state.workers.update_details(&holder.worker, &mut context.state.changes, |more| {
         let before = more.failure_streak.take();
         let jobs = before.as_ref().map_or(0, |failure_streak| failure_streak.jobs).saturating_add(1);

@@ -90,7 +90,8 @@ impl<'a> ClaimContext<'a> {
     }
 
     fn grant(&mut self, context: &mut ApplyContext, id: JobId) -> ClaimGrant {
-        let (lease_id, now) = (context.next_lease_id(), context.now());
+        let lease_id = context.next_lease_id();
+        let now = context.now();
         let (claim, holder) = (self.claim, self.holder.clone());
         fair::end_turn(context, id, claim, &self.capacity, lease_id);
         let job = context.live_job(id).expect("a granted job is live");

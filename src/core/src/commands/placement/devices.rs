@@ -101,7 +101,8 @@ pub fn expire_avoidance(job: &mut Job, now: ClusterMs) {
 pub fn record_success(context: &mut ApplyContext, id: JobId) {
     let job = context.live_job(id).expect("a job under a lease is live");
     let Some(working) = job.lease().filter(|lease| !lease.gpus.is_empty()).map(devices_of) else { return };
-    let (failed_on, state) = (job.shape.failed_on.clone(), &mut *context.state);
+    let failed_on = job.shape.failed_on.clone();
+    let state = &mut *context.state;
     if let Some(failed) = failed_on {
         state.workers.update_details(&failed.worker, &mut state.changes, |details| {
             let registered: BTreeSet<_> = details.gpu_ids.iter().collect();

@@ -110,7 +110,8 @@ impl RaisedNeeds {
 /// Decides how a failure raises the job's needs. The needs are capped at the largest worker, because no worker would
 /// claim the job otherwise.
 pub fn raised_needs(context: &ApplyContext, id: JobId, failed: &FailureDetails) -> RaisedNeeds {
-    let (state, job) = (&*context.state, context.live_job(id).expect("a job under a lease is live"));
+    let state = &*context.state;
+    let job = context.live_job(id).expect("a job under a lease is live");
     let is_fixed = state.rules().own_needs_are_never_raised && job.shape.needs_override == needs_override::OWN;
     // A job that stores checkpoints makes progress on each worker.
     let outlived_worker = failed.reason == fail_reason::INTERRUPTED

@@ -79,7 +79,8 @@ pub fn resubmit(context: &mut ApplyContext, jobs: &[BatchItem], atomic: bool, ea
         return CommandResponse::Refused(refusal);
     }
     cardinality::evict_unused_groups(context, jobs);
-    let (reserved, default_policy) = (reserved_capacity(context.state), OnConflict::SkipSucceeded);
+    let reserved = reserved_capacity(context.state);
+    let default_policy = OnConflict::SkipSucceeded;
     let mut plans = plan(context, jobs, reserved, default_policy);
     let lines: Vec<LineOutcome> = plans.iter().map(line).collect();
     let mut outdated =

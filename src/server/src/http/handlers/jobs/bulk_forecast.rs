@@ -20,7 +20,8 @@ use crate::{
 
 /// Judges by each job's state. The state machine can still reject a change, for example because of a permission.
 pub async fn count_changes(call: &ApiRequest, command: Command, ids: Vec<JobId>) -> Result<u64, ApiError> {
-    let (view, scope) = (call.view().await?, call.read_scope());
+    let view = call.view().await?;
+    let scope = call.read_scope();
     run_blocking(move || {
         let found = read::read_jobs(&view, &ids, &[]);
         let mut count = 0;
@@ -35,7 +36,8 @@ pub async fn count_changes(call: &ApiRequest, command: Command, ids: Vec<JobId>)
 
 /// Like [`count_changes`], for an edit.
 pub async fn count_edits(call: &ApiRequest, patch: Arc<Patch>, ids: Vec<JobId>) -> Result<u64, ApiError> {
-    let (view, scope) = (call.view().await?, call.read_scope());
+    let view = call.view().await?;
+    let scope = call.read_scope();
     let level = call.http.node.feature_level();
     run_blocking(move || {
         let mut count = 0;

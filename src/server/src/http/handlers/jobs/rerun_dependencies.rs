@@ -44,7 +44,8 @@ pub fn retained_dependency(
 ) -> Option<Depends> {
     let JobRef::Group(group) = &depends.on else { return None };
     let counts = view.query(|reading| {
-        let (state, rows) = (reading.state(), &**reading.rows());
+        let state = reading.state();
+        let rows = &**reading.rows();
         let is_bound = state.level().rules().successors_take_places;
         is_bound.then(|| state.awaited_group(rows, group, id, original.submitted_by.as_deref()).counts)
     });
@@ -61,7 +62,8 @@ pub fn retained_dependency(
 fn is_still_satisfied(view: &StateView, user: &str, id: JobId, original: &Spec, depends: &Depends) -> bool {
     let JobRef::Group(group) = &depends.on else { return false };
     view.query(|reading| {
-        let (state, rows) = (reading.state(), &**reading.rows());
+        let state = reading.state();
+        let rows = &**reading.rows();
         let awaited = state.awaited_members(rows, group, id, original.submitted_by.as_deref());
         let is_same_batch = awaited.first == state.group_members(rows, group, Some(user)).first;
         let summary = state.group_for(rows, group, Some(user), |_| true);

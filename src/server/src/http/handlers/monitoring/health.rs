@@ -58,7 +58,8 @@ pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
 
 /// Only the leader knows which members are worth asking, so any other node reports only its own certificates.
 async fn certificate_problems(call: &ApiRequest) -> Vec<HealthProblemView> {
-    let (node, tls) = (&call.http.node, &call.http.tls);
+    let node = &call.http.node;
+    let tls = &call.http.tls;
     // Older members cannot decode the question.
     let asks_members = !tls.certificates().is_empty() && node.feature_level().rules().join_tokens;
     let members = node.status().members.into_iter().filter(|member| asks_members && member.reachable == Some(true));
