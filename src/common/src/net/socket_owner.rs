@@ -173,7 +173,7 @@ mod tests {
     use nix::unistd::geteuid;
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
-        net::TcpListener,
+        net::{TcpListener, TcpSocket},
     };
 
     use super::*;
@@ -214,8 +214,12 @@ mod tests {
 
     #[tokio::test]
     async fn reset_client_is_not_mistaken_for_listener_on_its_port() {
-        let (client, mut accepted) = connection("127.0.0.1", "127.0.0.1").await;
-        let address = client.local_addr().expect("bound");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        // Other connections can share the port of an unbound client, and would keep it in use.
+        let client = TcpSocket::new_v4().expect("a socket");
+        client.bind(([127, 3, 2, 2], 0).into()).expect("a port");
+        let client = client.connect(listener.local_addr().expect("bound")).await.expect("connected");
+        let (mut accepted, address) = listener.accept().await.expect("accepted");
         client.set_zero_linger().expect("set");
         drop(client);
         accepted.read(&mut [0]).await.expect_err("reset");
