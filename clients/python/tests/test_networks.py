@@ -144,10 +144,10 @@ def queues(client: Any) -> Any:
 
 @pytest.mark.parametrize("error", GATEWAY.values(), ids=GATEWAY)
 def test_wait_and_stream_through_gateway_errors_continue(call: Caller, serve: Serve, error: bytes) -> None:
-    def job(status: str) -> bytes:
-        return page(200, json.dumps({"job": {"id": 7, "version": 1, "status": status, "ops": [{"result": 42}]}}).encode())
-
-    assert call.wait(serve(error, job("running"), error, error, job("success"))).result == 42
+    job = {"id": 7, "version": 1, "status": "running", "ops": [{"result": 42}]}
+    running = page(200, json.dumps({"job": job}).encode())
+    settled = page(200, json.dumps({"jobs": [{**job, "status": "success"}]}).encode())
+    assert call.wait(serve(error, running, error, error, settled)).result == 42
     assert call.first_event(serve(error, STREAM)).id == "10.0"
 
 
