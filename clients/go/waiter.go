@@ -16,7 +16,7 @@ const (
 	maxJobsPerPoll     = 1000
 	// rotationPeriod is the duration of a poll while other jobs wait for a connection.
 	rotationPeriod = 250 * time.Millisecond
-	// regroupDelay gives a new poll time to return by itself, because interrupting a poll closes its connection.
+	// regroupDelay lets a new poll finish normally, because canceling a poll closes the connection.
 	regroupDelay = 20 * time.Millisecond
 )
 
@@ -85,7 +85,7 @@ func (w *jobWaiter) serveQueue() {
 		w.pollers++
 		go w.pollQueued()
 	case time.Since(w.polls[len(w.polls)-1].sentAt) >= regroupDelay:
-		// Even the newest poll waits for slow jobs, so a delay would probably free no connection.
+		// All polls are waiting for slow jobs, so a delay is unlikely to free a connection.
 		w.regroup()
 	case !w.isRegrouping:
 		w.isRegrouping = true

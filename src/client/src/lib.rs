@@ -336,7 +336,7 @@ impl Client {
 
     /// Returns whether every response lists the members, which makes [`Self::learn_members`] unnecessary between calls.
     #[doc(hidden)]
-    pub fn hears_of_members(&self) -> bool {
+    pub fn has_member_list(&self) -> bool {
         self.shared.nodes.has_member_list()
     }
 

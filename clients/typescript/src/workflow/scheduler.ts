@@ -12,7 +12,7 @@ import type { StepOutcome } from "./history.js";
 import { StepPromise } from "./promises.js";
 import { outsideHandler } from "../scope.js";
 
-/** The steps of one callback share a request. With a limit, the cluster commits some while the handlers finish others. */
+/** Steps recorded in one callback share a request. The limit lets one batch commit while the next batch runs. */
 const TURNS_PER_CALLBACK = 64;
 
 /** A step that the handler has called. */
@@ -50,7 +50,7 @@ export interface SchedulerListener {
 }
 
 export class StepScheduler {
-  /** The schedulers of a callback that has room for more. Runs can share a callback, because they are independent. */
+  /** The schedulers that share the next callback, until the group is full. Their order does not matter. */
   static #openGroup: StepScheduler[] | undefined;
   /** The steps whose promises have not settled, by name. */
   readonly pending = new Map<string, PendingStep>();
@@ -128,7 +128,7 @@ export class StepScheduler {
     const runTurns = (): void => {
       if (StepScheduler.#openGroup === group) StepScheduler.#openGroup = undefined;
       for (const scheduler of group) {
-        // A step's code can block, which must not delay the records of other runs, or count toward their time limits.
+        // A step gets its own callback, because blocking code would delay other runs and use up their time limits.
         if (scheduler.listener.hasStepToStart()) setImmediate(() => scheduler.#runTurn());
         else scheduler.#runTurn();
       }

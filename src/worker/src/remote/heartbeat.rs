@@ -127,7 +127,7 @@ impl Registration<'_> {
                     } else if let Some(gpus) = unchecked_gpus.take() {
                         gpus.warn_about_overlap(self.context).await;
                     }
-                    is_refresh_due = !client.hears_of_members();
+                    is_refresh_due = !client.has_member_list();
                 }
                 _ = members.tick() => {
                     let is_idle = self.active_at.get().elapsed() > ACTIVE_PERIOD;
