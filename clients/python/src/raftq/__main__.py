@@ -7,7 +7,8 @@ import logging
 import os
 import sys
 import threading
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
 
 from . import _commands
 from ._transport.contact import CONTACT_TIMEOUT_S
@@ -25,6 +26,9 @@ from .worker.resources import check_resource
 from .worker.workflow.worker_link import HISTORY_CACHE_MB, PENDING_WORK_S
 
 log = logging.getLogger("raftq")
+
+# How long a worker loads its modules before it reports the delay.
+_SLOW_LOAD_S = 5.0
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -145,7 +149,9 @@ def _reduce_logging_cost() -> None:
 
 def _run_in_processes(args: argparse.Namespace) -> int:
     replace = RecyclePolicy(args.jobs_per_process, args.ram_per_process)
-    with closing(ProcessPool(args.modules, args.slots, replace, has_gpus=bool(args.gpus), preloads=args.preload)) as pool:
+    with _warning_if_slow(args.modules):
+        pool = ProcessPool(args.modules, args.slots, replace, has_gpus=bool(args.gpus), preloads=args.preload)
+    with closing(pool):
         found = pool.found
         client = Client(**found["client"])
         with _worker(client, args, found["queues"], found["kinds"], in_processes=True) as worker:
@@ -156,7 +162,8 @@ def _run_in_processes(args: argparse.Namespace) -> int:
 
 
 def _run_in_threads(args: argparse.Namespace) -> int:
-    client = load(args.modules)
+    with _warning_if_slow(args.modules):
+        client = load(args.modules)
     log_setup.set_default_levels()
     functions = client.functions
     if functions.blocking_limits:
@@ -179,6 +186,22 @@ def _run_in_threads(args: argparse.Namespace) -> int:
         sync_in_background(client, functions.schedules, worker.await_capability)
         worker.run(functions.run_in_thread)
     return 1 if functions.lifespan.is_aborted else 0
+
+
+@contextmanager
+def _warning_if_slow(modules: list[str]) -> Iterator[None]:
+    """Warns once if loading the modules is slow. A time limit would break programs that load a lot of data on import."""
+    message = (
+        "still loading %s after %g s, so this worker runs no jobs yet; "
+        'if a module waits for a job when it is imported, move that code under `if __name__ == "__main__":`'
+    )
+    timer = threading.Timer(_SLOW_LOAD_S, log.warning, (message, ", ".join(modules), _SLOW_LOAD_S))
+    timer.daemon = True
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
 
 
 def _abandon_shutdown() -> None:
