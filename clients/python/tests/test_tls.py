@@ -212,3 +212,11 @@ def test_tls_is_spoken_with_all_servers_or_with_none(other_ca: pathlib.Path, tmp
     (tmp_path / "empty.pem").touch()
     with pytest.raises(ValueError, match=r"use the cluster's api-ca\.pem"):
         NodeSelector("a:1", tmp_path / "empty.pem")
+
+
+def test_submit_without_tls_is_refused_every_time(secure: Cluster) -> None:
+    """The refusal closes the connection. A write that reused the connection would have an unknown outcome."""
+    with raftq.Client(secure.servers) as client:
+        for _ in range(3):
+            with pytest.raises(raftq.TlsRequired):
+                client.submit(body="x")

@@ -22,7 +22,8 @@ class Response(NamedTuple):
     @property
     def closes(self) -> bool:
         """Whether the connection is unusable after this response. After a 413, part of the request may still be unread."""
-        return self.status == 413 or self.headers.get("connection", "").lower() == "close"
+        options = self.headers.get("connection", "").lower().split(",")
+        return self.status == 413 or "close" in map(str.strip, options)
 
     @property
     def error(self) -> ApiError | None:
