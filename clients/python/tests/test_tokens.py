@@ -192,3 +192,25 @@ def test_file_that_others_can_read_is_told_once(
         for _ in range(2):
             raftq.Client("127.0.0.1:1", token_file=file)
     assert caplog.text.count(f"other users can read the token in {file}; run chmod go-rwx {file}") == warnings
+
+
+def test_request_without_ca_names_the_library_settings(guarded: Guarded) -> None:
+    with raftq.Client(guarded.servers) as client:
+        for request in (client.queues, client.events):
+            with pytest.raises(raftq.TlsRequired, match=r"RAFTQ_CA.*`ca`"):
+                request()
+
+
+def test_request_without_token_names_the_library_settings(guarded: Guarded) -> None:
+    with raftq.Client(guarded.servers, ca=guarded.cluster.ca) as client:
+        for request in (client.queues, client.events):
+            with pytest.raises(raftq.Unauthorized, match=r"RAFTQ_TOKEN_FILE.*`token_file`") as raised:
+                request()
+            assert "raftq login" not in str(raised.value)
+            assert raised.value.details == {"reason": "no_token"}
+
+
+def test_request_with_invalid_token_keeps_the_diagnosis(guarded: Guarded) -> None:
+    with raftq.Client(guarded.servers, ca=guarded.cluster.ca, token=TOKEN) as client, pytest.raises(raftq.Unauthorized) as raised:
+        client.queues()
+    assert "`token_file`" not in str(raised.value)

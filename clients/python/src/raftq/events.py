@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from ._transport.advice import with_advice
 from ._transport.clock import now
 from ._transport.connection import Connection
 from ._transport.credentials import Credentials
@@ -138,7 +139,7 @@ class StreamFailover:
             if self._gone >= len(self._nodes):
                 raise error
         elif isinstance(error, ApiError):
-            raise error
+            raise with_advice(error, self._nodes) from None
         elif now() - self._silent_since > RECONNECT_WINDOW_S:
             raise self._final_error(error) from None
         elif isinstance(error, UntrustedCertificate):

@@ -30,6 +30,7 @@ export class Connection implements Transport {
   #membersHeader: string | undefined;
   #contactAt = 0;
   readonly #nodes: readonly string[];
+  readonly #usesTls: boolean;
   readonly #resolver = new Resolver();
   readonly #http: HttpClient;
   readonly #router: Router;
@@ -40,6 +41,7 @@ export class Connection implements Transport {
     this.#token = new TokenSource(config);
     this.#http = new HttpClient(config, this.#resolver);
     this.#nodes = config.nodes;
+    this.#usesTls = config.tls;
     this.#router = new Router(config.nodes);
   }
 
@@ -76,7 +78,7 @@ export class Connection implements Transport {
         call.uncertain = true;
         call.doubt ??= verdict.error;
       }
-      if (verdict.type === "final") throw this.#finalError(call, verdict.error);
+      if (verdict.type === "final") throw this.#finalError(call, this.#withAdvice(verdict.error));
       this.#reroute(route, verdict, outcome.address);
       if (verdict.type === "foreign") {
         foreignResponses.set(route.node, (foreignResponses.get(route.node) ?? 0) + 1);
@@ -174,6 +176,21 @@ export class Connection implements Transport {
   /** Consecutive failures of a node rotate through the addresses of its name, so counting them is enough. */
   #coversEveryAddress(failuresByNode: Map<string, number>): boolean {
     return this.#nodes.every((node) => (failuresByNode.get(node) ?? 0) >= this.#resolver.countAddresses(node));
+  }
+
+  /** Names the setting that this client lacks. A node does not know which client it is advising. */
+  #withAdvice(error: RaftqError): RaftqError {
+    const { code, details } = error;
+    if (code === "tls_required" && !this.#usesTls) {
+      const advice = "to trust the cluster's CA, set RAFTQ_CA or the caFile option to its certificate file";
+      return new RaftqError(code, `${error.message}; ${advice}`, { details });
+    }
+    if (code === "unauthorized" && details.reason === "no_token" && this.#token.current() === undefined) {
+      // The node's message is replaced, because its advice is for the CLI.
+      const advice = "set RAFTQ_TOKEN_FILE or RAFTQ_TOKEN, or pass the tokenFile or token option";
+      return new RaftqError(code, `this cluster requires a token; ${advice}`, { details });
+    }
+    return error;
   }
 
   #finalError(call: Call, error: RaftqError): RaftqError {

@@ -20,6 +20,7 @@ from typing import Generic, TypeVar
 
 from .. import _legacy, errors
 from .addresses import ConnectTimeout
+from .advice import with_advice
 from .clock import now
 from .http11 import Response, encode, header_value
 from .nodes import NodeSelector, authority
@@ -172,7 +173,7 @@ class RetryState(Generic[T]):
             self._on_contact()
             return None
         try:
-            error = _parse_error(response)
+            error = with_advice(_parse_error(response), self._nodes)
         except errors.BadAnswer as bad:
             raise self._proxy_error(response.status, bad) from None
         self._on_node_response(response)
