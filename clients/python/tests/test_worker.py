@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import threading
 import time
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ import pytest
 from conftest import LEASE_S, OUTLIVED_S, eventually, until
 
 import raftq
+from raftq._transport.clock import now
 
 
 def take(client: raftq.Client, queue: str, count: int, **options: object) -> list[raftq.Task]:
@@ -212,3 +214,20 @@ def test_worker_is_in_the_registry(client: raftq.Client, queue: str) -> None:
 def test_wrong_claim_is_raised(client: raftq.Client) -> None:
     with pytest.raises(raftq.Invalid), client.worker("no queue") as worker:
         next(worker)
+
+
+def test_log_after_slow_claim_counts_only_the_run(
+    client: raftq.Client, queue: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    claim_s = 5
+    accept = raftq.Worker._accept
+    monkeypatch.setattr(
+        raftq.Worker, "_accept", lambda worker, grants, sent, **options: accept(worker, grants, sent - claim_s, **options)
+    )
+    caplog.set_level(logging.INFO, "raftq")
+    client.submit(queue=queue, body="x")
+    started = now()
+    (task,) = take(client, queue, 1)
+    (line,) = (message for message in caplog.messages if message.startswith(f"job {task.id} ") and " after " in message)
+    assert float(line.split()[-2]) <= now() - started
+    assert task.began <= now() - claim_s, "the lease still counts from the claim"

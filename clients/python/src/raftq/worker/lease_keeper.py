@@ -128,6 +128,7 @@ class LeaseKeeper:
 
     def hold(self, task: Task) -> None:
         """Starts renewing the lease of `task`."""
+        task.held_since = now()
         self._inbox.put(task)
 
     def begin(self, tasks: list[Task], on_started: Callable[[list[Task]], None]) -> None:
@@ -153,7 +154,7 @@ class LeaseKeeper:
         """Reports the outcome of `task`, after its pending updates."""
         if log.isEnabledFor(logging.INFO):
             outcome = next(verb for sign, verb in OUTCOMES.items() if sign in item)
-            log.info("job %s (%s) %s after %.3f s", task.id, task.title, outcome, now() - task.began)
+            log.info("job %s (%s) %s after %.3f s", task.id, task.title, outcome, now() - task.held_since)
         slots = 0 if task.is_borrowed else 1
         if slots and self.surplus:
             with contextlib.suppress(IndexError):

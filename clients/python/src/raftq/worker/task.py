@@ -78,6 +78,7 @@ class Task(TaskUpdates):
         "ended",
         "ends",
         "gone",
+        "held_since",
         "id",
         "is_borrowed",
         "is_removed",
@@ -120,7 +121,10 @@ class Task(TaskUpdates):
         self.reporting = FailureReporting(None if client is None else client.functions.failure_hooks)
         #: Whether the lease holder has stopped renewing the lease.
         self.left = False
+        #: The earliest time at which the lease can have begun. After a retried claim, this is long before the job arrived.
         self.began = sent
+        #: When the job became ready to run in this worker. The logged duration counts from here, but no deadline does.
+        self.held_since = now()
         self.ends = self.touch_at = 0.0
         self.renewed(sent, claimed["lease_ms"])
 
