@@ -155,3 +155,12 @@ test("configure_worker_incorrectly_is_invalid", async (t) => {
   const worker = raftq.worker().handle(task, () => 1);
   assert.throws(() => worker.handle(defineJob("task"), () => 2), { code: "invalid" });
 });
+
+test("configure_running_worker_says_to_do_so_before_run", async (t) => {
+  const { raftq, task } = setUp(t);
+  const worker = raftq.worker().handle(task, () => null);
+  void worker.run();
+  assert.throws(() => worker.handle(defineJob("late"), () => null), /register handlers before you call run/);
+  assert.throws(() => worker.use((_, next) => next()), /add middleware before you call run/);
+  await assert.rejects(worker.run(), /call stop\(\) first/);
+});

@@ -100,7 +100,7 @@ export class Worker {
     handler: Handler<NoInfer<Payload>, NoInfer<Result>>,
     options: HandlerOptions = {},
   ): this {
-    this.#checkNotRunning();
+    this.#checkNotRunning("register handlers before you call run()");
     checkOptionNames(options, ["compensateOnCancel"]);
     if (!(definition instanceof JobDefinition) || typeof handler !== "function") {
       throw invalid("handler", "expected a definition from defineJob() and a function");
@@ -117,7 +117,7 @@ export class Worker {
 
   /** Adds middleware around every handler. The first middleware is the outermost. */
   use(middleware: WorkerMiddleware): this {
-    this.#checkNotRunning();
+    this.#checkNotRunning("add middleware before you call run()");
     this.#middleware.push(middleware);
     return this;
   }
@@ -129,7 +129,7 @@ export class Worker {
   async run({ signal }: { signal?: AbortSignal | undefined } = {}): Promise<void> {
     const { client, backend, runningWorkers } = this.#owner;
     client.api.checkOpen();
-    this.#checkNotRunning();
+    this.#checkNotRunning("call stop() first, or create another worker");
     if (this.#registrations.size === 0) throw invalid("worker", "it has no handlers; call handle() before run()");
     if (signal?.aborted) return;
 
@@ -151,8 +151,8 @@ export class Worker {
     await this.#current?.finished.catch(() => undefined);
   }
 
-  #checkNotRunning(): void {
-    if (this.running) throw invalid("worker", "it is already running; call stop() first, or create another worker");
+  #checkNotRunning(advice: string): void {
+    if (this.running) throw invalid("worker", `it is already running; ${advice}`);
   }
 
   #sessionSettings(): SessionSettings {
