@@ -51,4 +51,5 @@ def indent_item(item: re.Match[str]) -> str:
 
 def tab(example: re.Match[str]) -> str:
     """Consecutive examples become one set of tabs."""
-    return f'=== "{example["label"]}"\n\n{textwrap.indent(example["body"], INDENT)}'
+    # The search index joins the labels without a separator, so each ends with a space. The generator strips a literal one.
+    return f'=== "{example["label"]}&#32;"\n\n{textwrap.indent(example["body"], INDENT)}'
