@@ -103,7 +103,8 @@ pub fn spec() -> BoxedStrategy<SpecSeed> {
     let payload_bytes = option::weighted(0.007, select(vec![500_000usize, 1_000_000]));
     let has_text = (prop::bool::weighted(0.2), payload_bytes);
     let more = (option::weighted(0.2, 0..2usize), 0..3u8, batch_name, environment, has_text);
-    (option::weighted(0.06, fault()), shape, failing, time, ops, more)
+    // The value tree of each `option` contains a whole test runner, so one unboxed tuple would overflow the stack.
+    (option::weighted(0.06, fault()).boxed(), shape.boxed(), failing.boxed(), time.boxed(), ops.boxed(), more.boxed())
         .prop_map(|(fault, shape, failing, time, ops, more)| {
             let (resource_group, needs_override, batch_name, environment, (has_text, payload_bytes)) = more;
             let (queue, priority, unique, group, limit, lease_ms, needs) = shape;
