@@ -22,6 +22,8 @@ ROOT = Path(__file__).resolve().parents[2]
 HOST = "127.{}.{}.{}".format(*(os.getpid() + (100 << 16)).to_bytes(3, "big"))
 # With the default timeouts, a busy machine causes elections, which interrupt running jobs.
 TEST_PROFILE = '[raft]\nprofile = "test"\n'
+# A lone node normally listens for two seconds in case it belongs to a cluster, which is impossible on its first start.
+FIRST_START = {"RAFTQ_TEST_UNKNOWN_TO_ALL": "yes"}
 TIMEOUT_S = 120
 REQUEST_TIMEOUT_S = 15
 RETRYABLE_STATUSES = (307, 500, 503, 504)
@@ -221,10 +223,10 @@ class Cluster:
     def _spawn(self, node: int, *options: str) -> None:
         command = [str(self.program), "node", "--config", f"{self.directory}/node{node}.toml", *options, *self._arguments]
         command = [*self._host_of(node).command_prefix, *command]
-        with (self.directory / f"node{node}.log").open("ab") as log:
-            self.processes[node] = subprocess.Popen(
-                command, env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
-            )
+        log_path = self.directory / f"node{node}.log"
+        environment = self._environment if log_path.exists() else {**self._environment, **FIRST_START}
+        with log_path.open("ab") as log:
+            self.processes[node] = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def _is_ready(self, node: int) -> bool:
         # Listing the queues needs the leader's confirmation, which shows that a resumed node has caught up.

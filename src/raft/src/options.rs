@@ -133,6 +133,8 @@ pub struct RaftOptions {
     /// Whether no other node knows this node's address. If so, the node bootstraps immediately instead of first
     /// listening for members that may be looking for it.
     pub is_alone: bool,
+    /// How long a sole initial member listens for such members.
+    pub listen_time: Duration,
 }
 
 impl Default for RaftOptions {
@@ -157,12 +159,14 @@ impl RaftOptions {
             space_low_bytes: 512 << 20,
             space_full_bytes: 128 << 20,
             is_alone: false,
+            // Members retry an unreachable peer five times per second, and a candidate requests votes in every election.
+            listen_time: Duration::from_millis(timers.election_max_ms * 2).max(Duration::from_secs(2)),
         }
     }
 
-    /// For tests.
+    /// For tests, whose generated addresses no existing member knows.
     pub fn for_tests() -> Self {
-        Self::with_timers(Timers::TEST)
+        Self { listen_time: Duration::ZERO, ..Self::with_timers(Timers::TEST) }
     }
 
     /// How long replication to a follower may make no progress. This includes waiting for the follower's disk.

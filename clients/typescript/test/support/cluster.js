@@ -64,6 +64,8 @@ export async function startCluster(size = 1) {
       `id = ${index + 1}\ndata_dir = "${directory}/node${index + 1}"\n${members.join("")}[pool]\nsize = 0\n`,
     );
     return spawn(resolve(process.env.RAFTQ_BIN), ["node", "--config", config, "--init-if-new"], {
+      // A lone node would otherwise listen for two seconds in case it belongs to an existing cluster.
+      env: { ...process.env, RAFTQ_TEST_UNKNOWN_TO_ALL: "yes" },
       stdio: ["ignore", log, log],
     });
   });

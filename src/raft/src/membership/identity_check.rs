@@ -38,9 +38,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of election timeouts without a leader before this node probes its peers. A short time without a leader is
 /// normal after startup.
 const ELECTIONS_MAX: u32 = 3;
-/// How long a sole initial member listens. Members retry an unreachable peer five times per second, and a candidate
-/// requests votes in every election.
-const LISTEN_TIME: Duration = Duration::from_secs(2);
 /// Setting this variable makes a debug build skip listening, because no member knows the addresses that a test
 /// generates.
 const SKIP_LISTEN_VARIABLE: &str = "RAFTQ_TEST_UNKNOWN_TO_ALL";
@@ -100,10 +97,9 @@ impl NodeCore {
     pub(crate) async fn ensure_no_member_expected(&self) -> MembershipResult<()> {
         let is_unknown = cfg!(debug_assertions) && std::env::var_os(SKIP_LISTEN_VARIABLE).is_some();
         if self.options.founders.len() == 1 && !self.options.raft.is_alone && !is_unknown {
-            let listen = LISTEN_TIME.max(Duration::from_millis(self.options.raft.timers.election_max_ms * 2));
             let mut calls = self.expected_member.subscribe();
             // A timeout means that no request arrived.
-            drop(timeout_at(self.opened + listen, calls.wait_for(Option::is_some)).await);
+            drop(timeout_at(self.opened + self.options.raft.listen_time, calls.wait_for(Option::is_some)).await);
         }
         self.expected_member_error().map_or(Ok(()), Err)
     }

@@ -60,7 +60,8 @@ fn raft() -> RaftOptions {
         hash_interval: Duration::from_secs(1),
         // Neither a slow disk nor a busy machine should stop a node.
         stall_ms: 20_000,
-        ..RaftOptions::for_tests()
+        // A wiped node must listen for its cluster, which `for_tests` would skip.
+        ..RaftOptions::with_timers(crate::Timers::TEST)
     }
 }
 
