@@ -5,6 +5,7 @@ Usage: test_summary.py DIRECTORY TOTAL_SECONDS
 
 from __future__ import annotations
 
+import json
 import sys
 from collections import Counter
 from dataclasses import dataclass
@@ -15,6 +16,8 @@ from xml.etree import ElementTree
 SLOWEST_TESTS = 10
 
 Outcome = Literal["passed", "failed", "skipped"]
+
+GO_OUTCOMES: dict[str, Outcome] = {"pass": "passed", "fail": "failed", "skip": "skipped"}
 
 
 @dataclass(frozen=True)
@@ -54,7 +57,7 @@ def read_stage(path: Path) -> Stage:
         started=int(started),
         seconds=int(elapsed),
         cpu_seconds=int(user) + int(system),
-        tests=read_report(path.with_suffix(".xml")),
+        tests=read_report(path.with_suffix(".xml")) + read_go_events(path.with_suffix(".jsonl")),
         skipped_checks=path.with_suffix(".skipped").read_text().splitlines(),
     )
 
@@ -76,6 +79,17 @@ def read_test(element: ElementTree.Element) -> TestCase:
         outcome = "skipped"
     name = f"{element.get('classname', '')} {element.get('name', '')}"
     return TestCase(name, float(element.get("time", "0")), outcome)
+
+
+def read_go_events(path: Path) -> list[TestCase]:
+    if not path.exists():
+        return []
+    events = map(json.loads, path.read_bytes().splitlines())
+    return [
+        TestCase(f"go {event['Test']}", event.get("Elapsed", 0), GO_OUTCOMES[event["Action"]])
+        for event in events
+        if "Test" in event and event["Action"] in GO_OUTCOMES
+    ]
 
 
 def print_slowest(tests: list[TestCase]) -> None:
