@@ -275,5 +275,6 @@ fn restore_into_cluster_that_requires_tokens_sends_the_token() {
     let (new, ops) = guarded();
     let restore = ["cluster", "restore", text(&backup)];
     assert_ne!(Process::output(&new, &restore).0, Some(0));
-    assert_eq!(with_token(&new, &ops, &restore).0, Some(0));
+    let restored = Cli::new(&restore).client_of(&new).env("RAFTQ_TOKEN_FILE", &ops).run_ok();
+    assert!(restored.stderr.contains("replaced the cluster's tokens"), "{restored:?}");
 }

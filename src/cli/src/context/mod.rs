@@ -34,6 +34,7 @@ pub struct CliContext {
     pub token_file: Option<PathBuf>,
     /// The directory from which the command has its CA, if there is one.
     pub credentials: Option<CredentialsDir>,
+    pub has_token: bool,
     timeout: Option<Duration>,
     started: Instant,
     local: bool,
@@ -48,6 +49,7 @@ impl CliContext {
             options.patience = options.patience.min(timeout);
         }
         let token = token_source::find(common)?;
+        let has_token = token.is_some();
         let client = Client::with_token_from_file(options, common.ca.as_deref(), token, common.token_file.as_deref())?;
         let absolute = |path: &Option<PathBuf>| path.as_deref().and_then(|path| std::path::absolute(path).ok());
         let (ca, token_file) = (absolute(&common.ca), absolute(&common.token_file));
@@ -59,6 +61,7 @@ impl CliContext {
             ca,
             token_file,
             credentials,
+            has_token,
             timeout: common.timeout,
             started: Instant::now(),
             local: common.local,

@@ -418,6 +418,12 @@ fn print_next_steps(context: &CliContext, restored: &RestoreResponse) {
     if restored.led == Some(false) {
         context.output.note("restored, but no leader yet: see `raftq cluster status`");
     }
+    if context.has_token {
+        context.output.note(
+            "the restore replaced the cluster's tokens; if yours is rejected, run `raftq login` with another \
+             (docs/operations/backup.md, `Restore a deployed cluster`)",
+        );
+    }
     if restored.paused {
         context.output.note("all queues are paused: check the jobs, then run `raftq resume --all`");
     }
