@@ -27,6 +27,7 @@ from .._transport.clock import now
 from .._transport.request import to_json
 from .._transport.session import Session, SessionClosed
 from ..errors import ApiError, Error
+from ._queues import get_within
 from .task import Fail, Task
 from .workflow.rejection import outcome_of_rejection
 
@@ -168,7 +169,7 @@ class LeaseKeeper:
         self.begin_record(task, item, results.put)
         while not (task.left or task.ended):
             with contextlib.suppress(Empty):
-                return results.get(timeout=PAUSE_S)
+                return get_within(results, PAUSE_S)
         return LEASE_ENDED
 
     def begin_record(self, task: Task, item: bytes, on_recorded: Callable[[dict[str, Any]], None]) -> None:
@@ -231,9 +232,9 @@ class LeaseKeeper:
         try:
             if not self._outbox:
                 left = self._next_touch - now()
-                self._take(self._inbox.get(timeout=None if left == math.inf else max(left, 0)))
+                self._take(get_within(self._inbox, None if left == math.inf else max(left, 0)))
             while True:
-                self._take(self._inbox.get(timeout=COHORT_GAP_S) if self._awaits_cohort() else self._inbox.get_nowait())
+                self._take(get_within(self._inbox, COHORT_GAP_S) if self._awaits_cohort() else self._inbox.get_nowait())
         except Empty:
             pass
         if now() >= self._next_touch:

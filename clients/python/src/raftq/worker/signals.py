@@ -10,6 +10,8 @@ from collections.abc import Callable
 from queue import Empty, SimpleQueue
 from typing import Any
 
+from ._queues import get_within
+
 # No signal has this number.
 _EXPIRED = 0
 
@@ -94,7 +96,7 @@ class StopSignals:
     def _receive(self, timeout: float) -> int | None:
         """Returns the next signal's number, `None` after `disarm`, or `_EXPIRED`."""
         try:
-            return self._inbox.get(timeout=timeout)
+            return get_within(self._inbox, timeout)
         except Empty:
             return _EXPIRED
 
