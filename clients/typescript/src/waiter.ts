@@ -1,8 +1,9 @@
 /**
  * Waits for all of a client's awaited jobs over a few connections.
  *
- * Each awaited job is either in one poll or in the queue for the next poll. A poll is never interrupted for a new job,
- * because that would cost a connection. Instead, polls are short while they keep other jobs from being polled.
+ * Each caller is either in one poll or in the queue for the next poll. A caller never joins a poll in flight, whose
+ * response could predate a retry of the job. A poll is never interrupted for a new caller, because that would cost a
+ * connection. Instead, polls are short while they keep other jobs from being polled.
  */
 
 import type { Api } from "./api.js";
@@ -29,17 +30,18 @@ interface Caller {
   reject(error: unknown): void;
 }
 
+type CallersByJob = Map<number, Set<Caller>>;
+
 interface Poll {
   /** The jobs of the request that are still awaited. */
-  ids: Set<number>;
+  awaited: CallersByJob;
   /** Whether the poll ends soon and its successor has room for more jobs. */
   isMergeable: boolean;
   controller: AbortController;
 }
 
 export class JobWaiter {
-  readonly #callers = new Map<number, Set<Caller>>();
-  readonly #queue = new Set<number>();
+  readonly #queue: CallersByJob = new Map();
   readonly #polls = new Set<Poll>();
   #dispatchScheduled = false;
 
@@ -51,16 +53,27 @@ export class JobWaiter {
     signal?.throwIfAborted();
     let caller!: Caller;
     const settled = new Promise<SettledJob>((resolve, reject) => (caller = { resolve, reject }));
-    if (!this.#callers.has(id)) this.#queue.add(id);
-    const callers = (this.#callers.get(id) ?? new Set<Caller>()).add(caller);
-    this.#callers.set(id, callers);
-    this.#scheduleDispatch();
+    this.#enqueue(id, caller);
+    if (!signal) return settled;
     const unsubscribe = onAbort(signal, () => {
-      caller.reject(signal?.reason);
-      callers.delete(caller);
-      if (callers.size === 0 && this.#callers.get(id) === callers) this.#remove(id);
+      caller.reject(signal.reason);
+      this.#withdraw(id, caller);
     });
     return settled.finally(unsubscribe);
+  }
+
+  #enqueue(id: number, caller: Caller): void {
+    this.#queue.set(id, (this.#queue.get(id) ?? new Set<Caller>()).add(caller));
+    this.#scheduleDispatch();
+  }
+
+  #withdraw(id: number, caller: Caller): void {
+    removeCaller(this.#queue, id, caller);
+    for (const { awaited, controller } of this.#polls) {
+      removeCaller(awaited, id, caller);
+      // An open request would keep the process alive.
+      if (awaited.size === 0) controller.abort();
+    }
   }
 
   #scheduleDispatch(): void {
@@ -68,7 +81,7 @@ export class JobWaiter {
     this.#dispatchScheduled = true;
     afterCurrentTurn(() => {
       this.#dispatchScheduled = false;
-      while (this.#shouldStartPoll()) void this.#poll(this.#takeIds());
+      while (this.#shouldStartPoll()) void this.#poll(this.#takeJobs());
     });
   }
 
@@ -80,35 +93,33 @@ export class JobWaiter {
     return this.#polls.size < MAX_POLLS && !canMerge;
   }
 
-  #takeIds(): Set<number> {
-    const ids = new Set<number>();
+  #takeJobs(): CallersByJob {
+    const taken: CallersByJob = new Map();
     let bytes = 0;
-    for (const id of this.#queue) {
+    for (const [id, callers] of this.#queue) {
       bytes += String(id).length + 1;
-      if (ids.size === MAX_IDS || bytes > MAX_ID_LIST_BYTES) break;
-      ids.add(id);
+      if (taken.size === MAX_IDS || bytes > MAX_ID_LIST_BYTES) break;
+      taken.set(id, callers);
       this.#queue.delete(id);
     }
-    return ids;
+    return taken;
   }
 
-  async #poll(ids: Set<number>): Promise<void> {
-    const waitMs = this.#chooseWaitMs(ids.size);
+  async #poll(awaited: CallersByJob): Promise<void> {
+    const waitMs = this.#chooseWaitMs(awaited.size);
     const isMergeable = waitMs > 0 && waitMs < LONG_POLL_MS && this.#queue.size === 0;
-    const poll = { ids, isMergeable, controller: new AbortController() };
+    const poll = { awaited, isMergeable, controller: new AbortController() };
     this.#polls.add(poll);
     try {
-      const call = new Call("GET", `/v1/jobs?ids=${[...ids].join(",")}&${SELECTION}&wait_ms=${waitMs}`, { waitMs });
+      const ids = [...awaited.keys()].join(",");
+      const call = new Call("GET", `/v1/jobs?ids=${ids}&${SELECTION}&wait_ms=${waitMs}`, { waitMs });
       const { jobs } = await this.api.sendPatiently<{ jobs: ListedJob[] }>(call, poll.controller.signal);
-      // Delivering the last job of an open poll would abort the finished request, which is costly.
-      this.#polls.delete(poll);
-      for (const job of jobs) if (ids.delete(job.id)) this.#deliver(job);
+      for (const job of jobs) deliver(awaited, job);
+      for (const [id, callers] of awaited) for (const caller of callers) this.#enqueue(id, caller);
     } catch (error) {
-      this.#polls.delete(poll);
-      for (const id of ids) for (const caller of this.#remove(id)) caller.reject(error);
-      ids.clear();
+      for (const callers of awaited.values()) for (const caller of callers) caller.reject(error);
     }
-    for (const id of ids) this.#queue.add(id);
+    this.#polls.delete(poll);
     if (this.#queue.size > 0) this.#scheduleDispatch();
   }
 
@@ -120,23 +131,19 @@ export class JobWaiter {
     const leavesConnection = freeConnections > Math.ceil(this.#queue.size / MAX_IDS);
     return leavesConnection || isInMemory ? LONG_POLL_MS : Math.max(MIN_SHORT_POLL_MS, jobCount);
   }
+}
 
-  #deliver(job: ListedJob): void {
-    for (const caller of this.#remove(job.id)) {
-      if ("missing" in job) caller.reject(missingError(job.id));
-      else caller.resolve(job);
-    }
+function deliver(awaited: CallersByJob, job: ListedJob): void {
+  for (const caller of awaited.get(job.id) ?? []) {
+    if ("missing" in job) caller.reject(missingError(job.id));
+    else caller.resolve(job);
   }
+  awaited.delete(job.id);
+}
 
-  /** Stops waiting for a job, and returns its callers. */
-  #remove(id: number): Iterable<Caller> {
-    const callers = this.#callers.get(id) ?? [];
-    this.#callers.delete(id);
-    this.#queue.delete(id);
-    // An open request would keep the process alive.
-    for (const poll of this.#polls) if (poll.ids.delete(id) && poll.ids.size === 0) poll.controller.abort();
-    return callers;
-  }
+function removeCaller(awaited: CallersByJob, id: number, caller: Caller): void {
+  const callers = awaited.get(id);
+  if (callers?.delete(caller) && callers.size === 0) awaited.delete(id);
 }
 
 function missingError(id: number): RaftqError {

@@ -62,6 +62,19 @@ test("wait_for_jobs_one_by_one_merges_the_requests", async () => {
   );
 });
 
+test("wait_after_a_retry_ignores_the_failure_in_an_earlier_poll", async () => {
+  const { polls, result } = setUp();
+  const beforeRetry = assert.rejects(result(1), { name: "JobFailedError" });
+  await nextTurn();
+  const afterRetry = result(1);
+  await nextTurn();
+  const [earlier, later] = polls;
+  earlier.respond([{ id: 1, status: "buried", ops: [{ history: [] }] }]);
+  later.respond([succeeded(1)]);
+  await beforeRetry;
+  assert.equal(await afterRetry, 1);
+});
+
 test("abort_wait_closes_the_request_only_after_its_last_caller", async () => {
   const { polls, result } = setUp();
   const controllers = [new AbortController(), new AbortController()];
