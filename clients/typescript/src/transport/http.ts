@@ -99,6 +99,8 @@ export class HttpClient {
       request.on("error", fail);
       request.on("socket", (socket) => {
         if (socket.connecting) {
+          // With TLS, Node.js ignores the agent's `noDelay` option.
+          socket.setNoDelay();
           socket.on("connectionAttemptTimeout", (silent: string) => this.#resolver.demote(settings.node, silent));
           socket.once("connect", () => (address = socket.remoteAddress));
           socket.once(this.#tls ? "secureConnect" : "connect", markConnected);
