@@ -14,6 +14,8 @@ import (
 const (
 	maxWaitConnections = 4
 	maxJobsPerPoll     = 1000
+	// maxIDListBytes leaves room for the other parameters, because common proxies limit a request line to 8 KiB.
+	maxIDListBytes = 7500
 	// rotationPeriod is the duration of a poll while other jobs wait for a connection.
 	rotationPeriod = 250 * time.Millisecond
 	// regroupDelay lets a new poll finish normally, because canceling a poll closes the connection.
@@ -45,6 +47,7 @@ type waitCall struct {
 
 type jobPoll struct {
 	calls     []*waitCall
+	isFull    bool
 	sentAt    time.Time
 	duration  time.Duration
 	interrupt context.CancelFunc
@@ -106,7 +109,7 @@ func (w *jobWaiter) regroup() {
 	if len(w.queue) == 0 || len(w.polls) < maxWaitConnections || isRotating {
 		return
 	}
-	partial := slices.DeleteFunc(slices.Clone(w.polls), func(poll *jobPoll) bool { return len(poll.calls) == maxJobsPerPoll })
+	partial := slices.DeleteFunc(slices.Clone(w.polls), func(poll *jobPoll) bool { return poll.isFull })
 	if len(partial) == 0 {
 		partial = w.polls[:1]
 	}
@@ -127,7 +130,10 @@ func (w *jobWaiter) pollQueued() {
 
 func (w *jobWaiter) take() []*waitCall {
 	w.queue = slices.DeleteFunc(w.queue, func(call *waitCall) bool { return call.isOver })
-	count := min(len(w.queue), maxJobsPerPoll)
+	count, bytes := 0, 0
+	for ; count < min(len(w.queue), maxJobsPerPoll) && bytes < maxIDListBytes; count++ {
+		bytes += len(strconv.FormatInt(w.queue[count].id, 10)) + len(",")
+	}
 	calls := slices.Clone(w.queue[:count])
 	w.queue = slices.Delete(w.queue, 0, count)
 	return calls
@@ -138,6 +144,7 @@ func (w *jobWaiter) poll(calls []*waitCall) {
 	ctx, interrupt := context.WithCancel(context.Background())
 	defer interrupt()
 	poll := &jobPoll{calls: calls, sentAt: time.Now(), duration: longPollDuration, interrupt: interrupt}
+	poll.isFull = len(w.queue) > 0 || len(calls) == maxJobsPerPoll
 	w.polls = append(w.polls, poll)
 	if len(w.queue) > 0 && len(w.polls) == maxWaitConnections {
 		poll.duration = rotationPeriod

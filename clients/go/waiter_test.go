@@ -22,3 +22,14 @@ func TestServeQueue_EveryPollIsOld_InterruptsWithoutDelay(t *testing.T) {
 		t.Fatalf("got %d interrupted polls and %d queued calls, want all of both", interrupted, len(w.queue))
 	}
 }
+
+func TestTake_LongIDs_FitTheRequestLineOfAProxy(t *testing.T) {
+	w := &jobWaiter{}
+	for index := range int64(maxJobsPerPoll) {
+		w.queue = append(w.queue, &waitCall{id: 100_000_000 + index})
+	}
+
+	if first, second := len(w.take()), len(w.take()); first != 750 || second != 250 {
+		t.Fatalf("got polls of %d and %d jobs, want 750 and 250", first, second)
+	}
+}

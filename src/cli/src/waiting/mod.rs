@@ -45,6 +45,8 @@ pub const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 const BATCH_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between two such reads, because a job with heavy output changes constantly.
 const READ_MS_MIN: usize = 50;
+/// This many IDs of up to 12 digits fit in a request line, which common proxies limit to 8 KiB.
+const JOBS_PER_READ: usize = 500;
 const LIVE_FIELDS: &[Field] =
     &[Field::Id, Field::Status, Field::State, Field::Version, Field::WaitReasons, Field::BlockedBy];
 const FINISHED_FIELDS: &[Field] = &[Field::Status, Field::State, Field::Suspended, Field::Ops];
@@ -142,8 +144,8 @@ pub async fn await_all(context: &CliContext, ids: &[u64], printer: Option<Output
     awaited.unless_interrupted(context, Box::pin(until_all_settled(context, ids, &awaited, printer))).await
 }
 
-/// Reads up to a thousand jobs per request to keep the number of requests low. Between reads, long-polls one of the
-/// jobs, so that the completion of the last job is detected immediately.
+/// Reads hundreds of jobs per request to keep the number of requests low. Between reads, long-polls one of the jobs, so
+/// that the completion of a lone remaining job is detected promptly.
 async fn until_all_settled(
     context: &CliContext,
     ids: &[u64],
@@ -161,7 +163,7 @@ async fn until_all_settled(
     let mut report_at = Instant::now() + BATCH_POLL_INTERVAL;
     while !open.is_empty() {
         let read_at = Instant::now();
-        let rest = open.split_off(open.len().min(PAGE_MAX));
+        let rest = open.split_off(open.len().min(JOBS_PER_READ));
         let mut found = fetch_jobs(context, &open, LIVE_FIELDS).await?;
         let live: Vec<JobJson> =
             open.iter().filter_map(|id| found.remove(id)).filter(|job| !job.status.is_settled()).collect();

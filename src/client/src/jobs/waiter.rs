@@ -31,6 +31,9 @@ const ARRIVAL_POLL: Duration = Duration::from_millis(50);
 const ROTATION_POLL: Duration = Duration::from_millis(500);
 const POLLERS_MAX: usize = 4;
 const JOBS_PER_POLL_MAX: usize = 1000;
+/// Leaves room for the other parameters, because common proxies limit a request line to 8 KiB.
+const ID_LIST_BYTES_MAX: usize = 7500;
+const ENCODED_COMMA: &str = "%2C";
 const ENDED: [JobStatus; 4] = [JobStatus::Success, JobStatus::Error, JobStatus::Canceled, JobStatus::Buried];
 
 #[derive(Default)]
@@ -106,6 +109,24 @@ impl Waiter {
     }
 }
 
+impl Queue {
+    /// Takes as many waits as fit in one request, and drops those whose callers are gone.
+    fn take_waits(&mut self) -> Vec<Wait> {
+        let mut waits = Vec::new();
+        let mut bytes = 0;
+        while waits.len() < JOBS_PER_POLL_MAX
+            && bytes < ID_LIST_BYTES_MAX
+            && let Some(wait) = self.waits.pop_front()
+        {
+            if !wait.reply.is_closed() {
+                bytes += wait.job.to_string().len() + ENCODED_COMMA.len();
+                waits.push(wait);
+            }
+        }
+        waits
+    }
+}
+
 impl Poller {
     async fn run(mut self) {
         let mut remaining = Vec::new();
@@ -125,8 +146,7 @@ impl Poller {
     fn exchange_waits(&mut self, remaining: Vec<Wait>) -> Option<(Vec<Wait>, Duration)> {
         let mut queue = self.client.shared.waiter.lock();
         queue.waits.extend(remaining);
-        let wanted = std::iter::from_fn(|| queue.waits.pop_front()).filter(|wait| !wait.reply.is_closed());
-        let waits: Vec<Wait> = wanted.take(JOBS_PER_POLL_MAX).collect();
+        let waits = queue.take_waits();
         if waits.is_empty() {
             // Retiring under the same lock ensures that the next wait starts a new poller.
             queue.pollers -= 1;
@@ -244,6 +264,14 @@ mod tests {
             tokio::task::yield_now().await;
         }
         assert!(timeout(LONG_POLL / 2, wait_for_end(&client, JobId(2))).await.unwrap().is_err());
+    }
+
+    #[test]
+    fn take_waits_with_long_ids_fits_the_request_line_of_a_proxy() {
+        let (replies, _callers): (Vec<_>, Vec<_>) = (0..JOBS_PER_POLL_MAX).map(|_| oneshot::channel()).unzip();
+        let waits = replies.into_iter().zip(1_000_000..).map(|(reply, id)| Wait { job: JobId(id), reply }).collect();
+        let mut queue = Queue { waits, ..Queue::default() };
+        assert_eq!([queue.take_waits().len(), queue.take_waits().len()], [750, 250]);
     }
 
     #[test]
