@@ -208,7 +208,20 @@ func (c *call) finalError(failure *Error) error {
 	if c.uncertain.Load() && !failure.isStored() {
 		return c.unknownOutcome(errors.New(failure.Message))
 	}
-	return failure
+	return c.transport.withAdvice(failure)
+}
+
+// withAdvice names the setting that this client lacks. A node does not know which client it is advising.
+func (t *transport) withAdvice(failure *Error) *Error {
+	advised := *failure
+	switch {
+	case failure.Code == ErrTLSRequired && t.scheme == "http":
+		advised.Message += "; to trust the cluster's CA, set RAFTQ_CA or Config.CAFile to its certificate file"
+	case failure.Code == ErrUnauthorized && failure.Details["reason"] == "no_token" && t.token.current() == "":
+		// The node's message is replaced, because its advice is for the CLI.
+		advised.Message = "this cluster requires a token; set RAFTQ_TOKEN_FILE, RAFTQ_TOKEN, Config.TokenFile or Config.Token"
+	}
+	return &advised
 }
 
 // interrupted returns the error for a caller whose context is done with contextErr.

@@ -59,6 +59,25 @@ func TestCall_TokenFileChanges_SendsTheLatestUsableToken(t *testing.T) {
 	}
 }
 
+func TestCall_SettingIsMissing_NamesTheSetting(t *testing.T) {
+	for _, rejection := range []struct {
+		status        int
+		body, setting string
+	}{
+		{http.StatusUpgradeRequired, `{"error":{"code":"tls_required","message":"use https://"}}`, "Config.CAFile"},
+		{http.StatusUnauthorized, `{"error":{"code":"unauthorized","message":"log in","details":{"reason":"no_token"}}}`, "Config.Token"},
+	} {
+		server := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(rejection.status)
+			_, _ = io.WriteString(w, rejection.body)
+		})
+		e := newEnvironment(t, raftq.Config{Servers: []string{server}, Timeout: patience})
+		if err := e.client.Do(e.ctx, "GET", "/v1/stats", nil, nil); err == nil || !strings.Contains(err.Error(), rejection.setting) {
+			t.Errorf("got %v, want advice to set %s", err, rejection.setting)
+		}
+	}
+}
+
 func TestCall_TLSServer_RequiresATrustedCertificate(t *testing.T) {
 	server := httptest.NewUnstartedServer(raftqtest.New(t))
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)

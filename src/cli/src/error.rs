@@ -224,6 +224,9 @@ fn add_hint(error: &ClientError) -> String {
         ClientError::Refused(refused) if refused.code == "internal" => {
             format!("{error}; see the node's log for details")
         }
+        ClientError::Refused(refused) if refused.code == "tls_required" => {
+            format!("{error}, and specify the CA of the nodes with --ca or RAFTQ_CA")
+        }
         ClientError::Refused(refused) if refused.code == "drained" => {
             let detail = |name: &str| refused.details.get(name).and_then(|value| value.as_str());
             let by = detail("by").map(|user| format!(" by {user}")).unwrap_or_default();
