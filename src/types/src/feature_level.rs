@@ -329,6 +329,7 @@ impl FeatureLevel {
     pub const NEWEST: Self = Self(13);
 
     /// Returns the rules of this level. An unknown level, which a newer member can report, has all known rules.
+    #[inline]
     pub fn rules(self) -> &'static Rules {
         &RULES[(self.0 as usize).clamp(1, RULES.len()) - 1]
     }

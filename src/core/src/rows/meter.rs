@@ -12,6 +12,9 @@ use raftq_types::codec;
 
 use crate::rows::Row;
 
+/// The approximate size of a finished job's row without its texts.
+const FINISHED_ROW_BYTES: usize = 160;
+
 /// An amount of work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
@@ -77,7 +80,7 @@ impl Meter {
 
     pub(super) fn charge_bytes(&self, row: &Row) {
         if self.is_running {
-            self.charge(Cost { rows: 0, bytes: codec::encoded_len(row) as u64 });
+            self.charge(Cost { rows: 0, bytes: charged_bytes(row) as u64 });
         }
     }
 
@@ -105,3 +108,15 @@ impl PartialEq for Meter {
 }
 
 impl Eq for Meter {}
+
+/// Estimates the sizes of the two rows that a simple job writes, because measuring a row costs as much as encoding it.
+fn charged_bytes(row: &Row) -> usize {
+    match row {
+        Row::Born(spec, _) if spec.unique.is_none() && spec.awaited().next().is_none() => spec.bytes(),
+        Row::Done(job, attempt) if job.workflow().is_none() && job.limits().is_empty() => {
+            let command = job.policy.on_failure.command().map_or(0, |command| command.len());
+            FINISHED_ROW_BYTES + command + attempt.error_texts().map(str::len).sum::<usize>()
+        }
+        _ => codec::encoded_len(row),
+    }
+}

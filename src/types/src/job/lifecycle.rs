@@ -1,7 +1,7 @@
 //! A job's status, and the lifecycle transitions that do not involve other jobs.
 //!
 //! This module does not access other jobs, rows or indexes. The state machine calls these methods and keeps the rows
-//! and indexes up to date.
+//! and indexes up to date. Each change of a job calls the small methods many times from that crate, so they are inline.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -44,6 +44,7 @@ static NO_EXTRAS: JobExtras = JobExtras {
 };
 
 impl OpStatus {
+    #[inline]
     pub fn lease(&self) -> Option<&Lease> {
         match self {
             OpStatus::Reserved(lease) | OpStatus::Running(lease) | OpStatus::Canceling(lease, _) => Some(lease),
@@ -59,6 +60,7 @@ impl OpStatus {
     }
 
     /// The op's status as users see it. Holds belong to the job.
+    #[inline]
     pub fn status(&self) -> Status {
         match self {
             OpStatus::Queued => Status::Queued,
@@ -71,6 +73,7 @@ impl OpStatus {
         }
     }
 
+    #[inline]
     pub fn is_final(&self) -> bool {
         self.status().is_final()
     }
@@ -81,6 +84,7 @@ impl Op {
         Self { kind, priority, status: OpStatus::Queued, runs: None }
     }
 
+    #[inline]
     pub fn runs(&self) -> &RunStats {
         self.runs.as_deref().unwrap_or(&NO_RUNS)
     }
@@ -101,11 +105,12 @@ impl Job {
     ///
     /// The first canceling, failed or canceled op determines the status. Otherwise, a reserved or running op does. If
     /// there is neither, the job has succeeded or its [`WaitState`] determines the status.
+    #[inline]
     pub fn status(&self) -> Status {
         let mut status = None;
         let mut all_success = true;
         for op in &self.ops {
-            all_success &= op.status == OpStatus::Success;
+            all_success &= matches!(op.status, OpStatus::Success);
             match op.status.status() {
                 Status::Reserved => status = Some(Status::Reserved),
                 Status::Running => status = Some(Status::Running),
@@ -121,26 +126,31 @@ impl Job {
     }
 
     /// Returns the index of the op that is running or runs next, or the op at which the job finished.
+    #[inline]
     pub fn current(&self) -> usize {
-        let unsuccessful = self.ops.iter().position(|op| op.status != OpStatus::Success);
+        let unsuccessful = self.ops.iter().position(|op| !matches!(op.status, OpStatus::Success));
         unsuccessful.unwrap_or(self.ops.len() - 1)
     }
 
+    #[inline]
     pub fn current_op(&self) -> &Op {
         &self.ops[self.current()]
     }
 
+    #[inline]
     pub fn current_op_mut(&mut self) -> &mut Op {
         let current = self.current();
         &mut self.ops[current]
     }
 
     /// Returns the lowest priority number of the unfinished ops, or 0 if all ops have finished.
+    #[inline]
     pub fn priority(&self) -> Priority {
         let unfinished = self.ops.iter().filter(|op| !op.status.is_final());
         unfinished.map(|op| op.priority).min().unwrap_or_default()
     }
 
+    #[inline]
     pub fn lease(&self) -> Option<&Lease> {
         self.current_op().status.lease()
     }
@@ -173,6 +183,7 @@ impl Job {
         }
     }
 
+    #[inline]
     pub fn workflow(&self) -> Option<&Workflow> {
         self.extras().workflow.as_deref()
     }
@@ -188,6 +199,7 @@ impl Job {
     }
 
     /// Returns whether any op has recorded or announced steps.
+    #[inline]
     pub fn has_steps(&self) -> bool {
         self.workflow().is_some_and(|workflow| workflow.steps > 0) || self.step_state().is_some()
     }
@@ -198,6 +210,7 @@ impl Job {
     }
 
     /// Returns what the job's holder is asked to do. A paused queue or worker also recalls a prefetched job.
+    #[inline]
     pub fn stop_request(&self) -> Option<StopRequest> {
         match &self.current_op().status {
             OpStatus::Canceling(_, signal) => Some(StopRequest::Canceled(*signal)),
@@ -228,6 +241,7 @@ impl Job {
         self.policy.retries.saturating_sub(self.ops[op].runs().retries_used)
     }
 
+    #[inline]
     pub fn extras(&self) -> &JobExtras {
         self.extras.as_deref().unwrap_or(&NO_EXTRAS)
     }
@@ -243,15 +257,18 @@ impl Job {
     }
 
     /// Returns the workers that failed to start the job.
+    #[inline]
     pub fn excluded_workers(&self) -> &ExcludedWorkers {
         &self.wait.placement().excluded
     }
 
+    #[inline]
     pub fn reservation(&self) -> Option<&CapacityReservation> {
         self.wait.placement().reservation.as_ref()
     }
 
     /// Returns whether the job has no retries left and waits for a user to retry or cancel it.
+    #[inline]
     pub fn awaits_retry(&self) -> bool {
         self.wait.suspension == Some(Suspension::Failed)
     }
@@ -260,6 +277,7 @@ impl Job {
         self.wait.suspension == Some(Suspension::OnHold)
     }
 
+    #[inline]
     pub fn is_unschedulable(&self) -> bool {
         self.wait.suspension == Some(Suspension::Unschedulable)
     }
@@ -280,6 +298,7 @@ impl Job {
         self.lease().is_some() || self.started_at.time().is_some()
     }
 
+    #[inline]
     pub fn lease_phase(&self) -> Option<LeasePhase> {
         match &self.current_op().status {
             OpStatus::Reserved(_) => Some(LeasePhase::Reserved),
@@ -448,6 +467,7 @@ impl Job {
     }
 
     /// Returns the cluster time at which a tick must handle this job because its lease or a wait expires.
+    #[inline]
     pub fn due(&self) -> Option<ClusterMs> {
         self.lease().map_or_else(|| self.wait.next_expiry(), |lease| lease.deadline)
     }

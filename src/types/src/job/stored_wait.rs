@@ -55,7 +55,8 @@ impl From<StoredWait> for WaitState {
 impl From<WaitState> for StoredWait {
     fn from(wait: WaitState) -> Self {
         let single = first_fact(&wait);
-        if WaitState::from(single.clone()) == wait {
+        let has_no_facts = matches!(single, Self::None) && wait.placement.is_none();
+        if has_no_facts || WaitState::from(single.clone()) == wait {
             return single;
         }
         Self::Facts(wait.not_before, wait.suspension, wait.blocked, wait.placement)

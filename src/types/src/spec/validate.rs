@@ -175,6 +175,14 @@ impl Spec {
         let command = self.policy.on_failure.command().map_or(0, |command| command.len());
         64 + command + self.queue.len() + text(&self.name) + text(&self.comment) + meta + labels + reasons + ops
     }
+
+    /// Makes the submitter the tenant of a job that has none, if the submitter's name is valid for a tenant.
+    #[doc(hidden)]
+    pub fn set_default_tenant(&mut self) {
+        if self.tenant.is_none() {
+            self.tenant = self.submitted_by.as_deref().filter(|user| check_name("tenant", user).is_ok()).map(Arc::from);
+        }
+    }
 }
 
 impl OpSpec {

@@ -541,8 +541,7 @@ fn stored_form(context: &ApplyContext, spec: Arc<Spec>) -> Arc<Spec> {
     let lacks_tenant = context.state.rules().tenants && spec.tenant.is_none() && spec.submitted_by.is_some();
     if lacks_tenant || spec.on_conflict.is_some() || spec.unique_until_start {
         let stored = Arc::make_mut(&mut spec);
-        let submitter = stored.submitted_by.as_deref().filter(|user| limits::check_name("tenant", user).is_ok());
-        stored.tenant = stored.tenant.take().or_else(|| submitter.map(Arc::from));
+        stored.set_default_tenant();
         (stored.on_conflict, stored.unique_until_start) = (None, false);
     }
     spec

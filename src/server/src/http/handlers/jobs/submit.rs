@@ -22,7 +22,8 @@ pub async fn submit(call: ApiRequest) -> JsonResult<SubmitAnswer> {
     if legacy::submit::is_required(&call) {
         return Box::pin(legacy::submit::submit(&call, submission)).await;
     }
-    let submission = unique_keys::expand_keys(&call, submission).await?;
+    let mut submission = unique_keys::expand_keys(&call, submission).await?;
+    set_default_tenants(&mut submission);
     let submission = store_environments(&call, submission).await?;
     let submitted = propose(&call, submission, atomic_command).await?;
     Ok(submitted.into_response(&call).await)
@@ -44,4 +45,12 @@ async fn decode(call: &ApiRequest) -> Result<Submission, ApiError> {
         }
     }
     Ok(submission)
+}
+
+/// Otherwise, the state machine of every node would copy each spec to do the same. A job with a unique key stays as it
+/// was written, because it can be compared with an existing job or replace that job.
+fn set_default_tenants(submission: &mut Submission) {
+    for spec in submission.jobs.iter_mut().flatten().filter(|spec| spec.unique.is_none()) {
+        Arc::make_mut(spec).set_default_tenant();
+    }
 }
