@@ -3,7 +3,7 @@
 
     python3 benchmarks/empty_jobs.py [JOBS]
 
-All workers and servers run on this machine, on loopback. The benchmark needs a release build of raftq (`scripts/build --dist`,
+All workers and servers run on this machine, on loopback. The benchmark needs a release build of raftq (`scripts/build --release`,
 or `RAFTQ_BIN`), `redis-server`, and `pip install rq celery redis packaging`. Missing components are reported and skipped.
 """
 
@@ -169,7 +169,7 @@ def show(what: str, measure: Callable[..., float], *arguments: Any) -> None:
 
 def main() -> None:
     jobs = int(sys.argv[1]) if len(sys.argv) > 1 else 20_000
-    os.environ.setdefault("RAFTQ_BIN", str(ROOT / "target/dist/raftq"))
+    os.environ.setdefault("RAFTQ_BIN", str(ROOT / "target/release/raftq"))
     with tempfile.TemporaryDirectory() as directory, Cluster(pathlib.Path(directory)) as cluster:
         show(f"raftq, {SLOTS} processes", measure_raftq, cluster.servers, jobs)
         show(f"raftq, {SLOTS} threads", measure_raftq, cluster.servers, jobs, "--threads")
