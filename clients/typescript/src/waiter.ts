@@ -1,9 +1,8 @@
 /**
  * Waits for all of a client's awaited jobs over a few connections.
  *
- * Each caller is either in one poll or in the queue for the next poll. A caller never joins a poll in flight, whose
- * response could predate a retry of the job. A poll is never interrupted for a new caller, because that would cost a
- * connection. Instead, polls are short while they keep other jobs from being polled.
+ * Each awaited job is either in one poll or in the queue for the next poll. A poll is never interrupted for a new job,
+ * because that would cost a connection. Instead, polls are short while they keep other jobs from being polled.
  */
 
 import type { Api } from "./api.js";
@@ -26,6 +25,8 @@ const SELECTION = "status=success,error,canceled,buried&fields=id,status,fail_re
 type ListedJob = SettledJob | { id: number; missing: true };
 
 interface Caller {
+  /** Whether the caller has joined a poll in flight. That response can predate a retry, so the next poll confirms it. */
+  isLate: boolean;
   resolve(job: SettledJob): void;
   reject(error: unknown): void;
 }
@@ -52,8 +53,11 @@ export class JobWaiter {
     this.api.checkOpen();
     signal?.throwIfAborted();
     let caller!: Caller;
-    const settled = new Promise<SettledJob>((resolve, reject) => (caller = { resolve, reject }));
-    this.#enqueue(id, caller);
+    const polled = [...this.#polls].find(({ awaited }) => awaited.has(id))?.awaited.get(id);
+    const isLate = polled !== undefined;
+    const settled = new Promise<SettledJob>((resolve, reject) => (caller = { isLate, resolve, reject }));
+    if (polled) polled.add(caller);
+    else this.#enqueue(id, caller);
     if (!signal) return settled;
     const unsubscribe = onAbort(signal, () => {
       caller.reject(signal.reason);
@@ -63,6 +67,7 @@ export class JobWaiter {
   }
 
   #enqueue(id: number, caller: Caller): void {
+    caller.isLate = false;
     this.#queue.set(id, (this.#queue.get(id) ?? new Set<Caller>()).add(caller));
     this.#scheduleDispatch();
   }
@@ -135,10 +140,11 @@ export class JobWaiter {
 
 function deliver(awaited: CallersByJob, job: ListedJob): void {
   for (const caller of awaited.get(job.id) ?? []) {
+    if (caller.isLate) continue;
     if ("missing" in job) caller.reject(missingError(job.id));
     else caller.resolve(job);
+    removeCaller(awaited, job.id, caller);
   }
-  awaited.delete(job.id);
 }
 
 function removeCaller(awaited: CallersByJob, id: number, caller: Caller): void {

@@ -68,10 +68,11 @@ test("wait_after_a_retry_ignores_the_failure_in_an_earlier_poll", async () => {
   await nextTurn();
   const afterRetry = result(1);
   await nextTurn();
-  const [earlier, later] = polls;
-  earlier.respond([{ id: 1, status: "buried", ops: [{ history: [] }] }]);
-  later.respond([succeeded(1)]);
+  assert.equal(polls.size, 1);
+  [...polls][0].respond([{ id: 1, status: "buried", ops: [{ history: [] }] }]);
   await beforeRetry;
+  await nextTurn();
+  [...polls][0].respond([succeeded(1)]);
   assert.equal(await afterRetry, 1);
 });
 
