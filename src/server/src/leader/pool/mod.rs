@@ -186,7 +186,9 @@ impl<Q: QueueHandle> Pool<Q> {
                 () = ActiveTerm::wait_for_start(&leader_term) => {}
                 () = self.give_up() => {
                     let jobs: Vec<_> = holder.table().unreported().iter().map(|job| job.0).collect();
-                    tracing::warn!(?jobs, "cannot report job outcomes to a leader; the attempts will be recorded as lost");
+                    if !jobs.is_empty() {
+                        tracing::warn!(?jobs, "cannot report job outcomes to a leader; the attempts will be recorded as lost");
+                    }
                 }
             }
             holder.handle_no_response();
