@@ -16,7 +16,6 @@ use std::{
 };
 
 use openraft::Instant as _;
-use tokio::time::Instant;
 
 use crate::{
     membership::quorum::is_majority,
@@ -42,22 +41,13 @@ impl NodeCore {
 
     /// Decides whether member `id` can stop now.
     pub(crate) fn permits_stop(&self, id: u64) -> bool {
-        let Some(heard) = self.time_since_contact().filter(|_| self.own_leadership().is_some()) else { return true };
-        let requests = &self.stop_requests;
-        requests.requested_at.lock().expect("no holder of this lock panics").insert(id, Instant::now());
-        let stays = |(&other, &silent): (&u64, &Duration)| {
-            (other != id && silent <= self.contact_timeout() && !requests.has_stopped(other, silent)).then_some(other)
+        let Some(mut heard) = self.time_since_contact().filter(|_| self.own_leadership().is_some()) else {
+            return true;
         };
-        let staying: BTreeSet<u64> = heard.iter().filter_map(stays).collect();
+        heard.retain(|_, silent| *silent <= self.contact_timeout());
         let membership = self.membership();
-        let mut lists = membership.membership().get_joint_config().iter();
-        let is_permitted = *requests.permit_all.borrow() || lists.all(|voters| is_majority(voters, &staying));
-        if is_permitted {
-            requests.permitted_at.lock().expect("no holder of this lock panics").insert(id, Instant::now());
-        } else {
-            requests.refused_at.send_replace(Some(Instant::now()));
-        }
-        is_permitted
+        let lists = membership.membership().get_joint_config();
+        self.stop_requests.decide(id, &heard, |staying| lists.iter().all(|voters| is_majority(voters, staying)))
     }
 
     /// Whether another reachable voter that is not shutting down could become the leader.

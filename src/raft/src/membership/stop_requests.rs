@@ -1,6 +1,10 @@
 //! Tracks the members that have requested this leader's permission to stop.
 
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Mutex,
+    time::Duration,
+};
 
 use tokio::{sync::watch, time::Instant};
 
@@ -12,13 +16,13 @@ const REQUEST_LIFETIME: Duration = Duration::from_secs(1);
 /// The leader's record of stop requests.
 pub struct StopRequests {
     /// When each member last requested permission.
-    pub requested_at: Mutex<BTreeMap<u64, Instant>>,
+    requested_at: Mutex<BTreeMap<u64, Instant>>,
     /// When each member was last permitted to stop.
-    pub permitted_at: Mutex<BTreeMap<u64, Instant>>,
+    permitted_at: Mutex<BTreeMap<u64, Instant>>,
     /// When the leader last denied permission to a member that it needs for its majority.
-    pub refused_at: watch::Sender<Option<Instant>>,
+    refused_at: watch::Sender<Option<Instant>>,
     /// Whether every member can stop, because the leader is not running jobs that it would lose with its majority.
-    pub permit_all: watch::Sender<bool>,
+    permit_all: watch::Sender<bool>,
 }
 
 impl Default for StopRequests {
@@ -33,6 +37,27 @@ impl Default for StopRequests {
 }
 
 impl StopRequests {
+    /// Returns whether member `id` can stop. `heard` has the time since each reachable member last responded.
+    pub fn decide(
+        &self,
+        id: u64,
+        heard: &BTreeMap<u64, Duration>,
+        is_quorum: impl FnOnce(&BTreeSet<u64>) -> bool,
+    ) -> bool {
+        // The lock is held until the decision is recorded. Otherwise, two members could each rely on the other to stay.
+        let mut requested_at = self.requested_at.lock().expect("no holder of this lock panics");
+        requested_at.insert(id, Instant::now());
+        let staying = heard.iter().filter(|&(&other, &silent)| other != id && !self.has_stopped(other, silent));
+        let staying = staying.map(|(&other, _)| other).collect();
+        let is_permitted = *self.permit_all.borrow() || is_quorum(&staying);
+        if is_permitted {
+            self.permitted_at.lock().expect("no holder of this lock panics").insert(id, Instant::now());
+        } else {
+            self.refused_at.send_replace(Some(Instant::now()));
+        }
+        is_permitted
+    }
+
     /// Waits until a member has been denied permission.
     pub async fn wait_for_denial(&self) {
         // `refused_at` lives as long as `self`, so the wait cannot fail.
@@ -54,8 +79,36 @@ impl StopRequests {
     }
 
     /// Whether member `id`, which has not responded for `silent`, is still the process that was permitted to stop.
-    pub fn has_stopped(&self, id: u64, silent: Duration) -> bool {
+    fn has_stopped(&self, id: u64, silent: Duration) -> bool {
         let permitted_at = self.permitted_at.lock().expect("no holder of this lock panics");
         permitted_at.get(&id).is_some_and(|at| at.elapsed() < silent + STOP_TIME_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::Barrier, thread};
+
+    use super::*;
+
+    #[test]
+    fn decide_for_two_followers_at_once_permits_only_one() {
+        // After this much silence, a stalled test cannot make a permitted member look restarted.
+        let heard = BTreeMap::from([1, 2, 3].map(|id| (id, Duration::from_secs(3600))));
+        for _ in 0..200 {
+            let requests = StopRequests::default();
+            let start = Barrier::new(2);
+            let ask = |id| {
+                start.wait();
+                requests.decide(id, &heard, |staying| {
+                    thread::yield_now();
+                    staying.len() >= 2
+                })
+            };
+            thread::scope(|scope| {
+                let other = scope.spawn(|| ask(2));
+                assert_ne!(ask(3), other.join().expect("no panic"));
+            });
+        }
     }
 }
