@@ -2,7 +2,7 @@
  * Waits for all of a client's awaited jobs over a few connections.
  *
  * Each awaited job is either in one poll or in the queue for the next poll. A poll is never interrupted for a new job,
- * because that would cost a connection. Instead, polls are short while they keep other jobs from being polled.
+ * because that would close the connection. Instead, polls use a short timeout while no connection is free.
  */
 
 import type { Api } from "./api.js";
@@ -25,7 +25,7 @@ const SELECTION = "status=success,error,canceled,buried&fields=id,status,fail_re
 type ListedJob = SettledJob | { id: number; missing: true };
 
 interface Caller {
-  /** Whether the caller has joined a poll in flight. That response can predate a retry, so the next poll confirms it. */
+  /** Set if the caller joined a poll in flight. The response can predate a retry, so the caller awaits the next poll. */
   isLate: boolean;
   resolve(job: SettledJob): void;
   reject(error: unknown): void;

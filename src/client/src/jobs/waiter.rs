@@ -1,7 +1,7 @@
 //! Waits for all of a client's awaited jobs over a few connections.
 //!
 //! Each poller takes up to 1,000 waits from the front of a queue, sends one long poll for them, and returns the
-//! remaining waits to the back. If a wait finds every poller busy, one poller abandons its long poll. That costs a
+//! remaining waits to the back. If a wait finds every poller busy, one poller abandons its long poll. That closes a
 //! connection, so the pollers use short polls instead for as long as more waits arrive.
 
 use std::{
