@@ -252,7 +252,7 @@ async fn leader_with_stuck_apply_transfers_leadership() {
 /// A new leader would face the same work, and so would a single node after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_remains_while_entry_is_slow_on_all_members() {
-    const STALL_MS: u64 = 100;
+    const STALL_MS: u64 = 300;
     for size in [1, 3] {
         let cluster =
             TestCluster::bootstrapped(size, RaftOptions { stall_ms: STALL_MS, ..RaftOptions::for_tests() }).await;
@@ -265,21 +265,24 @@ async fn leader_remains_while_entry_is_slow_on_all_members() {
             let stuck = node.clone();
             let looking = std::thread::spawn(move || {
                 let current = stuck.core().replica.current();
-                begin.send(()).expect("the test waits for it");
+                begin.send(current.applied.index()).expect("the test waits for it");
                 held.recv().expect_err("dropped when it is time");
                 drop(current);
             });
-            begun.recv().expect("it has the lock");
-            (release, looking)
+            (begun.recv().expect("it has the lock"), release, looking)
         };
         let term = leader.status().term;
-        let held: Vec<_> = cluster.running().map(hold).collect();
+        // The leader also appends entries of its own. A follower that applied one more would be a valid successor.
+        let mut held: Vec<_> = cluster.running().filter(|node| node.id() != leader.id()).map(hold).collect();
+        let furthest = held.iter().map(|(applied, ..)| *applied).max().unwrap_or(0);
+        wait_until("no follower is ahead", async || leader.core().replica.summary().index >= furthest).await;
+        held.push(hold(&leader));
         let pending = leader.clone();
         let pending = tokio::spawn(async move { pending.propose(tick(), test_deadline()).await });
-        wait_until("the entry takes long", async || leader.core().applier.stall_meter().stalled_ms() > STALL_MS * 20)
+        wait_until("the entry takes long", async || leader.core().applier.stall_meter().stalled_ms() > STALL_MS * 12)
             .await;
         assert_eq!((leader.core().metrics().current_term, leader.watch_fatal_error().borrow().clone()), (term, None));
-        for (release, looking) in held {
+        for (_, release, looking) in held {
             drop(release);
             looking.join().expect("ends");
         }
