@@ -133,7 +133,8 @@ def test_worker_reports_results_and_errors_through_djangos_api(tasks: Any) -> No
 def test_graceful_stop_during_a_task_adds_no_error(tasks: Any) -> None:
     result = tasks.hang_once.enqueue()
     with worker("--grace", "0"):
-        eventually(lambda: job_of(result).status == "running")
+        # A claimed job is already running, but its release uses an attempt only once the function has started.
+        eventually(tasks.Event.objects.filter(task_id=result.id).exists)
     with worker():
         assert (finished(result).status, result.errors) == (TaskResultStatus.SUCCESSFUL, [])
 

@@ -81,6 +81,7 @@ def reserve(context: TaskContext, *, failures: int) -> list[Any]:
 @task(takes_context=True)
 async def hang_once(context: TaskContext) -> None:
     if context.attempt == 1:
+        await Event.objects.acreate(task_id=context.task_result.id, status=context.task_result.status)
         await asyncio.Event().wait()
 
 
