@@ -354,7 +354,7 @@ pub async fn poll_once(
     let now = Instant::now();
     let end = context.wait_deadline();
     if end.is_some_and(|end| end <= now) {
-        return Err(CliError::TimedOut(format!("timed out waiting for job {id}, which is still active")));
+        return Err(CliError::TimedOut(format!("timed out waiting for job {id}")));
     }
     let poll = end.map_or(poll, |end| poll.min(end - now));
     let timeout_ms = Some(poll.as_millis() as u64);
