@@ -36,12 +36,6 @@ impl TestCluster {
     }
 }
 
-async fn listener() -> (TcpListener, String) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("free port");
-    let address = listener.local_addr().expect("bound").to_string();
-    (listener, address)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cloned_node_yields_to_reachable_original() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
@@ -54,7 +48,7 @@ async fn cloned_node_yields_to_reachable_original() {
     copy(&cluster.directory(3), &data_dir);
     // The copy is configured with the original's addresses, but listens elsewhere.
     let options = NodeOptions { data_dir, ..cluster.options(3) };
-    let copy = cluster.start_at(listener().await.0, options).await;
+    let copy = cluster.start_at(new_listener().await.0, options).await;
     cluster.start_again(1).await;
     let leader = cluster.leader().await;
     let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
@@ -86,7 +80,7 @@ async fn moved_node_is_followed_and_its_address_recorded() {
     // Move the leader itself, so that it is unreachable at its old address.
     let moved = cluster.leader().await.id();
     cluster.halt(moved).await;
-    let (listener, peer) = listener().await;
+    let (listener, peer) = new_listener().await;
     let options = NodeOptions { peer: peer.clone(), api: "new".to_owned(), ..cluster.options(moved) };
     cluster.start_at(listener, options).await;
     wait_until("all know the new address", async || {
@@ -125,7 +119,7 @@ fn nodes_from_one_image_get_distinct_disk_ids() {
 async fn node_that_cannot_reach_leader_is_not_added() {
     let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     cluster.halt(1).await;
-    let (gone, nowhere) = listener().await;
+    let (gone, nowhere) = new_listener().await;
     drop(gone);
     let options = NodeOptions { peer: nowhere.clone(), ..cluster.options(1) };
     let leader = Node::open(options).await.expect("opens");

@@ -1,5 +1,6 @@
 //! Runs several nodes in one process, over real sockets and disks.
 
+mod addresses;
 mod apply;
 mod clocks;
 mod clones;
@@ -36,6 +37,7 @@ use raftq_types::{
 use tempfile::TempDir;
 use tokio::{net::TcpListener, time::Instant};
 
+use self::addresses::new_listener;
 use super::{
     state::{replica, rows},
     *,
@@ -129,8 +131,7 @@ impl TestCluster {
         let mut cluster = Self { directory, founders, nodes, raft, level_max, wall_offset_ms: 0 };
         let mut listeners = Vec::new();
         for id in 1..=size {
-            let listener = TcpListener::bind("127.0.0.1:0").await.expect("free port");
-            let peer = listener.local_addr().expect("bound").to_string();
+            let (listener, peer) = new_listener().await;
             cluster.founders.push(InitialMember { id, api: format!("api{id}"), peer });
             listeners.push(listener);
         }
@@ -144,8 +145,7 @@ impl TestCluster {
 
     /// Starts a node that is not an initial member, on a new port.
     async fn join(&mut self, id: u64) -> Node {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("free port");
-        let peer = listener.local_addr().expect("bound").to_string();
+        let (listener, peer) = new_listener().await;
         let options = NodeOptions { peer, founders: Vec::new(), ..self.options(id) };
         let node = Node::open(options).await.expect("opens");
         node.serve_peers(listener);
