@@ -172,8 +172,29 @@ def end(*_):
 
 signal.signal(signal.SIGTERM, end)
 print("began", flush=True)
-time.sleep(60)
+# Python handles a signal that arrives just before a sleep only after that sleep.
+for _ in range(600):
+    time.sleep(0.1)
 """
+SIGNAL_DURING_START = """
+import signal, subprocess, sys
+from raftq.worker.prefork import autoreload
+
+def start(command, popen=subprocess.Popen):
+    worker = popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+    worker.stdout.readline()
+    signal.raise_signal(signal.SIGTERM)
+    return worker
+
+subprocess.Popen = start
+sys.exit(autoreload.run([sys.executable, "slow.py"]))
+"""
+
+
+def test_reloader_stops_a_worker_that_it_is_still_starting(run: Run, tmp_path: pathlib.Path) -> None:
+    (tmp_path / "slow.py").write_text(SLOW)
+    assert run("-c", SIGNAL_DURING_START).wait(20) == 0
+    assert (tmp_path / "ended").exists()
 
 
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 0), (signal.SIGINT, 130)])

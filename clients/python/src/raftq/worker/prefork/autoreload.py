@@ -9,27 +9,37 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
-from typing import NoReturn
 
 log = logging.getLogger("raftq")
 
 POLL_INTERVAL_S = 0.5
+EXIT_CODES: dict[int, int] = {signal.SIGTERM: 0, signal.SIGINT: 130}
 
 
 def run(command: list[str]) -> int:
     """Runs the worker until it exits cleanly. A worker that fails to start is retried after the next change."""
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, _end)
+    received: list[int] = []
+
+    # An exception inside `subprocess` could orphan the worker or leave a lock held, so only a second signal raises one.
+    def receive(number: int, _: object) -> None:
+        if received:
+            sys.exit(EXIT_CODES[number])
+        received.append(number)
+
+    for number in EXIT_CODES:
+        signal.signal(number, receive)
     while True:
         before = files()
         with subprocess.Popen(command) as worker:
             try:
-                while not (changed := before ^ files()):
-                    if worker.poll() == 0:
-                        return 0
+                while not (changed := before ^ files()) and not received and worker.poll() != 0:
                     time.sleep(POLL_INTERVAL_S)
             finally:
                 worker.terminate()
+        if received:
+            return EXIT_CODES[received[0]]
+        if not changed:
+            return 0
         log.info("%s has changed, so the worker is restarting", min(changed)[0])
 
 
@@ -47,7 +57,3 @@ def files() -> set[tuple[str, int]]:
                 with suppress(OSError):  # An editor may be replacing the file.
                     found.add((os.path.relpath(path), os.stat(path).st_mtime_ns))
     return found
-
-
-def _end(number: int, _: object) -> NoReturn:
-    sys.exit(0 if number == signal.SIGTERM else 130)
