@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
+from typing import NoReturn
 
 log = logging.getLogger("raftq")
 
@@ -21,9 +22,9 @@ def run(command: list[str]) -> int:
     received: list[int] = []
 
     # An exception inside `subprocess` could orphan the worker or leave a lock held, so only a second signal raises one.
-    def receive(number: int, _: object) -> None:
+    def receive(number: int, frame: object) -> None:
         if received:
-            sys.exit(EXIT_CODES[number])
+            _end(number, frame)
         received.append(number)
 
     for number in EXIT_CODES:
@@ -57,3 +58,7 @@ def files() -> set[tuple[str, int]]:
                 with suppress(OSError):  # An editor may be replacing the file.
                     found.add((os.path.relpath(path), os.stat(path).st_mtime_ns))
     return found
+
+
+def _end(number: int, _: object) -> NoReturn:
+    sys.exit(EXIT_CODES[number])
