@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import pathlib
 import signal
 import sys
@@ -10,7 +11,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from conftest import Run, until
+from conftest import Run, eventually, until
 from local_cluster import Cluster
 
 import raftq
@@ -109,6 +110,28 @@ def test_sigterm_lets_functions_end(tasks: Any, tmp_path: pathlib.Path) -> None:
     (tmp_path / "gate").touch()
     assert tasks.worker.wait(10) == 0
     assert short.get(5) == "slept"
+
+
+def terminate_through_another_thread(pid: int) -> None:
+    """Linux delivers a signal for a thread's ID to that thread. The oldest thread after the main one lasts until the stop."""
+    threads = pathlib.Path(f"/proc/{pid}/task")
+    eventually(lambda: "sleeping" in (threads / f"{pid}/status").read_text())
+    os.kill(next(int(thread.name) for thread in threads.iterdir() if int(thread.name) != pid), signal.SIGTERM)
+
+
+def test_sigterm_in_another_thread_stops_an_idle_worker(tasks: Any) -> None:
+    assert tasks.add.delay(1).get(60) == 2
+    terminate_through_another_thread(tasks.worker.pid)
+    assert tasks.worker.wait(30) == 0
+
+
+def test_sigterm_in_another_thread_ends_an_idle_loop(run: Run, client: raftq.Client, tmp_path: pathlib.Path, queue: str) -> None:
+    (tmp_path / "gate").touch()
+    # The timer of the stall warning would wake the main thread once.
+    worker = run("-c", "import raftq.worker; raftq.worker.STALL_WARNING_S = 0" + LOOP.format(queue=queue, grace=60))
+    client.submit(queue=queue, body="x").wait(60)
+    terminate_through_another_thread(worker.pid)
+    assert worker.wait(30) == 0
 
 
 def test_sigterm_gives_back_functions_that_do_not_end(tasks: Any) -> None:

@@ -28,6 +28,7 @@ from .._transport.contact import CONTACT_TIMEOUT_S, ContactMonitor
 from .._transport.request import to_json
 from .._transport.session import Session, SessionClosed
 from ..errors import ApiError, Error
+from ._main_thread import get_interruptibly
 from .gpus import Gpus
 from .heartbeat import Heartbeat
 from .lease_keeper import PAUSE_S, TRANSIENT_CODES, LeaseKeeper
@@ -202,14 +203,14 @@ class Worker:
     def _take(self) -> Task | None:
         if not self._has_warned:
             with suppress(Empty):
-                return self._ready.get(timeout=STALL_WARNING_S)
+                return get_interruptibly(self._ready, STALL_WARNING_S)
             open_tasks = [task.id for task in self._lease_keeper.held if not task.ended]
             if len(open_tasks) >= self.slots:
                 self._has_warned = True
                 log.warning(
                     "cannot claim more jobs until one of these finishes: %s; put `with task:` around the work", open_tasks
                 )
-        return self._ready.get()
+        return get_interruptibly(self._ready)
 
     def take_ready(self) -> Iterator[Task]:
         """Yields the tasks that have not started, without blocking."""

@@ -16,6 +16,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
 from ..errors import ApiError
+from ._main_thread import join_interruptibly
 
 if TYPE_CHECKING:
     from . import Worker
@@ -123,7 +124,7 @@ class SlotThreads:
     def _join(self) -> None:
         """Waits for all threads to exit."""
         while self._threads:
-            self._threads[-1].join()
+            join_interruptibly(self._threads[-1])
             self._threads.pop()
 
     @contextmanager

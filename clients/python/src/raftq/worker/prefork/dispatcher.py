@@ -17,6 +17,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ..._transport.clock import now
+from .._main_thread import join_interruptibly
 from ..slots import run_guarded
 from .execution import Execution
 
@@ -59,7 +60,7 @@ class Dispatcher:
             self._in_background(lambda: self._pool.open(self._worker))
         self._thread.start()
         try:
-            self._thread.join()
+            join_interruptibly(self._thread)
         except KeyboardInterrupt:
             self._worker.stop()
             self._worker.hurry()

@@ -1,0 +1,35 @@
+"""Long waits during which the main thread still handles signals.
+
+Python runs signal handlers only in the main thread, but the kernel can deliver a signal to any thread, such as one that is
+starting a process. Nothing then wakes the main thread, so it must wake periodically. `signal.set_wakeup_fd` would avoid that,
+but a process has only one such descriptor, and the application's event loop may need it.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+from contextlib import suppress
+from queue import Empty, SimpleQueue
+from typing import TypeVar
+
+from ._queues import get_within
+
+T = TypeVar("T")
+
+WAKE_INTERVAL_S = 0.5
+
+
+def join_interruptibly(thread: threading.Thread) -> None:
+    while thread.is_alive():
+        thread.join(WAKE_INTERVAL_S)
+
+
+def get_interruptibly(queue: SimpleQueue[T], timeout: float = math.inf) -> T:
+    """Returns the next item, or raises `Empty` after `timeout` seconds."""
+    if threading.current_thread() is threading.main_thread():
+        while timeout > WAKE_INTERVAL_S:
+            with suppress(Empty):
+                return get_within(queue, WAKE_INTERVAL_S)
+            timeout -= WAKE_INTERVAL_S
+    return get_within(queue, None if timeout == math.inf else timeout)
