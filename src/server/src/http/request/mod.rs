@@ -532,7 +532,8 @@ impl ApiRequest {
         Ok(view)
     }
 
-    /// Checks that the state that this node has applied by now still permits the request.
+    /// Checks that the state that this node has applied by now still permits the request. A long poll calls this after
+    /// each read, because the client can lose access between the end of [`Self::wait`] and that read.
     pub fn authorize_read(&self) -> Result<(), ApiError> {
         let (sender, summary) =
             ((&self.principal, &self.context.credentials), request_summary(&self.context, self.permission));

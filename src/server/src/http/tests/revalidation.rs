@@ -62,6 +62,25 @@ async fn requiring_tokens_ends_requests_from_observe_mode() {
     guarded.stage.end().await;
 }
 
+/// The jobs in the other queue wake the poll, which then pauses before it reads again.
+#[tokio::test]
+async fn poll_reveals_nothing_after_revocation_between_two_reads() {
+    let guarded = SecuredCluster::start(1).await;
+    let reader = guarded.token("reader", &["read"], &[]).await;
+    guarded.request(&reader, Method::GET, "/v1/demand", "").await.ok();
+    let waiting = guarded.request(&reader, Method::GET, "/v1/demand?queues=secret&wait_ms=60000", "");
+    let revoking = async {
+        for _ in 0..3 {
+            guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"other"}"#).await.ok();
+        }
+        guarded.request(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", reader.id()), "").await.ok();
+        submit(&guarded).await;
+    };
+    let (polled, ()) = tokio::join!(waiting, revoking);
+    assert!(polled.status == 401 || polled.json()["demand"] == json!([]), "{}", polled.text);
+    guarded.stage.end().await;
+}
+
 #[tokio::test]
 async fn stream_ends_on_token_expiry_or_permission_change() {
     let guarded = SecuredCluster::start(1).await;

@@ -78,6 +78,9 @@ pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiReque
             Ok((JsonResponse::equivalent(&result.value).at_index(result.index), !result.value.jobs.is_empty()))
         };
         let (reply, found) = if is_small { read()? } else { run_blocking(read).await? };
+        if waiter.is_some() {
+            call.authorize_read()?;
+        }
         let Some(waiter) = waiter.as_mut().filter(|_| !found && !call.http.waiters.is_shut_down()) else {
             return Ok(reply);
         };

@@ -52,6 +52,7 @@ pub async fn replay(
         view = local_view(&call, index).await?;
     }
     let WithRows { index, rows, value } = find_leased(&call, &view, id, LeaseId(params.lease))?;
+    call.authorize_read()?;
     let history = HistoryReader::new(&call.http.node, &view);
     run_blocking(move || {
         let after = params.after.as_deref();

@@ -49,7 +49,9 @@ pub async fn wait(
         // Register before reading, so that no change is missed.
         changed.as_mut().enable();
         let local_view = call.http.view(Consistency::Local, index, call.context.deadline.max(until));
-        index = match poll_job(&params, &call, &Box::pin(local_view).await?, id, &shown)? {
+        let polled = poll_job(&params, &call, &Box::pin(local_view).await?, id, &shown)?;
+        call.authorize_read()?;
+        index = match polled {
             PollResult::Changed(reply) => return Ok(reply),
             PollResult::Unchanged { index } => index,
         };

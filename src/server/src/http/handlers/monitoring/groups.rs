@@ -64,6 +64,7 @@ pub async fn show(
     loop {
         let (wanted, next_read) = (name.clone(), Instant::now() + REREAD_INTERVAL);
         let AtIndex { index, value } = read_groups(&call, view, move |reader| reader.describe(&wanted)).await?;
+        call.authorize_read()?;
         let group = value.ok_or_else(|| ApiError::new("not_found", format!("there is no group '{name}'")))?;
         let is_final = group.settled || call.http.waiters.is_shut_down();
         if is_final || !matches!(call.wait(until, applied.changed()).await, Some(Ok(()))) {

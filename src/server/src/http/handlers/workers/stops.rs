@@ -40,6 +40,7 @@ pub async fn watch(
     let mut view = Box::pin(call.view()).await?;
     loop {
         let (index, list) = list_stops(&call, &view, &worker);
+        call.authorize_read()?;
         if list.version != params.since.unwrap_or(0) || call.wait(until, changes.changed()).await.is_none() {
             return Ok(JsonResponse::json(&list).at_index(index));
         }
