@@ -21,6 +21,7 @@ use std::{
 use raftq_api::endpoints::{ClusterTrust, ShowCa, TokenDigest};
 use raftq_client::Client;
 use raftq_common::{
+    net::Authority,
     small_file::{self, PRIVATE_MODE, PUBLIC_MODE},
     token::Secret,
 };
@@ -102,7 +103,10 @@ impl CredentialsDir {
     }
 
     /// Stores the CA and the servers unless the stored CA is newer. Returns whether `trust` is now the stored one.
-    pub fn update(&self, trust: &ClusterTrust) -> Result<bool, CliError> {
+    ///
+    /// `responder` sent `trust`, and is never forgotten: after a move, a node lists the old addresses until the leader
+    /// has recorded the new ones.
+    pub fn update(&self, trust: &ClusterTrust, responder: &str) -> Result<bool, CliError> {
         // Another command could otherwise store a newer CA between the comparison and the write.
         let lock = File::open(&self.0).and_then(|directory| directory.lock().map(|()| directory));
         // Some network file systems cannot lock a directory.
@@ -111,7 +115,15 @@ impl CredentialsDir {
         if stored > Some(trust.ca_version) {
             return Ok(false);
         }
-        self.overwrite(trust).map(|()| true)
+        let is_responder = |server: &String| Authority::parse(server) == Authority::parse(responder);
+        let mut trust = trust.clone();
+        if !trust.servers.is_empty()
+            && !trust.servers.iter().any(is_responder)
+            && let Some(known) = self.servers().unwrap_or_default().into_iter().find(is_responder)
+        {
+            trust.servers.insert(0, known);
+        }
+        self.overwrite(&trust).map(|()| true)
     }
 
     /// Stores the CA and the servers, possibly those of another cluster.
@@ -127,7 +139,7 @@ impl CredentialsDir {
     /// Updates the CA and the servers after a command. A failure is ignored, because the next command tries again.
     pub async fn refresh(&self, client: &Client) {
         if let Ok(trust) = client.endpoint(ShowCa).deadline(Instant::now() + REFRESH_TIMEOUT).send().await {
-            drop(self.update(&trust));
+            drop(self.update(&trust, &client.current()));
         }
     }
 
@@ -174,4 +186,29 @@ impl CredentialsDir {
 
 pub fn file_error(action: &str, path: &Path, error: &io::Error) -> CliError {
     CliError::usage(format!("cannot {action} {}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn trust(servers: &[&str]) -> ClusterTrust {
+        let servers = servers.iter().map(|server| (*server).to_owned()).collect();
+        ClusterTrust { ca: String::new(), ca_version: 1, servers, renew_token: false, check_after_ms: 0 }
+    }
+
+    #[test]
+    fn update_with_outdated_members_keeps_the_responder() {
+        let directory = tempfile::tempdir().expect("created");
+        let credentials = CredentialsDir::new(directory.path());
+        credentials.overwrite(&trust(&["new:1", "new:2"])).expect("written");
+        let update = |members: &[&str], responder: &str| {
+            credentials.update(&trust(members), responder).expect("written");
+            credentials.servers().expect("read")
+        };
+
+        assert_eq!(update(&["old:1", "old:2"], "new:2"), ["new:2", "old:1", "old:2"]);
+        assert_eq!(update(&["new:1", "new:2"], "new:2"), ["new:1", "new:2"]);
+        assert_eq!(update(&["new:1", "new:2"], "tunnel:1"), ["new:1", "new:2"], "--server applies to one command");
+    }
 }

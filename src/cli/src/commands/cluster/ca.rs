@@ -88,9 +88,9 @@ pub async fn rotate(context: &CliContext, args: &RotateArgs) -> CliResult {
     if !args.finish {
         let ca = step(RotationGoal::Prepared, "run the command again").await?;
         if let Some(credentials) = &context.credentials {
-            credentials.update(
-                &context.request(ShowCa).map_call(|call| call.deadline(context.client.deadline())).send().await?,
-            )?;
+            let trust =
+                context.request(ShowCa).map_call(|call| call.deadline(context.client.deadline())).send().await?;
+            credentials.update(&trust, &context.client.current())?;
         }
         if args.prepare {
             context.output.note("give this file to all clients, and then run `raftq cluster rotate-ca --finish`");

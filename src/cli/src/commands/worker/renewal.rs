@@ -70,8 +70,9 @@ fn joined_credentials(context: &CliContext) -> Option<&CredentialsDir> {
 async fn check(client: &Client, credentials: &CredentialsDir) -> Result<Duration, CliError> {
     let trust = client.endpoint(ShowCa).send().await?;
     let received = trust.clone();
+    let responder = client.current();
     let interval = Duration::from_millis(trust.check_after_ms);
-    if !on_disk(credentials, move |directory| directory.update(&received)).await? {
+    if !on_disk(credentials, move |directory| directory.update(&received, &responder)).await? {
         return Ok(interval);
     }
     if let Some(store) = client.trust_store() {
