@@ -87,7 +87,7 @@ pub struct HistoryResponse {
     pub submitted: Vec<u64>,
     /// Jobs that succeeded in the interval.
     pub succeeded: Vec<u64>,
-    /// Jobs that finished with an error or were buried.
+    /// Jobs that failed in the interval.
     pub failed: Vec<u64>,
     /// Jobs that waited for a worker in the interval.
     pub waiting: Vec<u64>,

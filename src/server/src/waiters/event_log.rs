@@ -67,7 +67,7 @@ struct EventRing {
     /// Batches were missed. The next batch sets a new floor.
     has_gap: bool,
     seconds: VecDeque<RateBucket>,
-    /// Jobs that were buried or failed since the node started.
+    /// Jobs that failed since the node started.
     failures: u64,
     losses: FailureCounters,
     began: Instant,
@@ -203,7 +203,7 @@ impl EventLog {
         self.lock().began.elapsed()
     }
 
-    /// Returns how many jobs were buried or failed since the node started.
+    /// Returns how many jobs failed since the node started.
     pub fn failed_job_count(&self) -> u64 {
         self.lock().failures
     }
@@ -243,8 +243,7 @@ impl EventRing {
             second.posted += u64::from(event.kind == POSTED);
             second.ended += u64::from(event.kind == FINISHED);
         }
-        let failed = [Some(Status::Buried), Some(Status::Error)];
-        self.failures += u64::from(matches!(&event.about, EventSubject::Job { status, .. } if failed.contains(status)));
+        self.failures += u64::from(matches!(event.about, EventSubject::Job { state: Some(JobState::Failed), .. }));
         self.events.push_back(event);
         if self.events.len() > EVENTS_MAX
             && let Some(oldest) = self.events.pop_front()
@@ -385,6 +384,22 @@ mod tests {
             events.failure_counters(),
             FailureCounters { leases_expired: 1, given_up: [(LOST_CONTACT, 1)].into() }
         );
+    }
+
+    #[test]
+    fn failed_job_count_omits_jobs_on_hold() {
+        let cases = [
+            (Status::Buried, JobState::OnHold, 0),
+            (Status::Buried, JobState::Failed, 1),
+            (Status::Error, JobState::Failed, 1),
+        ];
+        for (status, state, expected) in cases {
+            let (events, mut batch) = (EventLog::default(), batch(1, 1..2));
+            let change = Effect::Changed { job: JobId(1), queue: "q".into(), was: Status::Queued, status, state };
+            batch.entries[0].effects.push(change);
+            events.add(&batch);
+            assert_eq!(events.failed_job_count(), expected, "{status:?}, {state:?}");
+        }
     }
 
     #[test]
