@@ -10,10 +10,18 @@ use raftq_types::{
 };
 
 use super::{Authenticator, Credentials, Principal, RequestSummary, VerifiedToken};
-use crate::http::error::ApiError;
+use crate::http::{HttpState, error::ApiError};
 
 /// A token's expiry is rechecked at this interval, in case the clock was adjusted.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+impl HttpState {
+    /// Returns whether the applied state would admit the request again with the same permissions. A stream checks this
+    /// between reading a chunk and sending it, because the client can lose access during the read.
+    pub(in crate::http) fn is_still_authorized(&self, principal: &Principal) -> bool {
+        self.node.with_state(|reading| self.authenticator.is_authorized_in(reading.state().access(), principal))
+    }
+}
 
 impl Authenticator {
     /// Completes once the request would be authorized differently: the token requirement was enabled or disabled, or
@@ -21,7 +29,7 @@ impl Authenticator {
     /// again.
     pub async fn until_invalidated(&self, principal: &Principal) {
         let mut changes = self.subscribe();
-        while self.is_still_authorized(principal) {
+        while self.is_authorized_in(&self.access(), principal) {
             let end = async {
                 match principal
                     .verified_token()
@@ -37,11 +45,6 @@ impl Authenticator {
                 () = end => {}
             }
         }
-    }
-
-    /// Returns whether the request would be admitted again with the same permissions.
-    pub fn is_still_authorized(&self, principal: &Principal) -> bool {
-        self.is_authorized_in(&self.access(), principal)
     }
 
     /// Checks a read against the state that it is about to see. A node admits a request with the tokens that it knows

@@ -114,13 +114,10 @@ impl StreamReader {
 
     /// Returns `None` if the client has disconnected or lost access, the job was deleted, or this node is stopping.
     async fn follow(&mut self) -> Option<StreamPage> {
-        if !self.call.http.authenticator.is_still_authorized(&self.call.principal) {
-            return None;
-        }
         let until = Instant::now() + KEEP_ALIVE_INTERVAL;
         let page = self.next_page(until).await.ok()?;
         let was_interrupted = !page.done && page.events.is_empty() && Instant::now() < until;
-        (!was_interrupted).then_some(page)
+        (!was_interrupted && self.call.http.is_still_authorized(&self.call.principal)).then_some(page)
     }
 }
 

@@ -107,8 +107,13 @@ fn parse_position(text: &str) -> Result<EventPosition, ApiError> {
 impl EventStream {
     /// Returns the next chunk. `None` closes the stream, and the client reconnects with the last ID that it received.
     async fn next(&mut self) -> Option<Bytes> {
+        let chunk = self.read_chunk().await?;
+        self.http.is_still_authorized(&self.principal).then_some(chunk)
+    }
+
+    async fn read_chunk(&mut self) -> Option<Bytes> {
         loop {
-            if self.has_ended || !self.http.authenticator.is_still_authorized(&self.principal) {
+            if self.has_ended {
                 return None;
             }
             if let Some(first) = self.first.take() {

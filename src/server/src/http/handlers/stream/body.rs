@@ -60,7 +60,11 @@ impl BodyReader {
     }
 
     async fn next_chunk(&mut self) -> io::Result<Option<Bytes>> {
-        match self.next_content().await? {
+        let content = self.next_content().await?;
+        if !self.call.http.is_still_authorized(&self.call.principal) {
+            return Err(token_expired());
+        }
+        match content {
             StreamContent::Bytes(bytes) => Ok(Some(bytes)),
             StreamContent::Gap(_) if self.on_gap == OnGap::Abort => Err(io::Error::other("some bytes are missing")),
             StreamContent::Gap(length) => {
@@ -73,9 +77,6 @@ impl BodyReader {
 
     async fn next_content(&mut self) -> io::Result<StreamContent> {
         loop {
-            if !self.call.http.authenticator.is_still_authorized(&self.call.principal) {
-                return Err(token_expired());
-            }
             let offset = self.cursor.offset();
             let Some(subscription) = self.subscription.as_mut().filter(|_| offset >= self.catch_up_to) else {
                 if let Some(content) = self.cursor.read(u64::MAX).await {
