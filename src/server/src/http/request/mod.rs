@@ -22,7 +22,7 @@ use raftq_api::{
 use raftq_common::encoding;
 use raftq_raft::{CommittedResponse, Companion, LeaderInfo, ProposeError, StateView};
 use raftq_types::{
-    access::permissions::AccessAction,
+    access::{AuthMode, denial::Denial, permissions::AccessAction},
     applied::CommandResponse,
     command::{Command, CommandRequest as Proposal, IdempotencyKey},
     feature_level::FeatureLevel,
@@ -462,6 +462,13 @@ impl ApiRequest {
 
     /// Redirects the client to the leader, or forwards the request if the client requested forwarding.
     pub async fn send_to_leader(&self, leader: LeaderInfo) -> ApiError {
+        if self.is_authorized_only_here() {
+            let message = format!(
+                "this request needs the leader: use the admin socket of node {}, or connect to {} with a token",
+                leader.id, leader.api
+            );
+            return ApiError::Http(ErrorBody::new("unauthorized", message).with("reason", Denial::Anonymous.reason()));
+        }
         match self.context.if_not_leader {
             FollowerPolicy::Reject => ApiError::no_leader(),
             FollowerPolicy::Redirect => {
@@ -473,6 +480,13 @@ impl ApiRequest {
                 Err(failure) => failure,
             },
         }
+    }
+
+    /// Returns whether the client's only credential is this node's admin socket, and other nodes require a token.
+    fn is_authorized_only_here(&self) -> bool {
+        matches!(self.principal, Principal::AdminSocket)
+            && self.context.credentials.secret().is_none()
+            && self.http.authenticator.access().mode == AuthMode::Require
     }
 
     /// Copies the body and the headers before a long wait. Both are slices of the connection's read buffer and would
