@@ -112,7 +112,7 @@ impl TestCluster {
         let mut doors = Vec::new();
         let mut founders = Vec::new();
         for id in 1..=size {
-            let (api, peer) = (listener().await, listener().await);
+            let (api, peer) = (listener().await, peer_listener().await);
             founders.push(InitialMember { id, api: address(&api), peer: address(&peer) });
             doors.push((api, peer));
         }
@@ -277,6 +277,12 @@ impl LocalPool for NoPool {
 
 async fn listener() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").await.expect("a port")
+}
+
+/// The host is unique to this process, so no other test can take the port while its node is stopped.
+async fn peer_listener() -> TcpListener {
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    TcpListener::bind((std::net::Ipv4Addr::new(127, high | 128, middle, low), 0)).await.expect("a port")
 }
 
 fn address(listener: &TcpListener) -> String {
