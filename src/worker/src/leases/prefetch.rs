@@ -58,8 +58,7 @@ impl LeaseHolder {
     }
 
     pub fn release_prefetched(&mut self) {
-        let waiting: Vec<LeaseGrant> = self.table.waiting().collect();
-        waiting.iter().for_each(|grant| self.table.decline(grant.lease));
+        self.table.decline_all();
     }
 
     /// When [`Self::take_prefetched`] must be called even if no command exits.

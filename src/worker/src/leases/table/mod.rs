@@ -40,6 +40,8 @@ pub struct LeaseTable {
     /// The class of the heaviest call in the request that was just rejected ([`congestion`]).
     rejected_class: Option<DiskClass>,
     is_congested: bool,
+    /// Whether [`Self::decline_all`] has given back jobs since the last request was sent.
+    has_declined_all: bool,
 }
 
 impl Default for LeaseTable {
@@ -52,6 +54,7 @@ impl Default for LeaseTable {
             release_causes: false,
             rejected_class: None,
             is_congested: false,
+            has_declined_all: false,
         }
     }
 }
@@ -192,6 +195,7 @@ impl LeaseTable {
     /// [`Self::handle_rejection`] or [`Self::handle_no_response`].
     pub fn take_request(&mut self) -> Vec<LeaseCall> {
         assert!(self.sent.is_empty(), "only one request is in flight");
+        self.has_declined_all = false;
         let selected = self.select_calls();
         let later = self.outbox.split_off(count_fitting_calls(&self.outbox[..selected], self.request_max));
         self.sent = std::mem::replace(&mut self.outbox, later);
@@ -231,6 +235,9 @@ impl LeaseTable {
         if let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Running) {
             held.stage = LeaseStage::Waiting;
         }
+        if self.has_declined_all {
+            self.decline(lease);
+        }
     }
 
     /// Jobs that wait for a slot, in the order of their grants.
@@ -250,6 +257,14 @@ impl LeaseTable {
         let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Waiting) else { return };
         held.stage = LeaseStage::Reported;
         self.push(lease, release_unstarted("released before it started"), Vec::new());
+    }
+
+    /// Gives back all jobs that wait for a slot. This includes the jobs that the request in flight prefetches, which
+    /// would otherwise overtake the others.
+    pub fn decline_all(&mut self) {
+        let waiting: Vec<LeaseGrant> = self.waiting().collect();
+        self.has_declined_all |= !waiting.is_empty();
+        waiting.iter().for_each(|grant| self.decline(grant.lease));
     }
 
     /// Reports the process id of a running command, once.

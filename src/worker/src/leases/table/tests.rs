@@ -337,6 +337,23 @@ fn prefetched_job_uses_no_slot_and_starts_without_response() {
 }
 
 #[test]
+fn decline_all_during_claim_lets_no_later_job_overtake() {
+    let mut table = running(&[1, 2]);
+    table.wait_for_slot(LeaseId(2));
+    table.take_request();
+    table.decline_all();
+
+    table.handle_response(&[], &[grant(3)]);
+    table.wait_for_slot(LeaseId(3));
+    assert_eq!(table.waiting().count(), 0);
+    assert_eq!(leases(&table.take_request()), [2, 3]);
+
+    table.handle_response(&[OK, OK], &[grant(4)]);
+    table.wait_for_slot(LeaseId(4));
+    assert_eq!(table.waiting().collect::<Vec<_>>(), [grant(4)], "a claim that follows the releases is in order");
+}
+
+#[test]
 fn stopped_or_lost_prefetched_job_never_runs() {
     let mut table = running(&[1, 2, 3]);
     [1, 2, 3].into_iter().for_each(|lease| table.wait_for_slot(LeaseId(lease)));
