@@ -14,6 +14,8 @@ from typing import Literal
 from xml.etree import ElementTree
 
 SLOWEST_TESTS = 10
+FAILURE_LINES = 6
+FAILURE_LINE_WIDTH = 200
 
 Outcome = Literal["passed", "failed", "skipped"]
 
@@ -25,6 +27,7 @@ class TestCase:
     name: str
     seconds: float
     outcome: Outcome
+    failure: str = ""
 
 
 @dataclass(frozen=True)
@@ -72,13 +75,18 @@ def read_report(path: Path) -> list[TestCase]:
 
 
 def read_test(element: ElementTree.Element) -> TestCase:
-    outcome: Outcome = "passed"
-    if element.find("failure") is not None or element.find("error") is not None:
-        outcome = "failed"
-    elif element.find("skipped") is not None:
-        outcome = "skipped"
     name = f"{element.get('classname', '')} {element.get('name', '')}"
-    return TestCase(name, float(element.get("time", "0")), outcome)
+    seconds = float(element.get("time", "0"))
+    if failures := element.findall("failure") + element.findall("error"):
+        return TestCase(name, seconds, "failed", describe_failure(failures[0]))
+    return TestCase(name, seconds, "passed" if element.find("skipped") is None else "skipped")
+
+
+def describe_failure(failure: ElementTree.Element) -> str:
+    message = failure.get("message", "")
+    details = failure.text or ""
+    # Nextest's details continue its message. Those of the other runners are a traceback.
+    return details if details.startswith(message) else message
 
 
 def read_go_events(path: Path) -> list[TestCase]:
@@ -111,7 +119,13 @@ def print_stages(stages: list[Stage], total_seconds: int) -> None:
             print(f"      {check}")
         for test in stage.tests:
             if test.outcome == "failed":
-                print(f"      failed: {test.name}")
+                print_failure(test)
+
+
+def print_failure(test: TestCase) -> None:
+    print(f"      failed: {test.name}")
+    for line in test.failure.splitlines()[:FAILURE_LINES]:
+        print(f"          {line[:FAILURE_LINE_WIDTH]}")
 
 
 if __name__ == "__main__":
