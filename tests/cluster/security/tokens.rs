@@ -112,7 +112,8 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
 fn transfer_through_admin_socket_of_follower_names_the_leader() {
     let cluster = Cluster::builder().start();
     let ops = create_admin_token(&cluster, cluster.leader());
-    let (leader, follower) = (cluster.leader(), cluster.followers()[0]);
+    let leader = cluster.leader();
+    let follower = cluster.followers()[0];
     assert_eq!(with_token(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
     let requires_tokens = || cluster.client_of(follower).get("/v1/stats").status == 401;
     eventually("the follower requires tokens", SETTLE, || requires_tokens().then_some(()));

@@ -394,7 +394,8 @@ mod tests {
             (Status::Error, JobState::Failed, 1),
         ];
         for (status, state, expected) in cases {
-            let (events, mut batch) = (EventLog::default(), batch(1, 1..2));
+            let events = EventLog::default();
+            let mut batch = batch(1, 1..2);
             let change = Effect::Changed { job: JobId(1), queue: "q".into(), was: Status::Queued, status, state };
             batch.entries[0].effects.push(change);
             events.add(&batch);

@@ -112,7 +112,8 @@ impl TestCluster {
         let mut doors = Vec::new();
         let mut founders = Vec::new();
         for id in 1..=size {
-            let (api, peer) = (listener().await, peer_listener().await);
+            let api = listener().await;
+            let peer = peer_listener().await;
             founders.push(InitialMember { id, api: address(&api), peer: address(&peer) });
             doors.push((api, peer));
         }
