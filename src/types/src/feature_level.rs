@@ -320,13 +320,14 @@ rules! {
         /// A queue can have its own retention, which also finishes failed jobs ([`crate::retention`]).
         queue_retention,
     }
+    14 => {}
 }
 
 impl FeatureLevel {
     /// The level of a new cluster.
     pub const FIRST: Self = Self(1);
     /// The newest level that this version supports.
-    pub const NEWEST: Self = Self(13);
+    pub const NEWEST: Self = Self(14);
 
     /// Returns the rules of this level. An unknown level, which a newer member can report, has all known rules.
     #[inline]

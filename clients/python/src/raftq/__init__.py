@@ -79,7 +79,7 @@ else:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"
 
 __all__ = [
     "Aborted",
