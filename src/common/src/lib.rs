@@ -11,5 +11,7 @@ pub mod net;
 #[cfg(feature = "unix")]
 pub mod os;
 pub mod small_file;
+#[cfg(feature = "node")]
+pub mod task;
 pub mod tls;
 pub mod token;
