@@ -23,6 +23,7 @@ import { TestRaftq } from "../src/testing/index.js";
 
 const FILE_POLL_MS = 10;
 const EXIT_STATUS = 70;
+const OVERSIZED_BYTES = 3 * 1024 * 1024;
 /** Longer than any delay. */
 const SKIP_MS = 10 * 366 * 86_400_000;
 
@@ -43,7 +44,7 @@ interface JobFields {
 interface RunInstruction {
   run: string;
   result?: unknown;
-  fail?: "retryable" | "permanent" | "exit";
+  fail?: "retryable" | "permanent" | "exit" | "oversized" | "unencodable";
   unless?: string;
   hold?: string;
   reason?: string;
@@ -65,20 +66,23 @@ type StepInstruction =
   | { sleep: string; ms: number }
   | { wait: string; signal?: string; timeout_ms?: number };
 
-type Instruction = { catch?: boolean; compensate?: string; swallow?: boolean } & (
+type Instruction = { catch?: boolean; compensate?: string; swallow?: boolean; note?: string } & (
   | StepInstruction
   | { inputs: true }
   | { race: StepInstruction[] }
   | { parallel: Instruction[][] }
   | { pause: string }
   | { log: string }
+  | { emit: string }
+  | { try: Instruction[]; undo: Instruction[] }
+  | { if: string; then: Instruction[]; else: Instruction[] }
 );
 
 type Request = { id: number } & (
   | { op: "ping" | "stop" }
   | { op: "submit"; job: JobFields; key?: string; token?: string }
   | { op: "submit_batch"; jobs: JobFields[]; atomic?: boolean; once?: boolean }
-  | { op: "get" | "cancel"; job: number }
+  | { op: "get" | "cancel" | "stream"; job: number }
   | { op: "wait"; job: number; timeout_ms: number }
   | { op: "signal"; job: number; name: string; value: unknown; key?: string }
   | { op: "signal_unique"; unique: string; name: string; value: unknown; job?: JobFields }
@@ -86,7 +90,15 @@ type Request = { id: number } & (
   | { op: "group_results"; group: string }
   | { op: "schedule"; name: string; cron: string; job: JobFields }
   | { op: "simulate"; job: JobFields }
-  | { op: "work"; queue: string; slots: number; grace_ms: number; pending_work_ms?: number; contact_ms?: number }
+  | {
+      op: "work";
+      queue: string;
+      slots: number;
+      grace_ms: number;
+      pending_work_ms?: number;
+      contact_ms?: number;
+      lease_ms?: number;
+    }
 );
 
 const timeoutMs = Number(process.env.CONFORMANCE_TIMEOUT_MS ?? 10_000);
@@ -131,6 +143,11 @@ async function execute(request: Request): Promise<object> {
       return { status: (await raftq.job(request.job).info()).status };
     case "wait":
       return { result: await raftq.job(request.job).result({ timeoutMs: request.timeout_ms }) };
+    case "stream": {
+      const values = [];
+      for await (const event of raftq.job(request.job).stream()) if (event.type === "value") values.push(event.value);
+      return { values };
+    }
     case "cancel":
       await raftq.job(request.job).cancel();
       return {};
@@ -163,6 +180,7 @@ async function execute(request: Request): Promise<object> {
           graceMs: request.grace_ms,
           pendingWorkTimeoutMs: request.pending_work_ms,
           contactTimeoutMs: request.contact_ms,
+          leaseMs: request.lease_ms,
           onError: reportProblem,
         }),
       );
@@ -275,7 +293,12 @@ function reportProblem(error: RaftqError): void {
 
 async function followAll(instructions: Instruction[], job: ActiveJob): Promise<unknown[]> {
   const results = [];
-  for (const instruction of instructions) results.push(await followAndHandleErrors(instruction, job));
+  for (const instruction of instructions) {
+    const value = await followAndHandleErrors(instruction, job);
+    const label = instruction.note;
+    if (label !== undefined) emit({ event: "noted", job: job.id, lease: job.lease, label, value });
+    results.push(value);
+  }
   return results;
 }
 
@@ -283,10 +306,7 @@ async function followAndHandleErrors(instruction: Instruction, job: ActiveJob): 
   try {
     return (await follow(instruction, job)) ?? null;
   } catch (error) {
-    if (error instanceof StepFailedError && (instruction.catch || instruction.compensate)) {
-      const { step: name, errorType, reason, data } = error;
-      emit({ event: "caught", job: job.id, name, error: error.error, error_type: errorType, reason, data });
-    }
+    if (error instanceof StepFailedError && (instruction.catch || instruction.compensate)) reportCaught(error, job);
     if (error instanceof StepFailedError && instruction.catch) {
       return { failed: error.step, timed_out: error.timedOut, children: error.children.map(({ status }) => status) };
     }
@@ -296,10 +316,29 @@ async function followAndHandleErrors(instruction: Instruction, job: ActiveJob): 
   }
 }
 
+async function followOrUndo(instructions: Instruction[], undo: Instruction[], job: ActiveJob): Promise<unknown> {
+  try {
+    return await followAll(instructions, job);
+  } catch (error) {
+    if (!(error instanceof StepFailedError)) throw error;
+    reportCaught(error, job);
+    await followAll(undo, job);
+    throw error;
+  }
+}
+
+function reportCaught(failure: StepFailedError, job: ActiveJob): void {
+  const { step: name, error, errorType, reason, data } = failure;
+  emit({ event: "caught", job: job.id, name, error, error_type: errorType, reason, data });
+}
+
 async function follow(instruction: Instruction, job: ActiveJob): Promise<unknown> {
   if ("inputs" in instruction) return (await job.inputs()).map((input) => input.result());
   if ("parallel" in instruction) return Promise.all(instruction.parallel.map((branch) => followAll(branch, job)));
   if ("pause" in instruction) return untilFileExists(instruction.pause, job.signal);
+  if ("emit" in instruction) return job.emit(instruction.emit);
+  if ("try" in instruction) return followOrUndo(instruction.try, instruction.undo, job);
+  if ("if" in instruction) return followAll(existsSync(instruction.if) ? instruction.then : instruction.else, job);
   if ("log" in instruction) {
     job.log(instruction.log);
     return job.progress(instruction.log);
@@ -339,6 +378,8 @@ async function runStep(instruction: RunInstruction, job: ActiveJob): Promise<unk
     throw error;
   }
   if (!fail || existsSync(unless)) return result;
+  if (fail === "oversized") return "x".repeat(OVERSIZED_BYTES);
+  if (fail === "unencodable") return new Map();
   if (fail === "exit") process.exit(EXIT_STATUS);
   throw fail === "permanent" ? new PermanentError("the step failed", { reason, data }) : new Error("the step failed");
 }
