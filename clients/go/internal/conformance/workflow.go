@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 
 	"raftq.invalid/raftq"
@@ -14,12 +15,14 @@ import (
 // An instruction is one element of the workflow handler's payload.
 type instruction struct {
 	Run, All, Sleep, Wait, Pause, Log string
+	Emit, If                          string
+	Try, Undo, Then, Else             []instruction
 	Inputs                            bool
 	Race                              []instruction
 	Parallel                          [][]instruction
 
 	Fail, Unless, Hold, Reason string
-	Signal, Compensate         string
+	Signal, Compensate, Note   string
 	Result, Data               json.RawMessage
 	Jobs                       []jobSpec
 	Ms                         int64
@@ -46,6 +49,9 @@ func follow(ctx context.Context, t *workflowTask, instructions []instruction) ([
 		if err != nil {
 			return nil, err
 		}
+		if i.Note != "" {
+			emit(object{"event": "noted", "job": t.JobID, "lease": t.Lease, "label": i.Note, "value": result})
+		}
 		results = append(results, result)
 	}
 	return results, nil
@@ -55,10 +61,7 @@ func (i instruction) handleErrors(ctx context.Context, t *workflowTask) (any, er
 	result, err := i.execute(ctx, t)
 	var failure *raftq.StepError
 	if errors.As(err, &failure) && (i.Catch || i.Compensate != "") {
-		emit(object{
-			"event": "caught", "job": t.JobID, "name": failure.Step,
-			"error": failure.Message, "error_type": failure.Type, "reason": failure.Reason, "data": failure.Data,
-		})
+		emitCaught(t, failure)
 	}
 	switch {
 	case failure != nil && i.Catch:
@@ -77,6 +80,25 @@ func (i instruction) handleErrors(ctx context.Context, t *workflowTask) (any, er
 	return result, err
 }
 
+func emitCaught(t *workflowTask, failure *raftq.StepError) {
+	emit(object{
+		"event": "caught", "job": t.JobID, "name": failure.Step,
+		"error": failure.Message, "error_type": failure.Type, "reason": failure.Reason, "data": failure.Data,
+	})
+}
+
+func (i instruction) tryOrUndo(ctx context.Context, t *workflowTask) (any, error) {
+	results, err := follow(ctx, t, i.Try)
+	var failure *raftq.StepError
+	if errors.As(err, &failure) {
+		emitCaught(t, failure)
+		if _, err := follow(ctx, t, i.Undo); err != nil {
+			return nil, err
+		}
+	}
+	return results, err
+}
+
 func (i instruction) execute(ctx context.Context, t *workflowTask) (any, error) {
 	switch {
 	case i.Run != "":
@@ -91,6 +113,16 @@ func (i instruction) execute(ctx context.Context, t *workflowTask) (any, error) 
 		return race(ctx, t, i.Race)
 	case i.Parallel != nil:
 		return followInParallel(ctx, t, i.Parallel)
+	case i.Try != nil:
+		return i.tryOrUndo(ctx, t)
+	case i.If != "" && exists(i.If):
+		return follow(ctx, t, i.Then)
+	case i.If != "":
+		return follow(ctx, t, i.Else)
+	case i.Emit != "":
+		// The library has no streams. A replay treats a log line like an emitted value.
+		t.Logf("%s", i.Emit)
+		return nil, nil
 	case i.Pause != "":
 		return nil, awaitFile(ctx, i.Pause)
 	case i.Log != "":
@@ -179,7 +211,7 @@ func (i instruction) code(t *workflowTask) func(context.Context) (any, error) {
 			}
 		}
 		if i.Fail != "" && !exists(i.Unless) {
-			return nil, i.failure()
+			return i.fail()
 		}
 		if i.Result == nil {
 			return t.Lease, nil
@@ -188,13 +220,18 @@ func (i instruction) code(t *workflowTask) func(context.Context) (any, error) {
 	}
 }
 
-func (i instruction) failure() error {
-	if i.Fail == "exit" {
+func (i instruction) fail() (any, error) {
+	switch i.Fail {
+	case "exit":
 		os.Exit(exitHandlerStatus)
+	case "oversized":
+		return strings.Repeat("x", 3<<20), nil
+	case "unencodable":
+		return make(chan int), nil
 	}
 	err := newFailure("the step failed", i.Fail == "permanent")
 	if i.Reason != "" {
-		return raftq.WithReason(err, i.Reason, i.Data)
+		return nil, raftq.WithReason(err, i.Reason, i.Data)
 	}
-	return err
+	return nil, err
 }
