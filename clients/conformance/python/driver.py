@@ -76,6 +76,8 @@ def call(client: raftq.Client, request: Json) -> Json:
         case "signal_unique":
             job = client.send_signal(request["unique"], request["name"], request["value"], submit=request.get("job"))
             return {"job": job.id, "created": not job.existed}
+        case "stream":
+            return {"values": [event.value for event in client.job(request["job"]).stream() if event.type == "value"]}
         case "retry":
             client.job(request["job"]).retry(from_step=request["from_step"])
         case "group_results":
@@ -190,6 +192,7 @@ def work(request: Json) -> None:
         request["queue"],
         KINDS,
         request["slots"],
+        lease=request["lease_ms"] / 1000 if "lease_ms" in request else None,
         grace=request["grace_ms"] / 1000,
         pending_work_timeout=request.get("pending_work_ms", DEFAULT_TIMEOUT_MS) / 1000,
         contact_timeout=request.get("contact_ms", DEFAULT_TIMEOUT_MS) / 1000,

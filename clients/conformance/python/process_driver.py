@@ -33,6 +33,8 @@ def work(request: Json) -> None:
     options = [f"--queue={request['queue']}", f"--slots={request['slots']}", f"--grace={request['grace_ms'] / 1000}"]
     options.append(f"--pending-work-timeout={request.get('pending_work_ms', DEFAULT_TIMEOUT_MS) / 1000}")
     options.append(f"--contact-timeout={request.get('contact_ms', DEFAULT_TIMEOUT_MS) / 1000}")
+    if "lease_ms" in request:
+        options.append(f"--lease={request['lease_ms'] / 1000}")
     with patch("raftq.__main__.Worker", ObservedWorker):
         raftq.__main__.main(["worker", "process_handlers", *options])
     emit({"event": "stopped", "error": describe_error(failures[0])} if failures else {"event": "stopped"})

@@ -12,6 +12,7 @@ Json = dict[str, Any]
 
 EXIT_STATUS = 70
 POLL_INTERVAL_S = 0.01
+OVERSIZED_BYTES = 3 << 20
 STEP_INSTRUCTIONS = ("run", "all", "sleep", "wait")
 
 
@@ -24,15 +25,24 @@ class Workflow:
         return self._follow(self._task.args)
 
     def _follow(self, instructions: list[Json]) -> list[object]:
-        return [self._handle_errors(instruction) for instruction in instructions]
+        return [self._note(instruction, self._handle_errors(instruction)) for instruction in instructions]
+
+    def _note(self, instruction: Json, result: object) -> object:
+        if "note" in instruction:
+            task = self._task
+            self._emit({"event": "noted", "job": task.id, "lease": task.lease, "label": instruction["note"], "value": result})
+        return result
+
+    def _report_caught(self, error: raftq.StepFailed) -> None:
+        details = {name: getattr(error, name) for name in ("error", "error_type", "reason", "data")}
+        self._emit({"event": "caught", "job": self._task.id, "name": error.step, **details})
 
     def _handle_errors(self, instruction: Json) -> object:
         try:
             return self._execute(instruction)
         except BaseException as error:
             if isinstance(error, raftq.StepFailed) and (instruction.get("catch") or "compensate" in instruction):
-                details = {name: getattr(error, name) for name in ("error", "error_type", "reason", "data")}
-                self._emit({"event": "caught", "job": self._task.id, "name": error.step, **details})
+                self._report_caught(error)
             if isinstance(error, raftq.StepFailed) and instruction.get("catch"):
                 children = [child.status for child in error.children]
                 return {"failed": error.step, "timed_out": error.timed_out, "children": children}
@@ -51,15 +61,33 @@ class Workflow:
                 return {"winner": winner.key, "value": winner.value}
             case {"parallel": programs}:
                 return self._follow_concurrently(programs)
+            case {"try": program, "undo": undo}:
+                return self._follow_or_undo(program, undo)
+            case {"if": path}:
+                return self._follow(instruction["then" if os.path.exists(path) else "else"])
+        return self._execute_simple(instruction)
+
+    def _execute_simple(self, instruction: Json) -> object:
+        match instruction:
             case {"pause": path}:
                 while not (os.path.exists(path) or self._task.ended):
                     time.sleep(POLL_INTERVAL_S)
-                return None
             case {"log": text}:
                 self._task.log(text)
                 self._task.progress(text)
-                return None
-        return self._step(self._task, instruction)
+            case {"emit": value}:
+                self._task.emit(value)
+            case _:
+                return self._step(self._task, instruction)
+        return None
+
+    def _follow_or_undo(self, program: list[Json], undo: list[Json]) -> list[object]:
+        try:
+            return self._follow(program)
+        except raftq.StepFailed as error:
+            self._report_caught(error)
+            self._follow(undo)
+            raise
 
     def _step(self, methods: Any, instruction: Json) -> Any:
         """Calls or describes a step. `methods` is the task or its `branch`, whose methods have the same arguments."""
@@ -98,6 +126,10 @@ class Workflow:
         if instruction.get("fail") == "exit":
             os._exit(EXIT_STATUS)
         if "fail" in instruction and not os.path.exists(instruction.get("unless", "")):
+            if instruction["fail"] == "oversized":
+                return "x" * OVERSIZED_BYTES
+            if instruction["fail"] == "unencodable":
+                return object()
             is_retryable = instruction["fail"] == "retryable"
             reason = instruction.get("reason", "error")
             raise raftq.Fail(reason, "the step failed", retryable=is_retryable, data=instruction.get("data"))
