@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 
 from runner.markers import function_workers
+from runner.messages import Json
 from runner.polling import until
 from runner.scenario import FINAL_STATUSES, Scenario, timing_sensitive
 from runner.workflows import enqueue, held_step, result_of, step_names, step_statuses, wait_until_suspended_at
@@ -65,7 +66,43 @@ def test_cancellation_compensates_only_if_handler_opts_in(scenario: Scenario) ->
         scenario.cancel(job_id)
     assert [scenario.finished_job(job_id)["status"] for job_id in jobs] == ["canceled"] * 3
     assert [step_names(worker, job_id) for job_id in jobs] == [["charge"], ["charge", "refund"], ["ship", "refund"]]
-    assert [event["reason"] for event in worker.events("caught")] == ["canceled"] * 2
+    assert [(event["reason"], event["class"]) for event in worker.events("caught")] == [("canceled", "canceled")] * 2
+
+
+@function_workers
+def test_cancellation_arrives_at_next_step_and_spares_compensation(scenario: Scenario) -> None:
+    charge = held_step(scenario, "charge")
+    refund = {"run": "refund", "compensation": True}
+    programs: list[list[Json]] = [
+        [charge],
+        [{"try": [charge, {"run": "ship"}], "undo": [refund]}],
+        [{"try": [{"run": "ship", "fail": "permanent"}], "undo": [held_step(scenario, "restock", compensation=True), refund]}],
+    ]
+    at_last_step, midway, undoing = (scenario.enqueue("compensating_workflow", program) for program in programs)
+    worker = scenario.worker(slots=3)
+    worker.wait_for_events("step", 4)
+
+    for job_id in (at_last_step, midway):
+        scenario.cluster.request("POST", f"/v1/jobs/{job_id}/cancel", {})
+    scenario.cancel(undoing)
+    scenario.release()
+
+    assert [scenario.finished_job(job_id)["status"] for job_id in (at_last_step, midway)] == ["success", "canceled"]
+    assert step_statuses(scenario, midway) == {"charge": "success", "ship": "error", "refund": "success"}
+    assert step_names(worker, midway) == ["charge", "refund"]
+    scenario.finished_job(undoing)
+    assert step_statuses(scenario, undoing) == {"ship": "error", "restock": "success", "refund": "success"}
+    assert worker.events("step_interrupted") == []
+
+
+def test_unstorable_result_fails_its_step_and_compensates(scenario: Scenario) -> None:
+    faults = ("oversized", "unencodable")
+    jobs = [enqueue(scenario, {"run": "book", "fail": fault, "compensate": "undo"}, retries=3) for fault in faults]
+    worker = scenario.worker()
+    for job_id in jobs:
+        assert scenario.finished_job(job_id)["status"] == "buried"
+        assert step_names(worker, job_id) == ["book", "undo"]
+        assert worker.wait_for_event("caught", job=job_id)["reason"] == "invalid_result"
 
 
 @function_workers

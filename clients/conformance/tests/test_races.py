@@ -56,6 +56,17 @@ def test_races_keep_their_winners_in_replay_and_losers_never_run_again(scenario:
     assert abandoned == {"card", "quote", "day", "never", "week", "pickup"}
 
 
+def test_race_ends_while_its_step_awaits_a_retry(scenario: Scenario) -> None:
+    race = {"race": [{"run": "pay", "fail": "retryable"}, {"wait": "give-up"}]}
+    job_id = enqueue(scenario, race, retries=5, backoff={"base_ms": DAY_MS, "cap_ms": DAY_MS})
+    worker = scenario.worker()
+    scenario.wait_for_job(job_id, "to await its retry", lambda job: job["status"] == "delayed")
+
+    send_signal(scenario, job_id, "give-up")
+    assert result_of(scenario, job_id) == [{"winner": "give-up", "value": None}]
+    assert step_names(worker, job_id) == ["pay"]
+
+
 def test_wait_that_lost_review_round_consumes_no_signal(scenario: Scenario) -> None:
     stepwise = enqueue(scenario, review_round(0), review_round(1))
     hurried = enqueue(scenario, review_round(0), review_round(1))

@@ -66,6 +66,27 @@ def test_replay_repeats_no_log_line_or_progress_and_sees_same_error(scenario: Sc
     assert original["error_type"]
 
 
+def test_replay_keeps_log_lines_after_new_outcomes_and_removed_steps(scenario: Scenario) -> None:
+    branches = [[{"wait": name}, {"log": name}] for name in ("left", "right")]
+    concurrent = enqueue(scenario, {"parallel": branches})
+    deploy = {"if": str(scenario.release_file), "then": [{"log": "new"}], "else": [{"run": "removed"}, {"wait": "left"}]}
+    shortened = enqueue(scenario, {"log": "begin"}, {"run": "kept"}, deploy)
+    first = scenario.worker(slots=2, pending_work_ms=100)
+    for job_id in (concurrent, shortened):
+        wait_until_suspended_at(scenario, job_id, "left")
+    first.send("stop")
+    first.assert_stops_cleanly()
+
+    scenario.release()
+    for job_id, name in [(concurrent, "left"), (concurrent, "right"), (shortened, "left")]:
+        send_signal(scenario, job_id, name)
+    scenario.worker()
+    for job_id in (concurrent, shortened):
+        result_of(scenario, job_id)
+    assert {"left", "right"} <= set(log_lines(scenario, concurrent))
+    assert [line for line in log_lines(scenario, shortened) if line in ("begin", "new")] == ["begin", "new"]
+
+
 def test_workflow_that_released_worker_suspended_resumes(scenario: Scenario) -> None:
     job_id = enqueue(
         scenario, {"run": "charge"}, {"run": "pay", "catch": True}, {"wait": "approval"}, {"run": "ship", "result": 2}

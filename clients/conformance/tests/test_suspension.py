@@ -4,7 +4,16 @@ from runner.markers import function_workers
 from runner.messages import Json
 from runner.polling import let_time_pass, until
 from runner.scenario import Scenario, timing_sensitive
-from runner.workflows import enqueue, held_step, log_lines, result_of, send_signal, step_names, step_statuses
+from runner.workflows import (
+    enqueue,
+    held_step,
+    log_lines,
+    result_of,
+    send_signal,
+    step_names,
+    step_statuses,
+    wait_until_suspended_at,
+)
 
 #: Longer than the second for which a run lingers.
 BEYOND_LINGERING_MS = 1500
@@ -45,16 +54,15 @@ def test_pending_work_that_finishes_keeps_run_from_suspending(scenario: Scenario
     assert step_names(worker, job_id) == ["ask"]
 
 
-def test_pending_work_that_never_finishes_is_reported(scenario: Scenario) -> None:
+def test_pending_work_that_outlasts_its_limit_is_logged_and_changes_no_outcome(scenario: Scenario) -> None:
     job_id = enqueue(scenario, ask_and_wait(scenario))
     scenario.worker(pending_work_ms=BEYOND_LINGERING_MS)
-    job = scenario.wait_for_job(job_id, "to fail or suspend", lambda job: job["status"] in ("buried", "blocked"))
-    if job["status"] == "buried":
-        assert job["fail_reason"] == "pending_work"
-        assert "step" in job["ops"][0]["history"][-1]["error"]
-    else:
-        # A client that can't tell pending work from a handler that only waits must not fail the job.
-        assert any("step" in line for line in log_lines(scenario, job_id))
+    wait_until_suspended_at(scenario, job_id, "answer")
+    assert any("step" in line for line in log_lines(scenario, job_id))
+
+    scenario.release()
+    send_signal(scenario, job_id, "answer", "yes")
+    assert result_of(scenario, job_id) == [[["yes"], [None, "sent"]]]
 
 
 @function_workers

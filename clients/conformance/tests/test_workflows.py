@@ -35,6 +35,7 @@ def test_every_type_of_step_on_one_slot_runs_once(scenario: Scenario) -> None:
     worker.ok("signal", job=job_id, name="approval", value=None)
     timeout = {"failed": "objection", "timed_out": True, "children": []}
     assert result_of(scenario, job_id) == [{"photos": 2}, [1, None], [], None, None, timeout]
+    assert worker.wait_for_event("caught", name="objection")["class"] == "timeout"
     assert len(worker.events("step")) == 1
     assert len(scenario.jobs()) == 3
 

@@ -1,0 +1,71 @@
+"""A job has one mailbox, and each of its signals is received in order or handed over."""
+
+import pytest
+
+from runner.messages import Json
+from runner.polling import PATIENCE_S
+from runner.scenario import Scenario
+from runner.workflows import enqueue, result_of, send_signal, wait_until_suspended_at
+
+WAIT_MS = int(PATIENCE_S * 1000)
+
+
+def cart_round(number: int) -> Json:
+    return {"race": [{"wait": f"{name}-{number}", "signal": name} for name in ("checkout", "add")]}
+
+
+def test_race_of_stored_signals_is_won_by_the_oldest(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, *map(cart_round, range(3)))
+    for name, value in [("add", "tea"), ("add", "jam"), ("checkout", "card")]:
+        send_signal(scenario, job_id, name, value)
+    scenario.worker()
+    assert result_of(scenario, job_id) == [
+        {"winner": "add-0", "value": "tea"},
+        {"winner": "add-1", "value": "jam"},
+        {"winner": "checkout-2", "value": "card"},
+    ]
+
+
+def test_renamed_wait_receives_the_signal_that_ended_the_old_wait(scenario: Scenario) -> None:
+    renamed = [{"wait": f"vote-{number}", "signal": "vote"} for number in range(2)]
+    job_id = enqueue(scenario, {"if": str(scenario.release_file), "then": renamed, "else": [{"wait": "vote"}]})
+    scenario.worker()
+    wait_until_suspended_at(scenario, job_id, "vote")
+
+    scenario.release()
+    for value in ("yes", "no"):
+        send_signal(scenario, job_id, "vote", value)
+    assert result_of(scenario, job_id) == [["yes", "no"]]
+
+
+def test_unread_signal_with_a_spec_goes_to_a_successor(scenario: Scenario) -> None:
+    driver = scenario.driver()
+    batch = scenario.spec("workflow", [{"wait": "item"}])
+    for value in ("tea", "jam"):
+        first = driver.ok("signal_unique", unique=scenario.queue, name="item", value=value, job=batch)["job"]
+    scenario.worker(driver=driver)
+
+    assert driver.ok("wait", job=first, timeout_ms=WAIT_MS) == {"result": ["tea"]}
+    assert driver.ok("wait", job=scenario.job(first)["successor"], timeout_ms=WAIT_MS) == {"result": ["jam"]}
+    assert len(scenario.jobs()) == 2
+
+
+def test_wait_for_a_result_follows_a_continuation(scenario: Scenario) -> None:
+    job_id = enqueue(scenario)
+    claim = {"worker": {"id": scenario.queue}, "queues": [scenario.queue], "kinds": ["workflow"], "start": True}
+    (grant,) = scenario.cluster.request("POST", "/v1/claim", claim | {"steps": True, "step_outcomes": True})["jobs"]
+    finish = {"job": job_id, "lease": grant["lease"], "do": "finish", "outcome": "success", "receipt": {}}
+    continuation = finish | {"continue_as": scenario.spec(args="last")}
+    assert scenario.cluster.request("POST", "/v1/leases", {"items": [continuation]})["results"][0]["ok"]
+
+    assert scenario.worker().ok("wait", job=job_id, timeout_ms=WAIT_MS) == {"result": "last"}
+
+
+@pytest.mark.only("python", "python-process", "typescript")
+def test_continuation_takes_over_mailbox_and_stream(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, {"wait": "item"}, {"emit": "first"}, {"continue": [{"wait": "item"}, {"emit": "second"}]})
+    for value in ("tea", "jam"):
+        send_signal(scenario, job_id, "item", value)
+    worker = scenario.worker()
+    assert worker.ok("stream", job=job_id) == {"values": ["first", "second"]}
+    assert worker.ok("wait", job=job_id, timeout_ms=WAIT_MS) == {"result": ["jam", None]}
