@@ -13,6 +13,7 @@ Json = dict[str, Any]
 EXIT_STATUS = 70
 POLL_INTERVAL_S = 0.01
 OVERSIZED_BYTES = 3 << 20
+ERROR_CLASSES = {raftq.StepTimedOut: "timeout", raftq.StepCanceled: "canceled"}
 STEP_INSTRUCTIONS = ("run", "all", "sleep", "wait")
 
 
@@ -35,7 +36,15 @@ class Workflow:
 
     def _report_caught(self, error: raftq.StepFailed) -> None:
         details = {name: getattr(error, name) for name in ("error", "error_type", "reason", "data")}
-        self._emit({"event": "caught", "job": self._task.id, "name": error.step, **details})
+        self._emit(
+            {
+                "event": "caught",
+                "job": self._task.id,
+                "name": error.step,
+                "class": ERROR_CLASSES.get(type(error), "failed"),
+                **details,
+            }
+        )
 
     def _handle_errors(self, instruction: Json) -> object:
         try:
@@ -77,6 +86,8 @@ class Workflow:
                 self._task.progress(text)
             case {"emit": value}:
                 self._task.emit(value)
+            case {"continue": program}:
+                self._task.continue_as({"kind": self._task.kind, "queue": self._task.job["queue"], "args": program})
             case _:
                 return self._step(self._task, instruction)
         return None
@@ -94,9 +105,8 @@ class Workflow:
         timeout = instruction["timeout_ms"] / 1000 if "timeout_ms" in instruction else None
         match instruction:
             case {"run": name}:
-                return methods.using(timeout_s=timeout, retries=instruction.get("retries")).step(
-                    name, self._run_code, instruction
-                )
+                options = {"retries": instruction.get("retries"), "compensation": instruction.get("compensation", False)}
+                return methods.using(timeout_s=timeout, **options).step(name, self._run_code, instruction)
             case {"all": name, "jobs": jobs}:
                 return methods.all(name, jobs)
             case {"sleep": name, "ms": ms}:

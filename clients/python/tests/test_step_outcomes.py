@@ -258,7 +258,7 @@ def test_tasks_that_wait_for_each_other_or_belong_to_a_step_are_not_pending_work
         answers: asyncio.Queue[Any] = asyncio.Queue()
 
         async def listen() -> None:
-            await answers.put(await asyncio.shield(steps.wait_for("answer")))
+            await answers.put(await asyncio.create_task(steps.wait_for("answer")))
 
         return (await asyncio.gather(listen(), answers.get()))[1]
 
@@ -269,19 +269,33 @@ def test_tasks_that_wait_for_each_other_or_belong_to_a_step_are_not_pending_work
     keeper.get_loop().call_soon_threadsafe(keeper.cancel)
 
 
-def test_work_that_stays_pending_fails_job_or_is_logged(flows: Flows) -> None:
-    async def busy() -> None:
-        await asyncio.gather(current_task().aio.wait_for("answer"), asyncio.sleep(60))
+PENDING_WORK: dict[str, Callable[[Any], Any]] = {
+    "timeout": lambda wait: asyncio.wait_for(wait, DAY_S),
+    "future": lambda wait: asyncio.wait([wait, wait.get_loop().create_future()], return_when=asyncio.FIRST_COMPLETED),
+}
 
-    async def unclear() -> None:
-        await asyncio.gather(current_task().aio.wait_for("answer"), asyncio.get_running_loop().create_future())
+
+@pytest.mark.parametrize("work", PENDING_WORK)
+def test_work_that_stays_pending_is_logged_and_changes_no_outcome(flows: Flows, work: str) -> None:
+    async def order() -> Any:
+        answer = asyncio.create_task(current_task().aio.wait_for("answer"))
+        await PENDING_WORK[work](answer)
+        return answer.result()
 
     flows.worker_options["pending_work_timeout"] = 0.1
-    other = flows.define(unclear)
-    error = failure(flows.start(busy))
-    assert (error.reason, "move that work into a step" in error.error) == ("pending_work", True)
-    (line,) = log_of(suspended_at(other.delay().job, "answer"))
+    job = suspended_at(flows.start(order).job, "answer")
+    (line,) = log_of(job)
     assert "move that work into a step" in line
+    assert job.send_signal("answer", 42).wait(60).result == 42
+
+
+def test_short_asyncio_timeout_around_wait_expires(flows: Flows) -> None:
+    async def order() -> str:
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(current_task().aio.wait_for("answer"), 0.2)
+        return "gave up"
+
+    assert flows.start(order).get(60) == "gave up"
 
 
 def test_replay_is_quiet_and_sees_the_same_error_and_results(flows: Flows) -> None:

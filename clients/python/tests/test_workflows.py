@@ -233,13 +233,12 @@ def test_snooze_in_step_is_not_recorded(flows: Flows) -> None:
 MISUSES: dict[str, Callable[[Any], object]] = {
     "already used": lambda task: [task.step("a", int) for _ in range(2)],
     "inside step": lambda task: task.step("a", task.sleep, "b", 1),
-    "not valid JSON": lambda task: task.step("a", object),
     "asynchronous": lambda task: task.step("a", asyncio.sleep, 0),
     "expected a name": lambda task: task.step("", int),
     "expected calls": lambda task: task.all("a", [1]),
     "now a run step": lambda task: [task.sleep("a", 0), task.release(0)] if task.attempt == 1 else task.step("a", int),
     "colour": lambda task: task.call("a", {"colour": 1}),
-    "cannot record": lambda task: task.step("a", lambda: "x" * (3 << 20)),
+    "cannot record": lambda task: task.all("a", [{"kind": "part"}] * 10_001),
 }
 
 
@@ -253,6 +252,30 @@ def test_misuse_fails_job_without_retry(flows: Flows, message: str) -> None:
     reasons = [attempt["fail_reason"] for attempt in error.fields["ops"][0]["history"] if attempt["fail_reason"] != "released"]
     assert (error.reason, reasons) == ("invalid_step", ["invalid_step"])
     assert message in error.error
+
+
+@pytest.mark.parametrize("result", [object, lambda: "x" * (3 << 20)], ids=["unencodable", "oversized"])
+def test_unstorable_result_fails_its_step_without_retry(flows: Flows, result: Callable[[], object]) -> None:
+    def parent() -> None:
+        try:
+            current_task().step("book", lambda: flows.effect("book") and result())
+        except raftq.StepFailed:
+            current_task().using(compensation=True).step("undo", flows.effect, "undo")
+            raise
+
+    assert "cannot store the result" in failure(flows.start(parent, retries=3)).error
+    assert flows.effects == ["book", "undo"]
+
+
+def test_failure_hooks_receive_each_original_exception_of_a_step_once(flows: Flows) -> None:
+    def parent() -> None:
+        with contextlib.suppress(raftq.StepFailed):
+            current_task().step("caught", int, "x")
+        current_task().step("uncaught", divmod, 1, 0)
+
+    flows.client.functions.on_failed(lambda failed: flows.effect((failed.step, type(failed.error), failed.is_final)))
+    assert failure(flows.start(parent)).reason == "step_failed"
+    assert flows.effects == [("caught", ValueError, False), (None, ZeroDivisionError, True)]
 
 
 def test_race_keeps_its_winner_in_replays(flows: Flows) -> None:
@@ -420,5 +443,5 @@ def test_async_client_sends_signal(cluster: Cluster, client: raftq.Client, queue
 
 
 def test_guide_shows_the_example() -> None:
-    shown = (ROOT / "docs/guides/workflows.md").read_text().split("```python\n")[1].split("```")[0]
+    shown = (ROOT / "docs/guides/workflows.md").read_text().split("```python\n")[2].split("```")[0]
     assert shown in (ROOT / "examples/orders/orders.py").read_text()

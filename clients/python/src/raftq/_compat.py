@@ -219,6 +219,7 @@ RELOCATED = {
     "raftq.worker.Forbidden": "raftq.errors.Forbidden",
     "raftq.worker._handled": "raftq.worker.task.invoke_handler",
     "raftq.worker.event_loop.log": "raftq.worker.log",
+    "raftq.worker.lease_keeper.to_json": "raftq._transport.request.to_json",
     "raftq.worker.prefork.child.DYING_S": "raftq.worker.prefork.orphans.EXIT_WAIT_S",
     "raftq.worker.prefork.child.Fail": "raftq.worker.task.Fail",
     "raftq.worker.prefork.child.LEFT_S": "raftq.worker.prefork.orphans.TERM_WAIT_S",

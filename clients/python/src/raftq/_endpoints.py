@@ -149,7 +149,7 @@ def job_action(job_id: int, name: str, fields: Mapping[str, Any]) -> Request[Fie
 def send_signal(job_id: int, name: str, value: Any, key: str | None) -> Request[Fields]:
     """Unlike an idempotency key, the signal's key never expires."""
     body = {"name": name, "value": value, "key": uuid.uuid4().hex if key is None else key}
-    return write("POST", f"/v1/jobs/{job_id}/signals", body, _changed)
+    return write("POST", f"/v1/jobs/{job_id}/signals", body, identity)
 
 
 def signal_unique(unique: str, name: str, value: Any, key: str | None, spec: Mapping[str, Any] | None) -> Request[Submitted]:
@@ -157,7 +157,7 @@ def signal_unique(unique: str, name: str, value: Any, key: str | None, spec: Map
     body = {"unique": unique, "name": name, "value": value, "key": uuid.uuid4().hex if key is None else key}
     if spec is not None:
         body["job"] = serialize_spec(spec)
-    request = write("POST", "/v1/signals", body, lambda response: Submitted((response["id"], not response["created"])))
+    request = write("POST", "/v1/signals", body, _signaled)
     return request._replace(headers=parent_header())
 
 
@@ -234,6 +234,12 @@ def edit(job_id: int, patch: Mapping[str, Any]) -> Request[Fields]:
 
 def delete(job_id: int) -> Request[Fields]:
     return write("DELETE", f"/v1/jobs/{job_id}", {}, _changed)
+
+
+def _signaled(response: Any) -> Submitted:
+    submitted = Submitted((response["id"], not response["created"]))
+    submitted.result = response
+    return submitted
 
 
 def _changed(response: Any) -> Fields:

@@ -37,22 +37,39 @@ REQUEST_S = 60.0
 PAUSE_S = 0.25
 #: A job includes these fields only if they are not zero. The newest field is last.
 COUNTERS = ("releases", "buries", "kicks", "step_count")
+#: A list cannot request these fields by name.
+LINKS = ("continued_as", "successor", "failure_owner")
+
+
+class SettledJob(Future[Fields]):
+    """Receives all fields of a job once it has finished or is buried."""
+
+    def __init__(self, job_id: int) -> None:
+        super().__init__()
+        #: The awaited job, or its latest known continuation.
+        self.job_id = job_id
 
 
 class _Wait:
     """One caller's interest in one job."""
 
     def __init__(self, job_id: int) -> None:
-        self.job_id = job_id
         #: The last version of the job that this wait has seen.
         self.version = 0
-        self.settled: Future[Fields] = Future()
+        self.settled = SettledJob(job_id)
         self.poller: _Poller | None = None
+
+    @property
+    def job_id(self) -> int:
+        return self.settled.job_id
 
     def resolve(self, outcome: Fields | Exception) -> None:
         with suppress(InvalidStateError):  # The caller has stopped waiting.
             if isinstance(outcome, Exception):
                 self.settled.set_exception(outcome)
+            elif outcome.get("continued_as") is not None:
+                self.settled.job_id = outcome["continued_as"]
+                self.version = 0
             else:
                 self.settled.set_result(outcome)
 
@@ -89,8 +106,8 @@ class SharedWaiter:
         self._idle: list[Session] = []
 
     @contextmanager
-    def watch(self, job_ids: Iterable[int]) -> Iterator[list[Future[Fields]]]:
-        """Yields a future for each job, which receives all of the job's fields once the job has finished or is buried."""
+    def watch(self, job_ids: Iterable[int]) -> Iterator[list[SettledJob]]:
+        """Yields a future for each job."""
         if self._process != os.getpid():
             self._reset()
         waits = [_Wait(job_id) for job_id in job_ids]
@@ -215,7 +232,7 @@ class SharedWaiter:
             return wait.resolve(error)
         if fields is not None:
             poller.has_response = True
-            self._field_names = [name for name in fields if name not in COUNTERS]
+            self._field_names = [name for name in fields if name not in (*COUNTERS, *LINKS)]
             wait.version = fields["version"]
             if fields["status"] in SETTLED:
                 wait.resolve(fields)

@@ -227,7 +227,8 @@ class Client(PicklableClient):
     ) -> Job:
         """Signals the live job with a `unique` key. Without such a job, submits `submit` first, or else raises `NotFound`."""
         spec = None if submit is None else self._hooks.apply(submit)
-        return self._submitted(await self.call(endpoints.signal_unique(unique, name, value, key, spec)))
+        signaled = await self.call(endpoints.signal_unique(unique, name, value, key, spec))
+        return self._submitted(signaled).with_signal(signaled.result)
 
     def _submitted(self, submitted: endpoints.Submitted) -> Job:
         return Job(self, *submitted).with_submission(submitted)
@@ -253,9 +254,14 @@ class Client(PicklableClient):
                 if settled and settled.done():
                     waiter.ended(settled.result())
                     continue
+                waiter.job_id = settled.job_id if settled else job.id
                 async with self._loop_state().final_checks:
-                    if not waiter.ended(await self.call(waiter.call(), waiter.left)):
-                        raise TimeoutError(waiter.timeout_message(await job.why() if job.status == "blocked" else []))
+                    fields = await self.call(waiter.call(), waiter.left)
+                    while waiter.follow(fields):
+                        fields = await self.call(waiter.call(), waiter.left)
+                    if not waiter.ended(fields):
+                        why = await Job(self, waiter.job_id).why() if job.status == "blocked" else []
+                        raise TimeoutError(waiter.timeout_message(why))
 
     async def jobs(self, **query: object) -> AsyncIterator[Job]:
         """Lists the jobs that match the query. Each job contains only the summary fields."""
@@ -452,7 +458,7 @@ class Job(JobFields):
         return self.with_all_fields(await self._client.call(endpoints.job(self.id)))
 
     async def wait(self, timeout: float | None = None) -> Self:
-        """Waits for the job to succeed.
+        """Waits for the job to succeed. If it continues as a new job, this handle receives the fields of the last job.
 
         Raises `JobFailed` if the job fails, is buried or is canceled, and `TimeoutError` after `timeout` seconds.
         """
@@ -460,8 +466,10 @@ class Job(JobFields):
         return self
 
     async def send_signal(self, name: str, value: Any = None, *, key: str | None = None) -> Self:
-        """Sends a JSON value to the job's `wait_for` step. The job accepts only the first signal with each `key`."""
-        return self._changed(await self._client.call(endpoints.send_signal(self.id, name, value, key)))
+        """Sends a JSON value to a `wait_for` step, at most once per `key`. Returns the recipient: this job or its successor."""
+        response = await self._client.call(endpoints.send_signal(self.id, name, value, key))
+        recipient = self if response["job"]["id"] == self.id else type(self)(self._client, response["job"]["id"])
+        return recipient.with_signal(response)
 
     async def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None, force: bool = False) -> Self:
         """Cancels the job. A running job requires `kill` or `after_op`. `force` also skips a workflow's compensation."""
@@ -507,12 +515,14 @@ class Job(JobFields):
                 yield line
             after = lines[-1]["serial"]
 
-    async def stream(self, *, after: int | None = None) -> AsyncIterator[StreamEvent]:
-        """Yields what the job emits, from the start or after an event's ID, until the job has finished or failed."""
-        reader = StreamReader(self.id, after)
+    async def stream(
+        self, *, after: int | None = None, follow: bool = True, timeout: float | None = None
+    ) -> AsyncIterator[StreamEvent]:
+        """Yields what the job and its successors emit until they end, or without `follow`, what they have emitted so far."""
+        reader = StreamReader(self.id, after, follow=follow, timeout=timeout)
         while not reader.is_done:
             try:
-                events = reader.consume(await self._client.call(reader.call()))
+                events = reader.consume(await self._client.call(reader.call(), reader.request_timeout))
             except Error as error:
                 await asyncio.sleep(reader.delay_after(error, has_reached_node=self._client._nodes.reached))  # noqa: SLF001
             else:
@@ -571,8 +581,3 @@ class Job(JobFields):
 
     async def _do(self, verb: str, **fields: object) -> Self:
         return self._changed(await self._client.call(endpoints.job_action(self.id, verb, fields)))
-
-    def _changed(self, fields: dict[str, Any]) -> Self:
-        self.fields.pop("state", None)  # The response has only the status.
-        self.fields.update(fields)
-        return self

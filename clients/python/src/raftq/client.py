@@ -121,8 +121,12 @@ class Client(BlockingTransport, PicklableClient):
                 if settled and not settled.done():
                     with blocking_wait(job.id):
                         futures.wait([settled], waiter.remaining)
-                if not waiter.ended(settled.result() if settled and settled.done() else self.call(waiter.call(), waiter.left)):
-                    raise TimeoutError(waiter.timeout_message(job.why() if job.status == "blocked" else []))
+                waiter.job_id = settled.job_id if settled else job.id
+                fields = settled.result() if settled and settled.done() else self.call(waiter.call(), waiter.left)
+                while waiter.follow(fields):
+                    fields = self.call(waiter.call(), waiter.left)
+                if not waiter.ended(fields):
+                    raise TimeoutError(waiter.timeout_message(Job(self, waiter.job_id).why() if job.status == "blocked" else []))
 
     def jobs(self, **query: object) -> Iterator[Job]:
         """Lists the matching jobs with their summary fields, for example `client.jobs(queue="mail", state="failed")`."""
@@ -289,7 +293,8 @@ class Client(BlockingTransport, PicklableClient):
     ) -> Job:
         """Signals the live job with a `unique` key. Without such a job, submits `submit` first, or else raises `NotFound`."""
         spec = None if submit is None else self._hooks.apply(submit)
-        return self._submitted(self.call(endpoints.signal_unique(unique, name, value, key, spec)))
+        signaled = self.call(endpoints.signal_unique(unique, name, value, key, spec))
+        return self._submitted(signaled).with_signal(signaled.result)
 
     def _submitted(self, submitted: endpoints.Submitted) -> Job:
         return Job(self, *submitted).with_submission(submitted)
@@ -473,7 +478,7 @@ class Job(JobFields):
         return self.with_all_fields(self.client.call(endpoints.job(self.id)))
 
     def wait(self, timeout: float | None = None) -> Self:
-        """Waits for the job to succeed.
+        """Waits for the job to succeed. If it continues as a new job, this handle receives the fields of the last job.
 
         Raises `JobFailed` if the job fails, is buried or is canceled, and `TimeoutError` after `timeout` seconds.
         """
@@ -523,12 +528,14 @@ class Job(JobFields):
             yield from lines
             after = lines[-1]["serial"]
 
-    def stream(self, *, after: int | None = None) -> Iterator[StreamEvent]:
-        """Yields what the job emits, from the start or after an event's ID, until the job has finished or failed."""
-        reader = StreamReader(self.id, after)
+    def stream(
+        self, *, after: int | None = None, follow: bool = True, timeout: float | None = None
+    ) -> Iterator[StreamEvent]:
+        """Yields what the job and its successors emit until they end, or without `follow`, what they have emitted so far."""
+        reader = StreamReader(self.id, after, follow=follow, timeout=timeout)
         while not reader.is_done:
             try:
-                events = reader.consume(self.client.call(reader.call()))
+                events = reader.consume(self.client.call(reader.call(), reader.request_timeout))
             except Error as error:
                 time.sleep(reader.delay_after(error, has_reached_node=self.client._nodes.reached))  # noqa: SLF001
             else:
@@ -585,11 +592,6 @@ class Job(JobFields):
 
     def _do(self, verb: str, **fields: object) -> Self:
         return self._changed(self.client.call(endpoints.job_action(self.id, verb, fields)))
-
-    def _changed(self, fields: dict[str, Any]) -> Self:
-        self.fields.pop("state", None)  # The response has only the status.
-        self.fields.update(fields)
-        return self
 
     # fmt: on
     # End of the generated methods.

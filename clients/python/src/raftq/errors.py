@@ -299,6 +299,14 @@ class StepFailed(Error):
         return type(self), (self.step, self.error, self.timed_out, (), self.error_type, self.reason, self.data)
 
 
+class StepTimedOut(StepFailed):
+    """The timeout of a wait for a signal has expired, or the code of a step has exceeded a time limit."""
+
+
+class StepCanceled(StepFailed):
+    """The workflow was canceled before this step had an outcome. Compensate, and then raise the error again."""
+
+
 class ResultDiscarded(Error):
     """The job succeeded, but the worker could not encode its result."""
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import threading
 from collections.abc import Mapping
@@ -16,6 +17,8 @@ from .errors import JobFailed, NotFetched
 if TYPE_CHECKING:
     from typing_extensions import Self
 
+log = logging.getLogger("raftq")
+
 ENDED = frozenset({"success", "error", "canceled"})
 # A buried job has not finished, but its status doesn't change until a user kicks it.
 SETTLED = ENDED | {"buried"}
@@ -26,6 +29,8 @@ class JobFields:
 
     #: Whether `fields` contains everything that the node reports, as opposed to a listing's selection.
     _has_all_fields = False
+    #: After a signal, `stream(after=job.stream_after)` skips what the job had emitted before. `None` on an older cluster.
+    stream_after: int | None = None
 
     def __init__(self, job_id: int, existed: bool = False, fields: dict[str, Any] | None = None) -> None:
         self.id = job_id
@@ -44,6 +49,16 @@ class JobFields:
         self.limit_differences = submitted.result.get("limit_differences", [])
         return self
 
+    def with_signal(self, response: Mapping[str, Any]) -> Self:
+        """Records what the response to a signal says about its recipient."""
+        self._changed(response.get("job", {}))
+        self.stream_after = response.get("stream_after")
+        if response.get("state"):
+            self.fields["state"] = response["state"]
+        if response.get("state") == "failed":
+            log.warning("job %s has failed, so it will not receive the signal until it is retried", self.id)
+        return self
+
     def with_all_fields(self, fields: dict[str, Any]) -> Self:
         """Records a complete copy of the job."""
         self.fields, self._has_all_fields = fields, True
@@ -58,8 +73,8 @@ class JobFields:
     @property
     def state(self) -> str | None:
         """`waiting`, `scheduled`, `retrying`, `running`, `succeeded`, `failed`, `on_hold` or `canceled`; `None` like `status`."""
-        if self.status is None:
-            return None
+        if "state" in self.fields or self.status is None:
+            return self.fields.get("state")
         if self.status == "delayed":
             self._field("state")
         return self.fields.get("state") or _legacy.state({**self.fields, "suspended": self.suspended})
@@ -122,6 +137,11 @@ class JobFields:
         """The version in `fields`, or 0 if the job has not been fetched."""
         return int(self.fields.get("version", 0))
 
+    def _changed(self, fields: dict[str, Any]) -> Self:
+        self.fields.pop("state", None)  # The response has only the status.
+        self.fields.update(fields)
+        return self
+
     def _result_of(self, op: Mapping[str, Any]) -> Any:
         data, is_typed = _results.unwrap(self.id, op["result"])
         return self._rebuild(op, data, is_typed=is_typed) if op.get("status") == "success" else data
@@ -164,6 +184,8 @@ class JobWaiter:
 
     def __init__(self, job: JobFields, timeout: float | None, started: float | None = None) -> None:
         self._job = job
+        #: The job, or its latest known continuation.
+        self.job_id = job.id
         self._timeout = timeout
         self._end = math.inf if timeout is None else (started or now()) + timeout
 
@@ -180,7 +202,14 @@ class JobWaiter:
 
     def call(self) -> Request[dict[str, Any] | None]:
         """Returns the final check, which doesn't wait."""
-        return endpoints.wait(self._job.id, 0, 0)
+        return endpoints.wait(self.job_id, 0, 0)
+
+    def follow(self, fields: dict[str, Any] | None) -> bool:
+        """Returns whether the job has continued as a new job, which `call` then checks."""
+        if fields is None or fields.get("continued_as") is None:
+            return False
+        self.job_id = fields["continued_as"]
+        return True
 
     def ended(self, fields: dict[str, Any] | None) -> bool:
         """Returns whether the job has succeeded. Raises `JobFailed` if the job failed."""
@@ -188,9 +217,9 @@ class JobWaiter:
             return False
         self._job.with_all_fields(fields)
         if fields["status"] != "success" and fields["status"] in SETTLED:
-            raise JobFailed(self._job.id, fields)
+            raise JobFailed(fields.get("id", self.job_id), fields)
         return bool(fields["status"] == "success")
 
     def timeout_message(self, why: list[str]) -> str:
         """Builds the timeout message. `why` is included because the job may depend on a job that needs manual action."""
-        return "; ".join([f"job {self._job.id} is {self._job.state} after {self._timeout} s", *why])
+        return "; ".join([f"job {self.job_id} is {self._job.state} after {self._timeout} s", *why])

@@ -81,6 +81,8 @@ class _Tracing:
 
 def _mark_failed(span: trace.Span, failure: Failure) -> None:
     span.record_exception(failure.error)
+    if failure.step is not None:
+        return  # The attempt itself can still succeed.
     span.set_attribute("error.type", failure.reason)
     span.set_status(trace.Status(trace.StatusCode.ERROR, failure.reason))
 

@@ -85,10 +85,10 @@ def _job_scope(task: Task) -> Iterator[None]:
 def _capture_failure(failure: Failure) -> None:
     task, attempt = failure.task, _attempt.get()
     with ExitStack() as stack:
-        if attempt is not None and attempt[0] is task:
-            attempt[1].status = "error"
-        else:
+        if attempt is None or attempt[0] is not task:
             stack.enter_context(_job_scope(task))
+        elif failure.step is None:
+            attempt[1].status = "error"
         event, hint = event_from_exception(failure.error, mechanism={"type": "raftq", "handled": False})
         event["level"] = "error" if failure.is_final else "warning"
         event["tags"] = {"raftq.reason": failure.reason, "raftq.attempt": str(task.attempt)}

@@ -319,9 +319,9 @@ class Pending(Generic[T]):
         """The job's current state, such as `waiting`, `running` or `failed`."""
         return self.job.refresh().state
 
-    def stream(self, *, after: int | None = None) -> Iterator[StreamEvent]:
+    def stream(self, *, after: int | None = None, follow: bool = True, timeout: float | None = None) -> Iterator[StreamEvent]:
         """Yields the values that the function emits; see `Job.stream`."""
-        return self.job.stream(after=after)
+        return self.job.stream(after=after, follow=follow, timeout=timeout)
 
     def ready(self) -> bool:
         """Returns whether the job has finished, is buried or was deleted."""

@@ -14,6 +14,8 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .._transport.clock import now
+from ..errors import StepFailed
+from .error_text import format_traceback
 from .outcomes import Fail
 
 if TYPE_CHECKING:
@@ -28,7 +30,7 @@ _announced_lock = threading.Lock()
 
 
 class Failure:
-    """A failed attempt of a job."""
+    """A failed attempt of a job, or of one of its steps."""
 
     def __init__(self, task: Task, reason: str, details: str, error: BaseException, *, is_final: bool) -> None:
         self.task = task
@@ -36,10 +38,12 @@ class Failure:
         self.reason = reason
         #: The text that the cluster stores, which is usually a traceback.
         self.details = details
-        #: What the function raised. Otherwise a `TimeoutError` for a time limit, or a `Fail`.
+        #: What the function or its step raised. Otherwise a `TimeoutError` for a time limit, or a `Fail`.
         self.error = error
         #: Whether the job has no retry left.
         self.is_final = is_final
+        #: The name of a step that failed without failing its job's attempt.
+        self.step: str | None = None
 
     @classmethod
     def of(cls, task: Task, reason: str, details: str, raised: BaseException | None = None, *, is_final: bool) -> Failure:
@@ -118,7 +122,8 @@ class FailureHooks:
                 logging.getLogger(LOGGER_NAME).exception("cannot run a failure hook for job %s", failure.task.id)
 
     def _log(self, failure: Failure) -> None:
-        failure.log(self.alias_of(failure.task))
+        if failure.step is None:  # A step logs its error as soon as it fails.
+            failure.log(self.alias_of(failure.task))
 
 
 #: The task whose failure hooks are running.
@@ -128,11 +133,24 @@ _in_hook: contextvars.ContextVar[Task | None] = contextvars.ContextVar("in_hook"
 class FailureReporting:
     """What one task needs to announce its failure."""
 
-    __slots__ = ("context", "deliver", "finalizers", "is_announced", "is_closed", "qualifies_reasons", "raised")
+    __slots__ = (
+        "_hooks",
+        "context",
+        "deliver",
+        "finalizers",
+        "is_announced",
+        "is_closed",
+        "qualifies_reasons",
+        "raised",
+        "step_errors",
+    )
 
     def __init__(self, hooks: FailureHooks | None) -> None:
         self.deliver: Callable[[Failure], None] = Failure.log if hooks is None else hooks.announce
+        self._hooks = hooks
         self.is_announced = False
+        #: The exceptions of steps by name, until the run ends. Only then can hooks use the handler's thread and event loop.
+        self.step_errors: dict[str, Exception] = {}
         #: The exception that ended the handler, and the context variables inside all middleware.
         self.raised: BaseException | None = None
         self.context: contextvars.Context | None = None
@@ -159,6 +177,11 @@ class FailureReporting:
             if self.is_announced:
                 return
             self.is_announced = True
+
+        if isinstance(raised, StepFailed):
+            raised = self.step_errors.pop(raised.step, raised)
+        self.announce_step_errors(task)
+
         if fields["do"] == "bury":
             return self.deliver(Failure.of(task, "buried", fields["reason"] or "", is_final=True))
         reason = fields["fail_reason"]
@@ -166,6 +189,17 @@ class FailureReporting:
         # The cluster has already requeued a job whose lease it revoked, and discards this outcome.
         is_requeued = task.is_revoked and reason != TIMEOUT_REASON
         return self.deliver(Failure.of(task, reason, fields["error"], raised, is_final=not (has_retry or is_requeued)))
+
+    def announce_step_errors(self, task: Task) -> None:
+        """Passes the original exceptions of this run's failed steps to the hooks."""
+        for name in list(self.step_errors):
+            error = self.step_errors.pop(name, None)
+            if error is None or self._hooks is None:
+                continue
+            reason = getattr(error, "reason", "failed") if isinstance(error, Fail) else self.reason_for(error)
+            failure = Failure(task, reason, format_traceback(error), error, is_final=False)
+            failure.step = name
+            self._hooks.announce(failure)
 
     def announce_in_background(self, task: Task, fields: Mapping[str, Any]) -> None:
         """Like `announce`, for the thread that renews leases, which must never wait for application code."""

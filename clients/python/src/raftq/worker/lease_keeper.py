@@ -24,7 +24,6 @@ from typing import Any, NamedTuple
 from .. import _endpoints as endpoints
 from .. import _legacy
 from .._transport.clock import now
-from .._transport.request import to_json
 from .._transport.session import Session, SessionClosed
 from ..errors import ApiError, Error
 from ._queues import get_within
@@ -441,4 +440,4 @@ def _replacement_failure(task: Task, reason: str, error: str, *, retryable: bool
     """Announces and encodes the failure that replaces an outcome that the cluster has rejected."""
     fields = {"do": "finish", "outcome": "failure", "fail_reason": reason, "retryable": retryable, "error": error}
     task.reporting.announce_in_background(task, fields)
-    return task.item(to_json(fields)[1:-1].decode())
+    return task.outcome_item(fields)

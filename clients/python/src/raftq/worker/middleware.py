@@ -104,7 +104,8 @@ async def _cancelable_by_steps(handler: Awaitable[T], task: Task) -> T:
 
     task.asyncio_task = asyncio.current_task()
     try:
-        return await handler
+        result: T = await (handler if task.scope is None else task.scope.observe_loop().observe_handler(handler))
+        return result
     finally:
         task.close_steps()
 

@@ -7,8 +7,6 @@ from datetime import timedelta
 from typing import Any, Union
 
 DELAY_REQUIRED = "cannot delay a limit group without a duration: also pass `delay`"
-#: The reason of an attempt whose handler kept working outside its steps while it needed a wait.
-PENDING_WORK = "pending_work"
 
 #: The name of the limit group to delay along with a job, or `True` for all of the job's limit groups.
 DelayLimit = Union[str, bool]

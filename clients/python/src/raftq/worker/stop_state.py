@@ -17,7 +17,17 @@ DEFAULT_GRACE_S = 5.0
 class StopState:
     """A task's time limit and grace period, and the request to stop it. The task itself tracks a lost lease."""
 
-    __slots__ = ("_cause", "grace_ends", "grace_s", "is_interruptible", "limit_at", "limit_s", "noticed", "watched")
+    __slots__ = (
+        "_cause",
+        "grace_ends",
+        "grace_s",
+        "is_interruptible",
+        "is_recalled",
+        "limit_at",
+        "limit_s",
+        "noticed",
+        "watched",
+    )
 
     def __init__(self, claimed: Mapping[str, Any]) -> None:
         self._cause: StopCause | None = None
@@ -31,6 +41,8 @@ class StopState:
         self.noticed: StopCause | None = None
         #: Whether the code can be stopped even though it runs in another thread, because it is a coroutine.
         self.is_interruptible = False
+        #: Whether the cluster wants the job back. That interrupts nothing, but a workflow starts no further step.
+        self.is_recalled = False
         if timeout_ms is not None:
             self.limit(timeout_ms / 1000)
 
@@ -64,6 +76,7 @@ class StopState:
 
     def apply(self, entry: Mapping[str, Any]) -> bool:
         """Applies a stop request or the result of a lease call. Returns whether the entry tells the task to stop."""
+        self.is_recalled |= entry.get("stop") == "recall"
         cancel = entry.get("cancel")
         # Older clusters send only `cancel`.
         cause: Any = entry.get("stop") or ("canceled" if cancel in ("term", "kill") else None)

@@ -58,7 +58,6 @@ class StopWatcher:
         return [task for task in self._tasks if not task.ended]
 
     def _apply(self, tasks: list[Task]) -> None:
-        # A recall has no effect, because this worker doesn't claim jobs in advance.
         for task in tasks if self._stops else ():
             if task.stop.apply(self._stops.get((task.id, task.lease), {})):
                 self._renew(task)

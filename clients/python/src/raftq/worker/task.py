@@ -18,14 +18,15 @@ from .._transport.request import to_json
 from ..spec import INDEX_KEY, Priority, Spec, decode_body, serialize_spec
 from .error_text import ERROR_BYTES_MAX, MESSAGE_BYTES_MAX, format_traceback, head, printable, shorten, summary_of
 from .failures import FailureReporting
-from .outcomes import DELAY_REQUIRED, PENDING_WORK, DelayLimit, _seconds
+from .outcomes import DELAY_REQUIRED, DelayLimit, _seconds
 from .outcomes import Fail as Fail  # noqa: PLC0414  Other modules import the outcomes together with the task.
 from .outcomes import Interrupted as Interrupted  # noqa: PLC0414
 from .outcomes import Snooze as Snooze  # noqa: PLC0414
 from .signals import Stopped
 from .stop_state import StopCause, StopState
 from .updates import TaskUpdates
-from .workflow.methods import Suspended, has_step_failure, step_failures
+from .workflow.methods import Continued, Suspended, has_step_failure
+from .workflow.pending_work import is_in_event_loop
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -237,12 +238,27 @@ class Task(TaskUpdates):
             self.gone = True
         return self.gone
 
+    @property
+    def has_receipts(self) -> bool:
+        """Whether the cluster wants to know what the handler of a workflow has received."""
+        return self.claimed.get("replay") is not None
+
+    @property
+    def is_recalled(self) -> bool:
+        """Whether a canceled workflow must end its run at the next step boundary."""
+        self.link.poll()
+        return self.has_receipts and self.stop.is_recalled
+
+    @property
+    def _is_workflow(self) -> bool:
+        return self._workflow is not None or self.job.get("steps") is not None
+
     def succeed(self, result: Any = None, jobs: Iterable[Spec] = (), *, remove: bool = False) -> None:
         """Completes the task successfully, and submits `jobs` in the same step. `remove` deletes the job."""
         if self.stop.noticed == "lost":
             return self.interrupt()  # The code was told that its outcome is discarded, so its work may be incomplete.
         specs = [serialize_spec(spec) for spec in jobs]
-        if result is None and not specs and not remove:
+        if result is None and not specs and not remove and not self._is_workflow:
             return self._send(SUCCESS)
         fields: dict[str, Any] = {"do": "finish", "outcome": "success", "result": result}
         if specs:
@@ -360,7 +376,9 @@ class Task(TaskUpdates):
     def _report_ending(self, ending: BaseException) -> None:
         self._run.decides_outcome = False
         self.reporting.raised = ending
-        if isinstance(ending, Suspended):
+        if isinstance(ending, Continued):
+            self._end({"do": "finish", "outcome": "success", "continue_as": ending.spec})
+        elif isinstance(ending, Suspended):
             self._send(self._run.suspension())
         else:
             self._report(ending)
@@ -395,10 +413,7 @@ class Task(TaskUpdates):
         return self.fail(self._reason_for(error), format_traceback(error), retryable=retryable, summary=summary_of(error))
 
     def _reason_for(self, error: BaseException) -> str:
-        if not has_step_failure(error):
-            return self.reporting.reason_for(error)
-        # That reason describes the handler, and not the wait that the final run has failed with it.
-        return PENDING_WORK if any(failure.reason == PENDING_WORK for failure in step_failures(error)) else "step_failed"
+        return "step_failed" if has_step_failure(error) else self.reporting.reason_for(error)
 
     def is_retryable(self, error: BaseException) -> bool:
         """Returns whether an exception permits a retry. A retry would only replay the error of a failed step."""
@@ -416,6 +431,14 @@ class Task(TaskUpdates):
     def item(self, fields: str) -> bytes:
         """Encodes a lease call. `fields` contains JSON-encoded members."""
         return f'{{"job":{self.id},"lease":{self.lease},{fields}}}'.encode()
+
+    def outcome_item(self, fields: Mapping[str, Any]) -> bytes:
+        """Encodes a `finish` or `bury` call."""
+        outcome = fields.get("outcome")
+        # Without a receipt, all signals count as read. A task that reports for a dead child process can't rule out any steps.
+        if self.has_receipts and (outcome == "failure" or (outcome == "success" and self._is_workflow)):
+            fields = {**fields, "receipt": {} if self._workflow is None else self._workflow.receipt_for(outcome)}
+        return self.item(to_json(fields)[1:-1].decode())
 
     def is_success(self, item: str) -> bool:
         """Returns whether an encoded lease call of this task reports a success."""
@@ -439,6 +462,7 @@ class Task(TaskUpdates):
             log.warning("cannot report the outcome of job %s: its lease was lost", self.id)
         if self._workflow is not None:
             self._workflow.conclude(item)
+            self.reporting.announce_step_errors(self)
         self.ended = True
         if self._workflow is not None:
             self._workflow.notify()
@@ -446,7 +470,7 @@ class Task(TaskUpdates):
 
     def _end_with_failure(self, fields: dict[str, Any]) -> None:
         """Tells the application first, so that the lease is still renewed while its hooks run."""
-        item = self.item(to_json(fields)[1:-1].decode())
+        item = self.outcome_item(fields)
         if self.ended or self.ending is not None or self.reporting.is_in_hook:
             return self.send(item)  # This failure is not the task's outcome.
         try:
@@ -455,7 +479,7 @@ class Task(TaskUpdates):
             self.send(item)
 
     def _end(self, fields: dict[str, Any]) -> None:
-        self._send(to_json(fields)[1:-1].decode())
+        self.send(self.outcome_item(fields))
 
     def _send(self, fields: str) -> None:
         self.send(self.item(fields))
@@ -503,7 +527,7 @@ def _is_shutdown(error: BaseException) -> bool:
     asyncio = sys.modules.get("asyncio")
     if asyncio is not None and isinstance(error, asyncio.CancelledError):
         # Inside a running loop, the cancellation targets the surrounding coroutine.
-        return asyncio._get_running_loop() is not None  # noqa: SLF001  The public function raises if there is no loop.
+        return is_in_event_loop()
     return isinstance(error, (SystemExit, GeneratorExit))
 
 

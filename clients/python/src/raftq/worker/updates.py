@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, cast
 
 from .._transport.clock import now
@@ -51,33 +51,32 @@ class TaskUpdates(WorkflowMethods):
 
     def progress(self, value: Any) -> None:
         """Publishes a JSON value of up to 4 KiB while the job runs. A larger value is dropped with a warning."""
-        if not self.is_replaying:
-            self._keep("progress", value)
+        self._keep("progress", value, self._tell_once)
 
     def checkpoint(self, value: Any) -> None:
         """Saves up to 341 KiB of JSON for the next attempt's `task.job["checkpoint"]`. Drops a larger value with a warning."""
-        self._keep("checkpoint", value)
+        self._keep("checkpoint", value, self.tell)
 
     def log(self, text: object) -> None:
         """Appends a line to the job's log."""
-        if not self.is_replaying:
-            self.log_always(text)
+        self._tell_once("log", _log_line(text))
 
     def log_always(self, text: object) -> None:
         """Like `log`, but also during a replay."""
-        self.tell("log", to_json({"text": head(str(text), ERROR_BYTES_MAX)}).decode())
+        self.tell("log", _log_line(text))
 
     def emit(self, value: Any) -> None:
         """Sends a JSON value to the readers of `job.stream()`. Raises `ValueError` if it is larger than 64 KiB."""
         if not self._task.supports("streams"):
             hint = "upgrade all nodes to raftq 0.13.0, or test with raftq.testing.Node"
             raise Fail("unsupported", f"cannot emit a value: streams require feature level 13; {hint}", retryable=False)
-        why = _excess(value, len(to_json(value)), VALUE_BYTES_MAX)
+        why = excess_of(value, len(to_json(value)), VALUE_BYTES_MAX)
         if why is not None:
             raise ValueError(f"cannot emit the value: {why}; emit it in parts")
-        if not self.is_replaying:
-            step = None if self._workflow is None else self._workflow.origin_step
-            self.tell("value", to_json({"value": value} if step is None else {"value": value, "step": step.name}).decode())
+        step = None if self._workflow is None else self._workflow.origin_step
+        # A thread cannot be stopped, so it can outlive a step that has timed out or lost its race.
+        if step is None or step.stop_cause is None:
+            self._tell_once("value", to_json({"value": value} if step is None else {"value": value, "step": step.name}).decode())
 
     @property
     def has_news(self) -> bool:
@@ -133,19 +132,30 @@ class TaskUpdates(WorkflowMethods):
     def _task(self) -> Task:
         return cast("Task", self)
 
-    def _keep(self, name: str, value: Any) -> None:
+    def _tell_once(self, name: str, text: str) -> None:
+        """Like `tell`, for an update that a replay must not repeat."""
+        if self.is_replaying:
+            self._run.hold_update(name, text)
+        else:
+            self.tell(name, text)
+
+    def _keep(self, name: str, value: Any, tell: Callable[[str, str], None]) -> None:
         """Validates an update locally, because one oversized value would make the server reject all updates in the renewal."""
         text = to_json(value)
-        why = _excess(value, len(text), UPDATE_BYTES_MAX[name])
+        why = excess_of(value, len(text), UPDATE_BYTES_MAX[name])
         if why is None:
-            self.tell(name, text.decode())
+            tell(name, text.decode())
         elif name not in self._dropped:
             self._dropped += (name,)
             log.warning("cannot store the %s of job %s: %s", name, self._task.id, why)
-            self.log_always(f"cannot store the {name}: {why}")
+            tell("log", _log_line(f"cannot store the {name}: {why}"))
 
 
-def _excess(value: Any, size: int, size_max: int) -> str | None:
+def _log_line(text: object) -> str:
+    return to_json({"text": head(str(text), ERROR_BYTES_MAX)}).decode()
+
+
+def excess_of(value: Any, size: int, size_max: int) -> str | None:
     """Says which limit a value exceeds."""
     if size > size_max:
         return f"it has {size} bytes, and may have {size_max}"

@@ -108,6 +108,7 @@ class ChildRunner:
         if settings != self._link.settings:
             self._link = WorkerLink(*settings)
             self._link.is_stopping = self._poll_is_stopping
+            self._link.poll = self._poll_is_stopping
             self._link.has_free_slot = lambda: self._has_free_slot
             self._link.on_limit_restart = lambda task: self._notify("restart", task.lease)
 
@@ -125,6 +126,9 @@ class ChildRunner:
     def _note_worker_state(self, result: dict[str, Any]) -> None:
         self._is_stopping |= result.get("is_stopping", False)
         self._has_free_slot = result.get("has_free_slot", False)
+        task = self._task
+        if task is not None and result.get("recalled") == task.lease:
+            task.stop.is_recalled = True
 
     def _announce(self, claimed: dict[str, Any], reason: str, details: str, is_final: bool) -> None:
         """Tells the application of an attempt whose own process could not do that."""

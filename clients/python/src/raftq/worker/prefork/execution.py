@@ -63,6 +63,7 @@ class Execution:
         self._has_heard = False
         self._has_sent = False
         self._knows_of_stop = False
+        self._knows_of_recall = False
         #: Until when the child's failure hooks can run, even if the function's own time is up.
         self._hooks_end_at = -math.inf
         #: When to call `check` next.
@@ -225,6 +226,10 @@ class Execution:
             self.is_over = True
             return
         self._allow(self.child, self.task.ends - self._lease_margin_s / 2)
+        if self.task.is_recalled and not self._knows_of_recall:
+            self._knows_of_recall = True
+            self._send_result(NO_LEASE, {"recalled": self.task.lease})
+
         told, self._reason = self._reason, self._stop_reason(current)
         if self._reason and current >= self._interrupt_at:
             self._interrupted_at = current

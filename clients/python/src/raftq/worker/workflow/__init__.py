@@ -5,5 +5,6 @@
                                         ▼  │
                                        suspender ───────────► replay, suspend
 
+`receipt` has what those calls report about the handler, and `pending_work` tells whether the handler is idle.
 `rules` has what `state` shares with `legacy`, the path for older clusters. These modules are imported only when a job uses steps.
 """

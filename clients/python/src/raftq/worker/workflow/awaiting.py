@@ -18,8 +18,7 @@ from typing import Any
 from ..._transport.clock import now
 from .call import Call
 from .methods import Suspended
-from .pending_tasks import TaskSurvey
-from .pending_work import PendingWork, work_of_threads
+from .pending_work import current_step
 from .rules import Enter
 from .settling import SettlingScheduler
 from .state import RunState
@@ -111,7 +110,7 @@ class CallScheduler(SettlingScheduler):
             return call.was_held
 
     async def _execute(self, call: Call) -> None:
-        for step in call.code_steps:
+        for step in call.starting:
             if call.runs_inline:
                 with executing(self._run, step) as results:
                     results.append(await _resolved(step.code()))
@@ -119,12 +118,15 @@ class CallScheduler(SettlingScheduler):
                 self._detach(step)
 
     def _detach(self, step: Step) -> None:
-        task = self.loop.create_task(self._execute_detached(step))
+        # The task belongs to the step, so it must not count as the handler's pending work.
+        context = contextvars.copy_context()
+        context.run(current_step.set, (self._run, step))
+        task = context.run(self.loop.create_task, self._execute_detached(step))
         self._detached.add(task)
         task.add_done_callback(self._detached.discard)
         step.interrupt = partial(self.loop.call_soon_threadsafe, task.cancel)
         if step.options.timeout_s is not None:
-            timer = self.loop.call_later(step.deadline - now(), expire, self._run, step, context=contextvars.Context())
+            timer = contextvars.Context().run(self.loop.call_later, step.deadline - now(), expire, self._run, step)
             task.add_done_callback(lambda _: timer.cancel())
 
     async def _execute_detached(self, step: Step) -> None:
@@ -165,10 +167,19 @@ class CallScheduler(SettlingScheduler):
             if first is not None and first.order <= run.position.last_order:
                 self._replay(first)
                 return
+
+            # The check takes linear time, so it waits until a burst of outcomes has been delivered.
+            if (
+                first is None
+                and run.receipt.is_behind
+                and not run.is_busy
+                and not run.scope.has_busy_tasks(counts_timeouts=False)
+            ):
+                run.note_idle()
             self._start_calls()
             if first is not None:
                 self._wake(first, starts=False)
-            self._decide_after(run.suspender.consider(self._pending_work))
+            self._decide_after(run.suspender.consider(run.scope.has_busy_tasks))
 
     def _first_ready(self) -> Call | None:
         while self._arrived:
@@ -189,7 +200,7 @@ class CallScheduler(SettlingScheduler):
             return
         patience_s = min(patience_s, MISSING_STEP_S, (run.task.stop.limit_at - run.active_at) / 2)
         is_early = run.position.next_order < call.order and now() < run.active_at + patience_s
-        if is_early and TaskSurvey(run, counts_timeouts=False).pending_work() is not PendingWork.NONE:
+        if is_early and run.scope.has_busy_tasks(counts_timeouts=False):
             self._decide_after(MISSING_STEP_POLL_S)
         else:
             self._wake(call, starts=False)
@@ -208,10 +219,6 @@ class CallScheduler(SettlingScheduler):
         if turn is not None and not turn.done():
             turn.set_result(starts)
         self._settle()
-
-    def _pending_work(self) -> PendingWork:
-        run = self._run
-        return max(TaskSurvey(run, counts_executors=not run.blocked_threads).pending_work(), work_of_threads(run))
 
 
 async def _resolved(result: Any) -> Any:

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 from ..._transport.clock import now
 from .call import Call
 from .methods import Suspended
-from .pending_work import PendingWork, work_of_threads
-from .rules import Enter, is_in_event_loop
+from .pending_work import is_in_event_loop
+from .rules import Enter
 from .step import Step
 from .step_code import executing, executing_detached, expire, start_thread
 from .suspender import POLL_INTERVAL_S
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 
 def call(run: RunState, enter: Enter) -> tuple[Step, Any]:
+    if run.is_over:
+        run.suspender.resume_for_late_branch()
     opened = run.open_call(enter)
     try:
         if is_in_event_loop() and run.executing and not (opened.is_ready or opened.code_steps):
@@ -32,7 +34,7 @@ def call(run: RunState, enter: Enter) -> tuple[Step, Any]:
 
 
 def _execute(run: RunState, opened: Call) -> None:
-    for step in opened.code_steps:
+    for step in opened.starting:
         if opened.runs_inline:
             with executing(run, step) as results:
                 results.append(step.code())
@@ -48,19 +50,18 @@ def _execute_detached(run: RunState, step: Step) -> None:
 def _wait_for_turn(run: RunState, opened: Call) -> bool:
     """Returns true when the call's code must start, and false when the call has an outcome."""
     with run.changed:
-        run.blocked_threads += 1
-        try:
-            while run.is_over or not opened.is_ready:
-                if not run.is_over and run.advance(opened):
-                    return True
-                delay = min(_expire_steps(run, opened), _consider_suspension(run, opened))
-                # The running steps can still commit, so that the next attempt doesn't repeat them.
-                if run.is_over and (not run.is_busy or run.must_stop or run.task.ended or is_in_event_loop()):
-                    raise Suspended
-                run.changed.wait(delay)
-            return False
-        finally:
-            run.blocked_threads -= 1
+        if run.receipt.is_behind and not (opened.is_ready or run.is_over or run.scope.has_busy_threads):
+            run.note_idle()
+
+        while run.is_over or not opened.is_ready:
+            if not run.is_over and run.advance(opened):
+                return True
+            delay = min(_expire_steps(run, opened), _consider_suspension(run, opened))
+            # The running steps can still commit, so that the next attempt doesn't repeat them.
+            if run.is_over and (not run.is_busy or run.must_stop or run.task.ended or is_in_event_loop()):
+                raise Suspended
+            run.changed.wait(delay)
+        return False
 
 
 def _expire_steps(run: RunState, opened: Call) -> float:
@@ -73,23 +74,24 @@ def _expire_steps(run: RunState, opened: Call) -> float:
 
 def _consider_suspension(run: RunState, opened: Call) -> float:
     if is_in_event_loop():
-        return POLL_INTERVAL_S if opened.code_steps else _suspend_blocked_loop(run)
+        return (
+            POLL_INTERVAL_S if opened.code_steps and (run.executing or not opened.is_in_backoff) else _suspend_blocked_loop(run)
+        )
     if any(scheduler.has_calls for scheduler in run.schedulers):
         run.suspender.keep_running()  # Only the loop's own thread can inspect the handler's coroutines.
         return POLL_INTERVAL_S
-    return run.suspender.consider(partial(work_of_threads, run))
+    return run.suspender.consider(lambda: run.scope.has_busy_threads)
 
 
 def _suspend_blocked_loop(run: RunState) -> float:
     """A blocking wait keeps the handler's other coroutines, and perhaps other jobs, from running. Nothing is gained by delay."""
-    from .pending_tasks import TaskSurvey  # noqa: PLC0415  That module imports asyncio, which is slow.
 
-    def survey() -> PendingWork:
-        if TaskSurvey(run).pending_work() is not PendingWork.NONE:
+    def survey() -> bool:
+        if run.scope.has_busy_tasks():
             run.warn_of_dropped_work()
-        return PendingWork.NONE
+        return False
 
-    if not (run.is_over or run.is_busy) and run.outbox.fits_suspension and (run.ready or run.unstarted):
+    if not (run.is_over or run.is_busy) and run.outbox.fits_suspension and run.can_proceed:
         run.warn_of_dropped_work()  # Those calls belong to coroutines, which cannot continue.
         run.end(Suspended())
     return run.suspender.consider(survey, can_linger=False)

@@ -42,14 +42,16 @@ class Branches:
     def __init__(self, options: StepOptions | None = None) -> None:
         self._options = options or StepOptions()
 
-    def using(self, *, timeout_s: float | timedelta | None = None, retries: int | None = None) -> Branches:
+    def using(
+        self, *, timeout_s: float | timedelta | None = None, retries: int | None = None, compensation: bool = False
+    ) -> Branches:
         """See `Task.using`."""
         seconds = None if timeout_s is None else _seconds(timeout_s)
         if seconds is not None and not 0 < seconds < math.inf:
             raise ValueError(f"invalid timeout_s {timeout_s!r}: expected a positive number of seconds")
         if retries is not None and not (isinstance(retries, int) and retries >= 0):
             raise ValueError(f"invalid retries {retries!r}: expected an integer that is not negative")
-        return Branches(StepOptions(seconds, retries))
+        return Branches(StepOptions(seconds, retries, compensation))
 
     def step(self, name: str, function: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Branch:
         return Branch(name, lambda run: run.enter_run_step(name, function, partial(function, *args, **kwargs), self._options))

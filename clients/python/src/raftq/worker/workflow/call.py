@@ -22,6 +22,8 @@ class Call:
         self.is_queued = False
         #: Whether the call's stored outcome has had to wait for the handler to give up an earlier step again.
         self.was_held = False
+        #: The steps whose code the caller must start now.
+        self.starting: list[Step] = []
 
     @property
     def winner(self) -> Step:
@@ -44,6 +46,19 @@ class Call:
     @property
     def code_steps(self) -> list[Step]:
         return [] if self.is_final else [step for step in self.live if step.type == "run"]
+
+    @property
+    def unstarted_steps(self) -> list[Step]:
+        return [step for step in self.code_steps if step.started_at == math.inf]
+
+    @property
+    def due_steps(self) -> list[Step]:
+        return [step for step in self.unstarted_steps if step.due_at is None or step.due_at <= now()]
+
+    @property
+    def is_in_backoff(self) -> bool:
+        """Whether all code that has yet to start is waiting for a retry."""
+        return self.is_queued and bool(self.unstarted_steps) and not self.due_steps
 
     @property
     def runs_inline(self) -> bool:

@@ -30,6 +30,8 @@ class History:
     def __init__(self) -> None:
         self.version: str | None = None
         self.size = 0
+        #: The waits that an uncommitted call withdraws. A read that began earlier must not restore them.
+        self.withdrawn: set[str] = set()
         self._steps: dict[str, StoredStep] = {}
 
     def __len__(self) -> int:
@@ -61,7 +63,7 @@ class History:
             if known is not None and is_overtaken and not _is_later(order, known.order):
                 continue
             self._remove(name)
-            if record["status"] in FORGOTTEN:
+            if record["status"] in FORGOTTEN or name in self.withdrawn:
                 continue
             if own_results and name in own_results and record["status"] == "success":
                 record["result"] = own_results[name]
@@ -71,6 +73,10 @@ class History:
                 changed.append(record)
         self.version = pages[-1].get("version")
         return changed
+
+    def withdraw(self, name: str) -> None:
+        self.withdrawn.add(name)
+        self._remove(name)
 
     def _remove(self, name: str) -> None:
         step = self._steps.pop(name, None)
@@ -92,7 +98,7 @@ class HistoryCache:
             return self._remove(job_id)
 
     def put(self, job_id: int, history: History) -> None:
-        if history.version is None or history.size > self._size_max:
+        if history.version is None or history.withdrawn or history.size > self._size_max:
             return
         with self._lock:
             self._remove(job_id)
@@ -111,29 +117,35 @@ class HistoryCache:
 class ReplayPosition:
     """How far the handler has come through the steps that were stored when its run began."""
 
-    def __init__(self, orders: Iterable[tuple[float, str]] = ()) -> None:
+    def __init__(self, orders: Iterable[tuple[float, str]] = (), received: float = math.inf) -> None:
+        """`received` is the first order that no earlier run is known to have received."""
+        self._received = received
         listed = sorted(orders)
         self._outcomes = deque(entry for entry in listed if entry[0] < math.inf)
         self._unreached_waits = {name for order, name in listed if order == math.inf}
         self._given_up: set[str] = set()
         self.last_order = self._outcomes[-1][0] if self._outcomes else -math.inf
-        #: Whether the handler has called a step that is not stored.
-        self.has_new_step = False
+        #: Whether the handler has called a step that is not stored, or received an outcome for the first time.
+        self.is_ahead = False
 
     @property
     def is_replaying(self) -> bool:
-        return not self.has_new_step and bool(self._outcomes or self._unreached_waits)
+        return not self.is_ahead and bool(self._outcomes or self._unreached_waits)
 
     @property
     def next_order(self) -> float:
         """The order of the earliest stored outcome that the handler has neither received nor passed."""
         return self._outcomes[0][0] if self._outcomes else math.inf
 
-    def reach(self, name: str) -> None:
+    def reach(self, name: str) -> bool:
+        """Returns whether an earlier run was already waiting at this step."""
+        was_waiting = name in self._unreached_waits
         self._unreached_waits.discard(name)
+        return was_waiting
 
     def receive(self, order: float) -> None:
         """Moves past an outcome, and past any earlier outcome for which the handler has not asked."""
+        self.is_ahead |= order >= self._received
         while self._outcomes and (self._outcomes[0][0] <= order or self._outcomes[0][1] in self._given_up):
             self._outcomes.popleft()
 

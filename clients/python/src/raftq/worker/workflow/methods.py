@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast, overload
 
 from ... import _endpoints as endpoints
 from ..._results import JobResult
@@ -15,7 +15,7 @@ from ..._transport.clock import now
 from ...errors import NotFound, StepFailed
 from ..error_text import members_of
 from .branches import Branch, Branches, Winner, enter_race, winner_of
-from .pending_work import HandlerScope, current_scope
+from .pending_work import HandlerScope, current_scope, is_in_event_loop
 from .worker_link import WorkerLink
 
 if TYPE_CHECKING:
@@ -42,13 +42,17 @@ class Suspended(BaseException):
     """Unwinds a handler whose run is over. Catching this exception doesn't change the job's outcome."""
 
 
+class Continued(Suspended):
+    """Ends a run with a success that hands the job over to a new job."""
+
+    def __init__(self, spec: Mapping[str, Any]) -> None:
+        super().__init__()
+        self.spec = spec
+
+
 def has_step_failure(error: BaseException) -> bool:
     """Returns whether `error` is a `StepFailed`, or the exception group of a `TaskGroup` with such an error."""
-    return bool(step_failures(error))
-
-
-def step_failures(error: BaseException) -> list[StepFailed]:
-    return [member for member in members_of(error) if isinstance(member, StepFailed)]
+    return any(isinstance(member, StepFailed) for member in members_of(error))
 
 
 class WorkflowMethods:
@@ -73,9 +77,14 @@ class WorkflowMethods:
         """
         return cast("T", _call(self._run, _BRANCHES.step(name, function, *args, **kwargs)))
 
-    def using(self, *, timeout_s: float | timedelta | None = None, retries: int | None = None) -> LimitedSteps:
-        """Gives a step its own limits, for example `task.using(timeout_s=30, retries=0).step("pay", charge, order)`."""
-        return LimitedSteps(self._run, _BRANCHES.using(timeout_s=timeout_s, retries=retries))
+    def using(
+        self, *, timeout_s: float | timedelta | None = None, retries: int | None = None, compensation: bool = False
+    ) -> LimitedSteps:
+        """Gives a step its own limits, for example `task.using(timeout_s=30, retries=0).step("pay", charge, order)`.
+
+        `compensation` marks a step that undoes earlier work, which only a forced cancellation can interrupt or skip.
+        """
+        return LimitedSteps(self._run, _BRANCHES.using(timeout_s=timeout_s, retries=retries, compensation=compensation))
 
     def race(self, branches: Mapping[Any, Branch]) -> Winner:
         """Returns the key and the result of the branch that has the first outcome, and abandons the other branches.
@@ -120,6 +129,13 @@ class WorkflowMethods:
         """Suspends the job until it receives a signal, and returns the signal's value. `signal` defaults to `name`."""
         return _call(self._run, _BRANCHES.wait_for(name, timeout=timeout, signal=signal))
 
+    def continue_as(self, job: ChildCall[Any] | Mapping[str, Any]) -> NoReturn:
+        """Ends this job, and starts `job` with an empty history and with this job's unique key and unread signals.
+
+        Callers that await the result or read the stream follow the new job. Like a suspension, this call unwinds the handler.
+        """
+        self._run.continue_as(job)
+
     def inputs(self) -> list[JobResult]:
         """Returns the outcomes of the job's dependencies. Raises `NotFound` if members of an awaited group were deleted."""
         task = cast("Task", self)
@@ -135,7 +151,7 @@ class WorkflowMethods:
 
     @property
     def is_replaying(self) -> bool:
-        """Whether an earlier run has already come this far. If so, `log`, `progress` and `emit` do nothing."""
+        """Whether an earlier run has already come this far. If so, `log`, `progress` and `emit` are not repeated."""
         if cast("Task", self).job.get("steps") is None or self._client is None:
             return False
         if self._run.needs_pages:
@@ -153,8 +169,10 @@ class WorkflowMethods:
 
     def open_scope(self) -> None:
         """Marks the start of the handler. The asyncio tasks and timers that start from here on belong to it."""
-        self.scope = HandlerScope(threading.current_thread())
+        self.scope = HandlerScope(cast("Task", self).title)
         current_scope.set(self.scope)
+        if is_in_event_loop():
+            self.scope.observe_loop()
 
     def load_steps(self) -> None:
         """Reads the history before the handler starts, so that the read doesn't count toward the handler's own timeouts."""
@@ -220,9 +238,11 @@ class AsyncWorkflowMethods:
         """Like `Task.step`, but awaits the function's result if that is awaitable."""
         return await _call_async(self._run, _BRANCHES.step(name, function, *args, **kwargs))
 
-    def using(self, *, timeout_s: float | timedelta | None = None, retries: int | None = None) -> AsyncLimitedSteps:
+    def using(
+        self, *, timeout_s: float | timedelta | None = None, retries: int | None = None, compensation: bool = False
+    ) -> AsyncLimitedSteps:
         """See `Task.using`."""
-        return AsyncLimitedSteps(self._run, _BRANCHES.using(timeout_s=timeout_s, retries=retries))
+        return AsyncLimitedSteps(self._run, _BRANCHES.using(timeout_s=timeout_s, retries=retries, compensation=compensation))
 
     async def race(self, branches: Mapping[Any, Branch]) -> Winner:
         """See `Task.race`."""

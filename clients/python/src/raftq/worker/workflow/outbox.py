@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -43,6 +43,8 @@ class Outbox:
         self._announced: set[Step] = set()
         self._has_committed = False
         self._is_closed = False
+        #: Whether the `suspend` call has been encoded.
+        self.has_suspension = False
         self._thread: threading.Thread | None = None
 
     @property
@@ -98,9 +100,11 @@ class Outbox:
         return all(step in self._announced or not self._needs_announcement(step) for step in steps)
 
     def suspension(self) -> str:
-        steps = [*self._abandonments, *self._waits]
+        self.has_suspension = True
+        # A canceled job must not submit children.
+        steps = [*self._abandonments, *(() if self._run.task.is_recalled else self._waits)]
         del steps[count_for_call(steps) :]
-        fields = self._common_fields(steps)
+        fields = self._common_fields(steps, self._run.receipt.suspension_fields)
         return encode_call("suspend", steps, {**fields, "resume": True} if self._run.resumes else fields)
 
     def close(self) -> None:
@@ -112,7 +116,7 @@ class Outbox:
         task = self._run.task
         is_known_workflow = self._has_committed or len(self._run.history) > 0
         may_end_job = bool(task.job.get("last_attempt")) or task.compensate_on_cancel
-        return step.options.retries is not None or (may_end_job and not is_known_workflow)
+        return _has_own_rules(step) or (may_end_job and not is_known_workflow)
 
     def _wake(self) -> None:
         if self._thread is None:
@@ -147,12 +151,12 @@ class Outbox:
             for step in steps:
                 self._running.pop(step, None)
             self._is_sending = True
-            return steps, self._listed, self._common_fields(steps)
+            return steps, self._listed, self._common_fields(steps, self._record_receipt)
 
     @property
     def _listed(self) -> list[Step]:
         """The running steps that fit into a call."""
-        return sorted(self._running, key=lambda step: step.options.retries is None)[:RUNNING_MAX]
+        return sorted(self._running, key=lambda step: not _has_own_rules(step))[:RUNNING_MAX]
 
     @property
     def _announcement_due_at(self) -> float:
@@ -160,7 +164,10 @@ class Outbox:
             return math.inf
         return min((self._running[step] for step in self._listed if step not in self._announced), default=math.inf)
 
-    def _common_fields(self, steps: Sequence[Step]) -> Fields:
+    def _record_receipt(self, **more: object) -> Fields:
+        return self._run.receipt.fields(compensating=any(step.options.compensation for step in self._running), **more)
+
+    def _common_fields(self, steps: Sequence[Step], receipt: Callable[..., Fields]) -> Fields:
         run = self._run
         run.reached.update(step.name for step in steps if step.outcome)
         fields: Fields = {"reached": len(run.reached)}
@@ -168,6 +175,13 @@ class Outbox:
             fields["since"] = run.history.version
         if run.task.compensate_on_cancel:
             fields["compensate_on_cancel"] = True
+
+        if run.task.has_receipts:
+            withdrawn = run.receipt.withdraw_for(steps)
+            for name in withdrawn:
+                run.history.withdraw(name)
+                run.position.give_up(name)
+            fields["receipt"] = receipt(withdrawn=withdrawn)
         return fields
 
     def _send(self, steps: list[Step], running: list[Step], fields: Fields) -> None:
@@ -185,10 +199,17 @@ class Outbox:
         pages = run.read_steps(since, result.get("steps"))
         with run.changed:
             run.apply(pages, since, own_results)
+            run.receipt.on_committed(fields.get("receipt", {}))
+            if not run.is_over:
+                run.history.withdrawn.clear()
             self._has_committed = True
             self._announced = set(running)
             self._uncommitted_abandonments -= sum("abandoned" in step.outcome for step in steps)
             self._is_sending = False
+
+
+def _has_own_rules(step: Step) -> bool:
+    return step.options.retries is not None or step.options.compensation
 
 
 def _announcement_of(step: Step) -> Fields:

@@ -1,7 +1,7 @@
-"""Finds out whether a handler that needs a wait is still doing something else.
+"""Tells whether a handler that needs a wait might still be doing something else.
 
-Python has no notion of the work that belongs to a call, so this module and `pending_tasks` inspect stacks. Where the evidence is
-ambiguous, they report that work is possible, which delays a suspension but never fails the job.
+No runtime publishes that fact, so a handler counts as idle only if the client's own records account for all of its threads and
+asyncio tasks. Any doubt delays the suspension for a bounded time, and never changes the job's outcome.
 """
 
 from __future__ import annotations
@@ -9,76 +9,92 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from enum import IntEnum
-from types import FrameType
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
 
 if TYPE_CHECKING:
+    from .async_work import AsyncWork
     from .rules import RunRules
     from .step import Step
 
 # How often a run on an older cluster checks whether its pending work has ended.
 RECHECK_S = 0.05
-#: The functions of `threading` in which a thread waits for another thread.
-WAITING_FUNCTIONS = ("wait", "join", "_wait_for_tstate_lock")
-
-
-class PendingWork(IntEnum):
-    NONE = 0
-    POSSIBLE = 1
-    CERTAIN = 2
-
-
-class HandlerScope(NamedTuple):
-    """Identifies one call of a handler, by identity."""
-
-    thread: threading.Thread
-
 
 #: The handler whose code is running, which asyncio tasks and timers inherit.
 current_scope: ContextVar[HandlerScope | None] = ContextVar("scope", default=None)
 #: The step whose code is running. In test mode, that code can run other jobs, so the variable also identifies the run.
 current_step: ContextVar[tuple[RunRules, Step] | None] = ContextVar("step", default=None)
 
-
-def work_of_threads(run: RunRules) -> PendingWork:
-    """Looks for a busy thread that could call a step. A suspension doesn't stop threads, so the others lose nothing."""
-    task = run.task
-    handler = None if task.scope is None else task.scope.thread
-    # The thread of an asynchronous handler only waits for the event loop.
-    ignored = (threading.current_thread(), None if task.asyncio_task is None else handler)
-    others = [
-        thread
-        for thread in threading.enumerate()
-        if thread not in ignored and (thread is handler or not thread.name.startswith("raftq "))
-    ]
-    frames = sys._current_frames() if others else {}  # noqa: SLF001  No public function returns the stacks of other threads.
-    for thread in others:
-        frame = frames.get(thread.ident or 0)
-        if frame is not None and _is_busy(frame, task, is_handler=thread is handler):
-            return PendingWork.POSSIBLE
-    return PendingWork.NONE
+#: The functions for which each thread has called steps. The threads of a shared pool are older than most of their handlers.
+_served_functions: WeakKeyDictionary[threading.Thread, set[str]] = WeakKeyDictionary()
 
 
-def _is_busy(frame: FrameType, task: object, *, is_handler: bool) -> bool:
-    module = frame.f_globals.get("__name__")
-    function = frame.f_code.co_name
-    # A thread that is starting, or is about to take a work item, doesn't show yet whose work it has.
-    if module == "threading" and function != "run":
-        return function not in WAITING_FUNCTIONS
-    if module == "concurrent.futures.thread" and function == "_worker":
-        variables = frame.f_locals
-        return variables.get("work_item") is not None or not variables["work_queue"].empty()
-    return is_handler or any(value is task for value in _variables(frame))
+class HandlerScope:
+    """The threads and asyncio tasks of one call of a handler."""
+
+    def __init__(self, function: str) -> None:
+        self._function = function
+        self._thread = threading.current_thread()
+        #: The threads that the handler's own code cannot have started.
+        self._unrelated_threads = threading.enumerate()
+        self._calling_threads: set[threading.Thread] = set()
+        self.async_work: AsyncWork | None = None
+
+    def observe_loop(self) -> AsyncWork:
+        """Starts recording what the handler schedules on the running event loop."""
+        from .async_work import AsyncWork  # noqa: PLC0415  That module imports asyncio, which is slow.
+
+        self.async_work = AsyncWork()
+        return self.async_work
+
+    @contextmanager
+    def calling(self) -> Iterator[None]:
+        """Surrounds a blocking call of a step."""
+        thread = threading.current_thread()
+        if thread is not self._thread:
+            _served_functions.setdefault(thread, set()).add(self._function)
+        is_alone = thread is self._thread and not self._branch_threads()
+
+        self._calling_threads.add(thread)
+        try:
+            yield
+        finally:
+            self._calling_threads.discard(thread)
+            if is_alone:
+                # No code outside steps has run, so new threads belong to the step, for example to a connection pool.
+                self._unrelated_threads = threading.enumerate()
+
+    @property
+    def threads(self) -> list[threading.Thread]:
+        """The threads that might belong to the handler."""
+        return [self._thread, *self._branch_threads()]
+
+    @property
+    def has_busy_threads(self) -> bool:
+        """Whether one of those threads is outside a call."""
+        return not self._calling_threads.issuperset(self.threads)
+
+    def has_busy_tasks(self, *, counts_timeouts: bool = True) -> bool:
+        """Like `has_busy_threads`, for the running event loop. Nothing is known about a loop that the handler has created."""
+        return self.async_work is None or self.async_work.is_pending(counts_timeouts=counts_timeouts)
+
+    def _branch_threads(self) -> list[threading.Thread]:
+        candidates = application_threads()
+        unrelated = set(self._unrelated_threads)
+        return [thread for thread in candidates if thread not in unrelated or self._function in _served_functions.get(thread, ())]
 
 
-def _variables(frame: FrameType | None) -> Iterator[object]:
-    """Yields the local variables of a stack, and the attributes of each `self`."""
-    while frame is not None:
-        variables = dict(frame.f_locals)
-        yield from variables.values()
-        with suppress(AttributeError, KeyError):
-            yield from list(object.__getattribute__(variables["self"], "__dict__").values())
-        frame = frame.f_back
+def application_threads() -> list[threading.Thread]:
+    return [thread for thread in threading.enumerate() if not thread.name.startswith("raftq ")]
+
+
+def is_in_event_loop() -> bool:
+    asyncio = sys.modules.get("asyncio")
+    if asyncio is not None:
+        # Another thread can be partway through importing the module.
+        with suppress(RuntimeError, AttributeError):
+            asyncio.get_running_loop()
+            return True
+    return False

@@ -7,7 +7,7 @@ handler has unwound, whatever the handler does in the meantime.
 from __future__ import annotations
 
 import inspect
-import sys
+import json
 import threading
 import time
 import unicodedata
@@ -20,17 +20,17 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from ... import _endpoints as endpoints
 from ... import _results
 from ..._transport.clock import now
-from ..._transport.request import Request
+from ..._transport.request import Request, to_json
 from ...errors import OUTAGE_ERRORS, Error, ResultDiscarded
 from ...functions import ChildCall
 from ...functions.values import FunctionValues
 from ...spec import serialize_spec
-from ..outcomes import PENDING_WORK
 from ..signals import Stopped
 from ..task import Fail, Interrupted, Task, _ms
+from ..updates import excess_of
 from .history import ReplayPosition
-from .methods import Suspended
-from .pending_work import PendingWork, current_step
+from .methods import Continued, Suspended
+from .pending_work import HandlerScope, current_step
 from .rejection import INVALID_STEP
 from .step import Fields, Rebuild, Step, StepOptions, StepType
 
@@ -38,6 +38,11 @@ if TYPE_CHECKING:
     from ...client import Client
 
 NAME_BYTES_MAX = 200
+RESULT_BYTES_MAX = 2 << 20
+#: The reason of a step whose result cannot be stored.
+INVALID_RESULT = "invalid_result"
+# How long before the job's time limit a run stops waiting for pending work.
+LIMIT_MARGIN_S = 1.0
 # The delay before repeating a read during an outage.
 PAUSE_S = 0.25
 PENDING_WORK_HINT = "move that work into a step, or finish it before the wait"
@@ -69,11 +74,20 @@ class RunRules(ABC):
         self.threads: list[threading.Thread] = []
         #: Guards all state of the run.
         self.changed = threading.Condition()
+        #: Whether the run was suspended although its handler may have had other work pending.
+        self.has_dropped_work = False
+        #: The updates since the replay last passed a stored step. They are new if no stored step follows, as after a deploy.
+        self._held_updates: list[tuple[str, str]] = []
         self._names: set[str] = set()
+        self._default_scope = HandlerScope(task.title)
 
-    @abstractmethod
     def call(self, enter: Enter) -> tuple[Step, Any]:
         """Blocks until one of the steps has an outcome. Returns that step and its result, or raises its error."""
+        with self.scope.calling():
+            return self._call_blocking(enter)
+
+    @abstractmethod
+    def _call_blocking(self, enter: Enter) -> tuple[Step, Any]: ...
 
     @abstractmethod
     async def call_async(self, enter: Enter) -> tuple[Step, Any]:
@@ -109,7 +123,7 @@ class RunRules(ABC):
 
     def enter_run_step(self, name: str, function: Callable[..., Any], code: Callable[[], Any], options: StepOptions) -> Step:
         step = self._enter(name, "run")
-        if options != StepOptions():
+        if options.timeout_s is not None or options.retries is not None:
             self.require_outcomes(name, "a step's own time limit or retries")
         values = FunctionValues(function, self.client.functions.plain)
         step.rebuild = [lambda data, is_typed: values.decode_result(data) if is_typed else data]
@@ -139,9 +153,34 @@ class RunRules(ABC):
 
     def signal(self, name: str, signal: str | None, timeout: Any) -> Step:
         named = {} if signal is None else {"signal": signal}
-        return self._prepare_wait(
-            self._enter(name, "signal"), lambda: named if timeout is None else {**named, "timeout_ms": _ms(timeout)}
-        )
+        step = self._enter(name, "signal")
+        step.signal = name if signal is None else signal
+        return self._prepare_wait(step, lambda: named if timeout is None else {**named, "timeout_ms": _ms(timeout)})
+
+    def continue_as(self, job: ChildCall[Any] | Mapping[str, Any]) -> NoReturn:
+        try:
+            self.end(Continued(self._continuation_spec(job)))
+        except (TypeError, ValueError, OverflowError) as error:
+            self.end(Fail(INVALID_STEP, f"cannot continue as a new job: {error}", retryable=False))
+        raise Suspended
+
+    def hold_update(self, name: str, text: str) -> None:
+        """Keeps an update that an earlier run has probably sent."""
+        with self.changed:
+            self._held_updates.append((name, text))
+            if self.position.is_ahead:  # Another thread has just ended the replay.
+                self.end_replay()
+
+    def end_replay(self) -> None:
+        """Sends the held updates, because the handler has left the path of its history. The caller holds the run's lock."""
+        self.position.is_ahead = True
+        for name, text in self._held_updates:
+            self.task.tell(name, text)
+        self._held_updates.clear()
+
+    def receipt_for(self, outcome: str) -> Fields:
+        """Returns the receipt for a `finish` call."""
+        return {}
 
     def result_of(self, step: Step) -> Any:
         """Returns the result of a step that has an outcome, or raises its error."""
@@ -149,6 +188,8 @@ class RunRules(ABC):
         self.active_at = now()
         with self.changed:
             self.position.receive(step.order)
+            if step.order >= 0:
+                self._held_updates.clear()
         if record["status"] != "success":
             self.failed_steps.append(step.name)
             raise step.failure() from step.cause
@@ -158,6 +199,11 @@ class RunRules(ABC):
             return step.rebuild[0](*_results.unwrap(self.task.id, record.get("result"))) if step.rebuild else record.get("result")
         except (TypeError, ResultDiscarded) as error:
             self.reject(step.name, str(error))
+
+    @property
+    def scope(self) -> HandlerScope:
+        """The handler's scope, which a custom worker without a `with task` block never opens."""
+        return self.task.scope or self._default_scope
 
     @property
     def is_over(self) -> bool:
@@ -209,21 +255,18 @@ class RunRules(ABC):
         self.end(Fail(INVALID_STEP, f"cannot run step {name!r}: {cause}", retryable=False))
         raise Suspended
 
-    def suspend_unless(self, work: PendingWork) -> None:
-        """Suspends a run that needs a wait. Other pending work postpones that, and fails the attempt if it takes too long."""
-        limit_s = self.task.link.pending_work_s
-        if work is PendingWork.NONE:
-            self.end(Suspended())
-        elif now() < self.active_at + limit_s:
-            return
-        elif work is PendingWork.POSSIBLE:
+    def suspend_unless(self, *, has_pending_work: bool) -> None:
+        """Suspends a run that needs a wait. Pending work postpones that, but never until the time limit would fail the job."""
+        if has_pending_work:
+            stop = self.task.stop
+            latest = stop.limit_at - min(LIMIT_MARGIN_S, stop.limit_s / 2)
+            if now() < min(self.active_at + self.task.link.pending_work_s, latest):
+                return
             self.warn_of_dropped_work()
-            self.end(Suspended())
-        else:
-            cause = f"the handler still has other I/O, timers or tasks pending after {limit_s:g} s"
-            self.end(Fail(PENDING_WORK, f"cannot suspend the job: {cause}; {PENDING_WORK_HINT}"))
+        self.end(Suspended())
 
     def warn_of_dropped_work(self) -> None:
+        self.has_dropped_work = True
         self.task.log_always(f"the job was suspended, but its handler may have had other work pending; {PENDING_WORK_HINT}")
 
     def read_pages(self, request: Callable[[str | None], Request[Fields]], after: str | None = None) -> list[Fields]:
@@ -257,7 +300,10 @@ class RunRules(ABC):
             self.reject(step.name, str(error))
 
     def stored_result(self, step: Step, result: Any) -> Any:
-        """Returns the JSON form of a step's result. Raises `Suspended` if the result must not be recorded."""
+        """Returns the JSON form of a step's result. Raises `Suspended` if the result must not be recorded.
+
+        Raises a permanent `Fail` for a result that cannot be stored, because a retry would repeat the step's side effect.
+        """
         stop = self.task.stop
         # Code that has seen a reason to stop may have returned partway.
         if step.has_nested_step or stop.noticed is not None or stop.cause in stop.watched & {"canceled"}:
@@ -266,10 +312,15 @@ class RunRules(ABC):
         if inspect.iscoroutine(result):
             result.close()
             self.reject(step.name, "its function is asynchronous; use `await task.aio.step(...)`")
+
         try:
-            return None if result is None else step.encode_result(result)
-        except Exception as error:  # noqa: BLE001  Encoding a user's object can raise anything.
-            self.reject(step.name, f"its result is not valid JSON: {error}")
+            stored = None if result is None else step.encode_result(result)
+            excess = excess_of(stored, len(to_json(stored)), RESULT_BYTES_MAX)
+        except Exception as error:  # Encoding a user's object can raise anything.
+            raise Fail(INVALID_RESULT, f"cannot store the result: it is not valid JSON: {error}", retryable=False) from error
+        if excess is not None:
+            raise Fail(INVALID_RESULT, f"cannot store the result: {excess}", retryable=False)
+        return stored
 
     def as_step_error(self, error: BaseException) -> Exception:
         """Returns the error of a step whose code has raised `error`. Raises `error` again if it is meant for the handler."""
@@ -297,11 +348,7 @@ class RunRules(ABC):
         if not _is_valid_name(name):
             self.reject(name, f"expected a name of 1 to {NAME_BYTES_MAX} bytes without control characters")
         record = self._stored_record(name)
-        with self.changed:
-            if name in self._names:
-                self.reject(name, "its name was already used in this run; in a loop, put the index in the name")
-            self._names.add(name)
-            self.position.reach(name)
+        self._reach(name, record)
         if record is not None:
             self._check_unchanged(record, step_type, children)
         if record is None and self.must_stop:
@@ -311,6 +358,29 @@ class RunRules(ABC):
             self.failed_steps = []
         self.active_at = now()
         return Step(name, step_type, record)
+
+    def _reach(self, name: str, record: Fields | None) -> None:
+        with self.changed:
+            if name in self._names:
+                self.reject(name, "its name was already used in this run; in a loop, put the index in the name")
+            self._names.add(name)
+
+            was_waiting = self.position.reach(name)
+            if record is not None or was_waiting:
+                self._held_updates.clear()
+
+    def _continuation_spec(self, job: ChildCall[Any] | Mapping[str, Any]) -> Fields:
+        if (outer := self._enclosing_step()) is not None:
+            outer.has_nested_step = True
+            raise ValueError(f"the call is inside step {outer.name!r}; continue only from the handler")
+        if not self.task.has_receipts:
+            raise ValueError("that requires feature level 14; upgrade all nodes to raftq 0.14.0, or test with raftq.testing.Node")
+        if not isinstance(job, (ChildCall, Mapping)):
+            raise TypeError("expected a call such as `count.with_args(total)`, or a job spec")
+
+        spec = self.client._hooks.apply(job.spec if isinstance(job, ChildCall) else job)  # noqa: SLF001
+        # The copy keeps the handler's cleanup code from changing the arguments.
+        return dict(json.loads(to_json(serialize_spec(spec))))
 
     def _check_unchanged(self, record: Fields, step_type: StepType, children: int | None) -> None:
         name = record["name"]
@@ -334,11 +404,6 @@ class RunRules(ABC):
             return child.rebuild
         op = (child.get("ops") or [child])[-1]
         return lambda data, is_typed: self.client.functions.rebuild_result(op, data, is_typed=is_typed)
-
-
-def is_in_event_loop() -> bool:
-    asyncio = sys.modules.get("asyncio")
-    return asyncio is not None and asyncio._get_running_loop() is not None  # noqa: SLF001  The public function raises.
 
 
 def _is_valid_name(name: object) -> bool:

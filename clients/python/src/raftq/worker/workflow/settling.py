@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from contextlib import suppress
 from typing import Any
 
-from .pending_tasks import step_futures
+from .async_work import StepTurn
 from .rules import RunRules
 
 # Each level of `gather`, `wait` or `TaskGroup` between a step and the code that awaits it takes up to three iterations.
@@ -18,13 +18,14 @@ SETTLE_ITERATIONS = 32
 class SettlingScheduler(ABC):
     """The steps of one run that are suspended in one event loop. Only `notify` is for other threads.
 
-    The handler has reacted once the loop has nothing else to run. Other jobs can keep a shared loop busy, so a fixed number of
-    iterations also suffices. Unlike a timer, neither condition depends on the machine's load.
+    The handler has reacted once all of its tasks wait for steps again, or else after a fixed number of the loop's iterations.
+    Unlike a timer, neither condition depends on the machine's load.
     """
 
     def __init__(self, run: RunRules) -> None:
         self.loop = asyncio.get_running_loop()
         self._task = run.task
+        self._work = run.scope.async_work
         self._parked: dict[object, asyncio.Future[Any]] = {}
         self._iterations_left = 0
         self._timer: asyncio.TimerHandle | None = None
@@ -43,8 +44,9 @@ class SettlingScheduler(ABC):
             self._settle()
 
     def _new_turn(self, key: object) -> asyncio.Future[Any]:
-        turn = self._parked[key] = self.loop.create_future()
-        step_futures.add(turn)
+        turn = self._parked[key] = StepTurn()
+        if self._work is not None:
+            self._work.park(turn)
         return turn
 
     def _settle(self) -> None:
@@ -55,7 +57,7 @@ class SettlingScheduler(ABC):
 
     def _iterate(self) -> None:
         self._iterations_left -= 1
-        if self._iterations_left and getattr(self.loop, "_ready", True):
+        if self._iterations_left and not (self._work is not None and self._work.is_parked):
             self.loop.call_soon(self._iterate)
             return
         self._iterations_left = 0

@@ -18,8 +18,10 @@ from ..task import Interrupted, Task, _ms
 from . import blocking
 from .call import Call
 from .history import History, ReplayPosition
-from .methods import Suspended
+from .methods import Continued, Suspended
 from .outbox import Outbox
+from .pending_work import is_in_event_loop
+from .receipt import Receipt
 from .rules import Enter, RunRules
 from .step import Fields, Step
 from .suspender import Suspender
@@ -39,6 +41,7 @@ class RunState(RunRules):
     def __init__(self, task: Task, client: Client) -> None:
         super().__init__(task, client)
         self.history = History()
+        self.receipt = Receipt(task.claimed.get("replay") or {}, task.held_since)
         self.outbox = Outbox(self)
         self.suspender = Suspender(self)
         self.schedulers: list[CallScheduler] = []
@@ -52,8 +55,6 @@ class RunState(RunRules):
         self.open_waits: set[Step] = set()
         #: The names of the called steps that have an outcome.
         self.reached: set[str] = set()
-        #: The number of threads that are blocked in a call.
-        self.blocked_threads = 0
         #: Whether the suspension asks for an immediate new run.
         self.resumes = False
         #: The cause that unfinished steps fail with, until the handler has received the first such failure.
@@ -61,7 +62,7 @@ class RunState(RunRules):
         self._is_loaded = False
         self._load_lock = threading.Lock()
 
-    def call(self, enter: Enter) -> tuple[Step, Any]:
+    def _call_blocking(self, enter: Enter) -> tuple[Step, Any]:
         return blocking.call(self, enter)
 
     async def call_async(self, enter: Enter) -> tuple[Step, Any]:
@@ -77,46 +78,70 @@ class RunState(RunRules):
             if version != self.history.version:  # A wait can have ended since its record was looked up.
                 for step in steps:
                     step.record = self.history.record(step.name) or step.record
+
             call = Call(steps, on_ready)
             for step in steps:
                 self.calls[step.name] = (call, step)
+                self.receipt.schedule(step)
                 self._note_record(step)
+
             if call.is_ready:
                 self._mark_ready(call)
             else:
-                call.is_final = self._final_cause is not None
-                self.position.has_new_step |= call.is_final or any(step.record is None for step in steps)
+                call.is_final = self._receives_final_cause(call)
+                if call.is_final or any(step.record is None and step.due_at is None for step in steps):
+                    self.end_replay()
                 self.unstarted.add(call)
             self.suspender.is_contended = False
         return call
 
     def advance(self, call: Call) -> bool:
-        """Queues what must commit before a call's code can start. Returns true once, when the caller must start that code."""
+        """Queues what must commit before a call's code can start. Returns true when the caller must run `call.starting`."""
         if call not in self.unstarted:
             return False
+        if self.task.is_recalled:
+            self.hand_back()
+            return False
+
         if not call.is_queued:
             call.is_queued = True
             self._queue(call)
         if not call.code_steps:
             self.unstarted.discard(call)
             return False
-        if self.must_stop:
-            self.end(Interrupted())
+
+        call.starting = call.due_steps
+        if not (call.starting and self._prepare_start(call)):
             return False
-        if self.task.link.is_stopping():
-            self.resumes = True
-            self.end(Suspended())
-            return False
-        self.outbox.flush()
-        # A wait that has already ended wins a race before the other steps have any effect.
-        has_open_waits = all(step.record is not None for step in call.live if step.type != "run")
-        if not (has_open_waits and self.outbox.prepare_start(call.code_steps)):
-            return False
-        self.unstarted.discard(call)
-        for step in call.code_steps:
+        for step in call.starting:
             step.started_at = now()
             self.executing.add(step)
+            self.receipt.end_backoff(step)
+        if not call.unstarted_steps:
+            self.unstarted.discard(call)
         return True
+
+    def hand_back(self) -> None:
+        """Ends the run at a step boundary, and returns the job to its queue."""
+        self.resumes = True
+        self.end(Suspended())
+
+    def retry(self, step: Step, error: Exception) -> None:
+        """Fails the attempt, so that this step runs again after its backoff."""
+        scope = self.scope
+        has_pending_work = scope.has_busy_tasks(counts_timeouts=False) if is_in_event_loop() else scope.has_busy_threads
+        with self.changed:
+            self.receipt.on_retry(step, (called for _, called in self.calls.values()), has_pending_work=has_pending_work)
+            self.end(error)
+
+    def note_idle(self) -> None:
+        """Marks a moment at which the handler has sent the updates for every outcome that it has received."""
+        with self.changed:
+            self.receipt.on_idle(min((call.order for call in self.ready), default=math.inf))
+
+    def receipt_for(self, outcome: str) -> Fields:
+        with self.changed:
+            return self.receipt.fields() if outcome == "success" else self.receipt.failure_fields()
 
     def apply(self, pages: Sequence[Fields], since: str | None, own_results: Mapping[str, Any] | None = None) -> None:
         """Adds a read to the history, and passes new outcomes to their calls."""
@@ -146,6 +171,7 @@ class RunState(RunRules):
             winner = call.winner
             if call.is_final and self._final_cause is not None and (winner.record or {}).get("error") is not None:
                 self._final_cause = None
+            self.receipt.on_delivered(winner)
             self._retire(call, winner)
         return winner, self.result_of(winner)
 
@@ -181,6 +207,11 @@ class RunState(RunRules):
         return bool(self.executing) or self.outbox.is_busy
 
     @property
+    def can_proceed(self) -> bool:
+        """Whether a call has an outcome to deliver, or something to start."""
+        return bool(self.ready) or not all(call.is_in_backoff for call in self.unstarted)
+
+    @property
     def needs_pages(self) -> bool:
         return not self._is_loaded and (self.task.job.get("steps") or {}).get("next") is not None
 
@@ -195,19 +226,26 @@ class RunState(RunRules):
                 self.history = cached
             elif first is not None:
                 self.history.apply(self.read_steps(None, first), None)
-            self.position = ReplayPosition(self.history.orders())
+
+            backoffs = [(math.inf, name) for name in self.receipt.delayed_steps]
+            received = (self.task.claimed.get("replay") or {}).get("received", math.inf)
+            self.position = ReplayPosition([*self.history.orders(), *backoffs], received)
+            self.receipt.on_loaded(self.history)
             self._is_loaded = True
 
     def require_outcomes(self, name: object, feature: str) -> None:
         """Does nothing, because this path has every feature."""
 
     def suspension(self) -> str:
-        return self.outbox.suspension()
+        with self.changed:
+            return self.outbox.suspension()
 
     def conclude(self, item: bytes) -> None:
         is_success = self.task.is_success(item.decode())
         with self.changed:
             self.close()
+            if self.is_closed or isinstance(self.ending, Continued):
+                self.end_replay()
             if is_success:
                 self.outbox.flush_abandonments()
             give_up_at = math.inf
@@ -228,7 +266,28 @@ class RunState(RunRules):
     def _stored_record(self, name: str) -> Fields | None:
         self.load()
         with self.changed:
+            self.receipt.on_called(name)
             return self.history.record(name)
+
+    def _receives_final_cause(self, call: Call) -> bool:
+        if self._final_cause is None:
+            return False
+        is_compensation = all(step.options.compensation for step in call.live)
+        return not (is_compensation and self._final_cause["reason"] == "canceled")
+
+    def _prepare_start(self, call: Call) -> bool:
+        """Returns whether the code of the call's due steps can start now."""
+        if self.must_stop:
+            self.end(Interrupted())
+            return False
+        if self.task.link.is_stopping():
+            self.hand_back()
+            return False
+
+        self.outbox.flush()
+        # A wait that has already ended wins a race before the other steps have any effect.
+        has_open_waits = all(step.record is not None for step in call.live if step.type != "run")
+        return has_open_waits and self.outbox.prepare_start(call.starting)
 
     def _queue(self, call: Call) -> None:
         cause = self.task.job.get("final_run") or {}
@@ -260,6 +319,8 @@ class RunState(RunRules):
         for step in call.steps:
             del self.calls[step.name]
             self.open_waits.discard(step)
+            if is_alive:
+                self.receipt.end_backoff(step)
             if step is winner:
                 continue
             self.position.give_up(step.name)

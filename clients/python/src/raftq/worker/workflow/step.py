@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from ..._results import JobResult
 from ..._transport.request import to_json
-from ...errors import StepFailed
+from ...errors import StepCanceled, StepFailed, StepTimedOut
 
 if TYPE_CHECKING:
     from ..stop_state import StopCause
@@ -26,10 +26,11 @@ BYTES_PER_CALL = 4 << 20
 
 
 class StepOptions(NamedTuple):
-    """The limits of a `run` step that replace those of its job."""
+    """The limits of a `run` step that replace those of its job, and whether the step undoes earlier work."""
 
     timeout_s: float | None = None
     retries: int | None = None
+    compensation: bool = False
 
 
 class Step:
@@ -64,6 +65,11 @@ class Step:
         self.interrupt: Callable[[], object] = lambda: None
         #: For a sleep, its duration.
         self.sleep_s = 0.0
+        #: For a wait for a signal, the signal's name.
+        self.signal: str | None = None
+        #: For a `run` step that has failed in earlier runs, how often it has, and when its backoff ends.
+        self.failures = 0
+        self.due_at: float | None = None
 
     @property
     def order(self) -> float:
@@ -74,6 +80,11 @@ class Step:
     @property
     def status(self) -> str | None:
         return (self.record or {}).get("status")
+
+    @property
+    def is_canceled(self) -> bool:
+        """Whether the step's outcome is the cancellation of its job."""
+        return (self.record or {}).get("reason") == "canceled"
 
     @property
     def deadline(self) -> float:
@@ -97,16 +108,24 @@ class Step:
     def failure(self) -> StepFailed:
         record = self.record or {}
         if record["status"] == "timeout":
-            return StepFailed(self.name, f"the signal {record.get('signal', self.name)!r} did not arrive in time", timed_out=True)
+            return StepTimedOut(
+                self.name, f"the signal {record.get('signal', self.name)!r} did not arrive in time", timed_out=True
+            )
         if record["status"] == "abandoned":
             return StepFailed(self.name, "an earlier run gave up on it, but this run did not", reason="abandoned")
         children = self.child_results()
         failed = [child for child in children if child.status != "success"]
-        if not failed:
+        if self.is_canceled or not failed:
             details: Fields = {name: record.get(name) for name in ("error_type", "reason", "data")}
-            return StepFailed(self.name, record.get("error", ""), **details)
+            return self._error_class(details["reason"])(self.name, record.get("error", ""), **details)
         error = f"{len(failed)} of its {len(children)} children did not succeed; {failed[0].describe()}"
         return StepFailed(self.name, error, children=children)
+
+    def _error_class(self, reason: str | None) -> type[StepFailed]:
+        if self.is_canceled:
+            return StepCanceled
+        # A final run can fail a wait with the job's time limit, which must not look like the wait's own timeout.
+        return StepTimedOut if reason == "time" and self.type == "run" else StepFailed
 
 
 def count_for_call(steps: Sequence[Step]) -> int:

@@ -10,9 +10,11 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from ..._transport.clock import now
+from ..._transport.request import to_json
 from ..error_text import format_traceback, printable, summary_of
 from ..failures import TIMEOUT_REASON
 from ..task import Fail, Interrupted, Snooze, _ms
+from ..updates import excess_of
 from .methods import Suspended
 from .step import Fields, Step
 
@@ -20,6 +22,8 @@ if TYPE_CHECKING:
     from .state import RunState
 
 log = logging.getLogger("raftq")
+
+DATA_BYTES_MAX = 64 << 10
 
 
 @contextmanager
@@ -33,7 +37,7 @@ def executing(run: RunState, step: Step) -> Iterator[list[Any]]:
         step_error = run.as_step_error(error)
         _finish(run, step, lambda: _failure(run, step, step_error))
     else:
-        _finish(run, step, lambda: {"result": run.stored_result(step, results[0])})
+        _finish(run, step, lambda: _success(run, step, results[0]))
 
 
 @contextmanager
@@ -74,6 +78,13 @@ def _finish(run: RunState, step: Step, outcome: Callable[[], Fields]) -> None:
         run.leave(step, has_outcome=has_outcome)
 
 
+def _success(run: RunState, step: Step, result: Any) -> Fields:
+    try:
+        return {"result": run.stored_result(step, result)}
+    except Fail as error:
+        return _recorded_error(run, step, error)
+
+
 def _time_failure(run: RunState, step: Step) -> Fields:
     step.stop_cause = "timeout"
     step.interrupt()
@@ -89,21 +100,35 @@ def _failure(run: RunState, step: Step, error: Exception) -> Fields:
         run.end(Interrupted())
     elif isinstance(error, (Snooze, Interrupted)):
         run.end(error)
-    elif (task.failures or 0) < (retries or 0) and task.is_retryable(error):
-        run.end(error)
+    elif max(task.failures or 0, step.failures) < (retries or 0) and task.is_retryable(error):
+        run.retry(step, error)
         if run.ending is error:
             task.retry_limit = retries
+        else:
+            task.reporting.step_errors[step.name] = error
     else:
         return _recorded_error(run, step, error)
     raise Suspended
 
 
 def _recorded_error(run: RunState, step: Step, error: Exception) -> Fields:
-    """The handler never sees the original exception, so it goes to the logs."""
+    """The handler never sees the original exception, so it goes to the logs and the failure hooks."""
+    run.task.reporting.step_errors[step.name] = error
     log.warning("step %r of job %s failed: %r", step.name, run.task.id, error, exc_info=error)
     outcome: Fields = {"error": summary_of(error), "error_type": printable(type(error).__name__)}
     if not isinstance(error, Fail):
         run.task.log_always(f"step {step.name!r} failed:\n{format_traceback(error)}")
         return {**outcome, "reason": printable(run.task.reporting.reason_for(error))}
     outcome["reason"] = printable(getattr(error, "reason", "")) or "failed"
-    return outcome if error.data is None else {**outcome, "data": error.data}
+    if error.data is None:
+        return outcome
+
+    # The step must get its outcome even without the data, or the handler could not compensate.
+    try:
+        problem = excess_of(error.data, len(to_json(error.data)), DATA_BYTES_MAX)
+    except (TypeError, ValueError, OverflowError, RecursionError) as cause:
+        problem = str(cause)
+    if problem is not None:
+        run.task.log_always(f"cannot store the error data of step {step.name!r}: {problem}")
+        return outcome
+    return {**outcome, "data": error.data}

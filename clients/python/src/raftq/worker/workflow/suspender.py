@@ -15,8 +15,8 @@ from ...errors import Error
 from ..task import Interrupted
 from .call import Call
 from .methods import Suspended
-from .pending_work import PendingWork
-from .step import Step
+from .pending_work import application_threads
+from .step import Step, encode_call
 
 if TYPE_CHECKING:
     from .state import RunState
@@ -38,17 +38,19 @@ class Suspender:
         #: Whether another job needs this run's slot.
         self.is_contended = False
         self._is_following = False
+        #: After the suspension of a handler that seemed idle, the threads that were assumed not to belong to it.
+        self._other_threads: set[threading.Thread] = set()
 
-    def consider(self, survey: Callable[[], PendingWork], *, can_linger: bool = True) -> float:
+    def consider(self, has_pending_work: Callable[[], bool], *, can_linger: bool = True) -> float:
         """Ends the run if that is due, and returns the seconds until the next check. The caller holds the run's lock."""
         run = self._run
         if not run.outbox.is_busy and (run.task.is_lost or now() >= run.task.stop.interrupt_at):
             run.end(Interrupted())
-        is_blocked = not (run.is_over or run.is_busy or run.ready or run.unstarted)
+        is_blocked = not (run.is_over or run.is_busy or run.can_proceed)
         linger_s = self._linger_s if is_blocked and can_linger else 0
         if is_blocked and linger_s <= 0:
             if run.outbox.fits_suspension:
-                run.suspend_unless(survey())
+                self._suspend(has_pending_work=has_pending_work())
             else:
                 run.outbox.flush()
         self.keep_running()
@@ -64,11 +66,41 @@ class Suspender:
             self._is_following = True
             threading.Thread(target=self._follow, name="raftq waits", daemon=True).start()
 
+    def resume_for_late_branch(self) -> None:
+        """Requeues a job that seemed idle, if a thread of a shared pool calls a step afterward. Later runs know that thread."""
+        run = self._run
+        with run.changed:
+            if threading.current_thread() not in self._other_threads:
+                return
+            self._other_threads.clear()
+            run.resumes = True
+            if not (run.outbox.has_suspension and run.task.has_receipts):
+                return
+            item = run.task.item(encode_call("suspend", [], {"resume": True, "receipt": run.receipt.fields()}))
+
+        try:
+            run.client.call(endpoints.leases([item], None))
+        except Error as error:
+            log.warning("cannot resume job %s for a step that was called after its suspension: %s", run.task.id, error)
+
+    def _suspend(self, *, has_pending_work: bool) -> None:
+        run = self._run
+        # Waiting for pending work could outlast a stopping worker's grace period, so another worker repeats that work.
+        if run.task.is_recalled or (has_pending_work and run.task.link.is_stopping()):
+            run.hand_back()
+            return
+
+        run.suspend_unless(has_pending_work=has_pending_work)
+        if run.is_over:
+            run.note_idle()
+        if run.is_over and not run.has_dropped_work:
+            self._other_threads = set(application_threads()).difference(run.scope.threads)
+
     @property
     def _linger_s(self) -> float:
         run = self._run
         link = run.task.link
-        if self.is_contended or link.is_stopping() or link.has_backlog():
+        if self.is_contended or run.task.is_recalled or link.is_stopping() or link.has_backlog():
             return 0
         if all(step.status == "abandoned" or _is_long_sleep(call, step) for call, step in run.calls.values()):
             return 0
@@ -104,6 +136,8 @@ class Suspender:
 
 
 def _is_long_sleep(call: Call, step: Step) -> bool:
+    if step.due_at is not None:
+        return step.due_at - now() > LINGER_S
     if step.type != "sleep":
         return False
     # Only a sleep from an earlier run depends on this machine's wall clock.

@@ -30,6 +30,8 @@ class WorkerLink:
         self.pending_work_s = pending_work_s
         self.histories = HistoryCache(history_cache_mb * (1 << 20))
         self.is_stopping: Callable[[], bool] = lambda: False
+        #: In a child process, reads what the parent has said.
+        self.poll: Callable[[], object] = lambda: None
         self.has_free_slot: Callable[[], bool] = lambda: False
         #: Whether a claimed job is waiting for its turn.
         self.has_backlog: Callable[[], bool] = lambda: False

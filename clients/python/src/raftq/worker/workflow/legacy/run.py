@@ -15,9 +15,9 @@ from ...error_text import format_traceback, summarize
 from ...task import Fail, Interrupted, Snooze, Task, _ms
 from ..history import ReplayPosition, records_of
 from ..methods import Suspended
-from ..pending_work import RECHECK_S, PendingWork, work_of_threads
+from ..pending_work import RECHECK_S, is_in_event_loop
 from ..rejection import outcome_of_rejection
-from ..rules import Enter, RunRules, is_in_event_loop
+from ..rules import Enter, RunRules
 from ..step import NEW_ORDER, Fields, Step, count_for_call, encode_call
 
 if TYPE_CHECKING:
@@ -34,8 +34,6 @@ class WorkflowRun(RunRules):
         super().__init__(task, client)
         #: The number of `run` steps that have started and not committed.
         self.running = 0
-        #: The number of threads that are blocked in a wait.
-        self.blocked_threads = 0
         #: The finished `run` steps and the new waits that have not been sent.
         self.unsent_results: list[Step] = []
         self.unsent_waits: list[Step] = []
@@ -45,7 +43,7 @@ class WorkflowRun(RunRules):
         #: Allows one request at a time, so that the order of the commits is known.
         self._request_lock = threading.Lock()
 
-    def call(self, enter: Enter) -> tuple[Step, Any]:
+    def _call_blocking(self, enter: Enter) -> tuple[Step, Any]:
         step = self.open(enter)
         return step, self.run_step(step) if step.type == "run" else self.wait(step)
 
@@ -59,7 +57,7 @@ class WorkflowRun(RunRules):
         (step,) = enter()
         if step.record is None:
             with self.changed:
-                self.position.has_new_step = True
+                self.end_replay()
                 if step.type != "run" and not self.is_over:
                     self.unsent_waits.append(step)
         return step
@@ -84,10 +82,10 @@ class WorkflowRun(RunRules):
         while len(self.unsent_waits) > count_for_call(self.unsent_waits):
             self.commit(self.unsent_waits)
         with self.changed:
-            self.blocked_threads += 1
             while not self.is_over:
                 if not self.running:
-                    self.suspend_unless(PendingWork.NONE if self.must_stop else work_of_threads(self))
+                    can_wait = not (self.must_stop or is_in_event_loop())
+                    self.suspend_unless(has_pending_work=can_wait and self.scope.has_busy_threads)
                 if not self.is_over:
                     self.changed.wait(RECHECK_S)
         raise Suspended
@@ -106,11 +104,10 @@ class WorkflowRun(RunRules):
             try:
                 with self.inside(step):
                     yield results
+                step.outcome = {"result": self.stored_result(step, results[0])}
             except BaseException as error:  # noqa: BLE001  Each kind of exception has its own rule.
                 step.outcome = {"error": self._final_error(step, self.as_step_error(error))}
                 step.cause = error
-            else:
-                step.outcome = {"result": self.stored_result(step, results[0])}
             self.encode(step, lambda: {**step.outcome, "wall_ms": _ms(now() - started)})
             with self.changed:
                 self.unsent_results.append(step)
@@ -193,6 +190,7 @@ class WorkflowRun(RunRules):
             self.end(error)
         else:
             log.warning("step %r of job %s failed: %r", step.name, self.task.id, error, exc_info=error)
+            self.task.reporting.step_errors[step.name] = error
             if isinstance(error, Fail):
                 return summarize(error, [getattr(error, "reason", ""), getattr(error, "error", "")])
             self.task.log(f"step {step.name!r} failed:\n{format_traceback(error)}")

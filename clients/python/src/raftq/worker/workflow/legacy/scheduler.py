@@ -14,8 +14,7 @@ from collections import deque
 from typing import Any
 
 from ..methods import Suspended
-from ..pending_tasks import TaskSurvey
-from ..pending_work import RECHECK_S, PendingWork, work_of_threads
+from ..pending_work import RECHECK_S
 from ..rules import Enter
 from ..settling import SettlingScheduler
 from ..step import Step, count_for_call
@@ -110,17 +109,12 @@ class StepScheduler(SettlingScheduler):
         elif is_running or len(run.unsent_waits) > count_for_call(run.unsent_waits):
             self._send(run.unsent_waits)
         else:
-            run.suspend_unless(self._pending_work())
+            # This run never learns that a wait has ended, so a timeout around a wait would always expire.
+            run.suspend_unless(has_pending_work=run.scope.has_busy_tasks(counts_timeouts=False))
             if run.is_over:
                 self._cancel_handler()
             else:
                 self._decide_after(RECHECK_S)
-
-    def _pending_work(self) -> PendingWork:
-        run = self._run
-        # This run never learns that a wait has ended, so a timeout around a wait would always expire.
-        survey = TaskSurvey(run, counts_timeouts=False, counts_executors=not run.blocked_threads)
-        return max(survey.pending_work(), work_of_threads(run))
 
     def _deliver_next(self) -> bool:
         while self._ready:

@@ -1,0 +1,194 @@
+"""Records the asyncio tasks, futures and timers that a handler creates outside its steps.
+
+The records come from wrappers around four public methods of the event loop. Counting the open steps alone would not do: it cannot
+tell `gather` of two waits, which should suspend at once, from a wait next to I/O or inside a timeout, which must not.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import sys
+from collections.abc import Callable, Coroutine, Generator
+from contextlib import suppress
+from functools import cache, partial
+from types import CodeType
+from typing import Any
+from weakref import WeakSet
+
+from .pending_work import current_scope, current_step
+
+TIMER_MARGIN_S = 1.0
+#: The functions that wait for tasks or futures, each of which has its own record.
+JOINS = {asyncio.wait.__code__}
+if sys.version_info >= (3, 11):
+    JOINS.add(asyncio.TaskGroup.__aexit__.__code__)
+if sys.version_info < (3, 12):  # Later versions run the awaitable in the calling task.
+    JOINS.add(asyncio.wait_for.__code__)
+#: The functions in which a task waits until another task or a timer releases it.
+HANDOFFS = {
+    method.__code__
+    for method in (asyncio.Event.wait, asyncio.Lock.acquire, asyncio.Queue.get, asyncio.Queue.put, asyncio.Semaphore.acquire)
+}
+
+_observed_loops: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
+
+
+class StepTurn(asyncio.Future[Any]):
+    """The future on which a coroutine waits for its step."""
+
+
+class ObservedCoroutine(Coroutine[Any, Any, Any], Generator[Any, Any, Any]):
+    """Stands in for a coroutine, and remembers the future that the coroutine last passed to its task."""
+
+    def __init__(self, coroutine: Any) -> None:
+        self._coroutine = coroutine
+        self.awaited: asyncio.Future[Any] | None = None
+
+    def send(self, value: Any) -> Any:
+        self.awaited = self._coroutine.send(value)
+        return self.awaited
+
+    def throw(self, *error: Any) -> Any:
+        self.awaited = self._coroutine.throw(*error)
+        return self.awaited
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    def __await__(self) -> Generator[Any, Any, Any]:
+        return self
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._coroutine, name)
+
+    def awaiting_functions(self) -> list[CodeType]:
+        """Returns the chain of suspended coroutine functions, from the outermost to the innermost."""
+        functions = []
+        coroutine = self._coroutine
+        while inspect.iscoroutine(coroutine):
+            functions.append(coroutine.cr_code)
+            coroutine = coroutine.cr_await
+        return functions
+
+
+class AsyncWork:
+    """The records of one handler, which is running in the current task. Only the loop's thread can use them."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._is_observed = _observe(self._loop)
+        self._tasks: dict[asyncio.Future[Any] | None, ObservedCoroutine] = {asyncio.current_task(): ObservedCoroutine(None)}
+        self.futures: WeakSet[asyncio.Future[Any]] = WeakSet()
+        self.timers: WeakSet[asyncio.TimerHandle] = WeakSet()
+
+    def observe_handler(self, handler: object) -> ObservedCoroutine:
+        """Returns what the current task must await instead of the handler's coroutine."""
+        observed = ObservedCoroutine(handler)
+        self._tasks[asyncio.current_task()] = observed
+        return observed
+
+    def add_task(self, task: asyncio.Task[Any], coroutine: ObservedCoroutine) -> None:
+        self._tasks[task] = coroutine
+        task.add_done_callback(self._tasks.pop)
+
+    def park(self, turn: StepTurn) -> None:
+        """Notes a wait for a step. A `with task` block has no coroutine of its own that would report it."""
+        coroutine = self._tasks.get(asyncio.current_task())
+        if coroutine is not None:
+            coroutine.awaited = turn
+
+    @property
+    def is_parked(self) -> bool:
+        """Whether every task is waiting for a step, so that none is still reacting to an outcome."""
+        awaited = (coroutine.awaited for coroutine in self._tasks.values())
+        return self._is_observed and all(isinstance(future, StepTurn) and not future.done() for future in awaited)
+
+    def is_pending(self, *, counts_timeouts: bool) -> bool:
+        """Returns whether anything but a step might continue the handler. A timer that no task awaits is a timeout."""
+        if not self._is_observed or self._loop is not asyncio.get_running_loop():
+            return True
+        # A timer that has just become due may not have run yet.
+        expired_at = self._loop.time() - TIMER_MARGIN_S
+        has_timers = any(not timer.cancelled() and timer.when() > expired_at for timer in self.timers)
+        if has_timers and counts_timeouts:
+            return True
+
+        coroutines = [coroutine for task, coroutine in self._tasks.items() if task is not asyncio.current_task()]
+        awaited = {coroutine.awaited for coroutine in coroutines}
+        if any(not future.done() and future not in awaited for future in self.futures):
+            return True
+
+        parked = (coroutine for coroutine in coroutines if isinstance(coroutine.awaited, StepTurn))
+        workflow_files = {function.co_filename for coroutine in parked for function in coroutine.awaiting_functions()}
+        return not all(self._is_idle(coroutine, set() if has_timers else workflow_files) for coroutine in coroutines)
+
+    def _is_idle(self, coroutine: ObservedCoroutine, workflow_files: set[str]) -> bool:
+        """Returns whether a task only waits for a step, or for the handler's other tasks."""
+        awaited = coroutine.awaited
+        if awaited is None or awaited.done():
+            return False
+        if isinstance(awaited, (StepTurn, _gather_type())) or awaited in self._tasks:
+            return True
+
+        # Libraries also wait for their sockets on events and queues, so a handoff counts only in code that calls steps.
+        functions = coroutine.awaiting_functions()
+        if functions and functions[-1] in HANDOFFS:
+            callers = [function.co_filename for function in functions if function.co_filename != functions[-1].co_filename]
+            return callers[-1] in workflow_files if callers else bool(workflow_files)
+        return not JOINS.isdisjoint(functions)
+
+
+@cache
+def _gather_type() -> type:
+    """Returns the type of the future that `gather` returns, for which asyncio has no public name."""
+    sample: asyncio.Future[None] = asyncio.Future()
+    sample.set_result(None)
+    return type(asyncio.gather(sample))
+
+
+def _observe(loop: Any) -> bool:
+    """Wraps the loop's methods once. Returns false for a loop that doesn't permit that."""
+    with suppress(AttributeError, TypeError):
+        if loop not in _observed_loops:
+            loop.create_task = partial(_create_task, loop.create_task)
+            loop.create_future = partial(_create_future, loop.create_future)
+            loop.call_at = partial(_create_timer, loop.call_at)
+            loop.call_later = partial(_create_timer, loop.call_later)
+            _observed_loops.add(loop)
+        return True
+    return False
+
+
+def _current_work() -> AsyncWork | None:
+    """Returns the records of the handler whose own code is the caller."""
+    scope = current_scope.get()
+    run, _ = current_step.get() or (None, None)
+    if scope is None or (run is not None and run.task.scope is scope):
+        return None
+    return scope.async_work
+
+
+def _create_task(create: Callable[..., asyncio.Task[Any]], coro: Any, **options: Any) -> asyncio.Task[Any]:
+    work = _current_work()
+    if work is None or not asyncio.iscoroutine(coro):
+        return create(coro, **options)
+    observed = ObservedCoroutine(coro)
+    task = create(observed, **options)
+    work.add_task(task, observed)
+    return task
+
+
+def _create_future(create: Callable[[], asyncio.Future[Any]]) -> asyncio.Future[Any]:
+    future = create()
+    if work := _current_work():
+        work.futures.add(future)
+    return future
+
+
+def _create_timer(create: Callable[..., asyncio.TimerHandle], *args: Any, **options: Any) -> asyncio.TimerHandle:
+    timer = create(*args, **options)
+    # For a delay of zero, some loops return a plain handle.
+    if (work := _current_work()) and hasattr(timer, "when"):
+        work.timers.add(timer)
+    return timer

@@ -1,0 +1,108 @@
+"""What the handler has received in this run, and which of its steps are waiting for a retry.
+
+The cluster decides from these facts where the next replay ends, which signals are still unread, and whether a cancellation has
+arrived. Callers hold the run's lock.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+
+from .history import History
+from .step import Fields, Step
+
+
+class Receipt:
+    def __init__(self, replay: Fields, granted_at: float) -> None:
+        """`replay` is that field of the grant."""
+        self._replay = replay
+        self._granted_at = granted_at
+        self._unread = set(replay.get("unread", ()))
+        self._backoffs = {backoff["name"]: backoff for backoff in replay.get("backoffs", ())}
+        #: The first order after the outcomes that the handler was given, and after those to which it has also reacted.
+        self._delivered = 0
+        self._received = 0
+        #: The waits whose signals the handler has received, until a call that lists them has committed.
+        self._read: set[str] = set()
+        #: The signal names of the stored waits that are open or unread, and that the handler has not called.
+        self._uncalled: dict[str, str] = {}
+        self._is_canceled = False
+        #: The called steps that are waiting for their backoff, and the steps whose errors fail this attempt.
+        self._in_backoff: set[str] = set()
+        self._retrying: set[str] = set()
+        #: The steps that could have continued when the attempt failed, and whether other code could have.
+        self._cut_short: set[str] = set()
+        self._had_pending_work = False
+
+    @property
+    def delayed_steps(self) -> list[str]:
+        """The steps whose backoff had not ended at the grant."""
+        return [name for name, backoff in self._backoffs.items() if backoff.get("wait_ms")]
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the handler may still be reacting to an outcome."""
+        return self._received < self._delivered
+
+    def on_loaded(self, history: History) -> None:
+        for order, name in history.orders():
+            record = history.record(name) if order == math.inf or name in self._unread else None
+            if record is not None and record["type"] == "signal":
+                self._uncalled[name] = record.get("signal", name)
+
+    def on_called(self, name: str) -> None:
+        self._uncalled.pop(name, None)
+
+    def schedule(self, step: Step) -> None:
+        """Gives a step that has failed before its count of failures, and the end of its backoff."""
+        backoff = self._backoffs.get(step.name)
+        if backoff is None or step.type != "run" or step.record is not None:
+            return
+        step.failures = backoff.get("failures", 0)
+        if backoff.get("wait_ms"):
+            step.due_at = self._granted_at + backoff["wait_ms"] / 1000
+            self._in_backoff.add(step.name)
+
+    def end_backoff(self, step: Step) -> None:
+        self._in_backoff.discard(step.name)
+
+    def on_delivered(self, step: Step) -> None:
+        self._delivered = max(self._delivered, int(step.order) + 1)
+        self._is_canceled |= step.is_canceled
+
+        may_be_unread = step.name in self._unread or step.order >= self._replay.get("received", 0)
+        if step.type == "signal" and step.status == "success" and may_be_unread:
+            self._read.add(step.name)
+
+    def on_idle(self, first_undelivered: float) -> None:
+        """Notes that the handler has reacted to all that it was given. Threads can receive their outcomes out of order."""
+        self._received = max(self._received, int(min(self._delivered, first_undelivered)))
+
+    def on_retry(self, step: Step, called: Iterable[Step], *, has_pending_work: bool) -> None:
+        self._retrying.add(step.name)
+        self._cut_short.update(other.name for other in called if other.status not in ("waiting", "abandoned"))
+        self._had_pending_work |= has_pending_work
+
+    def withdraw_for(self, steps: Iterable[Step]) -> list[str]:
+        """Returns the waits that would take the signals of these new waits, although no code awaits them."""
+        signals = {step.signal for step in steps}
+        withdrawn = [name for name, signal in self._uncalled.items() if signal in signals]
+        for name in withdrawn:
+            del self._uncalled[name]
+        return withdrawn
+
+    def on_committed(self, receipt: Fields) -> None:
+        self._read.difference_update(receipt.get("read", ()))
+
+    def fields(self, **more: object) -> Fields:
+        """Returns the receipt for a `record` call or a success."""
+        optional = {"read": sorted(self._read), "canceled": self._is_canceled, **more}
+        return {"received": self._received, **{name: value for name, value in optional.items() if value}}
+
+    def suspension_fields(self, **more: object) -> Fields:
+        return self.fields(backoff=sorted(self._in_backoff), **more)
+
+    def failure_fields(self) -> Fields:
+        resume = self._had_pending_work or bool(self._cut_short - self._retrying - self._in_backoff)
+        return self.suspension_fields(retrying=sorted(self._retrying), resume=resume)
