@@ -35,9 +35,10 @@ def stub_model(messages: list[Message]) -> Iterator[str]:
 
 
 def ask_model(messages: list[Message]) -> str:
+    task = raftq.current_task()
     reply = ""
     for token in stub_model(messages):
-        raftq.current_task().emit({"token": token})
+        task.emit({"job": task.id, "token": token})
         reply += token
     return reply
 
@@ -56,7 +57,8 @@ def answer(task: raftq.Task, turn: int, messages: list[Message]) -> None:
         messages.append({"role": "tool", "text": task.step(f"tool-{turn}-{number}", add, reply)})
 
 
-@client.task(queue=QUEUE)
+# A user is waiting, so a failed call of the model is retried much sooner than by default.
+@client.task(queue=QUEUE, backoff={"base_ms": 500, "cap_ms": 5000})
 def conversation() -> int:
     """Answers messages until the user leaves, and returns the number of turns."""
     task = raftq.current_task()

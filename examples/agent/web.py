@@ -18,11 +18,13 @@ from agent import QUEUE, client, conversation
 
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
-        """Delivers a message. The first message of a chat also starts its job."""
+        """Delivers a message. The first message of a chat also starts its job, and so does the first after a failure."""
         message = json.loads(self.rfile.read(int(self.headers["content-length"])))
-        job = client.send_signal(f"{QUEUE}-{message['chat']}", "message", str(message["text"]), submit=conversation.spec())
+        spec = conversation.spec()
+        spec["on_conflict"] = "add_if_failed"
+        job = client.send_signal(f"{QUEUE}-{message['chat']}", "message", str(message["text"]), submit=spec)
         self.start_response("application/json")
-        self.wfile.write(json.dumps({"job": job.id}).encode())
+        self.wfile.write(json.dumps({"job": job.id, "created": not job.existed}).encode())
 
     def do_GET(self) -> None:
         job_id = self.path.removeprefix("/stream/")

@@ -5,6 +5,7 @@ A worker imports this module to run the functions. As a program, the module plac
 """
 
 import os
+import uuid
 
 import raftq
 
@@ -13,14 +14,14 @@ QUEUE = os.environ.get("ORDER_QUEUE", "orders")
 client = raftq.Client()
 
 
-def charge(order_id: int, customer: str) -> None:
-    """A real payment service takes the order's ID as an idempotency key."""
+def charge(payment: str, customer: str) -> None:
+    """A real payment service takes the payment's ID as an idempotency key."""
     print(f"charged {customer}", flush=True)
 
 
-def refund(order_id: int) -> None:
+def refund(payment: str) -> None:
     """A real refund must do nothing if the order was never charged, or was already refunded."""
-    print(f"refunded order {order_id}", flush=True)
+    print(f"refunded payment {payment}", flush=True)
 
 
 @client.task(queue=QUEUE)
@@ -32,15 +33,16 @@ def pack(item: str) -> str:
 @client.task(queue=QUEUE, retries=3, compensate_on_cancel=True)
 def order(customer: str, items: list[str]) -> str:
     task = raftq.current_task()
+    payment = task.step("payment", lambda: uuid.uuid4().hex)
     try:
-        task.using(timeout_s=30).step("charge", charge, task.id, customer)
+        task.using(timeout_s=30).step("charge", charge, payment, customer)
         parcels = task.all("pack", [pack.with_args(item) for item in items])
         if task.wait_for("approval", timeout=24 * 3600) is not True:
-            task.step("refund", refund, task.id)
+            task.step("refund", refund, payment)
             return f"refunded {customer}"
         task.sleep("cool-off", 1)
     except raftq.StepFailed:
-        task.step("compensate", refund, task.id)
+        task.using(compensation=True).step("compensate", refund, payment)
         raise
     return f"shipped {len(parcels)} parcels to {customer}"
 

@@ -26,6 +26,16 @@ import raftq
 
 DEFINITIONS = (ast.Import, ast.ImportFrom, ast.FunctionDef)
 
+#: The functions that the workflow guide leaves to the application.
+BOOKINGS = """
+def book(item):
+    if item == "hotel":
+        raise LookupError(item)
+
+def unbook(item):
+    raftq.current_task().emit(item)
+"""
+
 RunGuide = Callable[..., None]
 
 
@@ -153,8 +163,18 @@ def test_batch_guide_prints_the_documented_output(run_guide: RunGuide) -> None:
     run_guide("guides/batches.md")
 
 
-def test_workflow_guide_ships_only_an_approved_order(run_guide: RunGuide, client: raftq.Client) -> None:
+def test_workflow_guide_orders_and_recipes_behave_as_described(run_guide: RunGuide, client: raftq.Client) -> None:
     helpers, _, _ = (ROOT / "examples/orders/orders.py").read_text().rpartition("@client.task")
-    run_guide("guides/workflows.md", helpers)
+    run_guide("guides/workflows.md", helpers + BOOKINGS)
+    approved = submit_call(client, "order", "ann", ["book", "lamp"], queue="orders").send_signal("approval", True)
     rejected = submit_call(client, "order", "bob", ["book"], queue="orders")
     assert rejected.send_signal("approval", False).wait(60).result == "refunded bob"
+
+    trip = submit_call(client, "trip", ["flight", "hotel", "car"])
+    assert [event.value for event in trip.stream(timeout=60)] == ["hotel", "flight"]
+
+    for number in range(100):
+        account = client.send_signal("account-ann", "deposit", {"request": number, "amount": 1})
+    eventually(lambda: client.count(filter="progress.balance > 104"))
+    account.cancel()
+    assert approved.wait(60).result == "shipped 2 parcels to ann"

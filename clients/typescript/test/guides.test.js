@@ -42,13 +42,28 @@ service.closeAllConnections();
   "about/migrating-from-bullmq.md": "",
   "guides/workflows.md": `
 import { EventEmitter, once } from "node:events";
+const payments = new Map<string, string>();
 const bank = new EventEmitter();
-function charge(order: number, customer: string) { return customer + order; }
-function refund(order: number) { bank.emit("refund", order); }
+function charge(payment: string, customer: string) { payments.set(payment, customer); }
+function refund(payment: string) { bank.emit("refund", payments.get(payment)); }
+const approved = await raftq.submit(order, { customer: "ann", items: ["book", "lamp"] });
+await approved.sendSignal("approval", true);
 const refunded = once(bank, "refund");
 const rejected = await raftq.submit(order, { customer: "bob", items: ["book"] });
 await rejected.sendSignal("approval", false);
-console.log(await rejected.result(), (await refunded)[0] === rejected.id); // refunded bob true
+console.log(await rejected.result(), (await refunded)[0] === "bob"); // refunded bob true
+const undone: string[] = [];
+function book(item: string) { if (item === "hotel") throw new Error("sold out"); }
+function unbook(item: string) { undone.push(item); }
+const journey = await raftq.submit(trip, ["flight", "hotel", "car"]);
+console.log(await journey.result().catch(() => undone.join())); // hotel,flight
+for (let turn = 0; turn < 100; turn++) await ann.sendSignal("deposit", { request: "bulk" + turn, amount: 1 });
+for await (const event of ann.stream<{ request: string; balance: number }>()) {
+  if (event.type !== "value" || event.value.request !== "bulk99") continue;
+  console.log(event.value.balance); // 105
+  break;
+}
+console.log(await approved.result()); // shipped 2 parcels to ann
 `,
 };
 
