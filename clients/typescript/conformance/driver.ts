@@ -15,7 +15,9 @@ import {
   Raftq,
   RaftqError,
   Snooze,
+  StepCanceledError,
   StepFailedError,
+  StepTimedOutError,
   type Worker,
 } from "../src/index.js";
 import { decodeJson, encodeJson } from "../src/json.js";
@@ -51,6 +53,7 @@ interface RunInstruction {
   data?: unknown;
   timeout_ms?: number;
   retries?: number;
+  compensation?: boolean;
 }
 
 interface FailArguments {
@@ -74,6 +77,7 @@ type Instruction = { catch?: boolean; compensate?: string; swallow?: boolean; no
   | { pause: string }
   | { log: string }
   | { emit: string }
+  | { continue: Instruction[] }
   | { try: Instruction[]; undo: Instruction[] }
   | { if: string; then: Instruction[]; else: Instruction[] }
 );
@@ -329,7 +333,12 @@ async function followOrUndo(instructions: Instruction[], undo: Instruction[], jo
 
 function reportCaught(failure: StepFailedError, job: ActiveJob): void {
   const { step: name, error, errorType, reason, data } = failure;
-  emit({ event: "caught", job: job.id, name, error, error_type: errorType, reason, data });
+  emit({ event: "caught", job: job.id, name, error, error_type: errorType, reason, data, class: classOf(failure) });
+}
+
+function classOf(failure: StepFailedError): string {
+  if (failure instanceof StepTimedOutError) return "timeout";
+  return failure instanceof StepCanceledError ? "canceled" : "failed";
 }
 
 async function follow(instruction: Instruction, job: ActiveJob): Promise<unknown> {
@@ -337,6 +346,9 @@ async function follow(instruction: Instruction, job: ActiveJob): Promise<unknown
   if ("parallel" in instruction) return Promise.all(instruction.parallel.map((branch) => followAll(branch, job)));
   if ("pause" in instruction) return untilFileExists(instruction.pause, job.signal);
   if ("emit" in instruction) return job.emit(instruction.emit);
+  if ("continue" in instruction) {
+    return job.continueAs(defineJob(job.kind).with(instruction.continue, { queue: job.queue }));
+  }
   if ("try" in instruction) return followOrUndo(instruction.try, instruction.undo, job);
   if ("if" in instruction) return followAll(existsSync(instruction.if) ? instruction.then : instruction.else, job);
   if ("log" in instruction) {
@@ -364,8 +376,8 @@ function callStep(instruction: StepInstruction, job: ActiveJob): Promise<unknown
     const requests = instruction.jobs.map((child) => toRequest(child, []));
     return job.all(instruction.all, requests);
   }
-  const options = { timeLimitMs: instruction.timeout_ms, retries: instruction.retries };
-  return job.step(instruction.run, () => runStep(instruction, job), options);
+  const { timeout_ms: timeLimitMs, retries, compensation } = instruction;
+  return job.step(instruction.run, () => runStep(instruction, job), { timeLimitMs, retries, compensation });
 }
 
 async function runStep(instruction: RunInstruction, job: ActiveJob): Promise<unknown> {

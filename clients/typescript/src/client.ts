@@ -4,7 +4,7 @@ import { brand } from "./brand.js";
 import type { JobDefinition, JobOptions, JobRequest } from "./definition.js";
 import { type Declarations, deploy, type DeployChange, type DeployOptions } from "./deploy.js";
 import { Group } from "./group.js";
-import { Job, type JobInfo } from "./job.js";
+import { Job, type JobInfo, type SignalRecipient } from "./job.js";
 import { countJobs, type JobSelection, listJobs, type ListOptions } from "./listing.js";
 import { type RequestOptions, sendRequest } from "./request.js";
 import { Schedules } from "./schedules.js";
@@ -104,7 +104,7 @@ export class Raftq {
     name: string,
     value?: unknown,
     options: UniqueSignalOptions<Result> = {},
-  ): Promise<Job<Result>> {
+  ): Promise<SignalRecipient<Result>> {
     return sendUniqueSignal({ api: this.#api, submitter: this.#submitter }, { unique, name, value }, options);
   }
 

@@ -36,7 +36,7 @@ export type FinalStatus = "success" | "error" | "canceled";
 export type ConflictPolicy = "keep" | "retry_failed" | "skip_succeeded" | "add_if_failed" | "replace";
 
 /** The public members of a `Job`, which a job from another copy or version of this package also has. */
-type SubmittedJob = Omit<Job, "sendSignal" | "stream">;
+type SubmittedJob = Omit<Job, "sendSignal" | "deliverSignal" | "stream">;
 
 /** A submitted job, its ID, or an earlier request in the same batch. */
 export type JobReference = SubmittedJob | JobRequest | number;

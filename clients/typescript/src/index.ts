@@ -21,6 +21,7 @@ export type {
   ResultOptions,
   RetryOptions,
   SignalOptions,
+  SignalRecipient,
   StreamEvent,
   StreamOptions,
 } from "./job.js";
@@ -51,4 +52,4 @@ export {
   type SnoozeOptions,
 } from "./worker/outcomes.js";
 export type { Worker, WorkerOptions } from "./worker/worker.js";
-export { RunEndedError, StepFailedError } from "./workflow/errors.js";
+export { RunEndedError, StepCanceledError, StepFailedError, StepTimedOutError } from "./workflow/errors.js";

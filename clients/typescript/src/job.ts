@@ -12,7 +12,7 @@ import { clearTimeout, setTimeout } from "./timers.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
 import { checkOptionNames, checkRange, MAX_TIMER_MS } from "./validate.js";
-import type { JobState, JobStatus, SubmitOutcome, Submitted, WireJob, WireLogLine } from "./wire.js";
+import type { JobState, JobStatus, SubmitOutcome, Submitted, WireJob, WireLogLine, WireSignalResult } from "./wire.js";
 
 const BASIC_FIELDS = "id,queue,kind,name,status,version,attempts,fail_reason,meta,progress,ops";
 const PROGRESS_POLL_MS = 500;
@@ -39,6 +39,8 @@ export interface JobInfo<Result = unknown> {
   progress: unknown;
   /** Defined once the job has succeeded. */
   result: Result | undefined;
+  /** The ID of the job that has the result instead, if the handler called `continueAs`. */
+  continuedAs?: number;
   /** The reason and the error text of the latest failure. */
   failReason: string | null;
   error: string | null;
@@ -63,6 +65,8 @@ export type StreamEvent<Value = unknown> =
 export interface StreamOptions extends CallOptions {
   /** The ID of the last event that the reader has. Defaults to the start of the stream. */
   after?: number | undefined;
+  /** With `false`, the stream ends after the events that exist now. */
+  follow?: boolean | undefined;
 }
 
 export interface RetryOptions extends CallOptions {
@@ -88,6 +92,21 @@ export interface SignalOptions extends CallOptions {
   key?: string | undefined;
 }
 
+/** The job that has received a signal. Both fields are undefined with older nodes. */
+export interface SignalRecipient<Result = unknown> extends Job<Result> {
+  /** A job that has `failed` stores the signal, but reads it only after a retry. */
+  readonly state: JobState | undefined;
+  /** Pass this as `after` to `stream` to skip the events that precede the signal. */
+  readonly streamAfter: number | undefined;
+}
+
+interface StreamPage<Value> {
+  events: StreamEvent<Value>[];
+  next: number;
+  done: boolean;
+  successor?: number | null;
+}
+
 export class Job<Result = unknown> {
   static {
     brand(this, "Job");
@@ -108,7 +127,7 @@ export class Job<Result = unknown> {
     this.outcome = submitted && (submitted.outcome ?? (submitted.existed ? "existing" : "created"));
   }
 
-  /** Waits for the job to succeed. Throws `JobFailedError` if the job fails after all retries or is canceled. */
+  /** Waits for the job or its last continuation. Throws `JobFailedError` if that job fails after all retries or is canceled. */
   async result(options: ResultOptions = {}): Promise<Result> {
     checkOptionNames(options, ["timeoutMs", "signal"]);
     const { timeoutMs = Infinity, signal } = options;
@@ -142,21 +161,22 @@ export class Job<Result = unknown> {
     }
   }
 
-  /** Yields the values that the job emits, in order and through any outage, until the job has finished or failed. */
+  /** Yields the values of the job and its successors, in order and through any outage, until the last job has ended. */
   async *stream<Value = unknown>(options: StreamOptions = {}): AsyncGenerator<StreamEvent<Value>, void> {
-    checkOptionNames(options, ["after", "signal"]);
+    checkOptionNames(options, ["after", "follow", "signal"]);
+    const { follow = true, signal } = options;
+    let { id } = this;
     let after = checkRange("after", options.after ?? 0, 0, Number.MAX_SAFE_INTEGER);
     for (;;) {
       // A long poll extends its call's deadline, so it would never give up on a wrong address.
-      const waitMs = this.#api.transport.hasConnected ? STREAM_POLL_MS : 0;
-      const call = new Call("GET", withQuery(`/v1/jobs/${this.id}/stream`, { after, wait_ms: waitMs }), { waitMs });
-      const read = this.#api.sendPatiently<{ events: StreamEvent<Value>[]; next: number; done: boolean }>(
-        call,
-        options.signal,
-      );
-      const { events, next, done } = await onNewRoute("read the stream", read);
+      const waitMs = follow && this.#api.transport.hasConnected ? STREAM_POLL_MS : 0;
+      const call = new Call("GET", withQuery(`/v1/jobs/${id}/stream`, { after, wait_ms: waitMs }), { waitMs });
+      const read = this.#api.sendPatiently<StreamPage<Value>>(call, signal);
+      const { events, next, done, successor } = await onNewRoute("read the stream", read);
       yield* events;
-      if (done) return;
+
+      if (done && successor) id = successor;
+      else if (done || (!follow && next === after)) return;
       after = next;
     }
   }
@@ -193,10 +213,17 @@ export class Job<Result = unknown> {
 
   /** Sends a JSON value to the job's `waitFor`. The job stores a signal that arrives before its wait. */
   async sendSignal(name: string, value?: unknown, options: SignalOptions = {}): Promise<void> {
+    await this.deliverSignal(name, value, options);
+  }
+
+  /** Like `sendSignal`, but returns the recipient, which is the job's latest successor if it has one. */
+  async deliverSignal(name: string, value?: unknown, options: SignalOptions = {}): Promise<SignalRecipient<Result>> {
     checkOptionNames(options, ["key", "signal"]);
     const { key = randomUUID(), signal } = options;
     const body = `${encodeJson({ name, key }, "name").slice(0, -1)},"value":${encodeJson(value, "value")}}`;
-    await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/signals`, { body }), signal);
+    const call = new Call("POST", `/v1/jobs/${this.id}/signals`, { body });
+    const response = await this.#api.send<WireSignalResult>(call, signal);
+    return toRecipient(new Job<Result>(this.#api, response.job?.id ?? this.id), response);
   }
 
   async delete({ signal }: CallOptions = {}): Promise<void> {
@@ -222,9 +249,11 @@ export class Job<Result = unknown> {
   }
 
   async #awaitResult(signal: AbortSignal | undefined): Promise<Result> {
-    const job = await this.#api.waiter.wait(this.id, signal);
+    let job = await this.#api.waiter.wait(this.id, signal);
+    while (job.continued_as) job = await this.#api.waiter.wait(job.continued_as, signal);
+
     if (job.status === "success") return resultOf(job) as Result;
-    throw new JobFailedError({ jobId: this.id, status: job.status, reason: job.fail_reason, ...failureOf(job) });
+    throw new JobFailedError({ jobId: job.id, status: job.status, reason: job.fail_reason, ...failureOf(job) });
   }
 }
 
@@ -260,7 +289,17 @@ export function toJobInfo<Result>(job: WireJob): JobInfo<Result> {
     result: job.status === "success" ? (resultOf(job) as Result) : undefined,
     failReason: job.fail_reason,
     ...failureOf(job),
+    ...(job.continued_as ? { continuedAs: job.continued_as } : {}),
   };
+}
+
+/** @internal */
+export function toRecipient<Result>(job: Job<Result>, response: WireSignalResult): SignalRecipient<Result> {
+  if (response.state === "failed") {
+    const message = `job ${job.id} has failed, so it cannot read the signal yet; retry the job`;
+    process.emitWarning(new RaftqError("job_failed", message, { details: { id: job.id } }));
+  }
+  return Object.assign(job, { state: response.state, streamAfter: response.stream_after });
 }
 
 function resultOf({ ops }: Pick<WireJob, "ops">): unknown {

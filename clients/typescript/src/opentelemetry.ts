@@ -5,7 +5,7 @@ import { isError, messageOf } from "./errors.js";
 import type { SubmitMiddleware } from "./submit/draft.js";
 import type { WorkerMiddleware } from "./worker/handler.js";
 import { Snooze } from "./worker/outcomes.js";
-import { RunEndedError } from "./workflow/errors.js";
+import { originalErrorOf, RunEndedError } from "./workflow/errors.js";
 
 const TRACER_NAME = "raftq";
 
@@ -55,7 +55,7 @@ async function endAfter<T>(span: Span, action: () => Promise<T>): Promise<T> {
     return await action();
   } catch (error) {
     const isSuspension = error instanceof RunEndedError && error.cause === undefined;
-    const cause = error instanceof RunEndedError ? error.cause : error;
+    const cause = error instanceof RunEndedError ? error.cause : originalErrorOf(error);
     if (!isSuspension && !(cause instanceof Snooze)) {
       span.recordException(isError(cause) ? cause : messageOf(cause));
       span.setStatus({ code: SpanStatusCode.ERROR, message: messageOf(cause) });

@@ -7,7 +7,6 @@
 
 import { performance } from "node:perf_hooks";
 import * as timers from "node:timers";
-import { outsideHandler } from "./scope.js";
 
 export const { setTimeout, clearTimeout, setImmediate } = timers;
 const nextTick = process.nextTick.bind(process);
@@ -25,10 +24,7 @@ export function afterCurrentTurn(callback: () => void): void {
     called = true;
     callback();
   };
-  // The callback serves all callers, so it is not the work of the handler that happens to be the first.
-  outsideHandler(() => {
-    nextTick(callOnce);
-    // Jest can fake `nextTick` before any module loads, and no module exports the original.
-    setImmediate(callOnce);
-  });
+  nextTick(callOnce);
+  // Jest can fake `nextTick` before any module loads, and no module exports the original.
+  setImmediate(callOnce);
 }

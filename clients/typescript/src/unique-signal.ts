@@ -4,11 +4,12 @@ import { randomUUID } from "node:crypto";
 import type { Api } from "./api.js";
 import type { JobRequest } from "./definition.js";
 import { onNewRoute } from "./errors.js";
-import { Job, type SignalOptions } from "./job.js";
+import { Job, type SignalOptions, type SignalRecipient, toRecipient } from "./job.js";
 import { encodeJson } from "./json.js";
 import type { Submitter } from "./submit/submitter.js";
 import { Call } from "./transport/call.js";
 import { checkOptionNames } from "./validate.js";
+import type { WireSignalResult } from "./wire.js";
 
 export interface UniqueSignalOptions<Result = unknown> extends SignalOptions {
   /** The job to submit under the unique key if no live job has that key. Without this option, the call throws `not_found`. */
@@ -19,15 +20,15 @@ export async function sendUniqueSignal<Result>(
   { api, submitter }: { api: Api; submitter: Submitter },
   { unique, name, value }: { unique: string; name: string; value: unknown },
   options: UniqueSignalOptions<Result>,
-): Promise<Job<Result>> {
+): Promise<SignalRecipient<Result>> {
   checkOptionNames(options, ["key", "submit", "signal"]);
   const { key = randomUUID(), submit, signal } = options;
   const fields = `${encodeJson({ unique, name, key }, "name").slice(0, -1)},"value":${encodeJson(value, "value")}`;
-  const send = async (spec?: string): Promise<Job<Result>> => {
+  const send = async (spec?: string): Promise<SignalRecipient<Result>> => {
     const call = new Call("POST", "/v1/signals", { body: `${fields}${spec ? `,"job":${spec}` : ""}}` });
     const response = await onNewRoute("signal a job by its unique key", api.dispatch(call, signal));
     const { id, created } = response as { id: number; created: boolean };
-    return new Job(api, id, { id, existed: !created });
+    return toRecipient(new Job<Result>(api, id, { id, existed: !created }), response as WireSignalResult);
   };
   return submit ? submitter.prepareSubmission(submit, send) : api.track(send);
 }

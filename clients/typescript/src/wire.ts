@@ -20,7 +20,7 @@ export type LeaseResult = ItemResult<
   Pick<Schema.LeaseResult, "cancel" | "stop" | "lease_ms" | "failures"> & { steps?: WireStepPage }
 >;
 
-export interface Grant extends Present<Schema.Grant, "lease" | "lease_ms">, Pick<Schema.Grant, "started"> {
+export interface Grant extends Present<Schema.Grant, "lease" | "lease_ms">, Pick<Schema.Grant, "started" | "replay"> {
   job: Present<Schema.GrantedJob, "id" | "queue" | "name" | "checkpoint"> &
     Pick<Schema.GrantedJob, "tenant" | "failures" | "retries" | "scheduled_at" | "grace_ms"> &
     Pick<Schema.GrantedJob, "step_outcomes" | "last_attempt" | "final_run"> &
@@ -49,20 +49,22 @@ type JobField =
   "id" | "queue" | "kind" | "name" | "status" | "version" | "attempts" | "fail_reason" | "meta" | "progress";
 
 export interface WireJob
-  extends Present<Schema.Job, JobField>, Pick<Schema.Job, "state" | "title" | "index" | "params"> {
+  extends Present<Schema.Job, JobField>, Pick<Schema.Job, "state" | "title" | "index" | "params" | "continued_as"> {
   ops: (Pick<Schema.JobOp, "kind" | "args" | "result"> & {
     history: (Pick<Schema.Attempt, "error"> & Nullable<Pick<Schema.Attempt, "summary">>)[];
   })[];
 }
 
 /** A job that has finished or is buried, with the fields that describe its outcome. */
-export interface SettledJob extends Pick<WireJob, "id" | "fail_reason" | "ops"> {
+export interface SettledJob extends Pick<WireJob, "id" | "fail_reason" | "ops" | "continued_as"> {
   status: Extract<JobStatus, "success" | "error" | "canceled" | "buried">;
 }
 
 /** The client treats a null field like an absent field. */
 type Nullable<Fields> = { [Key in keyof Fields]?: Fields[Key] | null };
 
+export type WireReplay = NonNullable<Schema.Grant["replay"]>;
+export type WireReceipt = Schema.Receipt;
 export type StepType = Schema.Step["type"];
 export type WireStep = Present<Schema.Step, "name" | "type" | "status"> &
   Nullable<Omit<Schema.Step, "name" | "type" | "status">>;
@@ -77,6 +79,13 @@ export interface WireStepPage
 
 export interface WireResultPage extends Present<Schema.ResultPage, "deleted" | "next"> {
   results: WireResult[];
+}
+
+/** Older nodes omit these fields. */
+export interface WireSignalResult {
+  job?: { id: number };
+  state?: JobState;
+  stream_after?: number;
 }
 
 export type WireLogLine = Pick<Schema.LogLine, "serial" | "at" | "text">;

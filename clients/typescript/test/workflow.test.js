@@ -206,7 +206,7 @@ for (const [mode, createClient] of Object.entries(clients)) {
           };
           return Promise.all([loadAndMail(), job.waitFor("answer")]);
         });
-        // After a job without steps, a worker no longer observes the handler from its start.
+        // After a job without steps, a worker no longer watches the handler from its start.
         if (name === "timer") await (await raftq.submit(flow, "plain")).result();
         const job = await raftq.submit(flow);
         await until(() => mails.length > 0);
@@ -215,20 +215,18 @@ for (const [mode, createClient] of Object.entries(clients)) {
       });
     }
 
-    test("await_endless_work_beside_a_wait_fails_only_if_the_work_is_certain", async (t) => {
+    test("await_endless_work_beside_a_wait_suspends_with_a_warning", async (t) => {
       const { raftq, flow, work } = setUp(t);
       const ended = new AbortController();
       t.after(() => ended.abort());
       const timer = () => sleep(DAY_MS, null, { signal: ended.signal }).catch(() => undefined);
       const others = {
         timer,
-        promise: () => new Promise(() => undefined),
         leftBehind: (job) => job.step("connect", () => void timer()),
       };
       const handler = (job) => Promise.all([job.waitFor("answer"), others[job.payload](job)]);
-      work(handler, undefined, { pendingWorkTimeoutMs: 50, concurrency: 3 });
-      const [certain, possible, none] = await raftq.submitAll(Object.keys(others).map((name) => flow.with(name)));
-      await assert.rejects(certain.result(), { reason: "pending_work", error: /move that work into a step/ });
+      work(handler, undefined, { pendingWorkTimeoutMs: 50, concurrency: 2 });
+      const [possible, none] = await raftq.submitAll(Object.keys(others).map((name) => flow.with(name)));
       for (const job of [possible, none]) await untilSuspended(job, 1);
       assert.match((await possible.logs())[0].text, /might have pending work/);
       assert.deepEqual(await none.logs(), []);
@@ -311,8 +309,6 @@ for (const [mode, createClient] of Object.entries(clients)) {
         "another type": (job) =>
           job.attempt === 1 ? job.sleep("a", 0).then(() => Promise.reject(new Snooze(0))) : job.step("a", nothing),
         "inside the step": (job) => job.step("a", () => sleep(1).then(() => job.sleep("b", 0).catch(nothing))),
-        "cannot represent a Map": (job) => job.step("a", () => new Map()),
-        "exceeds 2 MiB": (job) => job.step("a", () => "x".repeat(2 << 20)),
         "invalid name": (job) => job.step("", nothing),
         "invalid ms": (job) => job.sleep("a"),
         "unknown option": (job) => job.waitFor("a", { timeout: 1 }),

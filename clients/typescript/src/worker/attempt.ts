@@ -10,20 +10,21 @@ import { runningJob } from "../running-job.js";
 import { withQuery } from "../request.js";
 import { type JobOutcome, readOutcomes } from "../results.js";
 import type { Submitter } from "../submit/submitter.js";
+import { monotonicNow } from "../timers.js";
 import { Call } from "../transport/call.js";
 import type { Capabilities, Grant, WireStepPage } from "../wire.js";
-import { StepFailedError } from "../workflow/errors.js";
+import { isCausedByRunEnd, StepFailedError } from "../workflow/errors.js";
 import type { ReplayQuery } from "../workflow/follower.js";
 import { type HistoryCache, readPages, StepHistory } from "../workflow/history.js";
 import type { WorkflowHost } from "../workflow/host.js";
-import { HandlerObserver } from "../workflow/observer.js";
+import { OutsideWork } from "../workflow/outside-work.js";
 import { WorkflowRun } from "../workflow/run.js";
+import { HandlerScope } from "../workflow/unwinding.js";
 import { scope } from "../scope.js";
 import type { ActiveJob, Handler, HandlerOptions, WorkerMiddleware } from "./handler.js";
 import {
   type AbortCause,
   JobAbortedError,
-  PendingWorkError,
   PermanentError,
   reasonOf,
   RetryError,
@@ -37,25 +38,30 @@ const MAX_BYTES = { progress: 4 * 1024, checkpoint: 256 * 1024, value: 64 * 1024
 const LATE_SNOOZE_ERROR = "cannot snooze the job: it exceeded its time limit";
 /** The reasons that a worker can report without making the cluster requeue the job. */
 const REASONS_KEPT_BY_FINAL_RUN = ["time", "pending_work"];
+/** Another worker can claim a resumed job, which then stays in the set. */
+const MAX_PATIENT_JOBS = 10_000;
 const UNSTARTED: Outcome = { type: "release", cause: "unstarted" };
 
 export interface Registration {
   definition: JobDefinition;
   handler: Handler<unknown, unknown>;
   options: HandlerOptions;
-  /** Unknown until a run has called a step, or has succeeded without one. Only a workflow is worth observing. */
+  /** Unknown until a run has called a step, or has succeeded without one. Only a workflow is worth watching. */
   isWorkflow?: boolean;
 }
 
-/** What an attempt needs from its worker. Both methods work while the event loop is blocked. */
+/** What an attempt needs from its worker. `send` and `receivePending` work while the event loop is blocked. */
 export interface AttemptSession {
   readonly settings: { client: ClientServices; pendingWorkTimeoutMs: number };
   readonly histories: HistoryCache;
+  /** The jobs whose next run has to wait for work outside steps, oldest first. */
+  readonly patientJobs: Set<number>;
   readonly isStopping: boolean;
   /** The worker's queues, separated by commas, unless the worker has a free slot. */
   readonly contendedQueues: string | undefined;
   send(message: SessionMessage): void;
   receivePending(): void;
+  warn(error: RaftqError): void;
 }
 
 /** The parts of the client that a handler uses through its job. */
@@ -84,7 +90,11 @@ export class Attempt implements ActiveJob {
   readonly #grant: Grant;
   readonly #capabilities: Capabilities;
   readonly #session: AttemptSession;
-  readonly #observer = new HandlerObserver();
+  readonly #scope = new HandlerScope();
+  readonly #work = new OutsideWork();
+  readonly #grantedAt = monotonicNow();
+  #timeLimitStartedAt = this.#grantedAt;
+  #isRecalled = false;
   #registration: Registration | undefined;
   #history: StepHistory | undefined;
   /** Created by the first step, unless the job already has steps. */
@@ -121,7 +131,7 @@ export class Attempt implements ActiveJob {
   }
 
   get isReplaying(): boolean {
-    return this.#run !== undefined && this.#run.isReplaying && !this.#run.currentAction;
+    return this.#run !== undefined && this.#run.replay.isReplaying && !this.#run.currentAction;
   }
 
   // These are arrow functions so that handlers can destructure them.
@@ -132,13 +142,13 @@ export class Attempt implements ActiveJob {
   };
   readonly progress = (value: unknown): void => {
     const json = encodeWithinLimit("progress", value);
-    if (!this.isReplaying) this.#send({ type: "progress", slot: this.#slot, json });
+    this.#output({ type: "progress", slot: this.#slot, json });
   };
   readonly saveCheckpoint = (value: unknown): void => {
     this.#send({ type: "checkpoint", slot: this.#slot, json: encodeWithinLimit("checkpoint", value) });
   };
   readonly log = (...values: unknown[]): void => {
-    if (!this.isReplaying) this.#appendLog(format(...values));
+    this.#output({ type: "log", slot: this.#slot, text: truncate(format(...values)) });
   };
   readonly emit = (value: unknown): void => {
     if (!this.#capabilities.streams) throw needsUpgradeError("emit a value");
@@ -146,9 +156,9 @@ export class Attempt implements ActiveJob {
     checkStorable(valueJson, "value");
     const action = this.#run?.currentAction;
     // A step that has timed out or lost a race must not mix its values with those of its successor.
-    if (this.isReplaying || (action?.abortReason && !action.isRunning)) return;
+    if (action?.abortReason && !action.isRunning) return;
     const json = `{"value":${valueJson}${action ? `,"step":${JSON.stringify(action.name)}` : ""}}`;
-    this.#send({ type: "emit", slot: this.#slot, json });
+    this.#output({ type: "emit", slot: this.#slot, json });
   };
   readonly step: ActiveJob["step"] = (name, action, options = {}) =>
     this.#workflow.step(name, action, options) as never;
@@ -157,6 +167,7 @@ export class Attempt implements ActiveJob {
   readonly child: ActiveJob["child"] = (name, request) => this.#workflow.child(name, request) as never;
   readonly sleep: ActiveJob["sleep"] = (name, ms) => this.#workflow.sleep(name, ms) as never;
   readonly waitFor: ActiveJob["waitFor"] = (name, options = {}) => this.#workflow.waitFor(name, options) as never;
+  readonly continueAs: ActiveJob["continueAs"] = (request) => this.#workflow.continueAs(request) as never;
   readonly inputs = async <Result>(): Promise<JobOutcome<Result>[]> => {
     const outcomes: JobOutcome<Result>[] = [];
     for await (const outcome of readOutcomes<Result>((after) => this.#read("inputs", { after })))
@@ -172,6 +183,19 @@ export class Attempt implements ActiveJob {
 
   onStopping(): void {
     this.#run?.onStopping();
+  }
+
+  onRecalled(): void {
+    this.#isRecalled = true;
+    this.onStopping();
+  }
+
+  /** Without a receipt, the cluster would assume that the handler has read every signal. */
+  withReceipt(outcome: Outcome): Outcome {
+    const { replay, job } = this.#grant;
+    const isFinish = outcome.type !== "release" && outcome.type !== "suspension";
+    if (!replay || !isFinish || !(job.steps || this.#run)) return outcome;
+    return { ...outcome, receipt: this.#run?.finalReceipt(outcome.type === "failure" ? "failure" : "success") ?? {} };
   }
 
   onRecorded({ error, steps, failures = 0 }: RecordResult): void {
@@ -193,22 +217,22 @@ export class Attempt implements ActiveJob {
     try {
       if (steps) this.#history = await this.#readHistory(steps);
       if (this.#abortReason || !registration) return UNSTARTED;
-      if (steps || final_run) this.#run = this.#workflow;
-      if (registration.isWorkflow !== false) this.#observer.start();
+      if (steps || final_run || this.#grant.replay?.backoffs?.length) this.#run = this.#workflow;
+      this.#work.isWatchedFromStart = registration.isWorkflow !== false;
       const handlerOutcome = await new Promise<Outcome>((resolve) => {
         this.#abandonHandler = resolve;
         void this.#runHandler(registration, middleware).then(resolve);
       });
       if (!this.#run && handlerOutcome.type === "success") registration.isWorkflow ??= false;
       const outcome = this.#run ? await this.#concludeRun(this.#run, handlerOutcome) : this.#markRaised(handlerOutcome);
-      const mightRunAgain = outcome.type === "failure" ? !this.isFinalFailure(outcome) : outcome.type !== "success";
+      const hasSucceeded = outcome.type === "success" || outcome.type === "continuation";
+      const mightRunAgain = outcome.type === "failure" ? !this.isFinalFailure(outcome) : !hasSucceeded;
       if (this.#history && mightRunAgain) this.#session.histories.put(this.id, this.#history);
       return outcome;
     } catch (error) {
       return this.#abortReason || hasCode(error, "stale_lease", "not_found") ? UNSTARTED : this.#toFailure(error);
     } finally {
       this.#finished = true;
-      this.#observer.stop();
     }
   }
 
@@ -224,30 +248,56 @@ export class Attempt implements ActiveJob {
     const slot = this.#slot;
     const host: WorkflowHost = {
       grant: this.#grant,
+      grantedAt: this.#grantedAt,
       supportsSteps: this.#capabilities.steps === true,
       compensatesOnCancel: this.#registration?.options.compensateOnCancel === true,
       pendingWorkTimeoutMs: session.settings.pendingWorkTimeoutMs,
-      observer: this.#observer,
+      isPatient: session.patientJobs.delete(this.id),
+      work: this.#work,
       readReplay: (query, signal) => this.#read("replay", query, signal),
       failures: () => this.failures ?? 0,
       abortReason: () => {
         session.receivePending();
         return this.#abortReason;
       },
-      isStopping: () => session.isStopping,
+      isStopping: () => session.isStopping || this.#isRecalled,
+      isRecalled: () => this.#isRecalled,
       contendedQueues: () => session.contendedQueues,
       encodeJobs: (requests) => session.settings.client.submitter.prepareChildren(requests),
       record: (call) => session.send({ type: "record", slot, call }),
       restartTimeLimit: () => {
+        this.#timeLimitStartedAt = monotonicNow();
         if (this.#grant.op.timeout_ms) session.send({ type: "restart_time_limit", slot });
       },
-      log: (text) => this.#appendLog(text),
+      timesOutAt: () => this.#timeLimitStartedAt + (this.#grant.op.timeout_ms ?? Infinity),
+      resumePatiently: () => this.#resumePatiently(),
+      expectRejections: () => this.#scope.expectRejections(),
+      log: (text) => this.#send({ type: "log", slot, text: truncate(text) }),
       abandonHandler: () => this.#abandonHandler?.({ type: "release", cause: "interrupted" }),
     };
     if (this.#registration) this.#registration.isWorkflow = true;
     this.#run = new WorkflowRun(host, (this.#history ??= new StepHistory()));
     if (this.#finished) this.#run.end();
     return this.#run;
+  }
+
+  #resumePatiently(): void {
+    const { patientJobs } = this.#session;
+    patientJobs.add(this.id);
+    const [oldest = this.id] = patientJobs;
+    if (patientJobs.size > MAX_PATIENT_JOBS) patientJobs.delete(oldest);
+
+    // The suspension is sent only when the handler has ended, but a branch can outlive the handler.
+    const { replay, job } = this.#grant;
+    const outcome = this.#run?.interruption?.outcome;
+    if (!this.#finished && job.step_outcomes && outcome?.type === "suspension") {
+      outcome.resume = true;
+    } else if (replay) {
+      this.#session.send({ type: "resume", slot: this.#slot, job: this.id, lease: this.lease });
+    } else {
+      const message = `cannot resume job ${this.id}, which was suspended during work outside steps: this needs feature level 14; move that work into a step`;
+      this.#session.warn(new RaftqError("unsupported", message));
+    }
   }
 
   /** Reads only the changes if the grant's page is incomplete and this worker has run the job before. */
@@ -257,6 +307,7 @@ export class Attempt implements ActiveJob {
     const since = history.version;
     const first = history === cached ? await this.#read<WireStepPage>("replay", { since }) : granted;
     history.apply(await readPages(first, (after) => this.#read("replay", { since, after })));
+    if (cached && cached !== history) history.keepOriginalErrorsOf(cached);
     return history;
   }
 
@@ -275,6 +326,10 @@ export class Attempt implements ActiveJob {
   /** Returns the attempt's outcome, which is the handler's only if no step has ended the run. */
   async #concludeRun(run: WorkflowRun, handlerOutcome: Outcome): Promise<Outcome> {
     const { interruption } = run;
+    if (interruption?.continuation) return this.#concludeContinuation(run, interruption.continuation);
+    if (!interruption) run.replay.end();
+    else if (!isCausedByRunEnd(this.failureCause)) run.suspension.onLateProgress();
+
     const hasSucceeded = !interruption && handlerOutcome.type === "success";
     if (hasSucceeded) run.startRemainingSteps();
     run.end();
@@ -291,6 +346,16 @@ export class Attempt implements ActiveJob {
     return outcome.type === "failure" ? { ...outcome, failedSteps: [...run.failedSteps] } : outcome;
   }
 
+  async #concludeContinuation(run: WorkflowRun, spec: Promise<string>): Promise<Outcome> {
+    await run.commitAbandonments();
+    try {
+      return { type: "continuation", specJson: await spec };
+    } catch (error) {
+      if (!hasCode(error, "invalid", "too_large")) return this.#toFailure(error);
+      return this.#toFailure(new PermanentError(`cannot continue as a new job: ${error.message}`));
+    }
+  }
+
   /** The handler has had the chance to compensate for its own error, but not for one that an abort has caused. */
   #markRaised(outcome: Outcome): Outcome {
     const isRaised = outcome.type === "failure" && this.#grant.job.step_outcomes && !this.#abortReason;
@@ -304,7 +369,13 @@ export class Attempt implements ActiveJob {
   }
 
   async #callHandler({ definition: { schema }, handler }: Registration): Promise<unknown> {
-    const call = (): unknown => scope.run(this.#observer, handler, this.payload, this);
+    const call = (): unknown => {
+      if (this.#work.isWatchedFromStart) this.#work.beginTurn();
+      return scope.run(this.#scope, handler, this.payload, this);
+    };
+    // Middleware can start a timer right after it has called `next`, and that timer is not the handler's work.
+    if (this.#work.isWatchedFromStart) await Promise.resolve();
+
     if (!schema) return call();
     const original = this.payload;
     this.payload = await parsePayload(schema, original).catch((error: unknown) => {
@@ -350,8 +421,9 @@ export class Attempt implements ActiveJob {
     return isOriginal && REASONS_KEPT_BY_FINAL_RUN.includes(original) ? original : reasonOf(error);
   }
 
-  #appendLog(text: string): void {
-    this.#send({ type: "log", slot: this.#slot, text: truncate(text) });
+  #output(message: SessionMessage): void {
+    if (this.isReplaying) this.#run?.replay.holdOutput(() => this.#send(message));
+    else this.#send(message);
   }
 
   #send(message: SessionMessage): void {
@@ -362,7 +434,7 @@ export class Attempt implements ActiveJob {
 /** The stack of an error that the client has created would show only the client's own code. */
 function describeFailure(thrown: unknown): Pick<FailureOutcome, "error" | "summary"> {
   const summary = summarizeError(thrown);
-  const isFromClient = [StepFailedError, StepTimeoutError, PendingWorkError].some((type) => thrown instanceof type);
+  const isFromClient = [StepFailedError, StepTimeoutError].some((type) => thrown instanceof type);
   return { error: isFromClient ? summary : describeError(thrown), summary };
 }
 

@@ -6,7 +6,7 @@ import type { JobOutcome } from "../results.js";
 type ResultOf<Request> = Request extends JobRequest<infer Result> ? Result : never;
 
 export interface WaitForOptions {
-  /** How long to wait before the step fails with `timedOut`. There is no limit by default. */
+  /** How long to wait before the step throws `StepTimedOutError`. There is no limit by default. */
   timeoutMs?: number | undefined;
   /** The signal to wait for. Defaults to the step's name. */
   signalName?: string | undefined;
@@ -17,13 +17,15 @@ export interface StepOptions {
   timeLimitMs?: number | undefined;
   /** Replaces the job's retries during this step. A crash also uses one, so 0 runs the step at most once. */
   retries?: number | undefined;
+  /** Marks a step that undoes other steps. Only a forced cancellation interrupts or skips it. */
+  compensation?: boolean | undefined;
 }
 
 /** The key of the step that had the first outcome, and its result. */
 export type RaceResult<Steps> = { [Key in keyof Steps]: { winner: Key; value: Awaited<Steps[Key]> } }[keyof Steps];
 
 export interface HandlerOptions {
-  /** After a cancellation, runs the workflow once more, and fails its unfinished step with the reason `canceled`. */
+  /** After a cancellation, runs the workflow once more, and fails its unfinished step with `StepCanceledError`. */
   compensateOnCancel?: boolean | undefined;
 }
 
@@ -87,6 +89,11 @@ export interface ActiveJob<Payload = unknown> {
   readonly waitFor: <Value = unknown>(name: string, options?: WaitForOptions) => Promise<Value>;
   /** Returns the first of these steps to end, or throws its failure. The other steps are abandoned, and never run again. */
   readonly race: <Steps extends Record<string, Promise<unknown>>>(steps: Steps) => Promise<RaceResult<Steps>>;
+  /**
+   * Ends this job, and hands its unique key, its unread signals and its callers over to a new job without steps. The
+   * promise rejects with `RunEndedError`, which unwinds the handler.
+   */
+  readonly continueAs: (request: JobRequest) => Promise<never>;
   /** Reads the outcomes of the jobs and groups in `dependsOn`. Throws `result_deleted` if a group is incomplete. */
   readonly inputs: <Result = unknown>() => Promise<JobOutcome<Result>[]>;
 }
@@ -100,7 +107,7 @@ export interface FailureFacts {
   readonly isFinal: boolean;
 }
 
-/** Receives what a handler or its middleware threw, or else why the attempt failed. */
+/** Receives what a step, a handler or its middleware threw, or else why the attempt failed. */
 export type FailureListener = (error: unknown, job: ActiveJob, facts: FailureFacts) => unknown;
 
 /** Wraps each handler. The value that the middleware returns becomes the job's result. */

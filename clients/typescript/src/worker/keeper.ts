@@ -49,6 +49,8 @@ export class LeaseKeeper {
   readonly #watchdog = new Watchdog();
   readonly #leases = new Map<number, Lease>();
   readonly #exiting = new AbortController();
+  /** The calls that requeue suspended jobs, by slot. Each waits until its suspension has committed. */
+  readonly #resumptions = new Map<number, { job: number; lease: number }>();
   #outbox: KeeperMessage[] = [];
   /** The members that the session knows of. */
   #members: readonly string[] | undefined;
@@ -100,6 +102,7 @@ export class LeaseKeeper {
     if (message.type === "pong") return this.#watchdog.recordPong();
     if (message.type === "stop") return this.#stop();
     if (message.type === "close") return this.#close(message.abandoned);
+    if (message.type === "resume") return void this.#resumptions.set(message.slot, message);
     const lease = this.#leases.get(message.slot);
     if (!lease) return;
     if (message.type === "outcome") this.#complete(lease, message.outcome);
@@ -147,9 +150,11 @@ export class LeaseKeeper {
       if (now >= lease.timesOutAt) this.#requestStop(lease, "timeout");
       if (now >= lease.lostAt) this.#lose(lease, "expired");
       if (now >= lease.overdueAt) this.#reportOverdue(lease);
+      this.#reportRecall(lease);
       if (lease.end === "revoked" && lease.stepCall) this.#finishRecord(lease, { error: REVOKED });
     }
     while (this.#sendDueCalls(now));
+    for (const [slot, target] of this.#resumptions) if (!this.#leases.has(slot)) void this.#resume(slot, target);
     if (!this.#offer && this.#claimableSlots() > 0) void this.#claim();
     if (this.#leases.size > 0 && this.#api.capabilities.stop_requests) this.#stops.watch();
     if (this.#phase === "stopping" && !this.#mightHaveToRunJob()) {
@@ -287,6 +292,19 @@ export class LeaseKeeper {
     }
   }
 
+  /** The result is ignored, because the cluster rejects the call only if the job has moved on. */
+  async #resume(slot: number, { job, lease }: { job: number; lease: number }): Promise<void> {
+    const items = [JSON.stringify({ job, lease, do: "suspend", steps: [], resume: true, receipt: {} })];
+    const request = { items, claimCount: 0, deadline: Infinity, roundMs: MIN_RETRY_ROUND_MS, firstTryMs: FIRST_TRY_MS };
+    const warn = (error: unknown): void => this.#report("warning", `resume job ${job}`, error);
+
+    this.#resumptions.delete(slot);
+    this.#requestsInFlight += 1;
+    await this.#api.sendLeases(request, warn).catch(warn);
+    this.#requestsInFlight -= 1;
+    this.#scheduleStep();
+  }
+
   /** `partCount` counts the calls and the claimed jobs of the request. */
   #handleRequestError(batch: Lease[], partCount: number, error: unknown): void {
     if (!hasCode(error, "invalid", "too_large")) {
@@ -327,7 +345,15 @@ export class LeaseKeeper {
     this.#outbox.push({ type: "overdue", slot: lease.slot });
   }
 
+  #reportRecall(lease: Lease): void {
+    if (lease.recall !== "requested" || !lease.running) return;
+    lease.recall = "reported";
+    this.#outbox.push({ type: "recall", slot: lease.slot });
+  }
+
   #finishRecord(lease: Lease, result: RecordResult): void {
+    // The recall goes first, because the handler would otherwise start its next step.
+    this.#reportRecall(lease);
     lease.stepCall = undefined;
     this.#outbox.push({ type: "recorded", slot: lease.slot, result });
   }
@@ -359,7 +385,8 @@ export class LeaseKeeper {
     const lease = new Lease(this.#nextSlot++, grant, this.settings, grantedAt);
     this.#leases.set(lease.slot, lease);
     const cause = this.#stops.causeOf(grant.lease);
-    if (cause) lease.requestStop(cause);
+    if (cause === "recall") lease.requestRecall();
+    else if (cause) lease.requestStop(cause);
     this.#dispatch(lease);
   }
 
@@ -387,7 +414,8 @@ export class LeaseKeeper {
   #applyStopRequests(): void {
     for (const lease of this.#leases.values()) {
       const cause = this.#stops.causeOf(lease.grant.lease);
-      if (cause) this.#requestStop(lease, cause);
+      if (cause === "recall") lease.requestRecall();
+      else if (cause) this.#requestStop(lease, cause);
     }
     this.#scheduleStep();
   }

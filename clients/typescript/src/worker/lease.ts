@@ -1,7 +1,7 @@
 /** The state of one claimed job: which lease call is due next, and what each result means. This module does no I/O. */
 
 import { monotonicNow } from "../timers.js";
-import type { Capabilities, Grant, LeaseResult, WireError } from "../wire.js";
+import type { Capabilities, Grant, LeaseResult, WireError, WireReceipt } from "../wire.js";
 import { outcomeOfRejectedSteps } from "../workflow/rejection.js";
 import { LogBuffer } from "./log-buffer.js";
 import type { FailureOutcome, KeeperSettings, Outcome, RecordResult, StepCall, StopCause } from "./protocol.js";
@@ -36,6 +36,8 @@ export class Lease {
   /** When the running job reaches its time limit, until it has. */
   timesOutAt = Infinity;
   stopCause: StopCause | undefined;
+  /** Set if a workflow has to stop at its next step. The session is told once. */
+  recall: "requested" | "reported" | undefined;
   /**
    * Why the lease is no longer renewed. The cluster might still accept the outcome after the local deadline has passed
    * (`expired`) or the grace period has ended, but not after the lease was `revoked`.
@@ -140,6 +142,11 @@ export class Lease {
     this.#touchNeeded = !this.#stopConfirmed;
   }
 
+  /** An older cluster recalls only prefetched jobs, and this worker prefetches nothing. */
+  requestRecall(): void {
+    if (this.grant.replay) this.recall ??= "requested";
+  }
+
   setStepCall(call: StepCall): void {
     this.stepCall = call;
     this.#linesAtStepCall = this.log.appendedCount;
@@ -211,6 +218,7 @@ export class Lease {
 
   #applySuccess(result: LeaseResult & { ok: true }, sentAt: number): LeaseEvent {
     if (this.inFlight === "outcome") return { type: "done" };
+    if (result.stop === "recall") this.requestRecall();
     if (this.inFlight === "record")
       return { type: "recorded", result: { steps: result.steps, failures: result.failures } };
     this.started = true;
@@ -218,7 +226,7 @@ export class Lease {
     this.#leaseMs = result.lease_ms ?? this.#leaseMs;
     this.#renewedAt = sentAt;
     this.expiresAt = sentAt + this.#leaseMs;
-    if ((result.cancel ?? "none") !== "none") {
+    if ((result.cancel ?? "none") !== "none" && result.stop !== "recall") {
       this.#stopConfirmed = true;
       this.requestStop(result.stop === "timeout" ? "timeout" : "canceled");
     }
@@ -234,8 +242,10 @@ export class Lease {
     if (LOST_CODES.includes(error.code)) return { type: "lost" };
     const failure = outcomeOfRejectedSteps(error);
     if (failure && verb === "record") return { type: "recorded", result: { error } };
-    if (failure && verb === "outcome" && this.outcome?.type === "suspension") {
-      this.outcome = failure;
+    const sent = verb === "outcome" ? this.outcome : undefined;
+    if (failure && (sent?.type === "suspension" || sent?.type === "continuation")) {
+      const receipt = sent.receipt && { ...sent.receipt, withdrawn: [], held: [] };
+      this.outcome = failure.type === "failure" ? { ...failure, receipt } : failure;
       return { type: "rejected", error };
     }
     const isRejected = REJECTED_CODES.includes(error.code);
@@ -243,9 +253,15 @@ export class Lease {
       // The rejected touch renewed nothing.
       this.#unconfirmedUpdate = undefined;
       this.#touchNeeded = true;
-    } else if (isRejected && verb === "outcome" && this.outcome?.type === "success") {
+    } else if (isRejected && sent?.type === "success") {
       const text = truncate(`cannot store the result: ${error.message}`);
-      this.outcome = { type: "failure", reason: "invalid_result", error: text, retryable: false };
+      this.outcome = {
+        type: "failure",
+        reason: "invalid_result",
+        error: text,
+        retryable: false,
+        receipt: sent.receipt,
+      };
     } else if (!this.retryLater(error.code)) {
       return { type: "lost" };
     }
@@ -305,10 +321,15 @@ export class Lease {
 }
 
 function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings, capabilities: Capabilities): string {
-  if (outcome.type === "success") {
-    return `"do":"finish","outcome":"success","result":${outcome.resultJson}${removeOnSuccess ? ',"remove":true' : ""}`;
+  if (outcome.type === "success" || outcome.type === "continuation") {
+    const value = outcome.type === "success" ? `"result":${outcome.resultJson}` : `"continue_as":${outcome.specJson}`;
+    const remove = removeOnSuccess ? ',"remove":true' : "";
+    return `"do":"finish","outcome":"success",${value}${remove}${encodeReceipt(outcome.receipt)}`;
   }
-  if (outcome.type === "suspension") return `"do":"suspend",${encodeStepCall(outcome)}`;
+  if (outcome.type === "suspension") {
+    return `"do":"suspend",${encodeStepCall(outcome)}${outcome.resume ? ',"resume":true' : ""}`;
+  }
+
   const fields =
     outcome.type === "release"
       ? {
@@ -325,11 +346,19 @@ function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings, ca
           retryable: outcome.retryable,
           failed_steps: outcome.failedSteps?.length ? outcome.failedSteps : undefined,
         };
-  return JSON.stringify({ ...fields, delay_ms: outcome.delayMs }).slice(1, -1);
+  const receipt = outcome.type === "failure" ? encodeReceipt(outcome.receipt) : "";
+  return JSON.stringify({ ...fields, delay_ms: outcome.delayMs }).slice(1, -1) + receipt;
 }
 
-function encodeStepCall({ stepsJson, fieldsJson }: StepCall): string {
-  return `"steps":${stepsJson}${fieldsJson ? `,${fieldsJson}` : ""}`;
+function encodeStepCall({ stepsJson, fieldsJson, receipt }: StepCall): string {
+  return `"steps":${stepsJson}${fieldsJson ? `,${fieldsJson}` : ""}${encodeReceipt(receipt)}`;
+}
+
+/** Omits the flags and lists that say nothing, because every step sends a receipt. */
+function encodeReceipt(receipt: WireReceipt | undefined): string {
+  if (!receipt) return "";
+  const isSet = (value: unknown): boolean => (Array.isArray(value) ? value.length > 0 : value !== false);
+  return `,"receipt":${JSON.stringify(receipt, (_, value: unknown) => (isSet(value) ? value : undefined))}`;
 }
 
 function encodeError({ error, summary }: FailureOutcome, capabilities: Capabilities): object {

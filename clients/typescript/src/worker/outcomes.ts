@@ -111,20 +111,9 @@ export class StepTimeoutError extends Error {
   }
 }
 
-export class PendingWorkError extends Error {
-  override name = "PendingWorkError";
-
-  constructor(timeoutMs: number) {
-    super(
-      `cannot suspend the job: work outside steps is still pending after ${timeoutMs} ms; move that work into a step`,
-    );
-  }
-}
-
 /** Returns the reason with which a thrown value fails its step or attempt. */
 export function reasonOf(thrown: unknown): string {
   if (thrown instanceof StepTimeoutError) return "time";
-  if (thrown instanceof PendingWorkError) return "pending_work";
   if (thrown instanceof StepFailedError) return "step_failed";
   const { reason } = failureFieldsOf(thrown);
   return typeof reason === "string" && reason !== "" ? truncate(reason, MAX_REASON_BYTES) : "error";

@@ -8,7 +8,7 @@
 
 import type { MessagePort } from "node:worker_threads";
 import type { ConnectionConfig } from "../transport/config.js";
-import type { Capabilities, Grant, WireError, WireStepPage } from "../wire.js";
+import type { Capabilities, Grant, WireError, WireReceipt, WireStepPage } from "../wire.js";
 
 export interface KeeperSettings {
   workerId: string;
@@ -48,6 +48,7 @@ export interface FailureOutcome {
   raisedByHandler?: boolean;
   delayMs?: number;
   failedSteps?: string[];
+  receipt?: WireReceipt | undefined;
 }
 
 /** The steps of a `record` or `suspend` call. */
@@ -55,12 +56,14 @@ export interface StepCall {
   stepsJson: string;
   /** Further fields of the call, without braces. */
   fieldsJson?: string;
+  receipt?: WireReceipt | undefined;
 }
 
 export type Outcome =
-  | { type: "success"; resultJson: string }
+  | { type: "success"; resultJson: string; receipt?: WireReceipt | undefined }
+  | { type: "continuation"; specJson: string; receipt?: WireReceipt | undefined }
   | FailureOutcome
-  | ({ type: "suspension" } & StepCall)
+  | ({ type: "suspension"; resume?: boolean } & StepCall)
   | { type: "release"; cause: ReleaseCause; delayMs?: number; limit?: string | boolean };
 
 export type SessionMessage =
@@ -72,6 +75,8 @@ export type SessionMessage =
   /** The session sends no further steps of this job until it has received `recorded`. */
   | { type: "record"; slot: number; call: StepCall }
   | { type: "outcome"; slot: number; outcome: Outcome }
+  /** Requeue the job that this slot has suspended. */
+  | { type: "resume"; slot: number; job: number; lease: number }
   /** The event loop has turned since the latest `ping`. */
   | { type: "pong" }
   /** Stop claiming jobs. */
@@ -105,6 +110,8 @@ export interface RunMessage extends AttemptData {
 export type KeeperMessage =
   | RunMessage
   | { type: "abort"; slot: number; cause: StopCause | "lost" }
+  /** A workflow has to stop at its next step. */
+  | { type: "recall"; slot: number }
   | { type: "recorded"; slot: number; result: RecordResult }
   /** The handler has outlasted its time limit and then its lease, so the cluster fails the attempt. */
   | { type: "overdue"; slot: number }

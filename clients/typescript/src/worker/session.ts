@@ -7,6 +7,7 @@ import { copyJson } from "../json.js";
 import { pause } from "../signals.js";
 import { afterCurrentTurn, setImmediate } from "../timers.js";
 import { errorFromWire } from "../wire.js";
+import { originalErrorOf } from "../workflow/errors.js";
 import { HistoryCache } from "../workflow/history.js";
 import { outsideHandler } from "../scope.js";
 import { Attempt, type AttemptSession, type ClientServices, type Registration } from "./attempt.js";
@@ -38,6 +39,7 @@ interface RunningJob {
 
 export class Session implements AttemptSession {
   readonly histories: HistoryCache;
+  readonly patientJobs = new Set<number>();
   readonly #channel = new MessageChannel();
   readonly #port: MessagePort = this.#channel.port1;
   readonly #handoff: Handoff;
@@ -119,7 +121,7 @@ export class Session implements AttemptSession {
     this.send({ type: "close", abandoned: [...this.#running.keys()] });
     for (const { attempt } of this.#running.values()) {
       const message = `cannot release job ${attempt.id}: its handler is still running; pass job.signal to slow operations`;
-      this.#warn(new RaftqError("timeout", message));
+      this.warn(new RaftqError("timeout", message));
     }
   }
 
@@ -141,6 +143,8 @@ export class Session implements AttemptSession {
         starts.push(() => this.#start(message, attempt));
       } else if (message.type === "abort") {
         (this.#running.get(message.slot)?.attempt ?? this.#waiting.get(message.slot))?.abort(message.cause);
+      } else if (message.type === "recall") {
+        (this.#running.get(message.slot)?.attempt ?? this.#waiting.get(message.slot))?.onRecalled();
       } else if (message.type === "recorded") {
         this.#running.get(message.slot)?.attempt.onRecorded(message.result);
       } else if (message.type === "overdue") {
@@ -156,7 +160,7 @@ export class Session implements AttemptSession {
         this.#keeperStopped = true;
         this.#checkDrained();
       } else if (message.type === "warning") {
-        this.#warn(errorFromWire(message.error));
+        this.warn(errorFromWire(message.error));
       } else {
         this.#fatalError = errorFromWire(message.error);
         this.stop();
@@ -196,7 +200,7 @@ export class Session implements AttemptSession {
   async #execute(slot: number, attempt: Attempt): Promise<void> {
     const own = await attempt.execute(this.settings.registrations.get(attempt.kind), this.settings.middleware);
     const overdue = this.#running.get(slot)?.overdue;
-    const outcome = overdue ?? own;
+    const outcome = attempt.withReceipt(overdue ?? own);
     this.#running.delete(slot);
     // Outcomes from the same turn of the event loop share a message, and therefore a request.
     const isFirst = this.#outbox.push({ type: "outcome", slot, outcome }) === 1;
@@ -217,9 +221,9 @@ export class Session implements AttemptSession {
   async #announceFailure(attempt: Attempt, error: unknown, failure: FailureOutcome): Promise<void> {
     const facts = { reason: failure.reason, isFinal: attempt.isFinalFailure(failure) };
     try {
-      await this.settings.onFailed(error, attempt, facts);
+      await this.settings.onFailed(originalErrorOf(error), attempt, facts);
     } catch (cause) {
-      this.#warn(
+      this.warn(
         new RaftqError("internal", `cannot run onFailed for job ${attempt.id}: ${messageOf(cause)}`, { cause }),
       );
     }
@@ -235,7 +239,7 @@ export class Session implements AttemptSession {
   }
 
   /** The callback runs separately, so that an exception in the callback cannot drop the remaining messages. */
-  #warn(error: RaftqError): void {
+  warn(error: RaftqError): void {
     void Promise.resolve().then(() => this.settings.onError(error));
   }
 }

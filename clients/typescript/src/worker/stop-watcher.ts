@@ -16,7 +16,7 @@ export interface StopListener {
 
 export class StopWatcher {
   #version: StopList["version"] = 0;
-  #causesByLease = new Map<number, StopCause>();
+  #causesByLease = new Map<number, StopCause | "recall">();
   #polling = false;
   #failing = false;
 
@@ -27,7 +27,7 @@ export class StopWatcher {
   ) {}
 
   /** Looks up a lease in the latest list, which can arrive before the lease's grant. */
-  causeOf(lease: number): StopCause | undefined {
+  causeOf(lease: number): StopCause | "recall" | undefined {
     return this.#causesByLease.get(lease);
   }
 
@@ -40,9 +40,10 @@ export class StopWatcher {
     this.#polling = true;
     try {
       const { version, stops } = await this.api.pollStops(this.#version);
-      // This worker prefetches nothing, so a recall does not concern it.
       this.#causesByLease = new Map(
-        stops.flatMap(({ lease, stop }) => (stop === "canceled" || stop === "timeout" ? [[lease, stop]] : [])),
+        stops.flatMap(({ lease, stop }) =>
+          stop === "canceled" || stop === "timeout" || stop === "recall" ? [[lease, stop]] : [],
+        ),
       );
       this.#version = version;
       this.#failing = false;

@@ -55,7 +55,7 @@ export interface WorkerOptions {
   heartbeatMs?: number | undefined;
   /** Deletes each job when it succeeds, together with its result and log. */
   removeOnSuccess?: boolean | undefined;
-  /** How long a workflow that awaits a wait can have other pending work before its attempt fails. Defaults to 30,000. */
+  /** How long work outside steps can delay the suspension of a workflow. Defaults to 30,000. */
   pendingWorkTimeoutMs?: number | undefined;
   /** How much memory the steps of suspended workflows can use, so that a resumption reads only new steps. Defaults to 64 MiB. */
   historyCacheBytes?: number | undefined;

@@ -1,7 +1,7 @@
 /** Checks the arguments of steps, and encodes steps for lease calls. */
 
 import { isError, RaftqError } from "../errors.js";
-import { encodeJson } from "../json.js";
+import { checkStorable, encodeJson } from "../json.js";
 import { checkOptionNames, checkRange, invalid } from "../validate.js";
 import type { Grant } from "../wire.js";
 import type { StepOptions, WaitForOptions } from "../worker/handler.js";
@@ -28,6 +28,10 @@ export interface EncodedStep {
   isAbandonment?: boolean;
   resultJson?: string;
   sleepMs?: number;
+  /** The signal for which the step opens a wait. */
+  signal?: string;
+  /** What the code of a failed step threw. */
+  thrown?: unknown;
 }
 
 type StepIdentity = Pick<PendingStep, "name" | "type" | "childCount">;
@@ -47,10 +51,11 @@ export function checkName(field: string, name: string): void {
   }
 }
 
-/** Returns whether any option is set. */
+/** Returns whether the step has a limit of its own. */
 export function checkStepOptions(options: StepOptions): boolean {
-  checkOptionNames(options, ["timeLimitMs", "retries"]);
-  const { timeLimitMs, retries } = options;
+  checkOptionNames(options, ["timeLimitMs", "retries", "compensation"]);
+  const { timeLimitMs, retries, compensation = false } = options;
+  if (typeof compensation !== "boolean") throw invalid("compensation", "expected true or false");
   if (timeLimitMs !== undefined) checkRange("timeLimitMs", timeLimitMs, 1, Infinity);
   if (retries !== undefined && !Number.isInteger(checkRange("retries", retries, 0, MAX_RETRIES))) {
     throw invalid("retries", `expected an integer, but got ${retries}`);
@@ -63,6 +68,8 @@ export function encodeSuccess(name: string, result: unknown, wallMs: number): En
   if (Buffer.byteLength(resultJson) > MAX_RESULT_BYTES) {
     throw new RaftqError("too_large", "its result exceeds 2 MiB; store large data elsewhere");
   }
+  checkStorable(resultJson, "result");
+
   const json = `{"name":${JSON.stringify(name)},"type":"run","wall_ms":${Math.round(wallMs)},"result":${resultJson}}`;
   return { name, json, childCount: 0, hasOutcome: true, resultJson };
 }
@@ -110,7 +117,7 @@ export function encodeSignalWait(name: string, options: WaitForOptions): Encoded
   checkName("signalName", signalName);
   const timeout = timeoutMs === Infinity ? undefined : checkDelay(timeoutMs, "timeoutMs");
   const json = JSON.stringify({ name, type: "signal", signal: signalName, timeout_ms: timeout });
-  return { name, json, childCount: 0, hasOutcome: false };
+  return { name, json, childCount: 0, hasOutcome: false, signal: signalName };
 }
 
 /** Removes the steps for one call from the start of `queue`. */

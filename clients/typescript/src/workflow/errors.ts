@@ -1,8 +1,14 @@
 /** The errors with which a step rejects. */
 
 import { brand } from "../brand.js";
-import { RaftqError } from "../errors.js";
+import { isError, RaftqError } from "../errors.js";
 import type { JobOutcome } from "../results.js";
+
+/** Bounds the work for an error whose causes form a cycle. */
+const MAX_CAUSE_DEPTH = 10;
+
+/** What each step's code threw. A `cause` is no alternative, because a handler would miss it in a replay. */
+const originalErrors = new WeakMap<StepFailedError, unknown>();
 
 interface StepFailure {
   timedOut?: boolean;
@@ -47,7 +53,21 @@ export class StepFailedError extends RaftqError {
   }
 }
 
-/** Unwinds a handler whose run is over. Catching this error changes nothing. A suspension has no `cause`. */
+/** A wait for a signal has timed out, or a step has exceeded a time limit. */
+export class StepTimedOutError extends StepFailedError {
+  static {
+    brand(this, "StepTimedOutError");
+  }
+}
+
+/** The job was canceled, and its handler has `compensateOnCancel`. */
+export class StepCanceledError extends StepFailedError {
+  static {
+    brand(this, "StepCanceledError");
+  }
+}
+
+/** Unwinds a handler whose run is over. Catching this error changes nothing. A suspension or continuation has no `cause`. */
 export class RunEndedError extends Error {
   static {
     brand(this, "RunEndedError");
@@ -58,6 +78,36 @@ export class RunEndedError extends Error {
   constructor(cause?: unknown) {
     super("this run of the job has ended, so it cannot continue with its steps", cause === undefined ? {} : { cause });
   }
+}
+
+/** The subclasses inherit their `name`, because handlers can recognize a failed step by it. */
+export function createStepError(step: string, failure: StepFailure, thrown: unknown): StepFailedError {
+  let type = StepFailedError;
+  if (failure.timedOut || failure.reason === "time") type = StepTimedOutError;
+  if (failure.reason === "canceled") type = StepCanceledError;
+
+  const error = new type(step, failure);
+  originalErrors.set(error, thrown);
+  return error;
+}
+
+/** For a failed step that this worker ran, returns what its code threw. Returns any other error unchanged. */
+export function originalErrorOf(error: unknown): unknown {
+  return error instanceof StepFailedError ? (originalErrors.get(error) ?? error) : error;
+}
+
+export function isCausedByRunEnd(thrown: unknown): boolean {
+  let error = thrown;
+  for (let depth = 0; depth < MAX_CAUSE_DEPTH && isError(error); depth += 1) {
+    const { cause } = error;
+    if (error instanceof RunEndedError) return true;
+    error = cause;
+  }
+  return false;
+}
+
+export function abandonedError(name: string): StepFailedError {
+  return new StepFailedError(name, { error: "the workflow gave up on this step", reason: "abandoned" });
 }
 
 function summarize({ timedOut, error, children = [] }: StepFailure): string {

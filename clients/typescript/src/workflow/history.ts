@@ -3,7 +3,8 @@
 import { decodeJson, encodeJson } from "../json.js";
 import { JobOutcome } from "../results.js";
 import type { StepType, WireChild, WireStep, WireStepPage } from "../wire.js";
-import { StepFailedError } from "./errors.js";
+import type { EncodedStep } from "./encode.js";
+import { abandonedError, createStepError, type StepFailedError } from "./errors.js";
 
 /** An estimate of the memory that a step needs in addition to its name and outcome. */
 const STEP_OVERHEAD_BYTES = 200;
@@ -17,26 +18,32 @@ export class StoredStep {
   readonly type: StepType;
   readonly status: WireStep["status"];
   readonly childCount: number;
+  /** The name of the signal, if the step waits for one. */
+  readonly signal: string;
   /** The position of the outcome in a replay. */
   readonly order: number;
   readonly durationMs: number;
   /** The wall time at which an open sleep or timed wait ends. */
   readonly until: number | undefined;
+  /** What the step's code threw, if this worker ran it. */
+  thrown: unknown;
   /** The result or the failure. It stays encoded, so that a handler cannot change what a later run receives. */
   readonly #json: string;
 
-  /** `resultJson` is the result of a step that this worker has just recorded, which the cluster does not send back. */
-  constructor(step: WireStep, children: WireChild[], resultJson?: string) {
+  /** `own` is set if this worker has just recorded the step, because the cluster does not send its result back. */
+  constructor(step: WireStep, children: WireChild[], own?: EncodedStep) {
     this.name = step.name;
     this.type = step.type;
     this.status = step.status;
     this.childCount = step.children ?? 0;
+    this.signal = step.signal ?? step.name;
+    this.thrown = own?.thrown;
     this.order = step.order ?? Infinity;
     this.durationMs = (step.ended_at ?? 0) - (step.started_at ?? step.ended_at ?? 0);
     this.until = step.until ?? undefined;
     if (step.status !== "success") this.#json = encodeJson({ step, children }, "step");
     else if (step.type === "children") this.#json = encodeJson(children.map(resultOf), "step");
-    else this.#json = resultJson ?? encodeJson(step.result, "step");
+    else this.#json = own?.resultJson ?? encodeJson(step.result, "step");
   }
 
   get isOpen(): boolean {
@@ -45,6 +52,10 @@ export class StoredStep {
 
   get bytes(): number {
     return STEP_OVERHEAD_BYTES + this.name.length + Buffer.byteLength(this.#json);
+  }
+
+  hasSameOutcomeAs(other: StoredStep): boolean {
+    return this.#json === other.#json;
   }
 
   /** Only for a step that is not open. */
@@ -60,7 +71,7 @@ export class StoredStep {
       data: step.data,
       children: children.map((child) => new JobOutcome(child)),
     };
-    return { error: new StepFailedError(this.name, failure) };
+    return { error: createStepError(this.name, failure, this.thrown) };
   }
 }
 
@@ -69,9 +80,25 @@ export class StepHistory {
   /** Undefined until the cluster has stored a step, and with a cluster that has no versions. */
   version: string | undefined;
   bytes = 0;
+  /** Such a history could differ from the cluster's, so it is not cached. */
+  hasUnconfirmedChange = false;
+
+  /** Forgets a wait that the next call asks the cluster to void. */
+  withdraw(name: string): void {
+    this.steps.delete(name);
+    this.hasUnconfirmedChange = true;
+  }
+
+  /** A compensation can suspend the job before the handler throws a step's error again. */
+  keepOriginalErrorsOf(earlier: StepHistory): void {
+    for (const step of earlier.steps.values()) {
+      const current = step.thrown === undefined ? undefined : this.steps.get(step.name);
+      if (current?.hasSameOutcomeAs(step)) current.thrown = step.thrown;
+    }
+  }
 
   /** Applies all pages of one read, and returns the steps that were added or changed. */
-  apply(pages: readonly WireStepPage[], ownResults?: ReadonlyMap<string, string>): StoredStep[] {
+  apply(pages: readonly WireStepPage[], ownSteps?: ReadonlyMap<string, EncodedStep>): StoredStep[] {
     if (pages[0]?.reset) {
       this.steps.clear();
       this.bytes = 0;
@@ -88,7 +115,7 @@ export class StepHistory {
       this.bytes -= this.steps.get(step.name)?.bytes ?? 0;
       this.steps.delete(step.name);
       if (step.status === "canceled" || step.status === "reopened") continue;
-      const stored = new StoredStep(step, childrenByStep.get(step.name) ?? [], ownResults?.get(step.name));
+      const stored = new StoredStep(step, childrenByStep.get(step.name) ?? [], ownSteps?.get(step.name));
       this.steps.set(step.name, stored);
       this.bytes += stored.bytes;
       changed.push(stored);
@@ -115,7 +142,7 @@ export class HistoryCache {
 
   put(jobId: number, history: StepHistory): void {
     this.take(jobId);
-    if (history.version === undefined || history.bytes > this.maxBytes) return;
+    if (history.version === undefined || history.hasUnconfirmedChange || history.bytes > this.maxBytes) return;
     this.#entries.set(jobId, { history, bytes: history.bytes });
     this.#bytes += history.bytes;
     for (const oldest of this.#entries.keys()) {
@@ -130,10 +157,6 @@ export async function readPages(first: WireStepPage, readPage: PageReader): Prom
   const pages = [first];
   for (let page = first; page.next;) pages.push((page = await readPage(page.next)));
   return pages;
-}
-
-export function abandonedError(name: string): StepFailedError {
-  return new StepFailedError(name, { error: "the workflow gave up on this step", reason: "abandoned" });
 }
 
 function resultOf(child: WireChild): unknown {

@@ -5,26 +5,37 @@ import type { Grant } from "../wire.js";
 import type { JobAbortedError } from "../worker/outcomes.js";
 import type { StepCall } from "../worker/protocol.js";
 import type { ReplayReader } from "./follower.js";
-import type { HandlerObserver } from "./observer.js";
+import type { OutsideWork } from "./outside-work.js";
 
 export interface WorkflowHost {
   readonly grant: Grant;
+  /** When the grant arrived, in `monotonicNow()` time. */
+  readonly grantedAt: number;
   readonly supportsSteps: boolean;
   readonly compensatesOnCancel: boolean;
   readonly pendingWorkTimeoutMs: number;
-  readonly observer: HandlerObserver;
+  /** Whether an earlier run was suspended although its handler had work outside steps. */
+  readonly isPatient: boolean;
+  readonly work: OutsideWork;
   readonly readReplay: ReplayReader;
   /** The retries that the job has used. */
   failures(): number;
   abortReason(): JobAbortedError | undefined;
-  /** Whether a graceful stop of the worker has begun. */
+  /** Whether a graceful stop of the worker or of this run has begun. */
   isStopping(): boolean;
+  /** Whether the cluster wants the run to stop at its next step, to cancel the job. */
+  isRecalled(): boolean;
   /** The worker's queues, separated by commas, unless the worker has a free slot. */
   contendedQueues(): string | undefined;
   encodeJobs(requests: readonly JobRequest[]): Promise<string[]>;
   /** Sends a `record` call, whose result arrives through `onRecorded`. */
   record(call: StepCall): void;
   restartTimeLimit(): void;
+  timesOutAt(): number;
+  /** Undoes this run's suspension, and makes the job's next run on this worker patient. */
+  resumePatiently(): void;
+  /** Keeps the rejections that follow from the end of the run from counting as unhandled. */
+  expectRejections(): void;
   /** Appends a line to the job's log, even during a replay. */
   log(text: string): void;
   /** Stops waiting for the handler. */

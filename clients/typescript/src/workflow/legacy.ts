@@ -13,9 +13,10 @@ export function needsStepOutcomes(feature: string): Error {
  * follow all replayed outcomes. A wait that the call has opened ends only in a later run.
  */
 export function commitWithoutVersions(steps: EncodedStep[]): StoredStep[] {
-  return steps.flatMap(({ name, json, hasOutcome, resultJson }) => {
+  return steps.flatMap((step) => {
+    const { name, json, hasOutcome, resultJson } = step;
     if (!hasOutcome) return [];
-    if (resultJson) return [new StoredStep({ name, type: "run", status: "success" }, [], resultJson)];
-    return [new StoredStep({ ...(JSON.parse(json) as WireStep), status: "error" }, [])];
+    if (resultJson) return [new StoredStep({ name, type: "run", status: "success" }, [], step)];
+    return [new StoredStep({ ...(JSON.parse(json) as WireStep), status: "error" }, [], step)];
   });
 }

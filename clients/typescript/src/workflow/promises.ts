@@ -1,5 +1,6 @@
 /** The promise that a handler receives for a step. */
 
+import { abandonedError } from "./errors.js";
 import type { PendingStep } from "./scheduler.js";
 
 /** A promise that reports when code awaits it, and whose rejection is never unhandled. */
@@ -36,6 +37,8 @@ export class StepPromise<Value> extends Promise<Value> {
     onFulfilled?: ((value: Value) => Fulfilled | PromiseLike<Fulfilled>) | null,
     onRejected?: ((reason: unknown) => Rejected | PromiseLike<Rejected>) | null,
   ): Promise<Fulfilled | Rejected> {
+    // A wait can lose a race after it has its value. Its signal then belongs to a later wait.
+    if (this.step?.isAbandoned) return Promise.reject(abandonedError(this.step.name)).then(onFulfilled, onRejected);
     this.#onAwaited();
     return super.then(onFulfilled, onRejected);
   }

@@ -38,7 +38,7 @@ export function runRace(entrants: Entrant[], abandon: (step: PendingStep) => voi
     const winner = isDecided ? undefined : findWinner(entrants);
     if (!winner) return;
     isDecided = true;
-    for (const { step } of entrants) abandon(step);
+    for (const { step } of entrants) if (step !== winner.step) abandon(step);
     settle(winner.promise.map((value) => ({ winner: winner.key, value })));
   };
   for (const { step } of entrants) (step.listeners ??= []).push(decide);

@@ -1,6 +1,6 @@
 /** Builds the `record` and `suspend` calls of a run, and applies their results to its history. */
 
-import type { WireStepPage } from "../wire.js";
+import type { WireReceipt, WireStepPage } from "../wire.js";
 import type { StepCall } from "../worker/protocol.js";
 import type { StepAction } from "./action.js";
 import { type EncodedStep, joinSteps } from "./encode.js";
@@ -14,6 +14,8 @@ export const MAX_ANNOUNCED = 100;
 export class StepRecorder {
   /** The steps of the call in flight. One call at a time keeps the order of the commits known. */
   inFlight: EncodedStep[] | undefined;
+  /** The receipt of the latest `record`. */
+  receipt: WireReceipt | undefined;
   /** Whether the cluster has stored a step or an announcement, so that it can grant a final run. */
   hasStoredState: boolean;
   /** The steps that this run has called, and that have an outcome. */
@@ -27,15 +29,16 @@ export class StepRecorder {
   }
 
   /** `actions` replaces the list of running steps. */
-  record(steps: EncodedStep[], actions: StepAction[]): void {
+  record(steps: EncodedStep[], actions: StepAction[], receipt: WireReceipt | undefined): void {
     this.inFlight = steps;
+    this.receipt = receipt;
     for (const { name, hasOutcome } of steps) if (hasOutcome) this.reached.add(name);
     for (const action of actions) action.isAnnounced = true;
     const running = actions
       .map(({ name, options }) => ({ name, retries: options.retries }))
       .sort((a, b) => Number(a.retries === undefined) - Number(b.retries === undefined))
       .slice(0, MAX_ANNOUNCED);
-    this.host.record(this.toCall(steps, { running }));
+    this.host.record({ ...this.toCall(steps, { running }), receipt });
   }
 
   toCall(steps: EncodedStep[], extra: object): StepCall {
@@ -57,7 +60,6 @@ export class StepRecorder {
     if (!first) return commitWithoutVersions(steps);
     const since = this.history.version;
     const pages = await readPages(first, (after) => this.host.readReplay({ since, after }));
-    const results = new Map(steps.flatMap(({ name, resultJson }) => (resultJson ? [[name, resultJson]] : [])));
-    return this.history.apply(pages, results);
+    return this.history.apply(pages, new Map(steps.map((step) => [step.name, step])));
   }
 }

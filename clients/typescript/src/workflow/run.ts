@@ -10,12 +10,12 @@ import type { JobRequest } from "../definition.js";
 import { hasCode, messageOf } from "../errors.js";
 import { monotonicNow } from "../timers.js";
 import { invalid } from "../validate.js";
-import { errorFromWire, type StepType, type WireError, type WireStepPage } from "../wire.js";
+import { errorFromWire, type StepType, type WireError, type WireReceipt, type WireStepPage } from "../wire.js";
 import type { StepOptions, WaitForOptions } from "../worker/handler.js";
-import { type JobAbortedError, PermanentError, Snooze } from "../worker/outcomes.js";
+import { type JobAbortedError, PermanentError } from "../worker/outcomes.js";
 import type { Outcome } from "../worker/protocol.js";
-import { describeError } from "../worker/text.js";
-import { type ActionEnd, StepAction } from "./action.js";
+import { StepAction } from "./action.js";
+import { StepActions } from "./actions.js";
 import {
   checkName,
   checkStepOptions,
@@ -25,40 +25,46 @@ import {
   encodeFailure,
   encodeSignalWait,
   encodeSleep,
-  encodeSuccess,
   failureOf,
   MAX_CHILDREN,
   takeCall,
 } from "./encode.js";
-import { RunEndedError, StepFailedError } from "./errors.js";
+import { abandonedError, RunEndedError } from "./errors.js";
 import { WaitFollower } from "./follower.js";
-import { abandonedError, type StepHistory, type StepOutcome, type StoredStep } from "./history.js";
+import type { StepHistory, StoredStep } from "./history.js";
 import type { WorkflowHost } from "./host.js";
 import { needsStepOutcomes } from "./legacy.js";
 import type { StepPromise } from "./promises.js";
 import { parseEntrants, runRace } from "./race.js";
-import { MAX_ANNOUNCED, StepRecorder } from "./recorder.js";
+import { ReceiptTracker } from "./receipts.js";
+import { StepRecorder } from "./recorder.js";
 import { outcomeOfRejectedSteps } from "./rejection.js";
 import { ReplayProgress } from "./replay.js";
-import { type PendingStep, StepScheduler } from "./scheduler.js";
+import { type Delivery, type PendingStep, StepScheduler } from "./scheduler.js";
 import { outsideHandler, scope } from "../scope.js";
 import { type BlockedAction, LINGER_MS, SuspensionRule } from "./suspension.js";
 
 /** A handler that catches errors in a loop never unwinds, so its steps eventually stop settling. */
 const MAX_CALLS_AFTER_END = 100;
-/** A shorter step is not worth a call that only lists it as running. */
-const ANNOUNCE_AFTER_MS = 500;
 const DEFAULT_GRACE_MS = 5_000;
 const UNSUPPORTED = "the cluster does not support steps; upgrade all nodes, which raises the feature level to 12";
+const NO_CONTINUATIONS = "this needs raftq 0.14.0 (feature level 14); upgrade all nodes, and test with startNode";
 
-/** Why a run ended before its handler did. Without an `outcome`, `cause` counts as if the handler had thrown it. */
+/** Why a run ended before its handler did. On its own, `cause` counts as if the handler had thrown it. */
 export interface Interruption {
   cause?: unknown;
   outcome?: Outcome;
+  /** The spec of the job that takes over. */
+  continuation?: Promise<string>;
 }
+
+/** Begins a step that has to run or open. */
+type Begin = (step: PendingStep) => void;
 
 export class WorkflowRun {
   interruption: Interruption | undefined;
+  readonly replay: ReplayProgress;
+  readonly suspension: SuspensionRule;
   /** The failed steps after which no other step has started. */
   readonly failedSteps = new Set<string>();
   /** The failures that will join `failedSteps` when the handler receives them. */
@@ -66,13 +72,11 @@ export class WorkflowRun {
   readonly #scheduler: StepScheduler;
   readonly #recorder: StepRecorder;
   readonly #follower: WaitFollower;
-  readonly #replay: ReplayProgress;
-  readonly #suspension: SuspensionRule;
+  readonly #actions: StepActions;
+  /** Undefined if the cluster takes no receipts. */
+  readonly #receipts: ReceiptTracker | undefined;
   readonly #hasStepOutcomes: boolean;
   readonly #names = new Set<string>();
-  /** The actions that have not started, and those that have started but have no outcome to record, by name. */
-  readonly #unstarted = new Map<string, StepAction>();
-  readonly #started = new Map<string, StepAction>();
   /** The steps that no call has sent yet. The failures of a final run count as waits, because they begin like waits. */
   #outcomes: EncodedStep[] = [];
   #abandonments: EncodedStep[] = [];
@@ -80,6 +84,8 @@ export class WorkflowRun {
   /** Set in a final run, until the handler has received the failure of one of the steps in `failing`. */
   #finalRun: { reason: string; error: string; failing: Set<string> } | undefined;
   #childrenInPreparation = 0;
+  /** If a step's error has ended the run: the steps that were pending then, except for open waits and backoffs. */
+  #interruptedSteps: string[] | undefined;
   /** Whether the latest poll has found another job that needs the slot. */
   #isContended = false;
   /** When to stop waiting for the steps that ignore an abort. */
@@ -94,27 +100,29 @@ export class WorkflowRun {
     private readonly host: WorkflowHost,
     private readonly history: StepHistory,
   ) {
+    const { replay } = host.grant;
     const { step_outcomes, final_run } = host.grant.job;
     this.#hasStepOutcomes = step_outcomes === true;
     this.#finalRun = final_run && { ...final_run, failing: new Set() };
     this.#recorder = new StepRecorder(host, history);
     this.#follower = new WaitFollower(history, host.readReplay, (pages) => this.#onPolled(pages));
-    this.#replay = new ReplayProgress(history);
-    this.#suspension = new SuspensionRule(host);
-    this.#scheduler = new StepScheduler({
+    this.replay = new ReplayProgress(history, replay);
+    this.#receipts = replay && new ReceiptTracker(history, replay);
+    this.suspension = new SuspensionRule(host);
+    this.#actions = new StepActions(host, this.#recorder, {
+      onOutcome: (step) => this.#outcomes.push(step),
+      onInterrupted: (cause) => this.#onStepInterrupted(cause),
+      onEnded: () => this.#scheduler.scheduleTurn(),
+    });
+    this.#scheduler = new StepScheduler(host.work, {
       holdUntil: (order) =>
-        this.#replay.hasUnreachedOutcomeBefore(order, this.#names)
-          ? this.#suspension.holdOutcomesUntil(this.#scheduler.activeAt)
+        this.replay.hasUnreachedOutcomeBefore(order, this.#names)
+          ? this.suspension.awaitStoredStepUntil(this.#scheduler.activeAt)
           : undefined,
-      onDelivered: (step, outcome) => this.#onDelivered(step, outcome),
-      hasStepToStart: () => this.#unstarted.size > 0,
+      onDelivered: (delivery) => this.#onDelivered(delivery),
+      hasStepToStart: () => this.#actions.hasUnstarted,
       onIdle: () => this.#advance(),
     });
-    host.observer.markAsWorkflow();
-  }
-
-  get isReplaying(): boolean {
-    return this.#replay.isReplaying;
   }
 
   /** The action of this run whose code is the caller. */
@@ -123,10 +131,8 @@ export class WorkflowRun {
     return owner instanceof StepAction && owner.owner === this ? owner : undefined;
   }
 
-  /** The limit that the cluster applies if this attempt fails, unless no unfinished step has its own. */
   get ownRetries(): number | undefined {
-    const limits = [...this.#started.values()].flatMap(({ options }) => options.retries ?? []);
-    return limits.length > 0 ? Math.min(...limits) : undefined;
+    return this.#actions.ownRetries;
   }
 
   /** Whether the cluster grants a final run if this attempt is the last, and its handler did not raise the error. */
@@ -135,12 +141,12 @@ export class WorkflowRun {
   }
 
   step(name: string, code: () => unknown, options: StepOptions): Promise<unknown> {
-    return this.#call(name, "run", 0, () => {
+    const begin = (): void => {
       if (typeof code !== "function") throw invalid("action", "expected a function");
       if (checkStepOptions(options) && !this.#hasStepOutcomes) throw needsStepOutcomes("a step's own limit");
-      // The action starts in a later turn, because the next call could be that of a step that has already won against it.
-      this.#unstarted.set(name, new StepAction(this, name, code, options));
-    });
+      this.#actions.add(new StepAction(this, name, code, options));
+    };
+    return this.#call(name, "run", 0, begin, options);
   }
 
   all(name: string, requests: readonly JobRequest[]): Promise<unknown> {
@@ -180,6 +186,38 @@ export class WorkflowRun {
     });
   }
 
+  /** Ends the run at once, so that neither a missing `return` nor a `catch` can prevent the continuation. */
+  continueAs(request: JobRequest): Promise<unknown> {
+    const outer = this.currentAction;
+    return outsideHandler(() => {
+      if (this.#hasEnded) {
+        this.suspension.onLateProgress();
+      } else if (outer || !this.#receipts) {
+        const problem = outer ? `move the call out of the step "${outer.name}"` : NO_CONTINUATIONS;
+        this.#interrupt({ cause: new PermanentError(`cannot continue as a new job: ${problem}`) });
+      } else {
+        const continuation = this.host.encodeJobs([request]).then((specs) => specs.join());
+        // The attempt awaits the spec only after the handler has unwound.
+        continuation.catch(() => undefined);
+        this.replay.end();
+        this.startRemainingSteps();
+        this.#interrupt({ continuation });
+      }
+      return this.#rejectAfterEnd(this.#scheduler.create("", "run", 0));
+    });
+  }
+
+  /** Returns the receipt for the `finish` call. */
+  finalReceipt(outcome: "success" | "failure"): WireReceipt | undefined {
+    const receipt = this.#receipt([], this.#actions.announced);
+    if (!receipt || outcome === "success") return receipt;
+
+    const { retrying, delayedNames: backoff } = this.#actions;
+    if (!this.#interruptedSteps) return { ...receipt, backoff };
+    const resume = this.#interruptedSteps.some((name) => !retrying.has(name)) || this.suspension.mightHaveWork;
+    return { ...receipt, backoff, retrying: [...retrying], resume };
+  }
+
   onRecorded(error: WireError | undefined, page: WireStepPage | undefined): void {
     if (!error) return void this.#applyRecord(page);
     const outcome = outcomeOfRejectedSteps(error) ?? { type: "release", cause: "interrupted" };
@@ -189,7 +227,7 @@ export class WorkflowRun {
   }
 
   onAborted(reason: JobAbortedError): void {
-    for (const action of this.#started.values()) action.abort(reason);
+    this.#actions.abortStarted(reason);
     // After a shutdown or a lost lease, a step that is still running must keep its job from being released.
     if (this.#hasStepOutcomes && (reason.cause === "timeout" || reason.cause === "canceled")) {
       const graceMs = this.host.grant.job.grace_ms ?? DEFAULT_GRACE_MS;
@@ -206,20 +244,20 @@ export class WorkflowRun {
   end(): void {
     this.#hasEnded = true;
     this.#newWaits = [];
-    this.#unstarted.clear();
+    this.#actions.forgetUnstarted();
     this.#follower.stop();
-    if (this.#scheduler.pending.size > 0) this.host.observer.expectRejections();
+    if (this.#scheduler.pending.size > 0) this.host.expectRejections();
     this.#scheduler.rejectAll(() => (this.#endError ??= new RunEndedError(this.interruption?.cause)));
   }
 
   /** Before a success: starts the steps that the handler has called without awaiting them. Their outcomes are not recorded. */
   startRemainingSteps(): void {
-    for (const action of this.#unstarted.values()) if (action.options.retries === undefined) this.#start(action);
+    this.#actions.startRemaining();
   }
 
   /** Before a success: waits until the abandonments have committed. */
   async commitAbandonments(): Promise<void> {
-    this.#started.clear();
+    this.#actions.forgetStarted();
     if (this.#isAbandoning) await this.#drain();
   }
 
@@ -238,11 +276,6 @@ export class WorkflowRun {
     return this.#hasStepOutcomes && this.host.isStopping();
   }
 
-  get #hasRunningAction(): boolean {
-    for (const action of this.#started.values()) if (action.isRunning) return true;
-    return false;
-  }
-
   /** A stored outcome could still make a step lose its race, and a step must not precede an earlier abandonment. */
   get #canBeginSteps(): boolean {
     return !this.#scheduler.hasDeliveries && !this.#isAbandoning;
@@ -254,13 +287,14 @@ export class WorkflowRun {
   }
 
   /** Replays the step if it is stored, and otherwise calls `begin`. */
-  #call(name: string, type: StepType, childCount: number, begin: (step: PendingStep) => void): Promise<unknown> {
+  #call(name: string, type: StepType, childCount: number, begin: Begin, options?: StepOptions): Promise<unknown> {
     const outer = this.currentAction;
     return outsideHandler(() => {
       this.#interruptIfAborted();
       const step = this.#scheduler.create(name, type, childCount);
       try {
-        if (!this.#hasEnded) this.#accept(step, outer, begin);
+        if (!this.#hasEnded) this.#accept(step, outer, begin, options);
+        else if (!this.history.steps.get(name)?.isOpen) this.suspension.onLateProgress();
       } catch (error) {
         this.#failPermanently(name, error);
       }
@@ -268,17 +302,25 @@ export class WorkflowRun {
     });
   }
 
-  #accept(step: PendingStep, outer: StepAction | undefined, begin: (step: PendingStep) => void): void {
+  #accept(step: PendingStep, outer: StepAction | undefined, begin: Begin, options?: StepOptions): void {
     const stored = this.#register(step, outer);
     this.#scheduler.add(step);
+    this.#receipts?.onCalled(step);
+
     // Such a step is never stored, and only a fixed position keeps the winner of a race.
     if (step.type === "children" && step.childCount === 0) {
       return this.#scheduler.complete({ step, outcome: { value: [] }, order: -1 });
     }
-    if (stored && !stored.isOpen) return this.#queueOutcome(step, stored);
-    if (stored) this.#replay.markReplayed(step.name);
-    else this.#replay.markNewStep();
-    if (this.#finalRun) {
+    if (stored && !stored.isOpen) {
+      this.replay.markCalled();
+      return this.#queueOutcome(step, stored);
+    }
+
+    if (stored || this.#actions.remainingBackoffMs(step.name) > 0) this.replay.markReplayed(step.name);
+    else this.replay.end();
+
+    // A cancellation must not fail the step that undoes an earlier failure.
+    if (this.#finalRun && !(options?.compensation && this.#finalRun.reason === "canceled")) {
       const { reason, error, failing } = this.#finalRun;
       failing.add(step.name);
       this.#newWaits.push(encodeFailure(step, { error, reason }));
@@ -317,8 +359,11 @@ export class WorkflowRun {
     this.#scheduler.complete({ step, outcome, order: stored.order, notBefore });
   }
 
-  #onDelivered({ name }: PendingStep, outcome: StepOutcome): void {
-    this.#replay.markReplayed(name);
+  #onDelivered(delivery: Delivery): void {
+    const { step, outcome, order } = delivery;
+    const { name } = step;
+    this.replay.markDelivered(name, order);
+    this.#receipts?.onDelivered(delivery);
     this.#isContended = false;
     if (this.#undeliveredFailures.delete(name)) this.failedSteps.add(name);
     if (!this.#finalRun?.failing.has(name)) return;
@@ -328,16 +373,17 @@ export class WorkflowRun {
 
   /** Gives up a step, unless the handler has received its outcome. */
   #abandon(step: PendingStep): void {
-    if (this.#hasEnded || this.#scheduler.pending.get(step.name) !== step) return;
     const { name } = step;
-    const action = this.#started.get(name);
+    const isUnreceived = this.#scheduler.pending.get(name) === step || this.#receipts?.hasUnwantedSignal(step);
+    if (this.#hasEnded || !isUnreceived) return;
+
+    const action = this.#actions.remove(name);
     step.isAbandoned = true;
-    this.#started.delete(name);
-    this.#unstarted.delete(name);
+    this.#receipts?.forget(name);
     this.#outcomes = this.#outcomes.filter((other) => other.name !== name);
     this.#newWaits = this.#newWaits.filter((other) => other.name !== name);
     this.failedSteps.delete(name);
-    this.#replay.markReplayed(name);
+    this.replay.markReplayed(name);
     const isEmpty = step.type === "children" && step.childCount === 0;
     if (this.history.steps.get(name)?.status !== "abandoned" && !isEmpty) {
       this.#abandonments.push(encodeAbandonment(step, action?.elapsedMs));
@@ -351,6 +397,15 @@ export class WorkflowRun {
     if (this.#hasEnded) return;
     this.interruption = interruption;
     this.end();
+  }
+
+  #onStepInterrupted(cause: unknown): void {
+    if (!this.#hasEnded && this.#actions.retrying.size > 0) {
+      const delayed = new Set(this.#actions.delayedNames);
+      const pending = [...this.#scheduler.pending.keys()];
+      this.#interruptedSteps = pending.filter((name) => !delayed.has(name) && !this.history.steps.get(name)?.isOpen);
+    }
+    this.#interrupt({ cause });
   }
 
   /** A shutdown is no reason to interrupt a run that can still suspend. */
@@ -380,53 +435,13 @@ export class WorkflowRun {
       const specs = await this.host.encodeJobs(requests);
       if (step.position === undefined) this.#newWaits.push(encodeChildren(step.name, specs));
     } catch (cause) {
-      if (hasCode(cause, "invalid", "too_large")) this.#failPermanently(step.name, cause);
-      else this.#interrupt({ cause });
+      if (!hasCode(cause, "invalid", "too_large")) this.#interrupt({ cause });
+      else if (!this.#receipts) this.#failPermanently(step.name, cause);
+      // An invalid payload can come from data, so the handler gets the chance to compensate.
+      else if (step.position === undefined) this.#newWaits.push(encodeFailure(step, failureOf(cause, this.host.grant)));
     }
     this.#childrenInPreparation -= 1;
     this.#scheduler.scheduleTurn();
-  }
-
-  /** Whether the cluster has to know of the step if this attempt is lost or canceled during that step. */
-  #needsAnnouncement({ options }: StepAction): boolean {
-    if (options.retries !== undefined) return true;
-    const { grant, compensatesOnCancel } = this.host;
-    return !this.#recorder.hasStoredState && (grant.job.last_attempt === true || compensatesOnCancel);
-  }
-
-  #start(action: StepAction): void {
-    this.#unstarted.delete(action.name);
-    this.#started.set(action.name, action);
-    action.start((end) => {
-      if (!action.calledStep) this.#onActionEnded(action, end);
-      this.#scheduler.scheduleTurn();
-    });
-  }
-
-  /** An action that ends the attempt stays in `#started`, so that the cluster applies its retries. */
-  #onActionEnded(action: StepAction, end: ActionEnd): void {
-    const { name, elapsedMs } = action;
-    try {
-      if ("result" in end) {
-        this.#outcomes.push(encodeSuccess(name, end.result, elapsedMs));
-      } else {
-        // Libraries wrap an abort in errors of their own, so any error after an abort is attributed to the abort.
-        const cause = this.host.abortReason();
-        if (cause || !this.#isFinal(action, end.error)) return this.#interrupt({ cause: cause ?? end.error });
-        const failure = failureOf(end.error, this.host.grant);
-        if (this.#hasStepOutcomes) this.host.log(`step "${name}" failed: ${describeError(end.error)}`);
-        this.#outcomes.push(encodeFailure({ name, type: "run", childCount: 0 }, failure, elapsedMs));
-      }
-      this.#started.delete(name);
-    } catch (error) {
-      this.#failPermanently(name, error);
-    }
-  }
-
-  #isFinal({ options }: StepAction, error: unknown): boolean {
-    if (error instanceof Snooze || error instanceof RunEndedError) return false;
-    if (error instanceof PermanentError || error instanceof StepFailedError) return true;
-    return this.host.failures() >= (options.retries ?? this.host.grant.job.retries ?? 0);
   }
 
   async #applyRecord(page: WireStepPage | undefined): Promise<void> {
@@ -438,6 +453,7 @@ export class WorkflowRun {
         if (type === "run" && status === "error" && isWanted) this.failedSteps.add(name);
       }
       this.#applyChanges(changed);
+      for (const name of this.#recorder.receipt?.read ?? []) this.#receipts?.forget(name);
     } catch (cause) {
       this.#interrupt({ cause: this.host.abortReason() ?? cause });
     }
@@ -457,6 +473,7 @@ export class WorkflowRun {
   #applyChanges(changed: StoredStep[]): void {
     if (changed.some(({ type }) => type !== "run")) this.host.restartTimeLimit();
     for (const stored of changed) {
+      this.#receipts?.onChanged(stored);
       const step = this.#scheduler.pending.get(stored.name);
       if (step && !stored.isOpen) this.#queueOutcome(step, stored);
     }
@@ -464,15 +481,16 @@ export class WorkflowRun {
 
   #advance(): void {
     this.#enforceGracePeriod();
-    if (this.#unstarted.size > 0) this.#interruptIfAborted();
-    const unannounced = this.#canBeginSteps && !this.#isStopping ? this.#startActions() : [];
+    if (!this.#hasEnded) this.#scheduler.wakeUpAt(this.#actions.endBackoffs());
+    if (this.#actions.hasUnstarted) this.#interruptIfAborted();
+    const unannounced = this.#canBeginSteps && !this.#isStopping ? this.#actions.start() : [];
     if (this.#recorder.inFlight) return;
     // The cluster can reject a wait, which must not discard a finished step. So each type of change has its own call.
     if (this.#abandonments.length > 0 && (this.#scheduler.pending.size > 0 || this.#onDrained)) {
       return this.#record(takeCall(this.#abandonments), []);
     }
     if (this.#outcomes.length > 0 || unannounced.length > 0) return this.#record(takeCall(this.#outcomes), unannounced);
-    const isBusy = this.#hasRunningAction || this.#childrenInPreparation > 0;
+    const isBusy = this.#actions.hasRunning || this.#childrenInPreparation > 0;
     if (!this.#hasEnded) this.#advanceWaits(isBusy);
     else if (!isBusy) this.#onDrained?.();
     if (this.#hasStepOutcomes && !this.#recorder.inFlight) this.#announceSlowActions();
@@ -480,46 +498,37 @@ export class WorkflowRun {
 
   /** JavaScript cannot terminate a step, but a step that hangs must not delay the next attempt or the compensation. */
   #enforceGracePeriod(): void {
-    if (!this.#hasRunningAction) return;
+    if (!this.#actions.hasRunning) return;
     if (monotonicNow() < this.#graceEndsAt) return this.#scheduler.wakeUpAt(this.#graceEndsAt);
-    for (const action of this.#started.values()) action.discard();
+    this.#actions.discardStarted();
     this.#interruptIfAborted();
   }
 
-  /** Starts the actions that can start, and returns those that have to be announced first. */
-  #startActions(): StepAction[] {
-    if (this.#unstarted.size === 0) return [];
-    const unannounced: StepAction[] = [];
-    let capacity =
-      MAX_ANNOUNCED - this.#announcedActions().filter(({ options }) => options.retries !== undefined).length;
-    for (const action of this.#unstarted.values()) {
-      const isCommitted = action.isAnnounced && !this.#recorder.inFlight;
-      if (isCommitted || !this.#needsAnnouncement(action)) this.#start(action);
-      else if (!action.isAnnounced && capacity-- > 0) unannounced.push(action);
-    }
-    return unannounced;
-  }
-
-  #announcedActions(): StepAction[] {
-    return [...this.#started.values(), ...[...this.#unstarted.values()].filter((action) => action.isAnnounced)];
-  }
-
   #announceSlowActions(): void {
-    for (const { isRunning, isAnnounced, startedAt = 0 } of this.#started.values()) {
-      if (!isRunning || isAnnounced) continue;
-      const dueAt = startedAt + ANNOUNCE_AFTER_MS;
-      return monotonicNow() >= dueAt ? this.#record([], []) : this.#scheduler.wakeUpAt(dueAt);
-    }
+    const dueAt = this.#actions.announcementDueAt;
+    if (monotonicNow() >= dueAt) this.#record([], []);
+    else this.#scheduler.wakeUpAt(dueAt);
   }
 
   #record(steps: EncodedStep[], unannounced: StepAction[]): void {
-    this.#recorder.record(steps, [...this.#announcedActions(), ...unannounced]);
+    const running = [...this.#actions.announced, ...unannounced];
+    this.#recorder.record(steps, running, this.#receipt(steps, running));
+  }
+
+  #receipt(steps: EncodedStep[], running: StepAction[]): WireReceipt | undefined {
+    if (!this.#receipts) return undefined;
+    // Work outside steps can still emit a value for an outcome, and a replay must not silence that value.
+    if (!this.suspension.mightHaveWork) this.#receipts.markReacted();
+
+    const compensating = running.some(({ options }) => options.compensation);
+    return { ...this.#receipts.toReceipt(), withdrawn: this.#receipts.withdrawWaitsFor(steps), compensating };
   }
 
   /** Opens and follows the waits, or suspends the run. */
   #advanceWaits(isBusy: boolean): void {
-    const isHolding = this.#scheduler.hasDeliveries;
-    const hasStepForNextRun = this.#unstarted.size > 0 || isHolding || this.#newWaits.some((wait) => wait.hasOutcome);
+    // After a recall, a new wait is the boundary at which the cancellation arrives.
+    const isHolding = this.#scheduler.hasDeliveries || (this.#newWaits.length > 0 && this.host.isRecalled());
+    const hasStepForNextRun = this.#actions.hasUnstarted || isHolding || this.#newWaits.some((wait) => wait.hasOutcome);
     if (this.#isStopping && !isBusy && hasStepForNextRun) return this.#suspend([], true);
     const waits = isHolding ? [] : takeCall(this.#newWaits);
     const isAwaited = this.#scheduler.hasAwaitedStep;
@@ -527,7 +536,6 @@ export class WorkflowRun {
     if (isBlocked && this.#hasStepOutcomes) this.#interruptIfAborted();
     if (this.#hasEnded) return;
     const action = isBlocked ? this.#decideWhileBlocked(waits) : undefined;
-    if (action?.type === "fail") return this.#interrupt({ cause: action.error });
     if (action?.type === "suspend") {
       if (action.warning) this.host.log(action.warning);
       return this.#suspend(waits, action.resume);
@@ -546,14 +554,22 @@ export class WorkflowRun {
 
   #decideWhileBlocked(newWaits: EncodedStep[]): BlockedAction {
     const sleepsMs = new Map(newWaits.map(({ name, sleepMs }) => [name, sleepMs]));
-    const isLongSleep = ({ name, type }: PendingStep): boolean =>
-      type === "sleep" && (sleepsMs.get(name) ?? (this.history.steps.get(name)?.until ?? 0) - Date.now()) > LINGER_MS;
-    const isWorthLingering = !this.#isContended && ![...this.#scheduler.pending.values()].every(isLongSleep);
-    return this.#suspension.decide({ activeAt: this.#scheduler.activeAt, isWorthLingering });
+    const sleepMsOf = (name: string): number =>
+      sleepsMs.get(name) ?? (this.history.steps.get(name)?.until ?? 0) - Date.now();
+    const isLongDelay = ({ name, type }: PendingStep): boolean =>
+      (type === "sleep" ? sleepMsOf(name) : this.#actions.remainingBackoffMs(name)) > LINGER_MS;
+
+    return this.suspension.decide({
+      activeAt: this.#scheduler.activeAt,
+      isWorthLingering: !this.#isContended && ![...this.#scheduler.pending.values()].every(isLongDelay),
+      hasUnreachedOutcome: this.replay.hasUnreachedOutcomeBefore(Infinity, this.#names),
+    });
   }
 
   #suspend(waits: EncodedStep[], resume: boolean): void {
-    const call = this.#recorder.toCall(waits, { resume: resume || undefined });
-    this.#interrupt({ outcome: { type: "suspension", ...call } });
+    if (!resume) this.#receipts?.markReacted();
+    const backoff = this.#actions.delayedNames;
+    const receipt = this.#receipts && { ...this.#receipt(waits, []), held: this.#receipts.heldWaits, backoff };
+    this.#interrupt({ outcome: { type: "suspension", ...this.#recorder.toCall(waits, {}), resume, receipt } });
   }
 }

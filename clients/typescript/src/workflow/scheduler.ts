@@ -9,6 +9,7 @@ import { clearTimeout, monotonicNow, setImmediate, setTimeout } from "../timers.
 import { MAX_TIMER_MS } from "../validate.js";
 import type { StepType } from "../wire.js";
 import type { StepOutcome } from "./history.js";
+import { OutsideWork } from "./outside-work.js";
 import { StepPromise } from "./promises.js";
 import { outsideHandler } from "../scope.js";
 
@@ -43,7 +44,7 @@ export interface Delivery {
 export interface SchedulerListener {
   /** Returns when to ask again if the outcome with this order has to wait for an earlier one. */
   holdUntil(order: number): number | undefined;
-  onDelivered(step: PendingStep, outcome: StepOutcome): void;
+  onDelivered(delivery: Delivery): void;
   hasStepToStart(): boolean;
   /** Called when no outcome can be delivered. */
   onIdle(): void;
@@ -63,7 +64,10 @@ export class StepScheduler {
   #timer: NodeJS.Timeout | undefined;
   #timerAt = Infinity;
 
-  constructor(private readonly listener: SchedulerListener) {}
+  constructor(
+    private readonly work: OutsideWork,
+    private readonly listener: SchedulerListener,
+  ) {}
 
   get hasDeliveries(): boolean {
     return this.#deliveries.length > 0;
@@ -80,6 +84,7 @@ export class StepScheduler {
     const promise = new StepPromise<unknown>(
       (resolve, reject) => (settlers = { resolve, reject }),
       () => {
+        this.#onHandlerActive();
         step.isAwaited = true;
         if (step.position === undefined) this.scheduleTurn();
       },
@@ -90,6 +95,7 @@ export class StepScheduler {
   }
 
   add(step: PendingStep): void {
+    this.#onHandlerActive();
     this.pending.set(step.name, step);
     this.activeAt = monotonicNow();
     this.scheduleTurn();
@@ -129,7 +135,8 @@ export class StepScheduler {
       if (StepScheduler.#openGroup === group) StepScheduler.#openGroup = undefined;
       for (const scheduler of group) {
         // A step gets its own callback, because blocking code would delay other runs and use up their time limits.
-        if (scheduler.listener.hasStepToStart()) setImmediate(() => scheduler.#runTurn());
+        // So does an outcome, because the handler's reaction must not mix with the work of other runs.
+        if (scheduler.hasDeliveries || scheduler.listener.hasStepToStart()) setImmediate(() => scheduler.#runTurn());
         else scheduler.#runTurn();
       }
     };
@@ -145,12 +152,22 @@ export class StepScheduler {
     this.#timer = setTimeout(() => this.scheduleTurn(), Math.min(time - monotonicNow() + 1, MAX_TIMER_MS));
   }
 
+  /** If no outcome has caused the handler to call or await a step, the end of its own work has. */
+  #onHandlerActive(): void {
+    if (this.work.isInTurn) return;
+    if (this.hasAwaitedStep) this.work.markBranchFinished();
+    else this.work.markAllFinished();
+    this.activeAt = monotonicNow();
+    this.work.beginTurn();
+  }
+
   #cancelTimer(): void {
     clearTimeout(this.#timer);
     this.#timerAt = Infinity;
   }
 
   #runTurn(): void {
+    OutsideWork.endTurn();
     this.#turnScheduled = false;
     this.#cancelTimer();
     const [next] = this.#deliveries;
@@ -163,10 +180,13 @@ export class StepScheduler {
     this.listener.onIdle();
   }
 
-  #deliver({ step, outcome }: Delivery): void {
+  #deliver(delivery: Delivery): void {
+    const { step, outcome } = delivery;
     this.#deliveries.shift();
     if (step.position !== undefined) return this.scheduleTurn();
-    this.listener.onDelivered(step, outcome);
+
+    this.listener.onDelivered(delivery);
+    this.work.beginTurn();
     if ("value" in outcome) step.resolve(outcome.value);
     else step.reject(outcome.error);
     this.#markSettled(step);

@@ -1,16 +1,22 @@
-/** Decides what a run does while its handler awaits a step that only the cluster can complete. */
+/**
+ * Decides what a run does while its handler awaits a step that only the cluster can complete.
+ *
+ * If the handler might have work outside steps, the run waits for a bounded time, and then suspends with a warning.
+ * Otherwise, it suspends soon. That can be a mistake, but JavaScript cancels no work, so the mistake shows when the
+ * handler continues after the suspension. The job then resumes for a *patient* run, which assumes such work.
+ */
 
-import { monotonicNow } from "../timers.js";
-import { PendingWorkError } from "../worker/outcomes.js";
+import { monotonicNow, setImmediate } from "../timers.js";
 import type { WorkflowHost } from "./host.js";
-import { HandlerObserver } from "./observer.js";
 
 /** A wait that ends within this time costs less than a suspension and a replay. */
 export const LINGER_MS = 1_000;
 /** Nothing reports the end of pending work, unless the handler then calls a step. */
-const WORK_POLL_MS = 20;
-/** How long a handler can work if it is not observed. */
-const UNOBSERVED_WORK_MS = 5_000;
+const WORK_POLL_MS = 50;
+/** How long a handler can work if its start was not watched, and the cluster cannot resume it. */
+const UNWATCHED_WORK_MS = 5_000;
+/** The time that a suspension gets to commit before the job's time limit. */
+const TIME_LIMIT_MARGIN_MS = 2_000;
 const UNKNOWN_WORK_LINE =
   "raftq: suspending the job, although its handler might have pending work outside steps; move that work into a step";
 
@@ -19,60 +25,81 @@ export interface BlockedRun {
   activeAt: number;
   /** Whether a wait could end soon, and no other job needs the slot. */
   isWorthLingering: boolean;
+  /** Whether the history has an outcome of a step that the handler has not called. */
+  hasUnreachedOutcome: boolean;
 }
 
 export type BlockedAction =
-  | { type: "work" | "linger"; until: number }
-  | { type: "suspend"; resume: boolean; warning?: string }
-  | { type: "fail"; error: Error };
+  { type: "work" | "linger"; until: number } | { type: "suspend"; resume: boolean; warning?: string };
 
 export class SuspensionRule {
-  /** When the handler was first seen without pending work since its activity at `activeAt`. */
-  #idle: { activeAt: number; since: number } | undefined;
-  #holdsOutcomes = true;
+  /** How long the run has already waited in vain for a stored step, which a deploy may have removed. */
+  #longestVainWaitMs = 0;
+  /** Set once the handler has reacted to a suspension that assumed it had no other work. */
+  #expectsSilence = false;
 
   constructor(private readonly host: WorkflowHost) {}
 
-  decide({ activeAt, isWorthLingering }: BlockedRun): BlockedAction {
-    const { grant, observer } = this.host;
+  get mightHaveWork(): boolean {
+    return this.#workTimeoutMs() !== undefined;
+  }
+
+  decide({ activeAt, isWorthLingering, hasUnreachedOutcome }: BlockedRun): BlockedAction {
+    const { grant, work } = this.host;
     const now = monotonicNow();
     const canResume = grant.job.step_outcomes === true;
-    const isUnobserved = HandlerObserver.isSupported && !observer.isObserving;
-    const mightHaveWork = this.#mightHaveWork();
-    if (canResume && this.host.isStopping()) return { type: "suspend", resume: mightHaveWork || isUnobserved };
-    if (mightHaveWork) {
-      this.#idle = undefined;
-      const timeoutMs = this.#workTimeoutMs;
-      if (now < activeAt + timeoutMs) return { type: "work", until: now + WORK_POLL_MS };
-      if (observer.hasWork()) return { type: "fail", error: new PendingWorkError(timeoutMs) };
+    // A worker that exits would not see the handler continue.
+    if (canResume && this.host.isStopping()) return { type: "suspend", resume: true };
+
+    const timeoutMs = this.#workTimeoutMs();
+    if (timeoutMs !== undefined) {
+      if (now < this.#beforeTimeLimit(activeAt + timeoutMs)) return { type: "work", until: now + WORK_POLL_MS };
       return { type: "suspend", resume: false, warning: UNKNOWN_WORK_LINE };
     }
-    if (this.#idle?.activeAt !== activeAt) this.#idle = { activeAt, since: now };
-    const until = this.#idle.since + Math.min(LINGER_MS, (grant.op.timeout_ms ?? Infinity) / 2);
+
+    const checkAt = hasUnreachedOutcome ? this.awaitStoredStepUntil(activeAt) : undefined;
+    if (checkAt !== undefined) return { type: "work", until: checkAt };
+
+    const lingerMs = Math.min(LINGER_MS, (grant.op.timeout_ms ?? Infinity) / 2);
+    const until = this.#beforeTimeLimit(activeAt + lingerMs);
     if (canResume && isWorthLingering && now < until) return { type: "linger", until };
-    // The job has steps from now on, so its next run is observed from the start.
-    return { type: "suspend", resume: isUnobserved };
+
+    // The job has steps from now on, so its next run is watched from the start.
+    if (!work.isWatchedFromStart) return { type: "suspend", resume: true };
+    setImmediate(() => (this.#expectsSilence = true));
+    return { type: "suspend", resume: false };
   }
 
-  /**
-   * Returns the time of the next check if pending work could still lead the handler to a step with an earlier outcome.
-   * A deploy may have removed that step, so this wait times out at most once per run.
-   */
-  holdOutcomesUntil(activeAt: number): number | undefined {
-    if (!this.#holdsOutcomes || !this.#mightHaveWork()) return undefined;
+  /** Returns the time of the next check if work outside steps could still lead the handler to a stored step. */
+  awaitStoredStepUntil(activeAt: number): number | undefined {
+    const timeoutMs = this.#workTimeoutMs() ?? Math.min(LINGER_MS, this.host.pendingWorkTimeoutMs);
+    if (timeoutMs <= this.#longestVainWaitMs) return undefined;
+
+    // The rest of the handler still has to run, so it keeps half of the remaining time.
     const now = monotonicNow();
-    this.#holdsOutcomes = now < activeAt + this.#workTimeoutMs;
-    return this.#holdsOutcomes ? now + WORK_POLL_MS : undefined;
+    if (now < activeAt + Math.min(timeoutMs, (this.host.timesOutAt() - activeAt) / 2)) return now + WORK_POLL_MS;
+    this.#longestVainWaitMs = timeoutMs;
+    return undefined;
   }
 
-  get #workTimeoutMs(): number {
-    return Math.min(this.host.pendingWorkTimeoutMs, this.host.observer.isObserving ? Infinity : UNOBSERVED_WORK_MS);
+  /** Called when the handler calls a step or returns after the end of its run. */
+  onLateProgress(): void {
+    if (!this.#expectsSilence) return;
+    this.#expectsSilence = false;
+    this.host.resumePatiently();
   }
 
-  #mightHaveWork(): boolean {
-    const { grant, observer } = this.host;
-    if (observer.isObserving) return observer.mightHaveWork();
-    // Resuming the job with an observer costs less than waiting, if both the runtime and the cluster allow that.
-    return !HandlerObserver.isSupported || !grant.job.step_outcomes;
+  /** Returns how long to wait for work outside steps, unless there is no sign of such work. */
+  #workTimeoutMs(): number | undefined {
+    const { grant, work, isPatient, pendingWorkTimeoutMs } = this.host;
+    if (isPatient || work.mightBePending()) return pendingWorkTimeoutMs;
+    if (work.isWatchedFromStart || grant.job.step_outcomes) return undefined;
+    return Math.min(pendingWorkTimeoutMs, UNWATCHED_WORK_MS);
+  }
+
+  /** Waiting must not be what makes the job exceed its time limit. */
+  #beforeTimeLimit(time: number): number {
+    const marginMs = Math.min(TIME_LIMIT_MARGIN_MS, (this.host.grant.op.timeout_ms ?? 0) / 4);
+    return Math.min(time, this.host.timesOutAt() - marginMs);
   }
 }

@@ -1,0 +1,84 @@
+/**
+ * Estimates whether a handler waits for something other than its steps.
+ *
+ * No runtime publishes that fact. But the client knows when a handler runs: at its start, and after each outcome. If
+ * `process.getActiveResourcesInfo()` lists more timers or I/O after such a turn than before it, the handler has started
+ * them. The estimate only delays a suspension. `SuspensionRule` deals with the work that the estimate misses, such as a
+ * query on an open connection.
+ */
+
+import { afterCurrentTurn } from "../timers.js";
+
+/** Omits the resources that nobody awaits, such as the pipe that the first `console.log` opens. */
+const WORK_TYPE = /^(Timeout|Process|FSReq|GetAddrInfo|Connect|TCPSocket)/;
+
+/** Numbers of resources by type. */
+type ResourceCounts = Map<string, number>;
+
+export class OutsideWork {
+  /** The handler that is taking its turn, and the resources before that turn. */
+  static #turn: { owner: OutsideWork; before: ResourceCounts } | undefined;
+  /** False for a handler that was not expected to call a step. */
+  isWatchedFromStart = false;
+  /** What the handler has started, as far as it is not known to have ended. */
+  readonly #started: ResourceCounts = new Map();
+
+  /** Attributes no further resources to the handler that ran last. */
+  static endTurn(): void {
+    const turn = OutsideWork.#turn;
+    if (!turn) return;
+    OutsideWork.#turn = undefined;
+
+    const started = turn.owner.#started;
+    for (const [type, count] of countResources()) {
+      const added = count - (turn.before.get(type) ?? 0);
+      if (added > 0) started.set(type, (started.get(type) ?? 0) + added);
+    }
+  }
+
+  /** Whether the client has caused the handler's current code to run. */
+  get isInTurn(): boolean {
+    return OutsideWork.#turn?.owner === this;
+  }
+
+  /** The turn lasts until no microtask is left. */
+  beginTurn(): void {
+    OutsideWork.endTurn();
+    const turn = { owner: this, before: countResources() };
+    OutsideWork.#turn = turn;
+
+    const endOwnTurn = (): void => {
+      if (OutsideWork.#turn === turn) OutsideWork.endTurn();
+    };
+    void Promise.resolve().then(() => afterCurrentTurn(endOwnTurn));
+  }
+
+  /** The handler has continued on its own, so one of its branches has finished some work. */
+  markBranchFinished(): void {
+    for (const [type, count] of this.#started) {
+      if (count > 1) this.#started.set(type, count - 1);
+      else this.#started.delete(type);
+    }
+  }
+
+  markAllFinished(): void {
+    this.#started.clear();
+  }
+
+  mightBePending(): boolean {
+    if (this.#started.size === 0) return false;
+
+    // The counts include the rest of the process, so only a count of zero proves that the work has ended.
+    const active = countResources();
+    for (const type of this.#started.keys()) if (!active.has(type)) this.#started.delete(type);
+    return this.#started.size > 0;
+  }
+}
+
+function countResources(): ResourceCounts {
+  const counts: ResourceCounts = new Map();
+  // Other runtimes can lack this function.
+  for (const type of process.getActiveResourcesInfo?.() ?? []) counts.set(type, (counts.get(type) ?? 0) + 1);
+  for (const type of counts.keys()) if (!WORK_TYPE.test(type)) counts.delete(type);
+  return counts;
+}

@@ -1,0 +1,95 @@
+/** Work outside steps can delay a suspension, but does not change how a workflow ends. */
+
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { EventEmitter, once } from "node:events";
+import { after, before, describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
+import { startCluster } from "./support/cluster.js";
+import { until } from "./support/until.js";
+import { startWorkflow, untilStatus } from "./support/workflow.js";
+
+const DAY_MS = 86_400_000;
+
+let cluster;
+before(async () => (cluster = await startCluster()));
+after(() => cluster.stop());
+
+describe("suspension", { concurrency: true }, () => {
+  test("reach_step_after_the_suspension_resumes_the_job", async (t) => {
+    // Like a query on an open connection, an event needs no new resource.
+    const database = new EventEmitter();
+    const { raftq, flow } = startWorkflow(t, cluster, (job) => {
+      const asked = once(database, "row").then(() => job.step("ask", () => "sent"));
+      return Promise.race([asked, job.sleep("limit", DAY_MS)]);
+    });
+    const job = await raftq.submit(flow);
+    await untilStatus(job, "blocked");
+
+    database.emit("row");
+    await until(() => database.emit("row"));
+    assert.deepEqual([await job.result(), (await job.info()).attempts], ["sent", 2]);
+  });
+
+  test("return_after_the_suspension_began_resumes_the_job", async (t) => {
+    const database = new EventEmitter();
+    let hasRunEnded = false;
+    const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
+      job.sleep("reminder", DAY_MS).catch(() => setImmediate(() => (hasRunEnded = true)));
+      await once(database, "row");
+      return job.attempt;
+    });
+    const job = await raftq.submit(flow);
+    await until(() => hasRunEnded);
+
+    database.emit("row");
+    await until(() => database.emit("row"));
+    assert.equal(await job.result(), 2);
+  });
+
+  test("finish_work_before_a_wait_suspends_without_a_warning", async (t) => {
+    const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
+      await sleep(1);
+      await job.step("charge", () => sleep(1));
+      await sleep(1);
+      await job.sleep("cool-off", DAY_MS);
+    });
+    const job = await raftq.submit(flow);
+    await untilStatus(job, "blocked");
+    assert.deepEqual(await job.logs(), []);
+  });
+
+  test("keep_ticker_running_suspends_before_the_time_limit", async (t) => {
+    const { raftq, flow, errors } = startWorkflow(t, cluster, (job) => {
+      const ticker = setInterval(() => undefined, DAY_MS);
+      return job.waitFor("paid").finally(() => clearInterval(ticker));
+    });
+    const job = await raftq.submit(flow, null, { timeLimitMs: 6_000 });
+    await untilStatus(job, "blocked");
+    await job.sendSignal("paid", true);
+    assert.deepEqual([await job.result(), errors], [true, []]);
+    assert.match((await job.logs())[0].text, /might have pending work/);
+  });
+
+  test("reject_unrelated_promise_after_a_suspension_still_ends_the_process", async () => {
+    const program = `
+      import { defineJob } from "raftq";
+      import { TestRaftq } from "raftq/testing";
+      const raftq = new TestRaftq();
+      const flow = defineJob("flow");
+      const { emit } = process;
+      await raftq.submit(flow);
+      await raftq.drain(raftq.worker().handle(flow, (_, job) => {
+        job.waitFor("branch").catch(() => {
+          process.emit = emit;
+          throw new Error("wrapped");
+        });
+        return job.waitFor("main");
+      }));
+      Promise.reject(new Error("unrelated"));`;
+    const options = { cwd: new URL("..", import.meta.url) };
+    const exit = promisify(execFile)(process.execPath, ["--input-type=module", "--eval", program], options);
+    await assert.rejects(exit, { code: 1, stderr: /^Error: unrelated/m });
+  });
+});
