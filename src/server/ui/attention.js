@@ -77,7 +77,12 @@ export class Attention {
       this.#showsAll = true;
       this.render();
     };
-    const retryAll = () => this.#act(ACTIONS.retry, withFilter({ state: "failed" }, ended(this.#query)));
+    const retryAll = () =>
+      this.#act(
+        ACTIONS.retry,
+        withFilter({ state: "failed" }, ended(this.#query)),
+        h("p", {}, "The failed jobs of every cause"),
+      );
     const olderHref = href("jobs", { ...scope, state: "failed", after: Number(after) + 1, ...timeOf(this.#query) });
     const footer = [
       groups.length > visible.length &&

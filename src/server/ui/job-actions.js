@@ -13,6 +13,8 @@ import { denial, guarded } from "./permissions.js";
 import { jobHref } from "./routes.js";
 
 const HOUR_MS = 3_600_000;
+/** Leaves some of the browser's six connections to the page's refresh. */
+const CONCURRENT_READS = 4;
 
 /**
  * @typedef {object} JobAction
@@ -112,12 +114,26 @@ function canChange(target) {
 }
 
 /** @type {JobAction["run"]} */
-async function retry(jobs, context) {
+async function retry(selected, context) {
+  const isSelection = selected.length > 1 || Boolean(context);
+  const skipped = isSelection ? await findReceivedFailures(selected) : [];
+  const skippedIds = new Set(idsOf(skipped));
+  const jobs = selected.filter((job) => !skippedIds.has(job.id));
+  if (jobs.length === 0) {
+    throw new Error(
+      "cannot retry: parent workflows have received these failures; retry the parents, or each job alone",
+    );
+  }
+
   const dependents = await findEndedDependents(jobs);
   const all = [...jobs, ...dependents];
   const question = `Retry ${describeJobs(jobs)}${dependents.length > 0 ? ` and ${count(dependents.length, "dependent job")}` : ""}?`;
-  const about = [context, affectedJobs("These dependent jobs could not run, and will also be retried:", dependents)];
-  if ((all.length > 1 || context) && !(await confirm(question, `Retry ${describeJobs(all)}`, null, { about })))
+  const about = [
+    context,
+    affectedJobs("These dependent jobs could not run, and will also be retried:", dependents),
+    affectedJobs("These jobs are skipped, because their parents have received their failures:", skipped),
+  ];
+  if ((all.length > 1 || isSelection) && !(await confirm(question, `Retry ${describeJobs(all)}`, null, { about })))
     return false;
   const result = await requeue(idsOf(all), ["failed", "canceled"]);
   // A retry cannot be undone, but a hold stops the jobs that have not started yet.
@@ -128,6 +144,24 @@ async function retry(jobs, context) {
     undoLabel: "Hold",
   });
   return true;
+}
+
+/**
+ * Returns the children whose parents may have compensated for their failures. The server skips those in a selection, but
+ * the UI sends the IDs that the user has confirmed.
+ * @param {Job[]} jobs
+ */
+async function findReceivedFailures(jobs) {
+  const children = jobs.filter((job) => job.parent);
+  const received = [];
+  // No list names the owner of a failure, so each child needs its own request.
+  while (children.length > 0) {
+    /** @type {Promise<Job>[]} */
+    const reads = children.splice(0, CONCURRENT_READS).map(({ id }) => ask(`/v1/jobs/${id}`));
+    const details = await Promise.all(reads);
+    received.push(...details.filter((child) => child.failure_owner));
+  }
+  return received;
 }
 
 /** @type {JobAction["run"]} */

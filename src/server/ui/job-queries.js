@@ -8,7 +8,7 @@ const PAGE_SIZE = 1000;
 
 /** The fields needed to name a job, show its state and decide which actions apply. */
 export const BRIEF_FIELDS =
-  "id,name,queue,submitted_by,priority,archived,state,status,suspended,replaced_by,fail_reason,blocked_by,ready_at";
+  "id,name,queue,submitted_by,priority,archived,state,status,suspended,replaced_by,fail_reason,blocked_by,ready_at,parent";
 
 /**
  * @param {Params} params

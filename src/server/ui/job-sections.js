@@ -51,6 +51,20 @@ export function explanation(job, why) {
 }
 
 /**
+ * Links to the job that has taken over this job's work, its signals or its failure.
+ * @param {Job} job
+ */
+export function handoverCallout(job) {
+  /** @type {(text: string, id: number) => Content} */
+  const callout = (text, id) =>
+    h("div.callout", { "data-key": "handover" }, h("p", {}, text, h("a", { href: jobHref(id) }, `job ${id}`), "."));
+
+  if (job.continued_as) return callout("Continued as ", job.continued_as);
+  if (job.successor) return callout("Unread signals were handed over to ", job.successor);
+  return job.failure_owner ? callout("This failure was received by the parent, ", job.failure_owner) : null;
+}
+
+/**
  * Shows what the job runs: its commands, or the arguments of an application job.
  * @param {Job} job
  */

@@ -1,10 +1,10 @@
 // The section of the job panel that lists a workflow's steps and their children.
 
-import { ask, now } from "./api.js";
+import { ask, now, Refusal } from "./api.js";
 import { button, joined } from "./controls.js";
 import { coming, count, digits, duration, form, h, refreshSoon } from "./dom.js";
 import { changeButton } from "./job-actions.js";
-import { stateBadge } from "./job-state.js";
+import { isFinished, stateBadge } from "./job-state.js";
 import { failureCause } from "./job-text.js";
 import { jsonBlock, parseTypedJson } from "./json-view.js";
 import { done } from "./notice.js";
@@ -18,23 +18,34 @@ const STEP_STATUSES = {
   error: ["failed", "failed"],
   timeout: ["failed", "timed out"],
   canceled: ["canceled", "canceled"],
-  reopened: ["retrying", "retrying"],
+  reopened: ["canceled", "discarded"],
   abandoned: ["canceled", "abandoned"],
 };
 
 /** @type {Record<RunningStep["status"], JobState>} The color of each status of a step without an outcome. */
 const RUNNING_STATES = { running: "running", retrying: "retrying", interrupted: "failed" };
 
+/** @type {ApiStatus[]} The statuses in which a job can be retried from a step. */
+const RESTARTABLE_STATUSES = ["buried", "delayed", "error", "canceled"];
+
 /** The counts of a step's children, in the order in which the server lists the children. */
 const CHILD_STATES = /** @type {const} */ (["failed", "on_hold", "canceled", "running", "waiting", "succeeded"]);
 
 /**
- * Returns `null` if the job has no steps.
+ * Returns `null` if the job has neither steps nor unread signals.
  * @param {Job} job
  * @returns {Promise<Workflow | null>}
  */
 export async function fetchWorkflow(job) {
-  return job.step_count > 0 ? ask(`/v1/jobs/${job.id}/steps/summary`) : null;
+  try {
+    /** @type {Workflow} */
+    const workflow = await ask(`/v1/jobs/${job.id}/steps/summary`);
+    return job.step_count > 0 || workflow.running?.length || workflow.signals?.length ? workflow : null;
+  } catch (error) {
+    // The job was just deleted, or the leader is too old to have workflows.
+    if (error instanceof Refusal && error.code === "not_found") return null;
+    throw error;
+  }
 }
 
 /**
@@ -43,22 +54,31 @@ export async function fetchWorkflow(job) {
  */
 export function stepsSection(job, workflow) {
   const { steps, omitted, running = [], signals = [] } = workflow;
-  const storedSignals = signals.map((signal) => `${signal.name} (${digits(signal.count)})`);
   return h(
     "section",
     { "data-key": "steps" },
     h("h3", {}, "Steps"),
     recoveryCallout(job, workflow),
+    signals.length > 0 && unreadSignals(job, signals),
     omitted > 0 && h("p.dim", {}, `${count(omitted, "earlier step")} not shown`),
     h(
       "ol.steps",
       {},
-      steps.map((step) => stepItem(job, step)),
+      steps.map((step) => stepItem(job, step, restartButton(job, workflow, step))),
       running.map(runningItem),
     ),
-    storedSignals.length > 0 && h("p.dim", {}, `Signals stored for a later wait: ${storedSignals.join(", ")}`),
-    steps.length > 0 && button("Show all results", () => showAllResults(job.id)),
+    steps.length > 0 && button("Show all results", () => showAllResults(job, workflow)),
   );
+}
+
+/**
+ * @param {Job} job
+ * @param {NonNullable<Workflow["signals"]>} signals
+ */
+function unreadSignals(job, signals) {
+  const names = signals.map((signal) => `${signal.name} (${digits(signal.count)})`).join(", ");
+  if (!isFinished(job) && job.state !== "failed") return h("p.dim", {}, `Unread signals: ${names}`);
+  return h("div.callout.on-hold", {}, h("p", {}, `The job ended with unread signals: ${names}`));
 }
 
 /**
@@ -69,21 +89,20 @@ export function stepsSection(job, workflow) {
 function recoveryCallout(job, { final_run: finalRun, compensating, stored_failure: failedStep }) {
   /** @type {(text: string, action?: Content) => Content} */
   const callout = (text, action) => h("div.callout", {}, h("p", {}, text), action);
-  /** @type {(label: string, verb: string, body: object) => Content} */
-  const confirmedAction = (label, verb, body) => {
-    const send = () => ask(`/v1/jobs/${job.id}/${verb}`, "POST", body);
-    const run = () => form(`${label} of job ${job.id}?`, label, [], send, { destroys: true }).then(refreshSoon);
-    return changeButton([job], label, run);
-  };
+  if (compensating && job.state === "failed") {
+    return callout("The job was canceled, but its compensation failed. A retry continues the compensation.");
+  }
   if (compensating) {
-    const skip = confirmedAction("Skip compensation", "cancel", { force: true });
+    const label = "Skip compensation";
+    const send = () => ask(`/v1/jobs/${job.id}/cancel`, "POST", { force: true });
+    const run = () => form(`${label} of job ${job.id}?`, label, [], send, { destroys: true }).then(refreshSoon);
+    const skip = changeButton([job], label, run);
     return callout("The job was canceled, and finishes when its compensation does.", skip);
   }
   if (finalRun) return callout(`Final run, in which the unfinished step fails: ${finalRun.error}`);
   if (!failedStep) return null;
   return callout(
-    `A plain retry only replays the stored failure of step ${failedStep}. A retry from that step also repeats the later steps.`,
-    confirmedAction(`Retry from step ${failedStep}`, "retry", { from_step: failedStep }),
+    `A plain retry only replays the stored failure of step ${failedStep}. To run steps again, choose where to restart. Later steps may have undone earlier ones.`,
   );
 }
 
@@ -93,41 +112,96 @@ function runningItem({ name, status, started_at: startedAt }) {
   return h(
     "li",
     { "data-key": `running ${name}` },
-    row(stateBadge(RUNNING_STATES[status], status), h("b", {}, name), ms, []),
+    row(stateBadge(RUNNING_STATES[status], status), h("b", {}, name), ms, [
+      status === "retrying" && h("span.dim", {}, "runs again after its backoff"),
+    ]),
   );
 }
 
 /**
  * Lists every step in a dialog. A result is rendered when its step is expanded, because it can have megabytes.
- * @param {number} id
+ * @param {Job} job
+ * @param {Workflow} workflow
  */
-async function showAllResults(id) {
-  /** @type {StepPage["steps"]} */
+async function showAllResults(job, workflow) {
+  const steps = await fetchAllSteps(job.id);
+  const items = steps.map((step) => resultItem(step, restartButton(job, workflow, step)));
+  await form(`Steps of job ${job.id}`, "Close", [], () => {}, {
+    about: h("div.step-results", { tabindex: "0" }, items),
+  });
+}
+
+/**
+ * @param {number} id
+ * @returns {Promise<StepPage["steps"]>}
+ */
+async function fetchAllSteps(id) {
   const steps = [];
   for (let after = "0"; ;) {
     /** @type {StepPage} */
     const page = await ask(`/v1/jobs/${id}/steps?after=${after}`);
     steps.push(...page.steps);
     // The remaining pages have only children.
-    if (page.next === null || page.children.length > 0) break;
+    if (page.next === null || page.children.length > 0) return steps;
     after = page.next;
   }
-  const about = h("div.step-results", { tabindex: "0" }, steps.map(resultItem));
-  await form(`Steps of job ${id}`, "Close", [], () => {}, { about });
 }
 
-/** @param {StepPage["steps"][number]} step */
-function resultItem({ name, status, result = null, error }) {
+/**
+ * Every step gets the same button, because only the workflow's author knows which steps are safe to repeat.
+ * @param {Job} job
+ * @param {Workflow} workflow
+ * @param {Pick<Step, "op" | "name">} step
+ */
+function restartButton(job, workflow, step) {
+  const isStopped = RESTARTABLE_STATUSES.includes(job.status) && !job.replaced_by && !workflow.compensating;
+  const isCurrent = step.op === job.ops.findIndex((op) => op.status !== "success");
+  return isStopped && isCurrent && changeButton([job], "Retry from here", () => restartFrom(job.id, step));
+}
+
+/**
+ * @param {number} id
+ * @param {Pick<Step, "op" | "name">} first
+ */
+async function restartFrom(id, { op, name }) {
+  // The summary omits steps of a long workflow.
+  const steps = (await fetchAllSteps(id)).filter((step) => step.op === op);
+  const discarded = steps.slice(steps.findIndex((step) => step.name === name));
+  const title = `This discards ${count(discarded.length, "step")}, without undoing any effects:`;
+  const items = discarded.map((step) =>
+    h("li", {}, h("span.truncate", {}, step.name), stateBadge(...STEP_STATUSES[step.status])),
+  );
+  const about = [h("p", {}, title), h("ul.affected", { tabindex: "0", "aria-label": title }, items)];
+
+  const send = async () => {
+    /** @type {{ changed: boolean }} */
+    const { changed } = await ask(`/v1/jobs/${id}/retry`, "POST", { from_step: name });
+    if (!changed) throw new Error(`cannot retry job ${id}: its state has changed; check the current state`);
+  };
+  const isSent = await form(`Retry job ${id} from step ${name}?`, "Discard and retry", [], send, {
+    destroys: true,
+    about,
+  });
+  if (isSent) done(`Job ${id} queued for retry from step ${name}.`);
+  refreshSoon();
+}
+
+/**
+ * @param {StepPage["steps"][number]} step
+ * @param {Content} action
+ */
+function resultItem({ name, status, result = null, error }, action) {
   const body = h("div");
   const ontoggle = () => render(body, jsonBlock(error ?? result));
-  return h("details", { ontoggle }, h("summary", {}, `${name}: ${STEP_STATUSES[status][1]}`), body);
+  return h("details", { ontoggle }, h("summary", {}, `${name}: ${STEP_STATUSES[status][1]}`), body, action);
 }
 
 /**
  * @param {Job} job
  * @param {Step} step
+ * @param {Content} action
  */
-function stepItem(job, step) {
+function stepItem(job, step, action) {
   const [state, label] = STEP_STATUSES[step.status];
   const { signal, until, counts } = step;
   const total = counts ? CHILD_STATES.reduce((sum, name) => sum + counts[name], 0) : 0;
@@ -147,6 +221,7 @@ function stepItem(job, step) {
       signal !== null &&
         step.status === "waiting" &&
         changeButton([job], "Send signal", () => sendSignal(job.id, signal)),
+      action,
     ]),
     step.children.length > 0 && h("ul", {}, step.children.map(childItem)),
     total > step.children.length &&

@@ -8,7 +8,7 @@ import { isFinished, toneOf } from "./job-state.js";
 import { failureSummary, jobLink, jobName } from "./job-text.js";
 import { describeWaitReason } from "./wait-reasons.js";
 
-const FIELDS = `${DEPENDENCY_FIELDS},kind,exit_code,error_line,signal,max_fails,wait_reasons,parent`;
+const FIELDS = `${DEPENDENCY_FIELDS},kind,exit_code,error_line,signal,max_fails,wait_reasons`;
 const MAX_NAMED_STEPS = 4;
 
 /**

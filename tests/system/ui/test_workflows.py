@@ -51,7 +51,7 @@ def test_recover_workflow_shows_running_step_final_run_and_stored_failure(page: 
     page.open(f"jobs/{job}")
     page.see(".step", "abandoned", "card")
     page.see(".step", "running", "ship")
-    page.see(".panel", "Signals stored for a later wait: paid (1)")
+    page.see(".panel", "Unread signals: paid (1)")
     page.click(".panel button", "Show all results")
     page.click("dialog summary", "charge: succeeded")
     page.see("dialog details", "x end")
@@ -68,6 +68,51 @@ def test_recover_workflow_shows_running_step_final_run_and_stored_failure(page: 
     steps = [{"name": "ship", "type": "run", "error": "too slow"}, {"name": "alert", "type": "run"}]
     call(node, lease, "record", steps=steps, running=[])
     call(node, lease, "finish", outcome="failure", fail_reason="step_failed", retryable=False)
-    page.click(".panel button", "Retry from step ship")
-    page.click("dialog button", "Retry from step ship")
-    page.see(".step", "retrying", "alert")
+    page.see(".panel .callout", "The job ended with unread signals: paid (1)")
+    page.expect(lambda: page.browser.texts(".steps button"), ["Retry from here"] * 4)
+    page.see_none(".panel .callout button")
+
+    page.click(".steps > li:nth-child(3) button", "Retry from here")
+    page.expect(lambda: page.browser.texts("dialog .affected .truncate"), ["ship", "alert"])
+    page.click("dialog button", "Discard and retry")
+    page.see(".step", "discarded", "alert")
+    page.see(".step", "succeeded", "charge")
+    page.see_none(".steps button")
+
+
+def test_open_continued_workflow_leads_to_its_signals_and_backoff(page: Page, node: Node) -> None:
+    job = node.submit(kind="cart", queue="carts")
+    node.request("POST", f"jobs/{job}/signals", {"name": "add"})
+    spec = {"kind": "cart", "queue": "carts", "retries": 1}
+    call(node, claim(node, "carts", step_outcomes=True), "finish", outcome="success", continue_as=spec, receipt={})
+    lease = claim(node, "carts", step_outcomes=True)
+
+    page.open(f"jobs/{job}")
+    page.see(".panel .callout", f"Continued as job {lease['job']}")
+    page.click(".panel .callout a", f"job {lease['job']}")
+    page.see(".panel", f"Job {lease['job']}", "Unread signals: add (1)")
+
+    call(node, lease, "record", steps=[{"name": "quote", "type": "run"}], receipt={})
+    call(node, lease, "finish", outcome="failure", fail_reason="error", receipt={"retrying": ["pay"]})
+    page.see(".step", "retrying", "pay", "runs again after its backoff")
+
+
+def test_retry_failed_jobs_skips_child_whose_parent_received_the_failure(page: Page, node: Node) -> None:
+    parent = node.submit(kind="order", queue="orders")
+    steps = [{"name": "pack", "type": "children", "jobs": [{"kind": "pack", "queue": "parcels"}]}]
+    call(node, claim(node, "orders"), "suspend", steps=steps)
+    child = claim(node, "parcels")
+    independent = node.submit(kind="pack", queue="parcels")
+    for lease in (child, claim(node, "parcels")):
+        call(node, lease, "finish", outcome="failure", fail_reason="error", retryable=False)
+
+    page.open("queues/parcels")
+    page.click("button", "Retry failed")
+    page.see("dialog", f"Retry job {independent}?", "their parents have received their failures")
+    page.click("dialog button", f"Retry job {independent}")
+    page.see("#notice", f"Job {independent} queued for retry")
+
+    page.open(f"jobs/{child['job']}")
+    page.see(".panel .callout", f"received by the parent, job {parent}")
+    page.click(".panel .actions button", "Retry")
+    page.see("#notice", f"Job {child['job']} queued for retry")
