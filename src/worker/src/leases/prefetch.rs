@@ -20,6 +20,12 @@ impl LeaseHolder {
         self.prefetch.target_count(slots).saturating_sub(self.table.waiting().count() as u32)
     }
 
+    /// Resumes prefetching after [`Self::release_prefetched`]. Call this for every claim, once the grants of all earlier
+    /// claims are known.
+    pub fn record_claim(&mut self) {
+        self.table.record_claim();
+    }
+
     /// Holds back a prefetched job in response to [`super::HolderInstruction::Run`].
     pub fn wait_for_slot(&mut self, grant: LeaseGrant) {
         self.table.wait_for_slot(grant.lease);

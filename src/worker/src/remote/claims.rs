@@ -107,6 +107,7 @@ impl RemoteWorker<'_> {
         if is_probe {
             named_resources = named_resources.with_gpus_at(|_| false);
         }
+        self.holder.record_claim();
         Some(ClaimRequest {
             worker: WorkerRef {
                 instance: self.worker_ref.instance.filter(|_| self.supports().instances),

@@ -40,7 +40,7 @@ pub struct LeaseTable {
     /// The class of the heaviest call in the request that was just rejected ([`congestion`]).
     rejected_class: Option<DiskClass>,
     is_congested: bool,
-    /// Whether [`Self::decline_all`] has given back jobs since the last request was sent.
+    /// Whether [`Self::decline_all`] has given back jobs since the last claim was sent.
     has_declined_all: bool,
 }
 
@@ -195,7 +195,6 @@ impl LeaseTable {
     /// [`Self::handle_rejection`] or [`Self::handle_no_response`].
     pub fn take_request(&mut self) -> Vec<LeaseCall> {
         assert!(self.sent.is_empty(), "only one request is in flight");
-        self.has_declined_all = false;
         let selected = self.select_calls();
         let later = self.outbox.split_off(count_fitting_calls(&self.outbox[..selected], self.request_max));
         self.sent = std::mem::replace(&mut self.outbox, later);
@@ -207,6 +206,13 @@ impl LeaseTable {
             }
         }
         self.sent.clone()
+    }
+
+    /// Records that a new claim is being sent. Its jobs follow those that [`Self::decline_all`] gave back, so they may
+    /// wait here again. A request without a claim is not enough, because the pool uses one to recover the grants of an
+    /// earlier claim whose response was lost.
+    pub(super) fn record_claim(&mut self) {
+        self.has_declined_all = false;
     }
 
     /// Adds a grant that the queue counts as started. Returns `None` if the lease is already known.
@@ -259,7 +265,7 @@ impl LeaseTable {
         self.push(lease, release_unstarted("released before it started"), Vec::new());
     }
 
-    /// Gives back all jobs that wait for a slot. This includes the jobs that the request in flight prefetches, which
+    /// Gives back all jobs that wait for a slot. This includes the jobs that the last claim has yet to deliver, which
     /// would otherwise overtake the others.
     pub fn decline_all(&mut self) {
         let waiting: Vec<LeaseGrant> = self.waiting().collect();

@@ -348,9 +348,29 @@ fn decline_all_during_claim_lets_no_later_job_overtake() {
     assert_eq!(table.waiting().count(), 0);
     assert_eq!(leases(&table.take_request()), [2, 3]);
 
+    table.record_claim();
     table.handle_response(&[OK, OK], &[grant(4)]);
     table.wait_for_slot(LeaseId(4));
     assert_eq!(table.waiting().collect::<Vec<_>>(), [grant(4)], "a claim that follows the releases is in order");
+}
+
+#[test]
+fn decline_all_during_lost_claim_lets_no_recovered_job_overtake() {
+    let mut table = running(&[1, 2]);
+    table.wait_for_slot(LeaseId(2));
+    table.take_request();
+    table.record_claim();
+    table.decline_all();
+    table.handle_no_response();
+
+    // The pool sends a request without a claim, and then finds the lost grant in the state.
+    assert_eq!(leases(&table.take_request()), [2]);
+    table.handle_response(&[OK], &[]);
+    assert_eq!(table.reconcile(&[state(1), state(3)]), [HolderInstruction::Run(grant(3))]);
+    table.wait_for_slot(LeaseId(3));
+
+    assert_eq!(table.waiting().count(), 0, "job 3 would start before job 2");
+    assert_eq!(leases(&table.take_request()), [3]);
 }
 
 #[test]

@@ -197,6 +197,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         let size = ClaimSize { slots, all: slots.saturating_add(ahead).min(CLAIM_MAX) };
         let mut claim = (size.all > 0).then(|| self.claim(size));
         if let Some(claim) = &mut claim {
+            self.holder.record_claim();
             self.add_rivals(claim, &items);
         }
         let command = Command::Leases { items, claim };
