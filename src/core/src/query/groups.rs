@@ -137,19 +137,8 @@ impl State {
         self.dependencies.groups.active_after(after).take(limit).cloned().collect()
     }
 
-    /// Returns the jobs that wait for this live job because they depend on one of its groups.
-    pub fn group_waiters_of(&self, id: JobId) -> Vec<JobId> {
-        let (groups, batches) = (&self.dependencies.groups, &self.dependencies.batches);
-        let mut waiters: BTreeSet<_> = groups.groups_of(id).flat_map(|group| groups.waiters_after(group, id)).collect();
-        for membership in batches.counted_memberships(id) {
-            let later = JobId(membership.rank(id).0 + 1)..=JobId(u64::MAX);
-            waiters.extend(batches.callbacks(membership.batch, later).map(|(callback, _)| callback));
-        }
-        waiters.into_iter().filter(|waiter| *waiter != id).collect()
-    }
-
     /// Returns whether the dependency of job `id` at this position is a dependency on a group that waits for `member`.
-    pub(crate) fn awaits_member(&self, id: JobId, position: u32, member: JobId) -> bool {
+    pub fn awaits_member(&self, id: JobId, position: u32, member: JobId) -> bool {
         let (groups, batches) = (&self.dependencies.groups, &self.dependencies.batches);
         let Some(wait) = batches.wait(id, position) else {
             return member < id

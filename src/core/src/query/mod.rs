@@ -16,5 +16,5 @@ pub mod resubmitted_list;
 mod state_counts;
 mod stops;
 pub mod wait_reasons;
-pub(crate) mod waiters;
+pub mod waiters;
 mod workflows;

@@ -25,31 +25,47 @@ pub struct Waiters {
 }
 
 impl Waiters {
-    pub fn of(state: &State, id: JobId) -> Self {
+    pub(crate) fn of(state: &State, id: JobId) -> Self {
         Self::of_all(state, vec![id])
     }
 
-    pub fn of_all(state: &State, mut unvisited: Vec<JobId>) -> Self {
+    pub(crate) fn of_all(state: &State, mut unvisited: Vec<JobId>) -> Self {
         let mut waiters = Self::default();
-        let (groups, batches) = (&state.dependencies.groups, &state.dependencies.batches);
         while let Some(id) = unvisited.pop() {
             if !waiters.jobs.insert(id) {
                 continue;
             }
             unvisited.extend(state.waits.slots_of(id).map(|(step, _)| step.job));
             unvisited.extend(state.dependencies.dependents_of(id));
-            for group in groups.groups_of(id) {
-                let visited = lower(waiters.groups.entry(group.clone()).or_insert(LAST_JOB), id);
-                unvisited.extend(groups.waiters_after(group, id).take_while(|waiter| *waiter <= visited));
-            }
-            for membership in batches.counted_memberships(id) {
-                let rank = membership.rank(id);
-                let visited = lower(waiters.batches.entry(membership.batch).or_insert(LAST_JOB), rank);
-                unvisited.extend(batches.callbacks(membership.batch, JobId(rank.0 + 1)..=visited).map(|(id, _)| id));
-            }
+            unvisited.extend(waiters.visit_groups_of(state, id));
         }
+
         state.changes.meter.charge(Cost::rows(waiters.jobs.len() as u64));
         waiters
+    }
+
+    /// Returns the other jobs that wait for this live job through one of its groups, once for each such dependency.
+    ///
+    /// Omits the dependencies that an earlier call has covered. Visiting all members of a group therefore costs the sum
+    /// of its members and waiters, and not their product.
+    pub fn visit_groups_of<'a>(&mut self, state: &'a State, id: JobId) -> impl Iterator<Item = JobId> + use<'a> {
+        let groups = &state.dependencies.groups;
+        let mut by_group = Vec::new();
+        for group in groups.groups_of(id) {
+            let last_unvisited = lower(self.groups.entry(group.clone()).or_insert(LAST_JOB), id);
+            by_group.push(groups.waiters_after(group, id).take_while(move |waiter| *waiter <= last_unvisited));
+        }
+
+        let batches = &state.dependencies.batches;
+        let mut by_batch = Vec::new();
+        for membership in batches.counted_memberships(id) {
+            let rank = membership.rank(id);
+            let last_unvisited = lower(self.batches.entry(membership.batch).or_insert(LAST_JOB), rank);
+            by_batch.push(batches.callbacks(membership.batch, JobId(rank.0 + 1)..=last_unvisited));
+        }
+
+        let callbacks = by_batch.into_iter().flatten().map(|(callback, _)| callback);
+        by_group.into_iter().flatten().chain(callbacks).filter(move |waiter| *waiter != id)
     }
 }
 

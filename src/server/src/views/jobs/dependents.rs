@@ -1,11 +1,18 @@
 //! Follows dependencies and children downstream: which jobs a cancellation cascades to, and how many jobs a failure blocks.
+//!
+//! These functions run under the state lock, so they follow each dependency once. In particular, a dependency on a group
+//! is not followed again for each member.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-use raftq_core::{State, rows::RowReader};
+use raftq_core::{
+    State,
+    query::{groups::GroupCounts, waiters::Waiters},
+    rows::RowReader,
+};
 use raftq_types::{
     command::CancelHow,
     ids::JobId,
@@ -21,8 +28,19 @@ struct CancelCascade<'a> {
     state: &'a State,
     rows: &'a dyn RowReader,
     canceled: BTreeSet<JobId>,
-    /// The number of canceled members of each group that a job waits for.
-    canceled_members: BTreeMap<Arc<str>, u64>,
+    visited: Waiters,
+    groups: BTreeMap<Arc<str>, AffectedGroup>,
+}
+
+/// A group of which the cancel affects a member.
+#[derive(Default)]
+struct AffectedGroup {
+    /// The number of canceled members that some job waits for.
+    canceled_members: u64,
+    /// The waiters that can come to reject the group's outcome, by the number of canceled members at which they do.
+    waiters_by_threshold: BTreeMap<u64, Vec<JobId>>,
+    /// The counts before the cancel. A group's name can mean different batches to different users.
+    counts_by_user: BTreeMap<Option<String>, Option<GroupCounts>>,
 }
 
 /// Returns the other jobs that finish if these jobs are canceled, in ascending order. Jobs that the token cannot see are
@@ -39,6 +57,7 @@ pub fn canceled_with(
     let is_visible = |job: &&Job| redaction.is_job_visible(rows, job);
     let targets = ids.iter().filter_map(|id| state.job(*id)).filter(|job| is_canceled_by(job, how));
     let canceled = targets.clone().map(|job| job.id).collect();
+
     // A token that must not see a job's variables cannot cancel the job either.
     let can_cancel = |id: &JobId| !redaction.applies_to(read_submitter(rows, *id).as_deref());
     let affects_others =
@@ -47,16 +66,18 @@ pub fn canceled_with(
     // Only `kill` is passed on to children.
     let for_children = if matches!(how, CancelHow::Kill | CancelHow::Force) { how } else { CancelHow::AfterOp };
     let mut pending: Vec<(JobId, CancelHow)> = affecting.filter(can_cancel).map(|id| (id, for_children)).collect();
-    let mut cascade = CancelCascade { state, rows, canceled, canceled_members: BTreeMap::new() };
+
+    let mut cascade = CancelCascade { state, rows, canceled, visited: Waiters::default(), groups: BTreeMap::new() };
     let mut dependents = BTreeSet::new();
     while let Some((id, how)) = pending.pop() {
         let children = cascade.cancel_children_of(id, how).into_iter().map(|child| (child, how));
         let others = cascade.cancel_dependents_of(id).into_iter().map(|other| (other, CancelHow::AfterOp));
-        for ended in children.chain(others) {
-            dependents.insert(ended.0);
-            pending.push(ended);
+        for (dependent, how) in children.chain(others) {
+            dependents.insert(dependent);
+            pending.push((dependent, how));
         }
     }
+
     dependents.into_iter().filter_map(|id| state.job(id)).filter(is_visible).map(|job| job.id).collect()
 }
 
@@ -64,11 +85,15 @@ pub fn canceled_with(
 /// dependencies, so the count is a lower bound in a very large graph.
 pub fn count_blocked(state: &State, ids: &[JobId], edges_max: usize, is_counted: impl Fn(&Job) -> bool) -> u64 {
     let mut visited: BTreeSet<JobId> = ids.iter().copied().collect();
-    let (mut pending, mut edges_left, mut count) = (ids.to_vec(), edges_max, 0);
+    let mut group_waiters = Waiters::default();
+    let mut pending = ids.to_vec();
+    let mut edges_left = edges_max;
+    let mut count = 0;
+
     while edges_left > 0
         && let Some(id) = pending.pop()
     {
-        for dependent in waiters_of(state, id).take(edges_left) {
+        for dependent in state.dependents(id).chain(group_waiters.visit_groups_of(state, id)).take(edges_left) {
             edges_left -= 1;
             if visited.insert(dependent) {
                 pending.push(dependent);
@@ -79,9 +104,11 @@ pub fn count_blocked(state: &State, ids: &[JobId], edges_max: usize, is_counted:
     count
 }
 
-/// Returns the jobs that wait for this live job or for one of its groups.
+/// Returns the jobs that wait for this live job or for one of its groups. The caller pays only for those that it takes.
 pub fn waiters_of(state: &State, id: JobId) -> impl Iterator<Item = JobId> {
-    state.dependents(id).chain(state.group_waiters_of(id))
+    let mut returned = BTreeSet::new();
+    let group_waiters = Waiters::default().visit_groups_of(state, id).filter(move |waiter| returned.insert(*waiter));
+    state.dependents(id).chain(group_waiters)
 }
 
 fn is_canceled_by(job: &Job, how: CancelHow) -> bool {
@@ -101,8 +128,15 @@ impl CancelCascade<'_> {
             true => state.is_orphaned_by(child.id, |parent| parent == id || self.canceled.contains(&parent)),
             false => child.is_owned,
         };
-        let orphans = state.awaited_children(id).filter(is_orphaned).filter_map(|child| state.job(child.id));
-        let mut ended: Vec<JobId> = orphans.filter(|job| is_canceled_by(job, how)).map(|job| job.id).collect();
+
+        // The orphan check comes last, because it visits every parent of a shared child.
+        let mut ended: Vec<JobId> = state
+            .awaited_children(id)
+            .filter(|child| !self.canceled.contains(&child.id))
+            .filter(|child| state.job(child.id).is_some_and(|job| is_canceled_by(job, how)))
+            .filter(is_orphaned)
+            .map(|child| child.id)
+            .collect();
         ended.retain(|child| self.canceled.insert(*child));
         ended
     }
@@ -111,7 +145,8 @@ impl CancelCascade<'_> {
     fn cancel_dependents_of(&mut self, id: JobId) -> Vec<JobId> {
         let state = self.state;
         let rejects_cancel = |dependency: &Dependency| dependency.on == id && !dependency.accepts(Status::Canceled);
-        let direct = state.dependents(id).filter(|dependent| self.pending_dependencies(*dependent).any(rejects_cancel));
+        let direct =
+            state.dependents(id).filter(|dependent| pending_dependencies(state, *dependent).any(rejects_cancel));
         let mut ended: Vec<JobId> = direct.collect();
         ended.extend(self.cancel_group_member(id));
         ended.retain(|dependent| self.canceled.insert(*dependent));
@@ -121,48 +156,81 @@ impl CancelCascade<'_> {
     /// Counts a canceled member in its groups, and returns the jobs that reject the outcome of those groups.
     fn cancel_group_member(&mut self, id: JobId) -> Vec<JobId> {
         let state = self.state;
-        let waiters: Vec<JobId> =
-            state.group_waiters_of(id).into_iter().filter(|waiter| !self.canceled.contains(waiter)).collect();
-        if waiters.is_empty() || !state.level().rules().group_outcomes {
+        let is_awaited = Waiters::default().visit_groups_of(state, id).next().is_some();
+        if !is_awaited || !state.level().rules().group_outcomes {
             return Vec::new();
         }
-        for group in stored_spec(self.rows, id).iter().flat_map(|spec| &spec.groups) {
-            *self.canceled_members.entry(Arc::clone(group)).or_default() += 1;
+
+        for waiter in self.visited.visit_groups_of(state, id) {
+            if !self.canceled.contains(&waiter) {
+                self.record_thresholds(waiter, id);
+            }
         }
-        waiters.into_iter().filter(|waiter| self.rejects_an_awaited_group(*waiter)).collect()
+
+        let mut rejecting_waiters = Vec::new();
+        for name in stored_spec(self.rows, id).iter().flat_map(|spec| &spec.groups) {
+            let group = self.groups.entry(Arc::clone(name)).or_default();
+            group.canceled_members += 1;
+            while let Some(waiters) = group.waiters_by_threshold.first_entry()
+                && *waiters.key() <= group.canceled_members
+            {
+                rejecting_waiters.extend(waiters.remove());
+            }
+        }
+        rejecting_waiters
     }
 
-    fn rejects_an_awaited_group(&self, waiter: JobId) -> bool {
-        let Some(spec) = stored_spec(self.rows, waiter) else { return false };
-        let groups: BTreeMap<u32, Arc<str>> = group_dependencies(&spec).collect();
-        self.pending_dependencies(waiter).any(|dependency| {
-            let group = dependency.group_position().and_then(|position| groups.get(&position));
-            group.is_some_and(|group| self.rejects_outcome(dependency.accept, group, &spec))
-        })
+    /// Records when the waiter rejects the outcome of each group through which it waits for `member`.
+    fn record_thresholds(&mut self, waiter: JobId, member: JobId) {
+        for dependency in pending_dependencies(self.state, waiter) {
+            // A dependency on a group that lists no status accepts every outcome.
+            if !dependency.accept.is_empty()
+                && let Some(position) = dependency.group_position()
+                && self.state.awaits_member(waiter, position, member)
+                && let Some(spec) = stored_spec(self.rows, waiter)
+                && let Some((_, name)) = group_dependencies(&spec).find(|(other, _)| *other == position)
+                && let Some(threshold) = self.rejection_threshold(dependency.accept, &name, &spec)
+            {
+                self.groups.entry(name).or_default().waiters_by_threshold.entry(threshold).or_default().push(waiter);
+            }
+        }
     }
 
-    /// Returns whether `accept` rejects every outcome that the group can still have after the cancel.
-    fn rejects_outcome(&self, accept: FinalStatuses, group: &Arc<str>, waiter: &Spec) -> bool {
-        let Some(canceled) = self.canceled_members.get(group).filter(|_| !accept.is_empty()) else { return false };
-        let Some(summary) = self.state.group_for(self.rows, group, waiter.submitted_by.as_deref(), |_| true) else {
-            return false;
-        };
-        let remaining = summary.counts.live().saturating_sub(canceled + u64::from(waiter.groups.contains(group)));
-        let (can_fail, can_be_canceled) = (summary.counts.errors > 0 || remaining > 0, summary.counts.errors == 0);
-        !(can_fail && accept.error || can_be_canceled && accept.canceled)
-    }
+    /// Returns how many members must be canceled before `accept` rejects every outcome that the group can still have, or
+    /// `None` if no number is enough.
+    fn rejection_threshold(&mut self, accept: FinalStatuses, name: &Arc<str>, waiter: &Spec) -> Option<u64> {
+        let user = waiter.submitted_by.as_deref();
+        let group = self.groups.entry(Arc::clone(name)).or_default();
+        let read_counts = || self.state.group_for(self.rows, name, user, |_| true).map(|summary| summary.counts);
+        let counts = (*group.counts_by_user.entry(user.map(str::to_owned)).or_insert_with(read_counts))?;
 
-    /// Returns the unresolved dependencies whose outcome would finish the job immediately.
-    fn pending_dependencies(&self, id: JobId) -> impl Iterator<Item = &Dependency> {
-        let job = self.state.job(id).filter(|job| job.lease().is_none() && job.wait.suspension.is_none());
-        let current = job.map(Job::current);
-        let dependencies = self.state.dependencies(id).iter();
-        dependencies.filter(move |dependency| dependency.is_pending() && Some(dependency.op as usize) == current)
+        if counts.errors > 0 {
+            // A failed member decides the outcome, whatever happens to the others.
+            (!accept.error).then_some(1)
+        } else if accept.canceled {
+            None
+        } else if accept.error {
+            // The group can still fail while it has a live member other than the waiter.
+            Some(counts.live().saturating_sub(u64::from(waiter.groups.contains(name))))
+        } else {
+            Some(1)
+        }
     }
+}
+
+/// Returns the unresolved dependencies whose outcome would finish the job immediately.
+fn pending_dependencies(state: &State, id: JobId) -> impl Iterator<Item = &Dependency> {
+    let job = state.job(id).filter(|job| job.lease().is_none() && job.wait.suspension.is_none());
+    let current = job.map(Job::current);
+    let dependencies = state.dependencies(id).iter();
+    dependencies.filter(move |dependency| dependency.is_pending() && Some(dependency.op as usize) == current)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
+    use raftq_core::rows::{Row, RowKey};
     use raftq_types::command::Command;
     use serde_json::{Value, json};
 
@@ -173,14 +241,95 @@ mod tests {
         json!({ "kind": "x", "depends": [[on.into(), accept]] })
     }
 
-    /// Cancels the job, and checks that the prediction lists exactly the other jobs that finished.
-    fn cancel(queue: &mut TestQueue, id: JobId) -> Vec<JobId> {
-        let predicted = canceled_with(queue.state(), queue.rows(), &[id], CancelHow::Waiting, &Redaction::default());
-        let mut ended: Vec<JobId> = queue.state().jobs_after(JobId(0)).map(|job| job.id).collect();
-        queue.apply(Command::Cancel { ids: vec![id], how: CancelHow::Waiting, reason: None });
-        ended.retain(|other| *other != id && queue.state().job(*other).is_none());
-        assert_eq!(predicted, ended);
+    struct CountingRows<'a> {
+        rows: &'a dyn RowReader,
+        reads: Cell<usize>,
+    }
+
+    impl RowReader for CountingRows<'_> {
+        fn get(&self, key: &RowKey) -> Option<Row> {
+            self.reads.set(self.reads.get() + 1);
+            self.rows.get(key)
+        }
+
+        fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+            self.rows.scan(from, &mut |key, row| {
+                self.reads.set(self.reads.get() + 1);
+                each(key, row)
+            });
+        }
+    }
+
+    /// Cancels the jobs. Checks that the prediction lists exactly the other jobs that finished, and that it reads only
+    /// a few rows for each job of the queue.
+    fn cancel(queue: &mut TestQueue, ids: &[JobId]) -> Vec<JobId> {
+        let rows = CountingRows { rows: queue.rows(), reads: Cell::new(0) };
+        let predicted = canceled_with(queue.state(), &rows, ids, CancelHow::Waiting, &Redaction::default());
+        let mut jobs: Vec<JobId> = queue.state().jobs_after(JobId(0)).map(|job| job.id).collect();
+        assert!(rows.reads.get() <= 6 * jobs.len(), "{} reads for {} jobs", rows.reads.get(), jobs.len());
+
+        queue.apply(Command::Cancel { ids: ids.to_vec(), how: CancelHow::Waiting, reason: None });
+        jobs.retain(|other| !ids.contains(other) && queue.state().job(*other).is_none());
+        assert_eq!(predicted, jobs);
         predicted
+    }
+
+    fn member_after(group: &str, awaited_group: &str, accept: &[&str]) -> Value {
+        json!({ "kind": "x", "groups": [group], "depends": [[format!("group:{awaited_group}"), accept]] })
+    }
+
+    #[test]
+    fn cancel_of_first_stage_does_linear_work() {
+        for size in [10, 60] {
+            let mut queue = TestQueue::default();
+            let members = queue.submit_all(&vec![json!({ "kind": "x", "groups": ["map"] }); size]);
+            let on_success = queue.submit_all(&vec![after("group:map", &["success"]); size]);
+            let on_error = queue.submit_all(&vec![after("group:map", &["error"]); size]);
+            queue.submit_all(&vec![after("group:map", &["canceled"]); size]);
+            queue.submit_all(&vec![after("group:map", &[]); size]);
+
+            assert_eq!(cancel(&mut queue, &members), [on_success, on_error].concat());
+        }
+    }
+
+    #[test]
+    fn cancel_of_some_members_spares_failure_callback() {
+        let mut queue = TestQueue::default();
+        let members = queue.submit_all(&vec![json!({ "kind": "x", "groups": ["map"] }); 4]);
+        let on_error = queue.submit(after("group:map", &["error"]));
+
+        assert_eq!(cancel(&mut queue, &members[..2]), []);
+        assert_eq!(cancel(&mut queue, &members[2..]), [on_error]);
+    }
+
+    #[test]
+    fn cancel_of_keyed_jobs_does_linear_work() {
+        for size in [10, 60] {
+            let mut queue = TestQueue::default();
+            let jobs = queue.submit_all(&vec![member_after("key", "key", &[]); size]);
+
+            // In either order, each dependency is followed once.
+            for order in [jobs.clone(), jobs.iter().rev().copied().collect()] {
+                let mut waiters = Waiters::default();
+                let edges = order.iter().flat_map(|id| waiters.visit_groups_of(queue.state(), *id));
+                assert_eq!(edges.count(), size - 1);
+            }
+            assert_eq!(cancel(&mut queue, &jobs[..size / 2]), []);
+        }
+    }
+
+    #[test]
+    fn cancel_of_chained_stages_does_linear_work() {
+        for size in [10, 60] {
+            let mut queue = TestQueue::default();
+            let first = queue.submit_all(&vec![json!({ "kind": "x", "groups": ["a"] }); size]);
+            let second = queue.submit_all(&vec![member_after("b", "a", &["success"]); size]);
+            let third = queue.submit_all(&vec![member_after("c", "b", &["success"]); size]);
+            queue.submit_all(&vec![after("group:c", &["canceled"]); size]);
+
+            assert_eq!(count_blocked(queue.state(), &first, 3 * size, |_| true), 3 * size as u64);
+            assert_eq!(cancel(&mut queue, &first), [second, third].concat());
+        }
     }
 
     #[test]
@@ -195,7 +344,7 @@ mod tests {
         queue.apply(Command::Bury { ids: vec![held], reason: None });
         assert_eq!(count_blocked(queue.state(), &[root], usize::MAX, |_| true), 5);
         assert_eq!(count_blocked(queue.state(), &[root], 2, |_| true), 2);
-        assert_eq!(cancel(&mut queue, root), [second, third]);
+        assert_eq!(cancel(&mut queue, &[root]), [second, third]);
     }
 
     #[test]
@@ -206,7 +355,7 @@ mod tests {
         let on_error = queue.submit(after("group:g", &["error"]));
         queue.submit(after("group:g", &[]));
         let report = queue.submit(after(on_success.0, &["success"]));
-        assert_eq!(cancel(&mut queue, member), [on_success, on_error, report]);
+        assert_eq!(cancel(&mut queue, &[member]), [on_success, on_error, report]);
     }
 
     #[test]
