@@ -28,10 +28,10 @@ pub const LOG_MESSAGE: &str = "message";
 pub type LogLines = Vec<(Box<str>, Box<str>)>;
 
 /// A touch with all that the command has sent since the last one.
-pub fn touch(updates: TaskUpdates, number: u64) -> LeaseAction {
+pub fn touch(updates: TaskUpdates, log_seq: u64) -> LeaseAction {
     let checkpoint = updates.checkpoint.as_deref().map(checkpoint_to_json);
     let progress = updates.progress.as_ref().map(progress_to_json);
-    LeaseAction::Touch { log: lines(updates), log_seq: Some(number), progress, checkpoint }
+    LeaseAction::Touch { log: log_lines(updates), log_seq: Some(log_seq), progress, checkpoint }
 }
 
 /// Confirms that the holder is awake and runs the granted job.
@@ -59,7 +59,7 @@ pub struct FinishCall {
 
 /// Builds the call that reports an attempt's outcome, with the log lines that no touch has carried yet. **Every finish
 /// of raftq's own runners is built here.**
-pub fn finish(report: &AttemptReport, rest: TaskUpdates, number: u64) -> FinishCall {
+pub fn finish(report: &AttemptReport, remaining_updates: TaskUpdates, log_seq: u64) -> FinishCall {
     let finish_report = Box::new(command::FinishReport {
         exit_code: report.exit_code,
         error: report.error.as_deref().map(|error| limits::truncate_text(error, limits::TEXT_BYTES_MAX).into()),
@@ -69,11 +69,12 @@ pub fn finish(report: &AttemptReport, rest: TaskUpdates, number: u64) -> FinishC
         cpu_ms: Some(report.cpu_ms),
         peak_ram_mb: Some(report.peak_ram_mb),
         shell: report.shell.as_deref().map(|shell| limits::truncate_text(shell, limits::NAME_BYTES_MAX).into()),
-        log: lines(rest),
-        log_seq: Some(number),
+        log: log_lines(remaining_updates),
+        log_seq: Some(log_seq),
         facts: failure_facts(report),
         summary: None,
     });
+
     let action = match report.outcome {
         AttemptOutcome::Success => LeaseAction::Success {
             result: report.result.as_deref().map(|text| Json(text.into())),
@@ -132,7 +133,7 @@ fn output_text(output: &CapturedOutput) -> Option<Box<str>> {
     (!text.is_empty()).then(|| limits::truncate_text(text, limits::OUTPUT_BYTES_MAX).into())
 }
 
-fn lines(updates: TaskUpdates) -> LogLines {
+fn log_lines(updates: TaskUpdates) -> LogLines {
     let dropped = (updates.dropped > 0).then(|| format!("... {} lines dropped ...", updates.dropped));
     let texts = dropped.into_iter().chain(updates.log);
     texts.map(|text| (LOG_MESSAGE.into(), limits::truncate_text(&text, limits::LOG_LINE_BYTES_MAX).into())).collect()
@@ -224,8 +225,8 @@ mod tests {
                 stderr: output,
                 ..AttemptReport::failure(FailureReason::NotFound, true, &*long)
             };
-            let rest = TaskUpdates { log: vec![long.clone()], ..TaskUpdates::default() };
-            assert_eq!(finish(&failure, rest, 2).action.check(), Ok(()), "{chunk:?}");
+            let remaining_updates = TaskUpdates { log: vec![long.clone()], ..TaskUpdates::default() };
+            assert_eq!(finish(&failure, remaining_updates, 2).action.check(), Ok(()), "{chunk:?}");
         }
     }
 

@@ -56,6 +56,8 @@ use super::{
 
 /// How long to collect log lines and progress before a touch carries them.
 const TOUCH_BATCH_DELAY: Duration = Duration::from_millis(100);
+/// The holder warns each time this many consecutive jobs fail to start.
+const START_FAILURES_PER_WARNING: u32 = 3;
 
 /// One call under a lease. The holder retains the call until the queue responds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,21 +92,28 @@ pub struct FinishedTasks {
     pub warning: Option<String>,
 }
 
-/// The holder warns each time this many consecutive jobs fail to start.
-const START_FAILURES_PER_WARNING: u32 = 3;
+/// Why the holder builds a touch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TouchPurpose {
+    /// To carry updates. The touch is omitted if there are none.
+    Updates,
+    /// To extend the lease, with or without updates.
+    Renewal,
+}
 
+/// Connects the [`LeaseTable`], which decides what to do, with the tasks and resources that its decisions affect.
 pub struct LeaseHolder {
     table: LeaseTable,
-    runs: LeasedTasks,
+    tasks: LeasedTasks,
     resources: ResourceLedger,
     prefetch: PrefetchWindow,
     /// Leases with updates for the next touch.
-    talking: BTreeSet<LeaseId>,
+    updated_leases: BTreeSet<LeaseId>,
     /// Leases for whose next touch the holder itself has something to add.
-    noted: BTreeSet<LeaseId>,
+    requested_touches: BTreeSet<LeaseId>,
     touch_at: Option<Instant>,
     /// The number of consecutive jobs that failed to start, possibly because something is missing on this machine.
-    not_started: u32,
+    start_failures: u32,
     /// From TERM to KILL for a command whose lease is lost.
     loss_grace: Duration,
     /// Whether touches carry command output.
@@ -117,13 +126,13 @@ impl LeaseHolder {
     pub fn new(runner: Runner, loss_grace: Duration) -> Self {
         Self {
             table: LeaseTable::default(),
-            runs: LeasedTasks::new(runner, None),
+            tasks: LeasedTasks::new(runner, None),
             resources: ResourceLedger::default(),
             prefetch: PrefetchWindow::default(),
-            talking: BTreeSet::new(),
-            noted: BTreeSet::new(),
+            updated_leases: BTreeSet::new(),
+            requested_touches: BTreeSet::new(),
             touch_at: None,
-            not_started: 0,
+            start_failures: 0,
             loss_grace,
             sends_output: false,
             has_expired: false,
@@ -132,7 +141,7 @@ impl LeaseHolder {
 
     /// Makes the holder check whether another machine has a command's missing files before reporting the failure.
     pub fn with_peer_file_probe(self, runner: Runner, peer_probe: PeerFileProbe) -> Self {
-        Self { runs: LeasedTasks::new(runner, Some(peer_probe)), ..self }
+        Self { tasks: LeasedTasks::new(runner, Some(peer_probe)), ..self }
     }
 
     /// Makes touches carry output, for a worker from which the leader cannot request it. A final touch, sent with the
@@ -197,13 +206,13 @@ impl LeaseHolder {
         let needs = self.table.active_grant(task.lease).map_or_else(Needs::default, |grant| grant.needs);
         let assignment = self.resources.assignment(task.lease, needs);
         self.prefetch.record_start(task.lease);
-        self.runs.start(task, assignment)
+        self.tasks.start(task, assignment)
     }
 
     /// Removes a granted job that was deleted before it could start.
     pub fn forget(&mut self, lease: LeaseId) {
         self.table.forget(lease);
-        self.runs.forget(lease);
+        self.tasks.forget(lease);
     }
 
     /// See [`LeaseTable::set_release_causes`].
@@ -228,7 +237,7 @@ impl LeaseHolder {
 
     /// Returns a granted job to the queue instead of calling [`Self::start`].
     pub fn release_unstarted(&mut self, grant: LeaseGrant, reason: &str) {
-        self.runs.forget(grant.lease);
+        self.tasks.forget(grant.lease);
         self.table.release(grant, actions::release_unstarted(reason));
     }
 
@@ -236,7 +245,7 @@ impl LeaseHolder {
     pub async fn next_event(&mut self) -> TaskEvent {
         tokio::select! {
             biased;
-            event = self.runs.next() => event,
+            event = self.tasks.next() => event,
             () = self.resources.gpu_check_due() => TaskEvent::GpuCheckDue,
         }
     }
@@ -244,27 +253,32 @@ impl LeaseHolder {
     /// Handles an event and all other events that are ready. The supervisor reports exits in batches, and a single
     /// request should report each batch to the queue. A prefetched job does not wait for further events.
     pub async fn handle_event(&mut self, event: TaskEvent) -> FinishedTasks {
-        let mut ended = FinishedTasks::default();
-        self.process_event(event, &mut ended);
+        let mut finished = FinishedTasks::default();
+        self.process_event(event, &mut finished);
         if self.has_prefetched() {
-            return ended;
+            return finished;
         }
+
+        // Each attempt publishes its report from its own task, so let the rest of the batch do that first.
         tokio::task::yield_now().await;
-        while let Some(event) = self.runs.next().now_or_never() {
-            self.process_event(event, &mut ended);
+        while let Some(event) = self.tasks.next().now_or_never() {
+            self.process_event(event, &mut finished);
         }
-        ended
+        finished
     }
 
-    fn process_event(&mut self, event: TaskEvent, ended: &mut FinishedTasks) {
+    fn process_event(&mut self, event: TaskEvent, finished: &mut FinishedTasks) {
         match event {
             TaskEvent::StillRunning(lease) => self.report_pid(lease),
             TaskEvent::Updated(lease) => self.schedule_touch(lease),
-            TaskEvent::GpuCheckDue => (ended.frees_capacity, ended.warning) = self.resources.check_gpu_locks(),
-            TaskEvent::Exited(lease, report, had_elsewhere) => {
-                ended.warning = self.start_failure_warning(&report).or(ended.warning.take());
-                ended.frees_capacity |= self.handle_exit(lease, &report, had_elsewhere);
-                ended.leases.push(lease);
+            TaskEvent::GpuCheckDue => (finished.frees_capacity, finished.warning) = self.resources.check_gpu_locks(),
+            TaskEvent::Exited(lease, report, found_on_peer) => {
+                if let Some(warning) = self.count_start_failure(&report) {
+                    finished.warning = Some(warning);
+                }
+
+                finished.frees_capacity |= self.handle_exit(lease, &report, found_on_peer);
+                finished.leases.push(lease);
                 self.prefetch.record_finish(lease);
             }
         }
@@ -272,63 +286,76 @@ impl LeaseHolder {
 
     /// Schedules a touch because the holder itself has something to report for this lease.
     pub fn request_touch(&mut self, lease: LeaseId) {
-        self.noted.insert(lease);
+        self.requested_touches.insert(lease);
         self.schedule_touch(lease);
     }
 
     fn schedule_touch(&mut self, lease: LeaseId) {
-        self.talking.insert(lease);
+        self.updated_leases.insert(lease);
         self.touch_at.get_or_insert_with(|| Instant::now() + TOUCH_BATCH_DELAY);
     }
 
-    fn start_failure_warning(&mut self, report: &AttemptReport) -> Option<String> {
-        match report.outcome {
-            AttemptOutcome::Success => self.not_started = 0,
-            AttemptOutcome::Failure(reason) if reason.may_be_machine_specific() || report.disk_full => {
-                self.not_started += 1;
-                if self.not_started.is_multiple_of(START_FAILURES_PER_WARNING) {
-                    let (jobs, last) = (self.not_started, report.error.as_deref().unwrap_or(reason.as_str()));
-                    return Some(format!(
-                        "{jobs} consecutive jobs failed to start on this machine; last error: {last}"
-                    ));
-                }
-            }
-            AttemptOutcome::Failure(_) => {}
+    /// Counts the consecutive failures that this machine may have caused, and returns a warning when one is due.
+    fn count_start_failure(&mut self, report: &AttemptReport) -> Option<String> {
+        let AttemptOutcome::Failure(reason) = report.outcome else {
+            self.start_failures = 0;
+            return None;
+        };
+        if !reason.may_be_machine_specific() && !report.disk_full {
+            return None;
         }
-        None
+
+        self.start_failures += 1;
+        let count = self.start_failures;
+        let error = report.error.as_deref().unwrap_or(reason.as_str());
+        count
+            .is_multiple_of(START_FAILURES_PER_WARNING)
+            .then(|| format!("{count} consecutive jobs failed to start on this machine; last error: {error}"))
     }
 
-    fn handle_exit(&mut self, lease: LeaseId, report: &AttemptReport, FoundOnPeer(had_elsewhere): FoundOnPeer) -> bool {
+    /// Queues the final calls of a task and frees its resources. Returns whether it held more than a slot.
+    fn handle_exit(&mut self, lease: LeaseId, report: &AttemptReport, FoundOnPeer(is_on_peer): FoundOnPeer) -> bool {
+        // The table accepts a process ID and a touch only for a running command, so both must precede the finish.
         self.report_pid(lease);
-        self.talking.remove(&lease);
-        self.noted.remove(&lease);
-        let mut rest = self.runs.take_updates(lease);
-        if rest.needs_touch() || (self.sends_output && self.runs.has_long_output(lease)) {
-            let updates = std::mem::take(&mut rest);
-            self.table.touch(lease, |number| actions::touch(updates, number));
-        }
-        self.runs.forget(lease);
+        let remaining_updates = self.queue_final_touch(lease);
+
+        self.tasks.forget(lease);
         let had_resources = self.resources.release(lease);
+
         let was_interrupted = report.started && report.outcome == AttemptOutcome::Failure(FailureReason::Interrupted);
         let worker_expired = self.has_expired && was_interrupted;
-        let had_needs = self.table.handle_exit(lease, |number| {
-            let mut finish = actions::finish(report, rest, number);
+        let had_needs = self.table.handle_exit(lease, |log_seq| {
+            let mut finish = actions::finish(report, remaining_updates, log_seq);
             if let LeaseAction::Failure { retryable, report, .. } = &mut finish.action {
                 report.facts.worker_expired = worker_expired;
-                report.facts.available_on_peer = had_elsewhere;
+                report.facts.available_on_peer = is_on_peer;
                 // Below feature level 11, the log has no facts, and this flag has the same meaning.
-                if had_elsewhere {
+                if is_on_peer {
                     *retryable = Some(true);
                 }
             }
             finish
         });
+
         had_needs || had_resources
+    }
+
+    /// Queues a touch if an exited command left anything that a finish cannot carry. Returns the updates for the finish.
+    fn queue_final_touch(&mut self, lease: LeaseId) -> TaskUpdates {
+        self.updated_leases.remove(&lease);
+        self.requested_touches.remove(&lease);
+
+        let updates = self.tasks.take_updates(lease);
+        if updates.needs_touch() || (self.sends_output && self.tasks.has_long_output(lease)) {
+            self.table.touch(lease, |log_seq| actions::touch(updates, log_seq));
+            return TaskUpdates::default();
+        }
+        updates
     }
 
     /// Reports the command's process ID. The claim could only include the holder's process ID.
     fn report_pid(&mut self, lease: LeaseId) {
-        if let Some(pid) = self.runs.pid(lease) {
+        if let Some(pid) = self.tasks.pid(lease) {
             self.table.report_pid(lease, pid);
         }
     }
@@ -341,37 +368,49 @@ impl LeaseHolder {
     /// Builds touches from the commands' updates, if a touch is due or a request is being sent anyway. Returns whether
     /// there is anything to send.
     pub fn collect_touches(&mut self) -> bool {
-        if self.touch_at.is_some_and(|at| at <= Instant::now()) || self.table.has_pending_calls() {
+        let is_due = self.touch_at.is_some_and(|at| at <= Instant::now());
+        if is_due || self.table.has_pending_calls() {
             self.touch_at = None;
-            let waiting =
-                if self.talking.is_empty() { BTreeSet::new() } else { self.table.leases_with_pending_touch() };
-            for lease in std::mem::take(&mut self.talking) {
-                match waiting.contains(&lease) {
-                    true => drop(self.talking.insert(lease)),
-                    false => self.touch(lease, TaskUpdates::is_empty),
-                }
-            }
+            self.touch_updated_leases();
         }
         self.table.has_pending_calls()
+    }
+
+    fn touch_updated_leases(&mut self) {
+        if self.updated_leases.is_empty() {
+            return;
+        }
+
+        // Behind an unacknowledged touch, updates stay with their task, which limits their size during an outage.
+        let unacknowledged = self.table.leases_with_pending_touch();
+        for lease in std::mem::take(&mut self.updated_leases) {
+            if unacknowledged.contains(&lease) {
+                self.updated_leases.insert(lease);
+            } else {
+                self.touch(lease, TouchPurpose::Updates);
+            }
+        }
     }
 
     /// Touches a lease even if its command has sent nothing, unless a touch is already on its way.
     pub fn renew(&mut self, lease: LeaseId) {
         if self.table.is_congested() {
+            // An ordinary touch would wait behind the rejected calls while the lease expires.
             self.table.renew_ahead(lease);
         } else if self.table.active_grant(lease).is_some() && !self.table.leases_with_pending_touch().contains(&lease) {
-            self.talking.remove(&lease);
-            self.touch(lease, |_| false);
+            self.updated_leases.remove(&lease);
+            self.touch(lease, TouchPurpose::Renewal);
         }
     }
 
-    fn touch(&mut self, lease: LeaseId, is_needless: impl FnOnce(&TaskUpdates) -> bool) {
+    fn touch(&mut self, lease: LeaseId, purpose: TouchPurpose) {
         self.report_pid(lease);
-        let updates = self.runs.take_updates(lease);
-        if !self.noted.remove(&lease) && is_needless(&updates) {
-            return;
+
+        let updates = self.tasks.take_updates(lease);
+        let was_requested = self.requested_touches.remove(&lease);
+        if was_requested || purpose == TouchPurpose::Renewal || !updates.is_empty() {
+            self.table.touch(lease, |log_seq| actions::touch(updates, log_seq));
         }
-        self.table.touch(lease, |number| actions::touch(updates, number));
     }
 
     /// Takes the next request. Pass the outcome to [`Self::handle_response`], [`Self::handle_rejection`] or
@@ -387,14 +426,14 @@ impl LeaseHolder {
         granted: &[LeaseGrant],
     ) -> Vec<HolderInstruction> {
         let instructions = self.table.handle_response(results, granted);
-        self.rearm();
+        self.schedule_deferred_touches();
         self.apply_instructions(instructions)
     }
 
     /// Handles the rejection of an entire request.
-    pub fn handle_rejection(&mut self, refused: &LeaseRejection) -> Vec<HolderInstruction> {
-        let instructions = self.table.handle_rejection(refused);
-        self.rearm();
+    pub fn handle_rejection(&mut self, rejection: &LeaseRejection) -> Vec<HolderInstruction> {
+        let instructions = self.table.handle_rejection(rejection);
+        self.schedule_deferred_touches();
         self.apply_instructions(instructions)
     }
 
@@ -408,8 +447,8 @@ impl LeaseHolder {
     }
 
     /// Schedules the touches that were waiting for the response to an earlier touch.
-    fn rearm(&mut self) {
-        if !self.talking.is_empty() {
+    fn schedule_deferred_touches(&mut self) {
+        if !self.updated_leases.is_empty() {
             self.touch_at.get_or_insert_with(Instant::now);
         }
     }
@@ -434,17 +473,17 @@ impl LeaseHolder {
 
     /// Stops a job that the queue reports as having exceeded its time limit.
     pub fn time_out(&self, lease: LeaseId) {
-        self.runs.time_out(lease);
+        self.tasks.time_out(lease);
     }
 
     /// Returns the grace period of a running job, if the job has its own.
     pub fn grace(&self, lease: LeaseId) -> Option<Duration> {
-        self.runs.grace(lease)
+        self.tasks.grace(lease)
     }
 
     /// Stops a run because the holder is shutting down. The run is reported as interrupted.
     pub fn interrupt(&self, lease: LeaseId, grace: Duration) {
-        self.runs.interrupt(lease, grace);
+        self.tasks.interrupt(lease, grace);
     }
 
     /// Stops commands as instructed, and returns the instructions that the caller must carry out.
@@ -452,17 +491,17 @@ impl LeaseHolder {
         &mut self,
         instructions: impl IntoIterator<Item = HolderInstruction>,
     ) -> Vec<HolderInstruction> {
-        let mut others = Vec::new();
+        let mut remaining = Vec::new();
         for instruction in instructions {
             match instruction {
-                HolderInstruction::Stop(lease, signal) => self.runs.cancel(lease, signal),
-                HolderInstruction::TimeOut(lease) => self.runs.time_out(lease),
-                HolderInstruction::Kill(lease) => self.runs.interrupt(lease, self.loss_grace),
+                HolderInstruction::Stop(lease, signal) => self.tasks.cancel(lease, signal),
+                HolderInstruction::TimeOut(lease) => self.tasks.time_out(lease),
+                HolderInstruction::Kill(lease) => self.tasks.interrupt(lease, self.loss_grace),
                 HolderInstruction::Run(_) | HolderInstruction::Renewed(_) | HolderInstruction::Pause => {
-                    others.push(instruction);
+                    remaining.push(instruction);
                 }
             }
         }
-        others
+        remaining
     }
 }

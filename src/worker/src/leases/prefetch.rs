@@ -35,14 +35,15 @@ impl LeaseHolder {
     /// Returns the prefetched jobs that take the free slots, out of `slots` in total. Call [`Self::start`] for each
     /// job. Releases the jobs that `can_start` rejects, and all jobs once they have waited too long.
     pub fn take_prefetched(&mut self, slots: u32, mut can_start: impl FnMut(&LeaseGrant) -> bool) -> Vec<LeaseGrant> {
-        let Some(first) = self.table.waiting().next() else { return Vec::new() };
-        let free = (slots as usize).saturating_sub(self.table.occupied_slots());
-        if (free == 0 && self.prefetch.is_stuck()) || self.prefetch.is_overdue(first.lease) {
+        let Some(oldest) = self.table.waiting().next() else { return Vec::new() };
+        let free_slots = (slots as usize).saturating_sub(self.table.occupied_slots());
+        if (free_slots == 0 && self.prefetch.is_stuck()) || self.prefetch.is_overdue(oldest.lease) {
             self.release_prefetched();
         }
+
         // Fill every free slot. Otherwise, both a claim and the next prefetched job would take the same slot.
         let mut starting = Vec::new();
-        while starting.len() < free {
+        while starting.len() < free_slots {
             let Some(grant) = self.table.waiting().next() else { break };
             if can_start(&grant) {
                 self.table.mark_running(grant.lease, std::process::id());

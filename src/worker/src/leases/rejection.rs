@@ -98,9 +98,9 @@ impl LeaseCall {
     /// Truncates or removes every part that exceeds a limit, and notes this in the job's log.
     pub fn truncate_to_limits(mut self) -> Self {
         while let Err(refusal) = self.check() {
-            let lesser = self.clone().without_rejected_part(&LeaseRejection::from(&refusal));
-            let Some(lesser) = lesser.filter(|lesser| *lesser != self) else { break };
-            self = lesser;
+            let reduced = self.clone().without_rejected_part(&LeaseRejection::from(&refusal));
+            let Some(reduced) = reduced.filter(|reduced| *reduced != self) else { break };
+            self = reduced;
         }
         self
     }
@@ -111,25 +111,25 @@ impl LeaseCall {
     }
 
     /// Returns the call without the rejected part, or `None` if nothing acceptable remains.
-    pub fn without_rejected_part(mut self, refused: &LeaseRejection) -> Option<Self> {
+    pub fn without_rejected_part(mut self, rejection: &LeaseRejection) -> Option<Self> {
         self.action = match self.action {
             LeaseAction::Start { host: None, pid: None } | LeaseAction::Bury { reason: None } => return None,
             LeaseAction::Start { .. } => LeaseAction::Start { host: None, pid: None },
             LeaseAction::Bury { reason: Some(_) } => LeaseAction::Bury { reason: None },
             LeaseAction::Release { delay_ms, reason: Some(_) } => LeaseAction::Release { delay_ms, reason: None },
-            LeaseAction::Release { reason: None, .. } => bury(refused),
+            LeaseAction::Release { reason: None, .. } => bury(rejection),
             LeaseAction::ReleaseWithCause { delay_ms, .. } => LeaseAction::Release { delay_ms, reason: None },
-            touch @ LeaseAction::Touch { .. } => strip_touch(touch, refused)?,
+            touch @ LeaseAction::Touch { .. } => strip_touch(touch, rejection)?,
             success @ (LeaseAction::Success { .. } | LeaseAction::SuccessKeepingJobs { .. }) => {
-                strip_success(success, &mut self.children, refused)
+                strip_success(success, &mut self.children, rejection)
             }
             LeaseAction::With(action, _) => *action,
             // Commands have no steps.
             LeaseAction::Record(_) | LeaseAction::Suspend(_) => return None,
             LeaseAction::Failure { fail_reason, retryable, delay_ms, mut report } => {
-                match truncate_report(&mut report, refused) {
+                match truncate_report(&mut report, rejection) {
                     true => LeaseAction::Failure { fail_reason, retryable, delay_ms, report },
-                    false => bury(refused),
+                    false => bury(rejection),
                 }
             }
         };
@@ -137,54 +137,54 @@ impl LeaseCall {
     }
 }
 
-fn strip_touch(mut touch: LeaseAction, refused: &LeaseRejection) -> Option<LeaseAction> {
+fn strip_touch(mut touch: LeaseAction, rejection: &LeaseRejection) -> Option<LeaseAction> {
     let LeaseAction::Touch { log, progress, checkpoint, .. } = &mut touch else { return None };
     // Live output is not retained for a retry.
-    let is_output = refused.field.is_some() && refused.may_refer_to("output");
-    if refused.may_refer_to("checkpoint") && checkpoint.take().is_some() {
-        log.push(refused.log_notice("the checkpoint"));
-    } else if refused.may_refer_to("progress") && progress.take().is_some() {
-        log.push(refused.log_notice("the progress"));
-    } else if !is_output && !truncate_log(log, refused) {
+    let is_output = rejection.field.is_some() && rejection.may_refer_to("output");
+    if rejection.may_refer_to("checkpoint") && checkpoint.take().is_some() {
+        log.push(rejection.log_notice("the checkpoint"));
+    } else if rejection.may_refer_to("progress") && progress.take().is_some() {
+        log.push(rejection.log_notice("the progress"));
+    } else if !is_output && !truncate_log(log, rejection) {
         return None;
     }
     Some(touch)
 }
 
-fn strip_success(mut success: LeaseAction, children: &mut Vec<String>, refused: &LeaseRejection) -> LeaseAction {
+fn strip_success(mut success: LeaseAction, children: &mut Vec<String>, rejection: &LeaseRejection) -> LeaseAction {
     let (LeaseAction::Success { result, report, .. } | LeaseAction::SuccessKeepingJobs { result, report, .. }) =
         &mut success
     else {
         return success;
     };
-    let names_jobs = refused.field.is_some() && refused.may_refer_to("jobs");
-    if !names_jobs && refused.may_refer_to("result") && result.take().is_some() {
+    let names_jobs = rejection.field.is_some() && rejection.may_refer_to("jobs");
+    if !names_jobs && rejection.may_refer_to("result") && result.take().is_some() {
         children.clear();
-        return rejected_outcome_failure("the result was rejected", refused, std::mem::take(&mut **report));
+        return rejected_outcome_failure("the result was rejected", rejection, std::mem::take(&mut **report));
     }
-    if !children.is_empty() && refused.may_refer_to("jobs") {
+    if !children.is_empty() && rejection.may_refer_to("jobs") {
         children.clear();
         return rejected_outcome_failure(
             "the command's child jobs were rejected",
-            refused,
+            rejection,
             std::mem::take(&mut **report),
         );
     }
-    if truncate_report(report, refused) {
+    if truncate_report(report, rejection) {
         return success;
     }
     children.clear();
     rejected_outcome_failure(
         "the command succeeded, but its outcome was rejected",
-        refused,
+        rejection,
         std::mem::take(&mut **report),
     )
 }
 
 /// Replaces a rejected outcome with a non-retryable failure that explains the rejection. The attempt has already run,
 /// so it must finish somehow.
-fn rejected_outcome_failure(subject: &str, refused: &LeaseRejection, report: FinishReport) -> LeaseAction {
-    let error = format!("{subject}: {}", refused.message);
+fn rejected_outcome_failure(subject: &str, rejection: &LeaseRejection, report: FinishReport) -> LeaseAction {
+    let error = format!("{subject}: {}", rejection.message);
     let error = Some(limits::truncate_text(&error, limits::TEXT_BYTES_MAX).into());
     let fail_reason = FailureReason::InvalidExit.as_str().into();
     LeaseAction::Failure {
@@ -195,14 +195,14 @@ fn rejected_outcome_failure(subject: &str, refused: &LeaseRejection, report: Fin
     }
 }
 
-fn bury(refused: &LeaseRejection) -> LeaseAction {
-    let reason = format!("the outcome was rejected: {}", refused.message);
+fn bury(rejection: &LeaseRejection) -> LeaseAction {
+    let reason = format!("the outcome was rejected: {}", rejection.message);
     LeaseAction::Bury { reason: Some(limits::truncate_text(&reason, limits::TEXT_BYTES_MAX).into()) }
 }
 
 /// Truncates or removes the rejected part. Returns false if the report does not have that part.
-fn truncate_report(report: &mut FinishReport, refused: &LeaseRejection) -> bool {
-    let names_fact = refused.field.is_some() && FACT_FIELDS.iter().any(|field| refused.may_refer_to(field));
+fn truncate_report(report: &mut FinishReport, rejection: &LeaseRejection) -> bool {
+    let names_fact = rejection.field.is_some() && FACT_FIELDS.iter().any(|field| rejection.may_refer_to(field));
     if names_fact && std::mem::take(&mut report.facts) != AttemptFacts::default() {
         return true;
     }
@@ -213,19 +213,19 @@ fn truncate_report(report: &mut FinishReport, refused: &LeaseRejection) -> bool 
         ("shell", &mut report.shell, limits::NAME_BYTES_MAX),
     ];
     for (name, text, max) in texts {
-        if refused.may_refer_to(name) && truncate_or_remove(text, max) {
-            report.log.push(refused.log_notice(name));
+        if rejection.may_refer_to(name) && truncate_or_remove(text, max) {
+            report.log.push(rejection.log_notice(name));
             return true;
         }
     }
     let numbers =
         [("wall_ms", &mut report.wall_ms), ("cpu_ms", &mut report.cpu_ms), ("peak_ram_mb", &mut report.peak_ram_mb)];
     for (name, number) in numbers {
-        if refused.field.is_some() && refused.may_refer_to(name) && number.take().is_some() {
+        if rejection.field.is_some() && rejection.may_refer_to(name) && number.take().is_some() {
             return true;
         }
     }
-    truncate_log(&mut report.log, refused)
+    truncate_log(&mut report.log, rejection)
 }
 
 /// Truncates a string to its limit, or removes it if it is already within the limit. Returns false if there is no
@@ -237,9 +237,9 @@ fn truncate_or_remove(text: &mut Option<Box<str>>, max: usize) -> bool {
 }
 
 /// Truncates oversized lines. If no line is oversized, replaces all lines with a note.
-fn truncate_log(log: &mut LogLines, refused: &LeaseRejection) -> bool {
+fn truncate_log(log: &mut LogLines, rejection: &LeaseRejection) -> bool {
     let has_own_lines = log.iter().any(|(_, text)| !text.starts_with(NOTICE_PREFIX));
-    if !refused.may_refer_to("log") || !has_own_lines {
+    if !rejection.may_refer_to("log") || !has_own_lines {
         return false;
     }
     let too_long = |text: &str| text.len() > limits::LOG_LINE_BYTES_MAX;
@@ -250,7 +250,7 @@ fn truncate_log(log: &mut LogLines, refused: &LeaseRejection) -> bool {
         return true;
     }
     let count = log.len();
-    *log = vec![refused.log_notice(&format!("the log ({count} lines)"))];
+    *log = vec![rejection.log_notice(&format!("the log ({count} lines)"))];
     true
 }
 
@@ -289,7 +289,7 @@ mod tests {
         LeaseCall { children: vec!["{}".into()], ..call(action) }
     }
 
-    fn refused(code: &str, field: Option<&str>) -> LeaseRejection {
+    fn rejection(code: &str, field: Option<&str>) -> LeaseRejection {
         LeaseRejection { code: code.into(), field: field.map(Into::into), message: "because".into() }
     }
 
@@ -337,8 +337,8 @@ mod tests {
             ),
             (success(), Some("jobs"), "invalid_exit: the command's child jobs were rejected: because"),
         ] {
-            let lesser = call.without_rejected_part(&refused("invalid", field));
-            assert_eq!(parts(lesser.as_ref()), left, "{field:?}");
+            let reduced = call.without_rejected_part(&rejection("invalid", field));
+            assert_eq!(parts(reduced.as_ref()), left, "{field:?}");
         }
     }
 
@@ -346,7 +346,7 @@ mod tests {
     fn reject_unknown_fact_resends_the_rest_of_the_finish() {
         let mut with_facts = success();
         with_facts.action.report_mut().expect("a success has a report").facts.process_started = Some(true);
-        let retried = with_facts.without_rejected_part(&refused("invalid", Some("items[0].process_started")));
+        let retried = with_facts.without_rejected_part(&rejection("invalid", Some("items[0].process_started")));
         assert_eq!(retried, Some(success()));
     }
 
@@ -362,12 +362,12 @@ mod tests {
     #[test]
     fn repeatedly_rejected_calls_degrade_to_minimal_form() {
         for (call, last) in [(touch(), "Touch"), (success(), "Bury { reason: None }")] {
-            let lessers = std::iter::successors(Some(call), |call| {
-                call.clone().without_rejected_part(&refused("too_large", None))
+            let reductions = std::iter::successors(Some(call), |call| {
+                call.clone().without_rejected_part(&rejection("too_large", None))
             });
-            let lessers: Vec<_> = lessers.take(20).collect();
-            assert!(lessers.len() < 12, "{lessers:?}");
-            let end = format!("{:?}", lessers.last().expect("the first").action);
+            let reductions: Vec<_> = reductions.take(20).collect();
+            assert!(reductions.len() < 12, "{reductions:?}");
+            let end = format!("{:?}", reductions.last().expect("the first").action);
             assert!(end.starts_with(last), "{end}");
         }
     }
@@ -399,11 +399,11 @@ mod tests {
             ("internal", RejectionKind::Temporary),
             ("of_a_later_version", RejectionKind::Temporary),
         ] {
-            assert_eq!(refused(code, None).kind(), meaning, "{code}");
+            assert_eq!(rejection(code, None).kind(), meaning, "{code}");
         }
         let stale = Refusal::StaleLease { status: Status::Queued, owner: None };
         assert_eq!(LeaseRejection::from(&stale).kind(), RejectionKind::LeaseLost);
-        assert_eq!(refused("invalid", Some("items[12].log.text")).item_index(), Some(12));
-        assert_eq!(refused("invalid", Some("claim.queues")).item_index(), None);
+        assert_eq!(rejection("invalid", Some("items[12].log.text")).item_index(), Some(12));
+        assert_eq!(rejection("invalid", Some("claim.queues")).item_index(), None);
     }
 }

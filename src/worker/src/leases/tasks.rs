@@ -41,11 +41,19 @@ pub type PeerFileProbe = Arc<dyn Fn(JobId, u32, FailureReason) -> BoxFuture<'sta
 pub struct LeasedTasks {
     runner: Runner,
     peer_probe: Option<PeerFileProbe>,
-    ops: BTreeMap<LeaseId, (JobId, u32)>,
+    /// Filled only if there is a peer probe.
+    ops: BTreeMap<LeaseId, JobOp>,
     handles: BTreeMap<LeaseId, TaskHandle>,
+    /// One future for each running task, which completes with that task's next event.
     events: FuturesUnordered<BoxFuture<'static, TaskEvent>>,
     /// Signals for jobs that were canceled before they started here.
     early_stops: BTreeMap<LeaseId, CancelSignal>,
+}
+
+#[derive(Clone, Copy)]
+struct JobOp {
+    job: JobId,
+    op: u32,
 }
 
 impl LeasedTasks {
@@ -61,13 +69,16 @@ impl LeasedTasks {
     }
 
     pub fn start(&mut self, task: Task, assignment: ResourceAssignment) -> TaskHandle {
-        let (lease, op) = (task.lease, (task.job, task.op));
-        let handle = self.runner.run_with(task, assignment);
+        let lease = task.lease;
         if self.peer_probe.is_some() {
-            self.ops.insert(lease, op);
+            self.ops.insert(lease, JobOp { job: task.job, op: task.op });
         }
+
+        let handle = self.runner.run_with(task, assignment);
         self.events.push(self.next_event_of(lease, handle.clone()));
         self.handles.insert(lease, handle.clone());
+
+        // One response can both grant and cancel a job, and the holder applies stops before its caller starts jobs.
         if let Some(signal) = self.early_stops.remove(&lease) {
             self.cancel(lease, signal);
         }
@@ -77,6 +88,8 @@ impl LeasedTasks {
     /// Returns the next event. Waits indefinitely while no command is running.
     pub async fn next(&mut self) -> TaskEvent {
         let Some(event) = self.events.next().await else { return std::future::pending().await };
+
+        // The task's future is used up, so a task that is still running needs a new one.
         match &event {
             TaskEvent::StillRunning(lease) | TaskEvent::Updated(lease) => {
                 let event = self.handles.get(lease).map(|handle| self.next_event_of(*lease, handle.clone()));
@@ -113,13 +126,11 @@ impl LeasedTasks {
             tokio::select! {
                 biased;
                 report = handle.wait() => {
-                    let had_elsewhere = match (report.outcome, peer_probe) {
-                        (AttemptOutcome::Failure(reason), Some((probe, (job, op)))) if reason.may_be_machine_specific() => {
-                            tokio::time::timeout(PEER_PROBE_TIMEOUT, probe(job, op, reason)).await.unwrap_or(false)
-                        }
-                        _ => false,
+                    let found_on_peer = match peer_probe {
+                        Some((probe, op)) => probe_peers(probe, op, report.outcome).await,
+                        None => FoundOnPeer(false),
                     };
-                    TaskEvent::Exited(lease, report, FoundOnPeer(had_elsewhere))
+                    TaskEvent::Exited(lease, report, found_on_peer)
                 }
                 () = wait_until_pid_due(&handle) => TaskEvent::StillRunning(lease),
                 () = handle.wait_for_updates() => TaskEvent::Updated(lease),
@@ -152,6 +163,15 @@ impl LeasedTasks {
         if let Some(handle) = self.handles.get(&lease) {
             handle.interrupt(grace);
         }
+    }
+}
+
+async fn probe_peers(probe: PeerFileProbe, JobOp { job, op }: JobOp, outcome: AttemptOutcome) -> FoundOnPeer {
+    match outcome {
+        AttemptOutcome::Failure(reason) if reason.may_be_machine_specific() => {
+            FoundOnPeer(tokio::time::timeout(PEER_PROBE_TIMEOUT, probe(job, op, reason)).await.unwrap_or(false))
+        }
+        _ => FoundOnPeer(false),
     }
 }
 

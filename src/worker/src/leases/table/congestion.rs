@@ -15,13 +15,18 @@ use super::{LeaseCall, LeaseTable};
 impl LeaseTable {
     /// Requeues the sent calls after the cluster has rejected the whole request for a temporary reason.
     pub fn handle_temporary_rejection(&mut self) {
-        let rejected: BTreeSet<LeaseId> = self.sent.iter().map(|call| call.lease).collect();
-        let large_touches = self.sent.iter().filter(|call| call.is_touch() && class(call) > DiskClass::Negligible);
+        let rejected: BTreeSet<LeaseId> = self.in_flight.iter().map(|call| call.lease).collect();
+        let large_touches =
+            self.in_flight.iter().filter(|call| call.is_touch() && disk_class(call) > DiskClass::Negligible);
         let unrenewed: Vec<LeaseId> = large_touches.map(|call| call.lease).collect();
-        self.rejected_class = self.sent.iter().map(class).max();
+        self.rejected_class = self.in_flight.iter().map(disk_class).max();
+
         self.handle_no_response();
         // The calls that did not fit into the request get their turn. The sort is stable, so each lease keeps its order.
         self.outbox.sort_by_key(|call| rejected.contains(&call.lease));
+
+        // A rejected touch was also a renewal. An empty touch stores almost nothing, so the cluster can still accept
+        // it.
         if !std::mem::replace(&mut self.is_congested, true) {
             unrenewed.into_iter().for_each(|lease| self.renew_ahead(lease));
         }
@@ -44,8 +49,8 @@ impl LeaseTable {
 
     /// Renews a lease ahead of its waiting calls, even if its command has already exited.
     pub fn renew_ahead(&mut self, lease: LeaseId) {
-        let Some(held) = self.held.get(&lease) else { return };
-        let renewal = LeaseCall { job: held.grant.job, lease, action: LeaseAction::EMPTY_TOUCH, children: Vec::new() };
+        let Some(entry) = self.entries.get(&lease) else { return };
+        let renewal = LeaseCall { job: entry.grant.job, lease, action: LeaseAction::EMPTY_TOUCH, children: Vec::new() };
         if !self.outbox.contains(&renewal) {
             self.outbox.insert(0, renewal);
         }
@@ -58,10 +63,12 @@ impl LeaseTable {
             self.rejected_class = None;
             return self.outbox.len();
         }
+
         let mut heavier = Vec::new();
         for (call, is_lighter) in std::mem::take(&mut self.outbox).into_iter().zip(is_lighter) {
             if is_lighter { self.outbox.push(call) } else { heavier.push(call) }
         }
+
         let count = self.outbox.len();
         self.outbox.append(&mut heavier);
         count
@@ -78,7 +85,7 @@ impl LeaseTable {
         let mut blocked = BTreeSet::new();
         let mut is_lighter = Vec::new();
         for call in &self.outbox {
-            if class(call) >= rejected_class {
+            if disk_class(call) >= rejected_class {
                 blocked.insert(call.lease);
             }
             is_lighter.push(!blocked.contains(&call.lease));
@@ -87,6 +94,6 @@ impl LeaseTable {
     }
 }
 
-fn class(call: &LeaseCall) -> DiskClass {
+fn disk_class(call: &LeaseCall) -> DiskClass {
     if call.children.is_empty() { call.action.disk_class() } else { DiskClass::Large }
 }

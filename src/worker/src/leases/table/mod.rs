@@ -27,11 +27,11 @@ use crate::leases::actions::{release_unstarted, unstarted_outcome};
 
 #[derive(Debug)]
 pub struct LeaseTable {
-    held: BTreeMap<LeaseId, LeaseEntry>,
+    entries: BTreeMap<LeaseId, LeaseEntry>,
     /// Calls that wait for the next request, in order.
     outbox: Vec<LeaseCall>,
     /// The calls of the request in flight.
-    sent: Vec<LeaseCall>,
+    in_flight: Vec<LeaseCall>,
     /// The maximum number of calls in the next request. After an entire request is rejected, this shrinks until the
     /// invalid call is found.
     request_max: usize,
@@ -47,9 +47,9 @@ pub struct LeaseTable {
 impl Default for LeaseTable {
     fn default() -> Self {
         Self {
-            held: BTreeMap::new(),
+            entries: BTreeMap::new(),
             outbox: Vec::new(),
-            sent: Vec::new(),
+            in_flight: Vec::new(),
             request_max: REQUEST_CALLS_MAX,
             release_causes: false,
             rejected_class: None,
@@ -65,9 +65,9 @@ struct LeaseEntry {
     grant: LeaseGrant,
     stage: LeaseStage,
     /// The sequence number of the last touch. The queue uses it to deduplicate the log lines of a retried touch.
-    touches: u64,
+    log_seq: u64,
     /// A call with the process id has been made.
-    named: bool,
+    has_reported_pid: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,30 +141,30 @@ impl LeaseTable {
 
     /// Returns the resource requests of the jobs that occupy a slot.
     pub fn resource_requests(&self) -> impl Iterator<Item = Needs> + '_ {
-        let takes_a_slot = |held: &&LeaseEntry| !matches!(held.stage, LeaseStage::Waiting | LeaseStage::Reported);
-        self.held.values().filter(takes_a_slot).map(|held| held.grant.needs)
+        let takes_a_slot = |entry: &&LeaseEntry| !matches!(entry.stage, LeaseStage::Waiting | LeaseStage::Reported);
+        self.entries.values().filter(takes_a_slot).map(|entry| entry.grant.needs)
     }
 
     /// Jobs whose commands run here under a valid lease.
     pub fn running(&self) -> impl Iterator<Item = (JobId, LeaseId)> + '_ {
-        self.held
+        self.entries
             .iter()
-            .filter(|(_, held)| held.stage == LeaseStage::Running)
-            .map(|(lease, held)| (held.grant.job, *lease))
+            .filter(|(_, entry)| entry.stage == LeaseStage::Running)
+            .map(|(lease, entry)| (entry.grant.job, *lease))
     }
 
     /// Jobs whose outcome the queue has not accepted yet.
     pub fn unreported(&self) -> Vec<JobId> {
-        self.held.values().filter(|held| held.stage == LeaseStage::Reported).map(|held| held.grant.job).collect()
+        self.entries.values().filter(|entry| entry.stage == LeaseStage::Reported).map(|entry| entry.grant.job).collect()
     }
 
     pub fn holds(&self, lease: LeaseId) -> bool {
-        self.held.contains_key(&lease)
+        self.entries.contains_key(&lease)
     }
 
     /// Returns the grant of a lease whose command is running, is still stopping, or might yet start.
     pub fn active_grant(&self, lease: LeaseId) -> Option<LeaseGrant> {
-        self.held.get(&lease).filter(|held| held.stage != LeaseStage::Reported).map(|held| held.grant)
+        self.entries.get(&lease).filter(|entry| entry.stage != LeaseStage::Reported).map(|entry| entry.grant)
     }
 
     /// Whether the job waits for the queue to confirm its start.
@@ -174,12 +174,12 @@ impl LeaseTable {
 
     /// Every lease that is known.
     pub fn leases(&self) -> BTreeSet<LeaseId> {
-        self.held.keys().copied().collect()
+        self.entries.keys().copied().collect()
     }
 
     /// Whether no commands or calls remain.
     pub fn is_idle(&self) -> bool {
-        self.held.is_empty() && self.outbox.is_empty() && self.sent.is_empty()
+        self.entries.is_empty() && self.outbox.is_empty() && self.in_flight.is_empty()
     }
 
     pub fn has_pending_calls(&self) -> bool {
@@ -194,18 +194,17 @@ impl LeaseTable {
     /// Takes the waiting calls, as many as one request may carry. The table keeps them until [`Self::handle_response`],
     /// [`Self::handle_rejection`] or [`Self::handle_no_response`].
     pub fn take_request(&mut self) -> Vec<LeaseCall> {
-        assert!(self.sent.is_empty(), "only one request is in flight");
-        let selected = self.select_calls();
-        let later = self.outbox.split_off(count_fitting_calls(&self.outbox[..selected], self.request_max));
-        self.sent = std::mem::replace(&mut self.outbox, later);
-        for call in self.sent.iter_mut().filter(|_| !self.release_causes) {
-            if let LeaseAction::ReleaseWithCause { cause: ReleaseCause::Unstarted, reason, .. } = &mut call.action {
-                let report = Box::new(FinishReport { error: reason.take(), ..FinishReport::default() });
-                let reruns = self.held.get(&call.lease).is_some_and(|held| held.grant.reruns);
-                call.action = unstarted_outcome(report, reruns);
-            }
+        assert!(self.in_flight.is_empty(), "only one request is in flight");
+
+        let eligible_count = self.select_calls();
+        let fitting_count = count_fitting_calls(&self.outbox[..eligible_count], self.request_max);
+        let later_calls = self.outbox.split_off(fitting_count);
+        self.in_flight = std::mem::replace(&mut self.outbox, later_calls);
+
+        if !self.release_causes {
+            self.replace_release_causes();
         }
-        self.sent.clone()
+        self.in_flight.clone()
     }
 
     /// Records that a new claim is being sent. Its jobs follow those that [`Self::decline_all`] gave back, so they may
@@ -217,7 +216,7 @@ impl LeaseTable {
 
     /// Adds a grant that the queue counts as started. Returns `None` if the lease is already known.
     pub fn grant(&mut self, grant: LeaseGrant) -> Option<HolderInstruction> {
-        if self.held.contains_key(&grant.lease) {
+        if self.entries.contains_key(&grant.lease) {
             return None;
         }
         self.insert_lease(grant, LeaseStage::Running);
@@ -238,9 +237,11 @@ impl LeaseTable {
 
     /// Holds back a job that was to run, until a slot is free.
     pub fn wait_for_slot(&mut self, lease: LeaseId) {
-        if let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Running) {
-            held.stage = LeaseStage::Waiting;
+        if let Some(entry) = self.entry_in_stage(lease, LeaseStage::Running) {
+            entry.stage = LeaseStage::Waiting;
         }
+
+        // Older jobs went back to the queue after this one was claimed, and it must not overtake them.
         if self.has_declined_all {
             self.decline(lease);
         }
@@ -248,20 +249,20 @@ impl LeaseTable {
 
     /// Jobs that wait for a slot, in the order of their grants.
     pub fn waiting(&self) -> impl Iterator<Item = LeaseGrant> + '_ {
-        self.held.values().filter(|held| held.stage == LeaseStage::Waiting).map(|held| held.grant)
+        self.entries.values().filter(|entry| entry.stage == LeaseStage::Waiting).map(|entry| entry.grant)
     }
 
     /// Marks a waiting job as running. The next request reports the start with the holder's process ID.
     pub fn mark_running(&mut self, lease: LeaseId, pid: u32) {
-        let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Waiting) else { return };
-        held.stage = LeaseStage::Running;
+        let Some(entry) = self.entry_in_stage(lease, LeaseStage::Waiting) else { return };
+        entry.stage = LeaseStage::Running;
         self.push(lease, LeaseAction::Start { host: None, pid: Some(pid) }, Vec::new());
     }
 
     /// Gives back a job that waits for a slot, and reports that it has not run.
     pub fn decline(&mut self, lease: LeaseId) {
-        let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Waiting) else { return };
-        held.stage = LeaseStage::Reported;
+        let Some(entry) = self.entry_in_stage(lease, LeaseStage::Waiting) else { return };
+        entry.stage = LeaseStage::Reported;
         self.push(lease, release_unstarted("released before it started"), Vec::new());
     }
 
@@ -275,8 +276,8 @@ impl LeaseTable {
 
     /// Reports the process id of a running command, once.
     pub fn report_pid(&mut self, lease: LeaseId, pid: u32) {
-        let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Running) else { return };
-        if !std::mem::replace(&mut held.named, true) {
+        let Some(entry) = self.entry_in_stage(lease, LeaseStage::Running) else { return };
+        if !std::mem::replace(&mut entry.has_reported_pid, true) {
             self.push(lease, LeaseAction::Start { host: None, pid: Some(pid) }, Vec::new());
         }
     }
@@ -284,29 +285,31 @@ impl LeaseTable {
     /// Returns the leases with an unacknowledged touch. Their next touch waits for the response, so that touches do not
     /// pile up during an outage.
     pub fn leases_with_pending_touch(&self) -> BTreeSet<LeaseId> {
-        let calls = self.outbox.iter().chain(&self.sent);
+        let calls = self.outbox.iter().chain(&self.in_flight);
         calls.filter(|call| call.is_touch()).map(|call| call.lease).collect()
     }
 
     /// Adds a touch with log lines or progress of a running command.
-    pub fn touch(&mut self, lease: LeaseId, with: impl FnOnce(u64) -> LeaseAction) {
-        let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Running) else { return };
-        held.touches += 1;
-        let action = with(held.touches);
+    pub fn touch(&mut self, lease: LeaseId, build_touch: impl FnOnce(u64) -> LeaseAction) {
+        let Some(entry) = self.entry_in_stage(lease, LeaseStage::Running) else { return };
+        entry.log_seq += 1;
+        let action = build_touch(entry.log_seq);
         self.push(lease, action, Vec::new());
     }
 
     /// The command's process tree is gone. `outcome` builds the report, which is sent unless the lease has been lost.
-    /// Returns whether a slot became free.
+    /// Returns whether the job had requested cores, memory or disk space, which are now free.
     pub fn handle_exit(&mut self, lease: LeaseId, outcome: impl FnOnce(u64) -> FinishCall) -> bool {
-        let Some(held) = self.held.get_mut(&lease) else { return false };
-        let frees_capacity = held.grant.needs != Needs::default();
-        if held.stage == LeaseStage::Lost {
-            self.held.remove(&lease);
+        let Some(entry) = self.entries.get_mut(&lease) else { return false };
+        let frees_capacity = entry.grant.needs != Needs::default();
+        if entry.stage == LeaseStage::Lost {
+            self.entries.remove(&lease);
             return frees_capacity;
         }
-        held.stage = LeaseStage::Reported;
-        let FinishCall { action, children } = outcome(held.touches + 1);
+
+        // The entry stays until the queue accepts the outcome. Otherwise, `reconcile` would run the job again.
+        entry.stage = LeaseStage::Reported;
+        let FinishCall { action, children } = outcome(entry.log_seq + 1);
         self.push(lease, action, children);
         frees_capacity
     }
@@ -319,52 +322,62 @@ impl LeaseTable {
     ) -> Vec<HolderInstruction> {
         self.request_max = REQUEST_CALLS_MAX;
         self.record_accepted_request();
-        let mut sent = std::mem::take(&mut self.sent);
-        let (unanswered, mut again) = (sent.split_off(results.len().min(sent.len())), Vec::new());
+
+        let mut calls = std::mem::take(&mut self.in_flight);
+        let unanswered = calls.split_off(results.len().min(calls.len()));
+        let mut retries = Vec::new();
         let mut instructions = Vec::new();
-        for (call, result) in sent.into_iter().zip(results) {
+        for (call, result) in calls.into_iter().zip(results) {
             match result {
                 Ok(state) => self.handle_accepted(&call, *state, &mut instructions),
-                Err(refused) => again.extend(self.replacement_call(call, refused, &mut instructions)),
+                Err(rejection) => retries.extend(self.replacement_call(call, rejection, &mut instructions)),
             }
         }
-        again.extend(unanswered);
-        self.requeue_calls(again);
+
+        // Requeue only after all results, because a later call in the request may have ended the lease of a rejected one.
+        retries.extend(unanswered);
+        self.requeue_calls(retries);
+
         instructions.extend(granted.iter().filter_map(|grant| self.grant(*grant)));
         instructions
     }
 
     /// Handles the rejection of an entire request. If the error identifies a call, or the request had only one call,
     /// that call is the cause. Otherwise the request size is halved until the invalid call is isolated.
-    pub fn handle_rejection(&mut self, refused: &LeaseRejection) -> Vec<HolderInstruction> {
-        let named = refused.item_index().filter(|item| *item < self.sent.len());
-        let alone = (self.sent.len() == 1).then_some(0);
+    pub fn handle_rejection(&mut self, rejection: &LeaseRejection) -> Vec<HolderInstruction> {
+        let named_call = rejection.item_index().filter(|index| *index < self.in_flight.len());
+        let only_call = (self.in_flight.len() == 1).then_some(0);
+
         let mut instructions = Vec::new();
-        if refused.kind() != RejectionKind::InvalidContent {
+        if rejection.kind() != RejectionKind::InvalidContent {
             instructions.push(HolderInstruction::Pause);
-        } else if let Some(at) = named.or(alone) {
-            let call = self.sent.remove(at);
-            let lesser = self.replacement_call(call, refused, &mut instructions);
-            lesser.into_iter().for_each(|call| self.sent.insert(at, call));
+        } else if let Some(index) = named_call.or(only_call) {
+            // The replacement takes the same position, because the calls of a lease must stay in order.
+            let call = self.in_flight.remove(index);
+            if let Some(replacement) = self.replacement_call(call, rejection, &mut instructions) {
+                self.in_flight.insert(index, replacement);
+            }
         } else {
-            self.request_max = (self.sent.len() / 2).max(1);
+            self.request_max = (self.in_flight.len() / 2).max(1);
         }
+
         self.handle_no_response();
         instructions
     }
 
     /// Requeues the sent calls ahead of later calls. No response arrived, so they may or may not have been applied.
     pub fn handle_no_response(&mut self) {
-        let sent = std::mem::take(&mut self.sent);
-        self.requeue_calls(sent);
+        let in_flight = std::mem::take(&mut self.in_flight);
+        self.requeue_calls(in_flight);
     }
 
     /// Handles a lease that was terminated by something other than this holder's calls.
     pub fn handle_lease_lost(&mut self, lease: LeaseId) -> Option<HolderInstruction> {
-        let held = self.held.get_mut(&lease)?;
-        match held.stage {
+        let entry = self.entries.get_mut(&lease)?;
+        match entry.stage {
             LeaseStage::Running | LeaseStage::Unrenewable => {
-                held.stage = LeaseStage::Lost;
+                // The entry keeps its slot until the process tree is gone.
+                entry.stage = LeaseStage::Lost;
                 self.outbox.retain(|call| call.lease != lease);
                 Some(HolderInstruction::Kill(lease))
             }
@@ -379,8 +392,8 @@ impl LeaseTable {
     /// Stops a job at a user's request. A job that is waiting for a slot never runs.
     pub fn stop(&mut self, lease: LeaseId, signal: CancelSignal) -> Option<HolderInstruction> {
         self.decline(lease);
-        let held = self.held.get(&lease)?;
-        (held.stage == LeaseStage::Running).then_some(HolderInstruction::Stop(lease, signal))
+        let entry = self.entries.get(&lease)?;
+        (entry.stage == LeaseStage::Running).then_some(HolderInstruction::Stop(lease, signal))
     }
 
     /// Reconciles the table with this holder's leases in the state. Call this only while no request is in flight.
@@ -388,9 +401,15 @@ impl LeaseTable {
     /// A lease that is only in the state was granted in a lost response, so its job is run. A lease that is only in the
     /// table is treated as lost.
     pub fn reconcile(&mut self, states: &[GrantState]) -> Vec<HolderInstruction> {
-        let gone: Vec<LeaseId> =
-            self.held.keys().filter(|lease| !states.iter().any(|s| s.grant.lease == **lease)).copied().collect();
-        let mut instructions: Vec<_> = gone.into_iter().filter_map(|lease| self.handle_lease_lost(lease)).collect();
+        let lost_leases: Vec<LeaseId> = self
+            .entries
+            .keys()
+            .filter(|lease| !states.iter().any(|state| state.grant.lease == **lease))
+            .copied()
+            .collect();
+        let mut instructions: Vec<_> =
+            lost_leases.into_iter().filter_map(|lease| self.handle_lease_lost(lease)).collect();
+
         for state in states {
             instructions.extend(self.grant(state.grant));
             instructions.extend(state.stop.and_then(|signal| self.stop(state.grant.lease, signal)));
@@ -398,24 +417,40 @@ impl LeaseTable {
         instructions
     }
 
+    /// Rewrites the releases of unstarted jobs in the request, for a queue that does not accept their cause.
+    fn replace_release_causes(&mut self) {
+        for call in &mut self.in_flight {
+            if let LeaseAction::ReleaseWithCause { cause: ReleaseCause::Unstarted, reason, .. } = &mut call.action {
+                let report = Box::new(FinishReport { error: reason.take(), ..FinishReport::default() });
+                let reruns = self.entries.get(&call.lease).is_some_and(|entry| entry.grant.reruns);
+                call.action = unstarted_outcome(report, reruns);
+            }
+        }
+    }
+
+    fn entry_in_stage(&mut self, lease: LeaseId, stage: LeaseStage) -> Option<&mut LeaseEntry> {
+        self.entries.get_mut(&lease).filter(|entry| entry.stage == stage)
+    }
+
     fn stage(&self, lease: LeaseId) -> Option<LeaseStage> {
-        self.held.get(&lease).map(|held| held.stage)
+        self.entries.get(&lease).map(|entry| entry.stage)
     }
 
     fn insert_lease(&mut self, grant: LeaseGrant, stage: LeaseStage) {
-        self.held.insert(grant.lease, LeaseEntry { grant, stage, touches: 0, named: false });
+        self.entries.insert(grant.lease, LeaseEntry { grant, stage, log_seq: 0, has_reported_pid: false });
     }
 
     fn push(&mut self, lease: LeaseId, action: LeaseAction, children: Vec<String>) {
-        if let Some(held) = self.held.get(&lease) {
-            self.outbox.push(LeaseCall { job: held.grant.job, lease, action, children }.truncate_to_limits());
+        if let Some(entry) = self.entries.get(&lease) {
+            self.outbox.push(LeaseCall { job: entry.grant.job, lease, action, children }.truncate_to_limits());
         }
     }
 
     /// Requeues calls ahead of later calls, except for calls whose lease is no longer held.
     fn requeue_calls(&mut self, calls: Vec<LeaseCall>) {
-        let is_ours = |call: &LeaseCall| self.held.get(&call.lease).is_some_and(|held| held.stage != LeaseStage::Lost);
-        let mut calls: Vec<_> = calls.into_iter().filter(is_ours).collect();
+        let is_held =
+            |call: &LeaseCall| self.entries.get(&call.lease).is_some_and(|entry| entry.stage != LeaseStage::Lost);
+        let mut calls: Vec<_> = calls.into_iter().filter(is_held).collect();
         calls.append(&mut self.outbox);
         self.outbox = calls;
     }
@@ -426,27 +461,29 @@ impl LeaseTable {
             LeaseAction::Touch { .. } => instructions.push(HolderInstruction::Renewed(call.lease)),
             _ => return self.forget(call.lease),
         }
+
         instructions.extend(state.cancel.and_then(|signal| self.stop(call.lease, signal)));
         instructions.extend(state.timed_out.then_some(HolderInstruction::TimeOut(call.lease)));
     }
 
     /// Lets a reserved job run.
     fn handle_started(&mut self, lease: LeaseId) -> Option<HolderInstruction> {
-        let held = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Reserved)?;
-        held.stage = LeaseStage::Running;
-        Some(HolderInstruction::Run(held.grant))
+        let entry = self.entry_in_stage(lease, LeaseStage::Reserved)?;
+        entry.stage = LeaseStage::Running;
+        Some(HolderInstruction::Run(entry.grant))
     }
 
     /// Returns the call to send in place of a rejected call.
     fn replacement_call(
         &mut self,
         call: LeaseCall,
-        refused: &LeaseRejection,
+        rejection: &LeaseRejection,
         instructions: &mut Vec<HolderInstruction>,
     ) -> Option<LeaseCall> {
-        tracing::info!(job = call.job.0, lease = call.lease.0, refusal = %refused.message, "lease call rejected");
-        match refused.kind() {
-            RejectionKind::LeaseLost if refused.is_stale_lease() && !call.ends_lease() => {
+        tracing::info!(job = call.job.0, lease = call.lease.0, refusal = %rejection.message, "lease call rejected");
+
+        match rejection.kind() {
+            RejectionKind::LeaseLost if rejection.is_stale_lease() && !call.ends_lease() => {
                 instructions.extend(self.handle_rejected_renewal(call.lease));
                 None
             }
@@ -459,21 +496,24 @@ impl LeaseTable {
                 Some(call)
             }
             RejectionKind::InvalidContent => {
-                let (lease, ends) = (call.lease, call.ends_lease());
-                let lesser = call.without_rejected_part(refused);
-                if lesser.is_none() && (ends || self.is_reserved(lease)) {
+                let lease = call.lease;
+                let is_essential = call.ends_lease() || self.is_reserved(lease);
+                let replacement = call.without_rejected_part(rejection);
+
+                // Without its finish or start, nothing would ever remove the lease from the table.
+                if replacement.is_none() && is_essential {
                     self.forget(lease);
                 }
-                lesser
+                replacement
             }
         }
     }
 
     fn handle_rejected_renewal(&mut self, lease: LeaseId) -> Option<HolderInstruction> {
-        let held = self.held.get_mut(&lease)?;
-        match held.stage {
+        let entry = self.entries.get_mut(&lease)?;
+        match entry.stage {
             LeaseStage::Running => {
-                held.stage = LeaseStage::Unrenewable;
+                entry.stage = LeaseStage::Unrenewable;
                 Some(HolderInstruction::Kill(lease))
             }
             LeaseStage::Unrenewable | LeaseStage::Lost | LeaseStage::Reported => None,
@@ -482,7 +522,7 @@ impl LeaseTable {
     }
 
     pub fn forget(&mut self, lease: LeaseId) {
-        self.held.remove(&lease);
+        self.entries.remove(&lease);
         self.outbox.retain(|call| call.lease != lease);
     }
 }
