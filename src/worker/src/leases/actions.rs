@@ -223,7 +223,7 @@ mod tests {
             let failure = AttemptReport {
                 stdout: output.clone(),
                 stderr: output,
-                ..AttemptReport::failure(FailureReason::NotFound, true, &*long)
+                ..AttemptReport::failure(FailureReason::NotFound, &*long)
             };
             let remaining_updates = TaskUpdates { log: vec![long.clone()], ..TaskUpdates::default() };
             assert_eq!(finish(&failure, remaining_updates, 2).action.check(), Ok(()), "{chunk:?}");

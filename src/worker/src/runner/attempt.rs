@@ -1,4 +1,7 @@
 //! One attempt, from its task to its report: a timer, or a command that the supervisor starts.
+//!
+//! A command's attempt has three phases: it prepares a scratch directory, has the supervisor run the command, and reads
+//! the files that the command left. File operations can hang, so a stopped attempt abandons them after a short wait.
 
 use std::{
     fs, io,
@@ -21,7 +24,7 @@ use super::{
     report::{AttemptOutcome, AttemptReport},
     scratch::{ScratchDir, ScratchResults, ensure_directory},
     shutdown_detection::attribute_to_shutdown,
-    task_state::TaskState,
+    task_state::{StartOutcome, TaskState},
 };
 use crate::{
     protocol::{
@@ -35,18 +38,19 @@ use crate::{
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an attempt that was stopped still waits for an operation on its files.
 const FILE_GRACE: Duration = Duration::from_secs(2);
+const STOPPED_BEFORE_START: &str = "stopped before it started";
 
 pub async fn run_attempt(
     shared: &Arc<RunnerInner>,
     task: Task,
     assignment: &ResourceAssignment,
-    run: &Arc<TaskState>,
-    ended: oneshot::Receiver<ExitReport>,
+    state: &Arc<TaskState>,
+    exit_receiver: oneshot::Receiver<ExitReport>,
 ) -> AttemptReport {
     match BuiltinOp::parse(&task.kind, &task.args) {
-        Err(error) => AttemptReport::failure(FailureReason::EnvInvalid, false, error),
-        Ok(BuiltinOp::Sleep(time)) => sleep(shared, run, time).await,
-        Ok(BuiltinOp::Exec(exec)) => execute(shared, &task, assignment, &exec, run, ended).await,
+        Err(error) => AttemptReport::unstarted(FailureReason::EnvInvalid, error),
+        Ok(BuiltinOp::Sleep(time)) => sleep(shared, state, time).await,
+        Ok(BuiltinOp::Exec(exec)) => execute(shared, &task, assignment, &exec, state, exit_receiver).await,
     }
 }
 
@@ -54,43 +58,44 @@ pub async fn run_attempt(
 /// the supervisor checks that deadline. The leader's tasks may have to wait briefly: after a stall, a leader can be
 /// granted jobs before a majority has reconfirmed its leadership. Returns `Err` if the task is stopped first, in which
 /// case nothing ran.
-async fn wait_for_permit(shared: &RunnerInner, run: &TaskState) -> Result<(), AttemptReport> {
-    if run.deadline().is_some() {
+async fn wait_for_permit(shared: &RunnerInner, state: &TaskState) -> Result<(), AttemptReport> {
+    if state.deadline().is_some() {
         return Ok(());
     }
+
     tokio::select! {
         biased;
-        () = run.stopped.cancelled() => {
-            Err(AttemptReport::failure(run.stop_reason().unwrap_or(FailureReason::Interrupted), false, "stopped before it started"))
+        () = state.stopped.cancelled() => {
+            let reason = state.stop_reason().unwrap_or(FailureReason::Interrupted);
+            Err(AttemptReport::unstarted(reason, STOPPED_BEFORE_START))
         }
         () = shared.wait_for_leadership() => Ok(()),
     }
 }
 
 /// Runs a `sleep`: a timer without a process. It needs the same permission to run as a command.
-async fn sleep(shared: &RunnerInner, run: &TaskState, time: Duration) -> AttemptReport {
-    if let Err(report) = wait_for_permit(shared, run).await {
+async fn sleep(shared: &RunnerInner, state: &TaskState, time: Duration) -> AttemptReport {
+    if let Err(report) = wait_for_permit(shared, state).await {
         return report;
     }
-    let started = Boottime::now();
-    let ends = started.after_ms(time.as_millis() as u64);
+
+    let started_at = Boottime::now();
+    let ends_at = started_at.after_ms(time.as_millis() as u64);
     loop {
         let now = Boottime::now();
-        let lapses = run.deadline().unwrap_or_else(|| shared.leadership_deadline());
-        if now >= lapses {
-            return AttemptReport::failure(
-                FailureReason::Interrupted,
-                true,
-                "the worker's lease or leadership expired",
-            );
+        let permit_expires_at = state.deadline().unwrap_or_else(|| shared.leadership_deadline());
+        if now >= permit_expires_at {
+            return AttemptReport::failure(FailureReason::Interrupted, "the worker's lease or leadership expired");
         }
-        if now >= ends {
-            return AttemptReport::for_sleep(now.ms_since(started));
+        if now >= ends_at {
+            return AttemptReport::for_sleep(now.ms_since(started_at));
         }
+
+        // The permit may be extended in the meantime, so its expiry only causes another check.
         tokio::select! {
-            () = tokio::time::sleep(Duration::from_millis(ends.min(lapses).ms_since(now))) => {}
-            () = run.stopped.cancelled() => {
-                return AttemptReport::failure(run.stop_reason().unwrap_or(FailureReason::Interrupted), true, "stopped");
+            () = tokio::time::sleep(Duration::from_millis(ends_at.min(permit_expires_at).ms_since(now))) => {}
+            () = state.stopped.cancelled() => {
+                return AttemptReport::failure(state.stop_reason().unwrap_or(FailureReason::Interrupted), "stopped");
             }
         }
     }
@@ -101,49 +106,58 @@ async fn execute(
     task: &Task,
     assignment: &ResourceAssignment,
     exec: &ExecOp,
-    run: &Arc<TaskState>,
-    mut ended: oneshot::Receiver<ExitReport>,
+    state: &Arc<TaskState>,
+    mut exit_receiver: oneshot::Receiver<ExitReport>,
 ) -> AttemptReport {
-    let time_limit = exec.timeout.map(|limit| limit.saturating_add(FILE_GRACE));
-    let scratch = tokio::select! {
-        biased;
-        prepared = prepare_attempt(shared, task, exec) => match prepared {
-            Ok(scratch) => Arc::new(scratch),
-            Err(report) => return report,
-        },
-        reason = wait_until_abandoned(run, None) => return AttemptReport::failure(reason, false, "stopped before it started"),
-        () = tokio::time::sleep(time_limit.unwrap_or_default()), if time_limit.is_some() => {
-            let error = "cannot start within the time limit: the scratch directory or the user database does not respond";
-            return AttemptReport::failure(FailureReason::Time, true, error);
-        }
+    let scratch = match prepare_unless_abandoned(shared, task, exec, state).await {
+        Ok(scratch) => Arc::new(scratch),
+        Err(report) => return report,
     };
-    let ended = loop {
-        if let Err(report) = start(shared, task, assignment, exec, run, &scratch).await {
+
+    let exit = loop {
+        if let Err(report) = start(shared, task, assignment, exec, state, &scratch).await {
             tokio::select! {
                 () = clean_scratch(shared, scratch) => {}
-                _ = wait_until_abandoned(run, None) => {}
+                _ = wait_until_abandoned(state, None) => {}
             }
             return report;
         }
-        match wait_for_exit(run, &scratch, ended).await {
-            // The permit expired before the supervisor received the message.
-            Some(refused) if is_too_late(&refused) && run.deadline().is_none() && run.stop_reason().is_none() => {
-                ended = run.prepare_restart();
-            }
-            ended => break ended,
+        match wait_for_exit(state, &scratch, exit_receiver).await {
+            Some(exit) if should_restart(state, &exit) => exit_receiver = state.prepare_restart(),
+            exit => break exit,
         }
     };
-    let report = match ended {
-        Some(ended) => collect_report(shared, run, attribute_to_shutdown(shared, ended).await, scratch).await,
-        None => AttemptReport::failure(FailureReason::LostContact, true, "lost the connection to the supervisor"),
+
+    let mut report = match exit {
+        Some(exit) => collect_report(shared, state, attribute_to_shutdown(shared, exit).await, scratch).await,
+        None => AttemptReport::failure(FailureReason::LostContact, "lost the connection to the supervisor"),
     };
-    let jobs =
-        report.jobs.iter().map(|job| inherit_from_parent(job, exec.cwd.path(), exec.run_as.as_deref())).collect();
-    let report = AttemptReport { jobs, ..report };
-    if let CommandLine::Shell(_) = exec.command_line {
-        annotate_with_shell(&shared.options.shell, report)
-    } else {
-        report
+    for child in &mut report.jobs {
+        *child = inherit_from_parent(child, exec.cwd.path(), exec.run_as.as_deref());
+    }
+
+    match exec.command_line {
+        CommandLine::Shell(_) => annotate_with_shell(&shared.options.shell, report),
+        CommandLine::Argv(_) => report,
+    }
+}
+
+/// Prepares the attempt. The supervisor does not know the task yet, so stops and the time limit are enforced here.
+async fn prepare_unless_abandoned(
+    shared: &Arc<RunnerInner>,
+    task: &Task,
+    exec: &ExecOp,
+    state: &TaskState,
+) -> Result<ScratchDir, AttemptReport> {
+    let time_limit = exec.timeout.map(|limit| limit.saturating_add(FILE_GRACE));
+    tokio::select! {
+        biased;
+        scratch = prepare_attempt(shared, task, exec) => scratch,
+        reason = wait_until_abandoned(state, None) => Err(AttemptReport::unstarted(reason, STOPPED_BEFORE_START)),
+        () = tokio::time::sleep(time_limit.unwrap_or_default()), if time_limit.is_some() => {
+            let error = "cannot start within the time limit: the scratch directory or the user database does not respond";
+            Err(AttemptReport::failure(FailureReason::Time, error))
+        }
     }
 }
 
@@ -160,43 +174,49 @@ async fn start(
     task: &Task,
     assignment: &ResourceAssignment,
     exec: &ExecOp,
-    run: &TaskState,
+    state: &TaskState,
     scratch: &ScratchDir,
 ) -> Result<(), AttemptReport> {
-    let start = |until| Box::new(start_message(shared, task, assignment, exec, scratch, until));
+    let request = |until| Box::new(start_message(shared, task, assignment, exec, scratch, until));
     loop {
-        wait_for_permit(shared, run).await?;
-        let started = run.start(|until| shared.outbox.send(&ToSupervisor::Start(start(until))));
-        let Err(stopped) = started else { return Ok(()) };
-        if let Some(reason) = stopped {
-            return Err(AttemptReport::failure(reason, false, "stopped before it started"));
+        wait_for_permit(shared, state).await?;
+        match state.start(|until| shared.outbox.send(&ToSupervisor::Start(request(until)))) {
+            StartOutcome::Sent => return Ok(()),
+            StartOutcome::Stopped(reason) => return Err(AttemptReport::unstarted(reason, STOPPED_BEFORE_START)),
+            StartOutcome::SupervisorUnavailable => {}
         }
+
         // If the supervisor has died, a replacement starts shortly.
         if !shared.outbox.wait_until_connected().await {
-            return Err(AttemptReport::failure(FailureReason::StartFailed, false, "the supervisor is not running"));
+            return Err(AttemptReport::unstarted(FailureReason::StartFailed, "the supervisor is not running"));
         }
     }
 }
 
-fn is_too_late(ended: &ExitReport) -> bool {
-    matches!(ended.end, ExitKind::Refused { reason: FailureReason::Interrupted, .. })
+/// Whether the leadership deadline passed before the supervisor received the start request. Nothing ran, and the node
+/// may still confirm its leadership.
+fn should_restart(state: &TaskState, exit: &ExitReport) -> bool {
+    let had_no_permit = matches!(exit.end, ExitKind::Refused { reason: FailureReason::Interrupted, .. });
+    had_no_permit && state.deadline().is_none() && state.stop_reason().is_none()
 }
 
 /// Resolves the command's user and acquires a scratch directory.
 async fn prepare_attempt(shared: &Arc<RunnerInner>, task: &Task, exec: &ExecOp) -> Result<ScratchDir, AttemptReport> {
-    let refused = |error| AttemptReport::failure(FailureReason::EnvInvalid, false, error);
-    let failed = |error| AttemptReport::failure(FailureReason::StartFailed, false, error);
-    let user = shared.options.users.choose(exec.run_as.as_deref()).map_err(refused)?;
+    let env_invalid = |error| AttemptReport::unstarted(FailureReason::EnvInvalid, error);
+    let start_failed = |error| AttemptReport::unstarted(FailureReason::StartFailed, error);
+
+    let user = shared.options.users.choose(exec.run_as.as_deref()).map_err(env_invalid)?;
     let account = match user.map(str::to_owned) {
         Some(user) => {
-            let found = run_blocking(move || OsUser::lookup(&user)).await;
-            Some(found.map_err(|error| failed(error.to_string()))?.map_err(failed)?)
+            let account = run_blocking(move || OsUser::lookup(&user)).await;
+            Some(account.map_err(|error| start_failed(error.to_string()))?.map_err(start_failed)?)
         }
         None => None,
     };
-    let whose = account.as_ref().map_or(String::new(), |account| format!(" for user {}", account.name));
+
+    let user_suffix = account.as_ref().map_or(String::new(), |account| format!(" for user {}", account.name));
     let scratch = acquire_scratch(shared, task, exec.script(), account).await;
-    scratch.map_err(|error| failed(format!("scratch directory{whose}: {error}")))
+    scratch.map_err(|error| start_failed(format!("scratch directory{user_suffix}: {error}")))
 }
 
 /// Acquires a scratch directory and writes the command's input files. Most commands have none, and need no I/O here.
@@ -206,23 +226,25 @@ async fn acquire_scratch(
     script: Option<&str>,
     account: Option<OsUser>,
 ) -> io::Result<ScratchDir> {
-    let (checkpoint, results) = (task.checkpoint.clone(), task.results.clone());
+    let checkpoint = task.checkpoint.clone();
+    let results = task.results.clone();
     let script = script.map(str::to_owned);
-    if checkpoint.is_none()
-        && results.is_none()
-        && script.is_none()
+    let has_input_files = checkpoint.is_some() || results.is_some() || script.is_some();
+    if !has_input_files
         && account.is_none()
-        && let Some(idle) = shared.scratches.take_idle()
+        && let Some(idle) = shared.scratch_pool.take_idle()
     {
         return Ok(idle);
     }
+
     let shared = shared.clone();
     run_blocking(move || {
         let scratch = match account {
-            Some(account) => shared.scratches.create_for(account),
-            None => shared.scratches.take_idle().map_or_else(|| shared.scratches.create(), Ok),
+            Some(account) => shared.scratch_pool.create_for(account),
+            None => shared.scratch_pool.take_idle().map_or_else(|| shared.scratch_pool.create(), Ok),
         }?;
         ensure_directory(scratch.directory())?;
+
         if let Some(checkpoint) = checkpoint {
             fs::write(scratch.checkpoint_file(), checkpoint)?;
         }
@@ -232,6 +254,8 @@ async fn acquire_scratch(
         if let Some(script) = script {
             fs::write(scratch.script_file(), script)?;
         }
+
+        // Ownership changes last, so that it includes the input files.
         scratch.chown_to_owner()?;
         Ok(scratch)
     })
@@ -240,19 +264,19 @@ async fn acquire_scratch(
 
 /// Completes when the attempt should no longer wait for its files, so that a hung file cannot keep a stopped job in its
 /// slot. `stopped` is the reason that the supervisor stopped the command, if it did.
-async fn wait_until_abandoned(run: &TaskState, stopped: Option<FailureReason>) -> FailureReason {
+async fn wait_until_abandoned(state: &TaskState, stopped: Option<FailureReason>) -> FailureReason {
     if stopped.is_none() {
-        run.stopped.cancelled().await;
+        state.stopped.cancelled().await;
     }
     tokio::time::sleep(FILE_GRACE).await;
-    stopped.or(run.stop_reason()).unwrap_or(FailureReason::Interrupted)
+    stopped.or(state.stop_reason()).unwrap_or(FailureReason::Interrupted)
 }
 
 /// Waits for the command to exit, and reads its checkpoint periodically. A slow read does not delay the result.
 async fn wait_for_exit(
-    run: &TaskState,
+    state: &TaskState,
     scratch: &Arc<ScratchDir>,
-    mut ended: oneshot::Receiver<ExitReport>,
+    mut exit_receiver: oneshot::Receiver<ExitReport>,
 ) -> Option<ExitReport> {
     loop {
         let read_checkpoint = async {
@@ -261,8 +285,8 @@ async fn wait_for_exit(
             run_blocking(move || scratch.checkpoint()).await
         };
         tokio::select! {
-            ended = &mut ended => return ended.ok(),
-            Ok(checkpoint) = read_checkpoint => run.record_checkpoint(checkpoint),
+            exit = &mut exit_receiver => return exit.ok(),
+            Ok(checkpoint) = read_checkpoint => state.record_checkpoint(checkpoint),
         }
     }
 }
@@ -270,55 +294,59 @@ async fn wait_for_exit(
 /// What a command left in its scratch directory.
 struct CommandFiles {
     checkpoint: Result<Option<Vec<u8>>, String>,
-    written: Result<ScratchResults, String>,
+    results: Result<ScratchResults, String>,
 }
 
 /// Builds the report from the files that the command wrote, and releases the directory.
 async fn collect_report(
     shared: &Arc<RunnerInner>,
-    run: &TaskState,
-    ended: ExitReport,
+    state: &TaskState,
+    exit: ExitReport,
     scratch: Arc<ScratchDir>,
 ) -> AttemptReport {
-    let stopped = ended.stopped;
-    let succeeded = ended.end == ExitKind::Exited(0) && stopped.is_none();
+    let stopped = exit.stopped;
+    let succeeded = exit.end == ExitKind::Exited(0) && stopped.is_none();
     let directory = scratch.clone();
-    let reading = run_blocking(move || {
+    let read_files = run_blocking(move || {
         (!directory.is_reusable()).then(|| CommandFiles {
             checkpoint: directory.checkpoint(),
-            written: if succeeded { directory.read_results() } else { Ok(ScratchResults::default()) },
+            results: if succeeded { directory.read_results() } else { Ok(ScratchResults::default()) },
         })
     });
     let files = tokio::select! {
         biased;
-        files = reading => files,
-        reason = wait_until_abandoned(run, stopped) => {
+        files = read_files => files,
+        reason = wait_until_abandoned(state, stopped) => {
             tracing::warn!(directory = %scratch.directory().display(), "cannot read a stopped job's files: no response");
-            return AttemptReport::from_exit(ExitReport { stopped: Some(reason), ..ended }, || Ok(ScratchResults::default()));
+            return AttemptReport::from_exit(ExitReport { stopped: Some(reason), ..exit }, || Ok(ScratchResults::default()));
         }
     };
+
     let files = match files {
         Ok(Some(files)) => files,
         Ok(None) => {
+            // The command left no files, so the directory needs no cleanup.
             release_scratch(shared, scratch);
-            return AttemptReport::from_exit(ended, || Ok(ScratchResults::default()));
+            return AttemptReport::from_exit(exit, || Ok(ScratchResults::default()));
         }
-        Err(error) => return AttemptReport::failure(FailureReason::LostContact, true, error.to_string()),
+        Err(error) => return AttemptReport::failure(FailureReason::LostContact, error.to_string()),
     };
+
     // A command often writes its last checkpoint just before it dies.
-    run.record_checkpoint(files.checkpoint);
-    if files.written.as_ref().is_ok_and(|written| written.had_non_finite) {
-        run.log(super::non_finite::WARNING.to_owned());
+    state.record_checkpoint(files.checkpoint);
+    if files.results.as_ref().is_ok_and(|results| results.had_non_finite) {
+        state.log(super::non_finite::WARNING.to_owned());
     }
-    let report = AttemptReport::from_exit(ended, || files.written);
-    let cleaning = async {
+    let report = AttemptReport::from_exit(exit, || files.results);
+
+    let cleanup = async {
         clean_scratch(shared, scratch).await;
         space_error(shared, &report).await
     };
     let space_error = tokio::select! {
         biased;
-        error = cleaning => error,
-        _ = wait_until_abandoned(run, stopped) => None,
+        error = cleanup => error,
+        _ = wait_until_abandoned(state, stopped) => None,
     };
     AttemptReport { disk_full: space_error.is_some(), error: space_error.or(report.error), ..report }
 }
@@ -358,7 +386,7 @@ async fn clean_scratch(shared: &Arc<RunnerInner>, scratch: Arc<ScratchDir>) {
 /// A directory that an unfinished checkpoint read still holds is not reused. It is removed when the runner stops.
 fn release_scratch(shared: &RunnerInner, scratch: Arc<ScratchDir>) {
     if let Ok(scratch) = Arc::try_unwrap(scratch) {
-        shared.scratches.release(scratch);
+        shared.scratch_pool.release(scratch);
     }
 }
 
@@ -376,6 +404,7 @@ fn start_message(
     let mut env = CStringArray::default();
     variables.iter().for_each(|(name, value)| env.push(&[name.as_str(), "=", value.as_str()]));
     let env_file = exec.env_file.as_ref().map(|path| EnvFile { path: path.clone(), above: above_env_file });
+
     StartRequest {
         job: task.job.0,
         lease: task.lease.0,
@@ -400,11 +429,11 @@ fn start_message(
 }
 
 fn argv(shared: &RunnerInner, exec: &ExecOp, scratch: &ScratchDir) -> CStringArray {
-    let of_shell = |line: &str| shared.options.shell.argv(line);
+    let shell_argv = |line: &str| shared.options.shell.argv(line);
     let words = match &exec.command_line {
         CommandLine::Argv(words) => words,
-        CommandLine::Shell(_) if exec.script().is_some() => &of_shell(&Shell::source_line(&scratch.script_file())),
-        CommandLine::Shell(line) => &of_shell(line),
+        CommandLine::Shell(_) if exec.script().is_some() => &shell_argv(&Shell::source_line(&scratch.script_file())),
+        CommandLine::Shell(line) => &shell_argv(line),
     };
     let mut argv = CStringArray::default();
     words.iter().for_each(|word| argv.push(&[word]));

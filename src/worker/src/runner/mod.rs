@@ -133,7 +133,7 @@ pub struct KillTimeoutError(pub usize);
 pub struct Runner {
     shared: Arc<RunnerInner>,
     link_runtime: runtime::Handle,
-    keeper: Arc<Mutex<Option<JoinHandle<()>>>>,
+    link_task: Arc<Mutex<Option<JoinHandle<()>>>>,
 }
 
 pub(crate) struct RunnerInner {
@@ -142,10 +142,10 @@ pub(crate) struct RunnerInner {
     pub(crate) outbox: Outbox,
     pub(crate) shutdown: CancellationToken,
     /// The number of consecutive pings without a response.
-    pub(crate) unanswered: AtomicU32,
-    pub(crate) scratches: ScratchPool,
+    pub(crate) unanswered_pings: AtomicU32,
+    pub(crate) scratch_pool: ScratchPool,
     pub(crate) host_env: HostEnvironment,
-    runs: Mutex<HashMap<u64, Arc<TaskState>>>,
+    tasks: Mutex<HashMap<u64, Arc<TaskState>>>,
     /// The final tails of recent commands that wrote more than their reports hold, oldest first. These serve clients
     /// that follow the output.
     last_tails: Mutex<VecDeque<(u64, LiveTail)>>,
@@ -156,7 +156,7 @@ pub(crate) struct RunnerInner {
     confirmed_serial: AtomicU64,
     /// When this process last got a signal to stop.
     pub(crate) stop_requested_at: watch::Sender<Option<Boottime>>,
-    drivers: TaskTracker,
+    background_tasks: TaskTracker,
 }
 
 impl Runner {
@@ -172,22 +172,25 @@ impl Runner {
             marker: supervisor.marker.clone(),
             outbox: Outbox::new(),
             shutdown: CancellationToken::new(),
-            unanswered: AtomicU32::new(0),
-            scratches: ScratchPool::new(Arc::clone(&supervisor.directory)),
+            unanswered_pings: AtomicU32::new(0),
+            scratch_pool: ScratchPool::new(Arc::clone(&supervisor.directory)),
             host_env: HostEnvironment::capture(&supervisor.options.pass_env),
-            runs: Mutex::default(),
+            tasks: Mutex::default(),
             last_tails: Mutex::default(),
             running: watch::Sender::new(0),
             alive_until: watch::Sender::new(Boottime::ZERO),
             alive_serial: AtomicU64::new(0),
             confirmed_serial: AtomicU64::new(0),
             stop_requested_at: watch::Sender::new(None),
-            drivers: TaskTracker::new(),
+            background_tasks: TaskTracker::new(),
         });
-        shared.drivers.spawn(abort_on_panic(FATAL_MESSAGE, shutdown_detection::watch_stop_signals(shared.clone())));
-        shared.drivers.spawn(abort_on_panic(FATAL_MESSAGE, heartbeat_scratch_root(shared.clone())));
-        let keeper = link_runtime.spawn(abort_on_panic(FATAL_MESSAGE, keep_running(shared.clone(), supervisor)));
-        Self { shared, link_runtime, keeper: Arc::new(Mutex::new(Some(keeper))) }
+
+        shared
+            .background_tasks
+            .spawn(abort_on_panic(FATAL_MESSAGE, shutdown_detection::watch_stop_signals(shared.clone())));
+        shared.background_tasks.spawn(abort_on_panic(FATAL_MESSAGE, heartbeat_scratch_root(shared.clone())));
+        let link_task = link_runtime.spawn(abort_on_panic(FATAL_MESSAGE, keep_running(shared.clone(), supervisor)));
+        Self { shared, link_runtime, link_task: Arc::new(Mutex::new(Some(link_task))) }
     }
 
     /// The runtime for the task that calls [`Self::set_leadership_deadline`].
@@ -202,7 +205,7 @@ impl Runner {
 
     /// This process's private directory on the scratch disk.
     pub(crate) fn scratch_root(&self) -> PathBuf {
-        self.shared.scratches.all.path().to_owned()
+        self.shared.scratch_pool.root.path().to_owned()
     }
 
     /// Returns the current free space on the scratch disk.
@@ -215,8 +218,8 @@ impl Runner {
     pub fn set_leadership_deadline(&self, until: Boottime) -> u64 {
         let mut serial = 0;
         // Notify the supervisor before waking the waiting tasks, so that the deadline precedes their start requests.
-        self.shared.alive_until.send_modify(|known| {
-            *known = until;
+        self.shared.alive_until.send_modify(|deadline| {
+            *deadline = until;
             serial = self.shared.send_deadline(until);
         });
         serial
@@ -230,8 +233,10 @@ impl Runner {
 
     /// Extends the lease of a task with [`RunPermit::Lease`]. The time never goes back.
     pub fn extend_lease(&self, lease: LeaseId, until: Boottime) {
-        if let Some(run) = self.shared.task(lease.0) {
-            run.extend(until);
+        if let Some(state) = self.shared.task(lease.0) {
+            // Update the task first. If its start request has not been sent, the supervisor ignores the message, and
+            // the request carries the new deadline instead.
+            state.extend(until);
             self.shared.outbox.send(&ToSupervisor::Extend { lease: lease.0, until });
         }
     }
@@ -243,29 +248,29 @@ impl Runner {
 
     /// Starts a task, and tells its command which cores and devices to use.
     pub fn run_with(&self, task: Task, assignment: ResourceAssignment) -> TaskHandle {
-        let (ended, when_ended) = oneshot::channel();
-        let until = match task.permit {
+        let lease = task.lease.0;
+        let lease_deadline = match task.permit {
             RunPermit::Leadership => None,
             RunPermit::Lease(until) => Some(until),
         };
-        let run = Arc::new(TaskState::new(until, task.checkpoint.clone(), ended));
-        let (report, reported) = watch::channel(None);
-        let (lease, grace_ms) = (task.lease.0, task.grace_ms);
-        let handle = TaskHandle { shared: self.shared.clone(), lease, grace_ms, run: run.clone(), report: reported };
-        if !self.shared.register(task.lease.0, &run) {
-            let refused = AttemptReport::failure(
-                FailureReason::StartFailed,
-                false,
-                "the lease is already running, or the runner has stopped",
-            );
-            report.send_replace(Some(Arc::new(refused)));
+        let (exit_sender, exit_receiver) = oneshot::channel();
+        let (report_sender, report) = watch::channel(None);
+        let state = Arc::new(TaskState::new(lease_deadline, task.checkpoint.clone(), exit_sender));
+        let handle =
+            TaskHandle { shared: self.shared.clone(), lease, grace_ms: task.grace_ms, state: state.clone(), report };
+
+        // Register before spawning, so that `kill_all` finds the task as soon as this call returns.
+        if !self.shared.register(lease, &state) {
+            let error = "the lease is already running, or the runner has stopped";
+            report_sender.send_replace(Some(Arc::new(AttemptReport::unstarted(FailureReason::StartFailed, error))));
             return handle;
         }
+
         let shared = self.shared.clone();
-        self.shared.drivers.spawn(async move {
-            let done = run_attempt(&shared, task, &assignment, &run, when_ended).await;
+        self.shared.background_tasks.spawn(async move {
+            let report = run_attempt(&shared, task, &assignment, &state, exit_receiver).await;
             // Publish the report before updating the count, so that a caller that waits for zero finds every report.
-            report.send_replace(Some(Arc::new(done)));
+            report_sender.send_replace(Some(Arc::new(report)));
             shared.forget(lease);
         });
         handle
@@ -279,14 +284,14 @@ impl Runner {
     /// Returns the last 32 KiB of each stream of a recently finished command, or `None` if the report holds as much.
     pub fn last_tail(&self, lease: LeaseId) -> Option<LiveTail> {
         let tails = self.shared.last_tails.lock().expect("no holder of this lock panics");
-        tails.iter().rfind(|(of, _)| *of == lease.0).map(|(_, tail)| tail.clone())
+        tails.iter().rfind(|(owner, _)| *owner == lease.0).map(|(_, tail)| tail.clone())
     }
 
     /// Stops all tasks with the reason `interrupted`, and waits until every process tree is gone.
     pub async fn kill_all(&self, grace: Duration) -> Result<(), KillTimeoutError> {
         let grace_ms = grace.as_millis() as u64;
-        for (lease, run) in self.shared.tasks() {
-            self.shared.stop(lease, &run, FailureReason::Interrupted, grace_ms);
+        for (lease, state) in self.shared.tasks() {
+            self.shared.stop(lease, &state, FailureReason::Interrupted, grace_ms);
         }
         self.wait_until_idle(grace + KILL_TIMEOUT).await
     }
@@ -294,8 +299,8 @@ impl Runner {
     /// Waits until nothing runs.
     pub async fn wait_until_idle(&self, time_limit: Duration) -> Result<(), KillTimeoutError> {
         let mut running = self.shared.running.subscribe();
-        let none = tokio::time::timeout(time_limit, running.wait_for(|count| *count == 0)).await;
-        if none.is_ok() { Ok(()) } else { Err(KillTimeoutError(self.running())) }
+        let idle = tokio::time::timeout(time_limit, running.wait_for(|count| *count == 0)).await;
+        if idle.is_ok() { Ok(()) } else { Err(KillTimeoutError(self.running())) }
     }
 
     pub fn running(&self) -> usize {
@@ -304,20 +309,26 @@ impl Runner {
 
     /// Kills all commands, stops the supervisor, and waits for both.
     pub async fn stop(&self) {
+        // The commands go first, because their exit reports need the link to the supervisor.
         let loss_grace = Duration::from_millis(self.shared.options.loss_grace_ms);
         if let Err(error) = self.kill_all(loss_grace).await {
             tracing::error!(%error, "cannot stop the commands");
         }
+
         self.shared.shutdown.cancel();
-        let keeper = self.keeper.lock().expect("no holder of this lock panics").take();
-        if let Some(Err(error)) = async { Some(keeper?.await) }.await {
+        let link_task = self.link_task.lock().expect("no holder of this lock panics").take();
+        if let Some(link_task) = link_task
+            && let Err(error) = link_task.await
+        {
             tracing::error!(%error, "the supervisor's monitor task failed");
         }
-        self.shared.drivers.close();
-        self.shared.drivers.wait().await;
-        let all = Arc::clone(&self.shared.scratches.all);
-        if let Err(error) = run_blocking(move || all.remove()).await.and_then(|removed| removed) {
-            let path = self.shared.scratches.all.path().display();
+
+        // Attempts use the scratch directory until their tasks end.
+        self.shared.background_tasks.close();
+        self.shared.background_tasks.wait().await;
+        let root = Arc::clone(&self.shared.scratch_pool.root);
+        if let Err(error) = run_blocking(move || root.remove()).await.and_then(|removed| removed) {
+            let path = self.shared.scratch_pool.root.path().display();
             tracing::warn!(%error, %path, "cannot remove the scratch directory");
         }
     }
@@ -330,8 +341,8 @@ async fn heartbeat_scratch_root(shared: Arc<RunnerInner>) {
             () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {}
             () = shared.shutdown.cancelled() => return,
         }
-        let all = Arc::clone(&shared.scratches.all);
-        drop(run_blocking(move || all.heartbeat()).await);
+        let root = Arc::clone(&shared.scratch_pool.root);
+        drop(run_blocking(move || root.heartbeat()).await);
     }
 }
 
@@ -341,7 +352,7 @@ pub struct TaskHandle {
     shared: Arc<RunnerInner>,
     lease: u64,
     grace_ms: Option<u64>,
-    run: Arc<TaskState>,
+    state: Arc<TaskState>,
     report: watch::Receiver<Option<Arc<AttemptReport>>>,
 }
 
@@ -352,26 +363,28 @@ impl TaskHandle {
 
     /// Waits until the whole process tree is gone.
     pub async fn wait(&self) -> Arc<AttemptReport> {
-        let mut report = self.report.clone();
-        match report.wait_for(Option::is_some).await {
-            Ok(report) => report.clone().expect("waited for"),
-            Err(_) => Arc::new(AttemptReport::failure(
-                FailureReason::Interrupted,
-                self.pid().is_some(),
-                "the runner has stopped",
-            )),
+        let mut receiver = self.report.clone();
+        if let Ok(report) = receiver.wait_for(Option::is_some).await {
+            return report.clone().expect("waited for");
         }
+
+        // The attempt's task was dropped without a report.
+        let error = "the runner has stopped";
+        Arc::new(match self.pid() {
+            Some(_) => AttemptReport::failure(FailureReason::Interrupted, error),
+            None => AttemptReport::unstarted(FailureReason::Interrupted, error),
+        })
     }
 
     /// Stops the task for a user, with the reason `killed`. A second call may change TERM to KILL.
     pub fn cancel(&self, how: CancelMode) {
         let grace_ms = if how == CancelMode::Kill { 0 } else { self.shared.grace_ms(self.grace_ms) };
-        self.shared.stop(self.lease, &self.run, FailureReason::Killed, grace_ms);
+        self.shared.stop(self.lease, &self.state, FailureReason::Killed, grace_ms);
     }
 
     /// Stops the task because the cluster reports that its time limit has passed.
     pub(crate) fn time_out(&self) {
-        self.shared.stop(self.lease, &self.run, FailureReason::Time, self.shared.grace_ms(self.grace_ms));
+        self.shared.stop(self.lease, &self.state, FailureReason::Time, self.shared.grace_ms(self.grace_ms));
     }
 
     /// The job's own grace period, if it has one.
@@ -381,71 +394,73 @@ impl TaskHandle {
 
     /// Stops the task because this worker stops, with the reason `interrupted`.
     pub fn interrupt(&self, grace: Duration) {
-        self.shared.stop(self.lease, &self.run, FailureReason::Interrupted, grace.as_millis() as u64);
+        self.shared.stop(self.lease, &self.state, FailureReason::Interrupted, grace.as_millis() as u64);
     }
 
     /// The process id of the main process, if it has started.
     pub fn pid(&self) -> Option<i32> {
-        self.run.pid()
+        self.state.pid()
     }
 
     /// Waits until the command has a process, which may never happen. Completes only once, is cancel-safe, and supports
     /// one waiter.
     pub async fn wait_until_started(&self) {
-        self.run.started.notified().await;
+        self.state.started.notified().await;
     }
 
     /// What the command has sent since the last call.
     pub fn take_updates(&self) -> TaskUpdates {
-        self.run.take_updates()
+        self.state.take_updates()
     }
 
     /// Waits until there is something for [`TaskHandle::take_updates`]. Cancel-safe, for one waiter.
     pub async fn wait_for_updates(&self) {
-        self.run.changed.notified().await;
+        self.state.changed.notified().await;
     }
 
     /// Returns the last 32 KiB of each stream of the running command, or `None` if the command has finished or the
     /// supervisor does not respond.
     pub async fn tail(&self) -> Option<LiveTail> {
-        let tail = self.run.wait_for_tail()?;
+        let tail = self.state.wait_for_tail()?;
         self.shared.outbox.send(&ToSupervisor::Tail { lease: self.lease });
         tokio::time::timeout(TAIL_TIMEOUT, tail).await.ok()?.ok()
     }
 }
 
 impl RunnerInner {
-    fn grace_ms(&self, of_job: Option<u64>) -> u64 {
-        of_job.unwrap_or(self.options.grace_ms)
+    fn grace_ms(&self, job_grace_ms: Option<u64>) -> u64 {
+        job_grace_ms.unwrap_or(self.options.grace_ms)
     }
 
-    fn register(&self, lease: u64, run: &Arc<TaskState>) -> bool {
-        let mut runs = self.runs.lock().expect("no holder of this lock panics");
-        if self.shutdown.is_cancelled() || runs.contains_key(&lease) {
+    fn register(&self, lease: u64, state: &Arc<TaskState>) -> bool {
+        let mut tasks = self.tasks.lock().expect("no holder of this lock panics");
+        if self.shutdown.is_cancelled() || tasks.contains_key(&lease) {
             return false;
         }
-        runs.insert(lease, run.clone());
-        self.running.send_replace(runs.len());
+
+        // The count is published under the lock, so that an older count cannot replace a newer one.
+        tasks.insert(lease, state.clone());
+        self.running.send_replace(tasks.len());
         true
     }
 
     fn forget(&self, lease: u64) {
-        let mut runs = self.runs.lock().expect("no holder of this lock panics");
-        runs.remove(&lease);
-        self.running.send_replace(runs.len());
+        let mut tasks = self.tasks.lock().expect("no holder of this lock panics");
+        tasks.remove(&lease);
+        self.running.send_replace(tasks.len());
     }
 
     fn task(&self, lease: u64) -> Option<Arc<TaskState>> {
-        self.runs.lock().expect("no holder of this lock panics").get(&lease).cloned()
+        self.tasks.lock().expect("no holder of this lock panics").get(&lease).cloned()
     }
 
     pub(crate) fn tasks(&self) -> Vec<(u64, Arc<TaskState>)> {
-        let runs = self.runs.lock().expect("no holder of this lock panics");
-        runs.iter().map(|(lease, run)| (*lease, run.clone())).collect()
+        let tasks = self.tasks.lock().expect("no holder of this lock panics");
+        tasks.iter().map(|(lease, state)| (*lease, state.clone())).collect()
     }
 
-    fn stop(&self, lease: u64, run: &TaskState, reason: FailureReason, grace_ms: u64) {
-        run.stop(reason, || {
+    fn stop(&self, lease: u64, state: &TaskState, reason: FailureReason, grace_ms: u64) {
+        state.stop(reason, || {
             self.outbox.send(&ToSupervisor::Stop { lease, reason, grace_ms });
         });
     }
@@ -483,14 +498,16 @@ impl RunnerInner {
         tails.drain(..surplus);
     }
 
+    /// Records what a message says about the runner as a whole, and passes the message on to its task.
     pub(crate) fn deliver(&self, message: FromSupervisor) {
         if let FromSupervisor::Tail { lease, stdout, stderr, ram_mb, is_last: true } = &message {
             self.keep_last_tail(*lease, LiveTail { stdout: stdout.clone(), stderr: stderr.clone(), ram_mb: *ram_mb });
         }
+
         let lease = match &message {
             FromSupervisor::Pong { alive_serial } => {
                 self.confirmed_serial.store(*alive_serial, Ordering::Relaxed);
-                return self.unanswered.store(0, Ordering::Relaxed);
+                return self.unanswered_pings.store(0, Ordering::Relaxed);
             }
             FromSupervisor::Started { lease, .. }
             | FromSupervisor::Lines { lease, .. }
@@ -501,10 +518,11 @@ impl RunnerInner {
                 }
                 *lease
             }
-            FromSupervisor::Ended(ended) => ended.lease,
+            FromSupervisor::Ended(exit) => exit.lease,
         };
-        if let Some(run) = self.task(lease) {
-            run.deliver(message);
+
+        if let Some(state) = self.task(lease) {
+            state.deliver(message);
         }
     }
 }

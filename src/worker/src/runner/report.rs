@@ -41,20 +41,25 @@ pub struct AttemptReport {
 }
 
 impl AttemptReport {
-    /// A failure without output and measurements.
-    pub(crate) fn failure(reason: FailureReason, started: bool, error: impl Into<String>) -> Self {
-        Self { outcome: AttemptOutcome::Failure(reason), error: Some(error.into()), ..Self::empty(started) }
+    /// A failure without output and measurements, after the task may have begun to run.
+    pub(crate) fn failure(reason: FailureReason, error: impl Into<String>) -> Self {
+        Self { outcome: AttemptOutcome::Failure(reason), error: Some(error.into()), ..Self::empty_success() }
+    }
+
+    /// A failure before anything ran, which does not count as an attempt.
+    pub(crate) fn unstarted(reason: FailureReason, error: impl Into<String>) -> Self {
+        Self { started: false, process_started: false, ..Self::failure(reason, error) }
     }
 
     pub(crate) fn for_sleep(wall_ms: u64) -> Self {
-        Self { wall_ms, ..Self::empty(true) }
+        Self { wall_ms, ..Self::empty_success() }
     }
 
-    fn empty(started: bool) -> Self {
+    fn empty_success() -> Self {
         Self {
             outcome: AttemptOutcome::Success,
-            started,
-            process_started: started,
+            started: true,
+            process_started: true,
             exit_code: None,
             signal: None,
             disk_full: false,
@@ -71,28 +76,31 @@ impl AttemptReport {
         }
     }
 
-    /// Calls `written` only if the command succeeded.
-    pub(crate) fn from_exit(ended: ExitReport, written: impl FnOnce() -> Result<ScratchResults, String>) -> Self {
-        let (failure, exit_code, error) = classify_exit(&ended);
-        let never_ran = matches!(ended.end, ExitKind::Refused { .. });
+    /// Calls `read_results` only if the command succeeded.
+    pub(crate) fn from_exit(exit: ExitReport, read_results: impl FnOnce() -> Result<ScratchResults, String>) -> Self {
+        let ExitSummary { failure, exit_code, error } = classify_exit(&exit);
+        let never_ran = matches!(exit.end, ExitKind::Refused { .. });
         let report = Self {
             outcome: failure.map_or(AttemptOutcome::Success, AttemptOutcome::Failure),
             exit_code,
-            signal: if let ExitKind::Signaled(signal) = ended.end { Some(signal) } else { None },
-            error: ended.note.or(error),
-            stdout: ended.stdout,
-            stderr: ended.stderr,
-            wall_ms: ended.wall_ms,
-            cpu_ms: ended.cpu_ms,
-            peak_ram_mb: ended.peak_ram_mb,
-            pid: ended.pid,
+            signal: if let ExitKind::Signaled(signal) = exit.end { Some(signal) } else { None },
+            error: exit.note.or(error),
+            stdout: exit.stdout,
+            stderr: exit.stderr,
+            wall_ms: exit.wall_ms,
+            cpu_ms: exit.cpu_ms,
+            peak_ram_mb: exit.peak_ram_mb,
+            pid: exit.pid,
             process_started: !never_ran,
-            ..Self::empty(!never_ran || exit_code.is_some())
+            started: !never_ran || exit_code.is_some(),
+            ..Self::empty_success()
         };
         if failure.is_some() {
             return report;
         }
-        match written() {
+
+        // Later work relies on the result and the child jobs, so a command that wrote invalid ones has failed.
+        match read_results() {
             Ok(ScratchResults { result, jobs, .. }) => Self { result, jobs, ..report },
             Err(error) => {
                 Self { outcome: AttemptOutcome::Failure(FailureReason::InvalidExit), error: Some(error), ..report }
@@ -101,26 +109,40 @@ impl AttemptReport {
     }
 }
 
-/// Returns the failure reason, the exit code, and a message with any further detail.
-fn classify_exit(ended: &ExitReport) -> (Option<FailureReason>, Option<i32>, Option<String>) {
-    let stopped = |otherwise: Option<FailureReason>| ended.stopped.or(otherwise);
-    match &ended.end {
-        ExitKind::Exited(code) => (stopped(FailureReason::from_exit_code(*code)), Some(*code), None),
-        // Released clients read the signal number from this text.
-        ExitKind::Signaled(signal) => {
-            (stopped(Some(FailureReason::Signal)), None, Some(format!("ended by signal {signal}")))
-        }
+/// What the way in which a command ended means for its attempt.
+struct ExitSummary {
+    failure: Option<FailureReason>,
+    exit_code: Option<i32>,
+    error: Option<String>,
+}
+
+/// The reason for a stop takes precedence over the exit status, which is only the command's reaction to that stop.
+fn classify_exit(exit: &ExitReport) -> ExitSummary {
+    match &exit.end {
+        ExitKind::Exited(code) => ExitSummary {
+            failure: exit.stopped.or(FailureReason::from_exit_code(*code)),
+            exit_code: Some(*code),
+            error: None,
+        },
+        ExitKind::Signaled(signal) => ExitSummary {
+            failure: exit.stopped.or(Some(FailureReason::Signal)),
+            exit_code: None,
+            // Released clients read the signal number from this text.
+            error: Some(format!("ended by signal {signal}")),
+        },
         ExitKind::Refused { reason, error } => {
-            let as_a_shell_would = match reason {
+            let shell_exit_code = match reason {
                 FailureReason::NotExecutable => Some(126),
                 FailureReason::NotFound => Some(127),
                 _ => None,
             };
-            (Some(*reason), as_a_shell_would, Some(error.clone()))
+            ExitSummary { failure: Some(*reason), exit_code: shell_exit_code, error: Some(error.clone()) }
         }
-        ExitKind::Lost => {
-            (stopped(Some(FailureReason::LostContact)), None, Some("the supervisor of this worker exited".into()))
-        }
+        ExitKind::Lost => ExitSummary {
+            failure: exit.stopped.or(Some(FailureReason::LostContact)),
+            exit_code: None,
+            error: Some("the supervisor of this worker exited".into()),
+        },
     }
 }
 
@@ -130,8 +152,8 @@ mod tests {
 
     fn report(end: ExitKind, stopped: Option<FailureReason>) -> AttemptReport {
         let pid = if matches!(end, ExitKind::Refused { .. }) { None } else { Some(1) };
-        let ended = ExitReport { stopped, pid, ..ExitReport::without_measurements(1, end) };
-        AttemptReport::from_exit(ended, || Ok(ScratchResults::default()))
+        let exit = ExitReport { stopped, pid, ..ExitReport::without_measurements(1, end) };
+        AttemptReport::from_exit(exit, || Ok(ScratchResults::default()))
     }
 
     fn check(

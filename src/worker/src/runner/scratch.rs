@@ -38,7 +38,7 @@ const SCRIPT: &str = "script";
 
 /// A runner's scratch directories, one for each concurrent attempt.
 pub struct ScratchPool {
-    pub(crate) all: Arc<ScratchRoot>,
+    pub(crate) root: Arc<ScratchRoot>,
     made: AtomicU64,
     idle: Mutex<Vec<ScratchDir>>,
 }
@@ -63,8 +63,8 @@ pub struct ScratchResults {
 }
 
 impl ScratchPool {
-    pub fn new(all: Arc<ScratchRoot>) -> Self {
-        Self { all, made: AtomicU64::new(0), idle: Mutex::default() }
+    pub fn new(root: Arc<ScratchRoot>) -> Self {
+        Self { root, made: AtomicU64::new(0), idle: Mutex::default() }
     }
 
     /// An unused directory, if there is one. This does not touch the file system, so call [`ensure_directory`] before
@@ -75,7 +75,7 @@ impl ScratchPool {
 
     pub fn create(&self) -> io::Result<ScratchDir> {
         let number = self.made.fetch_add(1, Ordering::Relaxed);
-        let scratch = ScratchDir::new(self.all.path().join(format!("{NAME_PREFIX}{number}")));
+        let scratch = ScratchDir::new(self.root.path().join(format!("{NAME_PREFIX}{number}")));
         ensure_directory(&scratch.directory)?;
         Ok(scratch)
     }
@@ -103,8 +103,8 @@ pub fn ensure_directory(directory: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)
 }
 
-pub fn remove_all(all: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(all)?.flatten() {
+pub fn remove_all(root: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(root)?.flatten() {
         if entry.file_name().to_string_lossy().starts_with(NAME_PREFIX) {
             fs::remove_dir_all(entry.path())?;
         }
@@ -251,15 +251,15 @@ mod tests {
 
     use super::*;
 
-    fn scratches() -> (tempfile::TempDir, ScratchPool) {
-        let all = tempfile::tempdir().unwrap();
-        let scratches = ScratchPool::new(Arc::new(ScratchRoot::create_in(all.path()).unwrap()));
-        (all, scratches)
+    fn scratch_pool() -> (tempfile::TempDir, ScratchPool) {
+        let root = tempfile::tempdir().unwrap();
+        let scratch_pool = ScratchPool::new(Arc::new(ScratchRoot::create_in(root.path()).unwrap()));
+        (root, scratch_pool)
     }
 
     fn written(result: &[u8], jobs: &[u8]) -> Result<ScratchResults, String> {
-        let (_all, scratches) = scratches();
-        let scratch = scratches.create().unwrap();
+        let (_all, scratch_pool) = scratch_pool();
+        let scratch = scratch_pool.create().unwrap();
         fs::write(scratch.result_file(), result).unwrap();
         fs::write(scratch.jobs_file(), jobs).unwrap();
         scratch.read_results()
@@ -290,10 +290,10 @@ mod tests {
 
     #[test]
     fn deleted_idle_scratch_is_recreated() {
-        let (all, scratches) = scratches();
-        scratches.release(scratches.create().unwrap());
-        fs::remove_dir_all(all.path()).unwrap();
-        let scratch = scratches.take_idle().unwrap();
+        let (root, scratch_pool) = scratch_pool();
+        scratch_pool.release(scratch_pool.create().unwrap());
+        fs::remove_dir_all(root.path()).unwrap();
+        let scratch = scratch_pool.take_idle().unwrap();
         assert!(!scratch.is_reusable());
         ensure_directory(scratch.directory()).unwrap();
         assert!(scratch.is_reusable());
@@ -318,15 +318,15 @@ mod tests {
 
     #[test]
     fn scratch_is_private_and_emptied_between_jobs() {
-        let (_all, scratches) = scratches();
-        let scratch = scratches.create().unwrap();
+        let (_all, scratch_pool) = scratch_pool();
+        let scratch = scratch_pool.create().unwrap();
         assert_eq!(scratch.directory.metadata().unwrap().permissions().mode() & 0o777, 0o700);
         fs::create_dir(scratch.result_file()).unwrap();
         scratch.clear().unwrap();
         assert_eq!(fs::read_dir(&scratch.directory).unwrap().count(), 0);
         fs::remove_dir(&scratch.directory).unwrap();
         scratch.clear().unwrap();
-        scratches.release(scratch);
-        assert!(scratches.take_idle().is_some() && scratches.take_idle().is_none());
+        scratch_pool.release(scratch);
+        assert!(scratch_pool.take_idle().is_some() && scratch_pool.take_idle().is_none());
     }
 }

@@ -152,17 +152,22 @@ impl SupervisorHandle {
             let outputs = OutputStore::new(directory.path().join("output"), limits);
             options.outputs = OutputSink::Store(Arc::new(outputs));
         }
+
+        // If the supervisor dies, this process inherits its commands and can still kill them.
         become_subreaper()?;
         let marker = format!("{}-{:016x}", std::process::id(), rand::random::<u64>());
         Self::spawn(options, marker, directory)
     }
 
     fn spawn(options: SupervisorOptions, marker: String, directory: Arc<ScratchRoot>) -> io::Result<Self> {
-        let (socket, theirs) = UnixStream::pair()?;
+        let (socket, supervisor_end) = UnixStream::pair()?;
         let (outputs, stdout) = match options.outputs.store() {
-            Some(_) => UnixStream::pair().map(|(own, theirs)| (Some(own), OwnedFd::from(theirs).into()))?,
+            Some(_) => UnixStream::pair()
+                .map(|(node_end, supervisor_end)| (Some(node_end), OwnedFd::from(supervisor_end).into()))?,
             None => (None, Stdio::null()),
         };
+
+        // The sockets travel as standard input and output, so no other descriptor has to survive `execve`.
         let process = Command::new(&options.program)
             .arg0("raftq")
             .args([ARGUMENT, &marker, &options.loss_grace_ms.to_string()])
@@ -171,9 +176,10 @@ impl SupervisorHandle {
             .arg(options.open_files.to_string())
             .arg(&options.umask)
             .current_dir("/")
-            .stdin(OwnedFd::from(theirs))
+            .stdin(OwnedFd::from(supervisor_end))
             .stdout(stdout)
             .spawn()?;
+
         socket.set_nonblocking(true)?;
         Ok(Self { options, marker, directory, process, socket, outputs })
     }
@@ -186,7 +192,7 @@ impl SupervisorHandle {
 /// Messages to the supervisor. Messages that are queued during a write go out with the next write.
 pub(crate) struct Outbox {
     state: Mutex<OutboxState>,
-    filled: Notify,
+    message_queued: Notify,
     connected: Notify,
 }
 
@@ -199,7 +205,7 @@ impl Outbox {
     pub(crate) fn new() -> Self {
         Self {
             state: Mutex::new(OutboxState { bytes: Vec::new(), is_connected: true }),
-            filled: Notify::new(),
+            message_queued: Notify::new(),
             connected: Notify::new(),
         }
     }
@@ -211,11 +217,12 @@ impl Outbox {
             return false;
         }
         encode(message, &mut state.bytes);
-        self.filled.notify_one();
+        self.message_queued.notify_one();
         true
     }
 
     fn set_connected(&self, is_connected: bool) {
+        // Unsent messages are discarded, because they concern commands that the next supervisor does not have.
         let bytes = Vec::new();
         *self.state.lock().expect("no holder of this lock panics") = OutboxState { bytes, is_connected };
         if is_connected {
@@ -225,6 +232,7 @@ impl Outbox {
 
     /// Whether a supervisor accepts messages. If none is running, waits for its replacement.
     pub(crate) async fn wait_until_connected(&self) -> bool {
+        // Subscribe before the check, so that a connection in between is not missed.
         let connected = self.connected.notified();
         {
             let state = self.state.lock().expect("no holder of this lock panics");
@@ -233,12 +241,13 @@ impl Outbox {
                 return state.bytes.len() <= OUTBOX_BYTES;
             }
         }
+
         tokio::time::timeout(RESTART_WAIT_MAX, connected).await.is_ok()
     }
 
     async fn wait_for_messages(&self) {
         while self.state.lock().expect("no holder of this lock panics").bytes.is_empty() {
-            self.filled.notified().await;
+            self.message_queued.notified().await;
         }
     }
 
@@ -249,7 +258,7 @@ impl Outbox {
 
 /// Keeps a supervisor running as long as the runner lives.
 pub(crate) async fn keep_running(shared: Arc<RunnerInner>, mut supervisor: SupervisorHandle) {
-    let mut wait = RESTART_WAIT_MIN;
+    let mut restart_delay = RESTART_WAIT_MIN;
     loop {
         let started = Instant::now();
         tracing::info!(pid = supervisor.pid(), "supervisor started");
@@ -257,14 +266,23 @@ pub(crate) async fn keep_running(shared: Arc<RunnerInner>, mut supervisor: Super
             output_writer::spawn_writer(&shared, socket, Arc::clone(outputs));
         }
         exchange_messages(&shared, supervisor.process.id(), supervisor.socket).await;
+
+        // Reject new starts first, so that the cleanup covers every run that was sent to this supervisor.
         shared.outbox.set_connected(false);
         handle_supervisor_loss(&shared, supervisor.process).await;
         if shared.shutdown.is_cancelled() {
             return;
         }
-        wait = if started.elapsed() > HEALTHY_AFTER { RESTART_WAIT_MIN } else { (wait * 2).min(RESTART_WAIT_MAX) };
-        let Some(next) = restart(&shared, wait).await else { return };
+
+        restart_delay = if started.elapsed() > HEALTHY_AFTER {
+            RESTART_WAIT_MIN
+        } else {
+            (restart_delay * 2).min(RESTART_WAIT_MAX)
+        };
+        let Some(next) = restart(&shared, restart_delay).await else { return };
         supervisor = next;
+
+        // A new supervisor refuses the leader's commands until it has a deadline.
         shared.outbox.set_connected(true);
         shared.resend_deadline();
     }
@@ -278,6 +296,7 @@ async fn exchange_messages(shared: &RunnerInner, pid: u32, socket: UnixStream) {
         Ok(socket) => socket,
         Err(error) => return tracing::error!(%error, "supervisor unreachable"),
     };
+
     tokio::select! {
         () = receive(shared, &socket) => {}
         error = send(shared, socket.get_ref()) => tracing::warn!(%error, "supervisor unreachable"),
@@ -287,13 +306,15 @@ async fn exchange_messages(shared: &RunnerInner, pid: u32, socket: UnixStream) {
 }
 
 async fn receive(shared: &RunnerInner, socket: &AsyncFd<UnixStream>) {
-    let (mut inbox, mut chunk) = (Vec::new(), vec![0; INBOX_BYTES]);
+    let mut inbox = Vec::new();
+    let mut chunk = vec![0; INBOX_BYTES];
     loop {
         match socket.async_io(Interest::READABLE, |mut socket| socket.read(&mut chunk)).await {
             Ok(count @ 1..) => inbox.extend_from_slice(&chunk[..count]),
             Ok(0) => return,
             Err(error) => return tracing::warn!(%error, "supervisor unreachable"),
         }
+
         match decode(&mut inbox) {
             Ok(messages) => messages.into_iter().for_each(|message| shared.deliver(message)),
             Err(error) => return tracing::warn!(%error, "cannot decode a message from the supervisor"),
@@ -332,32 +353,35 @@ async fn handle_supervisor_loss(shared: &Arc<RunnerInner>, process: Child) {
         // eventually fail.
         false => (CRASH_TIMEOUT, FailureReason::LostContact),
     };
-    let groups: HashSet<i32> = shared.tasks().iter().filter_map(|(_, run)| run.pid()).collect();
+
+    let groups: HashSet<i32> = shared.tasks().iter().filter_map(|(_, state)| state.pid()).collect();
     let marker = shared.marker.clone();
-    let buried = tokio::task::spawn_blocking(move || reap_supervisor(process, time_limit, &marker, groups)).await;
-    match buried {
+    let reap_result = tokio::task::spawn_blocking(move || reap_supervisor(process, time_limit, &marker, groups)).await;
+    match reap_result {
         Ok(Ok(())) => tracing::info!("supervisor ended"),
         Ok(Err(error)) => tracing::error!(%error, "cannot reap the supervisor"),
         Err(error) => tracing::error!(%error, "cannot reap the supervisor"),
     }
-    for (lease, run) in shared.tasks() {
-        run.handle_supervisor_loss(lease, reason);
+
+    // A report lets the queue rerun the job, so it must wait until the old processes have been killed.
+    for (lease, state) in shared.tasks() {
+        state.handle_supervisor_loss(lease, reason);
     }
 }
 
 /// Starts a new supervisor. Returns `None` if the runner is stopped first.
-async fn restart(shared: &Arc<RunnerInner>, mut wait: Duration) -> Option<SupervisorHandle> {
+async fn restart(shared: &Arc<RunnerInner>, mut restart_delay: Duration) -> Option<SupervisorHandle> {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(wait) => {}
+            () = tokio::time::sleep(restart_delay) => {}
             () = shared.shutdown.cancelled() => return None,
         }
-        let directory = Arc::clone(&shared.scratches.all);
+        let directory = Arc::clone(&shared.scratch_pool.root);
         match SupervisorHandle::spawn(shared.options.clone(), shared.marker.clone(), directory) {
             Ok(supervisor) => return Some(supervisor),
             Err(error) => tracing::error!(%error, "cannot start the supervisor"),
         }
-        wait = (wait * 2).min(RESTART_WAIT_MAX);
+        restart_delay = (restart_delay * 2).min(RESTART_WAIT_MAX);
     }
 }
 
@@ -367,17 +391,17 @@ mod tests {
 
     #[tokio::test]
     async fn message_larger_than_socket_buffer_arrives_intact() {
-        let (own, mut theirs) = UnixStream::pair().expect("a pair");
-        own.set_nonblocking(true).expect("set");
+        let (node_end, mut supervisor_end) = UnixStream::pair().expect("a pair");
+        node_end.set_nonblocking(true).expect("set");
         let bytes: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_le_bytes).collect();
-        let mut writing = Box::pin(write_all(&own, &bytes));
+        let mut writing = Box::pin(write_all(&node_end, &bytes));
         assert!(futures::poll!(&mut writing).is_pending(), "nobody reads yet");
         let reading = std::thread::spawn(move || {
             let mut read = Vec::new();
-            theirs.read_to_end(&mut read).map(|_| read)
+            supervisor_end.read_to_end(&mut read).map(|_| read)
         });
         writing.await.expect("written");
-        drop(own);
+        drop(node_end);
         assert!(reading.join().expect("no panic").expect("read") == bytes);
     }
 }

@@ -70,6 +70,7 @@ fn parse_progress(line: &str) -> Option<Progress> {
         Some(text) => (number / 100.0, text),
         None => (number, rest),
     };
+
     // Ten times 0.1 adds up to slightly more or less than 1.
     let is_one = (fraction - 1.0).abs() < 1e-6;
     let fraction = if is_one { 1.0 } else { fraction };
@@ -85,6 +86,15 @@ pub struct LiveTail {
     pub ram_mb: u64,
 }
 
+/// The result of [`TaskState::start`].
+pub(super) enum StartOutcome {
+    Sent,
+    /// The run was stopped first, and must not start.
+    Stopped(FailureReason),
+    SupervisorUnavailable,
+}
+
+/// The part of a run that its attempt, its handles and the link to the supervisor share.
 pub struct TaskState {
     state: Mutex<TaskStateInner>,
     /// Notified when there are updates.
@@ -105,15 +115,15 @@ struct TaskStateInner {
     updates: TaskUpdates,
     last_checkpoint: Option<Vec<u8>>,
     /// Why the last checkpoint could not be read.
-    checkpoint_fault: Option<String>,
+    checkpoint_error: Option<String>,
     /// How many bytes of the output are not kept.
     dropped_bytes: u64,
-    ended: Option<oneshot::Sender<ExitReport>>,
-    tails: Vec<oneshot::Sender<LiveTail>>,
+    exit_sender: Option<oneshot::Sender<ExitReport>>,
+    tail_waiters: Vec<oneshot::Sender<LiveTail>>,
 }
 
 impl TaskState {
-    pub fn new(until: Option<Boottime>, checkpoint: Option<Vec<u8>>, ended: oneshot::Sender<ExitReport>) -> Self {
+    pub fn new(until: Option<Boottime>, checkpoint: Option<Vec<u8>>, exit_sender: oneshot::Sender<ExitReport>) -> Self {
         let state = TaskStateInner {
             is_sent: false,
             stop_reason: None,
@@ -121,10 +131,10 @@ impl TaskState {
             until,
             updates: TaskUpdates::default(),
             last_checkpoint: checkpoint,
-            checkpoint_fault: None,
+            checkpoint_error: None,
             dropped_bytes: 0,
-            ended: Some(ended),
-            tails: Vec::new(),
+            exit_sender: Some(exit_sender),
+            tail_waiters: Vec::new(),
         };
         Self {
             state: Mutex::new(state),
@@ -141,21 +151,22 @@ impl TaskState {
 
     /// Calls `send` to request the start from the supervisor, unless the run has been stopped. The lock makes this
     /// atomic with respect to a stop.
-    pub fn start(&self, send: impl FnOnce(Option<Boottime>) -> bool) -> Result<(), Option<FailureReason>> {
+    pub(super) fn start(&self, send: impl FnOnce(Option<Boottime>) -> bool) -> StartOutcome {
         let mut state = self.state();
-        if state.stop_reason.is_some() {
-            return Err(state.stop_reason);
+        if let Some(reason) = state.stop_reason {
+            return StartOutcome::Stopped(reason);
         }
+
         state.is_sent = send(state.until);
-        if state.is_sent { Ok(()) } else { Err(None) }
+        if state.is_sent { StartOutcome::Sent } else { StartOutcome::SupervisorUnavailable }
     }
 
     /// Prepares a second start after the supervisor rejected the first because the permit had briefly expired. Returns
     /// the receiver for the outcome.
     pub fn prepare_restart(&self) -> oneshot::Receiver<ExitReport> {
-        let (waiter, ended) = oneshot::channel();
-        self.state().ended = Some(waiter);
-        ended
+        let (sender, receiver) = oneshot::channel();
+        self.state().exit_sender = Some(sender);
+        receiver
     }
 
     /// Stops the run. Calls `send` to notify the supervisor only if the start request was sent.
@@ -196,11 +207,11 @@ impl TaskState {
             Ok(Some(checkpoint)) if state.last_checkpoint.as_ref() != Some(&checkpoint) => {
                 state.last_checkpoint = Some(checkpoint.clone());
                 state.updates.checkpoint = Some(checkpoint);
-                state.checkpoint_fault = None;
+                state.checkpoint_error = None;
             }
-            Err(fault) if state.checkpoint_fault.as_ref() != Some(&fault) => {
-                state.updates.log(format!("{fault}; the next attempt gets the last valid checkpoint"));
-                state.checkpoint_fault = Some(fault);
+            Err(error) if state.checkpoint_error.as_ref() != Some(&error) => {
+                state.updates.log(format!("{error}; the next attempt gets the last valid checkpoint"));
+                state.checkpoint_error = Some(error);
             }
             Ok(_) | Err(_) => return,
         }
@@ -216,12 +227,13 @@ impl TaskState {
     /// Returns `None` if too many callers are already waiting, or if the command has not started or has finished.
     pub fn wait_for_tail(&self) -> Option<oneshot::Receiver<LiveTail>> {
         let mut state = self.state();
-        state.tails.retain(|waiter| !waiter.is_closed());
-        if state.tails.len() >= TAIL_WAITERS_MAX || !state.is_sent || state.ended.is_none() {
+        state.tail_waiters.retain(|waiter| !waiter.is_closed());
+        if state.tail_waiters.len() >= TAIL_WAITERS_MAX || !state.is_sent || state.exit_sender.is_none() {
             return None;
         }
+
         let (waiter, tail) = oneshot::channel();
-        state.tails.push(waiter);
+        state.tail_waiters.push(waiter);
         Some(tail)
     }
 
@@ -235,24 +247,28 @@ impl TaskState {
             FromSupervisor::Lines { lines, dropped, .. } => self.handle_directives(&lines, dropped),
             FromSupervisor::Dropped { bytes, .. } => self.state().dropped_bytes += bytes,
             FromSupervisor::Tail { stdout, stderr, ram_mb, .. } => {
-                for waiter in std::mem::take(&mut self.state().tails) {
+                for waiter in std::mem::take(&mut self.state().tail_waiters) {
                     let _may_have_gone =
                         waiter.send(LiveTail { stdout: stdout.clone(), stderr: stderr.clone(), ram_mb });
                 }
             }
-            FromSupervisor::Ended(ended) => {
-                let mut state = self.state();
-                // The supervisor no longer responds to tail requests for this run.
-                state.tails.clear();
-                let dropped = std::mem::take(&mut state.dropped_bytes);
-                if dropped > 0 {
-                    let cause = "this machine could not write them in time";
-                    state.updates.log(format!("{dropped} bytes of output were dropped: {cause}"));
-                }
-                if let Some(waiter) = state.ended.take() {
-                    let _may_have_gone = waiter.send(*ended);
-                }
-            }
+            FromSupervisor::Ended(exit) => self.handle_exit(*exit),
+        }
+    }
+
+    fn handle_exit(&self, exit: ExitReport) {
+        let mut state = self.state();
+        // The supervisor no longer responds to tail requests for this run.
+        state.tail_waiters.clear();
+
+        let dropped_bytes = std::mem::take(&mut state.dropped_bytes);
+        if dropped_bytes > 0 {
+            let cause = "this machine could not write them in time";
+            state.updates.log(format!("{dropped_bytes} bytes of output were dropped: {cause}"));
+        }
+
+        if let Some(sender) = state.exit_sender.take() {
+            let _may_have_gone = sender.send(exit);
         }
     }
 
@@ -272,9 +288,9 @@ impl TaskState {
             }
             state.pid
         };
-        let ended =
-            ExitReport { stopped: Some(reason), pid, ..ExitReport::without_measurements(lease, ExitKind::Lost) };
-        self.deliver(FromSupervisor::Ended(Box::new(ended)));
+
+        let exit = ExitReport { stopped: Some(reason), pid, ..ExitReport::without_measurements(lease, ExitKind::Lost) };
+        self.handle_exit(exit);
     }
 }
 

@@ -22,13 +22,13 @@ const BUSY_FACTOR: u32 = 12;
 /// Returns when the supervisor stops responding. This counts pings instead of time, so that a node that was itself
 /// stopped does not blame the supervisor.
 pub async fn wait_until_unresponsive(shared: &RunnerInner, pid: u32) {
-    shared.unanswered.store(0, Ordering::Relaxed);
+    shared.unanswered_pings.store(0, Ordering::Relaxed);
     let mut pings = tokio::time::interval(PING_INTERVAL);
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut probe = ActivityProbe { pid: pid as i32, cpu_time: Duration::ZERO };
     let mut silence = Silence::default();
     loop {
-        let has_responded = shared.unanswered.fetch_add(1, Ordering::Relaxed) == 0;
+        let has_responded = shared.unanswered_pings.fetch_add(1, Ordering::Relaxed) == 0;
         let activity = probe.sample();
         if has_responded {
             silence = Silence::default();
