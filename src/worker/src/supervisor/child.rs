@@ -100,6 +100,8 @@ fn prepare(settings: &ChildSettings, start: &mut StartRequest, pipes: &ChildPipe
     if let Some(account) = &start.account {
         run_as::switch_to(account).map_err(|(step, error)| step_failed(start, step, error))?;
     }
+
+    // From here on, the kernel checks each path against the permissions of the command's user.
     if let Some(line) = start.resolve_cwd() {
         StartEvent::Log(line).send(&pipes.status);
     }
@@ -109,6 +111,7 @@ fn prepare(settings: &ChildSettings, start: &mut StartRequest, pipes: &ChildPipe
         let cause = format!("{}: {error}; set another scratch_dir", start.scratch.display());
         step_failed(start, "scratch directory", cause)
     })?;
+
     env_file::read(start)?;
     redirect(start)
 }
@@ -120,6 +123,7 @@ fn detach(settings: &ChildSettings, pipes: &ChildPipes) -> io::Result<()> {
     dup2_stdout(&pipes.stdout)?;
     dup2_stderr(&pipes.stderr)?;
     close_all_except(pipes.status.as_raw_fd())?;
+
     // SAFETY: these calls only read the limit. None can fail: the child is not a session leader, and the priority and
     // the limit only decrease.
     unsafe {
@@ -128,6 +132,8 @@ fn detach(settings: &ChildSettings, pipes: &ChildPipes) -> io::Result<()> {
         libc::setrlimit(libc::RLIMIT_NOFILE, &raw const settings.open_files);
     }
     _ = prctl::set_name(STARTING_NAME);
+
+    // Ignored and blocked signals survive `execve`, so the command would otherwise never see TERM.
     for signal in &settings.ignored_signals {
         // SAFETY: this process has no handlers for ignored signals.
         unsafe { inherited_signals::set_default_action(*signal) };
@@ -145,6 +151,7 @@ fn close_all_except(keep: RawFd) -> io::Result<()> {
     if close_range(FIRST_EXTRA_DESCRIPTOR, keep - 1) && close_range(keep + 1, RawFd::MAX) {
         return Ok(());
     }
+
     // Kernels before 5.9 lack `close_range`, and some container runtimes block it.
     let entries = fs::read_dir("/proc/self/fd")?.flatten();
     let open: Vec<RawFd> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
@@ -179,12 +186,14 @@ fn execute(start: &StartRequest) -> ExitKind {
         Ok(program) => program,
         Err(failure) => return failure,
     };
+
     let mut error = execve(&program, &start.argv, &start.env);
     if error.raw_os_error() == Some(libc::ENOEXEC)
         && let Some(argv) = shebang_errors::argv_for_sh(start, &program)
     {
         error = execve(Path::new(shebang_errors::SH), &argv, &start.env);
     }
+
     paths::explain_exec_error(start, &program, &error).unwrap_or_else(|| step_failed(start, "execve", error))
 }
 
@@ -193,7 +202,9 @@ fn execve(program: &Path, argv: &CStringArray, env: &CStringArray) -> io::Error 
     let Ok(program) = CString::new(program.as_os_str().as_bytes()) else {
         return io::Error::from_raw_os_error(libc::EINVAL);
     };
-    let (argv, env) = (argv.pointers(), env.pointers());
+
+    let argv = argv.pointers();
+    let env = env.pointers();
     // SAFETY: the strings and both tables are null-terminated and outlive the call.
     unsafe { libc::execve(program.as_ptr(), argv.as_ptr(), env.as_ptr()) };
     io::Error::last_os_error()

@@ -10,15 +10,13 @@ use nix::{
     unistd::Pid,
 };
 use raftq_common::clock::boottime::Boottime;
-use raftq_output::{AttemptId, Stream as Name};
+use raftq_output::{AttemptId, Stream};
 use raftq_types::ids::{JobId, LeaseId};
 
 use super::{
     super::{
-        protocol::{
-            CapturedOutput, ExitKind, ExitReport, StartRequest, capture::DirectiveParser, failure_reason::FailureReason,
-        },
-        runner::shutdown_detection::SignalEvidence,
+        protocol::{ExitKind, ExitReport, StartRequest, capture::DirectiveParser, failure_reason::FailureReason},
+        runner::{shutdown_detection::SignalEvidence, task_state::LiveTail},
     },
     child::ChildSettings,
     output_socket::OutputSocket,
@@ -39,9 +37,14 @@ const PERSIST_OUTPUT_AFTER_MS: u64 = 5_000;
 const LINES_MAX: usize = 256;
 /// How long to wait for a child that was killed during startup before finishing its job without it.
 const KILLED_START_WAIT_MS: u64 = 1_000;
+/// The error of a command that was killed because the machine ran short of memory.
+const LOW_MEMORY_MESSAGE: &str = "the machine ran low on memory, and this command exceeded its memory request the most";
+/// The error of a command that was stopped before `execve` completed.
+const STOPPED_DURING_START: &str =
+    "stopped while starting; check that the file systems with the command's program, directory and files respond";
 
 pub struct RunningCommand {
-    run: AttemptId,
+    attempt: AttemptId,
     pub lease: u64,
     pub pid: i32,
     /// The command's user ID, unless the command runs as the supervisor's user.
@@ -62,12 +65,12 @@ pub struct RunningCommand {
     times_out_at: Boottime,
     keep_output: bool,
     started_at: Instant,
-    is_listened_to: bool,
-    main_end: Option<(ExitKind, Duration)>,
+    are_pipes_watched: bool,
+    main_exit: Option<MainExit>,
     pub start_status: StartStatus,
     /// When the child was killed, if it had not yet become the command.
     start_killed_at: Option<Boottime>,
-    gave_way: bool,
+    is_killed_for_memory: bool,
     pub signal_evidence: SignalEvidence,
     stdout: OutputPipe,
     stderr: OutputPipe,
@@ -96,24 +99,39 @@ pub struct Termination {
     pub is_signaled: bool,
 }
 
-/// The error of a command that was killed because the machine ran short of memory.
-const LOW_MEMORY_MESSAGE: &str = "the machine ran low on memory, and this command exceeded its memory request the most";
-/// The error of a command that was stopped before `execve` completed.
-const STOPPED_DURING_START: &str =
-    "stopped while starting; check that the file systems with the command's program, directory and files respond";
+/// The directives from one read of a command's output.
+pub struct DirectiveLines {
+    pub lines: Vec<String>,
+    /// How many earlier lines were dropped.
+    pub dropped: u64,
+}
+
+/// How the main process ended. Other processes of its tree may still be alive.
+struct MainExit {
+    end: ExitKind,
+    wall_time: Duration,
+}
+
+/// The part of each stream that an exit report contains.
+#[derive(Clone, Copy)]
+enum ReportedOutput {
+    Tail,
+    HeadAndTail,
+}
 
 impl RunningCommand {
     /// Starts the command's process.
     pub fn spawn(settings: &Rc<ChildSettings>, start: StartRequest, method: SpawnMethod) -> Result<Self, ExitKind> {
         let StartRequest { job, lease, max_ram_mb, needs_ram_mb, grace_ms, until, timeout_ms, keep_output, .. } = start;
         let user = start.account.as_ref().map(|account| account.uid);
-        let run = AttemptId { job: JobId(job), lease: LeaseId(lease) };
-        let spawned = spawn(settings, start, method)?;
+        let attempt = AttemptId { job: JobId(job), lease: LeaseId(lease) };
+
+        let child = spawn(settings, start, method)?;
         let now = Boottime::now();
         Ok(Self {
-            run,
+            attempt,
             lease,
-            pid: spawned.pid,
+            pid: child.pid,
             user,
             started: now,
             stop: None,
@@ -129,14 +147,14 @@ impl RunningCommand {
             times_out_at: timeout_ms.map_or(Boottime::NEVER, |limit| now.after_ms(limit + 1)),
             keep_output,
             started_at: Instant::now(),
-            is_listened_to: false,
-            main_end: None,
-            start_status: spawned.status,
+            are_pipes_watched: false,
+            main_exit: None,
+            start_status: child.status,
             start_killed_at: None,
-            gave_way: false,
+            is_killed_for_memory: false,
             signal_evidence: SignalEvidence::default(),
-            stdout: OutputPipe::new(spawned.stdout, run, Name::Stdout),
-            stderr: OutputPipe::new(spawned.stderr, run, Name::Stderr),
+            stdout: OutputPipe::new(child.stdout, attempt, Stream::Stdout),
+            stderr: OutputPipe::new(child.stderr, attempt, Stream::Stderr),
             directives: DirectiveParser::default(),
         })
     }
@@ -151,11 +169,12 @@ impl RunningCommand {
     /// Terminates the process tree. A later call can move KILL to an earlier time. The first reason wins, and no reason
     /// is recorded if the command has already exited.
     pub fn stop(&mut self, reason: Option<FailureReason>, kill_at: Boottime) {
-        let reason = reason.filter(|_| self.main_end.is_none());
+        let reason = reason.filter(|_| self.main_exit.is_none());
         let stop = self.stop.get_or_insert(Termination { reason, kill_at, is_signaled: false });
         stop.kill_at = stop.kill_at.min(kill_at);
         stop.reason = stop.reason.or(reason);
-        if self.main_end.is_none() && self.start_killed_at.is_none() && self.start_status.is_pending() {
+
+        if self.main_exit.is_none() && self.start_killed_at.is_none() && self.start_status.is_pending() {
             // No grace period: there is nothing to clean up, and the command must not begin to run now. The child is
             // not reaped yet, so its process ID is still valid.
             let _may_have_exited = kill(Pid::from_raw(self.pid), Signal::SIGKILL);
@@ -172,32 +191,36 @@ impl RunningCommand {
     /// Whether [`Self::check_deadlines`] is about to stop a command that is not known to have exited.
     pub fn is_overdue(&self, now: Boottime, node_deadline: NodeDeadline) -> bool {
         self.stop.is_none()
-            && self.main_end.is_none()
+            && self.main_exit.is_none()
             && now >= self.times_out_at.min(node_deadline.expires_at(self.until))
     }
 
     /// Kills the command to free memory for other commands.
     pub fn kill_for_memory(&mut self, now: Boottime) {
-        self.gave_way = true;
+        self.is_killed_for_memory = true;
         self.stop(Some(FailureReason::Ram), now);
     }
 
     pub fn is_killed_for_memory(&self) -> bool {
-        self.gave_way
+        self.is_killed_for_memory
     }
 
     /// Starts watching the pipes when that is due, and stops the command if its permit has expired or it has timed out.
     pub fn check_deadlines(&mut self, now: Boottime, node_deadline: NodeDeadline, poller: &Poller) {
-        if !self.is_listened_to && now >= self.watch_pipes_at() {
-            self.is_listened_to = true;
+        if !self.are_pipes_watched && now >= self.watch_pipes_at() {
+            self.are_pipes_watched = true;
             self.stdout.register(poller);
             self.stderr.register(poller);
         }
-        let lapses = node_deadline.expires_at(self.until);
-        if now >= lapses {
-            self.stop(Some(FailureReason::Interrupted), lapses.after_ms(node_deadline.loss_grace_ms));
+
+        // The grace period counts from the expiry and not from now, because the cluster does not wait for a stalled
+        // supervisor before it reruns the job.
+        let permit_expires_at = node_deadline.expires_at(self.until);
+        if now >= permit_expires_at {
+            self.stop(Some(FailureReason::Interrupted), permit_expires_at.after_ms(node_deadline.loss_grace_ms));
         }
-        if now >= self.times_out_at && self.main_end.is_none() {
+
+        if now >= self.times_out_at && self.main_exit.is_none() {
             self.times_out_at = Boottime::NEVER;
             self.stop(Some(FailureReason::Time), now.after_ms(self.grace_ms));
         }
@@ -213,16 +236,20 @@ impl RunningCommand {
     }
 
     /// When `check_deadlines` or the next signal is due.
-    pub fn next_deadline(&self, node_deadline: NodeDeadline, next_kill: Boottime) -> Boottime {
-        let lapses = node_deadline.expires_at(self.until);
-        if !self.is_listened_to {
-            return self.watch_pipes_at().min(lapses);
+    pub fn next_deadline(&self, node_deadline: NodeDeadline, next_kill_at: Boottime) -> Boottime {
+        let permit_expires_at = node_deadline.expires_at(self.until);
+        if !self.are_pipes_watched {
+            return self.watch_pipes_at().min(permit_expires_at);
         }
+
         match self.stop {
-            None => lapses.min(self.times_out_at),
+            None => permit_expires_at.min(self.times_out_at),
             Some(stop) if !stop.is_signaled => Boottime::ZERO,
-            Some(stop) if stop.kill_at <= lapses.after_ms(node_deadline.loss_grace_ms) => stop.kill_at.max(next_kill),
-            Some(_) => lapses,
+            Some(stop) if stop.kill_at <= permit_expires_at.after_ms(node_deadline.loss_grace_ms) => {
+                stop.kill_at.max(next_kill_at)
+            }
+            // The expiry of the permit will shorten the grace period.
+            Some(_) => permit_expires_at,
         }
     }
 
@@ -234,11 +261,6 @@ impl RunningCommand {
     pub fn record_memory(&mut self, resident_bytes: u64) {
         self.resident_bytes = resident_bytes;
         self.peak_bytes = self.peak_bytes.max(resident_bytes);
-    }
-
-    /// The memory of the whole tree when it was last measured.
-    pub fn ram_mb(&self) -> u64 {
-        self.resident_bytes.div_ceil(MIB)
     }
 
     pub fn record_mapped_bytes(&mut self, bytes: u64) {
@@ -259,18 +281,18 @@ impl RunningCommand {
 
     pub fn record_main_exit(&mut self, end: ExitKind) {
         self.signal_evidence.ended_at = Some(Boottime::now());
-        self.main_end = Some((end, self.started_at.elapsed()));
+        self.main_exit = Some(MainExit { end, wall_time: self.started_at.elapsed() });
     }
 
     pub fn has_main_exited(&self) -> bool {
-        self.main_end.is_some()
+        self.main_exit.is_some()
     }
 
-    /// Reads standard output. Returns the directive lines and the number of dropped lines.
-    pub fn read_stdout(&mut self, poller: &mut Poller, outputs: &mut OutputSocket) -> (Vec<String>, u64) {
+    /// Reads standard output, and returns the directives in it.
+    pub fn read_stdout(&mut self, poller: &mut Poller, outputs: &mut OutputSocket) -> DirectiveLines {
         let mut lines = self.start_status.take_log();
-        let (stdout, directives) = (&mut self.stdout, &mut self.directives);
-        stdout.read(poller, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
+        let directives = &mut self.directives;
+        self.stdout.read(poller, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
         keep_newest_lines(lines)
     }
 
@@ -280,26 +302,27 @@ impl RunningCommand {
 
     /// Pauses reading if the stream is long and the node cannot accept more output. Returns whether the stream is
     /// paused.
-    pub fn pause_if_backlogged(&mut self, stream: Name, poller: &Poller, outputs: &mut OutputSocket) -> bool {
+    pub fn pause_if_backlogged(&mut self, stream: Stream, poller: &Poller, outputs: &mut OutputSocket) -> bool {
         match stream {
-            Name::Stdout => self.stdout.pause_if_backlogged(poller, outputs),
-            Name::Stderr => self.stderr.pause_if_backlogged(poller, outputs),
+            Stream::Stdout => self.stdout.pause_if_backlogged(poller, outputs),
+            Stream::Stderr => self.stderr.pause_if_backlogged(poller, outputs),
         }
     }
 
     /// Resumes reading paused streams if possible. Returns whether any stream is still paused.
     pub fn resume_paused_streams(&mut self, poller: &Poller, outputs: &mut OutputSocket) -> bool {
-        let is_held_back = self.stdout.is_paused() || self.stderr.is_paused();
-        if !is_held_back || outputs.should_pause(self.run) {
-            return is_held_back;
+        let is_paused = self.stdout.is_paused() || self.stderr.is_paused();
+        if !is_paused || outputs.should_pause(self.attempt) {
+            return is_paused;
         }
+
         let streams = [&mut self.stdout, &mut self.stderr].into_iter().filter(|stream| stream.is_paused());
         streams.for_each(|stream| stream.register(poller));
         false
     }
 
     /// Reads what is left in the pipes once no process can write to them.
-    pub fn drain(&mut self, poller: &mut Poller, outputs: &mut OutputSocket) -> (Vec<String>, u64) {
+    pub fn drain(&mut self, poller: &mut Poller, outputs: &mut OutputSocket) -> DirectiveLines {
         let mut lines = self.start_status.take_log();
         let directives = &mut self.directives;
         self.stdout.drain(poller, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
@@ -308,8 +331,12 @@ impl RunningCommand {
         keep_newest_lines(lines)
     }
 
-    pub fn live_tail(&self) -> (CapturedOutput, CapturedOutput) {
-        (self.stdout.capture().live_tail(), self.stderr.capture().live_tail())
+    pub fn live_tail(&self) -> LiveTail {
+        LiveTail {
+            stdout: self.stdout.capture().live_tail(),
+            stderr: self.stderr.capture().live_tail(),
+            ram_mb: self.resident_bytes.div_ceil(MIB),
+        }
     }
 
     /// Whether the report might omit output that the live tail still holds.
@@ -318,25 +345,29 @@ impl RunningCommand {
     }
 
     pub fn into_exit_report(mut self, outputs: &mut OutputSocket) -> ExitReport {
-        let (end, wall) = self.main_end.take().expect("the main process is reaped before its tree is gone");
+        let MainExit { end, wall_time } =
+            self.main_exit.take().expect("the main process is reaped before its tree is gone");
         if let Some(failure) = self.start_status.take_failure() {
             return ExitReport::without_measurements(self.lease, failure);
         }
+
         let stopped = self.stop.and_then(|stop| stop.reason);
         let note = match stopped {
-            Some(FailureReason::Ram) if self.gave_way => Some(LOW_MEMORY_MESSAGE),
+            Some(FailureReason::Ram) if self.is_killed_for_memory => Some(LOW_MEMORY_MESSAGE),
             _ if self.start_killed_at.is_some() && end == ExitKind::Signaled(libc::SIGKILL) => {
                 Some(STOPPED_DURING_START)
             }
             _ => None,
         };
+
         let succeeded = end == ExitKind::Exited(0) && stopped.is_none();
-        let keeps_one_end = succeeded && !self.keep_output;
-        self.persist_unreported_output(keeps_one_end, outputs);
-        let output = |stream: &OutputPipe| match keeps_one_end {
-            true => stream.capture().report_tail(),
-            false => stream.capture().head_and_tail(),
+        let reported = if succeeded && !self.keep_output { ReportedOutput::Tail } else { ReportedOutput::HeadAndTail };
+        self.persist_unreported_output(reported, outputs);
+        let output = |stream: &OutputPipe| match reported {
+            ReportedOutput::Tail => stream.capture().report_tail(),
+            ReportedOutput::HeadAndTail => stream.capture().head_and_tail(),
         };
+
         ExitReport {
             lease: self.lease,
             stopped,
@@ -344,7 +375,7 @@ impl RunningCommand {
             pid: Some(self.pid),
             stdout: output(&self.stdout),
             stderr: output(&self.stderr),
-            wall_ms: wall.as_millis() as u64,
+            wall_ms: wall_time.as_millis() as u64,
             cpu_ms: self.cpu.as_millis() as u64,
             // At least 1 MB, because every process uses memory, however short its life is.
             peak_ram_mb: self.peak_bytes.div_ceil(MIB).max(1),
@@ -352,27 +383,31 @@ impl RunningCommand {
             end,
         }
     }
-}
 
-impl RunningCommand {
     /// Sends a stream to a file if the report cannot reproduce it exactly. A stream that already has a file is complete
     /// there.
-    fn persist_unreported_output(&mut self, keeps_one_end: bool, outputs: &mut OutputSocket) {
-        let streams = [&mut self.stdout, &mut self.stderr];
-        for stream in streams {
-            let capture = stream.capture();
-            if !stream.is_long() && !(if keeps_one_end { capture.fits_in_tail() } else { capture.is_text() }) {
+    fn persist_unreported_output(&mut self, reported: ReportedOutput, outputs: &mut OutputSocket) {
+        for stream in [&mut self.stdout, &mut self.stderr] {
+            if stream.is_long() {
+                continue;
+            }
+            let fits_in_report = match reported {
+                ReportedOutput::Tail => stream.capture().fits_in_tail(),
+                ReportedOutput::HeadAndTail => stream.capture().is_text(),
+            };
+            if !fits_in_report {
                 stream.persist_all(outputs);
             }
         }
+
         if self.stdout.is_long() || self.stderr.is_long() {
-            outputs.send_end(self.run);
+            outputs.send_end(self.attempt);
         }
     }
 }
 
-fn keep_newest_lines(mut lines: Vec<String>) -> (Vec<String>, u64) {
+fn keep_newest_lines(mut lines: Vec<String>) -> DirectiveLines {
     let dropped = lines.len().saturating_sub(LINES_MAX);
     lines.drain(..dropped);
-    (lines, dropped as u64)
+    DirectiveLines { lines, dropped: dropped as u64 }
 }

@@ -61,11 +61,13 @@ impl ControlSocket {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(_) => self.is_open = false,
             }
+            // Reading is limited, so that a flood of messages cannot delay the timers.
             if !self.is_open || self.inbox.len() > self.chunk.len() {
                 break;
             }
         }
-        decode(&mut self.inbox).unwrap_or_else(|_nonsense| {
+
+        decode(&mut self.inbox).unwrap_or_else(|_invalid_message| {
             self.is_open = false;
             Vec::new()
         })

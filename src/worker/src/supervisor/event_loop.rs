@@ -14,11 +14,12 @@ use raftq_output::Stream;
 use super::{
     super::{
         protocol::{ExitKind, ExitReport, FromSupervisor, StartRequest, ToSupervisor, failure_reason::FailureReason},
+        runner::task_state::LiveTail,
         sys::{cgroup::Cgroup, memory_pressure::PressureMonitor},
     },
     SupervisorArgs,
     child::ChildSettings,
-    command::{NodeDeadline, RunningCommand},
+    command::{DirectiveLines, NodeDeadline, RunningCommand},
     control_socket::ControlSocket,
     monitor::oom_kills,
     output_socket::OutputSocket,
@@ -33,6 +34,13 @@ const WAIT_MS_MAX: u64 = 200;
 /// supervisor then kills the cgroup, which includes the supervisor itself.
 const TREE_KILL_WINDOW_MS: u64 = 500;
 
+/// The supervisor's ends of its connections to the node.
+pub struct NodeSockets {
+    pub control: UnixStream,
+    /// Carries long outputs, if the node stores them.
+    pub outputs: Option<UnixStream>,
+}
+
 pub struct EventLoop {
     pub marker: String,
     pub memory: PressureMonitor,
@@ -42,23 +50,27 @@ pub struct EventLoop {
     pub node: ControlSocket,
     outputs: OutputSocket,
     /// Whether reading is paused for any long stream.
-    holds_back: bool,
-    is_waiting_to_keep: bool,
+    has_paused_streams: bool,
+    /// Whether epoll reports when the output socket becomes writable.
+    polls_output_writes: bool,
     child_signal: SignalFd,
     pub poller: Poller,
-    is_waiting_to_send: bool,
+    /// Whether epoll reports when the control socket becomes writable.
+    polls_node_writes: bool,
+    /// The commands whose process trees may be alive, by lease.
     pub jobs: BTreeMap<u64, RunningCommand>,
     /// Main processes that are not reaped yet, with their leases.
-    pub mains: HashMap<i32, u64>,
+    pub main_processes: HashMap<i32, u64>,
     /// Other children whose job is known, with its lease.
     pub orphans: HashMap<i32, u64>,
     /// Other children whose job is unknown, and when to kill each.
     pub strays: HashMap<i32, Boottime>,
     /// All descendants found by the last scan of /proc, with their leases. This can be stale, because the loop scans
     /// only while there is a job to measure or signal.
-    pub seen: HashMap<i32, u64>,
+    pub scanned_processes: HashMap<i32, u64>,
     pub next_scan_at: Boottime,
-    pub next_kill: Boottime,
+    /// The earliest time for the next round of KILL.
+    pub next_kill_at: Boottime,
     /// When the supervisor gives up on trees that outlive the node, and kills the cgroup.
     cgroup_kill_at: Boottime,
     /// When this process or the node last received a stop signal.
@@ -69,35 +81,36 @@ pub struct EventLoop {
 
 impl EventLoop {
     pub fn new(
-        orders: SupervisorArgs,
+        args: SupervisorArgs,
         dev_null: OwnedFd,
-        (node, outputs): (UnixStream, Option<UnixStream>),
+        sockets: NodeSockets,
         child_signal: SignalFd,
     ) -> io::Result<Self> {
-        let SupervisorArgs { marker, loss_grace_ms, meminfo, open_files, .. } = orders;
+        let SupervisorArgs { marker, loss_grace_ms, meminfo, open_files, .. } = args;
         let poller = Poller::new()?;
-        poller.register(&node, PollToken::Node)?;
+        poller.register(&sockets.control, PollToken::Node)?;
         poller.register(&child_signal, PollToken::Children)?;
+
         Ok(Self {
             marker,
             memory: PressureMonitor::new(meminfo),
             node_deadline: NodeDeadline { alive_until: Boottime::ZERO, loss_grace_ms },
             alive_serial: 0,
             child_settings: Rc::new(ChildSettings::new(dev_null, open_files)),
-            node: ControlSocket::new(node),
-            outputs: OutputSocket::new(outputs),
-            holds_back: false,
-            is_waiting_to_keep: false,
+            node: ControlSocket::new(sockets.control),
+            outputs: OutputSocket::new(sockets.outputs),
+            has_paused_streams: false,
+            polls_output_writes: false,
             child_signal,
             poller,
-            is_waiting_to_send: false,
+            polls_node_writes: false,
             jobs: BTreeMap::new(),
-            mains: HashMap::new(),
+            main_processes: HashMap::new(),
             orphans: HashMap::new(),
             strays: HashMap::new(),
-            seen: HashMap::new(),
+            scanned_processes: HashMap::new(),
             next_scan_at: Boottime::ZERO,
-            next_kill: Boottime::ZERO,
+            next_kill_at: Boottime::ZERO,
             cgroup_kill_at: Boottime::NEVER,
             stop_requested_at: None,
             oom_kills: oom_kills(),
@@ -107,32 +120,40 @@ impl EventLoop {
     /// Runs until the node and all processes of its commands are gone.
     pub fn run(mut self, cgroup: Option<&Cgroup>) -> io::Result<()> {
         while self.node.is_open() || !self.jobs.is_empty() {
-            let events = self.poller.wait(self.poll_timeout())?;
-            events.into_iter().for_each(|source| self.handle(source));
+            for source in self.poller.wait(self.poll_timeout())? {
+                self.handle(source);
+            }
+
+            // Timers follow events, because an exit or an extension that has already arrived makes a deadline moot.
             let now = Boottime::now();
             self.run_due_timers(now);
             self.jobs.values_mut().for_each(|job| job.persist_output_if_old(now, &mut self.outputs));
+
+            // One write carries all messages of this iteration.
             self.flush()?;
             if let Some(cgroup) = cgroup.filter(|_| Boottime::now() >= self.cgroup_kill_at) {
                 cgroup.kill();
             }
         }
+
         self.kill_all_strays();
         Ok(())
     }
 
     fn poll_timeout(&self) -> EpollTimeout {
         // If epoll cannot watch the output socket, the loop must wake up to retry the write.
-        let is_unwatched = self.outputs.has_unsent() && !self.is_waiting_to_keep;
+        let is_unwatched = self.outputs.has_unsent() && !self.polls_output_writes;
         if self.jobs.is_empty() && self.strays.is_empty() && !is_unwatched {
             return EpollTimeout::NONE;
         }
-        let deadlines = self.jobs.values().map(|job| job.next_deadline(self.node_deadline, self.next_kill));
-        let next = deadlines.chain(self.strays.values().copied()).min().unwrap_or(Boottime::NEVER);
+
+        let deadlines = self.jobs.values().map(|job| job.next_deadline(self.node_deadline, self.next_kill_at));
+        let wake_at = deadlines.chain(self.strays.values().copied()).min().unwrap_or(Boottime::NEVER);
         let next_sample_at = if self.jobs.is_empty() { Boottime::NEVER } else { self.memory.next_sample_at() };
-        let next = next.min(self.next_scan_at()).min(next_sample_at);
-        let wait = next.ms_since(Boottime::now()).min(WAIT_MS_MAX);
-        EpollTimeout::try_from(wait).expect("at most WAIT_MS_MAX")
+        let wake_at = wake_at.min(self.next_scan_at()).min(next_sample_at);
+
+        let wait_ms = wake_at.ms_since(Boottime::now()).min(WAIT_MS_MAX);
+        EpollTimeout::try_from(wait_ms).expect("at most WAIT_MS_MAX")
     }
 
     fn handle(&mut self, source: PollToken) {
@@ -161,9 +182,12 @@ impl EventLoop {
         if !self.node.is_open() {
             return;
         }
+
         for message in self.node.receive() {
             self.handle_message(message);
         }
+
+        // The node is gone, so its jobs will be rerun elsewhere and must not keep running here.
         if !self.node.is_open() {
             self.poller.deregister(&self.node);
             self.stop_all(FailureReason::Interrupted, self.node_deadline.loss_grace_ms);
@@ -182,7 +206,8 @@ impl EventLoop {
             }
             ToSupervisor::StopAll { reason, grace_ms } => self.stop_all(reason, grace_ms),
             ToSupervisor::Alive { until, serial } => {
-                (self.node_deadline.alive_until, self.alive_serial) = (until, serial);
+                self.node_deadline.alive_until = until;
+                self.alive_serial = serial;
             }
             ToSupervisor::Extend { lease, until } => {
                 if let Some(job) = self.jobs.get_mut(&lease) {
@@ -221,15 +246,17 @@ impl EventLoop {
 
     fn try_start(&mut self, start: StartRequest, method: SpawnMethod) -> Result<i32, ExitKind> {
         let refuse = |reason, error: &str| Err(ExitKind::Refused { reason, error: error.into() });
+        // The permit may have expired while the request waited in the socket.
         if Boottime::now() >= self.node_deadline.expires_at(start.until) || !self.node.is_open() {
             return refuse(FailureReason::Interrupted, "the worker's lease or leadership expired");
         }
         if start.lease == 0 || start.lease > LEASE_MAX || self.jobs.contains_key(&start.lease) {
             return refuse(FailureReason::StartFailed, "the lease is invalid or already in use");
         }
+
         let job = RunningCommand::spawn(&self.child_settings, start, method)?;
         let pid = job.pid;
-        self.mains.insert(pid, job.lease);
+        self.main_processes.insert(pid, job.lease);
         self.jobs.insert(job.lease, job);
         Ok(pid)
     }
@@ -237,13 +264,14 @@ impl EventLoop {
     fn read_output(&mut self, lease: u64, stream: Stream) {
         let Some(job) = self.jobs.get_mut(&lease) else { return };
         if job.pause_if_backlogged(stream, &self.poller, &mut self.outputs) {
-            self.holds_back = true;
+            self.has_paused_streams = true;
             return;
         }
+
         match stream {
             Stream::Stdout => {
-                let (lines, dropped) = job.read_stdout(&mut self.poller, &mut self.outputs);
-                self.send_lines(lease, lines, dropped);
+                let directives = job.read_stdout(&mut self.poller, &mut self.outputs);
+                self.send_lines(lease, directives);
             }
             Stream::Stderr => job.read_stderr(&mut self.poller, &mut self.outputs),
         }
@@ -254,11 +282,12 @@ impl EventLoop {
     pub fn send_start_logs(&mut self) {
         let logs: Vec<_> = self.jobs.values_mut().map(|job| (job.lease, job.start_status.take_log())).collect();
         for (lease, lines) in logs {
-            self.send_lines(lease, lines, 0);
+            self.send_lines(lease, DirectiveLines { lines, dropped: 0 });
         }
     }
 
-    fn send_lines(&mut self, lease: u64, mut lines: Vec<String>, mut dropped: u64) {
+    fn send_lines(&mut self, lease: u64, DirectiveLines { mut lines, mut dropped }: DirectiveLines) {
+        // A node that has stopped reading must not make this process grow.
         if self.node.is_full() {
             dropped += lines.len() as u64;
             lines.clear();
@@ -270,29 +299,31 @@ impl EventLoop {
 
     fn send_tail(&mut self, lease: u64) {
         let Some(job) = self.jobs.get(&lease).filter(|_| !self.node.is_full()) else { return };
-        let (stdout, stderr) = job.live_tail();
-        self.node.send(&FromSupervisor::Tail { lease, stdout, stderr, ram_mb: job.ram_mb(), is_last: false });
+        let LiveTail { stdout, stderr, ram_mb } = job.live_tail();
+        self.node.send(&FromSupervisor::Tail { lease, stdout, stderr, ram_mb, is_last: false });
     }
 
     /// Sends the report for a job whose process tree is gone, including the output that remained in the pipes.
     pub fn finish(&mut self, lease: u64) {
         let Some(mut job) = self.jobs.remove(&lease) else { return };
         job.signal_evidence.requested_at = self.stop_requested_at;
-        let (lines, dropped) = job.drain(&mut self.poller, &mut self.outputs);
-        self.send_lines(lease, lines, dropped);
+
+        let directives = job.drain(&mut self.poller, &mut self.outputs);
+        self.send_lines(lease, directives);
         if job.has_long_output() && !self.node.is_full() {
-            let (stdout, stderr) = job.live_tail();
-            self.node.send(&FromSupervisor::Tail { lease, stdout, stderr, ram_mb: job.ram_mb(), is_last: true });
+            let LiveTail { stdout, stderr, ram_mb } = job.live_tail();
+            self.node.send(&FromSupervisor::Tail { lease, stdout, stderr, ram_mb, is_last: true });
         }
-        let ended = job.into_exit_report(&mut self.outputs);
+
+        let exit = job.into_exit_report(&mut self.outputs);
         // This must precede `Ended`, after which the node discards the run.
         self.send_dropped();
-        self.node.send(&FromSupervisor::Ended(Box::new(ended)));
+        self.node.send(&FromSupervisor::Ended(Box::new(exit)));
     }
 
     fn send_dropped(&mut self) {
-        for (run, bytes) in self.outputs.take_dropped() {
-            self.node.send(&FromSupervisor::Dropped { lease: run.lease.0, bytes });
+        for (attempt, bytes) in self.outputs.take_dropped() {
+            self.node.send(&FromSupervisor::Dropped { lease: attempt.lease.0, bytes });
         }
     }
 
@@ -302,9 +333,11 @@ impl EventLoop {
             self.send_dropped();
         }
         self.node.flush();
-        if self.node.is_open() && self.node.has_unsent() != self.is_waiting_to_send {
-            self.is_waiting_to_send = self.node.has_unsent();
-            self.poller.set_write_interest(&self.node, PollToken::Node, self.is_waiting_to_send)?;
+
+        // A socket is almost always writable, so permanent interest would make the loop spin.
+        if self.node.is_open() && self.node.has_unsent() != self.polls_node_writes {
+            self.polls_node_writes = self.node.has_unsent();
+            self.poller.set_write_interest(&self.node, PollToken::Node, self.polls_node_writes)?;
         }
         Ok(())
     }
@@ -312,18 +345,20 @@ impl EventLoop {
     fn flush_outputs(&mut self) {
         self.outputs.flush();
         if let Some(socket) = self.outputs.socket()
-            && self.outputs.has_unsent() != self.is_waiting_to_keep
+            && self.outputs.has_unsent() != self.polls_output_writes
         {
             // An output problem must not terminate commands. If the watch fails, the next iteration retries the write.
-            self.is_waiting_to_keep =
+            self.polls_output_writes =
                 self.outputs.has_unsent() && self.poller.register_writable(socket, PollToken::Outputs).is_ok();
-            if !self.is_waiting_to_keep {
+            if !self.polls_output_writes {
                 self.poller.deregister(socket);
             }
         }
-        if std::mem::take(&mut self.holds_back) {
+
+        // The write may have made room for the streams that were paused.
+        if std::mem::take(&mut self.has_paused_streams) {
             for job in self.jobs.values_mut() {
-                self.holds_back |= job.resume_paused_streams(&self.poller, &mut self.outputs);
+                self.has_paused_streams |= job.resume_paused_streams(&self.poller, &mut self.outputs);
             }
         }
     }
@@ -349,7 +384,7 @@ mod tests {
         };
         let ((node, _of_node), (outputs, mut files)) = (pair(), pair());
         let meminfo = "/proc/meminfo".into();
-        let orders = SupervisorArgs {
+        let args = SupervisorArgs {
             marker: String::new(),
             loss_grace_ms: 0,
             meminfo,
@@ -359,7 +394,9 @@ mod tests {
         };
         let dev_null = File::open("/dev/null").expect("it is there").into();
         let signals = SignalFd::with_flags(&SigSet::empty(), SfdFlags::SFD_NONBLOCK).expect("a descriptor");
-        let mut event_loop = EventLoop::new(orders, dev_null, (node, Some(outputs)), signals).expect("made");
+        let mut event_loop =
+            EventLoop::new(args, dev_null, NodeSockets { control: node, outputs: Some(outputs) }, signals)
+                .expect("made");
 
         let bytes = vec![b'x'; 1 << 20];
         event_loop.outputs.send(AttemptId { job: JobId(1), lease: LeaseId(2) }, Stream::Stdout, 0, &bytes);
@@ -367,7 +404,7 @@ mod tests {
         // A second watch of the same socket fails.
         event_loop.poller.register_writable(socket, PollToken::Outputs).expect("the first one");
         event_loop.flush().expect("commands go on");
-        assert!(event_loop.outputs.has_unsent() && !event_loop.is_waiting_to_keep);
+        assert!(event_loop.outputs.has_unsent() && !event_loop.polls_output_writes);
         assert!(event_loop.poll_timeout().is_some(), "it is tried again");
 
         let (mut left, mut chunk) = (HEADER_BYTES + bytes.len(), vec![0; 1 << 20]);
@@ -375,6 +412,6 @@ mod tests {
             left -= files.read(&mut chunk).expect("the rest comes");
             event_loop.flush().expect("commands go on");
         }
-        assert!(!event_loop.outputs.has_unsent() && !event_loop.is_waiting_to_keep);
+        assert!(!event_loop.outputs.has_unsent() && !event_loop.polls_output_writes);
     }
 }

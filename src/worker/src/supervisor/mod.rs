@@ -64,7 +64,7 @@ use nix::{
 };
 
 use super::sys::{cgroup::Cgroup, procfs};
-use event_loop::EventLoop;
+use event_loop::{EventLoop, NodeSockets};
 use exit_proof::StateFile;
 
 /// The first argument that makes the binary a supervisor: `raftq __supervisor MARKER LOSS_GRACE_MS MEMINFO STATE_FILE
@@ -111,46 +111,60 @@ pub fn run_if_supervisor() {
     if arguments.next().is_none_or(|first| first != ARGUMENT) {
         return;
     }
-    let code = match SupervisorArgs::parse(arguments) {
-        Some(orders) => serve(orders),
+
+    let result = match SupervisorArgs::parse(arguments) {
+        Some(args) => serve(args),
         None => Err(io::Error::other("this command is for internal use only")),
     };
-    if let Err(error) = &code {
+    if let Err(error) = &result {
         _ = writeln!(io::stderr(), "raftq supervisor: {error}");
     }
     #[allow(clippy::exit, reason = "this process is the supervisor and nothing else: there is nothing to return to")]
-    std::process::exit(i32::from(code.is_err()));
+    std::process::exit(i32::from(result.is_err()));
 }
 
-fn serve(orders: SupervisorArgs) -> io::Result<()> {
+fn serve(args: SupervisorArgs) -> io::Result<()> {
     let dev_null = OwnedFd::from(fs::File::options().read(true).write(true).open("/dev/null")?);
-    let node = take_socket(&io::stdin())?;
+    let control = take_socket(&io::stdin())?;
     nix::unistd::dup2_stdin(&dev_null)?;
     // A node that does not store output files passes no socket here.
     let outputs = take_socket(&io::stdout()).ok().filter(|socket| socket.peer_addr().is_ok());
     nix::unistd::dup2_stdout(&dev_null)?;
-    orders.umask.map(umask);
+
+    args.umask.map(umask);
     let child_signal = ignore_stop_signals()?;
+    configure_process()?;
+
+    // Commands inherit the cgroup, so this process must enter it before the first one starts.
+    let cgroup = Cgroup::for_supervisor(&args.marker).filter(|cgroup| cgroup.enter().is_ok());
+    let state_file = StateFile::begin(&args.state_file, &args.marker, cgroup.as_ref());
+    EventLoop::new(args, dev_null, NodeSockets { control, outputs }, child_signal)?.run(cgroup.as_ref())?;
+
+    // Only a loop that ended without an error proves that no command is left.
+    state_file.finish();
+    if let Some(cgroup) = cgroup {
+        cgroup.leave();
+    }
+    Ok(())
+}
+
+/// Detaches this process from the node, and sets the attributes that it and its commands need.
+fn configure_process() -> io::Result<()> {
     // A new session keeps Ctrl-C and terminal hangups from reaching the commands. This fails only if the process is
     // already a process group leader.
     let _already_leads = setsid();
     prctl::set_child_subreaper(true)?;
     prctl::set_name(c"raftq-commands")?;
+
     // A node disables huge pages, and its commands must not inherit that. If this call fails, so did the node's.
     _ = prctl::set_thp_disable(false);
     lower_priority();
     // This must come after the writes to /proc, because the /proc files of a non-dumpable process belong to root.
     _ = prctl::set_dumpable(false);
+
     // Each command needs up to three pipes, and the usual limit is 1024. If the limit cannot be raised, fewer commands
     // can run concurrently.
     _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
-    let cgroup = Cgroup::for_supervisor(&orders.marker).filter(|cgroup| cgroup.enter().is_ok());
-    let state_file = StateFile::begin(&orders.state_file, &orders.marker, cgroup.as_ref());
-    EventLoop::new(orders, dev_null, (node, outputs), child_signal)?.run(cgroup.as_ref())?;
-    state_file.finish();
-    if let Some(cgroup) = cgroup {
-        cgroup.leave();
-    }
     Ok(())
 }
 
@@ -167,15 +181,16 @@ fn take_socket(stream: &impl AsFd) -> io::Result<UnixStream> {
 /// service is signaled, because the commands would otherwise be orphaned. The supervisor still reads these signals,
 /// because the commands may have received them too.
 fn ignore_stop_signals() -> io::Result<SignalFd> {
-    let stops = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGUSR2];
-    for ignored in stops.into_iter().chain([Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGPIPE]) {
+    let stop_signals = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGUSR2];
+    for ignored in stop_signals.into_iter().chain([Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGPIPE]) {
         // SAFETY: no handler is installed.
         unsafe { signal(ignored, SigHandler::SigIgn) }?;
     }
+
     // A signal that is blocked reaches the signal descriptor even if it is ignored.
-    let heard = stops.into_iter().chain([Signal::SIGCHLD]).collect::<SigSet>();
-    sigprocmask(SigmaskHow::SIG_SETMASK, Some(&heard), None)?;
-    Ok(SignalFd::with_flags(&heard, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?)
+    let watched_signals = stop_signals.into_iter().chain([Signal::SIGCHLD]).collect::<SigSet>();
+    sigprocmask(SigmaskHow::SIG_SETMASK, Some(&watched_signals), None)?;
+    Ok(SignalFd::with_flags(&watched_signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?)
 }
 
 /// Lowers the priority of this process and its commands. Commands still run if the kernel does not provide these files

@@ -35,6 +35,16 @@ const EXCESS_BYTES_MIN: u64 = 32 << 20;
 /// The interval between rounds of KILL for a tree that survives because it forks or is blocked in the kernel.
 const KILL_RETRY_MS: u64 = 20;
 
+/// The processes of each job, by lease.
+type ProcessTrees = HashMap<u64, Vec<Process>>;
+
+/// Why /proc is scanned.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ScanPurpose {
+    Signal,
+    Measure,
+}
+
 impl EventLoop {
     /// Does everything that is due.
     pub fn run_due_timers(&mut self, now: Boottime) {
@@ -46,26 +56,30 @@ impl EventLoop {
         if self.jobs.values().any(|job| job.is_overdue(now, self.node_deadline)) {
             self.collect_exits();
         }
+
         self.jobs.values_mut().for_each(|job| job.check_deadlines(now, self.node_deadline, &self.poller));
         self.abandon_unkillable_starts(now);
         if self.strays.values().any(|kill_at| now >= *kill_at) {
             self.adopt_orphans();
             self.finish_jobs_without_children();
         }
+
         let is_signal_due = self.jobs.values().any(|job| {
-            job.stop.is_some_and(|stop| !stop.is_signaled || (now >= stop.kill_at && now >= self.next_kill))
+            job.stop.is_some_and(|stop| !stop.is_signaled || (now >= stop.kill_at && now >= self.next_kill_at))
         });
-        let has_run_short = !self.jobs.is_empty() && self.memory.sample(now);
-        if has_run_short {
+        let has_new_pressure = !self.jobs.is_empty() && self.memory.sample(now);
+        if has_new_pressure {
             self.next_scan_at = now;
         }
-        if is_signal_due || has_run_short || now >= self.next_scan_at() {
-            self.scan_processes(now, is_signal_due);
+        if is_signal_due {
+            self.scan_processes(now, ScanPurpose::Signal);
+        } else if has_new_pressure || now >= self.next_scan_at() {
+            self.scan_processes(now, ScanPurpose::Measure);
         }
     }
 
     /// Finishes the jobs whose child was killed during startup but is in an uninterruptible wait. The pending SIGKILL
-    /// prevents the child from ever running the command, so its slot can be freed. The child stays in `mains` until it
+    /// prevents the child from ever running the command, so its slot can be freed. The child stays in `main_processes` until it
     /// is reaped.
     fn abandon_unkillable_starts(&mut self, now: Boottime) {
         let mut abandoned = Vec::new();
@@ -84,64 +98,90 @@ impl EventLoop {
         oldest.map_or(Boottime::NEVER, |oldest| oldest.max(self.next_scan_at))
     }
 
-    fn scan_processes(&mut self, now: Boottime, is_signal_due: bool) {
+    fn scan_processes(&mut self, now: Boottime, purpose: ScanPurpose) {
         let cpu_before_ms = cpu_ms();
-        // A fork bomb leaves the supervisor hardly any time to read /proc, so kill the command's process group first.
-        // The group ID cannot be reused until the command is reaped.
-        let is_to_die =
-            |job: &&RunningCommand| !job.has_main_exited() && job.stop.is_some_and(|stop| now >= stop.kill_at);
-        self.jobs.values().filter(is_to_die).for_each(|job| send(-job.pid, Signal::SIGKILL));
-        self.adopt_orphans();
-        let own = std::process::id() as i32;
-        // TERM is sent only once, so it needs the complete process list. An incomplete list is enough for measuring,
-        // which only triggers KILL (repeated until no process remains) and provides one of several ways to attribute an
-        // orphan.
-        let processes = if is_signal_due { all_processes() } else { descendants(own) };
-        let owner = |pid: &i32| self.mains.get(pid).or_else(|| self.orphans.get(pid)).copied();
-        let trees = group_by_lease(&processes, own, |child| owner(&child.pid));
-        self.seen = trees.iter().flat_map(|(lease, tree)| tree.iter().map(|process| (process.pid, *lease))).collect();
+        self.kill_overdue_groups(now);
+        let trees = self.find_trees(purpose);
+
         // Signals take priority over measuring, because a tree with thousands of processes leaves the supervisor little
         // CPU time.
-        let measures = now >= self.next_scan_at && !is_signal_due;
-        if measures {
+        let should_measure = purpose == ScanPurpose::Measure && now >= self.next_scan_at;
+        if should_measure {
             self.send_start_logs();
-            let is_short = self.memory.is_under_pressure();
-            self.measure(&trees, is_short, now);
-            if is_short {
-                self.relieve_memory_pressure(now);
-            }
+            self.measure(&trees, now);
         }
+
+        // This also kills the commands that the measurement has just stopped.
         self.signal(&trees, now);
-        if measures {
+
+        if should_measure {
             // Elapsed time is only doubled, unlike CPU time. On an overloaded machine, this leaves half of the time for
             // the node's messages, and a single stall does not leave commands unmeasured for many times its length.
-            let (cpu_ms, passed_ms) = (cpu_ms().saturating_sub(cpu_before_ms), Boottime::now().ms_since(now));
-            self.next_scan_at = now.after_ms(SCAN_INTERVAL_MS.max(SCAN_CPU_DIVISOR * cpu_ms).max(2 * passed_ms));
+            let cpu_used_ms = cpu_ms().saturating_sub(cpu_before_ms);
+            let elapsed_ms = Boottime::now().ms_since(now);
+            self.next_scan_at = now.after_ms(SCAN_INTERVAL_MS.max(SCAN_CPU_DIVISOR * cpu_used_ms).max(2 * elapsed_ms));
         }
         self.oom_kills = oom_kills();
     }
 
-    fn measure(&mut self, trees: &HashMap<u64, Vec<Process>>, is_short: bool, now: Boottime) {
+    /// Kills the process groups whose grace period is over. This needs no scan, for which a fork bomb would leave the
+    /// supervisor hardly any time.
+    fn kill_overdue_groups(&self, now: Boottime) {
+        for job in self.jobs.values() {
+            // The group ID cannot be reused until the command is reaped.
+            if !job.has_main_exited() && is_kill_due(job, now) {
+                send(-job.pid, Signal::SIGKILL);
+            }
+        }
+    }
+
+    fn find_trees(&mut self, purpose: ScanPurpose) -> ProcessTrees {
+        self.adopt_orphans();
+
+        // TERM is sent only once, so it needs the complete process list. An incomplete list is enough for measuring,
+        // which only triggers KILL (repeated until no process remains) and provides one of several ways to attribute an
+        // orphan.
+        let own_pid = std::process::id() as i32;
+        let processes = match purpose {
+            ScanPurpose::Signal => all_processes(),
+            ScanPurpose::Measure => descendants(own_pid),
+        };
+
+        let owner = |pid: &i32| self.main_processes.get(pid).or_else(|| self.orphans.get(pid)).copied();
+        let trees = group_by_lease(&processes, own_pid, |child| owner(&child.pid));
+        self.scanned_processes =
+            trees.iter().flat_map(|(lease, tree)| tree.iter().map(|process| (process.pid, *lease))).collect();
+        trees
+    }
+
+    /// Records the memory of each tree, and stops the commands that use too much.
+    fn measure(&mut self, trees: &ProcessTrees, now: Boottime) {
+        let is_under_pressure = self.memory.is_under_pressure();
         for (lease, tree) in trees {
-            let is_being_killed = |job: &RunningCommand| job.stop.is_some_and(|stop| now >= stop.kill_at);
-            let Some(job) = self.jobs.get_mut(lease).filter(|job| !is_being_killed(job)) else { continue };
+            let Some(job) = self.jobs.get_mut(lease).filter(|job| !is_kill_due(job, now)) else { continue };
             if job.start_status.is_pending() {
                 // The child's memory is still a copy of the supervisor's.
                 continue;
             }
-            let memory = approximate_memory(tree);
-            let quick = memory.bytes;
-            job.record_mapped_bytes(memory.mapped_bytes);
-            let is_over = |bytes: u64| job.max_bytes.is_some_and(|limit| bytes > limit);
+
+            let estimate = approximate_memory(tree);
+            job.record_mapped_bytes(estimate.mapped_bytes);
+
             // The exact sum is expensive, so it is computed only if it changes a decision.
-            let decides = is_over(quick) || (tree.len() > 1 && (quick > job.peak_bytes || is_short));
-            let bytes = if decides { proportional_bytes(tree) } else { quick };
-            let is_over = is_over(bytes);
+            let limit = job.max_bytes.unwrap_or(u64::MAX);
+            let needs_exact_sum =
+                estimate.bytes > limit || (tree.len() > 1 && (estimate.bytes > job.peak_bytes || is_under_pressure));
+            let bytes = if needs_exact_sum { proportional_bytes(tree) } else { estimate.bytes };
             job.record_memory(bytes);
-            if is_over {
+
+            if bytes > limit {
                 // Skip the grace period, during which the command could keep growing.
                 job.stop(Some(FailureReason::Ram), now);
             }
+        }
+
+        if is_under_pressure {
+            self.relieve_memory_pressure(now);
         }
     }
 
@@ -151,26 +191,31 @@ impl EventLoop {
         if self.jobs.values().any(RunningCommand::is_killed_for_memory) {
             return;
         }
-        let staying = self.jobs.values_mut().filter(|job| job.stop.is_none());
-        let furthest = staying.max_by_key(|job| job.excess_bytes());
-        if let Some(job) = furthest.filter(|job| job.excess_bytes() >= EXCESS_BYTES_MIN) {
+
+        let candidates = self.jobs.values_mut().filter(|job| job.stop.is_none());
+        let victim = candidates.max_by_key(|job| job.excess_bytes());
+        if let Some(job) = victim.filter(|job| job.excess_bytes() >= EXCESS_BYTES_MIN) {
             job.kill_for_memory(now);
         }
     }
 
-    fn signal(&mut self, trees: &HashMap<u64, Vec<Process>>, now: Boottime) {
+    fn signal(&mut self, trees: &ProcessTrees, now: Boottime) {
         for (lease, job) in &mut self.jobs {
             let Some(stop) = &mut job.stop else { continue };
             let tree = trees.get(lease).map(Vec::as_slice).unwrap_or_default();
             if now >= stop.kill_at {
                 kill_tree(tree, job.pid);
-                self.next_kill = now.after_ms(KILL_RETRY_MS);
+                self.next_kill_at = now.after_ms(KILL_RETRY_MS);
             } else if !stop.is_signaled {
                 terminate_tree(tree);
             }
             stop.is_signaled = true;
         }
     }
+}
+
+fn is_kill_due(job: &RunningCommand, now: Boottime) -> bool {
+    job.stop.is_some_and(|stop| now >= stop.kill_at)
 }
 
 /// Returns the CPU time that this thread has used.
@@ -192,6 +237,7 @@ fn kill_tree(tree: &[Process], main: i32) {
     let mut groups: Vec<i32> = tree.iter().map(|process| process.group).filter(|group| is_own(*group)).collect();
     groups.sort_unstable();
     groups.dedup();
+
     groups.iter().for_each(|group| send(-group, Signal::SIGKILL));
     let outside = tree.iter().filter(|process| groups.binary_search(&process.group).is_err());
     outside.for_each(|process| send(process.pid, Signal::SIGKILL));

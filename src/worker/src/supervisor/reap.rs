@@ -47,15 +47,16 @@ impl EventLoop {
     /// Reaps every child that has exited. The child's job is looked up first, because reaping removes the process from
     /// /proc.
     pub fn reap(&mut self) {
-        let mut may_be_over = false;
+        let mut has_reaped = false;
         while let Some(pid) = next_exited_child() {
-            match self.mains.remove(&pid) {
+            match self.main_processes.remove(&pid) {
                 Some(lease) => self.reap_main(pid, lease),
                 None => self.reap_orphan(pid),
             }
-            may_be_over = true;
+            has_reaped = true;
         }
-        if may_be_over {
+
+        if has_reaped {
             self.finish_jobs_without_children();
         }
     }
@@ -68,12 +69,18 @@ impl EventLoop {
             Some(status) => ExitKind::Signaled(libc::WTERMSIG(status)),
             None => ExitKind::Lost,
         };
+
+        // The kernel counts out-of-memory kills only for the whole machine. A SIGKILL that coincides with a new one is
+        // attributed to it.
         let is_killed = matches!(end, ExitKind::Signaled(libc::SIGKILL) | ExitKind::Exited(SHELL_SIGKILL_EXIT_CODE));
         let is_out_of_memory = is_killed && self.has_new_oom_kill();
+
         let Some(job) = self.jobs.get_mut(&lease) else { return };
         if let Some(start) = job.take_retry(Boottime::now()) {
             return self.restart_with_fork(start);
         }
+
+        // The stop must come first, because a job records no reason once its main process has exited.
         if is_out_of_memory {
             job.stop(Some(FailureReason::Ram), Boottime::now());
         }
@@ -98,23 +105,25 @@ impl EventLoop {
         self.strays.remove(&pid);
         let lease = self.orphans.remove(&pid).or_else(|| self.owning_lease(pid));
         let (_, usage) = wait4(pid);
+
         if let Some(job) = lease.and_then(|lease| self.jobs.get_mut(&lease)) {
             job.add_usage(&usage);
             if job.stop.is_some() {
                 // The supervisor has inherited this process's children, and must kill them next.
-                self.next_kill = Boottime::now();
+                self.next_kill_at = Boottime::now();
             }
         }
     }
 
     /// Returns the lease of the job that an orphan belongs to, if that job is known and has not finished.
     pub fn owning_lease(&self, pid: i32) -> Option<u64> {
-        let by_scan = self.seen.get(&pid).copied().filter(|lease| self.jobs.contains_key(lease));
+        let by_scan = self.scanned_processes.get(&pid).copied().filter(|lease| self.jobs.contains_key(lease));
         let by_group = || {
             let group = process(pid)?.group;
             self.jobs.values().find(|job| job.pid == group).map(|job| job.lease)
         };
         let by_environment = || lease_in_environment(pid, &self.marker);
+
         let lease = by_scan.or_else(by_group).or_else(by_environment).or_else(|| self.only_job_of_user(pid))?;
         self.jobs.contains_key(&lease).then_some(lease)
     }
@@ -129,23 +138,26 @@ impl EventLoop {
 
     /// Finishes each job whose main process has exited and that has no remaining orphans.
     pub fn finish_jobs_without_children(&mut self) {
-        let ended: Vec<u64> = self.jobs.values().filter(|job| job.has_main_exited()).map(|job| job.lease).collect();
-        if ended.is_empty() {
+        let exited_leases: Vec<u64> =
+            self.jobs.values().filter(|job| job.has_main_exited()).map(|job| job.lease).collect();
+        if exited_leases.is_empty() {
             return;
         }
+
         self.adopt_orphans();
         if !self.strays.is_empty() {
             // These children may belong to one of the jobs. Wait until that is known.
             return;
         }
-        for lease in ended {
+
+        for lease in exited_leases {
             if !self.orphans.values().any(|owner| *owner == lease) {
                 self.finish(lease);
-            } else if let Some(job) = self.jobs.get_mut(&lease) {
-                let kill_at = Boottime::now().after_ms(job.grace_ms);
-                if job.stop.is_none() {
-                    job.stop(None, kill_at);
-                }
+            } else if let Some(job) = self.jobs.get_mut(&lease)
+                && job.stop.is_none()
+            {
+                // The command left processes behind. Stopping them without a reason preserves its outcome.
+                job.stop(None, Boottime::now().after_ms(job.grace_ms));
             }
         }
     }
@@ -156,7 +168,7 @@ impl EventLoop {
     pub fn adopt_orphans(&mut self) {
         let now = Boottime::now();
         for pid in own_children() {
-            if self.mains.contains_key(&pid) || self.orphans.contains_key(&pid) {
+            if self.main_processes.contains_key(&pid) || self.orphans.contains_key(&pid) {
                 continue;
             }
             if let Some(lease) = self.owning_lease(pid) {
@@ -164,6 +176,7 @@ impl EventLoop {
                 self.orphans.insert(pid, lease);
                 continue;
             }
+
             let kill_at = self.strays.entry(pid).or_insert(now.after_ms(STRAY_MS));
             if now >= *kill_at {
                 kill_child(pid);
@@ -187,8 +200,8 @@ impl EventLoop {
 
 /// Returns the lease of the user's job, if the user has exactly one job.
 fn only_lease_of(user: u32, jobs: impl Iterator<Item = (u32, u64)>) -> Option<u64> {
-    let mut his = jobs.filter(|(of, _)| *of == user).map(|(_, lease)| lease);
-    his.next().filter(|_| his.next().is_none())
+    let mut leases = jobs.filter(|(owner, _)| *owner == user).map(|(_, lease)| lease);
+    leases.next().filter(|_| leases.next().is_none())
 }
 
 /// Kills a child. The child must not have been reaped yet, because its process ID could then have been reused.
@@ -206,12 +219,15 @@ fn next_exited_child() -> Option<i32> {
         let failed = libc::waitid(libc::P_ALL, 0, info.as_mut_ptr(), flags) < 0;
         (failed, info.assume_init().si_pid())
     };
-    match failed.then(|| io::Error::last_os_error().raw_os_error()) {
-        None => Some(pid).filter(|pid| *pid != 0),
-        Some(Some(libc::ECHILD)) => None,
-        // The call itself failed, so look for zombies in /proc.
-        Some(_) => own_children().into_iter().find(|pid| process(*pid).is_some_and(|child| child.is_zombie)),
+    if !failed {
+        return (pid != 0).then_some(pid);
     }
+    if io::Error::last_os_error().raw_os_error() == Some(libc::ECHILD) {
+        return None;
+    }
+
+    // The call itself failed, so look for zombies in /proc.
+    own_children().into_iter().find(|pid| process(*pid).is_some_and(|child| child.is_zombie))
 }
 
 /// The resource usage of a process, including the children that it waited for.

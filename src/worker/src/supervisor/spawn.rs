@@ -51,10 +51,12 @@ pub fn spawn(
     let (status, child_status) = pipe().map_err(start_failed)?;
     // The parent closes these on return, before the next fork, so no other child inherits a write end.
     let pipes = ChildPipes { stdout: child_stdout, stderr: child_stderr, status: child_status.into() };
+
     if method == SpawnMethod::PreferDirect && DirectStart::supports(&start) {
         let (pid, direct) = DirectStart::spawn(settings, start, &pipes).map_err(start_failed)?;
         return Ok(SpawnedChild { pid, stdout, stderr, status: StartStatus::new(status, Some(direct)) });
     }
+
     // SAFETY: this process has a single thread, so no lock is held in the child.
     match unsafe { fork() }.map_err(start_failed)? {
         ForkResult::Parent { child } => {
