@@ -35,6 +35,7 @@ const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy)]
 pub(super) struct Offer {
     terms: ClaimTerms,
+    sent_at: Boottime,
     /// Whether the worker held no job. Otherwise, an empty response does not show that the worker is idle, because jobs
     /// might be waiting for the worker's resources or results.
     shows_idleness: bool,
@@ -54,14 +55,18 @@ impl RemoteWorker<'_> {
         if is_claiming || self.pending_cluster_id.is_some() || now < self.next_request_at() {
             return;
         }
+
         let wait = self.claim_wait(now);
         let Some(mut request) = self.next_claim(wait) else { return };
         if self.capabilities.is_none() {
             // A lease without an instance could not be reported after a crash, so the first claim takes no job.
-            (request.queues, request.ids) = (None, Some(Vec::new()));
+            request.queues = None;
+            request.ids = Some(Vec::new());
         }
+
         self.offer = Some(Offer {
             terms: ClaimTerms::of(&request),
+            sent_at: Boottime::now(),
             shows_idleness: self.capabilities.is_some() && self.holder.table().is_idle(),
             // The margin allows for rounding, and for a leader whose clock runs slightly faster.
             complete_at: now + wait.mul_f64(0.9),
@@ -69,8 +74,7 @@ impl RemoteWorker<'_> {
             is_stale: false,
         });
         let call = self.context.client.endpoint(Claim).body(&request).waiting(wait).deadline(now + CLAIM_TIMEOUT);
-        let sent = Boottime::now();
-        self.pending_claim = Some(Box::pin(async move { (sent, call.send().await) }));
+        self.pending_claim = Some(Box::pin(async move { call.send().await }));
     }
 
     /// The first claim does not wait, because its response lists the cluster's capabilities.
@@ -78,7 +82,7 @@ impl RemoteWorker<'_> {
         let Some(capabilities) = self.capabilities else { return Duration::ZERO };
         let longest = if capabilities.offers { OFFER_WAIT } else { SHORT_WAIT };
         let until_idle_exit = (self.config.exit_when_idle && self.holder.table().is_idle()).then(|| {
-            self.config.idle_time.map_or(SHORT_WAIT, |enough| enough.saturating_sub(self.last_ended.elapsed()))
+            self.config.idle_time.map_or(SHORT_WAIT, |idle_time| idle_time.saturating_sub(self.last_exit_at.elapsed()))
         });
         [until_idle_exit, self.lifetime.longest_wait(now)].into_iter().flatten().fold(longest, Duration::min)
     }
@@ -92,21 +96,26 @@ impl RemoteWorker<'_> {
             None => self.capacity.with_disk(self.runner.free_disk_mb(), self.holder.table().resource_requests()),
         };
         self.disk.update(capacity.disk_mb);
-        let left = capacity.remaining_after(self.holder.table().resource_requests());
+        let free_capacity = capacity.remaining_after(self.holder.table().resource_requests());
+
         let may_prefetch = wait.is_zero() && self.supports().prefetch;
         let prefetch = if may_prefetch { self.holder.prefetch_capacity(capacity.slots) } else { 0 };
-        let prefetch = prefetch.min(CLAIM_MAX.saturating_sub(left.slots));
-        if left.slots + prefetch == 0 || !self.accepts_jobs() {
+        let prefetch = prefetch.min(CLAIM_MAX.saturating_sub(free_capacity.slots));
+        if free_capacity.slots + prefetch == 0 || !self.accepts_jobs() {
             return None;
         }
+
         // A job must also fit if it is granted at the end of the wait.
         let time_s = self.lifetime.time_for_jobs(Instant::now() + wait).map(|time| time.as_secs());
+
         // The first claim only learns the capabilities. A job that it received would not record its GPUs.
-        let (mut named_resources, gpu_ids) = (self.holder.offer_resources(), self.holder.gpu_ids());
+        let mut named_resources = self.holder.offer_resources();
+        let gpu_ids = self.holder.gpu_ids();
         let is_probe = self.capabilities.is_none() && !gpu_ids.is_empty();
         if is_probe {
             named_resources = named_resources.with_gpus_at(|_| false);
         }
+
         self.holder.record_claim();
         Some(ClaimRequest {
             worker: WorkerRef {
@@ -115,13 +124,13 @@ impl RemoteWorker<'_> {
             },
             queues: Some(self.config.queues.iter().map(|queue| queue.as_str().into()).collect()),
             kinds: Some(crate::claimable_kinds(&self.config.kinds).into_iter().map(Into::into).collect()),
-            max: Some(left.slots + prefetch),
+            max: Some(free_capacity.slots + prefetch),
             prefetch,
             wait_ms: wait.as_millis() as u64,
             lease_ms: self.config.lease.map(|lease| lease.as_millis() as u64),
             start: wait.is_zero(),
             start_rerunnable: !wait.is_zero() && self.supports().offers,
-            free: Some(left.to_claim_resources(time_s).into()),
+            free: Some(free_capacity.to_claim_resources(time_s).into()),
             named_resources: named_resources.into(),
             gpu_ids: if self.supports().devices { gpu_ids } else { Vec::new() },
             gpu_jobs_only: self.config.gpu_jobs_only && self.supports().devices,
@@ -130,30 +139,37 @@ impl RemoteWorker<'_> {
         })
     }
 
-    pub(super) fn handle_claim_response(&mut self, sent: Boottime, answer: Result<ClaimAnswer, ClientError>) {
-        // A withdrawal that is still being retried would end the next offer.
-        (self.pending_claim, self.pending_withdrawal) = (None, None);
+    pub(super) fn handle_claim_response(&mut self, response: Result<ClaimAnswer, ClientError>) {
         let offer = self.offer.take().expect("a claim in flight has an offer");
-        match answer {
-            Ok(answer) => {
-                self.idle = answer.jobs.is_empty() && offer.shows_idleness && Instant::now() >= offer.complete_at;
-                if self.capabilities.is_none() && !self.holder.gpu_ids().is_empty() {
-                    let id = tokio::time::timeout(CLUSTER_ID_TIMEOUT, predecessors::cluster_id(self.context.client));
-                    self.pending_cluster_id = Some(Box::pin(async move { (sent, id.await.unwrap_or_default()) }));
-                }
-                self.record_success(answer.capabilities);
-                self.claims_separately = false;
-                self.take_grants(sent.after_ms(answer.waited_ms.unwrap_or(0)), answer.jobs, offer.terms);
-            }
-            Err(ClientError::Refused(error)) if self.drop_rejected_preference(&error) => {}
-            Err(error) => self.handle_error(error),
+        self.pending_claim = None;
+        // A withdrawal that is still being retried would end the next offer.
+        self.pending_withdrawal = None;
+
+        let response = match response {
+            Ok(response) => response,
+            Err(ClientError::Refused(error)) if self.drop_rejected_preference(&error) => return,
+            Err(error) => return self.handle_error(error),
+        };
+        self.is_idle = response.jobs.is_empty() && offer.shows_idleness && Instant::now() >= offer.complete_at;
+
+        let is_first_response = self.capabilities.is_none();
+        if is_first_response && !self.holder.gpu_ids().is_empty() {
+            let id = tokio::time::timeout(CLUSTER_ID_TIMEOUT, predecessors::cluster_id(self.context.client));
+            self.pending_cluster_id = Some(Box::pin(async move { id.await.unwrap_or_default() }));
         }
+        self.record_success(response.capabilities);
+        self.claims_separately = false;
+
+        // The response may have been delayed, so the leases count from the earliest moment at which they can have begun.
+        let leased_at = offer.sent_at.after_ms(response.waited_ms.unwrap_or(0));
+        self.take_grants(leased_at, response.jobs, offer.terms);
     }
 
     /// Schedules the withdrawal of the open offer, if there is one.
     pub(super) fn mark_offer_stale(&mut self) {
         if let Some(offer) = self.offer.as_mut().filter(|offer| !offer.is_stale && !offer.terms.starts_jobs) {
-            (offer.is_stale, offer.withdraw_at) = (true, Instant::now());
+            offer.is_stale = true;
+            offer.withdraw_at = Instant::now();
         }
     }
 
@@ -165,14 +181,15 @@ impl RemoteWorker<'_> {
         if delays_idle_exit || !self.accepts_jobs() {
             self.mark_offer_stale();
         }
+
         let now = Instant::now();
         let is_due = self.next_withdrawal_at().is_some_and(|at| at <= now);
         let Some(offer) = self.offer.as_mut().filter(|_| is_due) else { return };
         offer.withdraw_at = now + WITHDRAW_INTERVAL;
+
         let call = self.context.client.endpoint(WithdrawOffers(self.worker_ref.id.to_string()));
         let call = call.without_key().deadline(now + WITHDRAW_TIMEOUT);
-        let sent = Boottime::now();
-        self.pending_withdrawal = Some(Box::pin(async move { (sent, drop(call.send_raw().await)) }));
+        self.pending_withdrawal = Some(Box::pin(async move { drop(call.send_raw().await) }));
     }
 
     pub(super) fn next_withdrawal_at(&self) -> Option<Instant> {

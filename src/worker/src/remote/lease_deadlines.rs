@@ -27,13 +27,13 @@ impl LeaseRenewal {
 }
 
 impl LeaseRenewals {
-    /// Adds a lease that was granted by a request sent at `sent`. Returns the command's deadline.
-    pub fn insert(&mut self, lease: LeaseId, lease_ms: u64, sent: Boottime) -> Boottime {
+    /// Adds a lease that was granted by a request sent at `sent_at`. Returns the command's deadline.
+    pub fn insert(&mut self, lease: LeaseId, lease_ms: u64, sent_at: Boottime) -> Boottime {
         self.0.insert(
             lease,
-            LeaseRenewal { lease_ms, touch_at: sent.after_ms(lease_ms / 3), time_limit: Boottime::NEVER },
+            LeaseRenewal { lease_ms, touch_at: sent_at.after_ms(lease_ms / 3), time_limit: Boottime::NEVER },
         );
-        valid_until(sent, lease_ms)
+        valid_until(sent_at, lease_ms)
     }
 
     /// Adds a touch at the job's time limit, from which the cluster learns that the job was told to stop.
@@ -41,9 +41,9 @@ impl LeaseRenewals {
         self.0.entry(lease).and_modify(|renewal| renewal.time_limit = at);
     }
 
-    /// Returns the command's new deadline after a renewal that was sent at `sent`.
-    pub fn record_renewal(&self, lease: LeaseId, sent: Boottime) -> Option<Boottime> {
-        self.0.get(&lease).map(|renewal| valid_until(sent, renewal.lease_ms))
+    /// Returns the command's new deadline after a renewal that was sent at `sent_at`.
+    pub fn record_renewal(&self, lease: LeaseId, sent_at: Boottime) -> Option<Boottime> {
+        self.0.get(&lease).map(|renewal| valid_until(sent_at, renewal.lease_ms))
     }
 
     pub fn retain(&mut self, is_held: impl Fn(LeaseId) -> bool) {
@@ -68,9 +68,9 @@ impl LeaseRenewals {
     }
 }
 
-fn valid_until(sent: Boottime, lease_ms: u64) -> Boottime {
+fn valid_until(sent_at: Boottime, lease_ms: u64) -> Boottime {
     let margin = (MARGIN.as_millis() as u64).min(lease_ms / 4);
-    sent.after_ms(lease_ms - margin)
+    sent_at.after_ms(lease_ms - margin)
 }
 
 #[cfg(test)]

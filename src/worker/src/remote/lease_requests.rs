@@ -7,8 +7,8 @@ use super::live_output::LiveOutputCollector;
 use crate::leases::{CancelSignal, LeaseCall, LeaseRejection, LeaseState};
 
 /// Converts a call to its API form. Child jobs are sent as the command wrote them. A touch also carries new output.
-pub fn to_lease_item(call: LeaseCall, live: &mut LiveOutputCollector) -> LeaseItem {
-    let output = if call.is_touch() { live.take(call.lease) } else { None };
+pub fn to_lease_item(call: LeaseCall, live_output: &mut LiveOutputCollector) -> LeaseItem {
+    let output = if call.is_touch() { live_output.take(call.lease) } else { None };
     let LeaseCall { job, lease, action, children } = call;
     let jobs = children.iter().filter_map(|text| child_spec_json(text)).collect();
     LeaseItem { job, lease, output, jobs, ..action.into() }
@@ -70,6 +70,6 @@ mod tests {
     fn rejection_identifies_faulty_field() {
         let error = ErrorBody::new("invalid", "because").with("field", "items[1].log");
         let result = LeaseResult { error: Some(error), ..LeaseResult::default() };
-        assert_eq!(to_lease_result(&result).map_err(|refused| refused.item_index()), Err(Some(1)));
+        assert_eq!(to_lease_result(&result).map_err(|rejection| rejection.item_index()), Err(Some(1)));
     }
 }

@@ -63,7 +63,16 @@ const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a stopping worker checks whether to keep waiting.
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-type PendingRequest<'a, T> = Option<Pin<Box<dyn Future<Output = (Boottime, T)> + 'a>>>;
+/// A request in flight, if there is one. It is stored outside `select!`, so that other events do not cancel it.
+type PendingRequest<'a, T> = Option<Pin<Box<dyn Future<Output = T> + 'a>>>;
+
+/// A report and its outcome.
+struct CompletedReport {
+    /// Leases count from this time, because the cluster cannot have renewed them any earlier.
+    sent_at: Boottime,
+    request: LeasesRequest,
+    response: Result<LeasesAnswer, ClientError>,
+}
 
 /// Why a worker stopped without completing its work.
 #[derive(Debug, thiserror::Error)]
@@ -91,9 +100,9 @@ struct RemoteWorker<'a> {
     runner: Runner,
     holder: LeaseHolder,
     renewals: LeaseRenewals,
-    live: LiveOutputCollector,
-    granted: BTreeMap<LeaseId, GrantedJob>,
-    pending_report: PendingRequest<'a, (LeasesRequest, Result<LeasesAnswer, ClientError>)>,
+    live_output: LiveOutputCollector,
+    unstarted_jobs: BTreeMap<LeaseId, GrantedJob>,
+    pending_report: PendingRequest<'a, CompletedReport>,
     /// Whether the request in flight carries a claim.
     report_has_claim: bool,
     /// Whether claims are sent separately. Set after a combined request was rejected, because the claim may be the
@@ -127,8 +136,9 @@ struct RemoteWorker<'a> {
     /// When a second signal came. The worker then kills its commands and waits only briefly.
     forced_at: Option<Instant>,
     /// When a command of this worker last exited.
-    last_ended: Instant,
-    idle: bool,
+    last_exit_at: Instant,
+    /// Whether the last claim waited in vain while the worker held no job.
+    is_idle: bool,
 }
 
 /// Runs a worker until a signal, its lifetime, idleness or a permanent error stops it.
@@ -148,8 +158,8 @@ pub async fn run(
     if let Some(warning) = config.slot_warning(capacity.slots, resources.gpu_ids().len()) {
         context.observer.note(&warning);
     }
+
     let active_at = &Cell::new(Instant::now());
-    let (queues, kinds) = (config.queues.clone(), config.kinds.clone());
     let time_s = config.max_time.map(|time| time.saturating_sub(DEFAULT_GRACE).as_secs());
     let disk = &ReportedDiskSpace::new(capacity.disk_mb);
     let loss = OutputLoss::for_outputs(runner.outputs());
@@ -166,29 +176,31 @@ pub async fn run(
         active_at,
         disk,
         loss,
-        queues,
-        kinds,
+        queues: config.queues.clone(),
+        kinds: config.kinds.clone(),
         time_s,
         was_confirmed: Cell::new(false),
     };
     let worker_ref =
         WorkerRef { id: name.as_str().into(), host: host.into(), pid: std::process::id(), instance: Some(instance) };
-    let remote_worker =
-        RemoteWorker::new(context, config, worker_ref, (capacity, disk, active_at), resources, runner.clone());
+    let remote_worker = RemoteWorker::new(&registration, config, worker_ref, resources, runner.clone());
+
     let mut outputs = runner.outputs().map(|outputs| OutputUploader::new(context, Arc::clone(outputs))).transpose()?;
-    let sending = async {
+    let upload_outputs = async {
         match &mut outputs {
             Some(outputs) => outputs.run().await,
             None => std::future::pending().await,
         }
     };
-    let recording = predecessors::run(context, runner.scratch_root().into(), name, instance);
-    let ended = tokio::select! {
-        ended = remote_worker.run() => ended,
-        () = recording => unreachable!("it never ends"),
+    let report_predecessors = predecessors::run(context, runner.scratch_root().into(), name, instance);
+    let result = tokio::select! {
+        result = remote_worker.run() => result,
+        () = report_predecessors => unreachable!("it never ends"),
         () = registration.run() => unreachable!("it never ends"),
-        () = sending => unreachable!("it never ends"),
+        () = upload_outputs => unreachable!("it never ends"),
     };
+
+    // Uploads must finish first, because stopping the runner removes the scratch directory with their files.
     if let Some(outputs) = &mut outputs {
         outputs.finish(LAST_OUTPUT_TIMEOUT).await;
     }
@@ -196,18 +208,18 @@ pub async fn run(
     if registration.remove().await.is_err() && registration.was_confirmed.get() {
         context.observer.note("`raftq workers` will list this worker for another minute");
     }
-    ended
+    result
 }
 
 impl<'a> RemoteWorker<'a> {
     fn new(
-        context: WorkerContext<'a>,
+        registration: &Registration<'a>,
         config: &'a RemoteWorkerConfig,
         worker_ref: WorkerRef,
-        (capacity, disk, active_at): (Capacity, &'a ReportedDiskSpace, &'a Cell<Instant>),
         resources: ResourceInventory,
         runner: Runner,
     ) -> Self {
+        let Registration { context, capacity, disk, active_at, .. } = *registration;
         let now = Instant::now();
         Self {
             context,
@@ -223,8 +235,8 @@ impl<'a> RemoteWorker<'a> {
                 .with_slot_cores(capacity.cores_milli / u64::from(capacity.slots.max(1))),
             runner,
             renewals: LeaseRenewals::default(),
-            live: LiveOutputCollector::default(),
-            granted: BTreeMap::new(),
+            live_output: LiveOutputCollector::default(),
+            unstarted_jobs: BTreeMap::new(),
             pending_report: None,
             report_has_claim: false,
             claims_separately: false,
@@ -244,8 +256,8 @@ impl<'a> RemoteWorker<'a> {
             fatal_error: None,
             was_signaled: false,
             forced_at: None,
-            last_ended: now,
-            idle: false,
+            last_exit_at: now,
+            is_idle: false,
         }
     }
 
@@ -253,13 +265,18 @@ impl<'a> RemoteWorker<'a> {
         let mut signals = StopSignals::listen()?;
         systemd::notify("READY=1\nSTATUS=accepting jobs");
         self.context.observer.worker_started(&self.config.queues, self.capacity.slots);
+
         loop {
+            // Stop requests come first, so that a canceled or recalled job does not take a free slot.
             self.apply_stop_requests();
             self.start_prefetched();
+
             let now = Instant::now();
             if !self.holder.table().is_idle() {
                 self.active_at.set(now);
             }
+
+            // Reports precede the claim, because they can carry it and save a request.
             self.send_reports(now);
             if self.is_done() || self.shutdown_deadline().is_some_and(|at| Instant::now() >= at) {
                 return self.finish();
@@ -267,25 +284,30 @@ impl<'a> RemoteWorker<'a> {
             self.send_claim(now);
             self.send_withdrawal();
             self.send_stops_poll(now);
-            let wake = self.wake_at(now);
-            tokio::select! {
-                (sent, (request, answer)) = await_response(&mut self.pending_report) => self.handle_report_response(sent, &request, answer),
-                (sent, answer) = await_response(&mut self.pending_claim) => self.handle_claim_response(sent, answer),
-                _ = await_response(&mut self.pending_withdrawal) => self.pending_withdrawal = None,
-                (_, list) = await_response(&mut self.pending_stops) => self.handle_stops_response(list),
-                (_, id) = await_response(&mut self.pending_cluster_id) => {
-                    self.pending_cluster_id = None;
-                    self.holder.set_cluster_id(&id);
-                }
-                event = self.holder.next_event() => {
-                    let ended = self.holder.handle_event(event).await;
-                    self.handle_exit(&ended);
-                }
-                lease = self.live.next() => self.holder.request_touch(lease),
-                signal = signals.next() => self.handle_stop_signal(signal),
-                () = tokio::time::sleep_until(wake) => {}
-            }
+
+            self.handle_next_event(&mut signals, self.wake_at(now)).await;
             self.check_lifetime(Instant::now());
+        }
+    }
+
+    /// Handles one response, task event or signal. Returns at `wake_at` if there is none.
+    async fn handle_next_event(&mut self, signals: &mut StopSignals, wake_at: Instant) {
+        tokio::select! {
+            report = await_response(&mut self.pending_report) => self.handle_report_response(report),
+            response = await_response(&mut self.pending_claim) => self.handle_claim_response(response),
+            () = await_response(&mut self.pending_withdrawal) => self.pending_withdrawal = None,
+            response = await_response(&mut self.pending_stops) => self.handle_stops_response(response),
+            id = await_response(&mut self.pending_cluster_id) => {
+                self.pending_cluster_id = None;
+                self.holder.set_cluster_id(&id);
+            }
+            event = self.holder.next_event() => {
+                let finished = self.holder.handle_event(event).await;
+                self.handle_exit(&finished);
+            }
+            lease = self.live_output.next() => self.holder.request_touch(lease),
+            signal = signals.next() => self.handle_stop_signal(signal),
+            () = tokio::time::sleep_until(wake_at) => {}
         }
     }
 
@@ -298,22 +320,35 @@ impl<'a> RemoteWorker<'a> {
         self.not_before.max(self.reported_at + self.holder.table().request_interval(self.capacity.cores_milli))
     }
 
+    /// When the loop must run again even if no event arrives.
     fn wake_at(&self, now: Instant) -> Instant {
+        let is_stopping = self.stopping_since.is_some();
         let request_at = self.next_request_at();
-        let touch = self.renewals.next_due().map(|at| now + Duration::from_millis(at.ms_since(Boottime::now())));
-        let update_at = self.holder.next_touch_at().map(Instant::from_std);
-        let report_at = [touch, update_at].into_iter().flatten().min().filter(|_| self.pending_report.is_none());
-        let end = self.lifetime.time_for_jobs(now).filter(|_| self.stopping_since.is_none()).map(|left| now + left);
-        let pause = Some(request_at).filter(|at| *at > now);
+        let timers = [
+            (request_at > now).then_some(request_at),
+            // No report is sent before the pause is over.
+            self.next_touch_at(now).map(|at| at.max(request_at)),
+            self.holder.prefetch_deadline().map(Instant::from_std),
+            self.lifetime.time_for_jobs(now).filter(|_| !is_stopping).map(|time_left| now + time_left),
+            self.lifetime.next_interruption_at(),
+            self.next_withdrawal_at(),
+            self.stops.retry_at(),
+        ];
+
         // Node availability can change without an event, so a stopping worker polls.
-        let sleep_max = if self.stopping_since.is_some() { SHUTDOWN_POLL_INTERVAL } else { CLAIM_TIMEOUT };
-        // No report is sent before the pause is over.
-        let report_at = report_at.map(|at| at.max(request_at));
-        let release = self.holder.prefetch_deadline().map(Instant::from_std);
-        let (interruption, withdrawal) = (self.lifetime.next_interruption_at(), self.next_withdrawal_at());
-        let timers = [report_at, end, pause, release, interruption, withdrawal, self.stops.retry_at()];
-        let soonest = timers.into_iter().flatten().min();
-        soonest.unwrap_or(now + sleep_max).min(now + sleep_max)
+        let sleep_max = if is_stopping { SHUTDOWN_POLL_INTERVAL } else { CLAIM_TIMEOUT };
+        timers.into_iter().flatten().fold(now + sleep_max, Instant::min)
+    }
+
+    /// When a renewal or an update is due. Neither can be sent while a report is in flight.
+    fn next_touch_at(&self, now: Instant) -> Option<Instant> {
+        if self.pending_report.is_some() {
+            return None;
+        }
+
+        let renewal_at = self.renewals.next_due().map(|at| now + Duration::from_millis(at.ms_since(Boottime::now())));
+        let update_at = self.holder.next_touch_at().map(Instant::from_std);
+        renewal_at.into_iter().chain(update_at).min()
     }
 
     /// Sends all pending reports in one request. Adds a claim if a job has finished and no other claim is in flight.
@@ -321,79 +356,87 @@ impl<'a> RemoteWorker<'a> {
         if self.pending_report.is_some() || now < self.next_request_at() {
             return;
         }
-        self.renewals.take_due(Boottime::now()).into_iter().for_each(|lease| self.holder.renew(lease));
+
+        for lease in self.renewals.take_due(Boottime::now()) {
+            self.holder.renew(lease);
+        }
         if !self.holder.collect_touches() {
             return;
         }
+
         let sends_facts = self.supports().attempt_facts;
         let calls = self.holder.take_request();
-        let items = calls.into_iter().map(|call| lease_requests::to_lease_item(call, &mut self.live));
+        let items = calls.into_iter().map(|call| lease_requests::to_lease_item(call, &mut self.live_output));
         let items: Vec<_> = items.map(|item| if sends_facts { item } else { item.without_facts() }).collect();
-        let finishes = items.iter().any(|item| &*item.verb == "finish");
-        let may_claim = finishes && self.pending_claim.is_none() && !self.claims_separately;
+
+        // Two claims in flight would offer the same slots and devices twice.
+        let has_finish = items.iter().any(|item| &*item.verb == "finish");
+        let may_claim = has_finish && self.pending_claim.is_none() && !self.claims_separately;
         let claim = if may_claim { self.next_claim(Duration::ZERO) } else { None };
-        (self.report_has_claim, self.reported_at) = (claim.is_some(), now);
+        self.report_has_claim = claim.is_some();
+        self.reported_at = now;
+
         let request = LeasesRequest { items, claim };
-        let totals = self.live.take_totals();
+        let totals = self.live_output.take_totals();
         let call = self.context.client.endpoint(UpdateLeases).body(&request).deadline(now + REPORT_TIMEOUT);
         let call = call.map_call(|call| call.with_output_bytes(totals).keeping_jobs());
-        let sent = Boottime::now();
-        self.pending_report = Some(Box::pin(async move { (sent, (request, call.send().await)) }));
+        let sent_at = Boottime::now();
+        self.pending_report =
+            Some(Box::pin(async move { CompletedReport { sent_at, request, response: call.send().await } }));
     }
 
-    fn handle_exit(&mut self, ended: &FinishedTasks) {
-        for lease in &ended.leases {
-            self.last_ended = Instant::now();
+    fn handle_exit(&mut self, finished: &FinishedTasks) {
+        for lease in &finished.leases {
+            self.last_exit_at = Instant::now();
             self.lifetime.record_exit(*lease);
-            self.live.mark_finished(*lease, self.runner.last_tail(*lease));
+            self.live_output.mark_finished(*lease, self.runner.last_tail(*lease));
         }
-        if !ended.leases.is_empty() {
+        if !finished.leases.is_empty() {
             self.forget_ended_leases();
         }
+
         // A free slot alone changes nothing: the offer has a slot too, and is renewed as soon as a job takes it.
-        if ended.frees_capacity {
+        if finished.frees_capacity {
             self.mark_offer_stale();
         }
-        if let Some(warning) = &ended.warning {
+        if let Some(warning) = &finished.warning {
             self.context.observer.note(warning);
         }
     }
 
-    fn handle_report_response(
-        &mut self,
-        sent: Boottime,
-        request: &LeasesRequest,
-        answer: Result<LeasesAnswer, ClientError>,
-    ) {
+    fn handle_report_response(&mut self, CompletedReport { sent_at, request, response }: CompletedReport) {
         self.pending_report = None;
-        match answer {
-            Ok(answer) => {
-                self.record_success(answer.capabilities);
-                self.report_rejections(request, &answer);
-                self.context.observer.leases_reported(request, &answer);
-                let results: Vec<_> = answer.results.iter().map(lease_requests::to_lease_result).collect();
+
+        match response {
+            Ok(response) => {
+                self.record_success(response.capabilities);
+                self.report_rejections(&request, &response);
+                self.context.observer.leases_reported(&request, &response);
+
+                let results: Vec<_> = response.results.iter().map(lease_requests::to_lease_result).collect();
                 let instructions = self.holder.handle_response(&results, &[]);
-                self.execute_instructions(sent, instructions);
+                self.execute_instructions(sent_at, instructions);
                 if let Some(claim) = &request.claim {
-                    self.take_grants(sent, answer.jobs, ClaimTerms::of(claim));
+                    self.take_grants(sent_at, response.jobs, ClaimTerms::of(claim));
                 }
             }
             Err(ClientError::Refused(error)) => {
                 let instructions = self.handle_rejection(error);
-                self.execute_instructions(sent, instructions);
+                self.execute_instructions(sent_at, instructions);
             }
             Err(error) => {
                 self.holder.handle_no_response();
                 self.handle_error(error);
             }
         }
+
         self.forget_ended_leases();
     }
 
     /// A lease outlasts its command, and is renewed until the cluster has accepted the outcome.
     fn forget_ended_leases(&mut self) {
         let table = self.holder.table();
-        self.granted.retain(|lease, _| table.holds(*lease));
+        self.unstarted_jobs.retain(|lease, _| table.holds(*lease));
         self.renewals.retain(|lease| table.holds(lease));
     }
 
@@ -403,44 +446,55 @@ impl<'a> RemoteWorker<'a> {
             self.holder.handle_no_response();
             return Vec::new();
         }
-        let refused = lease_requests::to_rejection(&error);
-        if refused.kind() != RejectionKind::InvalidContent {
-            self.holder.handle_temporary_rejection();
-            self.claims_separately = true;
-            self.handle_error(ClientError::Refused(error));
-            if self.holder.table().has_lighter_calls() {
-                self.not_before = Instant::now();
-            }
-            // A token that expired or lost access to a queue cannot claim, but reports without a claim are accepted.
-            if self.fatal_error.is_some() && !self.report_has_claim {
-                // The cluster will accept no reports about these jobs.
-                self.begin_shutdown();
-            }
+
+        let rejection = lease_requests::to_rejection(&error);
+        if rejection.kind() != RejectionKind::InvalidContent {
+            self.postpone_rejected_calls(error);
             return Vec::new();
         }
+
+        // The holder would strip parts from valid reports, so first rule out the claim as the cause.
         self.context.observer.note(&error.message);
-        if self.report_has_claim && refused.item_index().is_none() {
+        if self.report_has_claim && rejection.item_index().is_none() {
             self.claims_separately = true;
             self.holder.handle_no_response();
             return Vec::new();
         }
-        self.holder.handle_rejection(&refused)
+        self.holder.handle_rejection(&rejection)
     }
 
-    fn report_rejections(&self, request: &LeasesRequest, answer: &LeasesAnswer) {
-        for (item, result) in request.items.iter().zip(&answer.results) {
+    /// Retains the calls of a request that was rejected for a reason other than its content.
+    fn postpone_rejected_calls(&mut self, error: ErrorBody) {
+        self.holder.handle_temporary_rejection();
+        self.claims_separately = true;
+        self.handle_error(ClientError::Refused(error));
+
+        // Lighter calls, such as renewals, can succeed at once and need not wait for the pause.
+        if self.holder.table().has_lighter_calls() {
+            self.not_before = Instant::now();
+        }
+
+        // A token that expired or lost access to a queue cannot claim, but reports without a claim are accepted. If even
+        // those fail, the cluster will accept no reports about these jobs.
+        if self.fatal_error.is_some() && !self.report_has_claim {
+            self.begin_shutdown();
+        }
+    }
+
+    fn report_rejections(&self, request: &LeasesRequest, response: &LeasesAnswer) {
+        for (item, result) in request.items.iter().zip(&response.results) {
             if let Some(error) = &result.error {
                 self.context.observer.note(&format!("job {}: {}: {}", item.job, item.verb, error.message));
             }
         }
     }
 
-    fn execute_instructions(&mut self, sent: Boottime, instructions: Vec<HolderInstruction>) {
+    fn execute_instructions(&mut self, sent_at: Boottime, instructions: Vec<HolderInstruction>) {
         for instruction in instructions {
             match instruction {
-                HolderInstruction::Run(grant) => self.start_confirmed(sent, grant),
+                HolderInstruction::Run(grant) => self.start_confirmed(sent_at, grant),
                 HolderInstruction::Renewed(lease) => {
-                    if let Some(until) = self.renewals.record_renewal(lease, sent) {
+                    if let Some(until) = self.renewals.record_renewal(lease, sent_at) {
                         self.runner.extend_lease(lease, until);
                     }
                 }
@@ -455,6 +509,7 @@ impl<'a> RemoteWorker<'a> {
     fn record_success(&mut self, capabilities: Capabilities) {
         self.capabilities = Some(capabilities);
         self.holder.set_release_causes(capabilities.release_causes);
+
         self.context.observer.request_succeeded(self.context.client);
         if self.problem.take().is_some() {
             systemd::set_status("accepting jobs");
@@ -466,12 +521,13 @@ impl<'a> RemoteWorker<'a> {
     fn handle_error(&mut self, error: ClientError) {
         let problem = error.to_string();
         // Avoid printing the error twice if the worker is about to exit with it.
-        let is_last_word = is_fatal(&error) && self.holder.table().is_idle();
-        if !is_last_word && self.problem.as_ref() != Some(&problem) {
+        let is_about_to_exit = is_fatal(&error) && self.holder.table().is_idle();
+        if !is_about_to_exit && self.problem.as_ref() != Some(&problem) {
             self.context.observer.note(&problem);
             systemd::set_status(&problem);
             self.problem = Some(problem);
         }
+
         self.not_before = Instant::now() + RETRY_DELAY;
         if is_revoked(&error) {
             // The cluster no longer accepts this worker's reports, and other workers may already be running its jobs.
@@ -504,9 +560,9 @@ fn is_fatal(error: &ClientError) -> bool {
 }
 
 /// Waits for the response to the request in flight. Stays pending if there is no request.
-async fn await_response<T>(asking: &mut PendingRequest<'_, T>) -> (Boottime, T) {
-    match asking {
-        Some(asking) => asking.as_mut().await,
+async fn await_response<T>(request: &mut PendingRequest<'_, T>) -> T {
+    match request {
+        Some(request) => request.as_mut().await,
         None => std::future::pending().await,
     }
 }

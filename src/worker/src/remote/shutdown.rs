@@ -29,6 +29,7 @@ impl RemoteWorker<'_> {
             }
             StopSignal::Terminate => {}
         }
+
         // Track signals separately, because the worker may have started to shut down without a signal.
         if !std::mem::replace(&mut self.was_signaled, true) {
             self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them immediately");
@@ -63,11 +64,13 @@ impl RemoteWorker<'_> {
             return;
         }
         self.stopping_since = Some(Instant::now());
+
         for (_, lease) in self.holder.table().running() {
             let grace = self.grace(lease);
             self.longest_grace = self.longest_grace.max(grace);
             self.holder.interrupt(lease, grace);
         }
+
         let timeout_us = (self.longest_grace + SERVICE_STOP_MARGIN).as_micros();
         systemd::notify(&format!(
             "STOPPING=1\nSTATUS=stopping commands and releasing their jobs\nEXTEND_TIMEOUT_USEC={timeout_us}"
@@ -91,7 +94,8 @@ impl RemoteWorker<'_> {
     pub(super) fn shutdown_deadline(&self) -> Option<Instant> {
         let since = self.stopping_since?;
         let has_commands = self.runner.running() > 0 || self.holder.table().running().next().is_some();
-        let last_exit = if has_commands { since + self.longest_grace } else { self.last_ended.max(since) };
+        let last_exit = if has_commands { since + self.longest_grace } else { self.last_exit_at.max(since) };
+
         let report_deadline = last_exit + SHUTDOWN_TIMEOUT;
         let unserved_since = self.context.client.unserved_since().filter(|_| !has_commands);
         let unserved_deadline = unserved_since.map(|at| at.max(last_exit) + UNREACHABLE_TIMEOUT);
@@ -104,16 +108,17 @@ impl RemoteWorker<'_> {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        let quiet = self.holder.table().is_idle() && self.pending_report.is_none() && self.pending_claim.is_none();
-        quiet && (!self.accepts_jobs() || (self.config.exit_when_idle && self.is_idle_timeout_reached()))
+        let has_nothing_pending =
+            self.holder.table().is_idle() && self.pending_report.is_none() && self.pending_claim.is_none();
+        has_nothing_pending && (!self.accepts_jobs() || (self.config.exit_when_idle && self.is_idle_timeout_reached()))
     }
 
     /// Returns whether the worker has been idle long enough to exit. Time without a responding node also qualifies,
     /// because the worker holds an allocation that others could use.
     fn is_idle_timeout_reached(&self) -> bool {
-        let Some(enough) = self.config.idle_time else { return self.idle };
-        let is_unserved = || self.context.client.unserved_since().is_some_and(|since| since.elapsed() >= enough);
-        self.last_ended.elapsed() >= enough && (self.idle || is_unserved())
+        let Some(idle_time) = self.config.idle_time else { return self.is_idle };
+        let is_unserved = || self.context.client.unserved_since().is_some_and(|since| since.elapsed() >= idle_time);
+        self.last_exit_at.elapsed() >= idle_time && (self.is_idle || is_unserved())
     }
 
     pub(super) fn finish(self) -> Result<(), WorkerError> {

@@ -44,16 +44,22 @@ impl RemoteWorker<'_> {
                 self.context.observer.note(&format!("cannot run job {id}: the grant has no lease or no op"));
                 continue;
             };
-            self.idle = false;
+
+            self.is_idle = false;
+            // With only `start_with_largest`, the preference ends at the first job.
             self.largest_first &= self.config.largest_first;
+
             let is_prefetched = position >= terms.slots;
             // The cluster prefetches only jobs that can be rerun.
             grant.reruns |= is_prefetched;
-            let (is_started, requests) = (claimed.started, to_requests(&claimed.job.resources));
+
+            let is_started = claimed.started;
+            let requests = to_requests(&claimed.job.resources);
             let gpus = claimed.job.gpus.clone();
             let job = GrantedJob { claimed, leased_at };
             let needs_confirmation = !is_prefetched && self.needs_confirmation(&job);
-            self.granted.insert(grant.lease, job);
+            self.unstarted_jobs.insert(grant.lease, job);
+
             if self.stopping_since.is_some() {
                 let release = if is_started { actions::release_unstarted(SHUTDOWN_REASON) } else { actions::release() };
                 self.holder.release(grant, release);
@@ -62,6 +68,7 @@ impl RemoteWorker<'_> {
             if !self.holder.allocate_resources(grant, &requests, &gpus) {
                 continue;
             }
+
             if needs_confirmation {
                 self.holder.reserve(grant, actions::start(&self.worker_ref.host, self.worker_ref.pid));
             } else if self.holder.grant(grant).is_some() {
@@ -77,13 +84,14 @@ impl RemoteWorker<'_> {
         !claimed.started || (is_half_over && self.supports().offers)
     }
 
-    /// Starts a job whose start the cluster has confirmed, in response to a request that was sent at `sent`.
-    pub(super) fn start_confirmed(&mut self, sent: Boottime, grant: LeaseGrant) {
+    /// Starts a job whose start the cluster has confirmed, in response to a request that was sent at `sent_at`.
+    pub(super) fn start_confirmed(&mut self, sent_at: Boottime, grant: LeaseGrant) {
         if self.stopping_since.is_some() {
             return self.holder.release_unstarted(grant, SHUTDOWN_REASON);
         }
-        if let Some(job) = self.granted.get_mut(&grant.lease) {
-            job.leased_at = sent;
+
+        if let Some(job) = self.unstarted_jobs.get_mut(&grant.lease) {
+            job.leased_at = sent_at;
             self.start(grant);
         }
     }
@@ -99,15 +107,18 @@ impl RemoteWorker<'_> {
     }
 
     fn start(&mut self, grant: LeaseGrant) {
-        let Some(GrantedJob { claimed, leased_at }) = self.granted.remove(&grant.lease) else { return };
+        let Some(GrantedJob { claimed, leased_at }) = self.unstarted_jobs.remove(&grant.lease) else { return };
+
+        // The supervisor stops the command at this deadline unless a renewal extends it, even if this process freezes.
         let until = self.renewals.insert(grant.lease, claimed.lease_ms.unwrap_or(0), leased_at);
         if let Some(limit_ms) = claimed.op.as_ref().and_then(|op| op.timeout_ms) {
             self.renewals.set_time_limit(grant.lease, Boottime::now().after_ms(limit_ms));
         }
+
         self.context.observer.job_started(&claimed);
         let cluster = ClusterAccess { servers: self.context.client.known_servers(), ca: self.context.ca.cloned() };
         let handle = self.holder.start(task_input::to_task(claimed, grant, cluster, until));
-        self.live.insert(handle);
+        self.live_output.insert(handle);
         self.lifetime.record_start(grant.lease, self.grace(grant.lease), Instant::now());
     }
 }

@@ -7,7 +7,6 @@ use raftq_api::{
     endpoints::{StopsQuery, WatchStops},
 };
 use raftq_client::ClientError;
-use raftq_common::clock::boottime::Boottime;
 use tokio::time::Instant;
 
 use super::{REPORT_TIMEOUT, RETRY_DELAY, RemoteWorker, lease_requests::cancel_signal};
@@ -35,7 +34,8 @@ impl StopList {
         let (handled, open): (Vec<_>, _) =
             list.stops.into_iter().partition(|stop| self.handled.get(&stop.lease) == Some(stop));
         self.handled = handled.into_iter().map(|stop| (stop.lease, stop)).collect();
-        (self.version, self.open) = (list.version, open);
+        self.open = open;
+        self.version = list.version;
     }
 
     /// Returns each request once, as soon as `is_held` accepts its lease.
@@ -54,11 +54,11 @@ impl RemoteWorker<'_> {
         if !is_needed || self.pending_stops.is_some() || self.stops.retry_at.is_some() {
             return;
         }
+
         let query = StopsQuery { since: Some(self.stops.version), wait_ms: Some(POLL_WAIT.as_millis() as u64) };
         let call = self.context.client.endpoint(WatchStops(self.worker_ref.id.to_string())).query(&query);
         let call = call.waiting(POLL_WAIT).deadline(now + POLL_WAIT + REPORT_TIMEOUT);
-        let sent = Boottime::now();
-        self.pending_stops = Some(Box::pin(async move { (sent, call.send().await) }));
+        self.pending_stops = Some(Box::pin(async move { call.send().await }));
     }
 
     /// Errors are not reported, because renewals fail for the same causes, and also deliver stop requests.
@@ -73,9 +73,9 @@ impl RemoteWorker<'_> {
     /// Carries out the new requests. The renewal starts the grace period in the cluster.
     pub(super) fn apply_stop_requests(&mut self) {
         let table = self.holder.table();
-        for StopView { lease, stop, cancel, .. } in
-            self.stops.take(|lease| table.holds(lease) && !table.is_reserved(lease))
-        {
+        let requests = self.stops.take(|lease| table.holds(lease) && !table.is_reserved(lease));
+
+        for StopView { lease, stop, cancel, .. } in requests {
             match stop {
                 StopCause::Canceled => {
                     self.holder.stop(lease, cancel_signal(&cancel).unwrap_or(CancelSignal::Term));
