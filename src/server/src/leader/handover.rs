@@ -24,16 +24,16 @@ pub struct DrainOutcome {
 pub struct PoolDrainHandle {
     leader_term: watch::Receiver<Option<LeaderTerm>>,
     mode: watch::Sender<PoolMode>,
-    condition: watch::Receiver<DrainProgress>,
+    progress: watch::Receiver<DrainProgress>,
 }
 
 impl PoolDrainHandle {
     pub(crate) fn new(
         leader_term: watch::Receiver<Option<LeaderTerm>>,
         mode: watch::Sender<PoolMode>,
-        condition: watch::Receiver<DrainProgress>,
+        progress: watch::Receiver<DrainProgress>,
     ) -> Self {
-        Self { leader_term, mode, condition }
+        Self { leader_term, mode, progress }
     }
 
     /// Drains the pool. Returns when no job is running here and the queue has all reports, or a few seconds after
@@ -49,24 +49,28 @@ impl PoolDrainHandle {
     }
 
     async fn drain_with(&self, wait: Duration, grace: DrainGrace) -> DrainOutcome {
+        // A follower sets the mode too, so that it claims nothing if it is elected in the meantime.
         self.mode.send_replace(PoolMode::Draining { until: Instant::now() + wait, grace });
         if self.leader_term.borrow().is_none() {
             return DrainOutcome::default();
         }
-        let (mut condition, mut leader_term) = (self.condition.clone(), self.leader_term.clone());
+
+        let mut progress = self.progress.clone();
+        let mut leader_term = self.leader_term.clone();
         let timeout = async {
             tokio::time::sleep(wait + INTERRUPT_TIMEOUT).await;
             if grace == DrainGrace::Full {
-                let longest_grace = self.condition.borrow().longest_grace;
+                let longest_grace = self.progress.borrow().longest_grace;
                 tokio::time::sleep(longest_grace).await;
             }
         };
         tokio::select! {
-            _ = condition.wait_for(|condition| condition.is_finished) => {}
+            _ = progress.wait_for(|progress| progress.is_finished) => {}
             _ = leader_term.wait_for(Option::is_none) => {}
             () = timeout => tracing::warn!("timed out waiting for jobs to stop; continuing the leadership transfer"),
         }
-        let interrupted = condition.borrow().interrupted.clone();
+
+        let interrupted = progress.borrow().interrupted.clone();
         if !interrupted.is_empty() {
             let jobs: Vec<_> = interrupted.iter().map(|job| job.0).collect();
             tracing::warn!(?jobs, "the leadership transfer interrupted jobs; the next leader will rerun them");
@@ -80,8 +84,8 @@ impl PoolDrainHandle {
         loop {
             // An error means that the duties have stopped, so the leader term is over too.
             drop(leader_term.wait_for(Option::is_none).await);
-            let again = tokio::time::timeout(time_limit, leader_term.wait_for(Option::is_some)).await;
-            if !matches!(again, Ok(Ok(_))) {
+            let next_term = tokio::time::timeout(time_limit, leader_term.wait_for(Option::is_some)).await;
+            if !matches!(next_term, Ok(Ok(_))) {
                 return;
             }
         }

@@ -40,6 +40,7 @@ mod tick;
 use std::sync::Arc;
 
 use raftq_common::clock::Clock;
+use raftq_types::job::LeaderTerm;
 use raftq_worker::Runner;
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -59,7 +60,7 @@ pub use initial_settings::InitialSettings;
 pub struct LeaderTasks {
     stop: CancellationToken,
     tasks: JoinSet<()>,
-    handover: PoolDrainHandle,
+    drain_handle: PoolDrainHandle,
     live: LiveOutputTable,
     waiters: Arc<Waiters>,
     test_clock: TestClock,
@@ -78,45 +79,57 @@ pub struct LeaderConfig {
 
 impl LeaderTasks {
     /// Must be called within a tokio runtime.
-    pub fn start<Q: QueueHandle>(queue: Q, setup: LeaderConfig) -> Self {
-        let LeaderConfig { clock, runner, pool: options, seed, first_token } = setup;
+    pub fn start<Q: QueueHandle>(queue: Q, config: LeaderConfig) -> Self {
+        let LeaderConfig { clock, runner, pool: options, seed, first_token } = config;
         let stop = CancellationToken::new();
-        let (leader_term, term_now) = watch::channel(None);
-        let (mode, mode_now) = watch::channel(PoolMode::Running);
-        let (condition, condition_now) = watch::channel(DrainProgress::default());
-        let (live, waiters) = (LiveOutputTable::default(), Arc::default());
+        let (term_sender, term_receiver) = watch::channel(None);
+        let (mode_sender, mode_receiver) = watch::channel(PoolMode::Running);
+        let (progress_sender, progress_receiver) = watch::channel(DrainProgress::default());
+
+        let live = LiveOutputTable::default();
+        let waiters = Arc::default();
         let pool = Pool {
             queue: queue.clone(),
             runner: runner.clone(),
             live: live.clone(),
             waiters: Arc::clone(&waiters),
             options: options.clone(),
-            mode: mode_now,
-            condition,
+            mode: mode_receiver,
+            condition: progress_sender,
             stop: stop.clone(),
         };
-        let leading = term::watch_leadership(queue.clone(), runner.clone(), leader_term, stop.clone());
+
+        let leadership_watcher = term::watch_leadership(queue.clone(), runner.clone(), term_sender, stop.clone());
         let test_clock = TestClock::default();
-        let ticks = tick::run(queue.clone(), clock.clone(), test_clock.clone(), term_now.clone());
-        let schedules = schedule::run(queue.clone(), clock, term_now.clone());
-        let notices = failure_hooks::run(queue.clone(), term_now.clone());
-        let old_tokens = token_gc::run(queue.clone(), term_now.clone());
-        let register = register::run(queue.clone(), options, term_now.clone());
-        let (leader_terms, founding) = (term_now.clone(), queue.clone());
-        let beginning = async move {
-            bootstrap_token::run(&founding, first_token, &leader_terms).await;
-            initial_settings::run(founding, seed, leader_terms).await;
-        };
+        let ticks = tick::run(queue.clone(), clock.clone(), test_clock.clone(), term_receiver.clone());
+        let schedules = schedule::run(queue.clone(), clock, term_receiver.clone());
+        let failure_hooks = failure_hooks::run(queue.clone(), term_receiver.clone());
+        let token_gc = token_gc::run(queue.clone(), term_receiver.clone());
+        let register = register::run(queue.clone(), options, term_receiver.clone());
+        let bootstrap = bootstrap_cluster(queue.clone(), first_token, seed, term_receiver.clone());
+
+        // The watcher renews the deadline of all commands, so it runs where a flood of requests cannot delay it.
         let mut tasks = JoinSet::new();
-        tasks.spawn_on(queue.clone().supervise("the task that knows who leads", leading), runner.link_runtime());
+        tasks.spawn_on(
+            queue.clone().supervise("the task that knows who leads", leadership_watcher),
+            runner.link_runtime(),
+        );
         tasks.spawn(queue.clone().supervise("the leader's clock", ticks));
         tasks.spawn(queue.clone().supervise("the leader's duty for schedules", schedules));
-        tasks.spawn(queue.clone().supervise("the leader's duty for notices of failures", notices));
-        tasks.spawn(queue.clone().supervise("the leader's duty for old tokens", old_tokens));
+        tasks.spawn(queue.clone().supervise("the leader's duty for notices of failures", failure_hooks));
+        tasks.spawn(queue.clone().supervise("the leader's duty for old tokens", token_gc));
         tasks.spawn(queue.clone().supervise("the leader's register of pools", register));
-        tasks.spawn(queue.clone().supervise("the task that sets up a new cluster", beginning));
-        tasks.spawn(queue.clone().supervise("the pool", pool.run(term_now.clone())));
-        Self { stop, tasks, handover: PoolDrainHandle::new(term_now, mode, condition_now), live, waiters, test_clock }
+        tasks.spawn(queue.clone().supervise("the task that sets up a new cluster", bootstrap));
+        tasks.spawn(queue.clone().supervise("the pool", pool.run(term_receiver.clone())));
+
+        Self {
+            stop,
+            tasks,
+            drain_handle: PoolDrainHandle::new(term_receiver, mode_sender, progress_receiver),
+            live,
+            waiters,
+            test_clock,
+        }
     }
 
     /// Returns the waiting requests that the pool knows of. The HTTP server must register its requests there.
@@ -135,16 +148,28 @@ impl LeaderTasks {
     }
 
     pub fn drain_handle(&self) -> PoolDrainHandle {
-        self.handover.clone()
+        self.drain_handle.clone()
     }
 
     /// Stops all duties. No command is running when this returns.
     pub async fn stop(mut self) {
+        // The tasks are not aborted, because the pool must still stop its commands and report their outcomes.
         self.stop.cancel();
-        while let Some(ended) = self.tasks.join_next().await {
-            if let Err(error) = ended {
+        while let Some(result) = self.tasks.join_next().await {
+            if let Err(error) = result {
                 tracing::error!(%error, "a duty of the leader ended badly");
             }
         }
     }
+}
+
+async fn bootstrap_cluster<Q: QueueHandle>(
+    queue: Q,
+    first_token: Option<BootstrapToken>,
+    settings: InitialSettings,
+    leader_term: watch::Receiver<Option<LeaderTerm>>,
+) {
+    // The token comes first, because the settings mark the cluster as bootstrapped.
+    bootstrap_token::run(&queue, first_token, &leader_term).await;
+    initial_settings::run(queue, settings, leader_term).await;
 }

@@ -32,11 +32,14 @@ pub async fn watch_leadership<Q: QueueHandle>(
     let mut polls = interval(POLL_INTERVAL);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut deadline = SupervisorDeadline { runner, until: Boottime::ZERO, extension: None };
+
     while stop.run_until_cancelled(polls.tick()).await.is_some() {
         let (term, permit) = queue.leadership().map(|leadership| (leadership.leader_term, leadership.permit)).unzip();
+        // The supervisor gets the deadline before the duties see the term, so that their first commands can start.
         deadline.update(permit);
         publish_term(&leader_term, term.filter(|_| Boottime::now() < deadline.until));
     }
+
     deadline.update(None);
     publish_term(&leader_term, None);
 }
@@ -64,9 +67,12 @@ impl SupervisorDeadline {
                 return;
             }
             Some(CommandPermit { until_ms, extension: None }) => _ = self.send(Boottime::from_ms(until_ms)),
+            // An extended deadline can be far away, so it must be revoked. An ordinary one expires by itself.
             None if self.extension.is_some() => _ = self.send(self.until.min(Boottime::now())),
             None => {}
         }
+
+        // Until the supervisor confirms a later message, it may still be using the extension.
         self.extension.take_if(|extension| self.runner.confirmed_deadline() > extension.serial);
     }
 
@@ -77,15 +83,16 @@ impl SupervisorDeadline {
 }
 
 fn publish_term(sender: &watch::Sender<Option<LeaderTerm>>, leader_term: Option<LeaderTerm>) {
-    sender.send_if_modified(|known| {
-        if *known == leader_term {
+    sender.send_if_modified(|published| {
+        if *published == leader_term {
             return false;
         }
+
         match leader_term {
             Some(leader_term) => tracing::info!(term = leader_term.term, "duties of the leader begin"),
             None => tracing::info!("duties of the leader end"),
         }
-        *known = leader_term;
+        *published = leader_term;
         true
     });
 }
@@ -106,20 +113,20 @@ pub async fn run_in_each_term<F: Future<Output = ()>>(
 /// One leader term, as a duty sees it.
 pub struct ActiveTerm {
     pub leader_term: LeaderTerm,
-    term_now: watch::Receiver<Option<LeaderTerm>>,
+    term_receiver: watch::Receiver<Option<LeaderTerm>>,
 }
 
 impl ActiveTerm {
     /// Waits for the next leader term of this node. `None` once there will be no other.
-    pub async fn next(term_now: &watch::Receiver<Option<LeaderTerm>>) -> Option<Self> {
-        let mut term_now = term_now.clone();
-        let leader_term = term_now.wait_for(Option::is_some).await.ok().and_then(|leader_term| *leader_term)?;
-        Some(Self { leader_term, term_now })
+    pub async fn next(term_receiver: &watch::Receiver<Option<LeaderTerm>>) -> Option<Self> {
+        let mut term_receiver = term_receiver.clone();
+        let leader_term = term_receiver.wait_for(Option::is_some).await.ok().and_then(|leader_term| *leader_term)?;
+        Some(Self { leader_term, term_receiver })
     }
 
     /// Returns once this node is the leader. Never returns if there will be no further leader term.
-    pub async fn wait_for_start(term_now: &watch::Receiver<Option<LeaderTerm>>) {
-        if Self::next(term_now).await.is_none() {
+    pub async fn wait_for_start(term_receiver: &watch::Receiver<Option<LeaderTerm>>) {
+        if Self::next(term_receiver).await.is_none() {
             std::future::pending::<()>().await;
         }
     }
@@ -128,6 +135,6 @@ impl ActiveTerm {
     pub async fn wait_for_end(&mut self) {
         let leader_term = Some(self.leader_term);
         // An error means that the watcher has stopped, so the leader term is over too.
-        drop(self.term_now.wait_for(|now| *now != leader_term).await);
+        drop(self.term_receiver.wait_for(|current| *current != leader_term).await);
     }
 }

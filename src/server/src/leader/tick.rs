@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use raftq_common::clock::{Clock, boottime::Boottime};
+use raftq_core::State;
 use raftq_types::{
     applied::NextDeadline,
     command::{Command, EntryClocks},
@@ -48,36 +49,62 @@ pub async fn run<Q: QueueHandle>(
 
 async fn propose_ticks<Q: QueueHandle>(queue: &Q, clock: &Clock, test_clock: &TestClock) {
     let mut estimate = ClockEstimate::new(ClusterMs(0));
-    let (mut pause, mut ticked) = (POLL_INTERVAL, ClusterMs(0));
+    let mut last_tick_at = ClusterMs(0);
+    let mut pause = POLL_INTERVAL;
+
     loop {
         pause_between_checks(pause).await;
         test_clock.perform_skips(queue, clock).await;
-        let (next, logged, is_held) = queue.with_state(|state, _| {
-            (state.next_deadline(), state.position().clocks, !state.faults().suspended().is_empty())
-        });
+        let TimerState { mut next_deadline, log_clocks, has_suspended_task } =
+            queue.with_state(|state, _| TimerState::read(state));
+
         // Time never moves backward in the log. If an earlier clock was ahead, a tick would expire deadlines too early.
-        let is_ahead = logged.wall.0 > clock.wall_ms();
-        let (newest, hold_wall) = (logged.cluster, is_ahead || queue.is_wall_clock_skewed());
-        let next = if hold_wall { NextDeadline { wall: None, ..next } } else { next };
-        if newest != estimate.newest {
-            estimate = ClockEstimate::new(newest);
+        let hold_wall = log_clocks.wall.0 > clock.wall_ms() || queue.is_wall_clock_skewed();
+        if hold_wall {
+            next_deadline.wall = None;
+        }
+
+        if log_clocks.cluster != estimate.newest {
+            estimate = ClockEstimate::new(log_clocks.cluster);
         }
         let now = EntryClocks { cluster: estimate.now(), wall: WallMs(clock.wall_ms()) };
+
         // While a task is suspended, the state cannot report what else is due, so other entries must not postpone the tick.
-        if is_tick_due(next, now, if is_held { ticked } else { newest }) {
-            ticked = now.cluster;
+        let interval_start = if has_suspended_task { last_tick_at } else { log_clocks.cluster };
+        if is_tick_due(next_deadline, now, interval_start) {
+            last_tick_at = now.cluster;
             if queue.propose(Command::Tick { hold_wall }).await == ProposalOutcome::Unknown {
                 tracing::debug!("the outcome of a tick is unknown; the next tick repeats its work");
             }
         }
-        pause = next_check_delay(next, now);
+
+        pause = next_check_delay(next_deadline, now);
+    }
+}
+
+/// What one check reads from the state.
+struct TimerState {
+    next_deadline: NextDeadline,
+    /// The timestamps of the newest applied entry.
+    log_clocks: EntryClocks,
+    /// Whether the state machine skips one of its background tasks because that task has panicked.
+    has_suspended_task: bool,
+}
+
+impl TimerState {
+    fn read(state: &State) -> Self {
+        Self {
+            next_deadline: state.next_deadline(),
+            log_clocks: state.position().clocks,
+            has_suspended_task: !state.faults().suspended().is_empty(),
+        }
     }
 }
 
 /// The pause before the next check: until the next deadline, if that comes soon.
 fn next_check_delay(next: NextDeadline, now: EntryClocks) -> Duration {
-    let cluster = next.cluster.map(|at| at.0.saturating_sub(now.cluster.0));
-    let wall = next.wall.map(|at| at.0.saturating_sub(now.wall.0));
+    let cluster = next.cluster.map(|deadline| deadline.0.saturating_sub(now.cluster.0));
+    let wall = next.wall.map(|deadline| deadline.0.saturating_sub(now.wall.0));
     let soonest = cluster.into_iter().chain(wall).min().map_or(POLL_INTERVAL, Duration::from_millis);
     soonest.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL)
 }
@@ -86,16 +113,16 @@ fn next_check_delay(next: NextDeadline, now: EntryClocks) -> Duration {
 /// The estimate is a little behind the proposer's clock, so nothing expires too early (docs/about/guarantees.md, P10).
 struct ClockEstimate {
     newest: ClusterMs,
-    at: Boottime,
+    observed_at: Boottime,
 }
 
 impl ClockEstimate {
     fn new(newest: ClusterMs) -> Self {
-        Self { newest, at: Boottime::now() }
+        Self { newest, observed_at: Boottime::now() }
     }
 
     fn now(&self) -> ClusterMs {
-        self.newest.after(Boottime::now().ms_since(self.at))
+        self.newest.after(Boottime::now().ms_since(self.observed_at))
     }
 }
 
@@ -103,6 +130,7 @@ impl ClockEstimate {
 async fn pause_between_checks(pause: Duration) {
     let before = Boottime::now();
     tokio::time::sleep(pause).await;
+
     let late_ms = Boottime::now().ms_since(before);
     if late_ms > STALL_MS {
         tracing::warn!(late_ms, "the process stalled; handling pending requests before expiring deadlines");
@@ -112,9 +140,10 @@ async fn pause_between_checks(pause: Duration) {
 
 /// True if a deadline has passed, or if any is pending and the newest entry is a second old.
 fn is_tick_due(next: NextDeadline, now: EntryClocks, newest: ClusterMs) -> bool {
-    let due = next.cluster.is_some_and(|at| at <= now.cluster) || next.wall.is_some_and(|at| at <= now.wall);
-    let pending = next.cluster.is_some() || next.wall.is_some();
-    due || pending && newest.after(TICK_INTERVAL_MS) <= now.cluster
+    let has_expired = next.cluster.is_some_and(|deadline| deadline <= now.cluster)
+        || next.wall.is_some_and(|deadline| deadline <= now.wall);
+    let is_pending = next.cluster.is_some() || next.wall.is_some();
+    has_expired || is_pending && newest.after(TICK_INTERVAL_MS) <= now.cluster
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftq_types::{
     applied::LeaseState,
     command::{LeaseAction, LeaseItem},
-    cycles::reject_in_request as refuse_circles,
+    cycles,
     feature_level::FeatureLevel,
     job::{OpResult, Spec},
     refusal::Refusal,
@@ -24,17 +24,20 @@ pub type ResultSerializer = fn(&OpResult) -> Option<Box<RawValue>>;
 /// retain the command's child jobs while submissions are being rejected.
 pub fn take_lease_items(holder: &mut LeaseHolder, read_spec: SpecParser, level: FeatureLevel) -> Vec<LeaseItem> {
     holder.set_release_causes(level.rules().release_causes);
-    let item = |LeaseCall { job, lease, mut action, children }| {
-        if let LeaseAction::Success { jobs, .. } = &mut action {
-            *jobs = children.iter().map(|text: &String| read_spec(text.as_bytes())).collect();
-            refuse_circles(jobs);
-        }
-        if level.rules().deferred_children {
-            action = action.keeping_jobs();
-        }
-        LeaseItem { job, lease, action }
-    };
-    holder.take_request().into_iter().map(item).collect()
+    holder.take_request().into_iter().map(|call| to_lease_item(call, read_spec, level)).collect()
+}
+
+fn to_lease_item(call: LeaseCall, read_spec: SpecParser, level: FeatureLevel) -> LeaseItem {
+    let LeaseCall { job, lease, mut action, children } = call;
+    if let LeaseAction::Success { jobs, .. } = &mut action {
+        *jobs = children.iter().map(|text| read_spec(text.as_bytes())).collect();
+        cycles::reject_in_request(jobs);
+    }
+
+    if level.rules().deferred_children {
+        action = action.keeping_jobs();
+    }
+    LeaseItem { job, lease, action }
 }
 
 pub fn to_lease_results(results: &[Result<LeaseState, Refusal>]) -> Vec<Result<LeaseState, LeaseRejection>> {

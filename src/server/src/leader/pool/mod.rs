@@ -42,6 +42,7 @@ use std::{
 };
 
 use raftq_core::AccessState;
+use raftq_raft::CommittedResponse;
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, LeaseItem},
@@ -110,14 +111,12 @@ impl PoolOptions {
     pub(super) fn inventory(&self) -> ResourceInventory {
         ResourceInventory { supplies: self.named_resources.clone(), gpus: self.gpus.clone() }
     }
-}
 
-impl PoolOptions {
     /// The kinds that the pool claims. When tokens are required, a command must not let a user gain administrator
     /// access.
     fn claimed_kinds(&self, access: &AccessState) -> Vec<Arc<str>> {
-        let runs_none = self.exposes_the_node && access.requires_command_isolation();
-        self.kinds.iter().filter(|kind| !runs_none || !is_command(kind)).cloned().collect()
+        let excludes_commands = self.exposes_the_node && access.requires_command_isolation();
+        self.kinds.iter().filter(|kind| !excludes_commands || !is_command(kind)).cloned().collect()
     }
 }
 
@@ -173,6 +172,7 @@ impl<Q: QueueHandle> Pool<Q> {
         let mut holder = LeaseHolder::new(self.runner.clone(), LEADERSHIP_LOSS_GRACE)
             .with_resources(inventory)
             .with_peer_file_probe(self.runner.clone(), check_peers);
+
         while let Some(mut term) = ActiveTerm::next(&leader_term).await {
             holder.set_cluster_id(&self.queue.cluster_id().unwrap_or_default());
             let mut session = PoolSession::begin(&mut self, &mut holder, term.leader_term);
@@ -180,30 +180,30 @@ impl<Q: QueueHandle> Pool<Q> {
                 () = session.run() => {}
                 () = term.wait_for_end() => {}
             }
+
+            // If this node leads again first, the holder carries the remaining reports into the next session.
             let pending = session.shut_down().await;
             tokio::select! {
                 () = self.hand_back(&mut holder, term.leader_term, pending) => {}
                 () = ActiveTerm::wait_for_start(&leader_term) => {}
-                () = self.give_up() => {
-                    let jobs: Vec<_> = holder.table().unreported().iter().map(|job| job.0).collect();
-                    if !jobs.is_empty() {
-                        tracing::warn!(?jobs, "cannot report job outcomes to a leader; the attempts will be recorded as lost");
-                    }
-                }
+                () = self.give_up() => log_unreported(&holder),
             }
+
+            // The hand-back may have been canceled with a request in flight.
             holder.handle_no_response();
         }
     }
 
     /// Sends the new leader the reports that the pool could not deliver during its leader term.
-    async fn hand_back(&self, holder: &mut LeaseHolder, process: LeaderTerm, pending: PendingHandback) {
+    async fn hand_back(&self, holder: &mut LeaseHolder, leader_term: LeaderTerm, pending: PendingHandback) {
         self.report_all(holder).await;
         if pending == PendingHandback::Grants {
-            self.release_unacknowledged_grants(holder, process).await;
+            self.release_unacknowledged_grants(holder, leader_term).await;
             self.report_all(holder).await;
         }
     }
 
+    /// Completes when a node that is shutting down has waited long enough for a leader.
     async fn give_up(&self) {
         self.stop.cancelled().await;
         tokio::time::sleep(STOP_TIMEOUT).await;
@@ -214,7 +214,8 @@ impl<Q: QueueHandle> Pool<Q> {
         while holder.table().has_pending_calls() {
             let level = self.queue.with_state(|state, _| state.level());
             let items = calls::take_lease_items(holder, self.options.read_spec, level);
-            let instructions = match self.propose_reports(&items).await.1 {
+
+            let instructions = match self.propose_reports(&items).await.answer {
                 CommandResponse::Leases { results, .. } => {
                     holder.handle_response(&calls::to_lease_results(&results), &[])
                 }
@@ -227,13 +228,13 @@ impl<Q: QueueHandle> Pool<Q> {
         }
     }
 
-    /// Returns the index of the entry that carries the reports, and the response.
-    async fn propose_reports(&self, items: &[LeaseItem]) -> (u64, CommandResponse) {
+    /// Retries until a leader has applied the reports. This is safe because the queue recognizes a repeated call.
+    async fn propose_reports(&self, items: &[LeaseItem]) -> CommittedResponse {
         loop {
             match self.queue.propose_to_leader(Command::Leases { items: items.to_vec(), claim: None }).await {
                 ProposalOutcome::Applied { index, answer } => {
                     log_reported(items.len(), &answer);
-                    return (index, answer);
+                    return CommittedResponse { index, answer };
                 }
                 ProposalOutcome::NotApplied | ProposalOutcome::Unknown => tokio::time::sleep(HAND_BACK_INTERVAL).await,
             }
@@ -243,12 +244,13 @@ impl<Q: QueueHandle> Pool<Q> {
     /// Releases the grants of a claim whose response never arrived. An empty request serves as a barrier, because the
     /// claim can only precede it in the log. Once this node has applied the empty request, the state shows the claim's
     /// grants.
-    async fn release_unacknowledged_grants(&self, holder: &mut LeaseHolder, process: LeaderTerm) {
-        let (index, _) = self.propose_reports(&[]).await;
-        while self.queue.with_state(|state, _| state.position().index.0) < index {
+    async fn release_unacknowledged_grants(&self, holder: &mut LeaseHolder, leader_term: LeaderTerm) {
+        let barrier_index = self.propose_reports(&[]).await.index;
+        while self.queue.with_state(|state, _| state.position().index.0) < barrier_index {
             tokio::time::sleep(HAND_BACK_INTERVAL).await;
         }
-        let states = self.queue.with_state(|state, _| grant_states(state, &self.options.worker, process));
+
+        let states = self.queue.with_state(|state, _| grant_states(state, &self.options.worker, leader_term));
         release_unacknowledged(holder, &states);
     }
 }
@@ -259,11 +261,13 @@ fn peer_file_checker<Q: QueueHandle>(queue: Q, write_result: ResultSerializer) -
     Arc::new(move |job, op, reason| {
         let queue = queue.clone();
         Box::pin(async move {
+            // The task only supplies the paths and never runs, so it needs no real lease.
             let grant = LeaseGrant { job, op, lease: LeaseId(0), attempt: 0, needs: Needs::default(), reruns: true };
-            let work = queue.with_state(|_, rows| TaskInput::read(rows, grant, write_result));
-            let Some(task) = work.map(|work| work.into_task(grant, ClusterAccess::default())) else { return false };
-            let looking = run_blocking(move || missing_paths(&task, reason));
-            queue.exists_on_peer(looking.await.unwrap_or_default()).await
+            let input = queue.with_state(|_, rows| TaskInput::read(rows, grant, write_result));
+            let Some(task) = input.map(|input| input.into_task(grant, ClusterAccess::default())) else { return false };
+
+            let paths = run_blocking(move || missing_paths(&task, reason));
+            queue.exists_on_peer(paths.await.unwrap_or_default()).await
         })
     })
 }
@@ -274,6 +278,13 @@ fn release_unacknowledged<'a>(holder: &mut LeaseHolder, states: impl IntoIterato
         if !holder.table().holds(grant.lease) {
             holder.release_unstarted(*grant, "the node lost leadership before the job started");
         }
+    }
+}
+
+fn log_unreported(holder: &LeaseHolder) {
+    let jobs: Vec<_> = holder.table().unreported().iter().map(|job| job.0).collect();
+    if !jobs.is_empty() {
+        tracing::warn!(?jobs, "cannot report job outcomes to a leader; the attempts will be recorded as lost");
     }
 }
 

@@ -68,7 +68,7 @@ struct Core {
     proposed_without_leader: bool,
     members: BTreeSet<u64>,
     wall_clock_off: bool,
-    mishaps: VecDeque<InjectedFault>,
+    faults: VecDeque<InjectedFault>,
     /// A command that is applied right after the next lease call, in the same entry.
     follower: Option<Command>,
 }
@@ -79,11 +79,11 @@ impl QueueHandle for LeaderHarness {
         if !self.core().leads {
             return ProposalOutcome::NotApplied;
         }
-        let mishap = match command {
-            Command::Leases { .. } => self.core().mishaps.pop_front(),
+        let fault = match command {
+            Command::Leases { .. } => self.core().faults.pop_front(),
             _ => None,
         };
-        match mishap {
+        match fault {
             None => self.apply(command),
             Some(InjectedFault::NotProposed) => ProposalOutcome::NotApplied,
             Some(InjectedFault::ResponseLost) => {
@@ -168,7 +168,7 @@ impl LeaderHarness {
             proposed_without_leader: false,
             members: [1, 2, 3].into(),
             wall_clock_off: false,
-            mishaps: VecDeque::new(),
+            faults: VecDeque::new(),
             follower: None,
         };
         Self(Arc::new(Inner { core: Mutex::new(core), applied: broadcast::Sender::new(1024) }))
@@ -235,8 +235,8 @@ impl LeaderHarness {
         self.core().wall_clock_off = off;
     }
 
-    pub fn inject_fault(&self, mishap: InjectedFault) {
-        self.core().mishaps.push_back(mishap);
+    pub fn inject_fault(&self, fault: InjectedFault) {
+        self.core().faults.push_back(fault);
     }
 
     /// The next lease call's entry also carries this command, after the call.

@@ -9,10 +9,11 @@ use super::*;
 
 #[tokio::test]
 async fn failure_notification_in_fair_queue_runs_first_and_inherits_no_constraints() {
-    let stage = PoolFixture::new(0);
+    let fixture = PoolFixture::new(0);
     let queue: Arc<str> = "batch".into();
-    stage.bench.apply(Command::Fair { queue: queue.clone(), fair: true });
-    let submit = |spec: Spec| match stage.bench.apply(Command::Submit { jobs: vec![Ok(spec.into())], atomic: false }) {
+    fixture.queue.apply(Command::Fair { queue: queue.clone(), fair: true });
+    let submit = |spec: Spec| match fixture.queue.apply(Command::Submit { jobs: vec![Ok(spec.into())], atomic: false })
+    {
         ProposalOutcome::Applied { answer: CommandResponse::Submitted(mut results), .. } => {
             results.remove(0).expect("the spec is valid").id
         }
@@ -33,22 +34,22 @@ async fn failure_notification_in_fair_queue_runs_first_and_inherits_no_constrain
     let failed = submit(constrained);
 
     let gpu = Supplies([("gpu".into(), Supply::Devices(vec![1_000]))].into());
-    let grant = claim_one(&stage, Claim { named_resources: gpu, ..Claim::of("gpu", ClaimTarget::Ids(vec![failed])) });
+    let grant = claim_one(&fixture, Claim { named_resources: gpu, ..Claim::of("gpu", ClaimTarget::Ids(vec![failed])) });
     let (fail_reason, report) = ("odd".into(), Box::default());
     let action = LeaseAction::Failure { fail_reason, retryable: Some(false), delay_ms: None, report };
-    stage
-        .bench
+    fixture
+        .queue
         .apply(Command::Leases { items: vec![LeaseItem { job: failed, lease: grant.lease, action }], claim: None });
-    poll(|| stage.bench.with_state(|state, _| state.notices().is_empty()), "the notification is submitted").await;
+    poll(|| fixture.queue.with_state(|state, _| state.notices().is_empty()), "the notification is submitted").await;
 
-    let next = claim_one(&stage, Claim::of("plain", ClaimTarget::Queues(vec![queue])));
+    let next = claim_one(&fixture, Claim::of("plain", ClaimTarget::Queues(vec![queue])));
     assert_eq!(next.job, JobId(failed.0 + 1));
-    assert_eq!(stage.bench.job(next.job).policy.max_fails, None);
-    stage.duties.stop().await;
+    assert_eq!(fixture.queue.job(next.job).policy.max_fails, None);
+    fixture.duties.stop().await;
 }
 
-fn claim_one(stage: &PoolFixture, claim: Claim) -> ClaimGrant {
-    match stage.bench.apply(Command::Claim(Claim { start: true, ..claim })) {
+fn claim_one(fixture: &PoolFixture, claim: Claim) -> ClaimGrant {
+    match fixture.queue.apply(Command::Claim(Claim { start: true, ..claim })) {
         ProposalOutcome::Applied { answer: CommandResponse::Claimed(mut grants), .. } => {
             grants.remove(0).expect("the job is ready")
         }

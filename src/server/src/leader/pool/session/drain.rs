@@ -21,29 +21,31 @@ impl<Q: QueueHandle> PoolSession<'_, Q> {
         if until > Instant::now() || std::mem::replace(&mut self.has_interrupted, true) {
             return;
         }
+
         let running: Vec<_> = self.holder.table().running().collect();
         let mut longest_grace = Duration::ZERO;
         for (_, lease) in &running {
-            let full = self.holder.grace(*lease).unwrap_or(SHORT_GRACE);
-            let grace = if kind == DrainGrace::Full { full } else { full.min(SHORT_GRACE) };
+            let job_grace = self.holder.grace(*lease).unwrap_or(SHORT_GRACE);
+            let grace = if kind == DrainGrace::Full { job_grace } else { job_grace.min(SHORT_GRACE) };
             self.holder.interrupt(*lease, grace);
             longest_grace = longest_grace.max(grace);
         }
+
         if longest_grace > SHORT_GRACE {
             systemd::notify(&format!("EXTEND_TIMEOUT_USEC={}", (longest_grace + SERVICE_STOP_MARGIN).as_micros()));
         }
-        self.condition.send_modify(|condition| {
-            condition.longest_grace = longest_grace;
-            condition.interrupted.extend(running.into_iter().map(|(job, _)| job));
-            condition.interrupted.sort_unstable();
-            condition.interrupted.dedup();
+        self.drain_progress.send_modify(|progress| {
+            progress.longest_grace = longest_grace;
+            progress.interrupted.extend(running.into_iter().map(|(job, _)| job));
+            progress.interrupted.sort_unstable();
+            progress.interrupted.dedup();
         });
     }
 
     pub(super) fn publish_progress(&self) {
-        let finishes = matches!(*self.mode.borrow(), PoolMode::Draining { .. });
-        let is_finished = finishes && self.holder.table().is_idle() && self.sending.is_none();
-        self.condition
-            .send_if_modified(|condition| std::mem::replace(&mut condition.is_finished, is_finished) != is_finished);
+        let is_draining = matches!(*self.mode.borrow(), PoolMode::Draining { .. });
+        let is_finished = is_draining && self.holder.table().is_idle() && self.in_flight.is_none();
+        self.drain_progress
+            .send_if_modified(|progress| std::mem::replace(&mut progress.is_finished, is_finished) != is_finished);
     }
 }

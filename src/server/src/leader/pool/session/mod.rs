@@ -9,11 +9,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftq_core::{State, rows::RowReader};
+use raftq_core::State;
 use raftq_raft::AppliedBatch;
 use raftq_types::{
-    applied::{ClaimGrant, CommandResponse, Effect},
+    applied::{ClaimGrant, CommandResponse, Effect, LeaseState},
     command::{Claim, ClaimTarget, Command, LeaseItem},
+    feature_level::FeatureLevel,
     ids::JobId,
     job::{Job, LeaderTerm, Lease, Needs, OpStatus},
     refusal::Refusal,
@@ -44,34 +45,40 @@ const LAST_REPORTS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of jobs per claim, all of which are granted in one response.
 const CLAIM_MAX: u32 = 256;
 
-type PendingProposal = Pin<Box<dyn Future<Output = ProposalOutcome> + Send>>;
-
 pub struct PoolSession<'a, Q> {
     queue: Q,
     runner: Runner,
     options: &'a PoolOptions,
     mode: &'a mut watch::Receiver<PoolMode>,
-    condition: &'a watch::Sender<DrainProgress>,
+    drain_progress: &'a watch::Sender<DrainProgress>,
     holder: &'a mut LeaseHolder,
     /// The identity of this process in its leases.
-    process: LeaderTerm,
+    leader_term: LeaderTerm,
     live: LiveOutputTable,
     waiters: Arc<Waiters>,
     /// The last claim, if other workers may compete with it for limit groups.
-    offered: Option<Claim>,
+    last_offer: Option<Claim>,
     settings: settings::Pool,
     kinds: Vec<Arc<str>>,
     effects: broadcast::Receiver<Arc<AppliedBatch>>,
-    /// The in-flight request and the number of jobs that it claims.
-    sending: Option<(PendingProposal, ClaimSize)>,
+    in_flight: Option<InFlightRequest>,
     sent_at: Option<Instant>,
+    /// The end of the pause after a failure.
     not_before: Instant,
-    supply: WorkAvailability,
+    /// Whether a claim might find jobs for the free slots.
+    work_for_slots: WorkAvailability,
     /// Whether a claim might find jobs to prefetch.
-    prefetch_supply: WorkAvailability,
+    work_for_prefetch: WorkAvailability,
     /// The lease table might differ from the state, so reconcile them after the next response.
-    must_compare: bool,
+    must_reconcile: bool,
+    /// Whether the current drain has interrupted the running jobs.
     has_interrupted: bool,
+}
+
+/// A request that awaits its outcome. It is stored outside `select!`, so that other events do not cancel it.
+struct InFlightRequest {
+    outcome: Pin<Box<dyn Future<Output = ProposalOutcome> + Send>>,
+    claim_size: ClaimSize,
 }
 
 /// The number of jobs that a claim requests.
@@ -80,7 +87,7 @@ struct ClaimSize {
     /// The number of free slots.
     slots: u32,
     /// The total, including jobs to prefetch.
-    all: u32,
+    total: u32,
 }
 
 /// What the pool still has to report after a leader term.
@@ -93,32 +100,34 @@ pub enum PendingHandback {
 }
 
 impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
-    pub fn begin(pool: &'a mut Pool<Q>, holder: &'a mut LeaseHolder, process: LeaderTerm) -> Self {
+    pub fn begin(pool: &'a mut Pool<Q>, holder: &'a mut LeaseHolder, leader_term: LeaderTerm) -> Self {
         // Subscribe first and look at the state second, so that no change is missed.
         let effects = pool.queue.subscribe_applied();
         let (settings, kinds) =
             pool.queue.with_state(|state, _| (state.pool().clone(), pool.options.claimed_kinds(state.access())));
         pool.condition.send_replace(DrainProgress::default());
+
         Self {
             queue: pool.queue.clone(),
             runner: pool.runner.clone(),
             options: &pool.options,
             mode: &mut pool.mode,
-            condition: &pool.condition,
+            drain_progress: &pool.condition,
             holder,
-            process,
+            leader_term,
             live: pool.live.clone(),
             waiters: Arc::clone(&pool.waiters),
-            offered: None,
+            last_offer: None,
             settings,
             kinds,
             effects,
-            sending: None,
+            in_flight: None,
             sent_at: None,
             not_before: Instant::now(),
-            supply: WorkAvailability::default(),
-            prefetch_supply: WorkAvailability::default(),
-            must_compare: true,
+            work_for_slots: WorkAvailability::default(),
+            work_for_prefetch: WorkAvailability::default(),
+            // A claim from an earlier term may have been granted without a response.
+            must_reconcile: true,
             has_interrupted: false,
         }
     }
@@ -127,21 +136,24 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     pub async fn run(&mut self) {
         loop {
             self.interrupt_if_overdue();
+            // Prefetched jobs take the free slots before a claim can ask for them.
             self.start_prefetched();
+
             let now = Instant::now();
             self.send(now);
             self.publish_progress();
-            let wake = self.wake_at(now);
+
+            let wake_at = self.wake_at(now);
             tokio::select! {
                 biased;
-                proposed = await_response(&mut self.sending) => self.handle_response(proposed),
+                outcome = await_response(&mut self.in_flight) => self.handle_response(outcome),
                 event = self.holder.next_event() => {
-                    let ended = self.holder.handle_event(event).await;
-                    self.handle_exit(&ended);
+                    let finished = self.holder.handle_event(event).await;
+                    self.handle_exit(&finished);
                 }
                 batch = next_batch(&mut self.effects) => self.handle_batch(batch.as_deref()),
                 Ok(()) = self.mode.changed() => self.has_interrupted = false,
-                () = sleep_until_deadline(wake) => {}
+                () = sleep_until_deadline(wake_at) => {}
             }
         }
     }
@@ -150,7 +162,9 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     pub async fn shut_down(mut self) -> PendingHandback {
         self.holder.release_prefetched();
         self.waiters.claims.forget_offer(&self.options.worker);
-        let unanswered = self.sending.take().is_some() || self.must_compare;
+        let may_have_unknown_grants = self.in_flight.take().is_some() || self.must_reconcile;
+
+        // The holder must see each exit, so that it has a report to hand back.
         if let Err(error) = self.runner.kill_all(super::LEADERSHIP_LOSS_GRACE).await {
             tracing::error!(%error, "cannot stop the commands of the previous leader term");
         }
@@ -159,51 +173,72 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             tokio::select! {
                 biased;
                 event = self.holder.next_event() => {
-                    let ended = self.holder.handle_event(event).await;
-                    self.handle_exit(&ended);
+                    let finished = self.holder.handle_event(event).await;
+                    self.handle_exit(&finished);
                 }
                 () = sleep_until_deadline(Some(deadline)) => break,
             }
         }
-        self.condition.send_modify(|condition| condition.is_finished = true);
+
+        self.drain_progress.send_modify(|drain_progress| drain_progress.is_finished = true);
         self.holder.handle_no_response();
-        if unanswered { PendingHandback::Grants } else { PendingHandback::Reports }
+        if may_have_unknown_grants { PendingHandback::Grants } else { PendingHandback::Reports }
     }
 
+    /// Sends the pending calls and a claim in one request, if a request is due.
     fn send(&mut self, now: Instant) {
-        if self.sending.is_some() || now < self.next_request_at() {
+        if self.in_flight.is_some() || now < self.next_request_at() {
             return;
         }
-        if self.offered.is_some() && self.free_slots() == 0 {
-            self.offered = None;
+
+        // Other workers must not leave the slots of a limit group to a pool that cannot use them.
+        if self.last_offer.is_some() && self.free_slots() == 0 {
+            self.last_offer = None;
             self.waiters.claims.forget_offer(&self.options.worker);
         }
-        let has_mail = self.holder.collect_touches();
-        // A claim whose response was lost might have filled the slots.
-        let may_claim = !self.must_compare;
-        let slots = if may_claim && self.supply.should_claim() { self.free_slots().min(CLAIM_MAX) } else { 0 };
-        if !has_mail && slots == 0 && !self.must_compare {
+
+        // Reconciliation needs a request even if it is empty: once it is applied, so is any earlier claim.
+        let has_calls = self.holder.collect_touches();
+        let slots = self.slots_to_claim();
+        if !has_calls && slots == 0 && !self.must_reconcile {
             return;
         }
-        let level = self.queue.with_state(|state, _| state.level());
+
         // Calls that the cluster has just rejected would take the claim down with them.
+        let level = self.queue.with_state(|state, _| state.level());
         let items = match slots > 0 && self.holder.table().has_only_rejected_calls() {
             true => Vec::new(),
             false => calls::take_lease_items(self.holder, self.options.read_spec, level),
         };
-        let may_prefetch = may_claim && level.rules().prefetch && self.accepts_jobs();
-        let claims_ahead = may_prefetch && (slots > 0 || self.prefetch_supply.should_claim());
-        let ahead = if claims_ahead { self.holder.prefetch_capacity(self.settings.size) } else { 0 };
-        let size = ClaimSize { slots, all: slots.saturating_add(ahead).min(CLAIM_MAX) };
-        let mut claim = (size.all > 0).then(|| self.claim(size));
+
+        // The calls are taken first, because the pool prefetches only if none are left behind.
+        let claim_size = self.claim_size(slots, level);
+        let mut claim = (claim_size.total > 0).then(|| self.claim(claim_size));
         if let Some(claim) = &mut claim {
             self.holder.record_claim();
             self.add_rivals(claim, &items);
         }
+
         let command = Command::Leases { items, claim };
         let queue = self.queue.clone();
+        let outcome = Box::pin(async move { queue.propose(command).await });
         self.sent_at = Some(now);
-        self.sending = Some((Box::pin(async move { queue.propose(command).await }), size));
+        self.in_flight = Some(InFlightRequest { outcome, claim_size });
+    }
+
+    fn slots_to_claim(&self) -> u32 {
+        // A claim whose response was lost might have filled the slots.
+        if self.must_reconcile || !self.work_for_slots.should_claim() {
+            return 0;
+        }
+        self.free_slots().min(CLAIM_MAX)
+    }
+
+    fn claim_size(&self, slots: u32, level: FeatureLevel) -> ClaimSize {
+        let may_prefetch = !self.must_reconcile && level.rules().prefetch && self.accepts_jobs();
+        let expects_work = slots > 0 || self.work_for_prefetch.should_claim();
+        let prefetch = if may_prefetch && expects_work { self.holder.prefetch_capacity(self.settings.size) } else { 0 };
+        ClaimSize { slots, total: slots.saturating_add(prefetch).min(CLAIM_MAX) }
     }
 
     fn add_rivals(&mut self, claim: &mut Claim, items: &[LeaseItem]) {
@@ -211,14 +246,15 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         let ending = items.iter().filter(|item| item.action.ends_lease().is_some());
         let ending: Vec<JobId> = ending.map(|item| item.job).collect();
         claim.rivals = self.queue.with_state(|state, _| claims.rivals_of(state, claim, &ending));
-        if claim.free_slots() > 0 && (claims.may_have_rivals() || self.offered.is_some()) {
-            self.offered = Some(claim.clone());
+
+        if claim.free_slots() > 0 && (claims.may_have_rivals() || self.last_offer.is_some()) {
+            self.last_offer = Some(claim.clone());
         }
     }
 
     fn accepts_jobs(&self) -> bool {
-        let finishes = matches!(*self.mode.borrow(), PoolMode::Draining { .. });
-        self.settings.active && !finishes && !self.kinds.is_empty()
+        let is_draining = matches!(*self.mode.borrow(), PoolMode::Draining { .. });
+        self.settings.active && !is_draining && !self.kinds.is_empty()
     }
 
     fn free_slots(&self) -> u32 {
@@ -229,24 +265,25 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     fn claim(&mut self, size: ClaimSize) -> Claim {
         let named_resources = self.holder.offer_resources();
         // Query free disk space only here, because the session wakes for every log entry but rarely claims.
-        let held = || self.holder.table().resource_requests();
+        let requests = || self.holder.table().resource_requests();
         let free_capacity =
-            self.options.machine.with_disk((self.options.free_disk_mb)(), held()).remaining_after(held());
+            self.options.machine.with_disk((self.options.free_disk_mb)(), requests()).remaining_after(requests());
+
         let queues = self.settings.queues.clone();
-        let claims_ahead = size.all > size.slots;
+        let prefetches = size.total > size.slots;
         Claim {
             worker: self.options.worker.as_ref().into(),
             host: self.options.host.as_ref().into(),
             pid: std::process::id(),
             pool: true,
-            wanted: if claims_ahead {
+            wanted: if prefetches {
                 ClaimTarget::Ahead { queues, slots: size.slots }
             } else {
                 ClaimTarget::Queues(queues)
             },
             kinds: Some(self.kinds.clone()),
             resource_groups: None,
-            max: size.all,
+            max: size.total,
             lease_ms: None,
             // The claim starts the jobs in the same entry. So a job whose cancel is acknowledged either has started or
             // never will (docs/about/guarantees.md, P4).
@@ -264,26 +301,13 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         }
     }
 
-    fn handle_response(&mut self, proposed: ProposalOutcome) {
-        let size = self.sending.take().map(|(_, size)| size).unwrap_or_default();
-        match proposed {
+    fn handle_response(&mut self, outcome: ProposalOutcome) {
+        let size = self.in_flight.take().map(|request| request.claim_size).unwrap_or_default();
+        match outcome {
             ProposalOutcome::Applied { index, answer: CommandResponse::Leases { results, claimed } } => {
                 let claimed: Vec<ClaimGrant> = claimed.into_iter().filter_map(accepted_claim).collect();
-                if let Some(offered) = self.offered.as_ref().filter(|_| size.slots > 0) {
-                    self.waiters.claims.record_response(offered, claimed.len());
-                }
-                if claimed.len() < size.slots as usize {
-                    self.supply.record_short_claim(index);
-                }
-                if claimed.len() < size.all as usize {
-                    self.prefetch_supply.record_short_claim(index);
-                }
-                let granted = self.queue.with_state(|state, _| to_grants(state, &claimed));
-                let instructions = self.holder.handle_response(&calls::to_lease_results(&results), &granted);
-                self.execute_instructions(instructions);
-                if std::mem::take(&mut self.must_compare) {
-                    self.reconcile();
-                }
+                self.record_claim_result(index, size, claimed.len());
+                self.handle_results(&results, &claimed);
             }
             ProposalOutcome::Applied { answer: CommandResponse::Refused(refusal), .. } => {
                 let instructions = self.holder.handle_rejection(&(&refusal).into());
@@ -300,9 +324,35 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
                 self.not_before = Instant::now() + delay;
             }
             ProposalOutcome::Unknown => {
-                self.must_compare = true;
+                self.must_reconcile = true;
                 self.retry_later();
             }
+        }
+    }
+
+    /// A claim that receives fewer jobs than it requested is not repeated until something changes, so that an idle pool
+    /// writes no log entries.
+    fn record_claim_result(&mut self, index: u64, size: ClaimSize, granted: usize) {
+        if let Some(offer) = self.last_offer.as_ref().filter(|_| size.slots > 0) {
+            self.waiters.claims.record_response(offer, granted);
+        }
+
+        if granted < size.slots as usize {
+            self.work_for_slots.record_short_claim(index);
+        }
+        if granted < size.total as usize {
+            self.work_for_prefetch.record_short_claim(index);
+        }
+    }
+
+    fn handle_results(&mut self, results: &[Result<LeaseState, Refusal>], claimed: &[ClaimGrant]) {
+        let grants = self.queue.with_state(|state, _| to_grants(state, claimed));
+        let instructions = self.holder.handle_response(&calls::to_lease_results(results), &grants);
+        self.execute_instructions(instructions);
+
+        // No request is in flight now, so the state shows the effect of every request of this pool.
+        if std::mem::take(&mut self.must_reconcile) {
+            self.reconcile();
         }
     }
 
@@ -317,9 +367,11 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
 
     fn reconcile(&mut self) {
         let worker = &self.options.worker;
-        let mut states = self.queue.with_state(|state, _| grant_states(state, worker, self.process));
+        let mut states = self.queue.with_state(|state, _| grant_states(state, worker, self.leader_term));
         // Devices must be allocated in the order of the grants.
         states.sort_by_key(|state| state.grant.lease);
+
+        // A lease from before another node's term is about to expire, so its job must not start now.
         super::release_unacknowledged(self.holder, states.iter().filter(|state| state.ends));
         let instructions = self.holder.reconcile(&states);
         if !instructions.is_empty() {
@@ -328,14 +380,14 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         self.execute_instructions(instructions);
     }
 
-    fn handle_exit(&mut self, ended: &FinishedTasks) {
-        for lease in &ended.leases {
+    fn handle_exit(&mut self, finished: &FinishedTasks) {
+        for lease in &finished.leases {
             self.live.remove(*lease);
         }
-        if ended.frees_capacity {
-            self.supply.record_freed_capacity();
+        if finished.frees_capacity {
+            self.work_for_slots.record_freed_capacity();
         }
-        if let Some(warning) = &ended.warning {
+        if let Some(warning) = &finished.warning {
             tracing::warn!("{warning}");
         }
     }
@@ -345,9 +397,10 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         let Some(batch) = batch else {
             tracing::debug!("pool missed effects; reloading from the state");
             self.reload();
-            self.must_compare = true;
+            self.must_reconcile = true;
             return;
         };
+
         for entry in &batch.entries {
             for effect in &entry.effects {
                 self.handle_effect(entry.index, effect);
@@ -380,8 +433,8 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     }
 
     fn record_work_available(&mut self, index: u64) {
-        self.supply.record_work(index);
-        self.prefetch_supply.record_work(index);
+        self.work_for_slots.record_work(index);
+        self.work_for_prefetch.record_work(index);
     }
 
     fn reload(&mut self) {
@@ -403,6 +456,8 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
                 | HolderInstruction::Kill(_) => {}
             }
         }
+
+        // A drain interrupts jobs only once, so a job that started now would outlast it.
         if self.has_interrupted {
             grants.into_iter().for_each(|grant| self.holder.release_unstarted(grant, "the pool is draining"));
         } else if !grants.is_empty() {
@@ -424,37 +479,41 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     }
 
     fn start(&mut self, grants: Vec<LeaseGrant>) {
+        // One read serves all grants, and the state lock is released before any command starts.
         let write_result = self.options.write_result;
-        let read =
-            |rows: &dyn RowReader| grants.iter().map(|grant| TaskInput::read(rows, *grant, write_result)).collect();
-        let works: Vec<Option<TaskInput>> = self.queue.with_state(|_, rows| read(rows));
-        for (grant, work) in grants.into_iter().zip(works) {
-            match work {
-                Some(work) => {
-                    tracing::debug!(job = grant.job.0, op = grant.op, lease = grant.lease.0, "pool runs");
-                    let handle = self.holder.start(work.into_task(grant, (self.options.cluster)()));
-                    self.live.insert(grant.job, handle);
-                }
-                None => {
-                    tracing::warn!(job = grant.job.0, "a claimed job was deleted before it started");
-                    self.holder.forget(grant.lease);
-                    self.must_compare = true;
-                }
-            }
+        let inputs: Vec<Option<TaskInput>> = self
+            .queue
+            .with_state(|_, rows| grants.iter().map(|grant| TaskInput::read(rows, *grant, write_result)).collect());
+
+        for (grant, input) in grants.into_iter().zip(inputs) {
+            let Some(input) = input else {
+                tracing::warn!(job = grant.job.0, "a claimed job was deleted before it started");
+                self.holder.forget(grant.lease);
+                self.must_reconcile = true;
+                continue;
+            };
+
+            tracing::debug!(job = grant.job.0, op = grant.op, lease = grant.lease.0, "pool runs");
+            let handle = self.holder.start(input.into_task(grant, (self.options.cluster)()));
+            self.live.insert(grant.job, handle);
         }
     }
 
     /// When the session must wake up even if no event arrives.
     fn wake_at(&self, now: Instant) -> Option<Instant> {
-        let interrupt = match *self.mode.borrow() {
+        let interrupt_at = match *self.mode.borrow() {
             PoolMode::Draining { until, .. } if !self.has_interrupted => Some(until),
             PoolMode::Draining { .. } | PoolMode::Running => None,
         };
-        let request = self.next_request_at();
-        let held = (request > now).then_some(request);
-        let touch = self.holder.next_touch_at().filter(|_| held.is_none());
-        let due = held.or(touch).filter(|_| self.sending.is_none());
-        [interrupt, due, self.holder.prefetch_deadline()].into_iter().flatten().min()
+
+        let request_at = self.next_request_at();
+        let send_at = match self.in_flight {
+            Some(_) => None,
+            None if request_at > now => Some(request_at),
+            None => self.holder.next_touch_at(),
+        };
+
+        [interrupt_at, send_at, self.holder.prefetch_deadline()].into_iter().flatten().min()
     }
 
     /// The earliest time for the next request.
@@ -479,26 +538,31 @@ fn to_grants(state: &State, claimed: &[ClaimGrant]) -> Vec<LeaseGrant> {
 }
 
 /// Every lease that this process was granted in any leader term.
-pub fn grant_states(state: &State, worker: &str, process: LeaderTerm) -> Vec<GrantState> {
-    let state_of = |job: &Job, lease: &Lease| {
-        let op = job.current();
-        let stop = match &job.ops[op].status {
-            OpStatus::Canceling(_, signal) => Some(*signal),
-            _ => None,
-        };
-        let attempt = job.ops[op].runs().attempts;
-        let op = u32::try_from(op).expect("a job has few ops");
-        let (needs, reruns) = (state.needs(job), job.policy.rerun_on_loss);
-        let grant = LeaseGrant { job: job.id, op, lease: lease.id, attempt, needs, reruns };
-        GrantState { grant, stop, ends: lease.deadline.is_some() }
+pub fn grant_states(state: &State, worker: &str, leader_term: LeaderTerm) -> Vec<GrantState> {
+    state.leases_of_process(worker, leader_term).map(|(job, lease)| grant_state(state, job, lease)).collect()
+}
+
+fn grant_state(state: &State, job: &Job, lease: &Lease) -> GrantState {
+    let op = job.current();
+    let grant = LeaseGrant {
+        job: job.id,
+        op: u32::try_from(op).expect("a job has few ops"),
+        lease: lease.id,
+        attempt: job.ops[op].runs().attempts,
+        needs: state.needs(job),
+        reruns: job.policy.rerun_on_loss,
     };
-    state.leases_of_process(worker, process).map(|(job, lease)| state_of(job, lease)).collect()
+    let stop = match &job.ops[op].status {
+        OpStatus::Canceling(_, signal) => Some(*signal),
+        _ => None,
+    };
+    GrantState { grant, stop, ends: lease.deadline.is_some() }
 }
 
 /// Waits for the response to the in-flight request, or forever if there is none.
-async fn await_response(sending: &mut Option<(PendingProposal, ClaimSize)>) -> ProposalOutcome {
-    match sending {
-        Some((answer, _)) => answer.await,
+async fn await_response(in_flight: &mut Option<InFlightRequest>) -> ProposalOutcome {
+    match in_flight {
+        Some(request) => request.outcome.as_mut().await,
         None => std::future::pending().await,
     }
 }
@@ -512,9 +576,9 @@ async fn next_batch(effects: &mut broadcast::Receiver<Arc<AppliedBatch>>) -> Opt
     }
 }
 
-async fn sleep_until_deadline(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => tokio::time::sleep_until(moment.into()).await,
+async fn sleep_until_deadline(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
         None => std::future::pending().await,
     }
 }

@@ -13,7 +13,10 @@ impl<Q: QueueHandle> PoolSession<'_, Q> {
     pub(super) fn start_or_hold(&mut self, grants: Vec<LeaseGrant>) {
         let (waiting, starting): (Vec<LeaseGrant>, Vec<LeaseGrant>) =
             self.queue.with_state(|state, _| grants.into_iter().partition(|grant| is_prefetched(state, grant)));
-        waiting.into_iter().for_each(|grant| self.holder.wait_for_slot(grant));
+
+        for grant in waiting {
+            self.holder.wait_for_slot(grant);
+        }
         if !starting.is_empty() {
             self.start(starting);
         }
@@ -24,6 +27,7 @@ impl<Q: QueueHandle> PoolSession<'_, Q> {
         if !self.accepts_jobs() {
             return self.holder.release_prefetched();
         }
+
         let starting = self.holder.take_prefetched(self.settings.size, |grant| {
             self.queue.with_state(|state, _| can_start(state, self.options, grant))
         });
