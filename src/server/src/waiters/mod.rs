@@ -53,15 +53,16 @@ pub struct Waiters {
     /// Changes when any worker may have a new stop request. That is rare, so all watchers then check their own jobs.
     pub stops: watch::Sender<()>,
     pub events: EventLog,
-    ended: AtomicBool,
+    is_shut_down: AtomicBool,
 }
 
 impl Waiters {
     /// Collects the events of the entries that the node has applied since it loaded its state. Call this before serving
     /// requests, and pass the result to [`run`]. `on_replay` receives the same batches.
     pub fn start(&self, node: &Node, on_replay: impl Fn(&Arc<AppliedBatch>)) -> Receiver<Arc<AppliedBatch>> {
-        let (loaded, mut batches) = node.take_startup_batches();
-        self.events.set_floor(restart::take_resume_index(node.data_dir(), loaded));
+        let (loaded_index, mut batches) = node.take_startup_batches();
+        self.events.set_floor(restart::take_resume_index(node.data_dir(), loaded_index));
+
         loop {
             match batches.try_recv() {
                 Ok(batch) => {
@@ -72,13 +73,16 @@ impl Waiters {
                 Err(TryRecvError::Empty | TryRecvError::Closed) => break,
             }
         }
+
         self.events.reset_statistics();
         batches
     }
 
     /// Terminates all waits because the node is shutting down.
     pub fn shut_down(&self) {
-        self.ended.store(true, Ordering::Release);
+        // The flag comes first, so that a woken request sees it and does not wait again.
+        self.is_shut_down.store(true, Ordering::Release);
+
         self.claims.close_all();
         self.stops.send_replace(());
         self.jobs.wake_all();
@@ -87,7 +91,7 @@ impl Waiters {
     }
 
     pub fn is_shut_down(&self) -> bool {
-        self.ended.load(Ordering::Acquire)
+        self.is_shut_down.load(Ordering::Acquire)
     }
 }
 
@@ -106,28 +110,30 @@ pub enum ApplyHook<'a> {
     Deposed,
 }
 
-/// Wakes waiters when entries are applied, until `stop`. `hear` must be quick.
+/// Wakes waiters when entries are applied, until `stop`. `on_apply` must be quick.
 pub async fn run(
     node: Node,
     waiters: Arc<Waiters>,
     mut batches: Receiver<Arc<AppliedBatch>>,
-    hear: impl Fn(ApplyHook<'_>) + Send,
+    on_apply: impl Fn(ApplyHook<'_>) + Send,
     stop: CancellationToken,
 ) {
     let mut leadership = node.leadership();
-    hear(ApplyHook::Missed);
-    let mut led = leadership.borrow().role == RaftRole::Leader;
+    // The hook has not seen the entries that were applied during startup.
+    on_apply(ApplyHook::Missed);
+    let mut was_leader = leadership.borrow().role == RaftRole::Leader;
+
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
             batch = batches.recv() => match batch {
                 Ok(batch) => {
-                    hear(ApplyHook::Applied(&batch));
+                    on_apply(ApplyHook::Applied(&batch));
                     lost_leases::withdraw_claims_of_holders(&node, &waiters.claims, &batch).await;
                     wake_affected(&waiters, &batch);
                 }
                 Err(RecvError::Lagged(_)) => {
-                    hear(ApplyHook::Missed);
+                    on_apply(ApplyHook::Missed);
                     waiters.events.record_gap();
                     wake_all(&waiters, node.with_state(|reading| reading.index()));
                 }
@@ -138,13 +144,13 @@ pub async fn run(
                 if changed.is_err() {
                     return;
                 }
-                let leads = leadership.borrow().role == RaftRole::Leader;
-                if led && !leads {
+                let is_leader = leadership.borrow().role == RaftRole::Leader;
+                if was_leader && !is_leader {
                     waiters.claims.close_all();
                     waiters.stops.send_replace(());
-                    hear(ApplyHook::Deposed);
+                    on_apply(ApplyHook::Deposed);
                 }
-                led = leads;
+                was_leader = is_leader;
             }
         }
     }
@@ -153,9 +159,12 @@ pub async fn run(
 fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
     waiters.events.add(batch);
     if batch.skipped {
+        // A snapshot has no effects, so anything may have changed.
         return wake_all(waiters, batch.index);
     }
-    let (mut have_settings_changed, mut has_stops) = (false, false);
+
+    let mut have_settings_changed = false;
+    let mut has_stops = false;
     for effect in batch.entries.iter().flat_map(|entry| &entry.effects) {
         match effect {
             Effect::Changed { job, status, .. } if !is_settled(*status) => waiters.jobs.wake(job),
@@ -177,6 +186,7 @@ fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
             | Effect::Schedule { .. } => {}
         }
     }
+
     // A pause recalls prefetched jobs.
     if has_stops || have_settings_changed {
         waiters.stops.send_replace(());

@@ -59,7 +59,7 @@ pub struct Offer {
 
 impl Offer {
     fn key(&self) -> Option<KeyName> {
-        self.request.key.as_ref().map(|key| (Arc::clone(&key.name), key.number))
+        self.request.key.as_ref().map(|key| KeyName { name: Arc::clone(&key.name), number: key.number })
     }
 
     /// Whether the offer becomes stale when a job of the same worker frees resources.
@@ -87,7 +87,11 @@ pub enum WakeReason {
 }
 
 /// The idempotency key `NAME/N`.
-type KeyName = (Arc<str>, u64);
+#[derive(PartialEq, Eq, Hash)]
+struct KeyName {
+    name: Arc<str>,
+    number: u64,
+}
 
 /// The state of all waiting claims. Claims are identified by number, which is the order of arrival.
 #[derive(Default)]
@@ -100,9 +104,9 @@ struct WaitingClaims {
     /// The claims in [`Phase::Woken`].
     woken: BTreeSet<u64>,
     /// The queues that the next dispatch examines.
-    due: BTreeSet<Arc<str>>,
+    due_queues: BTreeSet<Arc<str>>,
     /// The workers that have free slots but no waiting claim, by name.
-    recent: HashMap<Box<str>, rivals::RecentOffer>,
+    recent_offers: HashMap<Box<str>, rivals::RecentOffer>,
 }
 
 #[derive(Default)]
@@ -152,8 +156,9 @@ impl ClaimQueue {
         if waiting.claims.len() >= WAITING_MAX {
             return None;
         }
+
         waiting.last_number += 1;
-        let (number, notify) = (waiting.last_number, Arc::new(Notify::new()));
+        let number = waiting.last_number;
         for queue in queues_of(&offer.claim) {
             waiting.queues.entry(Arc::clone(queue)).or_default().claims.insert(number);
         }
@@ -161,12 +166,13 @@ impl ClaimQueue {
             waiting.by_key.entry(key).or_default().insert(number);
         }
         waiting.by_worker.entry(offer.claim.worker.clone()).or_default().insert(number);
-        let phase = Phase::FirstAttempt;
+
+        let notify = Arc::new(Notify::new());
         let entry = WaitingClaim {
             offer,
             notify: Arc::clone(&notify),
             arrived_at: Instant::now(),
-            phase,
+            phase: Phase::FirstAttempt,
             has_stale_attempt: false,
             is_withdrawn: false,
             shared: None,
@@ -180,7 +186,7 @@ impl ClaimQueue {
         self.update(|waiting| {
             if let Some(waiters) = waiting.queues.get_mut(queue) {
                 waiters.changed_at = waiters.changed_at.max(index);
-                waiting.due.insert(Arc::clone(queue));
+                waiting.due_queues.insert(Arc::clone(queue));
             }
         });
     }
@@ -190,7 +196,7 @@ impl ClaimQueue {
         self.update(|waiting| {
             for (queue, waiters) in &mut waiting.queues {
                 waiters.changed_at = waiters.changed_at.max(index);
-                waiting.due.insert(Arc::clone(queue));
+                waiting.due_queues.insert(Arc::clone(queue));
             }
         });
     }
@@ -203,8 +209,9 @@ impl ClaimQueue {
     /// Wakes the claims that would be granted jobs. `state` must include every change that was recorded.
     pub fn dispatch(&self, state: &State) {
         self.observe(state);
+
         let mut waiting = self.lock();
-        for queue in std::mem::take(&mut waiting.due) {
+        for queue in std::mem::take(&mut waiting.due_queues) {
             for number in waiting.claims_to_wake(&queue, state) {
                 waiting.wake(number);
             }
@@ -238,7 +245,7 @@ impl ClaimQueue {
     pub fn close_all(&self) {
         let mut waiting = self.lock();
         waiting.woken.clear();
-        waiting.recent.clear();
+        waiting.recent_offers.clear();
         for entry in waiting.claims.values_mut() {
             entry.phase = Phase::Closed;
             entry.notify.notify_one();
@@ -254,7 +261,7 @@ impl ClaimQueue {
     fn update(&self, change: impl FnOnce(&mut WaitingClaims)) {
         let mut waiting = self.lock();
         change(&mut waiting);
-        if !waiting.due.is_empty() {
+        if !waiting.due_queues.is_empty() {
             self.dispatch_due.notify_one();
         }
     }
@@ -268,6 +275,7 @@ impl QueuedClaim<'_> {
     /// Waits until there may be work, or until the node stops serving claims.
     pub async fn woken(&self) -> WakeReason {
         loop {
+            // `notify_one` stores a permit, so a wakeup between this check and the wait is not lost.
             let (phase, is_withdrawn) = self.with_entry(|entry| (entry.phase, entry.is_withdrawn));
             match phase {
                 _ if is_withdrawn => return WakeReason::Withdrawn,
@@ -285,6 +293,7 @@ impl QueuedClaim<'_> {
 
     /// Prevents further attempts. Returns the attempt that a submission has started in the meantime, if any.
     pub fn stop_waiting(&self) -> Option<SharedAttempt> {
+        // Withdraw first. Otherwise, a submission could start an attempt whose grants nobody would read.
         self.with_entry(|entry| entry.is_withdrawn = true);
         self.take_shared_attempt()
     }
@@ -309,18 +318,20 @@ impl WaitingClaims {
     /// Returns the oldest idle claims that would be granted jobs after the claims that are already woken.
     fn claims_to_wake(&self, queue: &str, state: &State) -> Vec<u64> {
         let Some(waiters) = self.queues.get(queue) else { return Vec::new() };
+
         // Each queue has its own forecast, so a claim never waits for the attempt of a claim on unrelated queues.
         let mut forecast = state.forecast();
         for number in self.woken.intersection(&waiters.claims) {
             forecast.expect(&self.claims[number].offer.claim);
         }
+
         let mut to_wake = Vec::new();
-        let mut changed = waiters.claims.iter().filter(|number| {
+        let mut candidates = waiters.claims.iter().filter(|number| {
             let entry = &self.claims[*number];
             entry.is_open() && waiters.has_changed_for(entry.phase)
         });
         while forecast.has_jobs(queue)
-            && let Some(number) = changed.find(|number| forecast.expect(&self.claims[*number].offer.claim) > 0)
+            && let Some(number) = candidates.find(|number| forecast.expect(&self.claims[*number].offer.claim) > 0)
         {
             to_wake.push(*number);
         }
@@ -346,12 +357,15 @@ impl WaitingClaims {
             return;
         }
         entry.phase = Phase::Idle { empty_at };
+
+        // The forecast had counted on a woken claim to take jobs, which can now go to other claims.
         let was_woken = self.woken.remove(&number);
         for queue in queues_of(&entry.offer.claim) {
             if was_woken || self.queues[queue].has_changed_for(entry.phase) {
-                self.due.insert(Arc::clone(queue));
+                self.due_queues.insert(Arc::clone(queue));
             }
         }
+
         if std::mem::take(&mut entry.has_stale_attempt) {
             self.wake(number);
         }
@@ -360,6 +374,7 @@ impl WaitingClaims {
     fn remove(&mut self, number: u64) {
         let entry = self.claims.remove(&number).expect("a claim is registered until it is dropped");
         let was_woken = self.woken.remove(&number);
+
         for queue in queues_of(&entry.offer.claim) {
             // A claim can list a queue twice.
             let Some(waiters) = self.queues.get_mut(queue) else { continue };
@@ -367,22 +382,32 @@ impl WaitingClaims {
             if waiters.claims.is_empty() {
                 self.queues.remove(queue);
             } else if was_woken {
-                self.due.insert(Arc::clone(queue));
+                self.due_queues.insert(Arc::clone(queue));
             }
         }
+
         let worker = &entry.offer.claim.worker;
         if self.by_worker.get_mut(worker).is_some_and(|numbers| numbers.remove(&number) && numbers.is_empty()) {
             self.by_worker.remove(worker);
         }
-        let Some(key) = entry.offer.key() else { return };
+
+        if let Some(key) = entry.offer.key() {
+            self.remove_from_key(key, number, entry.phase);
+        }
+    }
+
+    /// Removes a claim from those that share its key, and wakes the others if there may be a response for them to fetch.
+    fn remove_from_key(&mut self, key: KeyName, number: u64, last_phase: Phase) {
         let mut duplicates = self.by_key.remove(&key).unwrap_or_default();
         duplicates.remove(&number);
+
         // The attempt took jobs, or its outcome is unknown.
-        if matches!(entry.phase, Phase::FirstAttempt | Phase::Woken) {
+        if matches!(last_phase, Phase::FirstAttempt | Phase::Woken) {
             for duplicate in &duplicates {
                 self.wake(*duplicate);
             }
         }
+
         if !duplicates.is_empty() {
             self.by_key.insert(key, duplicates);
         }

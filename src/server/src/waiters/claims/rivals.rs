@@ -29,7 +29,7 @@ const NAMES_MAX: usize = 256;
 /// The free slots of a worker whose claim has been answered.
 pub(super) struct RecentOffer {
     claim: Claim,
-    at: Instant,
+    responded_at: Instant,
 }
 
 impl ClaimQueue {
@@ -46,16 +46,21 @@ impl ClaimQueue {
     /// the jobs whose leases end in the same request.
     pub fn rivals_of(&self, state: &State, claim: &Claim, ending: &[JobId]) -> Vec<Claim> {
         self.observe(state);
-        let (queues, mut rivals) = (state.contested_queues(claim, ending), Vec::<Claim>::new());
-        let (waiting, now) = (self.lock(), Instant::now());
+        let queues = state.contested_queues(claim, ending);
+
+        let waiting = self.lock();
+        let now = Instant::now();
+        let mut rivals: Vec<Claim> = Vec::new();
         for queue in queues {
             let numbers = waiting.queues.get(queue).into_iter().flat_map(|waiters| &waiters.claims);
             let polling = numbers.take(CANDIDATES_MAX).map(|number| &waiting.claims[number].offer.claim);
-            let recent = waiting.recent.values().filter(|offer| offer.is_current(now)).map(|offer| &offer.claim);
-            let offers = polling.chain(recent.filter(|offer| offer.wanted.queues().contains(queue)));
-            let end = RIVALS_MAX.min(rivals.len() + RIVALS_PER_QUEUE_MAX);
+            let recent_offers =
+                waiting.recent_offers.values().filter(|offer| offer.is_current(now)).map(|offer| &offer.claim);
+            let offers = polling.chain(recent_offers.filter(|offer| offer.wanted.queues().contains(queue)));
+
+            let count_max = RIVALS_MAX.min(rivals.len() + RIVALS_PER_QUEUE_MAX);
             for offer in offers.filter(|offer| is_rival(offer, claim)) {
-                if rivals.len() < end && !rivals.iter().any(|rival| is_same_source(rival, offer)) {
+                if rivals.len() < count_max && !rivals.iter().any(|rival| is_same_source(rival, offer)) {
                     rivals.push(offer.clone());
                 }
             }
@@ -65,41 +70,45 @@ impl ClaimQueue {
 
     /// Remembers the slots that a claim has left free. The pool does not poll, so its offer lasts until it is replaced.
     pub fn record_response(&self, claim: &Claim, granted: usize) {
-        let (recent, at) = (&mut self.lock().recent, Instant::now());
+        let recent_offers = &mut self.lock().recent_offers;
+        let responded_at = Instant::now();
         let max = claim.free_slots().saturating_sub(u32::try_from(granted).unwrap_or(u32::MAX));
-        if recent.len() >= RECENT_MAX {
-            recent.retain(|_, offer| offer.is_current(at));
+
+        if recent_offers.len() >= RECENT_MAX {
+            recent_offers.retain(|_, offer| offer.is_current(responded_at));
         }
-        recent.remove(&claim.worker);
-        if max > 0 && (claim.pool || recent.len() < RECENT_MAX) {
+
+        recent_offers.remove(&claim.worker);
+        if max > 0 && (claim.pool || recent_offers.len() < RECENT_MAX) {
             let claim = Claim { max, rivals: Vec::new(), ..claim.clone() };
-            recent.insert(claim.worker.clone(), RecentOffer { claim, at });
+            recent_offers.insert(claim.worker.clone(), RecentOffer { claim, responded_at });
         }
     }
 
     /// Forgets the free slots of a pool that no longer claims jobs.
     pub fn forget_offer(&self, worker: &str) {
-        self.lock().recent.remove(worker);
+        self.lock().recent_offers.remove(worker);
     }
 }
 
 impl RecentOffer {
     fn is_current(&self, now: Instant) -> bool {
-        self.claim.pool || now.duration_since(self.at) < BETWEEN_POLLS
+        self.claim.pool || now.duration_since(self.responded_at) < BETWEEN_POLLS
     }
 }
 
-fn is_same_source(one: &Claim, other: &Claim) -> bool {
-    (&one.worker, one.wanted.queues(), &one.kinds) == (&other.worker, other.wanted.queues(), &other.kinds)
+fn is_same_source(claim: &Claim, other: &Claim) -> bool {
+    (&claim.worker, claim.wanted.queues(), &claim.kinds) == (&other.worker, other.wanted.queues(), &other.kinds)
 }
 
 /// Returns whether an offer might take a job that the claim cannot take.
 fn is_rival(offer: &Claim, claim: &Claim) -> bool {
     let filters = [(&offer.kinds, &claim.kinds), (&offer.resource_groups, &claim.resource_groups)];
-    let names: usize = filters.iter().filter_map(|(offered, _)| offered.as_ref()).map(Vec::len).sum();
-    if is_same_source(offer, claim) || names + offer.wanted.queues().len() > NAMES_MAX {
+    let name_count: usize = filters.iter().filter_map(|(offered, _)| offered.as_ref()).map(Vec::len).sum();
+    if is_same_source(offer, claim) || name_count + offer.wanted.queues().len() > NAMES_MAX {
         return false;
     }
+
     let accepts_more = filters.into_iter().any(|filters| match filters {
         (_, None) => false,
         (None, Some(_)) => true,
@@ -109,6 +118,7 @@ fn is_rival(offer: &Claim, claim: &Claim) -> bool {
         let Free { cores_milli, ram_mb, disk_mb, time_s } = claim.free.unwrap_or_default();
         [cores_milli, ram_mb, disk_mb, time_s].map(|amount| amount.unwrap_or(u64::MAX))
     };
+
     accepts_more
         || offer.wanted.queues().iter().any(|queue| !claim.wanted.queues().contains(queue))
         || amounts(offer).into_iter().zip(amounts(claim)).any(|(offered, claimed)| offered > claimed)

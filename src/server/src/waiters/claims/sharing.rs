@@ -31,10 +31,13 @@ impl ClaimQueue {
     /// Wakes the oldest claims that would probably receive these jobs, and returns their attempts for the caller to
     /// propose with the jobs.
     pub fn companions_for<'a>(&self, jobs: impl Iterator<Item = &'a Arc<Spec>>, node: &Node) -> Vec<Companion> {
-        let (mut waiting, mut companions) = (self.lock(), Vec::new());
-        let mut ready = jobs.filter(|spec| spec.when == StartTime::Now && spec.awaited().next().is_none());
+        // One lock covers choosing a claim and waking it, so that no claim gets two attempts at once.
+        let mut waiting = self.lock();
+        let mut companions = Vec::new();
+        let mut ready_jobs = jobs.filter(|spec| spec.when == StartTime::Now && spec.awaited().next().is_none());
+
         while companions.len() < COMPANIONS_MAX
-            && let Some(number) = ready.next().and_then(|spec| waiting.oldest_claim_for(spec))
+            && let Some(number) = ready_jobs.next().and_then(|spec| waiting.oldest_claim_for(spec))
         {
             let entry = waiting.claims.get_mut(&number).expect("the indexes list only registered claims");
             let began_at = Instant::now();
@@ -42,8 +45,9 @@ impl ClaimQueue {
             let Some((companion, response)) = prepared else { break };
             entry.shared = Some(SharedAttempt { began_at, response: response.boxed() });
             companions.push(companion);
+
             // The claim probably takes the following jobs too.
-            ready.by_ref().take(entry.offer.claim.max.saturating_sub(1) as usize).for_each(drop);
+            ready_jobs.by_ref().take(entry.offer.claim.max.saturating_sub(1) as usize).for_each(drop);
             waiting.wake(number);
         }
         companions

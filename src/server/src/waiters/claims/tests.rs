@@ -85,13 +85,13 @@ fn claim_with_ram(worker: &str, ram_mb: u64) -> Claim {
 }
 
 fn offer(claim: &Claim, key: Option<KeyName>) -> Arc<Offer> {
-    let key = key.map(|(name, number)| IdempotencyKey { name, number, digest: 0 });
+    let key = key.map(|KeyName { name, number }| IdempotencyKey { name, number, digest: 0 });
     let request = CommandRequest { principal: "tester".into(), key, command: Command::Claim(claim.clone()) };
     Arc::new(Offer { claim: claim.clone(), request, timeout: Duration::from_secs(1) })
 }
 
 fn key() -> KeyName {
-    ("key".into(), 0)
+    KeyName { name: "key".into(), number: 0 }
 }
 
 #[test]
