@@ -7,8 +7,8 @@ use super::HttpState;
 use crate::waiters::ApplyHook;
 
 impl HttpState {
-    pub fn handle_apply_hook(&self, news: ApplyHook<'_>) {
-        match news {
+    pub fn handle_apply_hook(&self, hook: ApplyHook<'_>) {
+        match hook {
             ApplyHook::Applied(batch) => {
                 self.activity.add_batch(batch);
                 self.handle_applied_batch(batch);
@@ -34,6 +34,7 @@ impl HttpState {
             // A snapshot does not record which jobs were deleted.
             self.node.outputs().local_store().request_sweep();
         }
+
         self.history.record_scheduled_jobs(batch);
         for effect in effects() {
             match effect {

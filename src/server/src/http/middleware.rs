@@ -48,7 +48,10 @@ use super::{
     error::ApiError,
     fast_routes::FastRoute,
     metrics::route_label,
-    request::{ApiRequest, headers, response::ResponseIndex},
+    request::{
+        ApiRequest, headers,
+        response::{IndexedResponse, ResponseIndex},
+    },
 };
 
 /// The metrics label for requests to unknown paths. Clients control those paths, so the paths must not become labels.
@@ -70,60 +73,64 @@ impl Middleware {
         self,
         request: hyper::Request<Incoming>,
     ) -> impl Future<Output = Result<Response, Infallible>> + Send {
-        let (began, http, version) = (Instant::now(), Arc::clone(&self.http), request.version());
+        let started_at = Instant::now();
+        let http = Arc::clone(&self.http);
         let body_bytes = request.body().size_hint().lower();
         let mut request = match should_drain(&request) {
             true => request.map(|body| Body::new(DrainOnDrop::new(body))),
             false => request.map(Body::new),
         };
+
         let connection =
             request.extensions().get::<DisconnectWatcher>().and_then(DisconnectWatcher::connection).cloned();
         let active = connection.clone().map(|connection| connection.begin_request(body_bytes));
+
         let fast_route = fast_route(&request);
         let rejection = local_user_rejection(&http, connection.as_deref(), &request).or_else(|| {
-            check_origin(&http, request.uri(), version, request.headers()).err().map(ApiError::into_response)
+            check_origin(&http, request.uri(), request.version(), request.headers()).err().map(ApiError::into_response)
         });
         let audience =
             if rejection.is_some() { MembersAudience::Nobody } else { members_audience(&http, &mut request) };
-        let answer = match rejection {
-            Some(response) => Either::Left(ready((response, None))),
+
+        let response = match rejection {
+            Some(response) => Either::Left(ready(IndexedResponse { response, index: None })),
             None => Either::Right(self.dispatch(fast_route, request)),
         };
-        answer.map(move |(mut response, made_at)| {
-            set_index_header(&http, &mut response, made_at);
+        response.map(move |IndexedResponse { mut response, index }| {
+            set_index_header(&http, &mut response, index);
             set_token_expiry_header(connection.as_deref(), &mut response);
             if audience.includes_client() {
                 http.members_header.add_to(&http.node, &mut response);
             }
             disable_caching(&mut response);
-            let other_route = response.extensions_mut().remove::<MatchedPath>();
-            let other_route = other_route.as_ref().map(|path| route_label(path.as_str()));
-            let route = fast_route.map(|fast_route| fast_route.route().path).or(other_route).unwrap_or(NO_ROUTE);
-            http.metrics.record(route, response.status().as_u16(), began.elapsed());
+
+            record_metrics(&http, fast_route, &mut response, started_at);
             Ok(response.map(|body| hold_until_sent(body, active)))
         })
     }
 
-    /// Returns the response and the log index that the response reflects.
+    /// Passes the request to its handler.
     fn dispatch(
         self,
         fast_route: Option<FastRoute>,
-        request: Request,
-    ) -> impl Future<Output = (Response, Option<u64>)> + Send {
-        let mut request = request;
+        mut request: Request,
+    ) -> impl Future<Output = IndexedResponse> + Send {
         let Some(fast_route) = fast_route else {
-            return Either::Left(self.router.call(request).map(|answered| {
-                let response = answered.into_response();
-                let made_at = response.extensions().get::<ResponseIndex>().map(|made| made.0);
-                (response, made_at)
+            return Either::Left(self.router.call(request).map(|result| {
+                let response = result.into_response();
+                let index = response.extensions().get::<ResponseIndex>().map(|index| index.0);
+                IndexedResponse { response, index }
             }));
         };
+
+        // Admission takes the required permission from the route, which the router would otherwise attach.
         let route = fast_route.route();
         request.extensions_mut().insert(route);
-        let answer = ApiRequest::read(request, self.http).and_then(move |call| fast_route.handle(call));
-        Either::Right(panic_to_response(route.path, answer).map(|answered| match answered {
-            Ok(reply) => reply.into_parts(),
-            Err(failure) => (failure.into_response(), None),
+
+        let handler = ApiRequest::read(request, self.http).and_then(move |call| fast_route.handle(call));
+        Either::Right(panic_to_response(route.path, handler).map(|result| match result {
+            Ok(response) => response.into_indexed(),
+            Err(error) => IndexedResponse { response: error.into_response(), index: None },
         }))
     }
 }
@@ -158,11 +165,12 @@ fn members_audience(http: &HttpState, request: &mut Request) -> MembersAudience 
 
 /// Rejects a local user that the node does not admit, unless tokens are required or the request is a probe.
 fn local_user_rejection(http: &HttpState, client: Option<&ClientConnection>, request: &Request) -> Option<Response> {
-    let failure = http.check_local_user(client).err()?;
+    let error = http.check_local_user(client).err()?;
     if http.authenticator.access().mode == AuthMode::Require || PROBE_ROUTES.contains(&request.uri().path()) {
         return None;
     }
-    let mut response = failure.into_response();
+
+    let mut response = error.into_response();
     if request.version() < Version::HTTP_2 {
         // The client must reconnect to benefit from a new group membership.
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -179,9 +187,11 @@ fn should_drain(request: &hyper::Request<Incoming>) -> bool {
 }
 
 fn fast_route(request: &Request) -> Option<FastRoute> {
+    if request.method() != Method::POST {
+        return None;
+    }
     let path = request.uri().path();
-    let known = (request.method() == Method::POST).then_some(FastRoute::ALL)?;
-    known.into_iter().find(|known| known.route().path == path)
+    FastRoute::ALL.into_iter().find(|fast_route| fast_route.route().path == path)
 }
 
 /// Keeps the request active until hyper has consumed the response body, which can be a long stream. `map_err` is used
@@ -205,13 +215,20 @@ pub async fn record_route(request: Request, next: Next) -> Response {
     response
 }
 
+fn record_metrics(http: &HttpState, fast_route: Option<FastRoute>, response: &mut Response, started_at: Instant) {
+    let matched_path = response.extensions_mut().remove::<MatchedPath>();
+    let matched_route = matched_path.as_ref().map(|path| route_label(path.as_str()));
+    let route = fast_route.map(|fast_route| fast_route.route().path).or(matched_route).unwrap_or(NO_ROUTE);
+    http.metrics.record(route, response.status().as_u16(), started_at.elapsed());
+}
+
 /// Converts a handler panic into status 500. The panic hook has already logged the location and message.
 fn panic_to_response<T>(
     route: &str,
-    answer: impl Future<Output = Result<T, ApiError>>,
+    handler: impl Future<Output = Result<T, ApiError>>,
 ) -> impl Future<Output = Result<T, ApiError>> {
-    AssertUnwindSafe(answer).catch_unwind().map(move |answered| {
-        answered.unwrap_or_else(|_| {
+    AssertUnwindSafe(handler).catch_unwind().map(move |result| {
+        result.unwrap_or_else(|_| {
             tracing::error!(route, "a handler panicked");
             Err(ApiError::internal())
         })
@@ -219,12 +236,12 @@ fn panic_to_response<T>(
 }
 
 /// Sets `raftq-index` to the index that the response reflects, or to this node's applied index for errors.
-fn set_index_header(http: &HttpState, response: &mut Response, made_at: Option<u64>) {
+fn set_index_header(http: &HttpState, response: &mut Response, index: Option<u64>) {
     // A response forwarded from the leader already has the header.
-    let Entry::Vacant(place) = response.headers_mut().entry(&INDEX) else { return };
-    let index = made_at.unwrap_or_else(|| http.applied_index());
+    let Entry::Vacant(entry) = response.headers_mut().entry(&INDEX) else { return };
+    let index = index.unwrap_or_else(|| http.applied_index());
     if let Ok(value) = HeaderValue::try_from(format!("{}.{index}", http.cluster_id())) {
-        place.insert(value);
+        entry.insert(value);
     }
 }
 
@@ -238,8 +255,8 @@ fn set_token_expiry_header(connection: Option<&ClientConnection>, response: &mut
 /// Disables caching, because browsers and proxies could otherwise store a response on disk, and jobs can contain
 /// secrets. The web UI's static files set a different policy.
 fn disable_caching(response: &mut Response) {
-    if let Entry::Vacant(place) = response.headers_mut().entry(header::CACHE_CONTROL) {
-        place.insert(HeaderValue::from_static("no-store"));
+    if let Entry::Vacant(entry) = response.headers_mut().entry(header::CACHE_CONTROL) {
+        entry.insert(HeaderValue::from_static("no-store"));
     }
 }
 
@@ -258,8 +275,9 @@ fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderM
     };
     // With two Host headers, a proxy in front of this node might have checked the other header (RFC 9112, 3.2).
     let Some(host) = host else { return Err(ApiError::invalid("host", "expected exactly one Host header")) };
-    let is_ours = |host: &str| is_known_host(host, &http.names) || is_covered_by_certificate(http, host);
-    if let Some(unknown) = target_host().into_iter().chain([host]).find(|host| !is_ours(host)) {
+
+    let is_allowed_host = |host: &str| is_known_host(host, &http.names) || is_covered_by_certificate(http, host);
+    if let Some(unknown) = target_host().into_iter().chain([host]).find(|host| !is_allowed_host(host)) {
         let message = format!(
             "host '{}' is not allowed; use an IP address, localhost or a name in the node's certificate, or add the \
              host to `names` in the node's configuration",
@@ -267,6 +285,7 @@ fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderM
         );
         return Err(ApiError::new("forbidden", message));
     }
+
     match headers.get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or_default()) {
         None => Ok(()),
         Some(origin)
@@ -288,8 +307,9 @@ fn is_known_host(host: &str, names: &[String]) -> bool {
 
 /// Returns whether the node's certificate covers the host. A third party could not obtain a certificate for that name.
 fn is_covered_by_certificate(http: &HttpState, host: &str) -> bool {
-    let (terms, host) = (http.tls.api.config(), without_port(host));
-    let names = terms.credentials.as_ref().map_or(&[][..], |own| &own.certificate.names);
+    let tls = http.tls.api.config();
+    let host = without_port(host);
+    let names = tls.credentials.as_ref().map_or(&[][..], |own| &own.certificate.names);
     names.iter().any(|name| match name.strip_prefix("*.") {
         Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
         None => name.eq_ignore_ascii_case(host),
@@ -323,13 +343,13 @@ mod tests {
     }
 
     /// Returns the size of a function's return type without calling the function.
-    fn bytes_of_given<A, B, R>(_: impl Fn(A, B) -> R) -> usize {
+    fn return_type_size<A, B, R>(_: impl Fn(A, B) -> R) -> usize {
         size_of::<R>()
     }
 
     #[test]
     fn pending_request_future_is_small() {
-        let bytes = bytes_of_given(Middleware::handle);
+        let bytes = return_type_size(Middleware::handle);
         assert!(bytes <= 4 << 10, "{bytes} bytes, in each of ten thousand that wait");
     }
 

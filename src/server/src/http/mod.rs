@@ -50,14 +50,17 @@ pub use output::local_pool::{LiveOutput, LiveText, LocalPool};
 pub use state::{HttpConfig, HttpState};
 
 /// Serves the API until `shutdown`, then lets in-flight requests complete.
-pub async fn run(listener: impl Into<Listener>, mut deps: HttpConfig, shutdown: CancellationToken) {
-    let administrators = deps.administrators.take();
-    let port = Arc::clone(&deps.tls.api);
-    let (listener, mut http): (Listener, _) = (listener.into(), HttpState::new(deps));
+pub async fn run(listener: impl Into<Listener>, mut config: HttpConfig, shutdown: CancellationToken) {
+    let administrators = config.administrators.take();
+    let port = Arc::clone(&config.tls.api);
+    let listener: Listener = listener.into();
+    let mut http = HttpState::new(config);
     http.local_users = listener.local_users().cloned();
     let http = Arc::new(http);
+
     // Load the tokens before the first request, which would otherwise be admitted without a token.
     http.refresh_authenticator();
+
     // The waiters outlive the listener, because in-flight requests may still depend on them.
     let waiters_stop = CancellationToken::new();
     let node = http.node.clone();
@@ -67,6 +70,7 @@ pub async fn run(listener: impl Into<Listener>, mut deps: HttpConfig, shutdown: 
     };
     let batches = http.waiters.start(&node, |batch| http.activity.add_batch(batch));
     http.activity.end_replay();
+
     let waiters = waiters::run(node.clone(), Arc::clone(&http.waiters), batches, on_apply, waiters_stop.clone());
     let waiters = tokio::spawn(node.supervise("the task that wakes waiting requests", waiters));
     let history =
@@ -74,15 +78,17 @@ pub async fn run(listener: impl Into<Listener>, mut deps: HttpConfig, shutdown: 
     let history = tokio::spawn(node.supervise("the record of the last day", history));
     let activity = Arc::clone(&http.activity).run(node.clone(), waiters_stop.clone());
     let activity = tokio::spawn(node.supervise("the task that counts attempts", activity));
-    let ending = tokio::spawn(complete_long_polls(Arc::clone(&http), shutdown.clone()));
+    let long_polls = tokio::spawn(complete_long_polls(Arc::clone(&http), shutdown.clone()));
+
     let middleware = middleware::Middleware { router: TowerToHyperService::new(router::router(&http)), http };
-    let local = administrators.map(|socket| {
+    let admin_task = administrators.map(|socket| {
         let serving = admin_socket::serve(socket, middleware.clone(), shutdown.clone());
         tokio::spawn(node.supervise("the administrator's socket", serving))
     });
     listener::serve(listener, port, middleware, shutdown).await;
+
     waiters_stop.cancel();
-    for task in [waiters, history, activity, ending].into_iter().chain(local) {
+    for task in [waiters, history, activity, long_polls].into_iter().chain(admin_task) {
         if let Err(error) = task.await {
             tracing::error!(%error, "a task of the HTTP server failed");
         }

@@ -94,24 +94,25 @@ pub struct HttpState {
 const NO_CLUSTER: &str = "none";
 
 impl HttpState {
-    pub fn new(deps: HttpConfig) -> Self {
-        let (leadership, applied) = (deps.node.leadership(), deps.node.watch_applied());
-        let history = History::open(deps.node.data_dir(), deps.node.clock().wall_ms());
+    pub fn new(config: HttpConfig) -> Self {
+        let leadership = config.node.leadership();
+        let applied = config.node.watch_applied();
+        let history = History::open(config.node.data_dir(), config.node.clock().wall_ms());
         Self {
-            forwarder: Forwarder::new(deps.node.id(), Arc::clone(&deps.tls.api)),
-            activity: Arc::new(ActivityRecorder::open(deps.node.data_dir())),
+            forwarder: Forwarder::new(config.node.id(), Arc::clone(&config.tls.api)),
+            activity: Arc::new(ActivityRecorder::open(config.node.data_dir())),
             overload: OverloadCounter::default(),
-            tls: deps.tls,
+            tls: config.tls,
             local_users: None,
-            authenticator: Authenticator::new(deps.node.clock().clone()),
-            founding: BootstrapGate::new(deps.beginning),
+            authenticator: Authenticator::new(config.node.clock().clone()),
+            founding: BootstrapGate::new(config.beginning),
             refusals: DenialRateLimiter::default(),
             strangers: Arc::default(),
-            node: deps.node,
-            pool: deps.pool,
-            names: deps.names,
-            waiters: deps.waiters,
-            test_clock: deps.test_clock,
+            node: config.node,
+            pool: config.pool,
+            names: config.names,
+            waiters: config.waiters,
+            test_clock: config.test_clock,
             live_output: LiveOutputCache::default(),
             output_watchers: OutputWatchers::default(),
             metrics: HttpMetrics::default(),
@@ -177,13 +178,13 @@ impl HttpState {
         self.node.view(consistency, index, deadline).await.map_err(|error| self.read_error(error))
     }
 
-    /// Creates the visitor for a new connection. If tokens are required, unauthenticated clients have stricter limits.
+    /// Creates the state of a new connection. If tokens are required, unauthenticated clients have stricter limits.
     pub fn new_connection(&self, stream: &TcpStream, address: SocketAddr) -> ClientConnection {
-        let has_strangers = self.authenticator.access().mode == AuthMode::Require;
-        let visitor = ClientConnection::remote(address, has_strangers.then_some(&self.strangers));
+        let requires_tokens = self.authenticator.access().mode == AuthMode::Require;
+        let connection = ClientConnection::remote(address, requires_tokens.then_some(&self.strangers));
         match self.founding.is_complete() {
-            true => visitor,
-            false => visitor.with_local_address(stream.local_addr().ok()),
+            true => connection,
+            false => connection.with_local_address(stream.local_addr().ok()),
         }
     }
 
@@ -197,12 +198,14 @@ impl HttpState {
         if self.must_wait_for_level(context) {
             Box::pin(self.node.wait_for_initial_level(context.deadline)).await;
         }
+
         if caller.is_administrator() {
             return Ok(Principal::AdminSocket);
         }
         if !self.founding.is_complete() {
             Box::pin(self.check_init_origin(context, caller)).await?;
         }
+
         match self.try_admit(context, caller, permission) {
             Some(admitted) => admitted,
             // Boxed, because few requests wait here.
@@ -225,10 +228,11 @@ impl HttpState {
         permission: Permission,
     ) -> Option<Result<Principal, ApiError>> {
         if !self.founding.is_complete()
-            && let Err(failure) = self.check_bootstrap_gate(context, permission)
+            && let Err(error) = self.check_bootstrap_gate(context, permission)
         {
-            return Some(Err(failure));
+            return Some(Err(error));
         }
+
         let admitted = self.authenticator.admit(&context.credentials, request_summary(context, permission))?;
         Some(self.finish_admission(context, caller, permission, admitted))
     }
@@ -239,9 +243,9 @@ impl HttpState {
         caller: &DisconnectWatcher,
         permission: Permission,
     ) -> Result<Principal, ApiError> {
-        let (authenticator, summary) = (&self.authenticator, request_summary(context, permission));
+        let summary = request_summary(context, permission);
         let admitted =
-            authenticator.admit_after_sync(&self.node, &context.credentials, summary, context.deadline).await;
+            self.authenticator.admit_after_sync(&self.node, &context.credentials, summary, context.deadline).await;
         self.finish_admission(context, caller, permission, admitted)
     }
 
@@ -254,28 +258,31 @@ impl HttpState {
     ) -> Result<Principal, ApiError> {
         // The middleware has checked the local user too, but tokens may have been turned off since then.
         let admitted = admitted.and_then(|principal| {
-            if permission != Permission::Public && !principal.verified_token().is_some_and(|known| known.is_required) {
+            if permission != Permission::Public && !principal.verified_token().is_some_and(|token| token.is_required) {
                 self.check_local_user(caller.connection().map(Arc::as_ref))?;
             }
             Ok(principal)
         });
-        let signed = admitted.and_then(|principal| match context.set_principal(&principal) {
-            Err(_) if principal.verified_token().is_some_and(|known| !known.is_required) => {
+
+        // While tokens are optional, a request under another user's name is recorded but not rejected.
+        let result = admitted.and_then(|principal| match context.set_principal(&principal) {
+            Err(_) if principal.verified_token().is_some_and(|token| !token.is_required) => {
                 self.observe(context, &principal, "user");
                 Ok(principal)
             }
-            signed => signed.map(|()| principal.on_behalf_of(&context.principal)),
+            result => result.map(|()| principal.on_behalf_of(&context.principal)),
         });
-        match &signed {
+
+        match &result {
             Ok(principal) => {
-                if let (Some(known), Some(visitor)) = (principal.verified_token(), caller.connection()) {
-                    visitor.mark_authenticated(known.ends_soon_at);
+                if let (Some(token), Some(connection)) = (principal.verified_token(), caller.connection()) {
+                    connection.mark_authenticated(token.ends_soon_at);
                     caller.record_valid_token();
                 }
             }
-            Err(failure) => audit::log_denial(self, context, caller.address(), failure),
+            Err(error) => audit::log_denial(self, context, caller.address(), error),
         }
-        signed
+        result
     }
 
     /// In observe mode, records that the request would be denied.

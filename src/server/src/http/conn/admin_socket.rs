@@ -8,7 +8,10 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{client_connection::ClientConnection, disconnect::DisconnectWatcher};
+use super::{
+    client_connection::ClientConnection,
+    disconnect::{DisconnectWatcher, Transport},
+};
 use crate::http::middleware::Middleware;
 
 /// The name of the socket in the data directory.
@@ -43,9 +46,9 @@ pub async fn serve(listener: UnixListener, middleware: Middleware, shutdown: Can
 async fn serve_connection(stream: UnixStream, middleware: Middleware, shutdown: CancellationToken) {
     let uid = stream.peer_cred().map(|peer| peer.uid()).ok();
     tracing::info!(?uid, "accepted a connection on the admin socket");
-    let visitor = Arc::new(ClientConnection::from_admin_socket(uid));
+    let connection = Arc::new(ClientConnection::from_admin_socket(uid));
     let service = service_fn(move |mut request: hyper::Request<_>| {
-        request.extensions_mut().insert(DisconnectWatcher::unwatched(false, Arc::clone(&visitor)));
+        request.extensions_mut().insert(DisconnectWatcher::unwatched(Transport::Plaintext, Arc::clone(&connection)));
         middleware.clone().handle(request)
     });
     let mut builder = http1::Builder::new();

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use raftq_common::net::{ConnectionPermit as Seat, local_users::LocalRejection};
+use raftq_common::net::{ConnectionPermit, local_users::LocalRejection};
 use tokio::{task::AbortHandle, time::Instant};
 
 /// The maximum number of concurrent unauthenticated connections. A new connection evicts the oldest connection. A
@@ -34,13 +34,14 @@ pub const HEAD_BYTES_MAX: usize = 16 << 10;
 pub struct ClientConnection {
     origin: Origin,
     /// This connection's slot in the port's connection limit.
-    seat: Option<Seat>,
-    place: Option<AnonymousSlot>,
+    permit: Option<ConnectionPermit>,
+    /// `None` if the limits for unauthenticated clients never applied to this connection.
+    slot: Option<AnonymousSlot>,
     is_on_this_machine: bool,
     /// Set before the first request if the client is a local user that the node does not admit without a token.
     local_rejection: OnceLock<LocalRejection>,
     /// The expiry time of the last request's token if the token expires soon, otherwise 0.
-    token_ends_at: AtomicU64,
+    token_expires_at: AtomicU64,
     /// The number of [`ActiveRequest`] guards.
     active_requests: AtomicUsize,
 }
@@ -59,7 +60,7 @@ enum Origin {
 /// An entry in the list of unauthenticated connections.
 #[derive(Debug)]
 struct AnonymousSlot {
-    strangers: Arc<AnonymousLimiter>,
+    limiter: Arc<AnonymousLimiter>,
     number: u64,
     has_token: AtomicBool,
     /// How many more bytes the client can send until the next request head must be complete.
@@ -67,40 +68,40 @@ struct AnonymousSlot {
 }
 
 impl ClientConnection {
-    pub fn remote(address: SocketAddr, strangers: Option<&Arc<AnonymousLimiter>>) -> Self {
-        let place = strangers.filter(|_| !is_local(address.ip())).map(|strangers| AnonymousSlot {
-            number: strangers.register(Instant::now()),
-            strangers: Arc::clone(strangers),
+    pub fn remote(address: SocketAddr, limiter: Option<&Arc<AnonymousLimiter>>) -> Self {
+        let slot = limiter.filter(|_| !is_local(address.ip())).map(|limiter| AnonymousSlot {
+            number: limiter.register(Instant::now()),
+            limiter: Arc::clone(limiter),
             has_token: AtomicBool::new(false),
             read_budget: AtomicUsize::new(HEAD_BYTES_MAX),
         });
+
         let is_on_this_machine = is_local(address.ip());
         Self {
             origin: Origin::Network(address.ip()),
-            seat: None,
-            place,
+            permit: None,
+            slot,
             is_on_this_machine,
-            token_ends_at: AtomicU64::new(0),
+            token_expires_at: AtomicU64::new(0),
             active_requests: AtomicUsize::new(0),
             local_rejection: OnceLock::new(),
         }
     }
 
     pub fn from_admin_socket(uid: Option<u32>) -> Self {
-        let (origin, token_ends_at) = (Origin::Socket(uid), AtomicU64::new(0));
         Self {
-            origin,
-            seat: None,
-            place: None,
+            origin: Origin::Socket(uid),
+            permit: None,
+            slot: None,
             is_on_this_machine: true,
-            token_ends_at,
+            token_expires_at: AtomicU64::new(0),
             active_requests: AtomicUsize::new(0),
             local_rejection: OnceLock::new(),
         }
     }
 
-    pub fn with_seat(mut self, seat: Seat) -> Self {
-        self.seat = Some(seat);
+    pub fn with_permit(mut self, permit: ConnectionPermit) -> Self {
+        self.permit = Some(permit);
         self
     }
 
@@ -112,9 +113,9 @@ impl ClientConnection {
         }
     }
 
-    fn set_idle(&self, rests: bool) {
-        if let Some(seat) = &self.seat {
-            seat.set_idle(rests);
+    fn set_idle(&self, is_idle: bool) {
+        if let Some(permit) = &self.permit {
+            permit.set_idle(is_idle);
         }
     }
 
@@ -148,63 +149,64 @@ impl ClientConnection {
 
     /// Registers the task that serves the connection, so that the task can be aborted.
     pub fn register_task(&self, task: AbortHandle) {
-        if let Some(seat) = &self.seat {
-            seat.set_task(task.clone());
+        if let Some(permit) = &self.permit {
+            permit.set_task(task.clone());
         }
-        if let Some(place) = self.anonymous_slot() {
-            place.strangers.register_task(place.number, task);
+        if let Some(slot) = self.anonymous_slot() {
+            slot.limiter.register_task(slot.number, task);
         }
     }
 
     /// Returns how many more bytes to read from an unauthenticated client, or `None` if there is no limit. hyper's own
     /// head limit is not used, because that limit cannot be lifted on an open connection.
     pub fn read_budget(&self) -> Option<usize> {
-        self.anonymous_slot().map(|place| place.read_budget.load(Ordering::Relaxed))
+        self.anonymous_slot().map(|slot| slot.read_budget.load(Ordering::Relaxed))
     }
 
     /// Deducts from the [read budget](Self::read_budget), which must cover `bytes`.
     pub fn record_read(&self, bytes: usize) {
-        if let Some(place) = self.anonymous_slot() {
-            place.read_budget.fetch_sub(bytes, Ordering::Relaxed);
+        if let Some(slot) = self.anonymous_slot() {
+            slot.read_budget.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 
     fn anonymous_slot(&self) -> Option<&AnonymousSlot> {
-        self.place.as_ref().filter(|place| !place.has_token.load(Ordering::Relaxed))
+        self.slot.as_ref().filter(|slot| !slot.has_token.load(Ordering::Relaxed))
     }
 
     /// Records that a request head has arrived, and marks the connection as active. `body_bytes` is the declared length
     /// of the body, which precedes the next head.
     pub fn begin_request(self: Arc<Self>, body_bytes: u64) -> ActiveRequest {
-        if let Some(place) = self.anonymous_slot() {
+        if let Some(slot) = self.anonymous_slot() {
             let body_bytes = usize::try_from(body_bytes).unwrap_or(usize::MAX);
-            place.read_budget.store(HEAD_BYTES_MAX.saturating_add(body_bytes), Ordering::Relaxed);
-            place.strangers.record_request(place.number, Instant::now());
+            slot.read_budget.store(HEAD_BYTES_MAX.saturating_add(body_bytes), Ordering::Relaxed);
+            slot.limiter.record_request(slot.number, Instant::now());
         }
+
         self.active_requests.fetch_add(1, Ordering::Relaxed);
         self.set_idle(false);
         ActiveRequest(self)
     }
 
-    /// Records that a request presented a valid token. `ends_at` is the expiry time, if the token expires soon.
-    pub fn mark_authenticated(&self, ends_at: Option<u64>) {
-        self.token_ends_at.store(ends_at.unwrap_or(0), Ordering::Relaxed);
-        if let Some(place) = self.anonymous_slot() {
-            place.has_token.store(true, Ordering::Relaxed);
-            place.strangers.unregister(place.number);
+    /// Records that a request presented a valid token. `expires_at` is the expiry time, if the token expires soon.
+    pub fn mark_authenticated(&self, expires_at: Option<u64>) {
+        self.token_expires_at.store(expires_at.unwrap_or(0), Ordering::Relaxed);
+        if let Some(slot) = self.anonymous_slot() {
+            slot.has_token.store(true, Ordering::Relaxed);
+            slot.limiter.unregister(slot.number);
         }
     }
 
     /// Returns the expiry time of the last request's token, if the token expires soon.
     pub fn token_expires_at(&self) -> Option<u64> {
-        Some(self.token_ends_at.load(Ordering::Relaxed)).filter(|at| *at > 0)
+        Some(self.token_expires_at.load(Ordering::Relaxed)).filter(|at| *at > 0)
     }
 }
 
 impl Drop for ClientConnection {
     fn drop(&mut self) {
-        if let Some(place) = self.anonymous_slot() {
-            place.strangers.unregister(place.number);
+        if let Some(slot) = self.anonymous_slot() {
+            slot.limiter.unregister(slot.number);
         }
     }
 }
@@ -228,7 +230,7 @@ impl fmt::Display for ClientConnection {
 
 /// Whether this is a program on this machine.
 fn is_local(address: IpAddr) -> bool {
-    address.to_canonical().is_loopback() && !is_stranger_in_tests(address)
+    address.to_canonical().is_loopback() && !is_remote_in_tests(address)
 }
 
 /// The loopback address that tests use to connect as a remote client.
@@ -236,12 +238,12 @@ fn is_local(address: IpAddr) -> bool {
 pub const TEST_REMOTE_ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 46));
 
 #[cfg(test)]
-fn is_stranger_in_tests(address: IpAddr) -> bool {
+fn is_remote_in_tests(address: IpAddr) -> bool {
     address == TEST_REMOTE_ADDRESS
 }
 
 #[cfg(not(test))]
-fn is_stranger_in_tests(_: IpAddr) -> bool {
+fn is_remote_in_tests(_: IpAddr) -> bool {
     false
 }
 
@@ -251,7 +253,7 @@ pub struct AnonymousLimiter(Mutex<AnonymousConnections>);
 
 #[derive(Debug, Default)]
 struct AnonymousConnections {
-    next: u64,
+    next_number: u64,
     /// Ordered from oldest to newest.
     open: BTreeMap<u64, AnonymousConnection>,
 }
@@ -259,7 +261,7 @@ struct AnonymousConnections {
 #[derive(Debug)]
 struct AnonymousConnection {
     /// When the connection was opened or last received a request.
-    active: Instant,
+    active_at: Instant,
     task: Option<AbortHandle>,
 }
 
@@ -271,9 +273,10 @@ impl AnonymousLimiter {
         {
             task.abort();
         }
-        let number = connections.next;
-        connections.next += 1;
-        connections.open.insert(number, AnonymousConnection { active: now, task: None });
+
+        let number = connections.next_number;
+        connections.next_number += 1;
+        connections.open.insert(number, AnonymousConnection { active_at: now, task: None });
         number
     }
 
@@ -287,7 +290,7 @@ impl AnonymousLimiter {
 
     fn record_request(&self, number: u64, now: Instant) {
         if let Some(connection) = self.lock().open.get_mut(&number) {
-            connection.active = now;
+            connection.active_at = now;
         }
     }
 
@@ -298,11 +301,11 @@ impl AnonymousLimiter {
     /// Closes the connections that have timed out.
     pub fn close_expired(&self, now: Instant) {
         self.lock().open.retain(|_, connection| {
-            let is_late = now.saturating_duration_since(connection.active) >= TIMEOUT;
-            if let Some(task) = connection.task.as_ref().filter(|_| is_late) {
+            let has_expired = now.saturating_duration_since(connection.active_at) >= TIMEOUT;
+            if let Some(task) = connection.task.as_ref().filter(|_| has_expired) {
                 task.abort();
             }
-            !is_late || connection.task.is_none()
+            !has_expired || connection.task.is_none()
         });
     }
 
@@ -322,42 +325,42 @@ mod tests {
     }
 
     /// Creates an unauthenticated connection that stays open until aborted.
-    fn stranger(strangers: &Arc<AnonymousLimiter>) -> (ClientConnection, tokio::task::JoinHandle<()>) {
-        let visitor = ClientConnection::remote((TEST_REMOTE_ADDRESS, 1).into(), Some(strangers));
+    fn anonymous_client(limiter: &Arc<AnonymousLimiter>) -> (ClientConnection, tokio::task::JoinHandle<()>) {
+        let connection = ClientConnection::remote((TEST_REMOTE_ADDRESS, 1).into(), Some(limiter));
         let serving = tokio::spawn(std::future::pending());
-        visitor.register_task(serving.abort_handle());
-        (visitor, serving)
+        connection.register_task(serving.abort_handle());
+        (connection, serving)
     }
 
     #[tokio::test]
     async fn oldest_anonymous_client_is_evicted_but_authenticated_stays() {
-        let strangers = Arc::<AnonymousLimiter>::default();
-        let (known, (silent, silent_task)) = (stranger(&strangers), stranger(&strangers));
+        let limiter = Arc::<AnonymousLimiter>::default();
+        let (known, (silent, silent_task)) = (anonymous_client(&limiter), anonymous_client(&limiter));
         known.0.mark_authenticated(None);
-        let others: Vec<_> = (1..CONNECTIONS_MAX).map(|_| stranger(&strangers)).collect();
+        let others: Vec<_> = (1..CONNECTIONS_MAX).map(|_| anonymous_client(&limiter)).collect();
         tokio::task::yield_now().await;
         assert!(!silent_task.is_finished(), "there is just room for it");
-        let _one_more = stranger(&strangers);
+        let _one_more = anonymous_client(&limiter);
         assert!(silent_task.await.is_err_and(|error| error.is_cancelled()) && silent.is_anonymous());
         assert!(!known.1.is_finished() && !known.0.is_anonymous());
         drop(others);
-        assert_eq!(strangers.lock().open.len(), 1, "those who go leave no trace");
+        assert_eq!(limiter.lock().open.len(), 1, "those who go leave no trace");
     }
 
     #[tokio::test]
     async fn anonymous_client_with_timely_request_stays_connected() {
-        let strangers = Arc::<AnonymousLimiter>::default();
-        let ((_silent, silent), (asking, other)) = (stranger(&strangers), stranger(&strangers));
+        let limiter = Arc::<AnonymousLimiter>::default();
+        let ((_silent, silent), (asking, other)) = (anonymous_client(&limiter), anonymous_client(&limiter));
         let began = Instant::now();
-        asking.place.as_ref().expect("a stranger").strangers.record_request(1, began + TIMEOUT / 2);
-        strangers.close_expired(began + TIMEOUT);
+        asking.slot.as_ref().expect("a stranger").limiter.record_request(1, began + TIMEOUT / 2);
+        limiter.close_expired(began + TIMEOUT);
         assert!(silent.await.is_err() && !other.is_finished());
     }
 
     #[test]
     fn local_clients_are_not_limited_as_anonymous() {
-        let strangers = Arc::<AnonymousLimiter>::default();
-        for (address, is_stranger) in [
+        let limiter = Arc::<AnonymousLimiter>::default();
+        for (address, is_anonymous) in [
             ("127.0.0.1:1", false),
             ("[::1]:1", false),
             ("[::ffff:127.0.0.1]:1", false),
@@ -365,7 +368,7 @@ mod tests {
             ("[::ffff:10.0.0.1]:1", true),
         ] {
             let address: SocketAddr = address.parse().expect("an address");
-            assert_eq!(ClientConnection::remote(address, Some(&strangers)).is_anonymous(), is_stranger, "{address}");
+            assert_eq!(ClientConnection::remote(address, Some(&limiter)).is_anonymous(), is_anonymous, "{address}");
             assert!(!ClientConnection::remote(address, None).is_anonymous());
         }
     }

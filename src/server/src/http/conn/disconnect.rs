@@ -6,32 +6,48 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use raftq_common::tls::MaybeTlsStream;
+
 use super::{client_connection::ClientConnection, http1_stream::Http1Stream};
+
+/// Whether a connection is encrypted.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum Transport {
+    #[default]
+    Plaintext,
+    Tls,
+}
+
+impl Transport {
+    pub fn of(stream: &MaybeTlsStream) -> Self {
+        if stream.is_tls() { Self::Tls } else { Self::Plaintext }
+    }
+}
 
 /// The client's side of the connection.
 #[derive(Clone, Debug, Default)]
 pub struct DisconnectWatcher {
     /// `None` if the connection itself cancels waiting requests when the client disconnects, as with HTTP/2.
     stream: Option<Http1Stream>,
-    visitor: Option<Arc<ClientConnection>>,
-    is_secure: bool,
+    connection: Option<Arc<ClientConnection>>,
+    transport: Transport,
     /// Belongs to one request, because a proxy sends the requests of many clients over one connection.
     has_valid_token: Option<Arc<AtomicBool>>,
 }
 
 impl DisconnectWatcher {
-    pub fn new(stream: Http1Stream, is_secure: bool, visitor: Arc<ClientConnection>) -> Self {
-        Self { stream: Some(stream), visitor: Some(visitor), is_secure, has_valid_token: None }
+    pub fn new(stream: Http1Stream, transport: Transport, connection: Arc<ClientConnection>) -> Self {
+        Self { stream: Some(stream), connection: Some(connection), transport, has_valid_token: None }
     }
 
     /// Creates a caller whose connection cancels waiting requests on disconnect.
-    pub fn unwatched(is_secure: bool, visitor: Arc<ClientConnection>) -> Self {
-        Self { is_secure, visitor: Some(visitor), ..Self::default() }
+    pub fn unwatched(transport: Transport, connection: Arc<ClientConnection>) -> Self {
+        Self { transport, connection: Some(connection), ..Self::default() }
     }
 
     /// Returns whether the client is connected through the admin socket.
     pub fn is_administrator(&self) -> bool {
-        self.visitor.as_ref().is_some_and(|visitor| visitor.address().is_none())
+        self.connection.as_ref().is_some_and(|connection| connection.address().is_none())
     }
 
     /// Returns a flag that is set once this request has presented a valid token.
@@ -46,21 +62,24 @@ impl DisconnectWatcher {
     }
 
     pub fn connection(&self) -> Option<&Arc<ClientConnection>> {
-        self.visitor.as_ref()
+        self.connection.as_ref()
     }
 
     pub fn is_local(&self) -> bool {
-        self.visitor.as_ref().is_some_and(|visitor| visitor.is_local())
+        self.connection.as_ref().is_some_and(|connection| connection.is_local())
     }
 
     /// Returns the client's address.
     pub fn address(&self) -> Option<String> {
-        self.visitor.as_ref().map(ToString::to_string)
+        self.connection.as_ref().map(ToString::to_string)
     }
 
     /// Returns the URL scheme that the client used. Redirects to the leader use the same scheme.
     pub fn scheme(&self) -> &'static str {
-        if self.is_secure { "https" } else { "http" }
+        match self.transport {
+            Transport::Plaintext => "http",
+            Transport::Tls => "https",
+        }
     }
 
     /// Completes when the client has closed its sending side. The client may have disconnected, or may still be

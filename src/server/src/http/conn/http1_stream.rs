@@ -40,7 +40,7 @@ impl Http1Stream {
 
     /// Completes when the client has closed its sending side. Unread pipelined requests hide the end of the stream.
     pub async fn read_closed(&self) {
-        poll_fn(|task| self.lock().poll_end(task)).await;
+        poll_fn(|context| self.lock().poll_end(context)).await;
     }
 
     fn lock(&self) -> MutexGuard<'_, PeekableStream> {
@@ -49,74 +49,77 @@ impl Http1Stream {
 }
 
 impl PeekableStream {
-    fn poll_read(&mut self, task: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if let Some(byte) = self.peeked.take_if(|_| into.remaining() > 0) {
-            into.put_slice(&[byte]);
+    fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if let Some(byte) = self.peeked.take_if(|_| buffer.remaining() > 0) {
+            buffer.put_slice(&[byte]);
             return Poll::Ready(Ok(()));
         }
-        Poll::Ready(match ready!(Pin::new(&mut self.stream).poll_read(task, into)) {
+
+        Poll::Ready(match ready!(Pin::new(&mut self.stream).poll_read(context, buffer)) {
             // Many clients close TLS without a notification. HTTP detects a truncated request by itself.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
             result => result,
         })
     }
 
-    fn poll_end(&mut self, task: &mut Context<'_>) -> Poll<()> {
+    fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.peeked.is_none() {
             let mut byte = [0];
             let mut buffer = ReadBuf::new(&mut byte);
-            if ready!(self.poll_read(task, &mut buffer)).is_err() || buffer.filled().is_empty() {
+            if ready!(self.poll_read(context, &mut buffer)).is_err() || buffer.filled().is_empty() {
                 return Poll::Ready(());
             }
             self.peeked = Some(byte[0]);
             // hyper may be waiting for this byte.
-            task.waker().wake_by_ref();
+            context.waker().wake_by_ref();
         }
         Poll::Pending
     }
 }
 
 impl AsyncRead for Http1Stream {
-    fn poll_read(self: Pin<&mut Self>, task: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Some(budget) = self.0.client.read_budget() else { return self.lock().poll_read(task, into) };
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Some(budget) = self.0.client.read_budget() else { return self.lock().poll_read(context, buffer) };
         if budget == 0 {
             return Poll::Ready(Err(io::Error::other("the head of an unauthenticated request is too large")));
         }
-        let limit = budget.min(ANONYMOUS_READ_BYTES_MAX).min(into.remaining());
-        let mut limited = ReadBuf::new(into.initialize_unfilled_to(limit));
-        ready!(self.lock().poll_read(task, &mut limited))?;
+
+        let limit = budget.min(ANONYMOUS_READ_BYTES_MAX).min(buffer.remaining());
+        let mut limited = ReadBuf::new(buffer.initialize_unfilled_to(limit));
+        ready!(self.lock().poll_read(context, &mut limited))?;
+
         let bytes = limited.filled().len();
-        into.advance(bytes);
+        buffer.advance(bytes);
         self.0.client.record_read(bytes);
         Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Http1Stream {
-    fn poll_write(self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.lock().stream).poll_write(task, bytes)
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.lock().stream).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
         self: Pin<&mut Self>,
-        task: &mut Context<'_>,
+        context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.lock().stream).poll_write_vectored(task, slices)
+        Pin::new(&mut self.lock().stream).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
         true
     }
 
-    fn poll_flush(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.lock().stream).poll_flush(task))?;
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(Pin::new(&mut self.lock().stream).poll_flush(context))?;
         // hyper flushes the stream only after it has written its entire buffer.
         self.0.client.record_flush();
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.lock().stream).poll_shutdown(task)
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.lock().stream).poll_shutdown(context)
     }
 }

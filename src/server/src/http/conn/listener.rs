@@ -19,7 +19,10 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    client_connection::ClientConnection, disconnect::DisconnectWatcher, http1_stream::Http1Stream, tls_required,
+    client_connection::ClientConnection,
+    disconnect::{DisconnectWatcher, Transport},
+    http1_stream::Http1Stream,
+    tls_required,
 };
 use crate::http::middleware::Middleware;
 
@@ -43,31 +46,36 @@ const HEAD_TOO_LARGE: &[u8] =
 pub async fn serve(listener: Listener, port: Arc<TlsPort>, middleware: Middleware, shutdown: CancellationToken) {
     let connections = TaskTracker::new();
     let mut plain = shutdown.child_token();
-    let mut changes = port.watch_config();
-    let (http, mut poll) = (Arc::clone(&middleware.http), interval(ANONYMOUS_SWEEP_INTERVAL));
+    let mut tls_changes = port.watch_config();
+    let http = Arc::clone(&middleware.http);
+    let mut sweep_timer = interval(ANONYMOUS_SWEEP_INTERVAL);
+
     loop {
         let accepted = tokio::select! {
             () = shutdown.cancelled() => break,
-            Ok(()) = changes.changed() => {
+            Ok(()) = tls_changes.changed() => {
+                // Plaintext connections that are already open must not outlast the change.
                 if port.mode() == PortTlsMode::Require {
                     std::mem::replace(&mut plain, shutdown.child_token()).cancel();
                 }
                 continue;
             }
             accepted = listener.accept() => accepted,
-            _ = poll.tick() => {
+            _ = sweep_timer.tick() => {
                 http.strangers.close_expired(Instant::now());
                 http.refusals.roll_window(Instant::now());
                 continue;
             }
         };
-        let (stream, address, place) = accepted;
-        let visitor = Arc::new(http.new_connection(&stream, address).with_seat(place));
-        let endings = ShutdownSignals { plain: plain.clone(), secure: shutdown.clone() };
-        let client = (stream, Arc::clone(&visitor));
-        let serving = connections.spawn(serve_connection(client, Arc::clone(&port), middleware.clone(), endings));
-        visitor.register_task(serving.abort_handle());
+
+        let (stream, address, permit) = accepted;
+        let connection = Arc::new(http.new_connection(&stream, address).with_permit(permit));
+        let signals = ShutdownSignals { plain: plain.clone(), secure: shutdown.clone() };
+        let task = serve_connection(stream, Arc::clone(&connection), Arc::clone(&port), middleware.clone(), signals);
+        // The connection limits evict a client by aborting its task.
+        connection.register_task(connections.spawn(task).abort_handle());
     }
+
     connections.close();
     if tokio::time::timeout(SHUTDOWN_GRACE * 2, connections.wait()).await.is_err() {
         tracing::warn!("some connections did not close in time");
@@ -82,35 +90,41 @@ struct ShutdownSignals {
 }
 
 async fn serve_connection(
-    (stream, visitor): (TcpStream, Arc<ClientConnection>),
+    stream: TcpStream,
+    connection: Arc<ClientConnection>,
     port: Arc<TlsPort>,
     middleware: Middleware,
-    endings: ShutdownSignals,
+    shutdown: ShutdownSignals,
 ) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "connection closed immediately");
         return;
     }
+
+    // The connection stays open, because a token or a probe can still be accepted, and other requests get an
+    // explanation.
     if let Some(users) = &middleware.http.local_users
         && let Err(rejection) = users.admit(&stream).await
     {
-        visitor.reject_local_user(rejection);
+        connection.reject_local_user(rejection);
     }
-    let beginning = tokio::select! {
-        beginning = tokio::time::timeout(HEAD_TIMEOUT, DetectedProtocol::detect(&stream)) => beginning,
-        () = endings.secure.cancelled() => return,
+
+    let protocol = tokio::select! {
+        protocol = tokio::time::timeout(HEAD_TIMEOUT, DetectedProtocol::detect(&stream)) => protocol,
+        () = shutdown.secure.cancelled() => return,
     };
-    let ShutdownSignals { plain, secure } = endings;
-    let is_plain = matches!(beginning, Ok(Ok(DetectedProtocol::Http1 | DetectedProtocol::Http2)));
-    let _seen = is_plain.then(|| port.track_plaintext(&stream));
+    let ShutdownSignals { plain, secure } = shutdown;
+    let is_plain = matches!(protocol, Ok(Ok(DetectedProtocol::Http1 | DetectedProtocol::Http2)));
+    let _plaintext_guard = is_plain.then(|| port.track_plaintext(&stream));
+
     // The other branches are boxed, so that ten thousand plaintext HTTP/1 connections do not reserve memory for them.
-    match beginning {
+    match protocol {
         // A load balancer is checking whether this port is open.
         Ok(Ok(DetectedProtocol::Closed)) => {}
-        Ok(Ok(DetectedProtocol::Tls)) => Box::pin(serve_tls((stream, visitor), port, middleware, secure)).await,
+        Ok(Ok(DetectedProtocol::Tls)) => Box::pin(serve_tls(stream, connection, port, middleware, secure)).await,
         Ok(Ok(_)) if port.mode() == PortTlsMode::Require => Box::pin(tls_required::reject_plaintext(stream)).await,
-        Ok(Ok(DetectedProtocol::Http1)) => serve_http1(stream.into(), visitor, middleware, plain).await,
-        Ok(Ok(DetectedProtocol::Http2)) => Box::pin(serve_http2(stream.into(), visitor, middleware, plain)).await,
+        Ok(Ok(DetectedProtocol::Http1)) => serve_http1(stream.into(), connection, middleware, plain).await,
+        Ok(Ok(DetectedProtocol::Http2)) => Box::pin(serve_http2(stream.into(), connection, middleware, plain)).await,
         Ok(Err(error)) => tracing::debug!(%error, "connection closed immediately"),
         Err(_) => tracing::debug!("no request was received"),
     }
@@ -133,9 +147,9 @@ impl DetectedProtocol {
     async fn detect(stream: &TcpStream) -> io::Result<Self> {
         let mut bytes = [0; HTTP2_PREFACE.len()];
         loop {
-            let begun = stream.peek(&mut bytes).await?;
-            let bytes = &bytes[..begun];
-            if begun == 0 {
+            let length = stream.peek(&mut bytes).await?;
+            let bytes = &bytes[..length];
+            if length == 0 {
                 return Ok(Self::Closed);
             }
             if tls::is_client_hello(bytes) {
@@ -144,16 +158,19 @@ impl DetectedProtocol {
             if !HTTP2_PREFACE.starts_with(bytes) {
                 return Ok(Self::Http1);
             }
-            if begun == HTTP2_PREFACE.len() {
+            if length == HTTP2_PREFACE.len() {
                 return Ok(Self::Http2);
             }
+
+            // The peeked bytes keep the socket readable, so waiting for readiness would spin.
             tokio::time::sleep(PEEK_RETRY_DELAY).await;
         }
     }
 }
 
 async fn serve_tls(
-    (socket, visitor): (TcpStream, Arc<ClientConnection>),
+    socket: TcpStream,
+    connection: Arc<ClientConnection>,
     port: Arc<TlsPort>,
     middleware: Middleware,
     shutdown: CancellationToken,
@@ -161,35 +178,37 @@ async fn serve_tls(
     let Some(config) = port.config().server.clone() else {
         let client =
             socket.peer_addr().map_or_else(|_| "somewhere".to_owned(), |from| from.ip().to_canonical().to_string());
-        let mistake = io::Error::new(io::ErrorKind::InvalidData, "the client uses TLS, but this port does not");
-        port.log_rejection(&format!("rejected a client at {client}"), &mistake);
+        let error = io::Error::new(io::ErrorKind::InvalidData, "the client uses TLS, but this port does not");
+        port.log_rejection(&format!("rejected a client at {client}"), &error);
         return tls::send_no_tls_alert(socket).await;
     };
+
     let accepted = tokio::select! {
         accepted = tls::accept(config, socket) => accepted,
         () = shutdown.cancelled() => return,
     };
     match accepted {
-        Ok(stream) if stream.is_http2() => serve_http2(stream, visitor, middleware, shutdown).await,
-        Ok(stream) => serve_http1(stream, visitor, middleware, shutdown).await,
+        Ok(stream) if stream.is_http2() => serve_http2(stream, connection, middleware, shutdown).await,
+        Ok(stream) => serve_http1(stream, connection, middleware, shutdown).await,
         Err(error) => tracing::debug!(%error, "the TLS handshake failed"),
     }
 }
 
 async fn serve_http1(
     stream: MaybeTlsStream,
-    visitor: Arc<ClientConnection>,
+    connection: Arc<ClientConnection>,
     middleware: Middleware,
     shutdown: CancellationToken,
 ) {
-    // `pipeline_flush` stays off, because it would withhold a response while a later pipelined request waits.
-    let mut builder = http1::Builder::new();
-    let is_secure = stream.is_tls();
-    let mut stream = Http1Stream::new(stream, Arc::clone(&visitor));
-    let caller = DisconnectWatcher::new(stream.clone(), is_secure, Arc::clone(&visitor));
+    let transport = Transport::of(&stream);
+    let mut stream = Http1Stream::new(stream, Arc::clone(&connection));
+    let caller = DisconnectWatcher::new(stream.clone(), transport, Arc::clone(&connection));
+
     // A client that closes its sending side still receives the response. Waiting handlers detect the half-close through
-    // `caller`.
+    // `caller`. `pipeline_flush` stays off, because it would withhold a response while a later pipelined request waits.
+    let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).half_close(true);
+
     let service = service_fn(move |mut request: hyper::Request<_>| {
         request.extensions_mut().insert(caller.clone());
         middleware.clone().handle(request)
@@ -200,7 +219,9 @@ async fn serve_http1(
         shutdown,
     )
     .await;
-    if visitor.read_budget() == Some(0) {
+
+    // hyper saw an exhausted budget only as a read error, and has sent no response.
+    if connection.read_budget() == Some(0) {
         // The connection closes whether or not the client receives this response.
         _ = stream.write_all(HEAD_TOO_LARGE).await.and(stream.shutdown().await);
     }
@@ -208,13 +229,14 @@ async fn serve_http1(
 
 async fn serve_http2(
     stream: MaybeTlsStream,
-    visitor: Arc<ClientConnection>,
+    connection: Arc<ClientConnection>,
     middleware: Middleware,
     shutdown: CancellationToken,
 ) {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
-    let caller = DisconnectWatcher::unwatched(stream.is_tls(), visitor);
+
+    let caller = DisconnectWatcher::unwatched(Transport::of(&stream), connection);
     let service = service_fn(move |mut request: hyper::Request<_>| {
         request.extensions_mut().insert(caller.clone());
         middleware.clone().handle(request)
@@ -228,24 +250,25 @@ async fn serve_http2(
 }
 
 async fn serve_until_shutdown<C: Future<Output = hyper::Result<()>>>(
-    served: C,
-    end_in_order: impl FnOnce(Pin<&mut C>),
+    connection: C,
+    shut_down_gracefully: impl FnOnce(Pin<&mut C>),
     shutdown: CancellationToken,
 ) {
-    tokio::pin!(served);
-    let ended = tokio::select! {
-        ended = served.as_mut() => Some(ended),
+    tokio::pin!(connection);
+    let result = tokio::select! {
+        result = connection.as_mut() => Some(result),
         () = shutdown.cancelled() => None,
     };
-    let ended = match ended {
-        Some(ended) => ended,
+
+    let result = match result {
+        Some(result) => result,
         None => {
-            end_in_order(served.as_mut());
+            shut_down_gracefully(connection.as_mut());
             // Only long polls outlast the grace period. Their clients retry on another node.
-            tokio::time::timeout(SHUTDOWN_GRACE, served).await.unwrap_or(Ok(()))
+            tokio::time::timeout(SHUTDOWN_GRACE, connection).await.unwrap_or(Ok(()))
         }
     };
-    if let Err(error) = ended {
+    if let Err(error) = result {
         tracing::debug!(%error, "connection closed");
     }
 }
@@ -257,25 +280,25 @@ mod tests {
     use super::*;
 
     /// Detects the protocol when the first bytes arrive in two chunks and the first chunk is ambiguous.
-    async fn made_of(first: &[u8], second: &[u8]) -> DetectedProtocol {
+    async fn detect_in_chunks(first: &[u8], second: &[u8]) -> DetectedProtocol {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         let mut client = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
         let (stream, _) = listener.accept().await.expect("accepted");
-        let mut beginning = std::pin::pin!(DetectedProtocol::detect(&stream));
+        let mut protocol = std::pin::pin!(DetectedProtocol::detect(&stream));
         client.write_all(first).await.expect("written");
         stream.readable().await.expect("arrived");
-        assert!(futures::poll!(beginning.as_mut()).is_pending());
+        assert!(futures::poll!(protocol.as_mut()).is_pending());
         client.write_all(second).await.expect("written");
         drop(client);
-        beginning.await.expect("readable")
+        protocol.await.expect("readable")
     }
 
     #[tokio::test]
     async fn protocol_is_detected_across_chunks() {
-        assert_eq!(made_of(&HTTP2_PREFACE[..1], &HTTP2_PREFACE[1..]).await, DetectedProtocol::Http2);
-        assert_eq!(made_of(&HTTP2_PREFACE[..23], &HTTP2_PREFACE[23..]).await, DetectedProtocol::Http2);
-        assert_eq!(made_of(b"P", b"OST /v1/jobs HTTP/1.1\r\n").await, DetectedProtocol::Http1);
-        assert_eq!(made_of(b"PR", b"OPFIND / HTTP/1.1\r\n").await, DetectedProtocol::Http1);
+        assert_eq!(detect_in_chunks(&HTTP2_PREFACE[..1], &HTTP2_PREFACE[1..]).await, DetectedProtocol::Http2);
+        assert_eq!(detect_in_chunks(&HTTP2_PREFACE[..23], &HTTP2_PREFACE[23..]).await, DetectedProtocol::Http2);
+        assert_eq!(detect_in_chunks(b"P", b"OST /v1/jobs HTTP/1.1\r\n").await, DetectedProtocol::Http1);
+        assert_eq!(detect_in_chunks(b"PR", b"OPFIND / HTTP/1.1\r\n").await, DetectedProtocol::Http1);
     }
 
     #[tokio::test]

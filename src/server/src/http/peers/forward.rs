@@ -43,7 +43,7 @@ pub struct Forwarder {
     id: u64,
     /// Limits concurrent forwards. Each request uses a connection, and too many connections would prevent the node from
     /// opening files.
-    places: Semaphore,
+    permits: Semaphore,
     /// The last time that the leader's client address was unreachable.
     failed_at: Mutex<Option<Instant>>,
 }
@@ -51,11 +51,11 @@ pub struct Forwarder {
 impl Forwarder {
     /// `port` is this node's API port. Connections to other nodes use the same TLS settings.
     pub fn new(id: u64, port: Arc<TlsPort>) -> Self {
-        let places = Semaphore::new(DescriptorBudget::from_limit(rlimit::limit()).forwards);
+        let permits = Semaphore::new(DescriptorBudget::from_limit(rlimit::limit()).forwards);
         Self {
             client: Client::builder(TokioExecutor::new()).build(Connector::for_node(port)),
             id,
-            places,
+            permits,
             failed_at: Mutex::default(),
         }
     }
@@ -69,21 +69,24 @@ impl Forwarder {
     }
 
     pub async fn forward(&self, call: &ApiRequest, leader: &LeaderInfo) -> Result<Response, ApiError> {
-        let Ok(Ok(_place)) = tokio::time::timeout(call.context.time_left(), self.places.acquire()).await else {
+        let Ok(Ok(_permit)) = tokio::time::timeout(call.context.time_left(), self.permits.acquire()).await else {
             return Err(ApiError::new(
                 "busy",
                 format!("too many requests are being forwarded by this node; send the request to {}", leader.api),
             ));
         };
-        let left = call.context.time_left();
-        let request = self.request(call, leader, left)?;
-        let answered = tokio::time::timeout(left + call.context.wait, self.client.request(request));
-        let answered = tokio::select! {
-            answered = answered => answered,
+
+        let time_left = call.context.time_left();
+        let request = self.request(call, leader, time_left)?;
+        let result = tokio::time::timeout(time_left + call.context.wait, self.client.request(request));
+        let result = tokio::select! {
+            result = result => result,
             () = until_leader_changes(call, leader.id) => return Err(ApiError::outcome_unknown()),
             () = until_client_disconnects(call, Instant::now()) => return Err(ApiError::outcome_unknown()),
         };
-        match answered {
+
+        // Once any byte may have reached the leader, the outcome is unknown and must not be reported as a failure.
+        match result {
             Err(_) => Err(ApiError::outcome_unknown()),
             // The connection failed before any byte was sent, typically because the leader has just stopped.
             Ok(Err(error)) if error.is_connect() => {
@@ -94,7 +97,7 @@ impl Forwarder {
                 Err(ApiError::no_leader())
             }
             Ok(Err(_)) => Err(ApiError::outcome_unknown()),
-            Ok(Ok(answer)) => Ok(answer.map(Body::new)),
+            Ok(Ok(response)) => Ok(response.map(Body::new)),
         }
     }
 
@@ -102,15 +105,16 @@ impl Forwarder {
         &self,
         call: &ApiRequest,
         leader: &LeaderInfo,
-        left: Duration,
+        time_left: Duration,
     ) -> Result<Request<Full<Bytes>>, ApiError> {
         let mut request = Request::builder()
             .method(call.context.method().clone())
             .uri(format!("http://{}{}", leader.api, call.context.path))
             .header(headers::FORWARDED, self.id)
-            .header(headers::TIMEOUT, left.as_millis().max(1).to_string())
+            .header(headers::TIMEOUT, time_left.as_millis().max(1).to_string())
             .body(Full::new(call.body.clone()))
             .map_err(|_| ApiError::internal())?;
+
         request.headers_mut().extend(forwarded_headers(&call.headers));
         if let Some(secret) = call.context.credentials.secret() {
             let mut value =

@@ -90,8 +90,15 @@ pub struct RequestOptions {
     pub credentials: Credentials,
     /// The path with its query, as the client sent it.
     pub path: Box<str>,
-    key: Option<(Arc<str>, u64)>,
+    key: Option<ClientKey>,
     method: Method,
+}
+
+/// An idempotency key as the client sent it, before the body that completes its digest has arrived.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ClientKey {
+    name: Arc<str>,
+    number: u64,
 }
 
 /// What a follower does with a write.
@@ -105,22 +112,23 @@ pub enum FollowerPolicy {
 
 impl RequestOptions {
     pub fn read(method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<Self, ApiError> {
-        let known = RequestHeaders::read(headers)?;
-        let timeout = match header_text(TIMEOUT, known.timeout)? {
+        let values = RequestHeaders::read(headers)?;
+        let timeout = match header_text(TIMEOUT, values.timeout)? {
             None => TIMEOUT_MS_DEFAULT,
             Some(text) => parse_number(TIMEOUT, text)?.clamp(1, TIMEOUT_MS_MAX),
         };
         let timeout = Duration::from_millis(timeout);
+
         Ok(Self {
             deadline: Instant::now() + timeout,
             timeout,
             wait: Duration::ZERO,
-            consistency: parse_consistency(header_text(CONSISTENCY, known.consistency)?)?,
-            min_index: header_text(MIN_INDEX, known.min_index)?.map(parse_index_token).transpose()?,
-            if_not_leader: follower_policy(&known)?,
-            principal: parse_principal(header_text(USER, known.user)?)?,
-            credentials: known.authorization.map(Credentials::from_header).unwrap_or_default(),
-            key: header_text(KEY, known.key)?.map(parse_idempotency_key).transpose()?,
+            consistency: parse_consistency(header_text(CONSISTENCY, values.consistency)?)?,
+            min_index: header_text(MIN_INDEX, values.min_index)?.map(parse_index_token).transpose()?,
+            if_not_leader: follower_policy(&values)?,
+            principal: parse_principal(header_text(USER, values.user)?)?,
+            credentials: values.authorization.map(Credentials::from_header).unwrap_or_default(),
+            key: header_text(KEY, values.key)?.map(parse_idempotency_key).transpose()?,
             method: method.clone(),
             path: uri.path_and_query().map_or("/", |path| path.as_str()).into(),
         })
@@ -148,8 +156,8 @@ impl RequestOptions {
     /// Sets the principal to the token's user. Only some tokens can act on behalf of other users. While tokens are
     /// optional, a request that specifies another user keeps that user.
     pub fn set_principal(&mut self, principal: &Principal) -> Result<(), ApiError> {
-        let Some(known) = principal.verified_token() else { return Ok(()) };
-        let token = &known.token;
+        let Some(verified) = principal.verified_token() else { return Ok(()) };
+        let token = &verified.token;
         if self.principal == *ANONYMOUS || self.principal == token.user {
             self.principal = Arc::clone(&token.user);
         } else if !token.speaks_for_others {
@@ -161,7 +169,8 @@ impl RequestOptions {
 
     /// Returns the idempotency key, with a digest of the request's method, path and body.
     pub fn idempotency_key(&self, body: &[u8]) -> Option<IdempotencyKey> {
-        let (name, number) = self.key.clone()?;
+        let ClientKey { name, number } = self.key.clone()?;
+
         let mut digest = Xxh3::new();
         digest.update(self.method.as_str().as_bytes());
         digest.update(b" ");
@@ -174,8 +183,8 @@ impl RequestOptions {
     /// Derives a key for the remainder of a partially completed request. Clients cannot send a key with this name.
     pub fn key_for_part(&self, part: u64, body: &[u8]) -> Option<IdempotencyKey> {
         let IdempotencyKey { name, number, digest } = self.idempotency_key(body)?;
-        let whole = xxh3_128(format!("{name}/{number}").as_bytes());
-        Some(IdempotencyKey { name: format!("part of {whole:032x}").into(), number: part, digest })
+        let request_digest = xxh3_128(format!("{name}/{number}").as_bytes());
+        Some(IdempotencyKey { name: format!("part of {request_digest:032x}").into(), number: part, digest })
     }
 
     pub fn method(&self) -> &Method {
@@ -199,16 +208,16 @@ struct RequestHeaders<'h> {
 impl<'h> RequestHeaders<'h> {
     /// Iterates once over the headers that are present. Looking up each possible header takes three times as long.
     fn read(headers: &'h HeaderMap) -> Result<Self, ApiError> {
-        let mut known = Self::default();
+        let mut values = Self::default();
         for (name, value) in headers {
-            known.record(name.as_str(), value.as_bytes())?;
+            values.record(name.as_str(), value.as_bytes())?;
         }
-        Ok(known)
+        Ok(values)
     }
 
     /// Records a header. `name` must be lowercase. Unknown headers are ignored.
     fn record(&mut self, name: &str, value: &'h [u8]) -> Result<(), ApiError> {
-        let place = match name {
+        let field = match name {
             TIMEOUT => &mut self.timeout,
             CONSISTENCY => &mut self.consistency,
             MIN_INDEX => &mut self.min_index,
@@ -219,7 +228,7 @@ impl<'h> RequestHeaders<'h> {
             AUTHORIZATION => &mut self.authorization,
             _ => return Ok(()),
         };
-        match place.replace(value) {
+        match field.replace(value) {
             None => Ok(()),
             Some(_) => Err(invalid(name, "duplicate header; send it only once")),
         }
@@ -259,13 +268,13 @@ fn parse_index_token(text: &str) -> Result<IndexToken, ApiError> {
     Ok(IndexToken { cluster: cluster.to_owned(), index })
 }
 
-fn follower_policy(known: &RequestHeaders<'_>) -> Result<FollowerPolicy, ApiError> {
-    if known.forwarded.is_some() {
+fn follower_policy(values: &RequestHeaders<'_>) -> Result<FollowerPolicy, ApiError> {
+    if values.forwarded.is_some() {
         return Ok(FollowerPolicy::Reject);
     }
-    match header_text(FORWARD, known.forward)? {
+    match header_text(FORWARD, values.forward)? {
         // HTTP clients drop `authorization` when they follow a redirect to another host.
-        None if known.authorization.is_some() => Ok(FollowerPolicy::Forward),
+        None if values.authorization.is_some() => Ok(FollowerPolicy::Forward),
         None | Some("0") => Ok(FollowerPolicy::Redirect),
         Some("1") => Ok(FollowerPolicy::Forward),
         Some(_) => Err(invalid(FORWARD, "expected 0 or 1")),
@@ -281,14 +290,14 @@ fn parse_principal(text: Option<&str>) -> Result<Arc<str>, ApiError> {
 }
 
 /// Parses `NAME/N`. Any other text, such as base64 with a `/`, is a plain name with number 0.
-fn parse_idempotency_key(text: &str) -> Result<(Arc<str>, u64), ApiError> {
+fn parse_idempotency_key(text: &str) -> Result<ClientKey, ApiError> {
     let numbered = text.rsplit_once('/').and_then(|(name, number)| Some((name, number.parse::<u64>().ok()?)));
     let (name, number) =
         numbered.filter(|(name, number)| !name.is_empty() && *number < NUMBER_LIMIT).unwrap_or((text, 0));
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
         return Err(invalid(KEY, "expected a key name of 1 to 200 bytes"));
     }
-    Ok((name.into(), number))
+    Ok(ClientKey { name: name.into(), number })
 }
 
 fn invalid(header: &str, message: &str) -> ApiError {
@@ -335,9 +344,9 @@ mod tests {
     #[test]
     fn key_without_a_valid_number_is_a_plain_name() {
         for text in ["q1/Zk+9/w==", "me/", "/1", "/", "me/-1", "me/9007199254740992", "me/99999999999999999999"] {
-            assert_eq!(parse_idempotency_key(text).unwrap(), (Arc::from(text), 0));
+            assert_eq!(parse_idempotency_key(text).unwrap(), ClientKey { name: text.into(), number: 0 });
         }
-        assert_eq!(parse_idempotency_key("a/b/7").unwrap(), (Arc::from("a/b"), 7));
+        assert_eq!(parse_idempotency_key("a/b/7").unwrap(), ClientKey { name: "a/b".into(), number: 7 });
     }
 
     #[test]

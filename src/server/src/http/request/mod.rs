@@ -3,6 +3,7 @@
 pub mod body;
 pub mod headers;
 pub mod params;
+mod raw_body;
 pub mod response;
 pub mod signature;
 
@@ -11,14 +12,14 @@ use std::{any::Any, ops::Range, sync::Arc, time::Duration};
 use axum::{
     body::Bytes,
     extract::{FromRequest, Request},
-    http::{HeaderMap, HeaderName, Method, header},
+    http::{HeaderMap, header},
 };
 use futures::{FutureExt, TryFutureExt, future::Either};
-use http_body_util::{BodyExt, LengthLimitError, Limited};
 use raftq_api::{
     ErrorBody,
     endpoints::{Endpoint, Route, SubmitJobs},
 };
+use raftq_calendar::{Direction, ReferenceTime};
 use raftq_common::encoding;
 use raftq_raft::{CommittedResponse, Companion, LeaderInfo, ProposeError, StateView};
 use raftq_types::{
@@ -33,6 +34,9 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::{sync::Semaphore, time::Instant};
 
+use self::raw_body::{
+    BodyFormat, body_too_large_error, check_media_type, discard, is_announced_too_large, read_body, read_small_body,
+};
 use super::{
     HttpState,
     auth::{
@@ -46,16 +50,8 @@ use super::{
     state::request_summary,
 };
 use crate::views::{read_scope::ReadScope, redaction::Redaction};
-use raftq_calendar::{Direction, ReferenceTime};
 
-/// The maximum request body size (docs/reference/http-api.md, Limits). This is enough for 10,000 typical jobs, and many
-/// bodies of this size fit in memory concurrently.
-pub const BODY_BYTES_MAX: usize = 16 << 20;
-/// The maximum body size for requests that need no token. Only login and logout have a body, and a higher limit would
-/// let unauthenticated clients exhaust this node's memory.
-const BODY_WITHOUT_TOKEN_BYTES_MAX: usize = 1 << 10;
-/// How much of an oversized body is read and discarded, so that the client can still receive the error.
-const DISCARDED_BYTES_MAX: usize = 256 << 20;
+pub use raw_body::{OCTET_STREAM, check_encoding};
 
 /// Larger bodies are decoded on a blocking thread, because decoding takes milliseconds and would delay other requests.
 const INLINE_DECODE_BYTES_MAX: usize = 128 << 10;
@@ -78,20 +74,14 @@ pub struct ApiRequest {
 /// A request whose body is raw bytes instead of JSON.
 pub struct UploadRequest(pub ApiRequest);
 
-#[derive(Clone, Copy)]
-struct RawBodyMarker;
-
 impl FromRequest<Arc<HttpState>> for UploadRequest {
     type Rejection = ApiError;
 
     async fn from_request(mut request: Request, http: &Arc<HttpState>) -> Result<Self, ApiError> {
-        request.extensions_mut().insert(RawBodyMarker);
+        request.extensions_mut().insert(BodyFormat::Bytes);
         ApiRequest::read(request, Arc::clone(http)).await.map(Self)
     }
 }
-
-/// A web page can't make a browser send this type to another origin without a preflight request.
-pub const OCTET_STREAM: &str = "application/octet-stream";
 
 /// Limits how many requests use a blocking thread concurrently. Additional requests would only queue for the disk or
 /// the CPU, and would leave no threads for the rest of the node.
@@ -109,11 +99,13 @@ type ErasedResult = Box<dyn Any + Send>;
 
 /// This function is not generic, because tokio would generate its task machinery again for each of the many callers.
 async fn run_blocking_erased(work: Box<dyn FnOnce() -> ErasedResult + Send>) -> Result<ErasedResult, ApiError> {
+    // The permit moves to the thread, because the work continues there if the request is canceled.
     let permit = BLOCKING_REQUESTS.acquire().await.map_err(|_| ApiError::internal())?;
     let work = move || {
         let _permit = permit;
         work()
     };
+
     match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(result) => Ok(result),
         // The middleware converts the panic into a response and logs the route.
@@ -130,116 +122,6 @@ impl FromRequest<Arc<HttpState>> for ApiRequest {
     }
 }
 
-/// Reads the body of a request that needs no token. Reading stops as soon as the body exceeds the limit.
-async fn read_small_body(context: &RequestOptions, body: axum::body::Body) -> Result<Bytes, ApiError> {
-    let collected = Limited::new(body, BODY_WITHOUT_TOKEN_BYTES_MAX).collect();
-    match tokio::time::timeout_at(context.deadline, collected).await {
-        Err(_) => Err(body_timeout_error()),
-        Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err(ApiError::new("too_large", "the request is too large: the limit without a token is 1 KiB"))
-        }
-        Ok(Err(_)) => Err(body_read_error()),
-    }
-}
-
-fn body_timeout_error() -> ApiError {
-    ApiError::new("timeout", "the request body did not arrive before the deadline")
-}
-
-fn body_read_error() -> ApiError {
-    ApiError::invalid("body", "the request body is incomplete")
-}
-
-async fn read_body(context: &RequestOptions, mut body: axum::body::Body) -> Result<Bytes, ApiError> {
-    let collected = tokio::time::timeout_at(context.deadline, Limited::new(&mut body, BODY_BYTES_MAX).collect());
-    match collected.await {
-        Err(_) => Err(body_timeout_error()),
-        Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            // The response is the same if the deadline expires here.
-            let _ = tokio::time::timeout_at(context.deadline, discard(body)).await;
-            Err(body_too_large_error())
-        }
-        Ok(Err(_)) => Err(body_read_error()),
-    }
-}
-
-/// Returns whether a client that sent `Expect: 100-continue` declared an oversized body. The request is then rejected
-/// before the client sends the body.
-fn is_announced_too_large(headers: &HeaderMap) -> bool {
-    let announced = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
-    headers.contains_key(header::EXPECT) && announced.is_some_and(|length| length > BODY_BYTES_MAX as u64)
-}
-
-/// Discards the rest of the body. Closing the connection while the client is still sending would make the client lose
-/// the response.
-async fn discard(mut body: axum::body::Body) {
-    let mut discarded = 0;
-    while discarded < DISCARDED_BYTES_MAX {
-        let Some(Ok(frame)) = body.frame().await else { return };
-        discarded += frame.data_ref().map_or(0, Bytes::len);
-    }
-}
-
-fn fail_if_rejected(committed: Result<CommittedResponse, ApiError>) -> Result<CommittedResponse, ApiError> {
-    match committed? {
-        CommittedResponse { answer: CommandResponse::Refused(refusal), .. } => Err(refusal.into()),
-        committed => Ok(committed),
-    }
-}
-
-fn first_denial<T>(results: &[Result<T, Refusal>]) -> Option<&Refusal> {
-    results.iter().find_map(|result| result.as_ref().err().filter(|why| matches!(why, Refusal::Denied(_))))
-}
-
-fn body_too_large_error() -> ApiError {
-    ApiError::new("too_large", "the request is too large: the limit is 16 MiB; split it into smaller requests")
-}
-
-/// Rejects unexpected media types, because a web page can make a browser send some of them without a preflight request.
-fn check_media_type(method: &Method, headers: &HeaderMap, body: &Bytes, takes_bytes: bool) -> Result<(), ApiError> {
-    if body.is_empty() || method == Method::GET || method == Method::HEAD {
-        return Ok(());
-    }
-    check_encoding(headers)?;
-    let mut types = headers.get_all(header::CONTENT_TYPE).iter();
-    let given = types.next().filter(|_| types.next().is_none()).and_then(|value| value.to_str().ok());
-    match given {
-        Some(OCTET_STREAM) if takes_bytes => Ok(()),
-        _ if takes_bytes => {
-            Err(ApiError::new("unsupported_media_type", "unsupported content type: expected application/octet-stream"))
-        }
-        Some(given) if is_json(given) => Ok(()),
-        _ => Err(ApiError::new("unsupported_media_type", "unsupported content type: expected application/json")),
-    }
-}
-
-/// Whether this is `application/json`, with any parameters.
-fn is_json(media_type: &str) -> bool {
-    let media = media_type.split(';').next().unwrap_or_default().trim();
-    media.eq_ignore_ascii_case("application/json")
-}
-
-/// Rejects encoded bodies, because a compressed body would be parsed as if it were uncompressed.
-pub fn check_encoding(headers: &HeaderMap) -> Result<(), ApiError> {
-    match has_only_encoding(headers, &header::CONTENT_ENCODING, "identity")
-        && has_only_encoding(headers, &header::TRANSFER_ENCODING, "chunked")
-    {
-        true => Ok(()),
-        false => Err(ApiError::new(
-            "unsupported_media_type",
-            "unsupported content encoding; send the body without an encoding such as gzip",
-        )),
-    }
-}
-
-/// Whether every coding that this header lists is `coding`.
-fn has_only_encoding(headers: &HeaderMap, name: &HeaderName, coding: &str) -> bool {
-    let listed = headers.get_all(name).iter().flat_map(|codings| codings.as_bytes().split(|byte| *byte == b','));
-    listed.into_iter().all(|listed| listed.trim_ascii().eq_ignore_ascii_case(coding.as_bytes()))
-}
-
 impl ApiRequest {
     /// Reads and admits a request. The request is split before the future is created, because a future that captured
     /// the entire request would store the parts twice.
@@ -248,20 +130,24 @@ impl ApiRequest {
         let context = RequestOptions::read(&parts.method, &parts.uri, &parts.headers);
         let headers = parts.headers;
         let caller: DisconnectWatcher = parts.extensions.remove().unwrap_or_default();
-        let author: Option<Arc<Actor>> = parts.extensions.remove();
-        let takes_bytes = parts.extensions.remove::<RawBodyMarker>().is_some();
+        let actor: Option<Arc<Actor>> = parts.extensions.remove();
+        let format = parts.extensions.remove().unwrap_or(BodyFormat::Json);
+
         // The router attaches the route to every request. If it is missing, only administrators are admitted.
         let route = parts.extensions.get::<Route>();
         let permission = route.map_or(Permission::Action(AccessAction::AdministerAll), |route| route.permission);
         let is_submission = route == Some(&SubmitJobs::ROUTE);
+
         async move {
             let mut context = context?;
             context.take_cookie(&headers, http.cluster_id());
             // Authenticate before reading the body, so that unauthenticated clients cannot make this node buffer it.
             let principal = http.admit(&mut context, &caller, permission).await?;
-            if let Some(author) = author {
-                author.set(&principal, &context, &caller);
+            if let Some(actor) = actor {
+                actor.set(&principal, &context, &caller);
             }
+
+            // Neither rejection needs the body, so both come before it is buffered.
             if is_announced_too_large(&headers) {
                 return Err(body_too_large_error());
             }
@@ -272,11 +158,13 @@ impl ApiRequest {
                 }
                 return Err(http.overload_error());
             }
+
             let body = match permission {
                 Permission::Public => read_small_body(&context, body).await?,
                 _ => read_body(&context, body).await?,
             };
-            check_media_type(context.method(), &headers, &body, takes_bytes)?;
+            check_media_type(context.method(), &headers, &body, format)?;
+
             let call = Self { http, context, headers, body, caller, principal, permission };
             call.http.wait_for_min_index(&call.context).await?;
             Ok(call)
@@ -385,11 +273,12 @@ impl ApiRequest {
         companions: Vec<Companion>,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ApiError>> {
-        let proposed = match self.should_use_peer_port() {
+        // Forwarding is rare, so its future is boxed instead of enlarging that of every request.
+        let outcome = match self.should_use_peer_port() {
             true => Either::Left(self.http.node.propose_or_forward(proposal, deadline).boxed()),
             false => Either::Right(self.http.node.propose_with(proposal, companions, deadline)),
         };
-        proposed
+        outcome
             .or_else(|error| self.proposal_error(error).map(Err))
             .inspect_ok(|committed| self.audit_denial(&committed.answer))
     }
@@ -408,8 +297,8 @@ impl ApiRequest {
 
     /// Audits denials from the state machine, which can reject an admitted request, for example for a queue outside the
     /// token's scope.
-    fn audit_denial(&self, answer: &CommandResponse) {
-        let denied = match answer {
+    fn audit_denial(&self, response: &CommandResponse) {
+        let refusal = match response {
             CommandResponse::Refused(refusal) => Some(refusal),
             _ if self.principal.verified_token().is_none() => None,
             CommandResponse::Submitted(results) => first_denial(results),
@@ -418,7 +307,8 @@ impl ApiRequest {
             // A bulk call has a separate audit line that counts the rejections.
             _ => None,
         };
-        if let Some(refusal @ Refusal::Denied(_)) = denied {
+
+        if let Some(refusal @ Refusal::Denied(_)) = refusal {
             audit::log_denial(&self.http, &self.context, self.caller.address(), &refusal.clone().into());
         }
     }
@@ -437,17 +327,16 @@ impl ApiRequest {
 
     /// Builds an error that lists the nodes that are low on disk space, with the free and required space of each.
     fn no_space_error(&self) -> ApiError {
-        let members = self.http.node.status().members;
-        let disks = members.iter().filter(|member| member.voter).filter_map(|member| Some((member.id, member.disk?)));
-        let short = disks.filter(|(_, disk)| disk.free < disk.low);
-        let short: Vec<_> = short.map(|(id, disk)| (id, disk.free >> 20, disk.low >> 20)).collect();
-        let say = |(id, free, low)| format!("; node {id} has {free} MB free and needs {low} MB");
-        let message = format!(
-            "a majority of the nodes has too little disk space: delete old jobs or add space{}",
-            short.iter().copied().map(say).collect::<String>()
-        );
-        let each = |(id, free, low)| json!({ "id": id, "disk_free_mb": free, "disk_low_mb": low });
-        let nodes: Vec<_> = short.into_iter().map(each).collect();
+        let mut message = "a majority of the nodes has too little disk space: delete old jobs or add space".to_owned();
+        let mut nodes = Vec::new();
+        for member in self.http.node.status().members.iter().filter(|member| member.voter) {
+            let Some(disk) = member.disk.filter(|disk| disk.free < disk.low) else { continue };
+            let free_mb = disk.free >> 20;
+            let low_mb = disk.low >> 20;
+            message += &format!("; node {} has {free_mb} MB free and needs {low_mb} MB", member.id);
+            nodes.push(json!({ "id": member.id, "disk_free_mb": free_mb, "disk_low_mb": low_mb }));
+        }
+
         ApiError::Http(ErrorBody::new("no_space", message).with("nodes", nodes))
     }
 
@@ -469,15 +358,15 @@ impl ApiRequest {
             );
             return ApiError::Http(ErrorBody::new("unauthorized", message).with("reason", Denial::Anonymous.reason()));
         }
+
         match self.context.if_not_leader {
             FollowerPolicy::Reject => ApiError::no_leader(),
             FollowerPolicy::Redirect => {
-                let (scheme, path) = (self.caller.scheme(), self.context.path.to_string());
-                ApiError::Redirect { leader, scheme, path }
+                ApiError::Redirect { leader, scheme: self.caller.scheme(), path: self.context.path.to_string() }
             }
             FollowerPolicy::Forward => match self.http.forwarder.forward(self, &leader).await {
                 Ok(response) => ApiError::Forwarded(Box::new(response)),
-                Err(failure) => failure,
+                Err(error) => error,
             },
         }
     }
@@ -496,18 +385,20 @@ impl ApiRequest {
         self.headers = forwarded_headers(&self.headers);
     }
 
-    /// Awaits `coming`. Returns `None` if the deadline expires, the client stops sending, or the token loses access.
-    pub async fn wait<T>(&self, until: Instant, coming: impl Future<Output = T>) -> Option<T> {
+    /// Awaits `future`. Returns `None` if the deadline expires, the client stops sending, or the token loses access.
+    pub async fn wait<T>(&self, until: Instant, future: impl Future<Output = T>) -> Option<T> {
         // `timeout_at` prefers a ready future to an expired deadline, so a polling loop would never terminate on a busy
         // cluster.
         if Instant::now() >= until {
             return None;
         }
+
+        // The future comes last, so that a client that has left or lost access is given no work.
         tokio::select! {
             biased;
             () = self.caller.read_closed() => None,
             () = self.http.authenticator.until_invalidated(&self.principal) => None,
-            came = tokio::time::timeout_at(until, coming) => came.ok(),
+            output = tokio::time::timeout_at(until, future) => output.ok(),
         }
     }
 
@@ -532,10 +423,10 @@ impl ApiRequest {
         let now = WallMs(self.http.node.clock().wall_ms());
         let zone = self.headers.get(TIME_ZONE).and_then(|zone| zone.to_str().ok());
         // A browser may know a zone that this node does not.
-        let present = ReferenceTime::new(now, zone).or_else(|_| ReferenceTime::new(now, None));
-        move |text, is_coming| {
-            let toward = if is_coming { Direction::Future } else { Direction::Past };
-            present.as_ref().ok()?.parse_span(text, toward)
+        let reference = ReferenceTime::new(now, zone).or_else(|_| ReferenceTime::new(now, None));
+        move |text, is_future| {
+            let direction = if is_future { Direction::Future } else { Direction::Past };
+            reference.as_ref().ok()?.parse_span(text, direction)
         }
     }
 
@@ -549,12 +440,23 @@ impl ApiRequest {
     /// Checks that the state that this node has applied by now still permits the request. A long poll calls this after
     /// each read, because the client can lose access between the end of [`Self::wait`] and that read.
     pub fn authorize_read(&self) -> Result<(), ApiError> {
-        let (sender, summary) =
-            ((&self.principal, &self.context.credentials), request_summary(&self.context, self.permission));
+        let sender = (&self.principal, &self.context.credentials);
+        let summary = request_summary(&self.context, self.permission);
         let authorized = self
             .http
             .node
             .with_state(|reading| self.http.authenticator.authorize_read(reading.state(), sender, summary));
         authorized.inspect_err(|error| audit::log_denial(&self.http, &self.context, self.caller.address(), error))
     }
+}
+
+fn fail_if_rejected(committed: Result<CommittedResponse, ApiError>) -> Result<CommittedResponse, ApiError> {
+    match committed? {
+        CommittedResponse { answer: CommandResponse::Refused(refusal), .. } => Err(refusal.into()),
+        committed => Ok(committed),
+    }
+}
+
+fn first_denial<T>(results: &[Result<T, Refusal>]) -> Option<&Refusal> {
+    results.iter().find_map(|result| result.as_ref().err().filter(|refusal| matches!(refusal, Refusal::Denied(_))))
 }

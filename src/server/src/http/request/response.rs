@@ -24,6 +24,12 @@ pub struct JsonResponse<T> {
     body_type: PhantomData<fn() -> T>,
 }
 
+/// A response and the log index that it reflects, if the handler knows that index.
+pub struct IndexedResponse {
+    pub response: Response,
+    pub index: Option<u64>,
+}
+
 /// The log index that a router response reflects. The middleware writes the index to `raftq-index`.
 #[derive(Clone, Copy, Debug)]
 pub struct ResponseIndex(pub u64);
@@ -66,18 +72,17 @@ impl<T> JsonResponse<T> {
         JsonResponse { status: self.status, index: self.index, body: self.body, body_type: PhantomData }
     }
 
-    /// Returns the response and the log index that the response reflects.
-    pub fn into_parts(self) -> (Response, Option<u64>) {
+    pub fn into_indexed(self) -> IndexedResponse {
         let mut response = Response::new(Body::from(self.body));
         *response.status_mut() = self.status;
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        (response, self.index)
+        IndexedResponse { response, index: self.index }
     }
 }
 
 impl<T> IntoResponse for JsonResponse<T> {
     fn into_response(self) -> Response {
-        let (mut response, index) = self.into_parts();
+        let IndexedResponse { mut response, index } = self.into_indexed();
         if let Some(index) = index {
             response.extensions_mut().insert(ResponseIndex(index));
         }

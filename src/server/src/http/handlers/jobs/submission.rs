@@ -23,7 +23,7 @@ pub struct SubmittedJobs {
     /// The specs that have a unique key, by position.
     pub keyed_specs: Vec<Option<Arc<Spec>>>,
     limits: RequestedLimits,
-    is_lone: bool,
+    is_single_job: bool,
 }
 
 /// Submits the jobs, whose environments must already be stored.
@@ -32,23 +32,26 @@ pub async fn propose(
     submission: Submission,
     build: CommandBuilder,
 ) -> Result<SubmittedJobs, ApiError> {
-    let is_lone = submission.lone;
+    // The proposal consumes the submission, so first keep what the response needs.
+    let is_single_job = submission.lone;
     let keyed_specs = unique_keys::with_unique_keys(&submission);
     let limits = RequestedLimits::of(&submission);
+
     let committed = propose_or_inline(call, submission, build).await?;
     let CommandResponse::Submitted(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
     let results = results.into_iter().map(Into::into).collect();
-    Ok(SubmittedJobs { index: committed.index, results, keyed_specs, limits, is_lone })
+    Ok(SubmittedJobs { index: committed.index, results, keyed_specs, limits, is_single_job })
 }
 
 impl SubmittedJobs {
     /// A rejected single job gets the error's HTTP status. A batch gets status 200, regardless of the results of the
     /// individual jobs.
     pub async fn into_response(self, call: &ApiRequest) -> JsonResponse<SubmitAnswer> {
-        let Self { index, mut results, keyed_specs, limits, is_lone } = self;
+        let Self { index, mut results, keyed_specs, limits, is_single_job } = self;
         unique_keys::report_differences(call, index, keyed_specs, &mut results).await;
         limits.report(call, index, &mut results).await;
-        let error = results.first().and_then(|result| result.error.clone()).filter(|_| is_lone);
+
+        let error = results.first().and_then(|result| result.error.clone()).filter(|_| is_single_job);
         let status = error.as_ref().map_or(200, |error| status_of(&error.code));
         JsonResponse::json(&SubmitAnswer { results, error }).with_status_code(status).at_index(index)
     }
@@ -64,6 +67,7 @@ async fn propose_or_inline(
     if submission.environments.is_empty() {
         return propose_once(call, submission, build).await;
     }
+
     match propose_once(call, submission.clone(), build).await {
         Err(ApiError::Rejected(Refusal::EnvironmentGone)) => {
             let environments = std::mem::take(&mut submission.environments);
@@ -78,6 +82,7 @@ async fn propose_once(
     submission: Submission,
     build: CommandBuilder,
 ) -> Result<CommittedResponse, ApiError> {
+    // Waiting claims share the entry, so that a job starts after one commit instead of two.
     let companions = call.http.waiters.claims.companions_for(submission.jobs.iter().flatten(), &call.http.node);
     let command = build(submission);
     call.check_level(&command)?;

@@ -22,9 +22,11 @@ pub async fn submit(call: ApiRequest) -> JsonResult<SubmitAnswer> {
     if legacy::submit::is_required(&call) {
         return Box::pin(legacy::submit::submit(&call, submission)).await;
     }
+
     let mut submission = unique_keys::expand_keys(&call, submission).await?;
     set_default_tenants(&mut submission);
     let submission = store_environments(&call, submission).await?;
+
     let submitted = propose(&call, submission, atomic_command).await?;
     Ok(submitted.into_response(&call).await)
 }
@@ -35,6 +37,7 @@ async fn decode(call: &ApiRequest) -> Result<Submission, ApiError> {
     let submitter = Arc::clone(&call.context.principal);
     let parent = headers::parent_job(&call.headers)?;
     let mut submission = call.decode_with(move |body| Ok(decode_submission(body, &submitter)?)).await?;
+
     for spec in submission.jobs.iter_mut().flatten() {
         if parent.is_some() && (!spec.groups.is_empty() || spec.names_a_group()) {
             Arc::make_mut(spec).origin = parent.map(Origin::RunningJob);
