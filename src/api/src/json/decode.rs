@@ -24,21 +24,28 @@ pub fn is_object(body: &[u8]) -> bool {
 
 /// Accepts integers in any notation, and reports any other error with its path.
 fn decode_lenient<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    serde_path_to_error::deserialize(lenient_deserializer(body)?).map_err(invalid_field)
+}
+
+fn lenient_deserializer(body: &[u8]) -> Result<LenientIntegers<'_>, Refusal> {
     let text: &RawValue = serde_json::from_slice(body).map_err(|error| invalid_json(&error))?;
-    serde_path_to_error::deserialize(LenientIntegers(text.get())).map_err(|error| {
-        let inner = error.inner();
-        let message = strip_position(&inner.to_string());
-        let named = FieldNameError::parse(&message).map(|problem| problem.name());
-        let field = error_field_path(&error.path().to_string(), named);
-        let message = if inner.is_syntax() || inner.is_eof() {
-            format!("invalid JSON: {message}")
-        } else if is_gpu_in_needs(&field) {
-            "there is no such field; request GPUs with `resources.gpu`, as in \"resources\": {\"gpu\": 1}".to_owned()
-        } else {
-            rewrite_message(&message)
-        };
-        Refusal::invalid(field, message)
-    })
+    Ok(LenientIntegers(text.get()))
+}
+
+fn invalid_field(error: serde_path_to_error::Error<serde_json::Error>) -> Refusal {
+    let cause = error.inner();
+    let message = strip_position(&cause.to_string());
+    let name = FieldNameError::parse(&message).map(|problem| problem.name());
+    let field = error_field_path(&error.path().to_string(), name);
+
+    let message = if cause.is_syntax() || cause.is_eof() {
+        format!("invalid JSON: {message}")
+    } else if is_gpu_in_needs(&field) {
+        "there is no such field; request GPUs with `resources.gpu`, as in \"resources\": {\"gpu\": 1}".to_owned()
+    } else {
+        rewrite_message(&message)
+    };
+    Refusal::invalid(field, message)
 }
 
 /// GPUs are a named resource, but users look for them beside cores and memory.

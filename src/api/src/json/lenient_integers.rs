@@ -5,12 +5,12 @@
 //! deserializer, which looks at the number's value and delegates everything else to serde_json. User-supplied JSON
 //! (args, meta, results) is preserved as written.
 
-use std::fmt;
+use std::{convert::Infallible, fmt};
 
 use serde::{
     Deserialize, Deserializer,
     de::{
-        IntoDeserializer, MapAccess, Visitor,
+        Expected, IntoDeserializer, MapAccess, Visitor,
         value::{MapDeserializer, SeqDeserializer},
     },
 };
@@ -31,6 +31,40 @@ impl<'de> LenientIntegers<'de> {
             Some(number) => visitor.visit_i64(number as i64),
             None => self.text().deserialize_i64(visitor),
         }
+    }
+
+    // The lists are built outside the generic methods. A closure in those methods would give each visitor its own
+    // iterator type, and with it its own copy of serde's list and map deserializers.
+    fn items(self) -> Result<Vec<Self>, Error> {
+        let items: Vec<&RawValue> = serde_json::from_str(self.0)?;
+        Ok(items.into_iter().map(|item| Self(item.get())).collect())
+    }
+
+    fn entries(self) -> Result<Vec<(String, Self)>, Error> {
+        let Entries(entries) = serde_json::from_str(self.0)?;
+        Ok(entries.into_iter().map(|(name, value)| (name, Self(value.get()))).collect())
+    }
+
+    fn not_a_list_error(self, expected: &dyn Expected) -> Error {
+        let Err(error) = self.text().deserialize_seq(RejectingVisitor(expected));
+        error
+    }
+
+    fn not_an_object_error(self, expected: &dyn Expected) -> Error {
+        let Err(error) = self.text().deserialize_map(RejectingVisitor(expected));
+        error
+    }
+}
+
+/// Obtains serde_json's error for a value of the wrong type. Passing the real visitor would produce the same error, but
+/// would compile that visitor and those of all its fields for one more deserializer.
+struct RejectingVisitor<'a>(&'a dyn Expected);
+
+impl Visitor<'_> for RejectingVisitor<'_> {
+    type Value = Infallible;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Expected::fmt(self.0, f)
     }
 }
 
@@ -94,21 +128,20 @@ impl<'de> Deserializer<'de> for LenientIntegers<'de> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         if !self.0.starts_with('[') {
-            return self.text().deserialize_seq(visitor);
+            return Err(self.not_a_list_error(&visitor));
         }
-        let items: Vec<&RawValue> = serde_json::from_str(self.0)?;
-        let mut items = SeqDeserializer::new(items.into_iter().map(|item| LenientIntegers(item.get())));
+
+        let mut items = SeqDeserializer::new(self.items()?.into_iter());
         let list = visitor.visit_seq(&mut items)?;
         items.end().map(|()| list)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         if !self.0.starts_with('{') {
-            return self.text().deserialize_map(visitor);
+            return Err(self.not_an_object_error(&visitor));
         }
-        let Entries(entries) = serde_json::from_str(self.0)?;
-        let mut entries =
-            MapDeserializer::new(entries.into_iter().map(|(name, value)| (name, LenientIntegers(value.get()))));
+
+        let mut entries = MapDeserializer::new(self.entries()?.into_iter());
         let map = visitor.visit_map(&mut entries)?;
         entries.end().map(|()| map)
     }
