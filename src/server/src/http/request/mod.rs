@@ -71,6 +71,13 @@ pub struct ApiRequest {
     permission: Permission,
 }
 
+/// What a request without a body means.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EmptyBody {
+    Invalid,
+    EmptyObject,
+}
+
 /// A request whose body is raw bytes instead of JSON.
 pub struct UploadRequest(pub ApiRequest);
 
@@ -96,6 +103,7 @@ pub async fn run_blocking<T: Send + 'static>(
 }
 
 type ErasedResult = Box<dyn Any + Send>;
+type ErasedDecoder = Box<dyn FnOnce(&[u8]) -> ErasedResult + Send>;
 
 /// This function is not generic, because tokio would generate its task machinery again for each of the many callers.
 async fn run_blocking_erased(work: Box<dyn FnOnce() -> ErasedResult + Send>) -> Result<ErasedResult, ApiError> {
@@ -172,8 +180,8 @@ impl ApiRequest {
     }
 
     /// Decodes the body and rejects unknown fields.
-    pub async fn decode<T: DeserializeOwned + Send + 'static>(&self) -> Result<T, ApiError> {
-        self.decode_with(|body| Ok(raftq_api::decode(body)?)).await
+    pub fn decode<T: DeserializeOwned + Send + 'static>(&self) -> impl Future<Output = Result<T, ApiError>> {
+        self.decode_json(EmptyBody::Invalid)
     }
 
     /// Runs `decode` on the body, on a blocking thread if the body is large.
@@ -184,16 +192,28 @@ impl ApiRequest {
         if self.body.len() <= INLINE_DECODE_BYTES_MAX {
             return decode(&encoding::decode_with_bom(&self.body));
         }
+
+        let result = self.decode_blocking(Box::new(move |body| Box::new(decode(body)))).await?;
+        *result.downcast().expect("the result has the type that `decode` returns")
+    }
+
+    /// This function is not generic, so that it is not compiled again for each type of body.
+    async fn decode_blocking(&self, decode: ErasedDecoder) -> Result<ErasedResult, ApiError> {
         let body = self.body.clone();
-        run_blocking(move || decode(&encoding::decode_with_bom(&body))).await
+        run_blocking_erased(Box::new(move || decode(&encoding::decode_with_bom(&body)))).await
     }
 
     /// Decodes the body. An empty body means `{}`.
-    pub async fn decode_or_empty<T: DeserializeOwned + Send + 'static>(&self) -> Result<T, ApiError> {
-        match self.body.is_empty() {
-            true => Ok(raftq_api::decode(b"{}")?),
-            false => self.decode().await,
-        }
+    pub fn decode_or_empty<T: DeserializeOwned + Send + 'static>(&self) -> impl Future<Output = Result<T, ApiError>> {
+        self.decode_json(EmptyBody::EmptyObject)
+    }
+
+    fn decode_json<T: DeserializeOwned + Send + 'static>(
+        &self,
+        empty_body: EmptyBody,
+    ) -> impl Future<Output = Result<T, ApiError>> {
+        let is_omitted = empty_body == EmptyBody::EmptyObject && self.body.is_empty();
+        self.decode_with(move |body| Ok(raftq_api::decode(if is_omitted { b"{}" } else { body })?))
     }
 
     /// Rejects a command that a member running an older version could not decode.
