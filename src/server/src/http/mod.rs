@@ -33,7 +33,7 @@ mod tests;
 use std::sync::Arc;
 
 use hyper_util::service::TowerToHyperService;
-use raftq_common::net::Listener;
+use raftq_common::{net::Listener, task};
 use tokio_util::sync::CancellationToken;
 
 use self::conn::{admin_socket, listener};
@@ -72,18 +72,18 @@ pub async fn run(listener: impl Into<Listener>, mut config: HttpConfig, shutdown
     http.activity.end_replay();
 
     let waiters = waiters::run(node.clone(), Arc::clone(&http.waiters), batches, on_apply, waiters_stop.clone());
-    let waiters = tokio::spawn(node.supervise("the task that wakes waiting requests", waiters));
+    let waiters = task::spawn(node.supervise("the task that wakes waiting requests", waiters));
     let history =
         history::run(node.clone(), Arc::clone(&http.waiters), Arc::clone(&http.history), waiters_stop.clone());
-    let history = tokio::spawn(node.supervise("the record of the last day", history));
+    let history = task::spawn(node.supervise("the record of the last day", history));
     let activity = Arc::clone(&http.activity).run(node.clone(), waiters_stop.clone());
-    let activity = tokio::spawn(node.supervise("the task that counts attempts", activity));
-    let long_polls = tokio::spawn(complete_long_polls(Arc::clone(&http), shutdown.clone()));
+    let activity = task::spawn(node.supervise("the task that counts attempts", activity));
+    let long_polls = task::spawn(complete_long_polls(Arc::clone(&http), shutdown.clone()));
 
     let middleware = middleware::Middleware { router: TowerToHyperService::new(router::router(&http)), http };
     let admin_task = administrators.map(|socket| {
         let serving = admin_socket::serve(socket, middleware.clone(), shutdown.clone());
-        tokio::spawn(node.supervise("the administrator's socket", serving))
+        task::spawn(node.supervise("the administrator's socket", serving))
     });
     listener::serve(listener, port, middleware, shutdown).await;
 

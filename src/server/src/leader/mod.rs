@@ -39,7 +39,7 @@ mod tick;
 
 use std::sync::Arc;
 
-use raftq_common::clock::Clock;
+use raftq_common::{clock::Clock, task};
 use raftq_types::job::LeaderTerm;
 use raftq_worker::Runner;
 use tokio::{sync::watch, task::JoinSet};
@@ -111,16 +111,16 @@ impl LeaderTasks {
         // The watcher renews the deadline of all commands, so it runs where a flood of requests cannot delay it.
         let mut tasks = JoinSet::new();
         tasks.spawn_on(
-            queue.clone().supervise("the task that knows who leads", leadership_watcher),
+            queue.clone().supervise("the task that knows who leads", task::boxed(leadership_watcher)),
             runner.link_runtime(),
         );
-        tasks.spawn(queue.clone().supervise("the leader's clock", ticks));
-        tasks.spawn(queue.clone().supervise("the leader's duty for schedules", schedules));
-        tasks.spawn(queue.clone().supervise("the leader's duty for notices of failures", failure_hooks));
-        tasks.spawn(queue.clone().supervise("the leader's duty for old tokens", token_gc));
-        tasks.spawn(queue.clone().supervise("the leader's register of pools", register));
-        tasks.spawn(queue.clone().supervise("the task that sets up a new cluster", bootstrap));
-        tasks.spawn(queue.clone().supervise("the pool", pool.run(term_receiver.clone())));
+        tasks.spawn(queue.clone().supervise("the leader's clock", task::boxed(ticks)));
+        tasks.spawn(queue.clone().supervise("the leader's duty for schedules", task::boxed(schedules)));
+        tasks.spawn(queue.clone().supervise("the leader's duty for notices of failures", task::boxed(failure_hooks)));
+        tasks.spawn(queue.clone().supervise("the leader's duty for old tokens", task::boxed(token_gc)));
+        tasks.spawn(queue.clone().supervise("the leader's register of pools", task::boxed(register)));
+        tasks.spawn(queue.clone().supervise("the task that sets up a new cluster", task::boxed(bootstrap)));
+        tasks.spawn(queue.clone().supervise("the pool", task::boxed(pool.run(term_receiver.clone()))));
 
         Self {
             stop,

@@ -11,6 +11,7 @@ use raftq_common::{
         runtime_thread::RuntimeThread,
         systemd,
     },
+    task,
     tls::{PortTlsMode, TlsPort, TlsPorts},
 };
 use raftq_raft::{Exposure, FatalError, InitialMember, Node, NodeOptions, RaftOptions, RecoveryPolicy};
@@ -130,7 +131,7 @@ impl NodeComponents {
             start_paused::pause_all_queues(&node, signals).await;
         }
         let sharing = certificates::share_keyring(node.clone(), tls.clone());
-        let sharing = tokio::spawn(node.supervise("the task that shares the CA keys", sharing));
+        let sharing = task::spawn(node.supervise("the task that shares the CA keys", sharing));
         let duties = LeaderTasks::start(node.clone(), leader_config(config, clock, runner.clone(), resources, &tls));
         let pool = Box::new(LocalPoolHandle {
             handover: duties.drain_handle(),
@@ -152,7 +153,7 @@ impl NodeComponents {
             test_clock: config.test_clock.then(|| duties.test_clock()),
         };
         let clients = http::run(api.with_local_users(local_users), deps, clients_stop.clone());
-        let clients = tokio::spawn(node.supervise("the client listener", clients));
+        let clients = task::spawn(node.supervise("the client listener", clients));
         if let Some(address) = node.status().open_address {
             tracing::warn!(%address, "this node is unsecured: anyone who can reach this address can run commands");
         }
@@ -170,13 +171,13 @@ impl NodeComponents {
         let mut stopped = self.node.watch_fatal_error();
         let permitting =
             shutdown_order::let_needed_members_stop(self.node.clone(), self.duties.drain_handle(), phase.clone());
-        let permitting = tokio::spawn(self.node.supervise("the shutdown coordination task", permitting));
+        let permitting = task::spawn(self.node.supervise("the shutdown coordination task", permitting));
         let tidying = output_gc::clean_up(self.node.clone());
-        let tidying = tokio::spawn(self.node.supervise("the task that deletes old output", tidying));
+        let tidying = task::spawn(self.node.supervise("the task that deletes old output", tidying));
         let copying =
-            tokio::spawn(self.node.supervise("the task that copies output", output_gc::replicate(self.node.clone())));
+            task::spawn(self.node.supervise("the task that copies output", output_gc::replicate(self.node.clone())));
         let telling = service_status::report_status(self.node.clone());
-        let telling = tokio::spawn(self.node.supervise("the task that reports to systemd", telling));
+        let telling = task::spawn(self.node.supervise("the task that reports to systemd", telling));
         let reason = tokio::select! {
             reason = stopped.wait_for(Option::is_some) => reason.ok().and_then(|reason| reason.clone()),
             _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Graceful) => None,

@@ -5,7 +5,7 @@
 use std::{net::TcpListener, path::PathBuf, time::Duration};
 
 use futures::future::BoxFuture;
-use raftq_common::os::abort_on_panic::abort_on_panic;
+use raftq_common::{os::abort_on_panic::abort_on_panic, task};
 use raftq_raft::Node;
 use raftq_worker::SupervisorHandle;
 use tokio::{sync::watch, time::sleep};
@@ -58,7 +58,7 @@ pub(crate) async fn run(
     let (serving, serves) = watch::channel(false);
     let (stop_node, node_phase) = watch::channel(ShutdownPhase::Serving);
     let companion = beside(EmbeddedNode { api: config.advertise.api.to_string(), serves, phase });
-    let companion = tokio::spawn(async move {
+    let companion = task::spawn(async move {
         abort_on_panic("a service of the embedded node failed; exiting without data loss", companion).await;
         stop_node.send_replace(ShutdownPhase::Graceful);
     });

@@ -37,7 +37,7 @@ mod terminal;
 use std::{sync::Arc, time::Duration};
 
 use nix::sys::stat::{Mode, umask};
-use raftq_common::os::rlimit;
+use raftq_common::{os::rlimit, task};
 use raftq_output::OutputStore;
 use raftq_worker::{OutputSink, SupervisorHandle};
 
@@ -160,7 +160,7 @@ async fn run(
         None => match NodeComponents::start(&config, listeners, supervisor, changeable).await {
             Ok(running) => {
                 let greet = || startup_message::run(running.node.clone(), config.clone(), running.notes.clone());
-                let greeting = config.greets.then(|| tokio::spawn(greet()));
+                let greeting = config.greets.then(|| task::spawn(greet()));
                 let outcome = running.run_until_shutdown(signals.phase()).await;
                 greeting.inspect(tokio::task::JoinHandle::abort);
                 outcome

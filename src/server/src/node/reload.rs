@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use raftq_common::{clock::Clock, net::local_users::LocalUsers, os::abort_on_panic::abort_on_panic, tls::TlsPorts};
+use raftq_common::{
+    clock::Clock, net::local_users::LocalUsers, os::abort_on_panic::abort_on_panic, task, tls::TlsPorts,
+};
 use raftq_raft::LevelLimit;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
@@ -53,7 +55,7 @@ pub fn open(config: &Config, reread: ConfigLoader) -> Result<(ReloadableSettings
     let watcher = ConfigWatcher { certificates, level_max: level_max.clone(), local_users, terminal, reread };
     Ok((
         ReloadableSettings { tls: tls.clone(), level_max },
-        Some(tokio::spawn(abort_on_panic(FAILURE, watcher.run(hangup, tls)))),
+        Some(task::spawn(abort_on_panic(FAILURE, watcher.run(hangup, tls)))),
     ))
 }
 

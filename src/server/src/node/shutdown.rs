@@ -2,7 +2,7 @@
 
 use std::io;
 
-use raftq_common::os::shutdown_signals::TerminationSignals;
+use raftq_common::{os::shutdown_signals::TerminationSignals, task};
 use tokio::{signal::unix::SignalKind, sync::watch, task::JoinHandle};
 
 /// The progress of the shutdown. The phase never moves backward.
@@ -34,7 +34,7 @@ pub struct ShutdownSignals {
 impl ShutdownSignals {
     pub fn listen() -> io::Result<Self> {
         let (sender, phase) = watch::channel(ShutdownPhase::default());
-        Ok(Self { phase, listener: tokio::spawn(advance_on_signals(TerminationSignals::listen()?, sender)) })
+        Ok(Self { phase, listener: task::spawn(advance_on_signals(TerminationSignals::listen()?, sender)) })
     }
 
     pub fn phase(&self) -> watch::Receiver<ShutdownPhase> {

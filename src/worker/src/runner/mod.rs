@@ -28,7 +28,7 @@ use std::{
     time::Duration,
 };
 
-use raftq_common::{clock::boottime::Boottime, os::abort_on_panic::abort_on_panic};
+use raftq_common::{clock::boottime::Boottime, os::abort_on_panic::abort_on_panic, task};
 use raftq_output::OutputStore;
 use raftq_types::ids::{JobId, LeaseId};
 use tokio::{
@@ -187,9 +187,12 @@ impl Runner {
 
         shared
             .background_tasks
-            .spawn(abort_on_panic(FATAL_MESSAGE, shutdown_detection::watch_stop_signals(shared.clone())));
-        shared.background_tasks.spawn(abort_on_panic(FATAL_MESSAGE, heartbeat_scratch_root(shared.clone())));
-        let link_task = link_runtime.spawn(abort_on_panic(FATAL_MESSAGE, keep_running(shared.clone(), supervisor)));
+            .spawn(abort_on_panic(FATAL_MESSAGE, task::boxed(shutdown_detection::watch_stop_signals(shared.clone()))));
+        shared
+            .background_tasks
+            .spawn(abort_on_panic(FATAL_MESSAGE, task::boxed(heartbeat_scratch_root(shared.clone()))));
+        let link_task =
+            link_runtime.spawn(abort_on_panic(FATAL_MESSAGE, task::boxed(keep_running(shared.clone(), supervisor))));
         Self { shared, link_runtime, link_task: Arc::new(Mutex::new(Some(link_task))) }
     }
 

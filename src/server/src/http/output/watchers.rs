@@ -14,6 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::StreamExt;
+use raftq_common::task;
 use raftq_output::{AttemptId, Stream};
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio_util::task::AbortOnDropHandle;
@@ -98,7 +99,7 @@ impl OutputWatchers {
         }
         let (sender, updates) = broadcast::channel(BACKLOG);
         let (weak_sender, next_offset) = (sender.downgrade(), Arc::new(AtomicU64::new(offset)));
-        let task = AbortOnDropHandle::new(tokio::spawn(publish(contents, Arc::clone(&next_offset), sender)));
+        let task = AbortOnDropHandle::new(task::spawn(publish(contents, Arc::clone(&next_offset), sender)));
         let watcher = Arc::new(OutputWatcher { updates: weak_sender, offset: next_offset, _task: task });
         watchers.retain(|_, watcher| watcher.strong_count() > 0);
         watchers.insert(key, Arc::downgrade(&watcher));
