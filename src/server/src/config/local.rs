@@ -33,7 +33,7 @@ impl Config {
         };
         let data_dir = typed.data_dir.clone().map_or_else(|| data_dir(id), Ok)?;
         let slots = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32);
-        let suits = Overrides {
+        let local_defaults = Overrides {
             id: Some(id),
             data_dir: Some(data_dir),
             api: Some(api),
@@ -45,7 +45,7 @@ impl Config {
             member: is_first.then_some(vec![member]),
             ..Overrides::default()
         };
-        Ok(Self { greets: true, starts_private: true, ..Self::from_overrides(typed.or(suits))? })
+        Ok(Self { greets: true, starts_private: true, ..Self::from_overrides(typed.or(local_defaults))? })
     }
 }
 

@@ -14,7 +14,7 @@ macro_rules! settings {
     (
         $(#[$about:meta])*
         pub struct $name:ident {
-            $($(#[$of:meta])* $setting:ident: $kind:ty $(= $variable:literal)?,)*
+            $($(#[$setting_attribute:meta])* $setting:ident: $kind:ty $(= $variable:literal)?,)*
         }
         $(sections { $($section:ident: $part:ty,)* })?
     ) => {
@@ -22,7 +22,7 @@ macro_rules! settings {
         #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize)]
         #[serde(deny_unknown_fields)]
         pub struct $name {
-            $($(#[$of])* pub $setting: Option<$kind>,)*
+            $($(#[$setting_attribute])* pub $setting: Option<$kind>,)*
             $($(#[serde(default)] pub $section: $part,)*)?
         }
 

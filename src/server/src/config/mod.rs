@@ -367,8 +367,8 @@ fn listen_address(key: &'static str, typed: Option<String>, own: Option<&Address
 
 fn check_distinct(listen: &Addresses) -> Result<(), ConfigError> {
     let Addresses { api, peer } = listen;
-    let hosts_meet = api.host() == peer.host() || api.is_wildcard() || peer.is_wildcard();
-    if api.port() != 0 && api.port() == peer.port() && hosts_meet {
+    let hosts_overlap = api.host() == peer.host() || api.is_wildcard() || peer.is_wildcard();
+    if api.port() != 0 && api.port() == peer.port() && hosts_overlap {
         return Err(ConfigError::SamePort { port: api.port() });
     }
     Ok(())

@@ -85,19 +85,23 @@ fn port_files(
     dir: Option<&std::path::Path>,
     files: Option<RawTlsFiles>,
 ) -> Result<PortFiles, ConfigError> {
-    let usual = dir.map(|dir| PortFiles::in_directory(dir, port));
-    let Some(files) = files else { return usual.ok_or(ConfigError::TlsFile { port, file: "certificate" }) };
-    let chosen = |file: &'static str, own: Option<PathBuf>, usual: Option<PathBuf>| match own {
+    let default_files = dir.map(|dir| PortFiles::in_directory(dir, port));
+    let Some(files) = files else { return default_files.ok_or(ConfigError::TlsFile { port, file: "certificate" }) };
+    let chosen = |file: &'static str, own: Option<PathBuf>, default_file: Option<PathBuf>| match own {
         Some(path) => Ok(home::expand(&path)?),
-        None => usual.ok_or(ConfigError::TlsFile { port, file }),
+        None => default_file.ok_or(ConfigError::TlsFile { port, file }),
     };
-    let usual = usual.as_ref();
+    let default_files = default_files.as_ref();
     let ca = files.ca.as_deref().map(home::expand).transpose()?;
     // A certificate of another PKI is not signed by the CA in `dir`.
     let is_own = files.certificate.is_none();
     Ok(PortFiles {
-        certificate: chosen("certificate", files.certificate, usual.map(|usual| usual.certificate.clone()))?,
-        key: chosen("key", files.key, usual.map(|usual| usual.key.clone()))?,
-        ca: ca.or_else(|| usual.filter(|_| is_own)?.ca.clone()),
+        certificate: chosen(
+            "certificate",
+            files.certificate,
+            default_files.map(|defaults| defaults.certificate.clone()),
+        )?,
+        key: chosen("key", files.key, default_files.map(|defaults| defaults.key.clone()))?,
+        ca: ca.or_else(|| default_files.filter(|_| is_own)?.ca.clone()),
     })
 }

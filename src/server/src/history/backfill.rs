@@ -17,9 +17,9 @@ impl History {
         if others.is_empty() {
             return;
         }
-        let mut seen = self.lock();
-        seen.since = others.iter().filter_map(|other| other.since).chain(seen.since).min();
-        seen.series(range).backfill(others.iter().flat_map(response_points));
+        let mut history = self.lock();
+        history.since = others.iter().filter_map(|other| other.since).chain(history.since).min();
+        history.series(range).backfill(others.iter().flat_map(response_points));
     }
 }
 

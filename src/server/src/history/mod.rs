@@ -63,7 +63,7 @@ const IDLE_PERSIST_INTERVAL_MS: u64 = 10 * MINUTE_MS;
 pub struct History {
     data_dir: PathBuf,
     /// Held briefly, and never across an await.
-    seen: Mutex<HistoryState>,
+    inner: Mutex<HistoryState>,
 }
 
 struct HistoryState {
@@ -127,7 +127,7 @@ impl History {
                 day.points.iter().for_each(|point| longer.add(*point));
             }
         }
-        let seen = HistoryState {
+        let inner = HistoryState {
             since,
             hour,
             day,
@@ -137,24 +137,24 @@ impl History {
             ended: VecDeque::new(),
             written: HistoryPoint::default(),
         };
-        Self { data_dir: data_dir.to_owned(), seen: Mutex::new(seen) }
+        Self { data_dir: data_dir.to_owned(), inner: Mutex::new(inner) }
     }
 
     pub fn range(&self, range: HistoryRange) -> HistoryResponse {
-        let mut seen = self.lock();
-        let since = seen.since;
-        let series = seen.series(range);
-        let mut answer = HistoryResponse { since, step_ms: series.step_ms, ..HistoryResponse::default() };
+        let mut inner = self.lock();
+        let since = inner.since;
+        let series = inner.series(range);
+        let mut response = HistoryResponse { since, step_ms: series.step_ms, ..HistoryResponse::default() };
         for point in &series.points {
-            answer.at.push(point.at);
-            answer.submitted.push(point.submitted);
-            answer.succeeded.push(point.succeeded);
-            answer.failed.push(point.failed);
-            answer.waiting.push(point.waiting);
-            answer.oldest_ms.push(point.oldest_ms);
-            answer.last_job.push(point.last_job);
+            response.at.push(point.at);
+            response.submitted.push(point.submitted);
+            response.succeeded.push(point.succeeded);
+            response.failed.push(point.failed);
+            response.waiting.push(point.waiting);
+            response.oldest_ms.push(point.oldest_ms);
+            response.last_job.push(point.last_job);
         }
-        answer
+        response
     }
 
     fn begin(&self, at: u64) {
@@ -162,11 +162,11 @@ impl History {
     }
 
     fn add(&self, point: HistoryPoint) {
-        let mut seen = self.lock();
-        seen.hour.add(point);
-        seen.day.add(point);
-        seen.week.add(point);
-        seen.year.add(point);
+        let mut inner = self.lock();
+        inner.hour.add(point);
+        inner.day.add(point);
+        inner.week.add(point);
+        inner.year.add(point);
     }
 
     /// Records the jobs that schedules submitted.
@@ -182,16 +182,16 @@ impl History {
 
     /// Returns a schedule's recent jobs, oldest first. `last` may have been triggered manually between two slots.
     pub fn recent_jobs(&self, schedule: &Arc<str>, last: Option<JobId>) -> Vec<JobId> {
-        let mut seen = self.lock();
-        last.into_iter().for_each(|job| seen.record_job(schedule, job));
-        seen.schedules.get(schedule).into_iter().flatten().copied().collect()
+        let mut inner = self.lock();
+        last.into_iter().for_each(|job| inner.record_job(schedule, job));
+        inner.schedules.get(schedule).into_iter().flatten().copied().collect()
     }
 
     /// Returns the queue's finished jobs per hour, extrapolated from the last few minutes. `ended` is the current
     /// total.
     pub fn finished_per_hour(&self, queue: &str, ended: u64, now: u64) -> Option<u64> {
-        let seen = self.lock();
-        let (since, before) = seen.ended.front()?;
+        let inner = self.lock();
+        let (since, before) = inner.ended.front()?;
         let time_ms = now.checked_sub(*since).filter(|time| *time >= MINUTE_MS)?;
         Some(ended.saturating_sub(before.get(queue).copied().unwrap_or(0)) * HOUR_MS / time_ms)
     }
@@ -201,21 +201,21 @@ impl History {
     }
 
     fn record_finished(&self, now: u64, ended: BTreeMap<Arc<str>, u64>) {
-        let mut seen = self.lock();
-        seen.ended.push_back((now, ended));
-        if seen.ended.len() > RATE_MINUTES {
-            seen.ended.pop_front();
+        let mut inner = self.lock();
+        inner.ended.push_back((now, ended));
+        if inner.ended.len() > RATE_MINUTES {
+            inner.ended.pop_front();
         }
     }
 
     /// Records each schedule's last job and drops deleted schedules. `known` must be sorted by name.
     fn sync_schedules(&self, known: &[(Arc<str>, Option<JobId>)]) {
-        let mut seen = self.lock();
+        let mut inner = self.lock();
         for (name, last) in known {
-            last.iter().for_each(|job| seen.record_job(name, *job));
+            last.iter().for_each(|job| inner.record_job(name, *job));
         }
-        if seen.schedules.len() > known.len() {
-            seen.schedules.retain(|name, _| known.binary_search_by(|(other, _)| other.cmp(name)).is_ok());
+        if inner.schedules.len() > known.len() {
+            inner.schedules.retain(|name, _| known.binary_search_by(|(other, _)| other.cmp(name)).is_ok());
         }
     }
 
@@ -223,21 +223,21 @@ impl History {
     /// shutdown.
     async fn persist(&self, is_end: bool) {
         let file = {
-            let mut seen = self.lock();
-            let Some(last) = seen.hour.points.back().copied() else { return };
-            let is_quiet = HistoryPoint { at: seen.written.at, ..last } == seen.written
+            let mut inner = self.lock();
+            let Some(last) = inner.hour.points.back().copied() else { return };
+            let is_quiet = HistoryPoint { at: inner.written.at, ..last } == inner.written
                 && last.submitted + last.succeeded + last.failed == 0;
-            if is_quiet && !is_end && last.at < seen.written.at + IDLE_PERSIST_INTERVAL_MS {
+            if is_quiet && !is_end && last.at < inner.written.at + IDLE_PERSIST_INTERVAL_MS {
                 return;
             }
-            seen.written = last;
+            inner.written = last;
             persist::HistoryFile {
-                since: seen.since,
-                hour: seen.hour.points.clone(),
-                day: seen.day.points.clone(),
-                week: seen.week.points.clone(),
-                year: seen.year.points.clone(),
-                schedules: seen.schedules.clone(),
+                since: inner.since,
+                hour: inner.hour.points.clone(),
+                day: inner.day.points.clone(),
+                week: inner.week.points.clone(),
+                year: inner.year.points.clone(),
+                schedules: inner.schedules.clone(),
             }
         };
         let data_dir = self.data_dir.clone();
@@ -246,7 +246,7 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, HistoryState> {
-        self.seen.lock().expect("nothing panics under this lock")
+        self.inner.lock().expect("nothing panics under this lock")
     }
 }
 
@@ -367,8 +367,8 @@ async fn record_sample(
 /// Returns when the longest-waiting job began to wait.
 fn oldest_wait_start(state: &State) -> Option<WallMs> {
     let queues: Vec<&str> = state.queues().map(|(name, _)| &**name).take(EXAMINED_MAX).collect();
-    let each = EXAMINED_MAX / queues.len().max(1);
-    queues.into_iter().filter_map(|queue| oldest_wait_start_in(state, queue, each)).min()
+    let examined_per_queue = EXAMINED_MAX / queues.len().max(1);
+    queues.into_iter().filter_map(|queue| oldest_wait_start_in(state, queue, examined_per_queue)).min()
 }
 
 /// Returns when the longest-waiting of a queue's first `jobs_max` queued jobs began to wait.

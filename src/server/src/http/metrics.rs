@@ -49,18 +49,18 @@ struct RouteSnapshot {
 }
 
 impl HttpMetrics {
-    pub fn record(&self, route: &str, status: u16, took: Duration) {
-        if !self.add(route, status, took) {
+    pub fn record(&self, route: &str, status: u16, duration: Duration) {
+        if !self.add(route, status, duration) {
             let mut routes = self.routes.write().expect("nothing panics under this lock");
-            routes.entry(route.to_owned()).or_default().entry(status).or_default().add(took);
+            routes.entry(route.to_owned()).or_default().entry(status).or_default().add(duration);
         }
     }
 
     /// Counts a request. Returns false if no counter exists yet for this route and status.
-    fn add(&self, route: &str, status: u16, took: Duration) -> bool {
+    fn add(&self, route: &str, status: u16, duration: Duration) -> bool {
         let routes = self.routes.read().expect("nothing panics under this lock");
         let known = routes.get(route).and_then(|statuses| statuses.get(&status));
-        known.map(|answered| answered.add(took)).is_some()
+        known.map(|responses| responses.add(duration)).is_some()
     }
 
     /// Writes the counters in the text format of Prometheus.
@@ -69,7 +69,9 @@ impl HttpMetrics {
         let mut snapshots: BTreeMap<(&str, u16), RouteSnapshot> = BTreeMap::new();
         for (route, statuses) in routes.iter() {
             let route = if route == LIST_ROUTE_LABEL { SUBMIT_ROUTE } else { route };
-            statuses.iter().for_each(|(status, answered)| snapshots.entry((route, *status)).or_default().add(answered));
+            statuses
+                .iter()
+                .for_each(|(status, responses)| snapshots.entry((route, *status)).or_default().add(responses));
         }
         text.family("raftq_http_requests_total", "counter", "requests answered, by route and status");
         for ((route, status), counted) in &snapshots {
@@ -83,30 +85,30 @@ impl HttpMetrics {
             counted.write(text, "raftq_http_request_seconds", &format!("route=\"{route}\",status=\"{status}\""));
         }
         text.family("raftq_submission_seconds", "histogram", "time to answer a submission, by status");
-        for (status, answered) in routes.get(SUBMIT_ROUTE).into_iter().flatten() {
+        for (status, responses) in routes.get(SUBMIT_ROUTE).into_iter().flatten() {
             let mut counted = RouteSnapshot::default();
-            counted.add(answered);
+            counted.add(responses);
             counted.write(text, "raftq_submission_seconds", &format!("status=\"{status}\""));
         }
     }
 }
 
 impl RouteCounters {
-    fn add(&self, took: Duration) {
-        let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    fn add(&self, duration: Duration) {
+        let duration_us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         self.total.fetch_add(1, Ordering::Relaxed);
-        self.microseconds.fetch_add(took, Ordering::Relaxed);
-        if let Some(bucket) = BOUNDS_US.iter().position(|bound| took <= *bound) {
+        self.microseconds.fetch_add(duration_us, Ordering::Relaxed);
+        if let Some(bucket) = BOUNDS_US.iter().position(|bound| duration_us <= *bound) {
             self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
 impl RouteSnapshot {
-    fn add(&mut self, answered: &RouteCounters) {
-        self.total += answered.total.load(Ordering::Relaxed);
-        self.microseconds += answered.microseconds.load(Ordering::Relaxed);
-        self.buckets.iter_mut().zip(&answered.buckets).for_each(|(sum, more)| *sum += more.load(Ordering::Relaxed));
+    fn add(&mut self, responses: &RouteCounters) {
+        self.total += responses.total.load(Ordering::Relaxed);
+        self.microseconds += responses.microseconds.load(Ordering::Relaxed);
+        self.buckets.iter_mut().zip(&responses.buckets).for_each(|(sum, more)| *sum += more.load(Ordering::Relaxed));
     }
 
     /// Writes the samples of a histogram.

@@ -47,14 +47,14 @@ async fn create<Q: QueueHandle>(queue: &Q, first: &BootstrapToken) {
         tracing::info!("the file with the first token is ignored, because the cluster exists");
         return;
     }
-    let creating = async {
+    let creation = async {
         let change = first()?;
         while queue.with_state(|state, _| check_tokens(state.level()).is_err()) {
             tokio::time::sleep(RETRY_AFTER).await;
         }
         propose(queue, change).await
     };
-    match timeout(LEVEL_TIMEOUT, creating).await {
+    match timeout(LEVEL_TIMEOUT, creation).await {
         Ok(Ok(())) => tracing::info!("the new cluster has its first token"),
         Ok(Err(error)) => tracing::error!(%error, "the new cluster gets no first token"),
         Err(_) => tracing::error!("the new cluster gets no first token: not all of its nodes know tokens"),

@@ -58,13 +58,13 @@ async fn run_scheduler<Q: QueueHandle>(queue: &Q, clock: &Clock) {
         }
         review.detect_clock_jump(clock);
         let now = WallMs(clock.wall_ms());
-        let (level, wanting) = queue.with_state(|state, _| {
-            let mut wanting = state.schedules().due_for_advance(now, CHUNK);
-            wanting.extend(review.next_chunk(state.schedules(), now));
-            wanting.retain(|(name, _)| !state.faults().is_suspended(&BackgroundTask::Schedule(name.clone())));
-            (state.level(), wanting)
+        let (level, due_schedules) = queue.with_state(|state, _| {
+            let mut due_schedules = state.schedules().due_for_advance(now, CHUNK);
+            due_schedules.extend(review.next_chunk(state.schedules(), now));
+            due_schedules.retain(|(name, _)| !state.faults().is_suspended(&BackgroundTask::Schedule(name.clone())));
+            (state.level(), due_schedules)
         });
-        let steps = wanting.iter().map(|(name, schedule)| next_step(name, schedule, now, level));
+        let steps = due_schedules.iter().map(|(name, schedule)| next_step(name, schedule, now, level));
         let steps = steps.filter(|step| step.slot.is_some() || step.to != step.from);
         join_all(steps.map(|step| propose(queue, step))).await;
     }
@@ -118,7 +118,7 @@ async fn propose<Q: QueueHandle>(queue: &Q, step: ScheduleAdvance) {
 
 /// The next step of a schedule.
 fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs, level: FeatureLevel) -> ScheduleAdvance {
-    let stay = ScheduleAdvance {
+    let unchanged = ScheduleAdvance {
         name: name.clone(),
         version: schedule.version,
         from: schedule.next,
@@ -129,7 +129,7 @@ fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs, level: FeatureLe
         Ok(calendar) => calendar,
         Err(refusal) => {
             tracing::error!(%name, %refusal, "cannot parse schedule; it is stopped until you redefine it");
-            return stay;
+            return unchanged;
         }
     };
     let to = next_slot(schedule, &calendar, now, level).map_or(NextSlot::Never, NextSlot::Slot);
@@ -137,10 +137,10 @@ fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs, level: FeatureLe
         NextSlot::Slot(first) => latest_due_slot(schedule, &calendar, first, now),
         NextSlot::Unplanned | NextSlot::Never => None,
     };
-    let Some(at) = due else { return ScheduleAdvance { to, ..stay } };
+    let Some(at) = due else { return ScheduleAdvance { to, ..unchanged } };
     let late = now.0.saturating_sub(at.0) > LATE_MS_MAX;
     let missed = late && schedule.missed == Missed::Skip;
-    ScheduleAdvance { to, slot: Some(DueSlot { at, text: calendar.format_slot(at).into(), missed }), ..stay }
+    ScheduleAdvance { to, slot: Some(DueSlot { at, text: calendar.format_slot(at).into(), missed }), ..unchanged }
 }
 
 /// The first slot after `now` that was not taken before. After the wall clock was set back, a slot must not be taken

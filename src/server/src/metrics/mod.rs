@@ -80,8 +80,8 @@ pub fn write(
 fn write_replication(node: &Node, auth: AuthMode, text: &mut PrometheusWriter) {
     let status = node.status();
     // A leader that has lost its majority reports no leader, not even itself.
-    let leads = f64::from(u8::from(status.role == RaftRole::Leader && status.leader.is_some()));
-    text.single("raftq_is_leader", "gauge", "1 on the leader", leads);
+    let is_leader = f64::from(u8::from(status.role == RaftRole::Leader && status.leader.is_some()));
+    text.single("raftq_is_leader", "gauge", "1 on the leader", is_leader);
     text.single(
         "raftq_has_leader",
         "gauge",
@@ -135,8 +135,8 @@ fn write_members(status: &RaftStatus, text: &mut PrometheusWriter) {
     text.family("raftq_member_reachable", "gauge", "1 if a member responds to the leader; reported by the leader");
     // A leader without a majority may already have been replaced. It reports no leader, and its reachability data is
     // skipped.
-    let leads = status.role == RaftRole::Leader && status.leader.is_some();
-    for member in status.members.iter().filter(|_| leads) {
+    let is_leader = status.role == RaftRole::Leader && status.leader.is_some();
+    for member in status.members.iter().filter(|_| is_leader) {
         if let Some(reachable) = member.reachable {
             let labels = format!("member=\"{}\"", member.id);
             text.sample("raftq_member_reachable", &labels, f64::from(u8::from(reachable)));
@@ -188,7 +188,7 @@ fn write_jobs(view: &StateView, text: &mut PrometheusWriter) {
 }
 
 fn write_queues_and_workers(view: &StateView, now: WallMs, scope: Option<&ReadScope>, text: &mut PrometheusWriter) {
-    let (mut queues, workers, troubled, losing) = view.query(|reading| {
+    let (mut queues, workers, troubled_workers, workers_losing_output) = view.query(|reading| {
         let state = reading.state();
         (
             queues::sample_queues(state, now.0),
@@ -200,8 +200,8 @@ fn write_queues_and_workers(view: &StateView, now: WallMs, scope: Option<&ReadSc
     queues.retain(|queue| scope.is_none_or(|scope| scope.includes_queue(&queue.name)));
     queues::write_queues(&queues, text);
     queues::write_workers(workers, text);
-    queues::write_unhealthy(troubled, text);
-    queues::write_losing_output(losing, text);
+    queues::write_unhealthy(troubled_workers, text);
+    queues::write_losing_output(workers_losing_output, text);
 }
 
 /// One sample for each schedule: their number is limited, and an alert is about one schedule.
@@ -213,20 +213,20 @@ fn write_schedules(view: &StateView, scope: Option<&ReadScope>, text: &mut Prome
             .map(|(name, schedule)| (PrometheusWriter::label("schedule", name), ScheduleSample::new(schedule)))
             .collect::<Vec<_>>()
     });
-    let paused = known.iter().filter(|(_, seen)| seen.paused).count();
+    let paused = known.iter().filter(|(_, sample)| sample.paused).count();
     text.family("raftq_schedules", "gauge", "schedules by whether they are paused");
     text.sample("raftq_schedules", "state=\"active\"", (known.len() - paused) as f64);
     text.sample("raftq_schedules", "state=\"paused\"", paused as f64);
     text.family("raftq_schedule_slots_total", "counter", "schedule occurrences by whether they submitted a job");
-    for (label, seen) in &known {
-        for (outcome, count) in [("submitted", seen.submitted), ("skipped", seen.skipped)] {
+    for (label, sample) in &known {
+        for (outcome, count) in [("submitted", sample.submitted), ("skipped", sample.skipped)] {
             let labels = format!("{label},outcome=\"{outcome}\"");
             text.sample("raftq_schedule_slots_total", &labels, count as f64);
         }
     }
     text.family("raftq_schedule_next_slot_seconds", "gauge", "when the next slot is due, in seconds since 1970");
-    for (label, seen) in &known {
-        if let Some(WallMs(next)) = seen.next {
+    for (label, sample) in &known {
+        if let Some(WallMs(next)) = sample.next {
             text.sample("raftq_schedule_next_slot_seconds", label, next as f64 / 1e3);
         }
     }
@@ -275,8 +275,9 @@ fn write_waiters(waiters: &Waiters, text: &mut PrometheusWriter) {
 fn write_store(node: &Node, text: &mut PrometheusWriter) {
     let usage = node.store_usage();
     text.family("raftq_store_memory_bytes", "gauge", "memory used by the state store");
-    for (of, bytes) in [("rows", usage.memtable_bytes), ("cache", usage.cache_bytes), ("indexes", usage.index_bytes)] {
-        text.sample("raftq_store_memory_bytes", &format!("of=\"{of}\""), bytes as f64);
+    for (part, bytes) in [("rows", usage.memtable_bytes), ("cache", usage.cache_bytes), ("indexes", usage.index_bytes)]
+    {
+        text.sample("raftq_store_memory_bytes", &format!("of=\"{part}\""), bytes as f64);
     }
     let files = "level 0 files awaiting compaction; writes slow down at 20";
     text.single("raftq_store_level_0_files", "gauge", files, usage.level_0_files as f64);

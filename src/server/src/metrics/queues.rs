@@ -46,7 +46,7 @@ pub fn sample_queues(state: &State, now_ms: u64) -> Vec<QueueSample> {
         .into_iter()
         .map(|(name, counts)| QueueSample { name: name.to_string(), counts, oldest_ms: waited(name, JOBS_SCANNED_MAX) })
         .collect();
-    samples.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    samples.sort_unstable_by(|sample, other| sample.name.cmp(&other.name));
     if !others.is_empty() {
         let mut counts = [0; Status::ALL.len()];
         others.iter().for_each(|(_, more)| counts.iter_mut().zip(more).for_each(|(count, more)| *count += more));
@@ -96,12 +96,12 @@ pub fn write_states(counts: BTreeMap<Arc<str>, StateCounts>, scope: Option<&Read
 /// Counts workers by when they were last heard from: within a minute, within an hour, or longer ago. Pools are excluded
 /// because they send no heartbeats.
 pub fn count_workers(state: &State, now_ms: u64) -> [usize; 3] {
-    let mut seen = [0; 3];
+    let mut counts_by_silence = [0; 3];
     for worker in state.workers().values().filter(|worker| !worker.is_pool()) {
         let silent_ms = now_ms.saturating_sub(worker.seen_at.0);
-        seen[usize::from(silent_ms > MINUTE_MS) + usize::from(silent_ms > HOUR_MS)] += 1;
+        counts_by_silence[usize::from(silent_ms > MINUTE_MS) + usize::from(silent_ms > HOUR_MS)] += 1;
     }
-    seen
+    counts_by_silence
 }
 
 /// Counts unhealthy workers, including the leader's pool.
@@ -124,9 +124,9 @@ pub fn write_losing_output(workers: usize, text: &mut PrometheusWriter) {
     text.single("raftq_workers_losing_output", "gauge", help, workers as f64);
 }
 
-pub fn write_workers(seen: [usize; 3], text: &mut PrometheusWriter) {
+pub fn write_workers(counts_by_silence: [usize; 3], text: &mut PrometheusWriter) {
     text.family("raftq_workers", "gauge", "registered workers by time since their last heartbeat");
-    for (within, count) in ["1m", "1h", "older"].into_iter().zip(seen) {
+    for (within, count) in ["1m", "1h", "older"].into_iter().zip(counts_by_silence) {
         text.sample("raftq_workers", &format!("last_seen=\"{within}\""), count as f64);
     }
 }

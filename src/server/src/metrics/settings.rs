@@ -32,9 +32,9 @@ pub struct SettingsSample {
     failed_jobs: usize,
     live_jobs_max: u64,
     feature_level: u32,
-    /// The last log entry that was partly skipped. `put_off` is the number of postponed tasks.
+    /// The last log entry that was partly skipped. `suspended_tasks` is the number of postponed tasks.
     left_out: Index,
-    put_off: usize,
+    suspended_tasks: usize,
     /// Token IDs and expiry times. Tokens belong to no queue, so they are hidden from readers with limited access.
     tokens: Vec<(String, WallMs)>,
 }
@@ -50,13 +50,13 @@ impl SettingsSample {
             live_jobs_max: state.settings().live_jobs_max,
             feature_level: state.level().0,
             left_out: state.faults().last,
-            put_off: state.faults().suspended().len(),
+            suspended_tasks: state.faults().suspended().len(),
             tokens: if scope.is_none() { expiring_tokens(state, now) } else { Vec::new() },
         }
     }
 
     pub fn write(&self, text: &mut PrometheusWriter) {
-        let flag = |is_so: bool| f64::from(u8::from(is_so));
+        let flag = |is_set: bool| f64::from(u8::from(is_set));
         text.single("raftq_drained", "gauge", "1 while `raftq drain` rejects new jobs", flag(self.is_drained));
         text.single("raftq_all_paused", "gauge", "1 while all queues are paused", flag(self.is_paused));
         text.single("raftq_paused_queues", "gauge", "queues paused by name", self.paused_queues as f64);
@@ -69,8 +69,8 @@ impl SettingsSample {
         text.single("raftq_feature_level", "gauge", level, f64::from(self.feature_level));
         let left_out = "last log entry that was partly skipped after an internal error";
         text.single("raftq_left_out_index", "gauge", left_out, self.left_out.0 as f64);
-        let put_off = "tasks postponed after an internal error";
-        text.single("raftq_put_off", "gauge", put_off, self.put_off as f64);
+        let help = "tasks postponed after an internal error";
+        text.single("raftq_put_off", "gauge", help, self.suspended_tasks as f64);
         let ends = "expiry time of a long-lived token that has not been renewed, in seconds since 1970";
         text.family("raftq_token_expires_seconds", "gauge", ends);
         for (id, end) in &self.tokens {
@@ -85,17 +85,17 @@ fn expiring_tokens(state: &State, now: WallMs) -> Vec<(String, WallMs)> {
     let mut newest = BTreeMap::new();
     for (id, token) in state.access().tokens.iter().filter(|(_, token)| token.state_at(now) == TokenValidity::Valid) {
         let end = token.expires_at.unwrap_or(WallMs(u64::MAX));
-        let life = end.0.saturating_sub(token.created_at.0);
-        let newest = newest.entry((&token.user, &token.name)).or_insert((end, life, id));
-        *newest = (end, life, id).max(*newest);
+        let lifetime_ms = end.0.saturating_sub(token.created_at.0);
+        let newest = newest.entry((&token.user, &token.name)).or_insert((end, lifetime_ms, id));
+        *newest = (end, lifetime_ms, id).max(*newest);
     }
-    let ending = newest
-        .into_values()
-        .filter(|(end, life, _)| end.0 < now.0 + TOKEN_EXPIRY_WINDOW_MS && *life >= TOKEN_LIFETIME_MS_MIN);
-    let mut ending: Vec<_> = ending.map(|(end, _, id)| (id.to_string(), end)).collect();
-    ending.sort_unstable_by_key(|(_, end)| *end);
-    ending.truncate(TOKENS_MAX);
-    ending
+    let expiring = newest.into_values().filter(|(end, lifetime_ms, _)| {
+        end.0 < now.0 + TOKEN_EXPIRY_WINDOW_MS && *lifetime_ms >= TOKEN_LIFETIME_MS_MIN
+    });
+    let mut expiring: Vec<_> = expiring.map(|(end, _, id)| (id.to_string(), end)).collect();
+    expiring.sort_unstable_by_key(|(_, end)| *end);
+    expiring.truncate(TOKENS_MAX);
+    expiring
 }
 
 /// Writes metrics about the command output stored on this node.

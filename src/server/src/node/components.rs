@@ -61,7 +61,7 @@ pub struct NodeComponents {
     runner: Runner,
     /// Runs the connection to the supervisor, so that no request can delay the renewal of the commands' deadline.
     _link_thread: Arc<RuntimeThread>,
-    sharing: JoinHandle<()>,
+    key_sharing: JoinHandle<()>,
     clients: JoinHandle<()>,
     clients_stop: CancellationToken,
 }
@@ -71,11 +71,11 @@ impl NodeComponents {
         config: &Config,
         listeners: Listeners,
         supervisor: SupervisorHandle,
-        changeable: ReloadableSettings,
+        reloadable: ReloadableSettings,
     ) -> Result<Self, ServerError> {
         let link_thread = Arc::new(RuntimeThread::start("pool-link").map_err(ServerError::Runtime)?);
         let runner = Runner::with_runtime(link_thread.handle().clone(), supervisor);
-        match Self::open(config, listeners, runner.clone(), Arc::clone(&link_thread), changeable).await {
+        match Self::open(config, listeners, runner.clone(), Arc::clone(&link_thread), reloadable).await {
             Ok(running) => Ok(running),
             Err(error) => {
                 runner.stop().await;
@@ -89,7 +89,7 @@ impl NodeComponents {
         listeners: Listeners,
         runner: Runner,
         link_thread: Arc<RuntimeThread>,
-        changeable: ReloadableSettings,
+        reloadable: ReloadableSettings,
     ) -> Result<Self, ServerError> {
         let resources = config.pool_machine.resources.detect().await;
         if resources.found_no_gpu() {
@@ -104,7 +104,7 @@ impl NodeComponents {
         let peer = listeners::into_async(listeners.peer, shares.members).map_err(ServerError::Runtime)?;
         let api = listeners::into_async(listeners.api, shares.clients).map_err(ServerError::Runtime)?;
         let node =
-            systemd::with_extended_timeout(Node::open(node_options(config, &clock, &changeable, &runner))).await?;
+            systemd::with_extended_timeout(Node::open(node_options(config, &clock, &reloadable, &runner))).await?;
         let checked = node.check_exposure().map_err(ServerError::from);
         let local_users = match checked.and_then(|()| local_users::resolve(config, &node, api_address)) {
             Ok(users) => users,
@@ -120,7 +120,7 @@ impl NodeComponents {
             output_gc::quarantine(&node).await;
             http::forget_history(&config.data_dir);
         }
-        let tls = changeable.tls;
+        let tls = reloadable.tls;
         if config.commands.user.is_some() {
             scratch_access::allow_traversal(&config.data_dir, &config.scratch_dir);
         }
@@ -130,8 +130,8 @@ impl NodeComponents {
         if let Some(signals) = pause_signals {
             start_paused::pause_all_queues(&node, signals).await;
         }
-        let sharing = certificates::share_keyring(node.clone(), tls.clone());
-        let sharing = task::spawn(node.supervise("the task that shares the CA keys", sharing));
+        let key_sharing = certificates::share_keyring(node.clone(), tls.clone());
+        let key_sharing = task::spawn(node.supervise("the task that shares the CA keys", key_sharing));
         let duties = LeaderTasks::start(node.clone(), leader_config(config, clock, runner.clone(), resources, &tls));
         let pool = Box::new(LocalPoolHandle {
             handover: duties.drain_handle(),
@@ -163,39 +163,40 @@ impl NodeComponents {
         tracing::info!(node = config.id, api = %config.advertise.api, peer = %config.advertise.peer, "node serves");
         // Do not wait for a leader, because the first of three nodes would never become ready.
         systemd::notify("READY=1");
-        Ok(Self { node, notes, duties, runner, _link_thread: link_thread, sharing, clients, clients_stop })
+        Ok(Self { node, notes, duties, runner, _link_thread: link_thread, key_sharing, clients, clients_stop })
     }
 
     /// Runs until the node receives a stop signal or must stop. Then stops all components in order.
     pub async fn run_until_shutdown(self, mut phase: watch::Receiver<ShutdownPhase>) -> Result<(), ServerError> {
         let mut stopped = self.node.watch_fatal_error();
-        let permitting =
+        let shutdown_coordinator =
             shutdown_order::let_needed_members_stop(self.node.clone(), self.duties.drain_handle(), phase.clone());
-        let permitting = task::spawn(self.node.supervise("the shutdown coordination task", permitting));
-        let tidying = output_gc::clean_up(self.node.clone());
-        let tidying = task::spawn(self.node.supervise("the task that deletes old output", tidying));
-        let copying =
+        let shutdown_coordinator =
+            task::spawn(self.node.supervise("the shutdown coordination task", shutdown_coordinator));
+        let output_cleanup = output_gc::clean_up(self.node.clone());
+        let output_cleanup = task::spawn(self.node.supervise("the task that deletes old output", output_cleanup));
+        let output_replication =
             task::spawn(self.node.supervise("the task that copies output", output_gc::replicate(self.node.clone())));
-        let telling = service_status::report_status(self.node.clone());
-        let telling = task::spawn(self.node.supervise("the task that reports to systemd", telling));
+        let status_reporter = service_status::report_status(self.node.clone());
+        let status_reporter = task::spawn(self.node.supervise("the task that reports to systemd", status_reporter));
         let reason = tokio::select! {
             reason = stopped.wait_for(Option::is_some) => reason.ok().and_then(|reason| reason.clone()),
             _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Graceful) => None,
         };
-        telling.abort();
+        status_reporter.abort();
         systemd::notify("STOPPING=1\nSTATUS=stopping: waiting for running jobs and transferring leadership");
         if reason.is_none() {
             self.drain_and_transfer(phase.clone()).await;
         }
-        copying.abort();
+        output_replication.abort();
         if reason.is_none() {
             tokio::select! {
                 () = output_gc::flush(&self.node) => {}
                 _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Immediate) => {}
             }
         }
-        tidying.abort();
-        permitting.abort();
+        output_cleanup.abort();
+        shutdown_coordinator.abort();
         match reason {
             // The other components might be waiting for the failed component.
             Some(FatalError::TaskPanicked { .. }) => drop(timeout(PANIC_SHUTDOWN_TIMEOUT, self.stop()).await),
@@ -247,7 +248,7 @@ impl NodeComponents {
 
     async fn stop(self) {
         let events = http::ShutdownRecorder::start(&self.node);
-        self.sharing.abort();
+        self.key_sharing.abort();
         self.duties.stop().await;
         self.clients_stop.cancel();
         if let Err(error) = self.clients.await {
@@ -303,7 +304,7 @@ fn startup_notes(config: &Config, node: &Node, local_users: Option<&LocalUsers>,
     security_notes(auth, local_users, tls).into_iter().map(|note| note.message).collect()
 }
 
-fn node_options(config: &Config, clock: &Clock, changeable: &ReloadableSettings, runner: &Runner) -> NodeOptions {
+fn node_options(config: &Config, clock: &Clock, reloadable: &ReloadableSettings, runner: &Runner) -> NodeOptions {
     let founders = config.members.iter().map(|member| InitialMember {
         id: member.id,
         api: member.addresses.api.to_string(),
@@ -316,8 +317,8 @@ fn node_options(config: &Config, clock: &Clock, changeable: &ReloadableSettings,
         peer: config.advertise.peer.to_string(),
         founders: founders.collect(),
         exposure: Exposure { address: config.external_address().map(ToString::to_string), is_allowed: config.insecure },
-        tls: changeable.tls.clone(),
-        level_max: changeable.level_max.clone(),
+        tls: reloadable.tls.clone(),
+        level_max: reloadable.level_max.clone(),
         raft: RaftOptions {
             crash_hint: config.crash_hint,
             is_alone: config.is_alone || config.test_clock,

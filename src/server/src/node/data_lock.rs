@@ -46,7 +46,7 @@ fn create_private(data_dir: &Path) -> io::Result<()> {
     }
     match DirBuilder::new().mode(0o700).create(data_dir) {
         Err(_) if data_dir.is_dir() => Ok(()),
-        made => made,
+        result => result,
     }
 }
 

@@ -31,19 +31,19 @@ pub struct EmbeddedNode {
 /// How often to check whether the node has become the leader, which takes tens of milliseconds.
 const POLL: Duration = Duration::from_millis(1);
 
-/// Runs a private node in `data_dir` for `beside` until the process receives a stop signal. Call this before any thread
+/// Runs a private node in `data_dir` for `sidecar` until the process receives a stop signal. Call this before any thread
 /// is started.
 ///
 /// # Errors
 /// Returns an error if the node could not start or had to stop.
-pub fn serve_embedded(data_dir: PathBuf, log_level: &str, beside: Sidecar) -> Result<(), ServerError> {
+pub fn serve_embedded(data_dir: PathBuf, log_level: &str, sidecar: Sidecar) -> Result<(), ServerError> {
     let any: Address = "127.0.0.1:0".parse().expect("an address");
     let listeners = Listeners::open(&Addresses { api: any.clone(), peer: any })?;
     let address = |sockets: &[TcpListener]| sockets[0].local_addr().map_err(ServerError::Runtime);
     let config = Config::embedded(data_dir, address(&listeners.api)?, address(&listeners.peer)?, log_level);
     logging::start(&config.log);
     let same = config.clone();
-    start(config, listeners, Box::new(move || Ok(same.clone())), Some(beside))
+    start(config, listeners, Box::new(move || Ok(same.clone())), Some(sidecar))
 }
 
 /// Runs the node and the companion program until shutdown, and stops the node last.
@@ -52,12 +52,12 @@ pub(crate) async fn run(
     listeners: Listeners,
     supervisor: SupervisorHandle,
     changeable: ReloadableSettings,
-    beside: Sidecar,
+    sidecar: Sidecar,
     phase: watch::Receiver<ShutdownPhase>,
 ) -> Result<(), ServerError> {
     let (serving, serves) = watch::channel(false);
     let (stop_node, node_phase) = watch::channel(ShutdownPhase::Serving);
-    let companion = beside(EmbeddedNode { api: config.advertise.api.to_string(), serves, phase });
+    let companion = sidecar(EmbeddedNode { api: config.advertise.api.to_string(), serves, phase });
     let companion = task::spawn(async move {
         abort_on_panic("a service of the embedded node failed; exiting without data loss", companion).await;
         stop_node.send_replace(ShutdownPhase::Graceful);
@@ -65,14 +65,14 @@ pub(crate) async fn run(
     let outcome = match NodeComponents::start(config, listeners, supervisor, changeable).await {
         Ok(running) => {
             let node = running.node.clone();
-            let opening = async {
+            let announce_readiness = async {
                 wait_until_leader(&node, &config.advertise).await;
                 serving.send_replace(true);
                 std::future::pending::<()>().await;
             };
             tokio::select! {
                 outcome = running.run_until_shutdown(node_phase) => outcome,
-                () = opening => Ok(()),
+                () = announce_readiness => Ok(()),
             }
         }
         Err(error) => Err(error),

@@ -41,8 +41,8 @@ fn bind(listener_name: &'static str, address: &Address) -> Result<Vec<TcpListene
     let refused = |source| ServerError::Bind { listener: listener_name, address: address.clone(), source };
     let found = resolve_addresses(address).map_err(refused)?;
     let (mut sockets, mut failed) = (Vec::new(), None);
-    for one in &found {
-        match TcpListener::bind(one).and_then(|socket| prepare(&socket).map(|()| socket)) {
+    for candidate in &found {
+        match TcpListener::bind(candidate).and_then(|socket| prepare(&socket).map(|()| socket)) {
             Ok(socket) => sockets.push(socket),
             // A name can resolve to an IPv6 address even on a machine without IPv6.
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => failed = Some(error),
@@ -54,7 +54,7 @@ fn bind(listener_name: &'static str, address: &Address) -> Result<Vec<TcpListene
             io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to an address")
         })));
     }
-    if !address.is_loopback() && found.iter().all(|one| one.ip().is_loopback()) {
+    if !address.is_loopback() && found.iter().all(|candidate| candidate.ip().is_loopback()) {
         tracing::warn!(
             "the {listener_name} address {address} resolves to {} on this machine, so no other machine can reach \
              this node: correct the line with {} in /etc/hosts, or set {listener_name} = \"0.0.0.0:{}\" and \

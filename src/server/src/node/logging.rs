@@ -104,10 +104,11 @@ fn suppress_raft_shutdown<S>(ends: fn() -> bool) -> impl Layer<S>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
-    let is_raft = |of: &Metadata<'_>| of.target().starts_with(RAFT_LOG_TARGET);
+    let is_raft = |metadata: &Metadata<'_>| metadata.target().starts_with(RAFT_LOG_TARGET);
     // Evaluate the filter per event only for the Raft library's call sites.
-    let interest = move |of: &Metadata<'_>| if is_raft(of) { Interest::sometimes() } else { Interest::always() };
-    dynamic_filter_fn(move |of, _| !(is_raft(of) && ends())).with_callsite_filter(interest)
+    let interest =
+        move |metadata: &Metadata<'_>| if is_raft(metadata) { Interest::sometimes() } else { Interest::always() };
+    dynamic_filter_fn(move |metadata, _| !(is_raft(metadata) && ends())).with_callsite_filter(interest)
 }
 
 #[cfg(test)]

@@ -97,12 +97,12 @@ fn check_test_clock(config: &Config) -> Result<(), ServerError> {
     Ok(())
 }
 
-/// Continues startup from the data directory. The `beside` program runs in the same process.
+/// Continues startup from the data directory. The `sidecar` program runs in the same process.
 fn start(
     config: Config,
     listeners: Listeners,
     reread: ConfigLoader,
-    beside: Option<Sidecar>,
+    sidecar: Option<Sidecar>,
 ) -> Result<(), ServerError> {
     let _lock =
         StartupRetry::new(RESOURCE_RELEASE_TIMEOUT).retry_while_in_use(|| DataDirLock::acquire(&config.data_dir))?;
@@ -112,7 +112,7 @@ fn start(
     // Raise the limit after starting the supervisor, so that commands keep the original limit.
     let limit = rlimit::raise_limit();
     let clients = rlimit::DescriptorBudget::from_limit(limit).clients;
-    if clients < rlimit::CLIENTS_WARN_BELOW && beside.is_none() {
+    if clients < rlimit::CLIENTS_WARN_BELOW && sidecar.is_none() {
         tracing::warn!(
             "the open file limit of {limit} allows only {clients} connected clients and waiting workers; raise \
              the limit (`ulimit -Hn`, or LimitNOFILE in systemd) to allow more"
@@ -120,7 +120,7 @@ fn start(
     }
     disable_huge_pages();
     let runtime = request_runtime().map_err(ServerError::Runtime)?;
-    let outcome = runtime.block_on(run(config, listeners, supervisor, reread, beside));
+    let outcome = runtime.block_on(run(config, listeners, supervisor, reread, sidecar));
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     outcome
 }
@@ -151,12 +151,12 @@ async fn run(
     listeners: Listeners,
     supervisor: SupervisorHandle,
     reread: ConfigLoader,
-    beside: Option<Sidecar>,
+    sidecar: Option<Sidecar>,
 ) -> Result<(), ServerError> {
     let signals = ShutdownSignals::listen().map_err(ServerError::Runtime)?;
     let (changeable, watching) = reload::open(&config, reread)?;
-    let outcome = match beside {
-        Some(beside) => embedded::run(&config, listeners, supervisor, changeable, beside, signals.phase()).await,
+    let outcome = match sidecar {
+        Some(sidecar) => embedded::run(&config, listeners, supervisor, changeable, sidecar, signals.phase()).await,
         None => match NodeComponents::start(&config, listeners, supervisor, changeable).await {
             Ok(running) => {
                 let greet = || startup_message::run(running.node.clone(), config.clone(), running.notes.clone());

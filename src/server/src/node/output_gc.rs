@@ -90,14 +90,14 @@ pub async fn replicate(node: Node) {
 pub async fn flush(node: &Node) {
     let (outputs, cluster) = (store(node), node.outputs());
     let copy_due_runs = || async { while cluster.replicate().await {} };
-    let flushing = async {
+    let flush = async {
         _ = timeout(FLUSH_STEP_TIMEOUT, close_finished_runs(node)).await;
         outputs.recheck_unreplicated(&cluster.other_members());
         copy_due_runs().await;
         outputs.recheck_all();
         _ = timeout(FLUSH_STEP_TIMEOUT, copy_due_runs()).await;
     };
-    _ = timeout(FLUSH_TIMEOUT, flushing).await;
+    _ = timeout(FLUSH_TIMEOUT, flush).await;
     let count = outputs.unreplicated_count();
     if count > 0 && !cluster.other_members().is_empty() {
         tracing::info!(count, "stopping with outputs that have no verified second copy; keep this data directory");
@@ -111,10 +111,10 @@ async fn evict(node: &Node) {
         if outputs.attempt_count() > 0 || outputs.has_deleted_jobs() {
             let now_ms = node.clock().real_wall_ms();
             // Deleted jobs first, because their files may free enough space.
-            let evicting = outputs.run_blocking(IoClass::Write, move |files| {
+            let eviction_task = outputs.run_blocking(IoClass::Write, move |files| {
                 files.clean_up_deleted_jobs().and(files.enforce_limits(now_ms))
             });
-            warnings.report(evicting.await);
+            warnings.report(eviction_task.await);
         }
     }
 }
@@ -144,7 +144,7 @@ async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
         return Ok(());
     }
     let (outputs, rows) = (store(node), node.with_state(|reading| Arc::clone(reading.rows())));
-    let removing = outputs.run_blocking(IoClass::Background, move |files| {
+    let removal = outputs.run_blocking(IoClass::Background, move |files| {
         let Some(Row::Counters(counters)) = rows.get(&RowKey::Counters) else { return Ok(()) };
         let mut removed = Ok(());
         // This node may not have applied the newest jobs yet.
@@ -158,7 +158,7 @@ async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
         }
         removed
     });
-    removing.await
+    removal.await
 }
 
 fn recorded_leases(rows: &dyn RowReader, job: JobId) -> Vec<LeaseId> {
@@ -193,11 +193,11 @@ async fn close_idle_runs(node: &Node, idle: Duration) -> io::Result<()> {
     let outputs = store(node);
     for (run, silence) in finished_open_runs(node) {
         if silence >= idle {
-            let closing = outputs.run_blocking(IoClass::Write, move |files| {
+            let close = outputs.run_blocking(IoClass::Write, move |files| {
                 files.close_attempt(run);
                 Ok(())
             });
-            closing.await?;
+            close.await?;
         }
     }
     Ok(())

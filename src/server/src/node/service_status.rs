@@ -13,20 +13,20 @@ const LEADERLESS_WARNING_AFTER: Duration = Duration::from_secs(30);
 
 pub async fn report_status(node: Node) {
     let (mut leadership, mut reported) = (node.leadership(), String::new());
-    let (mut led_at, mut has_warned) = (Instant::now(), false);
+    let (mut leader_seen_at, mut has_warned) = (Instant::now(), false);
     loop {
         let now = leadership.borrow_and_update().clone();
         let no_leader_reason = node.no_leader_reason();
-        let is_led = no_leader_reason.is_none();
+        let has_leader = no_leader_reason.is_none();
         let sentence = no_leader_reason.unwrap_or_else(|| match &now.leader {
             Some(leader) if leader.id == node.id() => "leading".to_owned(),
             Some(leader) => format!("following node {} at {}", leader.id, leader.api),
             None => "following a new leader".to_owned(),
         });
         // A node without a cluster is only waiting to be added.
-        if now.role == RaftRole::Pristine || is_led {
-            (led_at, has_warned) = (Instant::now(), false);
-        } else if led_at.elapsed() > LEADERLESS_WARNING_AFTER && !std::mem::replace(&mut has_warned, true) {
+        if now.role == RaftRole::Pristine || has_leader {
+            (leader_seen_at, has_warned) = (Instant::now(), false);
+        } else if leader_seen_at.elapsed() > LEADERLESS_WARNING_AFTER && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!("{sentence}; see `Two of three are down` in docs/operations/runbooks.md");
         }
         if sentence != reported {

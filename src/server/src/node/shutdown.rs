@@ -48,9 +48,9 @@ impl Drop for ShutdownSignals {
     }
 }
 
-async fn advance_on_signals(mut ending: TerminationSignals, phase: watch::Sender<ShutdownPhase>) {
+async fn advance_on_signals(mut signals: TerminationSignals, phase: watch::Sender<ShutdownPhase>) {
     loop {
-        let name = if ending.next().await == SignalKind::terminate() { "SIGTERM" } else { "SIGINT" };
+        let name = if signals.next().await == SignalKind::terminate() { "SIGTERM" } else { "SIGINT" };
         phase.send_modify(|phase| *phase = phase.next());
         match *phase.borrow() {
             ShutdownPhase::Graceful => {

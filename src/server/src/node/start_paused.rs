@@ -17,7 +17,7 @@ pub async fn pause_all_queues(node: &Node, mut signals: TerminationSignals) {
         return tracing::warn!("--paused has no effect, because this node belongs to no cluster yet");
     }
     tracing::info!("waiting for a majority, in order to pause all queues before serving clients");
-    let pausing = async {
+    let pause_task = async {
         let command = Command::Pause { queue: None, paused: true };
         let request = CommandRequest { principal: "node".into(), key: None, command };
         while node.propose_or_forward(request.clone(), Instant::now() + ATTEMPT_TIMEOUT).await.is_err() {
@@ -27,7 +27,7 @@ pub async fn pause_all_queues(node: &Node, mut signals: TerminationSignals) {
     };
     let mut stopped = node.watch_fatal_error();
     tokio::select! {
-        () = systemd::with_extended_timeout(pausing) => {}
+        () = systemd::with_extended_timeout(pause_task) => {}
         _ = signals.next() => {}
         () = async { drop(stopped.wait_for(Option::is_some).await) } => {}
     }

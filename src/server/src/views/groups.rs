@@ -46,8 +46,9 @@ impl GroupReader<'_> {
 
     fn describe_if(&self, name: &str, has_enough_live_jobs: impl Fn(u64) -> bool) -> Option<GroupView> {
         let in_scope = |queue: &str| self.scope.is_none_or(|scope| scope.includes_queue(queue));
-        let of_run = self.sender.and_then(|run| self.state.group_of_run(self.rows, name, run, self.user, in_scope));
-        let summary = of_run.or_else(|| self.state.group_for(self.rows, name, self.user, in_scope))?;
+        let run_summary =
+            self.sender.and_then(|run| self.state.group_of_run(self.rows, name, run, self.user, in_scope));
+        let summary = run_summary.or_else(|| self.state.group_for(self.rows, name, self.user, in_scope))?;
         let counts = Some(summary.counts).filter(|counts| has_enough_live_jobs(counts.live()))?;
         let view = GroupCountsView {
             waiting: counts.ready + counts.delayed + counts.blocked + counts.unschedulable,

@@ -82,9 +82,9 @@ impl TestQueue {
 
     /// Applies a command and asserts that it was not rejected.
     pub fn apply(&mut self, command: Command) -> CommandResponse {
-        let answer = self.0.apply("test", None, command).answers.remove(0);
-        assert!(!matches!(answer, CommandResponse::Refused(_)), "{answer:?}");
-        answer
+        let response = self.0.apply("test", None, command).answers.remove(0);
+        assert!(!matches!(response, CommandResponse::Refused(_)), "{response:?}");
+        response
     }
 }
 

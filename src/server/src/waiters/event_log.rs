@@ -70,7 +70,7 @@ struct EventRing {
     /// Jobs that failed since the node started.
     failures: u64,
     losses: FailureCounters,
-    began: Instant,
+    started_at: Instant,
     /// Losses before this time are ignored. A restarted or new node first applies older entries, whose losses other
     /// nodes have already counted.
     losses_since: WallMs,
@@ -116,7 +116,7 @@ impl Default for EventLog {
             seconds,
             failures: 0,
             losses: FailureCounters::default(),
-            began: Instant::now(),
+            started_at: Instant::now(),
             losses_since: WallMs(Clock::system().wall_ms()),
         };
         Self { ring: Mutex::new(ring), newest: watch::Sender::new((0, u32::MAX)) }
@@ -190,7 +190,7 @@ impl EventLog {
 
     pub fn rates(&self) -> Rates {
         let ring = self.lock();
-        let now = ring.began.elapsed().as_secs();
+        let now = ring.started_at.elapsed().as_secs();
         let recent = ring.seconds.iter().filter(|second| second.number + RATE_SECONDS as u64 >= now);
         let (posted, ended) =
             recent.fold((0, 0), |(posted, ended), second| (posted + second.posted, ended + second.ended));
@@ -200,7 +200,7 @@ impl EventLog {
 
     /// Returns how long the node has been counting events.
     pub fn measured_duration(&self) -> Duration {
-        self.lock().began.elapsed()
+        self.lock().started_at.elapsed()
     }
 
     /// Returns how many jobs failed since the node started.
@@ -229,7 +229,7 @@ impl FailureCounters {
 
 impl EventRing {
     fn begin_second(&mut self) {
-        let number = self.began.elapsed().as_secs();
+        let number = self.started_at.elapsed().as_secs();
         if self.seconds.back().is_none_or(|second| second.number != number) {
             self.seconds.push_back(RateBucket { number, ..RateBucket::default() });
         }

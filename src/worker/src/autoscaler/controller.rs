@@ -70,7 +70,7 @@ pub struct Autoscaler<'a> {
 struct RoundOutcome {
     text: String,
     /// Whether there is nothing to do until a job arrives.
-    is_calm: bool,
+    is_idle: bool,
 }
 
 impl<'a> Autoscaler<'a> {
@@ -169,7 +169,7 @@ impl<'a> Autoscaler<'a> {
                 Ok(round) => {
                     backoff = Backoff::default();
                     self.heartbeat.publish(&round.text, &largest(state.partitions(), self.system.fixed_time_s())).await;
-                    self.wait_for_next_round(round_started_at, round.is_calm).await;
+                    self.wait_for_next_round(round_started_at, round.is_idle).await;
                 }
                 Err(error) => {
                     let pause = backoff.record_failure();
@@ -183,9 +183,9 @@ impl<'a> Autoscaler<'a> {
     }
 
     /// Waits for the configured interval or, when idle, until a job arrives.
-    async fn wait_for_next_round(&self, round_started_at: Instant, is_calm: bool) {
+    async fn wait_for_next_round(&self, round_started_at: Instant, is_idle: bool) {
         let every = self.config.every.clamp(INTERVAL_MIN, INTERVAL_MAX);
-        if is_calm && self.demand(every).await.is_ok() {
+        if is_idle && self.demand(every).await.is_ok() {
             tokio::time::sleep_until(round_started_at + INTERVAL_MIN).await;
         } else {
             tokio::time::sleep_until(round_started_at + every).await;
@@ -205,9 +205,9 @@ impl<'a> Autoscaler<'a> {
         let mut entries = self.system.list_workers().await?;
         self.refresh_partitions(state).await?;
         self.withdraw_stuck(&mut entries, state).await?;
-        let answer =
+        let response =
             self.demand(Duration::ZERO).await.map_err(|error| BackendError::OutcomeUnknown(error.to_string()))?;
-        let mut existing = workers_by_size(&self.system.launch, &entries, &answer.busy_workers.unwrap_or_default());
+        let mut existing = workers_by_size(&self.system.launch, &entries, &response.busy_workers.unwrap_or_default());
         state.record_existing(&existing);
         self.check_gpu_counts(&existing, state).await;
         let allocation_for = |size| self.allocation_for(state, size);
@@ -219,11 +219,11 @@ impl<'a> Autoscaler<'a> {
             allocation_for: &allocation_for,
             preferred_size: &preferred_size,
         };
-        let mut wanted = packer.pack(&answer.demand);
-        let is_calm = wanted.is_empty() && state.surplus.is_empty();
-        wanted.iter_mut().for_each(|one| one.is_refused = state.is_backing_off(one.size));
-        let sizes: Vec<WorkerSize> = wanted.iter().map(|one| one.size).collect();
-        wanted.retain(|one| self.allocation_for(state, one.size).is_some());
+        let mut wanted = packer.pack(&response.demand);
+        let is_idle = wanted.is_empty() && state.surplus.is_empty();
+        wanted.iter_mut().for_each(|demand| demand.is_refused = state.is_backing_off(demand.size));
+        let sizes: Vec<WorkerSize> = wanted.iter().map(|demand| demand.size).collect();
+        wanted.retain(|demand| self.allocation_for(state, demand.size).is_some());
         let limits = WorkerLimits {
             max: self.config.max.into(),
             max_waiting: self.config.max_waiting.into(),
@@ -246,7 +246,7 @@ impl<'a> Autoscaler<'a> {
         if !problems.is_empty() {
             self.report(&problems.join("; "));
         }
-        Ok(RoundOutcome { text: format_status(&existing, &entries, self.config.max.into(), &problems), is_calm })
+        Ok(RoundOutcome { text: format_status(&existing, &entries, self.config.max.into(), &problems), is_idle })
     }
 
     fn allocation_for(&self, state: &ControllerState, size: WorkerSize) -> Option<Allocation> {
@@ -332,7 +332,8 @@ impl<'a> Autoscaler<'a> {
         if stuck.is_empty() {
             return Ok(());
         }
-        let latest: BTreeMap<_, _> = stuck.iter().map(|one| (one.size, self.allocation_for(state, one.size))).collect();
+        let latest: BTreeMap<_, _> =
+            stuck.iter().map(|entry| (entry.size, self.allocation_for(state, entry.size))).collect();
         for entry in &stuck {
             let reason = entry.reason.as_deref().unwrap_or("no reason");
             let BatchJobState::Blocked(obstacle) = entry.state else {
@@ -344,8 +345,8 @@ impl<'a> Autoscaler<'a> {
                 continue;
             };
             let latest = latest[&entry.size].as_ref();
-            let partitions = entry.partitions.as_deref().or(latest.map(|one| one.partition.as_str()));
-            let time_s = entry.time_s.or(latest.map(|one| one.time_s)).unwrap_or(0);
+            let partitions = entry.partitions.as_deref().or(latest.map(|allocation| allocation.partition.as_str()));
+            let time_s = entry.time_s.or(latest.map(|allocation| allocation.time_s)).unwrap_or(0);
             for partition in partitions.into_iter().flat_map(|names| names.split(',')) {
                 state.restrict(entry.size, (partition, time_s), obstacle, reason);
             }
@@ -381,7 +382,7 @@ impl<'a> Autoscaler<'a> {
                 Err(ClientError::Refused(error)) if query.exact && rejects_field(&error, "exact") => {
                     query.exact = false;
                 }
-                answer => return answer,
+                response => return response,
             }
         }
     }

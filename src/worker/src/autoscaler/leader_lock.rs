@@ -27,7 +27,7 @@ pub struct LeaderLock {
     /// Processes of the same kind replace each other.
     kind: String,
     worker: WorkerRef,
-    held: Cell<Option<HeldLease>>,
+    held_lease: Cell<Option<HeldLease>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -39,12 +39,12 @@ struct HeldLease {
 
 impl LeaderLock {
     pub fn new(client: Client, kind: String, worker: WorkerRef) -> Self {
-        Self { client, kind, worker, held: Cell::new(None) }
+        Self { client, kind, worker, held_lease: Cell::new(None) }
     }
 
     /// Whether this process may act now.
     pub fn is_held(&self) -> bool {
-        self.held.get().is_some_and(|held| Boottime::now() < held.until)
+        self.held_lease.get().is_some_and(|held_lease| Boottime::now() < held_lease.until)
     }
 
     /// Submits the lock job if necessary and waits up to `CLAIM_WAIT` for its lease. Returns whether the lease was
@@ -62,9 +62,9 @@ impl LeaderLock {
             ..ClaimRequest::default()
         };
         let call = self.client.endpoint(Claim).body(&request).waiting(CLAIM_WAIT);
-        let answer = call.deadline(Instant::now() + CLAIM_WAIT + TIMEOUT).send().await?;
-        let granted = answer.jobs.first().and_then(|claimed| Some((claimed.job.id, claimed.lease?)));
-        self.held.set(granted.map(|(job, lease)| HeldLease { job, lease, until: lease_deadline(sent) }));
+        let response = call.deadline(Instant::now() + CLAIM_WAIT + TIMEOUT).send().await?;
+        let granted = response.jobs.first().and_then(|claimed| Some((claimed.job.id, claimed.lease?)));
+        self.held_lease.set(granted.map(|(job, lease)| HeldLease { job, lease, until: lease_deadline(sent) }));
         match refusal {
             Some(refusal) if granted.is_none() => Err(refusal),
             _ => Ok(granted.is_some()),
@@ -93,27 +93,27 @@ impl LeaderLock {
 
     /// Renews the lease until the lease is lost or a user cancels the job.
     pub async fn renew_until_lost(&self) {
-        while let Some(held) = self.held.get().filter(|_| self.is_held()) {
+        while let Some(held_lease) = self.held_lease.get().filter(|_| self.is_held()) {
             tokio::time::sleep(TOUCH_INTERVAL).await;
             let sent = Boottime::now();
-            match self.call(held, "touch", None).await {
-                Some(Ok(true)) => self.held.set(Some(HeldLease { until: lease_deadline(sent), ..held })),
+            match self.call(held_lease, "touch", None).await {
+                Some(Ok(true)) => self.held_lease.set(Some(HeldLease { until: lease_deadline(sent), ..held_lease })),
                 Some(Ok(false)) => return self.release().await,
-                Some(Err(())) => self.held.set(None),
+                Some(Err(())) => self.held_lease.set(None),
                 // There was no response, but the lease remains valid until it expires.
                 None => {}
             }
         }
-        self.held.set(None);
+        self.held_lease.set(None);
     }
 
     /// Finishes the lock job so that another process can take over immediately. While the cluster is drained, the job
     /// is released instead, because a new lock job could not be submitted and the existing jobs still need workers.
     pub async fn release(&self) {
-        let Some(held) = self.held.take() else { return };
+        let Some(held_lease) = self.held_lease.take() else { return };
         match self.is_drained().await {
-            true => self.call(held, "release", None).await,
-            false => self.call(held, "finish", Some(LeaseItem::SUCCESS)).await,
+            true => self.call(held_lease, "release", None).await,
+            false => self.call(held_lease, "finish", Some(LeaseItem::SUCCESS)).await,
         };
     }
 
@@ -123,14 +123,14 @@ impl LeaderLock {
 
     /// Performs a lease operation and returns whether to continue. Returns `Some(Err(()))` if this process does not
     /// hold the lease, and `None` if there was no response.
-    async fn call(&self, held: HeldLease, verb: &str, outcome: Option<&str>) -> Option<Result<bool, ()>> {
-        let HeldLease { job, lease, .. } = held;
+    async fn call(&self, held_lease: HeldLease, verb: &str, outcome: Option<&str>) -> Option<Result<bool, ()>> {
+        let HeldLease { job, lease, .. } = held_lease;
         let item =
             LeaseItem { job, lease, verb: verb.into(), outcome: outcome.map(Into::into), ..LeaseItem::default() };
         let request = LeasesRequest { items: vec![item], ..LeasesRequest::default() };
         let call = self.client.endpoint(UpdateLeases).body(&request).deadline(Instant::now() + TIMEOUT);
-        let answer = call.send().await.ok()?;
-        let result = answer.results.first()?;
+        let response = call.send().await.ok()?;
+        let result = response.results.first()?;
         let should_continue = result.cancel.as_deref().is_none_or(|cancel| cancel == "none");
         Some(if result.error.is_none() { Ok(should_continue) } else { Err(()) })
     }

@@ -89,17 +89,20 @@ impl Packer<'_> {
                 workers.remove(last);
                 // Other jobs must not wait for the gaps of workers that cannot be submitted.
                 if (self.allocation_for)(size).is_none() {
-                    workers[last..].iter_mut().for_each(|one| one.free.slots = 0);
+                    workers[last..].iter_mut().for_each(|worker| worker.free.slots = 0);
                 }
             }
-            workers.retain(|one| one.count > 0);
+            workers.retain(|worker| worker.count > 0);
         }
-        workers.sort_by_key(|one| one.rank);
+        workers.sort_by_key(|worker| worker.rank);
         let mut wanted: Vec<SizeDemand> = Vec::new();
         for PackedWorkers { size, count, length_s, .. } in workers {
             let work_s = count.saturating_mul(length_s);
-            match wanted.iter_mut().find(|one| one.size == size) {
-                Some(one) => (one.loads, one.work_s) = (one.loads + count, one.work_s.saturating_add(work_s)),
+            match wanted.iter_mut().find(|demand| demand.size == size) {
+                Some(demand) => {
+                    demand.loads += count;
+                    demand.work_s = demand.work_s.saturating_add(work_s);
+                }
                 None => wanted.push(SizeDemand { size, loads: count, work_s, is_refused: false }),
             }
         }
@@ -131,7 +134,7 @@ impl Packer<'_> {
 
     fn capacity(&self, size: WorkerSize) -> FreeCapacity {
         let time_s = match size.time_s {
-            0 => (self.allocation_for)(size).map_or(u64::MAX, |one| job_time_s(one.time_s)),
+            0 => (self.allocation_for)(size).map_or(u64::MAX, |allocation| job_time_s(allocation.time_s)),
             time_s => time_s,
         };
         FreeCapacity {
@@ -169,10 +172,10 @@ impl FreeCapacity {
 }
 
 fn job_groups(demand: &[DemandView]) -> Vec<JobGroup> {
-    let group = |(rank, one): (usize, &DemandView)| {
-        let mean_s = one.work_s.div_ceil(one.jobs.max(1));
-        let length_s = if one.needs.time_s > 0 { mean_s.min(one.needs.time_s) } else { mean_s };
-        JobGroup { rank, needs: one.needs, resources: to_requests(&one.resources), jobs: one.jobs, length_s }
+    let group = |(rank, demand): (usize, &DemandView)| {
+        let mean_s = demand.work_s.div_ceil(demand.jobs.max(1));
+        let length_s = if demand.needs.time_s > 0 { mean_s.min(demand.needs.time_s) } else { mean_s };
+        JobGroup { rank, needs: demand.needs, resources: to_requests(&demand.resources), jobs: demand.jobs, length_s }
     };
     demand.iter().enumerate().map(group).collect()
 }
@@ -183,10 +186,10 @@ fn fill(workers: &mut Vec<PackedWorkers>, position: usize, group: &JobGroup, job
     let mut left = jobs;
     while left > 0 && workers[position].count > 0 && workers[position].free.fits(group) {
         let mut filled = workers[position].clone();
-        let each = filled.free.take(group, left).max(1);
-        filled.count = filled.count.min(left / each);
+        let jobs_per_worker = filled.free.take(group, left).max(1);
+        filled.count = filled.count.min(left / jobs_per_worker);
         (filled.rank, filled.length_s) = (filled.rank.min(group.rank), filled.length_s.max(group.length_s));
-        left -= filled.count * each;
+        left -= filled.count * jobs_per_worker;
         workers[position].count -= filled.count;
         workers.push(filled);
     }
@@ -247,7 +250,7 @@ mod tests {
             preferred_size: &preferred_size,
         };
         let wanted = packer.pack(demand);
-        wanted.iter().map(|one| format!("{} {}", one.loads, WorkerSize { shape: None, ..one.size })).collect()
+        wanted.iter().map(|demand| format!("{} {}", demand.loads, WorkerSize { shape: None, ..demand.size })).collect()
     }
 
     fn pack(shapes: &[WorkerShape], demand: &[DemandView]) -> Vec<String> {

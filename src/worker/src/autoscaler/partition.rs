@@ -104,19 +104,19 @@ fn best_partition<'a>(
     request: &AllocationRequest,
 ) -> Option<&'a Partition> {
     let has = |limit: Option<u64>, need: u64| limit.is_none_or(|limit| need <= limit);
-    let fitting = partitions.iter().filter(|one| {
-        (request.partitions.is_empty() || request.partitions.contains(&one.name))
-            && has(one.cores, size.cores)
-            && has(one.ram_mb, size.ram_mb + WORKER_RAM_MB)
-            && has(one.gpus_of(request.gpu_model.as_deref()), request.gpus)
-            && has(one.time_s, request.fixed_time_s.unwrap_or(0))
-            && size.time_s <= job_time_s(time_limit_s(one, request))
+    let fitting = partitions.iter().filter(|partition| {
+        (request.partitions.is_empty() || request.partitions.contains(&partition.name))
+            && has(partition.cores, size.cores)
+            && has(partition.ram_mb, size.ram_mb + WORKER_RAM_MB)
+            && has(partition.gpus_of(request.gpu_model.as_deref()), request.gpus)
+            && has(partition.time_s, request.fixed_time_s.unwrap_or(0))
+            && size.time_s <= job_time_s(time_limit_s(partition, request))
     });
     let useful_s = if size.time_s == 0 { request.default_time_s } else { 0 };
-    fitting.min_by_key(|one| {
-        let is_for_other_jobs = one.is_for_gpus != (request.gpus > 0);
-        let granted_s = time_limit_s(one, request).min(useful_s);
-        (is_for_other_jobs, Reverse(granted_s), !one.is_default, one.time_s.unwrap_or(u64::MAX))
+    fitting.min_by_key(|partition| {
+        let is_for_other_jobs = partition.is_for_gpus != (request.gpus > 0);
+        let granted_s = time_limit_s(partition, request).min(useful_s);
+        (is_for_other_jobs, Reverse(granted_s), !partition.is_default, partition.time_s.unwrap_or(u64::MAX))
     })
 }
 
@@ -127,13 +127,14 @@ fn time_limit_s(partition: &Partition, request: &AllocationRequest) -> u64 {
 /// Returns the maximum cores, GPUs, memory and time available to a worker. The maximums may come from different
 /// partitions. `fixed_time_s` is the longest time limit in the user's batch options, if all workers have one.
 pub fn largest(partitions: &[Partition], fixed_time_s: Option<u64>) -> Partition {
-    let most =
-        |of: fn(&Partition) -> Option<u64>| partitions.iter().map(of).collect::<Option<Vec<_>>>()?.into_iter().max();
+    let maximum = |field: fn(&Partition) -> Option<u64>| {
+        partitions.iter().map(field).collect::<Option<Vec<_>>>()?.into_iter().max()
+    };
     Partition {
-        cores: most(|one| one.cores),
-        gpus: most(|one| one.gpus),
-        ram_mb: most(|one| one.ram_mb.map(|ram_mb| ram_mb.saturating_sub(WORKER_RAM_MB))),
-        time_s: fixed_time_s.or_else(|| most(|one| one.time_s)).map(job_time_s),
+        cores: maximum(|partition| partition.cores),
+        gpus: maximum(|partition| partition.gpus),
+        ram_mb: maximum(|partition| partition.ram_mb.map(|ram_mb| ram_mb.saturating_sub(WORKER_RAM_MB))),
+        time_s: fixed_time_s.or_else(|| maximum(|partition| partition.time_s)).map(job_time_s),
         ..Partition::default()
     }
 }
@@ -194,7 +195,7 @@ mod tests {
         let all = [partition("short", 4, 8, Some(1)), partition("day", 4, 8, Some(24))];
         let chosen = |size: &str, minutes: u64| {
             let request = AllocationRequest { fixed_time_s: Some(minutes * 60), ..request() };
-            choose(&all, size.parse().expect("a size"), &request).map(|one| (one.partition, one.time_s / 60))
+            choose(&all, size.parse().expect("a size"), &request).map(|choice| (choice.partition, choice.time_s / 60))
         };
         assert_eq!(chosen("c1m1024t0", 2), Some(("short".into(), 2)));
         assert_eq!(chosen("c1m1024t5", 90), Some(("day".into(), 90)));

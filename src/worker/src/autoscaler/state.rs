@@ -149,10 +149,10 @@ impl ControllerState {
                 if submitted.times < FAILED_SUBMISSIONS_MAX {
                     self.refused.remove(&size);
                 } else {
-                    let size_in_words = describe(size);
+                    let size_text = describe(size);
                     self.back_off(
                         size,
-                        &format!("workers for {size_in_words} appear to exit immediately; use --log to see why"),
+                        &format!("workers for {size_text} appear to exit immediately; use --log to see why"),
                     );
                 }
             }

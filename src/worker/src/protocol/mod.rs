@@ -197,10 +197,10 @@ pub struct CStringArray(String);
 impl CStringArray {
     /// Appends the concatenation of `parts` as one string. Like any C string, it is truncated at the first null byte.
     pub fn push(&mut self, parts: &[&str]) {
-        let begins = self.0.len();
+        let offset = self.0.len();
         parts.iter().for_each(|part| self.0.push_str(part));
-        if let Some(zero) = self.0[begins..].find('\0') {
-            self.0.truncate(begins + zero);
+        if let Some(zero) = self.0[offset..].find('\0') {
+            self.0.truncate(offset + zero);
         }
         self.0.push('\0');
     }
@@ -222,11 +222,11 @@ impl CStringArray {
 
 /// Appends an encoded message to `into`.
 pub fn encode(message: &impl Serialize, into: &mut Vec<u8>) {
-    let begins = into.len();
+    let offset = into.len();
     into.extend_from_slice(&[0; LENGTH_BYTES]);
     codec::encode_into(Format::SUPERVISOR, message, into);
-    let length = u32::try_from(into.len() - begins - LENGTH_BYTES).expect("messages are far below 4 GiB");
-    into[begins..begins + LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
+    let length = u32::try_from(into.len() - offset - LENGTH_BYTES).expect("messages are far below 4 GiB");
+    into[offset..offset + LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
 }
 
 /// Removes all complete messages from the beginning of `bytes` and decodes them.

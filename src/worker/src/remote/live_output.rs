@@ -21,7 +21,7 @@ pub struct LiveOutputCollector {
 #[derive(Default)]
 struct LatestOutput {
     tail: LiveTail,
-    is_news: bool,
+    has_unsent_output: bool,
     /// Whether this is the command's final output.
     is_last: bool,
 }
@@ -42,7 +42,7 @@ impl LiveOutputCollector {
             self.polls.push(poll_output(handle));
             // Memory usage changes constantly and does not justify a touch by itself.
             if (&latest.tail.stdout, &latest.tail.stderr) != (&tail.stdout, &tail.stderr) {
-                *latest = LatestOutput { tail, is_news: true, is_last: false };
+                *latest = LatestOutput { tail, has_unsent_output: true, is_last: false };
                 return lease;
             }
         }
@@ -50,8 +50,8 @@ impl LiveOutputCollector {
 
     /// The output that has not been sent yet.
     pub fn take(&mut self, lease: LeaseId) -> Option<OutputTail> {
-        let latest = self.latest.get_mut(&lease).filter(|latest| latest.is_news)?;
-        latest.is_news = false;
+        let latest = self.latest.get_mut(&lease).filter(|latest| latest.has_unsent_output)?;
+        latest.has_unsent_output = false;
         let LiveTail { stdout, stderr, .. } = latest.tail.clone();
         if latest.is_last {
             self.latest.remove(&lease);
@@ -69,7 +69,9 @@ impl LiveOutputCollector {
     /// Records that the command exited. `rest` is the tail of the output if the command's report is truncated.
     pub fn mark_finished(&mut self, lease: LeaseId, rest: Option<LiveTail>) {
         match rest {
-            Some(tail) => drop(self.latest.insert(lease, LatestOutput { tail, is_news: true, is_last: true })),
+            Some(tail) => {
+                self.latest.insert(lease, LatestOutput { tail, has_unsent_output: true, is_last: true });
+            }
             None => drop(self.latest.remove(&lease)),
         }
     }

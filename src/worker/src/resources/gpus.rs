@@ -224,10 +224,11 @@ impl DeviceTable {
                 warnings.push(format!("the driver does not list GPU {id}, so jobs that receive it will probably fail"));
                 vec![self.unverified(id)]
             });
-            let overlaps = |others: &[Device]| devices.iter().any(|one| others.iter().any(|other| other.1 == one.1));
+            let overlaps =
+                |others: &[Device]| devices.iter().any(|device| others.iter().any(|other| other.1 == device.1));
             if let Some((list, value)) = &own
                 && !value.split(',').map_while(parse_id).any(|listed| listed == *id)
-                && !devices.iter().all(|one| self.inherited(value).iter().any(|allowed| allowed.1 == one.1))
+                && !devices.iter().all(|device| self.inherited(value).iter().any(|allowed| allowed.1 == device.1))
             {
                 return Err(GpuError::NotInherited { id: id.clone(), list, value: value.clone() });
             }

@@ -120,7 +120,8 @@ impl ResourceLedger {
         ResourceAssignment {
             needs,
             slot_cores_milli: self.slot_cores_milli,
-            gpus_milli: gpus.map(|_| allocation.and_then(|one| one.requests.get(GPU)).copied().unwrap_or(0)),
+            gpus_milli: gpus
+                .map(|_| allocation.and_then(|allocation| allocation.requests.get(GPU)).copied().unwrap_or(0)),
             device_lists: gpus.map(|gpus| gpus.restrict_to(&positions)).unwrap_or_default(),
         }
     }

@@ -318,7 +318,8 @@ async fn collect_report(
         files = read_files => files,
         reason = wait_until_abandoned(state, stopped) => {
             tracing::warn!(directory = %scratch.directory().display(), "cannot read a stopped job's files: no response");
-            return AttemptReport::from_exit(ExitReport { stopped: Some(reason), ..exit }, || Ok(ScratchResults::default()));
+            let exit = ExitReport { stopped: Some(reason), ..exit };
+            return AttemptReport::from_exit(exit, || Ok(ScratchResults::default()));
         }
     };
 

@@ -126,14 +126,14 @@ pub fn search_path() -> String {
 }
 
 fn base_variables(own: &Variables) -> Variables {
-    let own_or = |name: &str, default: &str| own.get(name).map_or(default, String::as_str).to_owned();
+    let inherited_or = |name: &str, default: &str| own.get(name).map_or(default, String::as_str).to_owned();
     // In a container, the user database might have no entry for the user ID.
     let user = User::from_uid(geteuid()).ok().flatten();
-    let user = user.map_or_else(|| own_or("USER", &geteuid().to_string()), |user| user.name);
+    let user = user.map_or_else(|| inherited_or("USER", &geteuid().to_string()), |user| user.name);
     [
         ("PATH", search_path()),
-        ("HOME", own_or("HOME", "/")),
-        ("LANG", own_or("LANG", "C.UTF-8")),
+        ("HOME", inherited_or("HOME", "/")),
+        ("LANG", inherited_or("LANG", "C.UTF-8")),
         ("USER", user.clone()),
         ("LOGNAME", user),
     ]

@@ -17,7 +17,9 @@ pub const KINDS: [&str; 4] = [KIND_EXEC, KIND_EXEC_TO_FILES, KIND_EXEC_AS, KIND_
 
 /// Returns the kinds to claim for a runner that is restricted to `allowed`. `exec` includes all command kinds.
 pub fn claimable_kinds(allowed: &[String]) -> Vec<&'static str> {
-    let is_allowed = |kind: &str| allowed.iter().any(|one| one == kind || (one == KIND_EXEC && is_command(kind)));
+    let is_allowed = |kind: &str| {
+        allowed.iter().any(|allowed_kind| allowed_kind == kind || (allowed_kind == KIND_EXEC && is_command(kind)))
+    };
     KINDS.into_iter().filter(|kind| is_allowed(kind)).collect()
 }
 
@@ -54,10 +56,10 @@ pub(crate) enum WorkingDir {
 }
 
 impl WorkingDir {
-    fn new(given: Option<String>, env: Option<&BTreeMap<String, String>>) -> Self {
-        let of_submitter = env.and_then(|env| env.get(SUBMIT_DIR)).filter(|directory| directory.starts_with('/'));
-        match (given, of_submitter) {
-            (Some(given), _) => Self::Explicit(given.into()),
+    fn new(explicit: Option<String>, env: Option<&BTreeMap<String, String>>) -> Self {
+        let submit_dir = env.and_then(|env| env.get(SUBMIT_DIR)).filter(|directory| directory.starts_with('/'));
+        match (explicit, submit_dir) {
+            (Some(explicit), _) => Self::Explicit(explicit.into()),
             (None, Some(directory)) => Self::SubmitDir(directory.into()),
             (None, None) => Self::Root,
         }

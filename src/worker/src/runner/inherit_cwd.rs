@@ -27,13 +27,13 @@ pub fn inherit_from_parent(spec: &str, directory: &Path, run_as: Option<&str>) -
 
 fn with_user(spec: &str, user: &str) -> Option<String> {
     let mut has_command = false;
-    let given = with_each_op(spec, |op| {
+    let updated_spec = with_each_op(spec, |op| {
         has_command |= set_user(op, user)?;
         Some(())
     })?;
-    let mut job: OrderedObject = serde_json::from_str(&given).ok()?;
+    let mut job: OrderedObject = serde_json::from_str(&updated_spec).ok()?;
     if has_command || job.value(FAILURE_COMMAND).is_none() {
-        return Some(given);
+        return Some(updated_spec);
     }
     job.set(FAILURE_COMMAND, &())?;
     serde_json::to_string(&job).ok()

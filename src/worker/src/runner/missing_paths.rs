@@ -62,9 +62,10 @@ fn missing_program_paths(task: &Task, exec: &ExecOp) -> Vec<PathBuf> {
         .flat_map(|word| word.split(['=', ':']))
         .filter_map(literal_word)
         .filter(|word| word.contains('/'));
-    let each = programs.into_iter().chain(paths).take(WORDS_MAX).map(places);
+    let candidates = programs.into_iter().chain(paths).take(WORDS_MAX).map(places);
     let mut seen = BTreeSet::new();
-    each.filter(|places| !places.iter().any(|place| place.exists()))
+    candidates
+        .filter(|places| !places.iter().any(|place| place.exists()))
         .flatten()
         .filter(|place| seen.insert(place.clone()))
         .collect()

@@ -78,9 +78,9 @@ impl Orphans<'_> {
         let own = std::process::id() as i32;
         let processes = all_processes();
         let trees = group_by_lease(&processes, own, |child| self.is_ours(child).then_some(0));
-        let living = trees.into_values().flatten().map(|process| process.pid);
+        let live_pids = trees.into_values().flatten().map(|process| process.pid);
         let dead = children_of(own, &processes).filter(|child| child.is_zombie && self.is_known(child));
-        let pids: Vec<i32> = living.chain(dead.map(|child| child.pid)).collect();
+        let pids: Vec<i32> = live_pids.chain(dead.map(|child| child.pid)).collect();
         for pid in pids.iter().map(|pid| Pid::from_raw(*pid)) {
             let _may_have_ended = kill(pid, Signal::SIGKILL);
             // Reaps the process even if this returns an error: nix reads the status only after the system call.

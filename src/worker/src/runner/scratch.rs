@@ -39,7 +39,7 @@ const SCRIPT: &str = "script";
 /// A runner's scratch directories, one for each concurrent attempt.
 pub struct ScratchPool {
     pub(crate) root: Arc<ScratchRoot>,
-    made: AtomicU64,
+    created_count: AtomicU64,
     idle: Mutex<Vec<ScratchDir>>,
 }
 
@@ -64,7 +64,7 @@ pub struct ScratchResults {
 
 impl ScratchPool {
     pub fn new(root: Arc<ScratchRoot>) -> Self {
-        Self { root, made: AtomicU64::new(0), idle: Mutex::default() }
+        Self { root, created_count: AtomicU64::new(0), idle: Mutex::default() }
     }
 
     /// An unused directory, if there is one. This does not touch the file system, so call [`ensure_directory`] before
@@ -74,7 +74,7 @@ impl ScratchPool {
     }
 
     pub fn create(&self) -> io::Result<ScratchDir> {
-        let number = self.made.fetch_add(1, Ordering::Relaxed);
+        let number = self.created_count.fetch_add(1, Ordering::Relaxed);
         let scratch = ScratchDir::new(self.root.path().join(format!("{NAME_PREFIX}{number}")));
         ensure_directory(&scratch.directory)?;
         Ok(scratch)

@@ -117,8 +117,9 @@ impl UnlockedRoot {
     /// Returns those in `all` that belong to this user, and are not links.
     pub fn list(all: &Path) -> impl Iterator<Item = Self> {
         let entries = fs::read_dir(all).into_iter().flatten().flatten();
-        let named_so = entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(NAME_PREFIX.as_bytes()));
-        named_so.filter_map(|entry| Self::acquire(entry.path()))
+        let candidates =
+            entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(NAME_PREFIX.as_bytes()));
+        candidates.filter_map(|entry| Self::acquire(entry.path()))
     }
 
     fn acquire(path: PathBuf) -> Option<Self> {
@@ -126,12 +127,12 @@ impl UnlockedRoot {
         // On NFS only a file that is open for writing can be locked.
         let lock = OpenOptions::new().read(true).write(true).custom_flags(O_NOFOLLOW).open(path.join(LOCK)).ok()?;
         lock.try_lock().ok()?;
-        let (own, theirs) = (boot_id(), io::read_to_string(&lock).unwrap_or_default());
-        let are_known = !own.is_empty() && !theirs.is_empty();
+        let (own, owner_boot_id) = (boot_id(), io::read_to_string(&lock).unwrap_or_default());
+        let are_known = !own.is_empty() && !owner_boot_id.is_empty();
         Some(Self {
             path,
-            is_from_this_boot: are_known && own == theirs,
-            is_from_other_boot: are_known && own != theirs,
+            is_from_this_boot: are_known && own == owner_boot_id,
+            is_from_other_boot: are_known && own != owner_boot_id,
             lock,
         })
     }
@@ -234,14 +235,14 @@ mod tests {
     #[test]
     fn directory_of_other_machine_stays_until_owner_is_inactive() {
         let all = tempfile::tempdir().expect("a directory");
-        let theirs = left_behind(all.path());
-        fs::write(theirs.join(LOCK), "another machine").expect("writes");
+        let foreign_root = left_behind(all.path());
+        fs::write(foreign_root.join(LOCK), "another machine").expect("writes");
         ScratchRoot::create_in(all.path()).expect("makes another");
-        assert!(theirs.exists(), "it may be in use");
-        let lock = File::options().write(true).open(theirs.join(LOCK)).expect("there");
+        assert!(foreign_root.exists(), "it may be in use");
+        let lock = File::options().write(true).open(foreign_root.join(LOCK)).expect("there");
         lock.set_modified(SystemTime::now() - STALE_AFTER - HEARTBEAT_INTERVAL).expect("set");
         ScratchRoot::create_in(all.path()).expect("makes a third");
-        assert!(!theirs.exists());
+        assert!(!foreign_root.exists());
     }
 
     #[test]

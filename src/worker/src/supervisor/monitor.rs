@@ -79,8 +79,8 @@ impl EventLoop {
     }
 
     /// Finishes the jobs whose child was killed during startup but is in an uninterruptible wait. The pending SIGKILL
-    /// prevents the child from ever running the command, so its slot can be freed. The child stays in `main_processes` until it
-    /// is reaped.
+    /// prevents the child from ever running the command, so its slot can be freed. The child stays in `main_processes`
+    /// until it is reaped.
     fn abandon_unkillable_starts(&mut self, now: Boottime) {
         let mut abandoned = Vec::new();
         for job in self.jobs.values_mut() {

@@ -122,8 +122,8 @@ impl OutputSocket {
 
     fn may_wait(&self, run: AttemptId) -> bool {
         let now = Boottime::now();
-        let stands_still = self.stuck_since.is_some_and(|since| now.ms_since(since) > STALL_MS_MAX);
-        !stands_still && self.waits.get(&run).is_none_or(|wait| !wait.is_exhausted(now))
+        let is_stalled = self.stuck_since.is_some_and(|since| now.ms_since(since) > STALL_MS_MAX);
+        !is_stalled && self.waits.get(&run).is_none_or(|wait| !wait.is_exhausted(now))
     }
 
     /// How many bytes of each command were dropped since the last call.

@@ -155,11 +155,11 @@ pub fn explain_exec_error(start: &StartRequest, program: &Path, error: &io::Erro
 fn describe_oversized_string(start: &StartRequest) -> String {
     let longest = |texts: &CStringArray| texts.iter().max_by_key(|text| text.len()).unwrap_or_default().to_owned();
     let (argument, variable) = (longest(&start.argv), longest(&start.env));
-    let (what, bytes) = match argument.len() > variable.len() {
+    let (subject, bytes) = match argument.len() > variable.len() {
         true => ("an argument".to_owned(), argument.len()),
         false => (format!("variable {}", variable.split('=').next().unwrap_or_default()), variable.len()),
     };
     format!(
-        "the arguments and variables are too long for Linux, which allows less than 128 KiB for each and a few MiB for all; the longest is {what}, {bytes} bytes"
+        "the arguments and variables are too long for Linux, which allows less than 128 KiB for each and a few MiB for all; the longest is {subject}, {bytes} bytes"
     )
 }

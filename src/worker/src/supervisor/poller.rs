@@ -172,14 +172,14 @@ impl OutputPipe {
     }
 
     /// Performs a single read, so that one command cannot starve other commands. Returns the number of bytes read.
-    pub fn read(&mut self, poller: &mut Poller, outputs: &mut OutputSocket, mut also: impl FnMut(&[u8])) -> usize {
+    pub fn read(&mut self, poller: &mut Poller, outputs: &mut OutputSocket, mut on_bytes: impl FnMut(&[u8])) -> usize {
         let Some(pipe) = &mut self.pipe else { return 0 };
         match pipe.read(&mut poller.buffer) {
             Ok(0) => self.close(poller),
             Ok(count) => {
                 self.persist_if_long(&poller.buffer[..count], outputs);
                 self.capture.push(&poller.buffer[..count]);
-                also(&poller.buffer[..count]);
+                on_bytes(&poller.buffer[..count]);
                 return count;
             }
             // There was nothing to read, or the read was interrupted. The loop tries again.
@@ -189,10 +189,10 @@ impl OutputPipe {
     }
 
     /// Reads what is left, and closes the pipe.
-    pub fn drain(&mut self, poller: &mut Poller, outputs: &mut OutputSocket, mut also: impl FnMut(&[u8])) {
+    pub fn drain(&mut self, poller: &mut Poller, outputs: &mut OutputSocket, mut on_bytes: impl FnMut(&[u8])) {
         let mut read = 0;
         while read <= PIPE_BYTES_MAX {
-            match self.read(poller, outputs, &mut also) {
+            match self.read(poller, outputs, &mut on_bytes) {
                 0 => break,
                 count => read += count,
             }

@@ -35,14 +35,14 @@ impl Capacity {
 
     /// Updates the disk capacity from the current free space. Running jobs may already have used up to their requested
     /// space.
-    pub fn with_disk(self, free_mb: u64, held: impl Iterator<Item = Needs>) -> Self {
-        let used_mb = held.map(|needs| needs.disk_mb).fold(0, u64::saturating_add);
+    pub fn with_disk(self, free_mb: u64, requests: impl Iterator<Item = Needs>) -> Self {
+        let used_mb = requests.map(|needs| needs.disk_mb).fold(0, u64::saturating_add);
         Self { disk_mb: self.disk_mb.clamp(free_mb, free_mb.saturating_add(used_mb)), ..self }
     }
 
     /// Returns the capacity that remains while jobs with these requests are running.
-    pub fn remaining_after(self, held: impl Iterator<Item = Needs>) -> Self {
-        held.fold(self, |capacity, needs| Self {
+    pub fn remaining_after(self, requests: impl Iterator<Item = Needs>) -> Self {
+        requests.fold(self, |capacity, needs| Self {
             slots: capacity.slots.saturating_sub(1),
             cores_milli: capacity.cores_milli.saturating_sub(needs.cores_milli.into()),
             ram_mb: capacity.ram_mb.saturating_sub(needs.ram_mb),
@@ -95,11 +95,15 @@ mod tests {
     #[test]
     fn disk_capacity_is_free_space_plus_job_usage() {
         let capacity = |disk_mb| Capacity { slots: 1, cores_milli: 1000, ram_mb: 1, disk_mb };
-        let held = || [Needs { disk_mb: 30, ..Needs::default() }; 2].into_iter();
+        let requests = || [Needs { disk_mb: 30, ..Needs::default() }; 2].into_iter();
         for (first, now, jobs, expected) in
             [(5, 90, 0, 90), (90, 5, 0, 5), (90, 50, 2, 90), (90, 5, 2, 65), (5, 90, 2, 90), (90, 90, 2, 90)]
         {
-            assert_eq!(capacity(first).with_disk(now, held().take(jobs)), capacity(expected), "{first}, {now}, {jobs}");
+            assert_eq!(
+                capacity(first).with_disk(now, requests().take(jobs)),
+                capacity(expected),
+                "{first}, {now}, {jobs}"
+            );
         }
     }
 

@@ -142,11 +142,11 @@ pub fn cgroups(mounts: &str, memberships: &str, controller: Option<&str>) -> Vec
 /// The root and the mount point in a line like `36 25 0:30 ROOT MOUNT rw,nosuid - cgroup2 cgroup2 rw`.
 fn parse_mount<'a>(mount: &'a str, controller: Option<&str>) -> Option<(&'a str, &'a str)> {
     let (place, kind) = mount.split_once(" - ")?;
-    let is_it = match controller {
+    let has_controller = match controller {
         None => kind.starts_with("cgroup2 "),
         Some(controller) => kind.starts_with("cgroup ") && list_contains(kind.rsplit(' ').next()?, controller),
     };
-    let mut place = place.split(' ').skip(3).filter(|_| is_it);
+    let mut place = place.split(' ').skip(3).filter(|_| has_controller);
     Some((place.next()?, place.next()?))
 }
 
@@ -155,8 +155,9 @@ fn parse_cgroup_path<'a>(memberships: &'a str, controller: Option<&str>) -> Opti
     memberships.lines().find_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);
         let (controllers, path) = (parts.next()?, parts.next()?);
-        let is_it = controller.map_or(controllers.is_empty(), |controller| list_contains(controllers, controller));
-        is_it.then_some(path)
+        let has_controller =
+            controller.map_or(controllers.is_empty(), |controller| list_contains(controllers, controller));
+        has_controller.then_some(path)
     })
 }
 

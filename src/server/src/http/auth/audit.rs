@@ -59,7 +59,7 @@ impl Actor {
 /// An administrative action. The audit line is written on drop, so the action is logged even if the client disconnects
 /// before the response.
 struct AuditEntry {
-    author: Arc<Actor>,
+    actor: Arc<Actor>,
     verb: String,
     target: String,
     outcome: &'static str,
@@ -74,7 +74,7 @@ impl Drop for AuditEntry {
         if self.is_covered {
             return;
         }
-        let ActorIdentity { user, token, address } = self.author.0.get().cloned().unwrap_or_default();
+        let ActorIdentity { user, token, address } = self.actor.0.get().cloned().unwrap_or_default();
         tracing::info!(
             target: "audit",
             user,
@@ -97,8 +97,8 @@ pub async fn record(mut request: Request, next: Next) -> Response {
         return next.run(request).await;
     }
     let route = request.extensions().get::<MatchedPath>().map_or(path, MatchedPath::as_str);
-    let mut act = AuditEntry {
-        author: Arc::default(),
+    let mut entry = AuditEntry {
+        actor: Arc::default(),
         verb: format!("{method} {route}"),
         target: path_parameters(route, path),
         outcome: "unknown",
@@ -106,16 +106,16 @@ pub async fn record(mut request: Request, next: Next) -> Response {
         result: None,
         is_covered: false,
     };
-    request.extensions_mut().insert(Arc::clone(&act.author));
-    let (response, answer) = read_json_body(next.run(request).await).await;
-    let error = &answer["error"];
+    request.extensions_mut().insert(Arc::clone(&entry.actor));
+    let (response, json) = read_json_body(next.run(request).await).await;
+    let error = &json["error"];
     let reason = error["details"]["reason"].as_str();
     let is_refused = matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
     // The leader logs redirected requests, and `refused` has already logged token denials.
-    act.is_covered = response.status().is_redirection() || (is_refused && reason.is_some());
-    act.outcome = outcome(response.status());
-    act.reason = error["code"].as_str().map(str::to_owned);
-    act.result = format_audited_fields(&answer);
+    entry.is_covered = response.status().is_redirection() || (is_refused && reason.is_some());
+    entry.outcome = outcome(response.status());
+    entry.reason = error["code"].as_str().map(str::to_owned);
+    entry.result = format_audited_fields(&json);
     response
 }
 
@@ -145,13 +145,13 @@ async fn read_json_body(response: Response) -> (Response, Value) {
     }
     let (parts, body) = response.into_parts();
     let body = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
-    let answer = serde_json::from_slice(&body).unwrap_or_default();
-    (Response::from_parts(parts, Body::from(body)), answer)
+    let json = serde_json::from_slice(&body).unwrap_or_default();
+    (Response::from_parts(parts, Body::from(body)), json)
 }
 
 /// Formats the audited response fields, for example `changed=12 refused=1`.
-fn format_audited_fields(answer: &Value) -> Option<String> {
-    let fields = AUDITED_FIELDS.iter().filter_map(|name| match &answer[*name] {
+fn format_audited_fields(json: &Value) -> Option<String> {
+    let fields = AUDITED_FIELDS.iter().filter_map(|name| match &json[*name] {
         Value::String(text) => Some(format!("{name}={}", truncate_path(text))),
         value @ (Value::Bool(_) | Value::Number(_)) => Some(format!("{name}={value}")),
         _ => None,
@@ -165,7 +165,7 @@ pub struct DenialRateLimiter(Mutex<RateWindow>);
 
 #[derive(Debug, Default)]
 struct RateWindow {
-    began: Option<Instant>,
+    started_at: Option<Instant>,
     logged: u32,
     suppressed: u64,
 }
@@ -175,7 +175,7 @@ impl DenialRateLimiter {
     fn should_log(&self, now: Instant) -> bool {
         self.roll_window(now);
         let mut second = self.0.lock().expect("nothing panics under this lock");
-        second.began.get_or_insert(now);
+        second.started_at.get_or_insert(now);
         let is_allowed = second.logged < DENIALS_PER_SECOND_MAX;
         match is_allowed {
             true => second.logged += 1,
@@ -187,7 +187,7 @@ impl DenialRateLimiter {
     /// Closes the one-second window if it has elapsed, and logs the number of suppressed denials.
     pub fn roll_window(&self, now: Instant) {
         let mut second = self.0.lock().expect("nothing panics under this lock");
-        if second.began.is_none_or(|began| now.saturating_duration_since(began).as_secs() == 0) {
+        if second.started_at.is_none_or(|started_at| now.saturating_duration_since(started_at).as_secs() == 0) {
             return;
         }
         let RateWindow { suppressed, .. } = std::mem::take(&mut *second);
@@ -238,17 +238,17 @@ mod tests {
     fn audit_line_has_path_parameters_and_few_response_fields() {
         assert_eq!(path_parameters("/v1/queues/{queue}", "/v1/queues/build"), "build");
         assert_eq!(path_parameters("/v1/drain", "/v1/drain"), "");
-        let answer =
+        let json =
             json!({ "id": "k3f9x2ab", "changed": 2, "paused": true, "reason": "a secret", "leader": { "id": 1 } });
-        assert_eq!(format_audited_fields(&answer).as_deref(), Some("id=k3f9x2ab paused=true changed=2"));
+        assert_eq!(format_audited_fields(&json).as_deref(), Some("id=k3f9x2ab paused=true changed=2"));
         assert_eq!(format_audited_fields(&Value::Null), None);
     }
 
     #[test]
     fn denials_beyond_rate_limit_are_not_logged() {
-        let (refusals, began) = (DenialRateLimiter::default(), Instant::now());
+        let (refusals, started_at) = (DenialRateLimiter::default(), Instant::now());
         let count_logged = |at| (0..30).filter(|_| refusals.should_log(at)).count();
-        assert_eq!((count_logged(began), count_logged(began + Duration::from_millis(900))), (10, 0));
-        assert_eq!(count_logged(began + Duration::from_secs(1)), 10);
+        assert_eq!((count_logged(started_at), count_logged(started_at + Duration::from_millis(900))), (10, 0));
+        assert_eq!(count_logged(started_at + Duration::from_secs(1)), 10);
     }
 }

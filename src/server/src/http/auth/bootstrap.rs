@@ -37,16 +37,16 @@ pub struct BootstrapConfig {
 
 #[derive(Debug)]
 pub struct BootstrapGate {
-    beginning: BootstrapConfig,
+    config: BootstrapConfig,
     /// Set once the cluster has initial settings, which are never removed. By then the authentication mode has been
     /// decided.
     is_over: AtomicBool,
 }
 
 impl BootstrapGate {
-    pub fn new(beginning: BootstrapConfig) -> Self {
-        let is_over = !beginning.is_formed_here && !beginning.requires_tokens;
-        Self { beginning, is_over: AtomicBool::new(is_over) }
+    pub fn new(config: BootstrapConfig) -> Self {
+        let is_over = !config.is_formed_here && !config.requires_tokens;
+        Self { config, is_over: AtomicBool::new(is_over) }
     }
 
     pub fn is_complete(&self) -> bool {
@@ -61,11 +61,11 @@ impl HttpState {
         context: &RequestOptions,
         caller: &DisconnectWatcher,
     ) -> Result<(), ApiError> {
-        let BootstrapConfig { is_formed_here, founders, .. } = &self.founding.beginning;
+        let BootstrapConfig { is_formed_here, founders, .. } = &self.founding.config;
         if !is_formed_here || !is_bootstrap_request(context) || self.has_settings() || caller.is_local() {
             return Ok(());
         }
-        let address = caller.connection().and_then(|visitor| visitor.address());
+        let address = caller.connection().and_then(|connection| connection.address());
         for founder in founders {
             // The client may be on one member's machine and connect to another member.
             let mut found = tokio::net::lookup_host(founder).await.into_iter().flatten();
@@ -86,7 +86,7 @@ impl HttpState {
             }
             has_settings
         });
-        let requires_tokens = self.founding.beginning.requires_tokens;
+        let requires_tokens = self.founding.config.requires_tokens;
         match permission {
             _ if has_settings => self.founding.is_over.store(true, Ordering::Relaxed),
             Permission::Public | Permission::AnyToken => {}

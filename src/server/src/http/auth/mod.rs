@@ -69,7 +69,7 @@ pub struct VerifiedToken {
 impl Principal {
     pub fn verified_token(&self) -> Option<&VerifiedToken> {
         match self {
-            Self::Token(known) => Some(known),
+            Self::Token(verified) => Some(verified),
             Self::Anonymous | Self::AdminSocket => None,
         }
     }
@@ -78,7 +78,7 @@ impl Principal {
     pub fn is_administrator(&self) -> bool {
         match self {
             Self::AdminSocket => true,
-            Self::Token(known) => check_action(&known.token, AccessAction::AdministerAll).is_ok(),
+            Self::Token(verified) => check_action(&verified.token, AccessAction::AdministerAll).is_ok(),
             Self::Anonymous => false,
         }
     }
@@ -86,8 +86,11 @@ impl Principal {
     /// Returns this identity acting on behalf of `user`, if the token allows that.
     pub fn on_behalf_of(self, user: &Arc<str>) -> Self {
         match self {
-            Self::Token(known) if known.token.speaks_for_others && known.token.user != *user => {
-                Self::Token(Arc::new(VerifiedToken { speaks_for: Some(user.clone()), ..VerifiedToken::clone(&known) }))
+            Self::Token(verified) if verified.token.speaks_for_others && verified.token.user != *user => {
+                Self::Token(Arc::new(VerifiedToken {
+                    speaks_for: Some(user.clone()),
+                    ..VerifiedToken::clone(&verified)
+                }))
             }
             principal => principal,
         }
@@ -101,9 +104,9 @@ impl Principal {
 
     /// Returns the read scope that will apply once tokens are required.
     pub fn read_scope_if_enforced(&self) -> Option<ReadScope> {
-        let known = self.verified_token()?;
-        let user = known.speaks_for.as_ref().unwrap_or(&known.token.user);
-        ReadScope::for_token(&known.token, user, known.is_required)
+        let verified = self.verified_token()?;
+        let user = verified.speaks_for.as_ref().unwrap_or(&verified.token.user);
+        ReadScope::for_token(&verified.token, user, verified.is_required)
     }
 
     /// Returns the redaction to apply when `user` reads other users' jobs.
@@ -113,22 +116,22 @@ impl Principal {
 
     /// Returns whether tokens are required and the token does not have `role`.
     pub fn is_missing_role(&self, role: Role) -> bool {
-        self.verified_token().is_some_and(|known| known.is_required && !known.token.roles.allows(role))
+        self.verified_token().is_some_and(|verified| verified.is_required && !verified.token.roles.allows(role))
     }
 
     /// Returns the user that all of the token's commands run as, if the token specifies a user.
     pub fn run_as(&self) -> Option<&str> {
-        self.verified_token().and_then(|known| known.token.run_as.as_deref())
+        self.verified_token().and_then(|verified| verified.token.run_as.as_deref())
     }
 
     /// Attaches this identity to the command, so that the state machine can authorize the command.
     pub fn attach_to(&self, mut command: Command, rules: &Rules) -> Command {
         match self {
-            Self::Token(known) => {
+            Self::Token(verified) => {
                 if let Some(user) = self.run_as() {
                     run_as::apply_run_as(&mut command, user, rules);
                 }
-                Command::As(Arc::clone(&known.id), Box::new(command))
+                Command::As(Arc::clone(&verified.id), Box::new(command))
             }
             Self::Anonymous if rules.anonymous_requests_are_rejected => Command::Anonymous(Box::new(command)),
             Self::Anonymous | Self::AdminSocket => command,

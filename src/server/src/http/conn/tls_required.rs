@@ -16,13 +16,13 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const UNREAD_BYTES_MAX: u64 = 1 << 20;
 
 pub async fn reject_plaintext(mut stream: TcpStream) {
-    let answered = async {
+    let respond = async {
         stream.write_all(response_text().as_bytes()).await?;
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(UNREAD_BYTES_MAX), &mut tokio::io::sink()).await
     };
     // The client may have disconnected or may never complete the request. Neither case needs handling.
-    _ = timeout(READ_TIMEOUT, answered).await;
+    _ = timeout(READ_TIMEOUT, respond).await;
 }
 
 fn response_text() -> String {

@@ -49,7 +49,7 @@ impl LiveOutputCache {
     pub fn mark_finished(&self, job: JobId) {
         let mut cache = self.lock();
         let CacheState { by_lease, ended } = &mut *cache;
-        ended.extend(by_lease.iter().filter(|(_, (of, _))| *of == job).map(|(lease, _)| *lease));
+        ended.extend(by_lease.iter().filter(|(_, (owner, _))| *owner == job).map(|(lease, _)| *lease));
         while ended.len() > FINISHED_MAX {
             ended.pop_first().and_then(|oldest| by_lease.remove(&oldest));
         }

@@ -30,13 +30,15 @@ impl SelectedAttempt {
     /// Selects the matching attempt that is running, or else the newest recorded match. `parts` must include the job's
     /// ops.
     pub fn select(parts: &JobParts, op: Option<u32>, number: Option<u32>) -> Option<Self> {
-        let is_meant = |of: u32, is: u32| op.is_none_or(|op| op == of) && number.is_none_or(|number| number == is);
-        let running = Self::running(parts).filter(|running| is_meant(running.op, running.number));
+        let is_selected = |attempt_op: u32, attempt_number: u32| {
+            op.is_none_or(|op| op == attempt_op) && number.is_none_or(|number| number == attempt_number)
+        };
+        let running = Self::running(parts).filter(|running| is_selected(running.op, running.number));
         // An interrupted attempt has number 0, because the next attempt reuses the number. Until then, the interrupted
         // attempt is the most recent run.
         let has_run =
             |attempt: &Attempt| attempt.number > 0 || (number.is_none() && attempt.wall_ms.is_some_and(|ms| ms > 0));
-        running.or_else(|| Self::newest(parts, |op, attempt| has_run(attempt) && is_meant(op, attempt.number)))
+        running.or_else(|| Self::newest(parts, |op, attempt| has_run(attempt) && is_selected(op, attempt.number)))
     }
 
     /// Looks up the same attempt again. Returns `None` if newer records have evicted the attempt's record.
@@ -52,10 +54,10 @@ impl SelectedAttempt {
         Some(Self { run: AttemptId { job: job.id, lease: lease.id }, op, number, record: None })
     }
 
-    fn newest(parts: &JobParts, is_meant: impl Fn(u32, &Attempt) -> bool) -> Option<Self> {
+    fn newest(parts: &JobParts, is_selected: impl Fn(u32, &Attempt) -> bool) -> Option<Self> {
         let recorded = parts.attempts.iter().flat_map(|(op, attempts)| attempts.iter().map(|attempt| (*op, attempt)));
-        let meant = recorded.filter(|(op, attempt)| is_meant(*op, attempt));
-        let (op, attempt) = meant.max_by_key(|(_, attempt)| attempt.lease)?;
+        let selected = recorded.filter(|(op, attempt)| is_selected(*op, attempt));
+        let (op, attempt) = selected.max_by_key(|(_, attempt)| attempt.lease)?;
         let run = AttemptId { job: parts.job.id, lease: attempt.lease };
         Some(Self { run, op, number: attempt.number, record: Some(attempt.clone()) })
     }
@@ -172,8 +174,8 @@ impl OutputReader {
             let end = self.texts.total.unwrap_or(0);
             return Extent { begins: from.min(end), whole_to: end, end, file_end: 0, is_open: false };
         }
-        let place = self.locate_files(from).await;
-        (self.holder, self.unasked) = (place.node, place.unasked);
+        let location = self.locate_files(from).await;
+        (self.holder, self.unasked) = (location.node, location.unasked);
         if self.is_running && self.holder.is_none() {
             self.texts = InlineOutput::from_live_output(&self.http, self.run, self.stream).await;
         }
@@ -182,7 +184,7 @@ impl OutputReader {
             let placeholder = (0, Bytes::from_static(OUTPUT_OMITTED.as_bytes()));
             self.texts.parts = self.holder.is_none().then_some(placeholder).into_iter().collect();
         }
-        let stored = place.best_chunk.unwrap_or_default();
+        let stored = location.best_chunk.unwrap_or_default();
         let texts = self.texts.parts.iter().map(|(begins, text)| ((*begins).max(from), begins + text.len() as u64));
         let ranges: Vec<_> = texts
             .chain([(stored.begins, stored.whole_to)])
@@ -192,10 +194,10 @@ impl OutputReader {
         let end = end.unwrap_or(0);
         let begins = ranges.iter().map(|(begins, _)| *begins).min().unwrap_or(end);
         let mut whole_to = begins;
-        while let Some(further) =
+        while let Some(range_end) =
             ranges.iter().filter(|(begins, end)| *begins <= whole_to && *end > whole_to).map(|(_, end)| *end).max()
         {
-            whole_to = further;
+            whole_to = range_end;
         }
         Extent { begins, whole_to, end, file_end: stored.end, is_open: stored.is_open }
     }
@@ -208,8 +210,8 @@ impl OutputReader {
             return outputs.find(self.run, self.stream, from, self.texts.total).await;
         }
         tokio::select! {
-            place = outputs.find(self.run, self.stream, from, None) => place,
-            place = self.wait_for_output(from) => place,
+            location = outputs.find(self.run, self.stream, from, None) => location,
+            location = self.wait_for_output(from) => location,
         }
     }
 
@@ -218,11 +220,15 @@ impl OutputReader {
     async fn wait_for_output(&self, from: u64) -> OutputLocation {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let (is_news, place) = match self.holder {
+            let (has_new_output, location) = match self.holder {
                 Some(holder) => {
                     let stored = self.http.node.outputs().read(holder, self.run, self.stream, from, 0).await;
-                    let is_news = stored.as_ref().is_some_and(|stored| stored.begins <= from && stored.whole_to > from);
-                    (is_news, OutputLocation { node: Some(holder), best_chunk: stored, unasked: self.unasked.clone() })
+                    let has_new_output =
+                        stored.as_ref().is_some_and(|stored| stored.begins <= from && stored.whole_to > from);
+                    (
+                        has_new_output,
+                        OutputLocation { node: Some(holder), best_chunk: stored, unasked: self.unasked.clone() },
+                    )
                 }
                 // Short output is not in a file yet.
                 None => {
@@ -230,31 +236,32 @@ impl OutputReader {
                     (texts.read(from, 1).is_some(), OutputLocation::default())
                 }
             };
-            if is_news {
-                return place;
+            if has_new_output {
+                return location;
             }
         }
     }
 
-    /// Reads up to `most` bytes starting at `at`, or at the next available byte. Returns `None` if no bytes remain.
-    pub async fn next(&mut self, at: u64, most: u64) -> Option<(u64, Bytes)> {
-        if let Some(bytes) = self.read(at, most).await {
+    /// Reads up to `bytes_max` bytes starting at `at`, or at the next available byte. Returns `None` if no bytes remain.
+    pub async fn next(&mut self, at: u64, bytes_max: u64) -> Option<(u64, Bytes)> {
+        if let Some(bytes) = self.read(at, bytes_max).await {
             return Some((at, bytes));
         }
         let begins = self.extent(at).await.begins.max(at);
-        self.read(begins, most).await.map(|bytes| (begins, bytes))
+        self.read(begins, bytes_max).await.map(|bytes| (begins, bytes))
     }
 
-    async fn read(&self, at: u64, most: u64) -> Option<Bytes> {
-        let most = most.min(CHUNK_BYTES_MAX as u64);
+    async fn read(&self, at: u64, bytes_max: u64) -> Option<Bytes> {
+        let bytes_max = bytes_max.min(CHUNK_BYTES_MAX as u64);
         if let Some(holder) = self.holder
-            && let Some(chunk) = self.http.node.outputs().read(holder, self.run, self.stream, at, most as u32).await
+            && let Some(chunk) =
+                self.http.node.outputs().read(holder, self.run, self.stream, at, bytes_max as u32).await
             && chunk.begins == at
             && !chunk.bytes.is_empty()
         {
             return Some(chunk.bytes);
         }
-        self.texts.read(at, most as usize)
+        self.texts.read(at, bytes_max as usize)
     }
 }
 
@@ -321,11 +328,11 @@ impl InlineOutput {
         }
     }
 
-    fn read(&self, at: u64, most: usize) -> Option<Bytes> {
+    fn read(&self, at: u64, bytes_max: usize) -> Option<Bytes> {
         let (begins, part) =
             self.parts.iter().find(|(begins, part)| (*begins..*begins + part.len() as u64).contains(&at))?;
         let part = part.slice((at - begins) as usize..);
-        Some(part.slice(..part.len().min(most)))
+        Some(part.slice(..part.len().min(bytes_max)))
     }
 }
 

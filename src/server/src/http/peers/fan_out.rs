@@ -21,16 +21,16 @@ pub async fn query_other_members<T: DeserializeOwned>(call: &ApiRequest) -> Vec<
     }
     let (own, members) = (call.http.node.id(), call.http.node.status().members);
     let others = members.into_iter().filter(|member| member.id != own);
-    let asking = others.map(|member| query_member(call, LeaderInfo { id: member.id, api: member.api }));
-    join_all(asking).await.into_iter().flatten().collect()
+    let requests = others.map(|member| query_member(call, LeaderInfo { id: member.id, api: member.api }));
+    join_all(requests).await.into_iter().flatten().collect()
 }
 
 async fn query_member<T: DeserializeOwned>(call: &ApiRequest, member: LeaderInfo) -> Option<T> {
-    let asking = async {
-        let answer = call.http.forwarder.forward(call, &member).await.ok()?;
-        let answer = (answer.status() == StatusCode::OK).then_some(answer)?;
-        let body = answer.into_body().collect().await.ok()?.to_bytes();
+    let requests = async {
+        let response = call.http.forwarder.forward(call, &member).await.ok()?;
+        let response = (response.status() == StatusCode::OK).then_some(response)?;
+        let body = response.into_body().collect().await.ok()?.to_bytes();
         serde_json::from_slice(&body).ok()
     };
-    tokio::time::timeout(MEMBER_TIMEOUT, asking).await.ok().flatten()
+    tokio::time::timeout(MEMBER_TIMEOUT, requests).await.ok().flatten()
 }

@@ -89,8 +89,9 @@ fn decode<T: DeserializeOwned>(query: &str) -> Result<T, Refusal> {
 fn parameter_error(path: &serde_path_to_error::Path, message: &str) -> Refusal {
     match FieldNameError::parse(message) {
         Some(FieldNameError::Unknown { name, known }) => {
-            let meant = near(name, &known).map(|meant| format!("; did you mean {meant}?")).unwrap_or_default();
-            Refusal::invalid(name, format!("{NO_PARAMETERS_MESSAGE}{meant}"))
+            let suggestion =
+                near(name, &known).map(|suggestion| format!("; did you mean {suggestion}?")).unwrap_or_default();
+            Refusal::invalid(name, format!("{NO_PARAMETERS_MESSAGE}{suggestion}"))
         }
         Some(FieldNameError::Missing { name }) => Refusal::invalid(name, "missing required parameter"),
         Some(FieldNameError::Duplicate { name }) => Refusal::invalid(name, "duplicate parameter; specify it only once"),

@@ -119,11 +119,11 @@ impl FailureReport {
     /// is truncated to the maximum length of a reason.
     pub fn headline(&self) -> String {
         let name = self.name.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
-        let what = match (self.job, &self.schedule) {
+        let subject = match (self.job, &self.schedule) {
             (None, Some(schedule)) => format!("schedule {schedule}"),
             (job, _) => format!("job {}{name}", job.unwrap_or_default()),
         };
-        limits::truncate_text(&format!("{what}: {}", self.reason), limits::TEXT_BYTES_MAX).into()
+        limits::truncate_text(&format!("{subject}: {}", self.reason), limits::TEXT_BYTES_MAX).into()
     }
 
     fn text(&self) -> String {
@@ -181,7 +181,8 @@ fn last_attempt(rows: &dyn RowReader, id: JobId) -> Option<Box<Attempt>> {
         if job != id {
             return false;
         }
-        let is_newer = last.as_ref().is_none_or(|(of, known)| (*of, known.ended_at) <= (op, attempt.ended_at));
+        let is_newer =
+            last.as_ref().is_none_or(|(last_op, known)| (*last_op, known.ended_at) <= (op, attempt.ended_at));
         if is_newer && attempt.fail_reason.as_deref() != Some(PRECEDING_OP) {
             last = Some((op, attempt));
         }

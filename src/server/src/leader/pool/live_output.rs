@@ -15,7 +15,7 @@ pub struct LiveOutputTable(Arc<Mutex<BTreeMap<LeaseId, (JobId, TaskHandle)>>>);
 impl LiveOutputTable {
     /// The last output of the job's command. `None` if the job doesn't run here under this lease.
     pub async fn tail(&self, job: JobId, lease: LeaseId) -> Option<LiveTail> {
-        let handle = self.handles().get(&lease).filter(|(held, _)| *held == job).map(|(_, handle)| handle.clone())?;
+        let handle = self.handles().get(&lease).filter(|(owner, _)| *owner == job).map(|(_, handle)| handle.clone())?;
         handle.tail().await
     }
 

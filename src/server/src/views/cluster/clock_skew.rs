@@ -5,17 +5,18 @@ use raftq_raft::{RaftRole, RaftStatus};
 
 /// Describes which clocks are skewed and what is delayed as a result.
 pub fn skew_warning(status: &RaftStatus) -> Option<String> {
-    let off: Vec<_> = status.clocks_ahead_ms.iter().filter(|(_, ahead)| ahead.unsigned_abs() > SKEW_MS_MAX).collect();
-    if off.is_empty() {
+    let skewed: Vec<_> =
+        status.clocks_ahead_ms.iter().filter(|(_, ahead)| ahead.unsigned_abs() > SKEW_MS_MAX).collect();
+    if skewed.is_empty() {
         return None;
     }
-    let each = off.iter().map(|(id, ahead)| {
+    let descriptions = skewed.iter().map(|(id, ahead)| {
         let side = if **ahead > 0 { "ahead" } else { "behind" };
         format!("the wall clock of node {id} is {} s {side}", ahead.unsigned_abs() / 1000)
     });
-    let skews = each.collect::<Vec<_>>().join(", ");
+    let skews = descriptions.collect::<Vec<_>>().join(", ");
     let waits = "so schedules and jobs with a start time wait until";
-    Some(match off.iter().any(|(id, _)| **id == status.id) {
+    Some(match skewed.iter().any(|(id, _)| **id == status.id) {
         _ if status.role != RaftRole::Leader || !status.is_wall_clock_off => skews,
         true => format!("{skews}; node {} is the leader, {waits} its clock is correct", status.id),
         false => format!("{skews}, and no majority of the members agrees, {waits} a majority does"),

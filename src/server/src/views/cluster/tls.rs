@@ -15,12 +15,15 @@ pub fn tls_status(ports: &TlsPorts) -> Option<TlsView> {
     }
     let certificates = ports.certificates();
     let now = Clock::system().wall_ms() / 1_000;
-    let expiring = certificates.iter().filter(|each| each.expires_soon(now));
+    let expiring = certificates.iter().filter(|certificate| certificate.expires_soon(now));
     Some(TlsView {
         api: port_view(&ports.api, CLIENT_PLAINTEXT_WINDOW),
         peer: port_view(&ports.peer, PEER_PLAINTEXT_WINDOW),
-        certificates_end_at: certificates.iter().map(|each| (each.purpose.to_owned(), each.ends * 1_000)).collect(),
-        certificates_end_soon: Some(expiring.map(|each| each.purpose.to_owned()).collect()),
+        certificates_end_at: certificates
+            .iter()
+            .map(|certificate| (certificate.purpose.to_owned(), certificate.ends * 1_000))
+            .collect(),
+        certificates_end_soon: Some(expiring.map(|certificate| certificate.purpose.to_owned()).collect()),
         host_without_certificate: ports.host_without_certificate(),
         reload_failed: ports.has_reload_failed(),
     })

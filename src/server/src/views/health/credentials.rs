@@ -26,8 +26,8 @@ pub fn certificate_problems(
 ) -> Vec<HealthProblemView> {
     let mut problems = Vec::new();
     for (&node, report) in reports {
-        let of_node = node_problems(node, report, keyring.is_some(), now.0 / 1_000).into_iter();
-        problems.extend(of_node.map(|problem| HealthProblemView { node: Some(node), ..problem }));
+        let own_problems = node_problems(node, report, keyring.is_some(), now.0 / 1_000).into_iter();
+        problems.extend(own_problems.map(|problem| HealthProblemView { node: Some(node), ..problem }));
     }
     if keyring.is_some_and(|keyring| keyring.rotation != Rotation::Finished) {
         let text = "The old CAs are still trusted. Complete their rotation with `raftq cluster rotate-ca --finish`.";

@@ -15,8 +15,8 @@ const NODE_EXPOSED: &str = "Commands run as the user of their node, so they can 
 
 /// Returns whether the pool would run this job if it were allowed to run commands.
 pub fn applies_to(state: &State, job: &Job) -> bool {
-    let is_of_pool = state.pool().queues.contains(&job.shape.queue) && is_command(&job.current_op().kind);
-    is_of_pool && is_node_exposed(state) && state.access().requires_command_isolation()
+    let is_pool_command = state.pool().queues.contains(&job.shape.queue) && is_command(&job.current_op().kind);
+    is_pool_command && is_node_exposed(state) && state.access().requires_command_isolation()
 }
 
 /// Returns a warning about commands in the pool, if the pool is in use.

@@ -158,14 +158,14 @@ impl FailingQueue {
         let Self { queue, retrying, failed, attempts, .. } = self;
         let function =
             self.kind.as_deref().and_then(function_name).map(|name| format!(" of {name}")).unwrap_or_default();
-        let what = match *retrying >= JOBS_MIN {
+        let description = match *retrying >= JOBS_MIN {
             true => format!("In queue {queue}, {retrying} jobs{function} are retrying"),
             false => format!("In queue {queue}, {failed} of the last {attempts} attempts{function} failed"),
         };
         match self.most_common_errors().as_slice() {
-            [] => format!("{what}."),
-            all @ [newest, ..] if all.len() == self.errors.len() => format!("{what}: {newest}"),
-            [newest, ..] => format!("{what}. The most common error is: {newest}"),
+            [] => format!("{description}."),
+            all @ [newest, ..] if all.len() == self.errors.len() => format!("{description}: {newest}"),
+            [newest, ..] => format!("{description}. The most common error is: {newest}"),
         }
     }
 

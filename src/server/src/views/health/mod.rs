@@ -48,7 +48,7 @@ pub struct HealthInputs<'a> {
     /// Why this node cannot store command output, if it can't.
     pub no_outputs: Option<String>,
     /// Set if another node is the leader and did not report its status.
-    pub unasked: Option<HealthProblemView>,
+    pub unreachable_leader: Option<HealthProblemView>,
     pub notes: Vec<NoticeView>,
     /// The problems with the members' certificates.
     pub certificates: Vec<HealthProblemView>,
@@ -57,27 +57,27 @@ pub struct HealthInputs<'a> {
     pub is_shedding: bool,
 }
 
-pub fn check_health(state: &State, status: &RaftStatus, around: HealthInputs<'_>) -> HealthResponse {
-    let HealthInputs { now, scope, .. } = around;
-    let mut problems: Vec<HealthProblemView> = around.unasked.into_iter().collect();
+pub fn check_health(state: &State, status: &RaftStatus, inputs: HealthInputs<'_>) -> HealthResponse {
+    let HealthInputs { now, scope, .. } = inputs;
+    let mut problems: Vec<HealthProblemView> = inputs.unreachable_leader.into_iter().collect();
     problems.extend(cluster_problems(status));
-    problems.extend(around.certificates);
+    problems.extend(inputs.certificates);
     problems.extend(credentials::token_problems(state.access(), now));
-    problems.extend(around.no_outputs.map(|why| output_problem(status.id, &why)));
-    problems.extend(around.is_shedding.then(overload_problem));
-    problems.extend(failing_queue_problems(&around.failing));
+    problems.extend(inputs.no_outputs.map(|why| output_problem(status.id, &why)));
+    problems.extend(inputs.is_shedding.then(overload_problem));
+    problems.extend(failing_queue_problems(&inputs.failing));
     problems.extend(queue_problems(state, now, scope));
     problems.sort_by_key(|problem| problem.level);
     let level = problems.first().map_or(HealthLevel::Ok, |worst| worst.level);
-    let well = || {
+    let healthy = || {
         healthy_summary(status, &pool_view(state, None)) + &stalled_queue_problem(state, now, scope).unwrap_or_default()
     };
-    let text = problems.first().map_or_else(well, |worst| worst.text.clone());
+    let text = problems.first().map_or_else(healthy, |worst| worst.text.clone());
     HealthResponse {
         level,
         text,
         problems,
-        notes: around.notes,
+        notes: inputs.notes,
         members: status.members.iter().map(cluster::member_view).collect(),
     }
 }
@@ -89,7 +89,7 @@ pub fn reachability_unknown(leader: &LeaderInfo, why: &str) -> HealthProblemView
 }
 
 fn healthy_summary(status: &RaftStatus, pool: &PoolView) -> String {
-    let leads = status.leader.as_ref().map_or(status.id, |leader| leader.id);
+    let leader_id = status.leader.as_ref().map_or(status.id, |leader| leader.id);
     let members = match status.members.len() {
         1 => " and the only member".to_owned(),
         2 => ", both members are reachable".to_owned(),
@@ -102,7 +102,7 @@ fn healthy_summary(status: &RaftStatus, pool: &PoolView) -> String {
     let advice =
         if status.members.len() == 2 { " The cluster stops if either member fails. Add a third member." } else { "" };
     format!(
-        "All is well. Node {leads} is the leader{members}{slots}.{advice}{}",
+        "All is well. Node {leader_id} is the leader{members}{slots}.{advice}{}",
         pinned_level_problem(status).unwrap_or_default()
     )
 }
@@ -135,7 +135,9 @@ fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
     }
     problems.extend(status.remarks.iter().map(|remark| HealthProblemView::warning("setup", to_sentence(remark))));
     let clocks = clock_skew::skew_warning(status);
-    problems.extend(clocks.map(|what| HealthProblemView::critical("clocks", format!("Clocks differ: {what}."))));
+    problems.extend(
+        clocks.map(|description| HealthProblemView::critical("clocks", format!("Clocks differ: {description}."))),
+    );
     problems
 }
 
@@ -151,12 +153,12 @@ fn output_problem(node: u64, why: &str) -> HealthProblemView {
 }
 
 fn disk_problem(status: &RaftStatus) -> Option<HealthProblemView> {
-    let (code, what) = match status.space? {
+    let (code, description) = match status.space? {
         DiskState::Sufficient => return None,
         DiskState::Low => ("disks_low", "nearly full, so new jobs are rejected"),
         DiskState::Full => ("disks_full", "full, so jobs cannot be submitted or finished"),
     };
-    Some(HealthProblemView::critical(code, format!("The disks of most members are {what}.")))
+    Some(HealthProblemView::critical(code, format!("The disks of most members are {description}.")))
 }
 
 fn member_problems(members: &[MemberStatus]) -> Vec<HealthProblemView> {
@@ -226,19 +228,19 @@ fn queue_problems(state: &State, now: WallMs, scope: Option<&ReadScope>) -> Vec<
 
 /// Reports work that raftq panicked on and postponed. The details are hidden from tokens with limited access.
 fn panic_problem(faults: &PanicRecord, scope: Option<&ReadScope>) -> Option<HealthProblemView> {
-    let put_off = faults.suspended();
+    let suspended_tasks = faults.suspended();
     let named: Vec<String> = match scope {
-        None => put_off.iter().take(LISTED_MAX).map(|(chore, _)| chore.to_string()).collect(),
+        None => suspended_tasks.iter().take(LISTED_MAX).map(|(chore, _)| chore.to_string()).collect(),
         Some(_) => Vec::new(),
     };
-    let what = match (named.len(), put_off.len()) {
+    let description = match (named.len(), suspended_tasks.len()) {
         (_, 0) => return None,
         (0, _) => "some internal work".to_owned(),
         (all, count) if all == count => named.join(", "),
         (some, count) => format!("{}, and {} more", named.join(", "), count - some),
     };
     let text = format!(
-        "Postponed after an internal error: {what}. raftq will retry later. Please report this bug with the node logs."
+        "Postponed after an internal error: {description}. raftq will retry later. Please report this bug with the node logs."
     );
     Some(HealthProblemView::warning("fault", text))
 }
@@ -315,9 +317,9 @@ mod tests {
     #[test]
     fn worst_problem_comes_first_with_location() {
         let mut queue = TestQueue::default();
-        let well = health(&queue);
-        assert_eq!((well.level, &*well.problems), (HealthLevel::Ok, &[][..]));
-        assert_eq!(well.text, "All is well. Node 1 is the leader and the only member.");
+        let healthy = health(&queue);
+        assert_eq!((healthy.level, &*healthy.problems), (HealthLevel::Ok, &[][..]));
+        assert_eq!(healthy.text, "All is well. Node 1 is the leader and the only member.");
         queue.submit(json!({ "kind": "x", "queue": "mail" }));
         let on_hold = queue.submit(json!({ "kind": "x" }));
         queue.apply(Command::Bury { ids: vec![on_hold], reason: None });
@@ -384,8 +386,8 @@ mod tests {
         queue.submit(json!({ "shell": "true", "queue": "buil" }));
         for (reach, is_named) in [("buil*", true), ("buil", false)] {
             let scope = reader_scope(reach);
-            let around = HealthInputs { now: WallMs(u64::MAX), scope: Some(&scope), ..HealthInputs::default() };
-            let report = check_health(queue.state(), &alone(), around);
+            let inputs = HealthInputs { now: WallMs(u64::MAX), scope: Some(&scope), ..HealthInputs::default() };
+            let report = check_health(queue.state(), &alone(), inputs);
             let problem = report.problems.iter().find(|problem| problem.code == "no_worker").expect("nobody serves it");
             assert_eq!(problem.text.contains("Did you mean queue `build`?"), is_named, "{reach}: {}", problem.text);
         }

@@ -107,7 +107,7 @@ pub fn paused_queue_problems(state: &State, is_seen: impl Fn(&str) -> bool) -> V
 }
 
 /// Sorts problems with the same code by their number of jobs. Problems beyond the limit are only counted.
-pub fn largest_problems(mut found: Vec<(usize, HealthProblemView)>, what: &str) -> Vec<HealthProblemView> {
+pub fn largest_problems(mut found: Vec<(usize, HealthProblemView)>, subject: &str) -> Vec<HealthProblemView> {
     found.sort_by_key(|(jobs, _)| Reverse(*jobs));
     let mut problems: Vec<HealthProblemView> = found.into_iter().map(|(_, problem)| problem).collect();
     // List a single extra problem too, because that takes no more space than counting it.
@@ -116,7 +116,7 @@ pub fn largest_problems(mut found: Vec<(usize, HealthProblemView)>, what: &str) 
         problems.push(HealthProblemView::new(
             others[0].level,
             &others[0].code,
-            format!("{} more {what}.", others.len()),
+            format!("{} more {subject}.", others.len()),
         ));
     }
     problems

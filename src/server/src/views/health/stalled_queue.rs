@@ -18,22 +18,23 @@ const RUNNING_MAX: usize = 1000;
 /// Describes the queue that has been stalled the longest.
 pub fn stalled_queue_problem(state: &State, now: WallMs, scope: Option<&ReadScope>) -> Option<String> {
     let is_open = |queue: &str| !state.is_paused(queue) && scope.is_none_or(|scope| scope.includes_queue(queue));
-    let still = state.queues().filter(|(queue, _)| is_open(queue)).filter_map(|(queue, counts)| {
+    let stalled_queues = state.queues().filter(|(queue, _)| is_open(queue)).filter_map(|(queue, counts)| {
         let [waiting, running] = [Status::Queued, Status::Running].map(|status| counts[status as usize]);
         if waiting == 0 || !(1..=RUNNING_MAX).contains(&running) {
             return None;
         }
         let ids = |status, max| state.ids(LiveJobFilter { queue: Some(queue), status: Some(status) }, JobId(0), max);
         let first = state.job(*ids(Status::Queued, 1).first()?)?;
-        let begun = ids(Status::Running, RUNNING_MAX).into_iter().filter_map(|id| state.job(id));
-        let since = begun.map(|job| job.changed_at).max()?.max(first.changed_at);
+        let running_jobs = ids(Status::Running, RUNNING_MAX).into_iter().filter_map(|id| state.job(id));
+        let since = running_jobs.map(|job| job.changed_at).max()?.max(first.changed_at);
         let minutes = now.0.saturating_sub(since.0) / 60_000;
         (minutes >= STALLED_AFTER_MINUTES).then_some((minutes, queue, waiting, first))
     });
-    let mut still: Vec<_> = still.collect();
-    still.sort_by_key(|(minutes, ..)| *minutes);
+    let mut stalled_queues: Vec<_> = stalled_queues.collect();
+    stalled_queues.sort_by_key(|(minutes, ..)| *minutes);
     // Checking the slots reads the workers, so stop at the first match.
-    let (minutes, queue, waiting, _) = still.into_iter().rfind(|(.., first)| busy_slots(state, first).is_some())?;
+    let (minutes, queue, waiting, _) =
+        stalled_queues.into_iter().rfind(|(.., first)| busy_slots(state, first).is_some())?;
     Some(format!(
         " No job in queue {queue} has started or finished for {minutes} min: all slots are busy, and {waiting} more {} \
          waiting.",

@@ -219,7 +219,8 @@ impl GraphSearch<'_> {
         match on {
             JobRef::Id(id) => jobs.contains_key(id).then_some(*id).into_iter().collect(),
             JobRef::Group(group) => {
-                let is_in_group = |parts: &&JobDetails| parts.spec.as_ref().is_some_and(|it| it.groups.contains(group));
+                let is_in_group =
+                    |parts: &&JobDetails| parts.spec.as_ref().is_some_and(|spec| spec.groups.contains(group));
                 let members = jobs.values().filter(is_in_group).map(|parts| parts.job.id);
                 members.filter(|member| self.awaits_member(dependent, group, *member)).collect()
             }

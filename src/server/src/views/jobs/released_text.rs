@@ -140,11 +140,11 @@ pub(super) fn describe_attempt(attempt: &Attempt) -> String {
         }
         _ => attempt.error.as_deref(),
     };
-    let what = match (error, code) {
+    let description = match (error, code) {
         (Some(error), Some(code)) => format!("{error} ({reason}, {code})"),
         (Some(error), None) => format!("{error} ({reason})"),
         (None, Some(code)) => format!("{code} ({reason})"),
         (None, None) => reason.to_owned(),
     };
-    format!("its last attempt failed: {what}")
+    format!("its last attempt failed: {description}")
 }

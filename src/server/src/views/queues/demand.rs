@@ -24,9 +24,10 @@ pub struct DemandFilter {
 pub fn demand(state: &State, wanted: &DemandFilter, scope: Option<&ReadScope>) -> DemandAnswer {
     let DemandFilter { queues, kinds, workers, precision, skipped, limit } = wanted;
     let demand = state.demand(queues.as_deref(), kinds.as_deref(), *precision).into_iter();
-    let mut seen = demand.filter(|demand| scope.is_none_or(|scope| scope.includes_queue(&demand.queue))).skip(*skipped);
-    let page: Vec<_> = seen.by_ref().take(limit.unwrap_or(usize::MAX)).map(Into::into).collect();
-    let next = seen.next().map(|_| (skipped + page.len()).to_string());
+    let mut visible =
+        demand.filter(|demand| scope.is_none_or(|scope| scope.includes_queue(&demand.queue))).skip(*skipped);
+    let page: Vec<_> = visible.by_ref().take(limit.unwrap_or(usize::MAX)).map(Into::into).collect();
+    let next = visible.next().map(|_| (skipped + page.len()).to_string());
     let busy = |prefix: &String| state.busy_workers(prefix).map(Into::into).collect();
     DemandAnswer { demand: page, busy_workers: workers.as_ref().map(busy), next }
 }

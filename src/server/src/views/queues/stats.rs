@@ -66,12 +66,13 @@ fn time_to_empty_ms(state: &State, ended_per_s: f64) -> Option<u64> {
 }
 
 fn learned_needs(state: &State) -> BTreeMap<String, LearnedNeedsView> {
-    let of = state.learned().iter().filter(|(_, learned)| learned.runs() > 0);
-    of.map(|(group, learned)| {
-        let needs = LearnedNeedsView { ram_mb: learned.ram_mb(), time_s: learned.time_s(), runs: learned.runs() };
-        (group.to_string(), needs)
-    })
-    .collect()
+    let learned_groups = state.learned().iter().filter(|(_, learned)| learned.runs() > 0);
+    learned_groups
+        .map(|(group, learned)| {
+            let needs = LearnedNeedsView { ram_mb: learned.ram_mb(), time_s: learned.time_s(), runs: learned.runs() };
+            (group.to_string(), needs)
+        })
+        .collect()
 }
 
 fn round(rate: f64) -> f64 {

@@ -18,7 +18,7 @@ use crate::views::read_scope::ReadScope;
 /// The context of a registry query.
 pub struct ViewerContext<'a> {
     /// The leader's pool. It registers once, and is alive as long as its node is the leader.
-    pub leading: Option<&'a str>,
+    pub leader_pool: Option<&'a str>,
     /// In milliseconds since 1970.
     pub now: u64,
     /// The token's visibility, if limited. A worker's entry would otherwise reveal its queues and the job that it fails
@@ -47,7 +47,7 @@ pub fn list_workers(state: &State, viewer: &ViewerContext<'_>) -> Vec<Value> {
         fields.insert("unhealthy".to_owned(), json!(streak.map(unhealthy_view)));
         fields.extend(streak.map(|streak| ("trouble".into(), format_unhealthy_reason(streak).into())));
         if worker.is_pool() {
-            let seen_at = if viewer.leading == Some(id) { viewer.now } else { pool_stopped_at(state, worker).0 };
+            let seen_at = if viewer.leader_pool == Some(id) { viewer.now } else { pool_stopped_at(state, worker).0 };
             fields.insert("last_seen_at".to_owned(), seen_at.into());
         }
         Value::from(fields)
@@ -57,8 +57,8 @@ pub fn list_workers(state: &State, viewer: &ViewerContext<'_>) -> Vec<Value> {
 
 fn describe_gpus(state: &State, name: &str, worker: &WorkerRecord, scope: Option<&ReadScope>) -> Vec<GpuView> {
     let describe = |id: &Arc<str>| {
-        let held = state.jobs_leased_by(name).filter_map(|job| state.job(job));
-        let visible = held.filter(|job| scope.is_none_or(|scope| scope.includes_queue(&job.shape.queue)));
+        let leased_jobs = state.jobs_leased_by(name).filter_map(|job| state.job(job));
+        let visible = leased_jobs.filter(|job| scope.is_none_or(|scope| scope.includes_queue(&job.shape.queue)));
         GpuView {
             id: id.to_string(),
             jobs: visible
@@ -113,8 +113,8 @@ fn describe_worker(state: &State, id: &str, worker: &WorkerRecord, now: ClusterM
 
 /// Returns why a worker is unhealthy. Only the leader's pool runs jobs, so other pools are never reported.
 pub fn unhealthy_reason<'w>(state: &State, id: &str, worker: &'w WorkerRecord) -> Option<&'w StartFailureStreak> {
-    let leads = || *id == *pool_name(state.position().leader_term.node);
-    state.unhealthy(worker).filter(|_| !worker.is_pool() || leads())
+    let is_leader_pool = || *id == *pool_name(state.position().leader_term.node);
+    state.unhealthy(worker).filter(|_| !worker.is_pool() || is_leader_pool())
 }
 
 /// Formats the reason why a worker is unhealthy.
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn pool_problem_is_reported_only_while_leader() {
         let state = State::default();
-        let leads = state.position().leader_term.node;
+        let leader_id = state.position().leader_term.node;
         let worker = |expires| {
             let streak = StartFailureStreak {
                 jobs: 5,
@@ -169,7 +169,7 @@ mod tests {
         };
         let (pool, remote) = (worker(ClusterMs::NEVER), worker(ClusterMs(1)));
         let is_reported = |id: String, worker| unhealthy_reason(&state, &id, worker).is_some();
-        assert!(is_reported(format!("pool-{leads}"), &pool) && is_reported("builder-7".into(), &remote));
-        assert!(!is_reported(format!("pool-{}", leads + 1), &pool));
+        assert!(is_reported(format!("pool-{leader_id}"), &pool) && is_reported("builder-7".into(), &remote));
+        assert!(!is_reported(format!("pool-{}", leader_id + 1), &pool));
     }
 }

@@ -54,20 +54,23 @@ impl Backend {
     /// Returns the partitions that currently accept jobs.
     pub async fn partitions(&self) -> Result<Vec<Partition>, BackendError> {
         let options = self.all_options();
-        let named: Vec<&str> = options.iter().flat_map(|one| &one.partitions).map(String::as_str).collect();
+        let named: Vec<&str> = options.iter().flat_map(|option| &option.partitions).map(String::as_str).collect();
         let mut partitions = match self.via {
             BackendKind::Slurm => slurm::partitions(&self.launch, &named).await?,
             BackendKind::Lsf => lsf::partitions().await?,
             BackendKind::Local => local::partitions().await,
         };
         // The batch system decides whether its own option is valid, even if it does not list that partition.
-        for name in options.iter().filter(|one| one.partition_argument.is_some()).flat_map(|one| &one.partitions) {
-            if !partitions.iter().any(|one| one.name == *name) {
+        for name in
+            options.iter().filter(|option| option.partition_argument.is_some()).flat_map(|option| &option.partitions)
+        {
+            if !partitions.iter().any(|option| option.name == *name) {
                 partitions.push(Partition { name: name.clone(), ..Partition::default() });
             }
         }
-        partitions
-            .retain(|one| named.contains(&one.name.as_str()) || options.iter().any(|any| any.partitions.is_empty()));
+        partitions.retain(|option| {
+            named.contains(&option.name.as_str()) || options.iter().any(|any| any.partitions.is_empty())
+        });
         for partition in &mut partitions {
             partition.is_for_gpus |= self.launch.gpu_partitions.contains(&partition.name);
         }

@@ -25,10 +25,12 @@ pub async fn partitions(launch: &WorkerTemplate, named: &[&str]) -> Result<Vec<P
     let visible = run_slurm_command(launch, "sinfo", &arguments[1..]).await?;
     let mut partitions: Vec<Partition> = visible.lines().filter_map(parse_partition).collect();
     let missing: Vec<&str> =
-        named.iter().copied().filter(|name| partitions.iter().all(|one| one.name != *name)).collect();
+        named.iter().copied().filter(|name| partitions.iter().all(|partition| partition.name != *name)).collect();
     if !missing.is_empty() {
         let all = run_slurm_command(launch, "sinfo", &arguments).await?;
-        partitions.extend(all.lines().filter_map(parse_partition).filter(|one| missing.contains(&one.name.as_str())));
+        partitions.extend(
+            all.lines().filter_map(parse_partition).filter(|partition| missing.contains(&partition.name.as_str())),
+        );
     }
     Ok(partitions)
 }
@@ -96,8 +98,8 @@ pub async fn list_workers(launch: &WorkerTemplate) -> Result<Vec<BatchJob>, Back
     let user = format!("--user={}", nix::unistd::geteuid());
     // Without --all, Slurm omits even the user's own entries in hidden partitions.
     let arguments = ["--all", "--noheader", "--array", &user, "--format=%i|%t|%j|%r|%P|%l"];
-    let answer = run_slurm_command(launch, "squeue", &arguments).await?;
-    Ok(answer.lines().filter_map(|line| parse_batch_job(launch, line)).collect())
+    let stdout = run_slurm_command(launch, "squeue", &arguments).await?;
+    Ok(stdout.lines().filter_map(|line| parse_batch_job(launch, line)).collect())
 }
 
 /// `17_3|PD|raftq-12ab-c1m1024t30|Resources|short|1:00:00`

@@ -54,21 +54,21 @@ pub fn plan(
     limits: WorkerLimits,
 ) -> ScalingPlan {
     let sum = |count: fn(&WorkerCounts) -> u64| existing.values().map(count).sum::<u64>();
-    let mut workers_left = limits.max.saturating_sub(sum(|one| one.waiting + one.running));
-    let mut pending_left = limits.max_waiting.saturating_sub(sum(|one| one.waiting));
+    let mut workers_left = limits.max.saturating_sub(sum(|counts| counts.waiting + counts.running));
+    let mut pending_left = limits.max_waiting.saturating_sub(sum(|counts| counts.waiting));
     // Busy workers are always needed. The rest of `max` goes to the highest-priority jobs.
-    let mut useful = limits.max.saturating_sub(sum(|one| one.busy));
+    let mut useful = limits.max.saturating_sub(sum(|counts| counts.busy));
     let mut plan = ScalingPlan::default();
     let mut needed = BTreeMap::new();
-    for one in wanted {
-        let current = existing.get(&one.size).copied().unwrap_or_default();
-        let needed_max = if one.is_refused { current.free().min(useful) } else { useful };
-        let workers = additional_workers(one, current.busy, limits.work_per_worker_s).min(needed_max);
+    for demand in wanted {
+        let current = existing.get(&demand.size).copied().unwrap_or_default();
+        let needed_max = if demand.is_refused { current.free().min(useful) } else { useful };
+        let workers = additional_workers(demand, current.busy, limits.work_per_worker_s).min(needed_max);
         useful -= workers;
-        needed.insert(one.size, workers);
+        needed.insert(demand.size, workers);
         let missing = workers.saturating_sub(current.free()).min(workers_left).min(pending_left);
         if missing > 0 {
-            plan.submit.push((one.size, missing));
+            plan.submit.push((demand.size, missing));
             workers_left -= missing;
             pending_left -= missing;
         }

@@ -101,7 +101,7 @@ pub async fn restore(
 }
 
 fn check_media_type(headers: &HeaderMap) -> Result<(), ApiError> {
-    match headers.get(header::CONTENT_TYPE).is_some_and(|given| given.as_bytes() == MEDIA_TYPE.as_bytes()) {
+    match headers.get(header::CONTENT_TYPE).is_some_and(|media_type| media_type.as_bytes() == MEDIA_TYPE.as_bytes()) {
         true => Ok(()),
         false => {
             Err(ApiError::new("unsupported_media_type", "unsupported content type: expected application/octet-stream"))

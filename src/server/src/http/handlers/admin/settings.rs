@@ -88,19 +88,19 @@ pub async fn set_queue(
         };
     }
     let paused = request.paused.or(request.for_ms.map(|_| true));
-    let mut answer =
+    let mut response =
         PauseResponse { name, paused: paused.unwrap_or_default(), fair: request.fair, ..PauseResponse::default() };
     let retention = request.retention_change();
     if paused.is_none() || request.for_ms.is_some() || retention.is_some() {
         let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
         let queue = queue.as_deref().unwrap_or("");
         let (is_paused, end) = query_state(&view, |state| (state.is_paused(queue), state.pause_end(queue))).value;
-        answer.paused = paused.unwrap_or(is_paused);
-        answer.until = request.for_ms.map(|_| end);
+        response.paused = paused.unwrap_or(is_paused);
+        response.until = request.for_ms.map(|_| end);
         let current = query_state(&view, |state| state.queue_retention().get(queue).settings).value;
-        answer.retention = retention.map(|change| change.applied_to(current).into());
+        response.retention = retention.map(|change| change.applied_to(current).into());
     }
-    Ok(JsonResponse::json(&answer).at_index(index))
+    Ok(JsonResponse::json(&response).at_index(index))
 }
 
 /// Removes a queue's counters. The totals of the cluster stay; a queue that is used again starts at zero.

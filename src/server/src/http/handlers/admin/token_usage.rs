@@ -25,7 +25,7 @@ pub async fn last_used_on_peers(call: &ApiRequest) -> BTreeMap<TokenId, WallMs> 
     if call.principal.verified_token().is_none() {
         return seen;
     }
-    for view in query_other_members::<TokenListResponse>(call).await.into_iter().flat_map(|answer| answer.tokens) {
+    for view in query_other_members::<TokenListResponse>(call).await.into_iter().flat_map(|response| response.tokens) {
         if let Some(at) = view.last_used_at {
             seen.entry(view.id).and_modify(|known: &mut WallMs| *known = at.max(*known)).or_insert(at);
         }
@@ -37,8 +37,8 @@ pub async fn last_used_on_peers(call: &ApiRequest) -> BTreeMap<TokenId, WallMs> 
 /// release those leases, so this node proposes the release without a token, on the administrator's behalf.
 pub async fn release_jobs(call: &ApiRequest, token: &str, revoked_at: u64) -> Result<(), ApiError> {
     let view = call.http.view(Consistency::Local, revoked_at, call.context.deadline).await?;
-    let held = view.with_state(|reading| user_leases(reading, token));
-    for items in held.chunks(RELEASES_PER_ENTRY_MAX) {
+    let leased = view.with_state(|reading| user_leases(reading, token));
+    for items in leased.chunks(RELEASES_PER_ENTRY_MAX) {
         let command = Command::Leases { items: items.to_vec(), claim: None };
         let request = CommandRequest { principal: Arc::clone(&call.context.principal), key: None, command };
         let proposed = call.http.node.propose_or_forward(request, call.context.deadline).await;

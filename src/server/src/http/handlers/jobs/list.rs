@@ -132,8 +132,9 @@ fn list_mode(params: &JobListQuery) -> Result<ListMode, ApiError> {
 /// order.
 fn reject_paging(params: &JobListQuery) -> Result<(), ApiError> {
     let is_ordered = params.order.as_deref().is_some_and(|order| order != "id");
-    let beside = [("after", params.after.is_some()), ("order", is_ordered), ("similar", params.similar.is_some())];
-    match beside.into_iter().find(|(_, is_given)| *is_given) {
+    let other_parameters =
+        [("after", params.after.is_some()), ("order", is_ordered), ("similar", params.similar.is_some())];
+    match other_parameters.into_iter().find(|(_, is_given)| *is_given) {
         Some((name, _)) => {
             Err(ApiError::invalid(name, "cannot be combined with `ids`, which returns one page in the requested order"))
         }

@@ -35,7 +35,8 @@ impl<'a> ListWaiter<'a> {
     pub fn register(call: &'a ApiRequest, request: &ListRequest) -> Self {
         let waiters = &call.http.waiters;
         let selection = &request.selection;
-        let needs_settled_job = Status::ALL.into_iter().all(|it| is_settled(it) || !selection.includes_status(it));
+        let needs_settled_job =
+            Status::ALL.into_iter().all(|status| is_settled(status) || !selection.includes_status(status));
         // A filter or a group can begin to match without a change to the job itself.
         let follows_own_changes = selection.filter.is_none() && selection.group.is_none();
         match &request.listing {
@@ -85,9 +86,9 @@ impl<'a> ListWaiter<'a> {
             Self::Changing(waiter) => wait_for_match(call, request, waiter, until).await,
             Self::Anything(newest) => {
                 let soonest = Instant::now() + REREAD_INTERVAL;
-                let heard = call.wait(until, newest.changed()).await;
+                let change = call.wait(until, newest.changed()).await;
                 tokio::time::sleep_until(soonest.min(until)).await;
-                Ok(matches!(heard, Some(Ok(()))))
+                Ok(matches!(change, Some(Ok(()))))
             }
         }
     }

@@ -96,18 +96,18 @@ enum LeaseOwnership {
 
 fn lease_ownership(call: &ApiRequest, view: &StateView, run: AttemptId) -> LeaseOwnership {
     let WithRows { rows, value, .. } = read::read_job(view, run.job, &[]);
-    let in_reach = |queue: &str| call.read_scope().is_none_or(|scope| scope.includes_queue(queue));
-    let Some(mut parts) = value.filter(|parts| in_reach(&parts.job.shape.queue)) else {
+    let is_in_scope = |queue: &str| call.read_scope().is_none_or(|scope| scope.includes_queue(queue));
+    let Some(mut parts) = value.filter(|parts| is_in_scope(&parts.job.shape.queue)) else {
         return LeaseOwnership::Missing;
     };
     let by = |is_other: bool| if is_other { LeaseOwnership::OtherUser } else { LeaseOwnership::Owned };
     let user = call.principal.verified_token().map(|known| &*known.token.user);
     if let Some(lease) = parts.job.lease().filter(|lease| lease.id == run.lease) {
-        let is_of_other = |user: &str| match rows.get(&RowKey::HeldBy(run.job)) {
+        let is_held_by_other_user = |user: &str| match rows.get(&RowKey::HeldBy(run.job)) {
             Some(Row::User(holder)) => *holder != *user,
             _ => lease.holder.leader_term.is_some(),
         };
-        return by(user.is_some_and(is_of_other));
+        return by(user.is_some_and(is_held_by_other_user));
     }
     if let Some(Row::User(holder)) = rows.get(&RowKey::WasHeldBy(run.job, run.lease.0)) {
         return by(user.is_some_and(|user| *holder != *user));

@@ -137,14 +137,14 @@ pub async fn output(
     read::load_fields(&*result.rows, &mut result.value, &[Field::Ops]);
     let parts = &result.value;
     let newest = parts.attempts.iter().flat_map(|(op, attempts)| attempts.iter().map(|attempt| (*op, attempt)));
-    let answer = match newest.max_by_key(|(_, attempt)| attempt.lease) {
+    let response = match newest.max_by_key(|(_, attempt)| attempt.lease) {
         Some((op, attempt)) => {
             let more = if params.all { retained_output(&call, id, attempt).await? } else { LiveOutput::default() };
             attempt_response(op, attempt, &more)
         }
         None => OutputResponse { stdout: None, stderr: None, ..running_response(current, 0, LiveOutput::default()) },
     };
-    Ok(JsonResponse::json(&answer).at_index(result.index))
+    Ok(JsonResponse::json(&response).at_index(result.index))
 }
 
 async fn live_output(call: &ApiRequest, id: JobId, lease: LeaseId) -> Option<LiveOutput> {

@@ -131,8 +131,8 @@ pub async fn report_differences(
     let compared = run_blocking(move || {
         let live =
             |state: &State| existing.iter().map(|(.., id)| read::read_live_job(state, *id, &[])).collect::<Vec<_>>();
-        let seen = read::query_and_pin(&view, live);
-        let rows = &*seen.rows;
+        let snapshot = read::query_and_pin(&view, live);
+        let rows = &*snapshot.rows;
         let named =
             specs.iter().zip(&ids).rev().filter_map(|(spec, id)| Some((spec.as_ref()?.batch_name.as_deref()?, (*id)?)));
         let named: BTreeMap<&str, JobId> = named.collect();
@@ -142,7 +142,7 @@ pub async fn report_differences(
             JobRef::Named(name) => named.get(&**name).copied(),
             JobRef::Group(_) => None,
         };
-        let compared = existing.into_iter().zip(seen.value).filter_map(|((at, mut new, id), parts)| {
+        let compared = existing.into_iter().zip(snapshot.value).filter_map(|((at, mut new, id), parts)| {
             let (mut parts, mut old) = (parts?, stored_spec(rows, id)?);
             if scope.as_ref().is_some_and(|scope| !scope.is_visible(rows, &mut parts)) {
                 return None;

@@ -37,7 +37,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
     let may_query_leader =
         call.context.if_not_leader != FollowerPolicy::Reject && call.context.consistency != Consistency::Local;
-    let unasked = match call.http.other_leader() {
+    let unreachable_leader = match call.http.other_leader() {
         Some(leader) if may_query_leader => Some(query_leader(&call, &leader).await?),
         Some(leader) => Some(reachability_unknown(&leader, "was not queried")),
         None => None,
@@ -49,8 +49,16 @@ pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
     let notes = security_notes(call.http.authenticator.access().mode, call.http.local_users.as_ref(), &call.http.tls);
     let (failing, is_shedding) = (failing_queues(&call).await?, call.http.overload.is_shedding());
     let now = WallMs(node.clock().wall_ms());
-    let inputs =
-        HealthInputs { now, scope: scope.as_ref(), no_outputs, unasked, notes, certificates, failing, is_shedding };
+    let inputs = HealthInputs {
+        now,
+        scope: scope.as_ref(),
+        no_outputs,
+        unreachable_leader,
+        notes,
+        certificates,
+        failing,
+        is_shedding,
+    };
     let status = node.status();
     let result = query_state(&view, |state| health::check_health(state, &status, inputs));
     Ok(JsonResponse::json(&result.value).at_index(result.index))
@@ -83,12 +91,12 @@ pub async fn failing_queues(call: &ApiRequest) -> Result<Vec<FailingQueue>, ApiE
 async fn query_leader(call: &ApiRequest, leader: &LeaderInfo) -> Result<HealthProblemView, ApiError> {
     let forwarded = tokio::time::timeout(LEADER_TIMEOUT, call.http.forwarder.forward(call, leader)).await;
     match forwarded {
-        Ok(Ok(answer)) if answer.status() == StatusCode::OK => Err(ApiError::Forwarded(Box::new(answer))),
-        Ok(Ok(answer)) if answer.status() == StatusCode::NOT_FOUND => {
+        Ok(Ok(response)) if response.status() == StatusCode::OK => Err(ApiError::Forwarded(Box::new(response))),
+        Ok(Ok(response)) if response.status() == StatusCode::NOT_FOUND => {
             Ok(reachability_unknown(leader, "runs an older version"))
         }
         // A client of the admin socket is an administrator only on this node.
-        Ok(Ok(answer)) if answer.status() == StatusCode::UNAUTHORIZED => {
+        Ok(Ok(response)) if response.status() == StatusCode::UNAUTHORIZED => {
             Ok(reachability_unknown(leader, "requires a token; pass a token, or use the leader's admin socket"))
         }
         _ => Ok(reachability_unknown(leader, "does not respond to this node")),

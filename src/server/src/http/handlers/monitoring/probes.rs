@@ -52,7 +52,7 @@ pub async fn readiness(State(http): State<Arc<HttpState>>, request: Request) -> 
     if is_anonymous {
         return JsonResponse::json(&ReadinessResponse { leader: None, problem: None, ready }).with_status(status);
     }
-    let problem = missing.map(|what| http.node.problem().unwrap_or(what));
+    let problem = missing.map(|fallback| http.node.problem().unwrap_or(fallback));
     JsonResponse::json(&ReadinessResponse { leader, problem, ready }).with_status(status)
 }
 

@@ -43,17 +43,17 @@ const EXPIRY_MARGIN_MS: u64 = 5_000;
 
 pub async fn workers(call: ApiRequest) -> JsonResult<WorkerListResponse> {
     let view = call.view().await?;
-    let leading = call.http.leadership().borrow().leader.as_ref().map(|leader| format!("pool-{}", leader.id));
+    let leader_pool = call.http.leadership().borrow().leader.as_ref().map(|leader| format!("pool-{}", leader.id));
     let (now, scope) = (call.http.node.clock().wall_ms(), call.read_scope());
-    let viewer = ViewerContext { leading: leading.as_deref(), now, scope: scope.as_ref() };
+    let viewer = ViewerContext { leader_pool: leader_pool.as_deref(), now, scope: scope.as_ref() };
     let result = query_state(&view, |state| WorkerListResponse {
         workers: list_workers(state, &viewer),
         paused_workers: state.paused_workers().map(ToString::to_string).collect(),
     });
-    let answer = serde_json::to_string(&result.value).expect("JSON values serialize");
-    let answer = big_numbers::restore_numbers(answer);
-    let answer = RawValue::from_string(answer).expect("it was JSON, and is again");
-    Ok(JsonResponse::equivalent(&answer).at_index(result.index))
+    let json = serde_json::to_string(&result.value).expect("JSON values serialize");
+    let json = big_numbers::restore_numbers(json);
+    let json = RawValue::from_string(json).expect("it was JSON, and is again");
+    Ok(JsonResponse::equivalent(&json).at_index(result.index))
 }
 
 /// Reads the worker's metadata. Its numbers keep all their digits.

@@ -68,13 +68,13 @@ impl JobSelector {
         (jobs, reached)
     }
 
-    pub(super) fn live_ids(&self, state: &State, start: IdCursor, enough: usize) -> Vec<JobId> {
+    pub(super) fn live_ids(&self, state: &State, start: IdCursor, count_max: usize) -> Vec<JobId> {
         if self.is_out_of_scope() {
             return Vec::new();
         }
         let ids_of = |listing| match start {
-            IdCursor::After(id) => state.ids(listing, id, enough),
-            IdCursor::Before(id) => state.ids_before(listing, id, enough),
+            IdCursor::After(id) => state.ids(listing, id, count_max),
+            IdCursor::Before(id) => state.ids_before(listing, id, count_max),
         };
         let queue = self.queue.as_deref();
         let mut ids: Vec<JobId> = if let Some(worker) = &self.worker {
@@ -87,7 +87,7 @@ impl JobSelector {
             live.flat_map(|status| ids_of(LiveJobFilter { queue, status: Some(status) })).collect()
         };
         ids.sort_unstable_by_key(|id| start.rank(*id));
-        ids.truncate(enough);
+        ids.truncate(count_max);
         ids
     }
 
@@ -101,7 +101,7 @@ impl JobSelector {
         ranges
     }
 
-    /// At most `enough` jobs that match by their own fields. Also returns the last job that was examined, if the range
+    /// At most `count_max` jobs that match by their own fields. Also returns the last job that was examined, if the range
     /// was not read to its end.
     fn finished_jobs(
         &self,
@@ -109,7 +109,7 @@ impl JobSelector {
         start: IdCursor,
         from: &RowKey,
         to: &RowKey,
-        enough: usize,
+        count_max: usize,
     ) -> (Vec<JobDetails>, Option<JobId>) {
         let (mut jobs, mut examined, mut reached) = (Vec::new(), 0, None);
         start.scan(rows, from, to, &mut |_, row| {
@@ -119,11 +119,11 @@ impl JobSelector {
             if fits {
                 jobs.push(read::from_finished_row(ended));
             }
-            let go_on = (jobs.len() < enough || self.requires_scan()) && examined < EXAMINED_MAX;
-            if !go_on {
+            let should_continue = (jobs.len() < count_max || self.requires_scan()) && examined < EXAMINED_MAX;
+            if !should_continue {
                 reached = Some(id);
             }
-            go_on
+            should_continue
         });
         (jobs, reached)
     }

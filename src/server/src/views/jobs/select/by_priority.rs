@@ -20,11 +20,11 @@ impl JobSelector {
         limit: usize,
         fields: &[Field],
     ) -> JobPage<PriorityCursor> {
-        let enough = self.live_ids_max(limit);
+        let ids_max = self.live_ids_max(limit);
         let fields = self.with_filter_fields(fields);
         let WithRows { index, rows, value: candidates } =
-            read::query_and_pin(view, |state| self.candidates(state, after, enough, &fields));
-        let whole = candidates.len() < enough;
+            read::query_and_pin(view, |state| self.candidates(state, after, ids_max, &fields));
+        let whole = candidates.len() < ids_max;
         let (mut jobs, mut last) = (Vec::new(), None);
         for (urgency, mut parts) in candidates {
             if jobs.len() == limit {
@@ -42,16 +42,16 @@ impl JobSelector {
         &self,
         state: &State,
         after: Option<PriorityCursor>,
-        enough: usize,
+        ids_max: usize,
         fields: &[Field],
     ) -> Vec<(PriorityCursor, JobDetails)> {
         if self.is_out_of_scope() {
             return Vec::new();
         }
-        let mut order = state.ready_after(self.queue.as_deref(), after, enough);
+        let mut order = state.ready_after(self.queue.as_deref(), after, ids_max);
         order.extend(self.leased_jobs(state).into_iter().filter(|urgency| after.is_none_or(|after| *urgency > after)));
         order.sort_unstable();
-        order.truncate(enough);
+        order.truncate(ids_max);
         order
             .into_iter()
             .filter_map(|urgency| Some((urgency, read::read_live_job(state, urgency.1, fields)?)))

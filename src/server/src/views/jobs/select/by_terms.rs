@@ -38,14 +38,14 @@ impl JobSelector {
         let Some(first) = next_live(start) else { return (Vec::new(), None) };
         // The name index also contains finished jobs, so start at the first live job.
         let start = start.advanced_past(start.id_at(start.rank(first) - 1));
-        let enough = self.candidates_max(limit);
+        let candidates_max = self.candidates_max(limit);
         let (mut jobs, mut examined) = (Vec::new(), 0);
         let reached = index_search::for_each_match(rows, start, vec![vec![SearchTerm::Name(name.into())]], |id| {
             examined += 1;
             if state.job(id).is_some_and(|job| self.matches_job(job)) {
                 jobs.extend(read::read_live_job(state, id, fields));
             }
-            jobs.len() < enough && examined < EXAMINED_MAX
+            jobs.len() < candidates_max && examined < EXAMINED_MAX
         });
         (jobs, reached.filter(|id| next_live(start.advanced_past(*id)).is_some()))
     }
@@ -59,14 +59,14 @@ impl JobSelector {
         last: Option<JobId>,
         limit: usize,
     ) -> (Vec<JobDetails>, Option<JobId>) {
-        let enough = self.candidates_max(limit);
+        let candidates_max = self.candidates_max(limit);
         let mut jobs = Vec::new();
         let reached = index_search::for_each_match(rows, start, self.finished_conditions(), |id| {
             if last.is_some_and(|last| start.rank(id) > start.rank(last)) {
                 return false;
             }
             jobs.extend(read::read_finished_job(rows, id));
-            jobs.len() < enough
+            jobs.len() < candidates_max
         });
         (jobs, reached)
     }

@@ -30,8 +30,8 @@ pub fn current_members(view: &StateView, group: &Arc<str>, user: Option<&str>, s
     view.with_state(|reading| {
         let state = reading.state();
         let rows = &**reading.rows();
-        let of_run = sender.and_then(|run| state.run_members(rows, group, run, user));
-        of_run.unwrap_or_else(|| state.group_members(rows, group, user))
+        let run_members = sender.and_then(|run| state.run_members(rows, group, run, user));
+        run_members.unwrap_or_else(|| state.group_members(rows, group, user))
     })
 }
 
@@ -58,9 +58,11 @@ impl MemberFilter {
 
     /// Returns whether the list includes a job that only a unique key can have made a member.
     pub(super) fn includes_guest(&self, rows: &dyn RowReader, job: &Job) -> bool {
-        let is_member = |it: &_| self.batch.batches().contains(it);
-        read_memberships(rows, job.id).iter().any(|it| {
-            is_member(&it.batch) && it.is_in_group() && (self.scope == MemberScope::All || !it.is_superseded(job))
+        let is_member = |batch: &_| self.batch.batches().contains(batch);
+        read_memberships(rows, job.id).iter().any(|batch| {
+            is_member(&batch.batch)
+                && batch.is_in_group()
+                && (self.scope == MemberScope::All || !batch.is_superseded(job))
         })
     }
 }
@@ -68,5 +70,5 @@ impl MemberFilter {
 /// Returns whether other jobs have taken all of this job's places.
 fn is_history(rows: &dyn RowReader, job: &Job) -> bool {
     let memberships = read_memberships(rows, job.id);
-    memberships.iter().any(|it| it.is_superseded(job)) && !memberships.iter().any(|it| it.is_counted())
+    memberships.iter().any(|batch| batch.is_superseded(job)) && !memberships.iter().any(|batch| batch.is_counted())
 }

@@ -224,7 +224,7 @@ impl JobSelector {
             (Some(members), true) => members.includes_own(rows, &parts.job),
             (Some(members), false) => members.includes_guest(rows, &parts.job),
         });
-        let index = self.indexes.as_ref().is_none_or(|indexes| spec.index.is_some_and(|it| indexes.contains(it)));
+        let index = self.indexes.as_ref().is_none_or(|indexes| spec.index.is_some_and(|index| indexes.contains(index)));
         name && group
             && index
             && self.words.as_ref().is_none_or(|words| words.fit(&spec) || matches_with_error(words, &spec, rows, parts))

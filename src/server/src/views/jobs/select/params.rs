@@ -123,7 +123,9 @@ fn parse_statuses(names: &str) -> Result<BTreeSet<Status>, Refusal> {
             Some(state) => format!("unknown status '{name}': select it with state={}", state.name()),
             None => format!("unknown status '{name}': expected one of {}, failed", known.join(", ")),
         };
-        Some(statuses_meant(name)).filter(|meant| !meant.is_empty()).ok_or_else(|| Refusal::invalid("status", message))
+        Some(statuses_meant(name))
+            .filter(|statuses| !statuses.is_empty())
+            .ok_or_else(|| Refusal::invalid("status", message))
     };
     let statuses: BTreeSet<_> = items(names).map(parse).collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
     if statuses.is_empty() {

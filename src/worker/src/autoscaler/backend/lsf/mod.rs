@@ -12,8 +12,8 @@ use crate::autoscaler::{
 use site::SiteConfig;
 
 pub async fn partitions() -> Result<Vec<Partition>, BackendError> {
-    let (answer, site) = (run("bqueues", &["-l".to_owned()], "").await?, SiteConfig::query().await);
-    let parts = answer.split("\nQUEUE: ").map(|part| part.trim_start().trim_start_matches("QUEUE: "));
+    let (stdout, site) = (run("bqueues", &["-l".to_owned()], "").await?, SiteConfig::query().await);
+    let parts = stdout.split("\nQUEUE: ").map(|part| part.trim_start().trim_start_matches("QUEUE: "));
     Ok(parts.filter_map(|part| parse_partition(&site, part)).collect())
 }
 
@@ -74,10 +74,10 @@ impl<'a> QueueLimit<'a> {
 }
 
 pub async fn list_workers(launch: &WorkerTemplate) -> Result<Vec<BatchJob>, BackendError> {
-    let ours = format!("{}*", launch.prefix);
-    let arguments = ["-noheader", "-J", &ours, "-o", "jobid stat job_name delimiter='|'"].map(str::to_owned);
+    let name_pattern = format!("{}*", launch.prefix);
+    let arguments = ["-noheader", "-J", &name_pattern, "-o", "jobid stat job_name delimiter='|'"].map(str::to_owned);
     match run("bjobs", &arguments, "").await {
-        Ok(answer) => Ok(answer.lines().filter_map(|line| parse_batch_job(launch, line)).collect()),
+        Ok(stdout) => Ok(stdout.lines().filter_map(|line| parse_batch_job(launch, line)).collect()),
         // LSF reports an empty list as a failure.
         Err(BackendError::Rejected(text))
             if text.contains("is not found") || text.contains("No ") && text.contains("job found") =>
@@ -111,9 +111,9 @@ pub async fn own_time_left_s() -> Result<Option<u64>, BackendError> {
     if let Some(index) = std::env::var("LSB_JOBINDEX").ok().filter(|index| index != "0") {
         id = format!("{id}[{index}]");
     }
-    let answer = run("bjobs", &["-noheader", "-o", "time_left", &id].map(str::to_owned), "").await?;
+    let stdout = run("bjobs", &["-noheader", "-o", "time_left", &id].map(str::to_owned), "").await?;
     // `L` marks a run limit, as in `1:30 L`. Other letters mark an estimate or a limit that has passed.
-    Ok(answer.trim().strip_suffix(" L").and_then(parse_lsf_time))
+    Ok(stdout.trim().strip_suffix(" L").and_then(parse_lsf_time))
 }
 
 pub async fn submit(

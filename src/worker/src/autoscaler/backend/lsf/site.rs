@@ -94,8 +94,8 @@ impl CpuFactors {
                 fastest = (name.to_owned(), factor);
             }
         }
-        let differ = factors.values().any(|factor| *factor < fastest.1);
-        differ.then_some(Self { factors, fastest: fastest.0 })
+        let factors_differ = factors.values().any(|factor| *factor < fastest.1);
+        factors_differ.then_some(Self { factors, fastest: fastest.0 })
     }
 }
 

@@ -60,11 +60,11 @@ pub async fn submit_next(
         }
         let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
         let has_started = |state: &State, id| state.job(id).is_none_or(|job| job.lease().is_some());
-        let seen = read::query_state(&view, |state| {
+        let snapshot = read::query_state(&view, |state| {
             existed.iter().filter(|(_, id)| has_started(state, *id)).map(|(at, _)| *at).collect::<Vec<_>>()
         });
         let next = |at: &usize| specs.get(*at)?.as_ref().map(|spec| (*at, next_key_variant(spec, form)));
-        let (places, jobs): (Vec<usize>, Vec<_>) = seen.value.iter().filter_map(next).unzip();
+        let (places, jobs): (Vec<usize>, Vec<_>) = snapshot.value.iter().filter_map(next).unzip();
         if places.is_empty() {
             break;
         }
