@@ -6,8 +6,7 @@
 //! - `leader` has the tasks that run only on the leader, including the built-in worker pool.
 //! - `metrics` and `history` report the current and past activity of the node and the queue.
 
-// Leader-only tasks and command execution.
-// The node as a process.
+mod collect_map;
 pub mod config;
 mod history;
 pub mod http;
@@ -15,6 +14,5 @@ pub mod keyring_file;
 pub mod leader;
 mod metrics;
 pub mod node;
-// Queries and client access.
 mod views;
 mod waiters;

@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::views::jobs::read::query_state;
-use crate::waiters::Waiters;
+use crate::{collect_map::CollectMap, waiters::Waiters};
 
 pub use persist::delete_history;
 
@@ -338,7 +338,7 @@ async fn record_sample(
         let oldest_ms = oldest_wait_start(state).map_or(0, |since| at.saturating_sub(since.0));
         let ended = is_minute_over.then(|| {
             let ends = state.totals().queues();
-            ends.map(|(queue, ends)| (Arc::clone(queue), ends.success + ends.error)).collect()
+            ends.map(|(queue, ends)| (Arc::clone(queue), ends.success + ends.error)).collect_map()
         });
         let schedules = state.schedules().all().iter();
         let schedules: Vec<_> = schedules.map(|(name, schedule)| (Arc::clone(name), schedule.last_job)).collect();

@@ -332,8 +332,8 @@ impl<'a> Autoscaler<'a> {
         if stuck.is_empty() {
             return Ok(());
         }
-        let latest: BTreeMap<_, _> =
-            stuck.iter().map(|entry| (entry.size, self.allocation_for(state, entry.size))).collect();
+        let mut latest = BTreeMap::new();
+        latest.extend(stuck.iter().map(|entry| (entry.size, self.allocation_for(state, entry.size))));
         for entry in &stuck {
             let reason = entry.reason.as_deref().unwrap_or("no reason");
             let BatchJobState::Blocked(obstacle) = entry.state else {

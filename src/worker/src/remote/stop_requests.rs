@@ -33,7 +33,8 @@ impl StopList {
     fn replace(&mut self, list: StopListResponse) {
         let (handled, open): (Vec<_>, _) =
             list.stops.into_iter().partition(|stop| self.handled.get(&stop.lease) == Some(stop));
-        self.handled = handled.into_iter().map(|stop| (stop.lease, stop)).collect();
+        self.handled.clear();
+        self.handled.extend(handled.into_iter().map(|stop| (stop.lease, stop)));
         self.open = open;
         self.version = list.version;
     }

@@ -13,6 +13,8 @@ use raftq_api::function_name;
 use raftq_types::ids::JobId;
 use serde::{Deserialize, Serialize};
 
+use crate::collect_map::CollectMap;
+
 /// How many attempts are kept for each queue. A queue with at least this many attempts in the window is busy.
 pub const ATTEMPTS_MAX: usize = 20;
 const WINDOW_SECONDS: u64 = 15;
@@ -77,7 +79,7 @@ impl AttemptSource {
 
 impl From<RecentAttemptsV1> for RecentAttempts {
     fn from(old: RecentAttemptsV1) -> Self {
-        Self(old.0.into_iter().map(|(queue, attempts)| (AttemptSource { queue, kind: None }, attempts)).collect())
+        Self(old.0.into_iter().map(|(queue, attempts)| (AttemptSource { queue, kind: None }, attempts)).collect_map())
     }
 }
 
@@ -110,7 +112,7 @@ impl RecentAttempts {
             let last_failure = latest.iter().rfind(|attempt| attempt.has_failed);
             Reverse([last_failure, latest.back()].map(|attempt| attempt.map(|attempt| attempt.at)))
         });
-        self.0 = queues.into_iter().take(SOURCES_MAX / 2).collect();
+        self.0 = queues.into_iter().take(SOURCES_MAX / 2).collect_map();
     }
 }
 

@@ -15,6 +15,8 @@ use raftq_types::{
 };
 use serde_json::Value;
 
+use crate::collect_map::CollectMap;
+
 /// The variable that holds the full report, which is also the command's standard input.
 pub const REPORT_VARIABLE: &str = "RAFTQ_FAILURE";
 /// The maximum amount of output in a report.
@@ -154,7 +156,7 @@ impl FailureReport {
             ("RAFTQ_FAILED_OUTPUT", Some(self.output.clone())),
             (REPORT_VARIABLE, Some(self.text())),
         ];
-        own.into_iter().map(|(name, value)| (name, value.unwrap_or_default().replace('\0', "\u{fffd}"))).collect()
+        own.into_iter().map(|(name, value)| (name, value.unwrap_or_default().replace('\0', "\u{fffd}"))).collect_map()
     }
 }
 

@@ -10,6 +10,8 @@ use raftq_types::{
     job::{Job, KIND_SLEEP, is_command},
 };
 
+use crate::collect_map::CollectMap;
+
 /// How long a job can wait without a known worker before that is a problem. By then, restarted workers are back, and
 /// workers that never register have claimed the job.
 pub const UNSERVED_MS: u64 = 60_000;
@@ -46,7 +48,7 @@ fn describe(state: &State, examples: &[&Job], is_seen: &impl Fn(&str) -> bool) -
     let queue = &*oldest.shape.queue;
     let jobs: usize = examples.iter().map(|job| state.ready_count_of_kind(queue, kind_of(job))).sum();
     let functions: BTreeMap<&str, &str> =
-        examples.iter().filter_map(|job| Some((kind_of(job), function_name(kind_of(job))?))).collect();
+        examples.iter().filter_map(|job| Some((kind_of(job), function_name(kind_of(job))?))).collect_map();
     let cause = match functions.is_empty() {
         true => "no worker serves it".to_owned(),
         false => format!("no worker runs {}", list_functions(&functions.values().copied().collect::<Vec<_>>())),

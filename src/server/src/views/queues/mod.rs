@@ -17,7 +17,10 @@ use raftq_types::{
 };
 
 use super::read_scope::ReadScope;
-use crate::history::{History, oldest_wait_start_in};
+use crate::{
+    collect_map::CollectMap,
+    history::{History, oldest_wait_start_in},
+};
 
 /// How many jobs per queue are examined to find the longest-waiting job, which is almost always the first.
 const JOBS_SCANNED_MAX: usize = 3;
@@ -74,13 +77,13 @@ fn entry<'q, 's>(queues: &'q mut BTreeMap<&'s Arc<str>, QueueView>, name: &'s Ar
 }
 
 pub fn count_by_state(counts: &StateCounts) -> BTreeMap<String, u64> {
-    counts.iter().map(|(state, count)| (state.name().to_owned(), count)).collect()
+    counts.iter().map(|(state, count)| (state.name().to_owned(), count)).collect_map()
 }
 
 /// Live jobs by status.
 fn count_by_status(counts: [usize; Status::ALL.len()]) -> BTreeMap<Box<str>, u64> {
     let live = Status::ALL.into_iter().zip(counts).filter(|(status, _)| !status.is_final());
-    live.map(|(status, count)| (status.name().into(), count as u64)).collect()
+    live.map(|(status, count)| (status.name().into(), count as u64)).collect_map()
 }
 
 #[cfg(test)]

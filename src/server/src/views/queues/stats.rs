@@ -6,7 +6,7 @@ use raftq_api::{LearnedNeedsView, RatesView, StatsResponse, TotalsView};
 use raftq_core::State;
 use raftq_types::job::{StateCounts, Status};
 
-use crate::{views::read_scope::ReadScope, waiters::EventLog};
+use crate::{collect_map::CollectMap, views::read_scope::ReadScope, waiters::EventLog};
 
 /// No estimate is reported before this time, because early rates are unreliable.
 const MEASUREMENT_TIME_MIN: Duration = Duration::from_secs(120);
@@ -42,7 +42,7 @@ fn live_counts(state: &State) -> BTreeMap<String, u64> {
     counts
         .filter(|(status, _)| !status.is_final())
         .map(|(status, count)| (status.name().to_owned(), count as u64))
-        .collect()
+        .collect_map()
 }
 
 /// Totals since the cluster was initialized.
@@ -72,7 +72,7 @@ fn learned_needs(state: &State) -> BTreeMap<String, LearnedNeedsView> {
             let needs = LearnedNeedsView { ram_mb: learned.ram_mb(), time_s: learned.time_s(), runs: learned.runs() };
             (group.to_string(), needs)
         })
-        .collect()
+        .collect_map()
 }
 
 fn round(rate: f64) -> f64 {

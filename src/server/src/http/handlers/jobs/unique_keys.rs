@@ -23,6 +23,7 @@ use raftq_types::{
 };
 
 use crate::{
+    collect_map::CollectMap,
     http::{
         error::ApiError,
         request::{ApiRequest, run_blocking},
@@ -60,7 +61,7 @@ pub async fn expand_keys(call: &ApiRequest, submission: Submission) -> Result<Su
 fn full_keys(submission: &Submission) -> Vec<FullKey> {
     // Most jobs of a batch share their environment.
     let environments = submission.environments.iter().filter_map(|(digest, json)| Some((*digest, inherited(json)?)));
-    let environments: BTreeMap<u128, Inherited> = environments.collect();
+    let environments: BTreeMap<u128, Inherited> = environments.collect_map();
     let key = |(at, spec): (usize, &Arc<Spec>)| {
         let inherited = spec.environment.and_then(|digest| environments.get(&digest).copied());
         Some(FullKey { at, whole: whole_key(spec, inherited)?.into(), inherited })
@@ -135,7 +136,7 @@ pub async fn report_differences(
         let rows = &*snapshot.rows;
         let named =
             specs.iter().zip(&ids).rev().filter_map(|(spec, id)| Some((spec.as_ref()?.batch_name.as_deref()?, (*id)?)));
-        let named: BTreeMap<&str, JobId> = named.collect();
+        let named: BTreeMap<&str, JobId> = named.collect_map();
         let id_of = |at: usize, on: &JobRef| match on {
             JobRef::Id(id) => Some(*id),
             JobRef::Back(distance) => ids[at.checked_sub(*distance as usize)?],
