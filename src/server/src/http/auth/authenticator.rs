@@ -33,12 +33,12 @@ use crate::{http::error::ApiError, views::health::credentials::EXPIRY_WARNING_MS
 pub struct Authenticator {
     clock: Clock,
     /// The tokens that this node has applied. A write replaces the entire value, so readers hold the lock only briefly.
-    known: RwLock<Arc<AccessState>>,
+    access: RwLock<Arc<AccessState>>,
     changed: watch::Sender<()>,
-    report: DenialLog,
+    denials: DenialLog,
     /// When each token was last used on this node. This is not replicated, because every read would then become a
     /// write.
-    used: Mutex<BTreeMap<TokenId, WallMs>>,
+    last_used: Mutex<BTreeMap<TokenId, WallMs>>,
 }
 
 /// The request details that the denial report needs.
@@ -70,22 +70,22 @@ impl Authenticator {
     pub fn new(clock: Clock) -> Self {
         Self {
             clock,
-            known: RwLock::default(),
+            access: RwLock::default(),
             changed: watch::Sender::new(()),
-            report: DenialLog::default(),
-            used: Mutex::default(),
+            denials: DenialLog::default(),
+            last_used: Mutex::default(),
         }
     }
 
     /// Reloads the tokens from the state.
     pub fn refresh(&self, state: &State) {
         let access = Arc::new(state.access().clone());
-        *self.known.write().expect("nothing panics under this lock") = access;
+        *self.access.write().expect("nothing panics under this lock") = access;
         self.changed.send_replace(());
     }
 
     pub fn access(&self) -> Arc<AccessState> {
-        Arc::clone(&self.known.read().expect("nothing panics under this lock"))
+        Arc::clone(&self.access.read().expect("nothing panics under this lock"))
     }
 
     /// Authenticates and authorizes a request. Returns `None` if this node does not know the token, which may have just
@@ -107,12 +107,15 @@ impl Authenticator {
             Credentials::None => {
                 return Some(self.authorize(access, Err(AuthError::Denied(Denial::Anonymous)), request));
             }
-            Credentials::Malformed(problem) => {
-                return Some(self.authorize(access, Err(AuthError::Malformed(*problem)), request));
+            Credentials::Malformed(error) => {
+                return Some(self.authorize(access, Err(AuthError::Malformed(*error)), request));
             }
         };
+
         let (id, token) = access.tokens.get_key_value(secret.id())?;
-        let principal = self.verify_token(secret, (token, access.mode), request.permission);
+        let principal = self.verify_token(secret, token, access.mode, request.permission);
+
+        // A denial is attributed to the token only if the client has proved that it knows the secret.
         let request = match &principal {
             Ok(_) | Err(Denial::Unknown) => request,
             Err(_) => RequestSummary { user: &token.user, token: Some(id), ..request },
@@ -134,6 +137,7 @@ impl Authenticator {
             AuthMode::Off => Consistency::Local,
             _ => Consistency::Linearizable,
         };
+
         // Without a leader, fall back to the tokens that this node already knows.
         if let Ok(view) = node.view(consistency, 0, deadline).await {
             view.with_state(|reading| self.refresh(reading.state()));
@@ -157,13 +161,15 @@ impl Authenticator {
     fn verify_token(
         &self,
         secret: &Secret,
-        (token, mode): (&Arc<Token>, AuthMode),
+        token: &Arc<Token>,
+        mode: AuthMode,
         permission: Permission,
     ) -> Result<Principal, Denial> {
         if !secret.has(&token.digest) {
             // Return the same error as for an unknown ID, because a distinct error would help an attacker guess tokens.
             return Err(Denial::Unknown);
         }
+
         let now = WallMs(self.clock.wall_ms());
         match token.state_at(now) {
             TokenValidity::Valid => {}
@@ -173,12 +179,15 @@ impl Authenticator {
             TokenValidity::Revoked => return Err(Denial::Revoked { at: token.revoked_at.unwrap_or_default() }),
         }
         check_permission(token, permission)?;
+
         let id: TokenId = secret.id().into();
-        self.used.lock().expect("nothing panics under this lock").insert(Arc::clone(&id), now);
+        self.last_used.lock().expect("nothing panics under this lock").insert(Arc::clone(&id), now);
+
         // Join tokens are meant to expire, and joined workers renew their own tokens.
         let expires_at = token.expires_at.filter(|_| token.purpose == TokenPurpose::General);
         let ends_soon_at = expires_at.map(|end| end.0).filter(|end| *end <= now.0 + EXPIRY_WARNING_MS);
-        let (token, is_required) = (Arc::clone(token), mode == AuthMode::Require);
+        let token = Arc::clone(token);
+        let is_required = mode == AuthMode::Require;
         Ok(Principal::Token(Arc::new(VerifiedToken { id, token, speaks_for: None, ends_soon_at, is_required })))
     }
 
@@ -188,36 +197,37 @@ impl Authenticator {
         principal: Result<Principal, AuthError>,
         request: RequestSummary<'_>,
     ) -> Result<Principal, ApiError> {
-        let problem = match principal {
+        let error = match principal {
             Ok(principal) => return Ok(principal),
             Err(_) if request.permission == Permission::Public || access.mode == AuthMode::Off => {
                 return Ok(Principal::Anonymous);
             }
-            Err(problem) => problem,
+            Err(error) => error,
         };
-        let refused = DenialKey {
+
+        let key = DenialKey {
             user: request.user.to_owned(),
             token: request.token.cloned(),
             method: request.method.to_owned(),
             path: path_pattern(request.path),
-            reason: problem.reason(),
+            reason: error.reason(),
         };
-        self.report.record(refused, WallMs(self.clock.wall_ms()));
-        if access.mode == AuthMode::Observe { Ok(Principal::Anonymous) } else { Err(problem.into()) }
+        self.denials.record(key, WallMs(self.clock.wall_ms()));
+        if access.mode == AuthMode::Observe { Ok(Principal::Anonymous) } else { Err(error.into()) }
     }
 
     /// Records a command that the state machine would deny, regardless of which member received the request.
     pub fn record_observed_denial(&self, observed: &ObservedDenial) {
         let ObservedDenial { token, verb, reason } = observed;
         let (method, path) = route_for_command(verb);
-        let refused = DenialKey {
+        let key = DenialKey {
             user: self.user(token).unwrap_or_default(),
             token: Some(token.clone()),
             method: method.to_owned(),
             path,
             reason,
         };
-        self.report.record(refused, WallMs(self.clock.wall_ms()));
+        self.denials.record(key, WallMs(self.clock.wall_ms()));
     }
 
     /// Returns a receiver for token changes.
@@ -231,17 +241,18 @@ impl Authenticator {
 
     /// In observe mode, records that this token would be denied.
     pub fn observe(&self, request: RequestSummary<'_>, principal: &Principal, reason: &'static str) {
-        let Some(known) = principal.verified_token().filter(|_| self.access().mode == AuthMode::Observe) else {
+        let Some(verified) = principal.verified_token().filter(|_| self.access().mode == AuthMode::Observe) else {
             return;
         };
-        let refused = DenialKey {
-            user: known.token.user.to_string(),
-            token: Some(Arc::clone(&known.id)),
+
+        let key = DenialKey {
+            user: verified.token.user.to_string(),
+            token: Some(Arc::clone(&verified.id)),
             method: request.method.to_owned(),
             path: path_pattern(request.path),
             reason,
         };
-        self.report.record(refused, self.now());
+        self.denials.record(key, self.now());
     }
 
     /// Returns the user that owns the token.
@@ -250,22 +261,22 @@ impl Authenticator {
     }
 
     pub fn denials(&self) -> Vec<DenialView> {
-        self.report.entries()
+        self.denials.entries()
     }
 
     pub fn clear_denials(&self) {
-        self.report.clear();
+        self.denials.clear();
     }
 
     pub fn last_used(&self, id: &str) -> Option<WallMs> {
-        self.used.lock().expect("nothing panics under this lock").get(id).copied()
+        self.last_used.lock().expect("nothing panics under this lock").get(id).copied()
     }
 }
 
 fn check_permission(token: &Token, permission: Permission) -> Result<(), Denial> {
     match permission {
         Permission::Public | Permission::AnyToken => Ok(()),
-        Permission::Action(act) => check_action(token, act),
+        Permission::Action(action) => check_action(token, action),
     }
 }
 
@@ -334,12 +345,12 @@ impl AuthError {
 }
 
 impl From<AuthError> for ApiError {
-    fn from(problem: AuthError) -> Self {
-        let message = match &problem {
-            AuthError::Malformed(problem) => problem.to_string(),
+    fn from(error: AuthError) -> Self {
+        let message = match &error {
+            AuthError::Malformed(error) => error.to_string(),
             AuthError::ExpiredOrRevoked { message, .. } => message.clone(),
             AuthError::Denied(denial) => return Self::Rejected(Refusal::Denied(denial.clone())),
         };
-        Self::Http(ErrorBody::new("unauthorized", message).with("reason", problem.reason()))
+        Self::Http(ErrorBody::new("unauthorized", message).with("reason", error.reason()))
     }
 }
