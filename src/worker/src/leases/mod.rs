@@ -271,7 +271,11 @@ impl LeaseHolder {
         match event {
             TaskEvent::StillRunning(lease) => self.report_pid(lease),
             TaskEvent::Updated(lease) => self.schedule_touch(lease),
-            TaskEvent::GpuCheckDue => (finished.frees_capacity, finished.warning) = self.resources.check_gpu_locks(),
+            TaskEvent::GpuCheckDue => {
+                let check = self.resources.check_gpu_locks();
+                finished.frees_capacity = check.has_freed_gpu;
+                finished.warning = check.warning;
+            }
             TaskEvent::Exited(lease, report, found_on_peer) => {
                 if let Some(warning) = self.count_start_failure(&report) {
                     finished.warning = Some(warning);

@@ -44,6 +44,15 @@ pub struct ResourceAssignment {
     device_lists: Vec<(&'static str, Option<String>)>,
 }
 
+/// The result of [`ResourceLedger::check_gpu_locks`].
+#[derive(Debug)]
+pub struct GpuLockCheck {
+    /// Whether another process has released a GPU.
+    pub has_freed_gpu: bool,
+    /// A warning for the machine's operator.
+    pub warning: Option<String>,
+}
+
 impl ResourceLedger {
     pub fn new(inventory: ResourceInventory) -> Self {
         let locks = inventory.gpus.as_ref().map(GpuLocks::new).unwrap_or_default();
@@ -63,9 +72,9 @@ impl ResourceLedger {
         self.locks.check_due().await;
     }
 
-    /// Returns whether another process has released a GPU, and any warning for the operator.
-    pub fn check_gpu_locks(&mut self) -> (bool, Option<String>) {
-        (self.locks.refresh(), self.locks.take_warning())
+    /// Checks the GPUs that other processes have locked.
+    pub fn check_gpu_locks(&mut self) -> GpuLockCheck {
+        GpuLockCheck { has_freed_gpu: self.locks.refresh(), warning: self.locks.take_warning() }
     }
 
     pub fn gpu_ids(&self) -> Vec<Arc<str>> {
@@ -78,6 +87,7 @@ impl ResourceLedger {
         for allocation in self.allocations.values() {
             allocation.subtract_from(&mut self.offered);
         }
+
         self.locks.refresh();
         self.offered = self.offered.with_gpus_at(|position| !self.locks.is_foreign(position));
         self.offered.clone()
@@ -89,11 +99,14 @@ impl ResourceLedger {
         if requests.is_empty() {
             return true;
         }
+
         let ids = self.gpu_ids();
-        let is_chosen = |at: usize| gpus.is_empty() || ids.get(at).is_some_and(|id| gpus.contains(id));
+        let is_chosen = |position: usize| gpus.is_empty() || ids.get(position).is_some_and(|id| gpus.contains(id));
         let Some(devices) = self.offered.take_gpus_at(requests, is_chosen) else { return false };
         let allocation = Allocation { requests: requests.clone(), devices };
+
         if !allocation.gpu_positions().all(|position| self.locks.acquire(position)) {
+            // The allocation is not recorded yet, so this releases the locks that it did acquire.
             self.unlock_unused_gpus();
             return false;
         }
@@ -115,7 +128,8 @@ impl ResourceLedger {
     }
 
     pub fn assignment(&self, lease: LeaseId, needs: Needs) -> ResourceAssignment {
-        let (allocation, gpus) = (self.allocations.get(&lease), self.inventory.gpus.as_ref());
+        let allocation = self.allocations.get(&lease);
+        let gpus = self.inventory.gpus.as_ref();
         let positions: Vec<usize> = allocation.into_iter().flat_map(Allocation::gpu_positions).collect();
         ResourceAssignment {
             needs,
@@ -230,10 +244,11 @@ mod tests {
         assert!(first.allocate(LeaseId(1), &request(GPU, 250), &[]));
         assert!(!second.allocate(LeaseId(2), &request(GPU, 250), &[]), "its offer is out of date");
         assert_eq!(second.offer().0[GPU], Supply::Devices(vec![0]));
-        assert!(matches!(second.check_gpu_locks(), (false, Some(warning)) if warning.contains("another worker")));
+        let check = second.check_gpu_locks();
+        assert!(!check.has_freed_gpu && check.warning.is_some_and(|warning| warning.contains("another worker")));
         first.release(LeaseId(1));
         second.gpu_check_due().await;
-        assert_eq!(second.check_gpu_locks(), (true, None));
+        assert!(matches!(second.check_gpu_locks(), GpuLockCheck { has_freed_gpu: true, warning: None }));
         assert_eq!(second.offer().0[GPU], Supply::Devices(vec![1000]));
     }
 

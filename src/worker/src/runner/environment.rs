@@ -98,16 +98,19 @@ impl CommandEnvironment {
         variables.extend(host.passed.clone());
         variables.extend(scratch.owner().into_iter().flat_map(OsUser::login_env));
         variables.extend(exec.env.clone());
+
+        // The child reads `env_file` later, so it needs the names that take precedence over that file.
         let mut above_env_file: Vec<String> = exec.env.keys().cloned().collect();
         let files = scratch.variables().iter().cloned();
-        let set = raftq_variables(shared, task).into_iter().chain(files).map(|(name, value)| (name, Some(value)));
-        for (name, value) in set.chain(assignment.variables()) {
+        let reserved = raftq_variables(shared, task).into_iter().chain(files).map(|(name, value)| (name, Some(value)));
+        for (name, value) in reserved.chain(assignment.variables()) {
             above_env_file.push(name.to_owned());
             match value {
                 Some(value) => variables.insert(name.to_owned(), value),
                 None => variables.remove(name),
             };
         }
+
         Self { variables, above_env_file }
     }
 }

@@ -183,6 +183,7 @@ impl ScratchDir {
         if let Some(text) = &result {
             check_result(text).map_err(|error| format!("result file: {error}"))?;
         }
+
         let jobs = self.read_text("jobs file", &self.jobs_file(), JOBS_BYTES_MAX)?.unwrap_or_default();
         let jobs = jobs_file::split_specs(&jobs).map_err(|error| format!("jobs file: {error}"))?;
         Ok(ScratchResults { result, jobs, had_non_finite })
@@ -240,6 +241,7 @@ fn read(path: &Path, limit: u64) -> io::Result<Option<Vec<u8>>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     }
+
     let mut bytes = Vec::new();
     File::open(path)?.take(limit + 1).read_to_end(&mut bytes)?;
     Ok(Some(bytes))

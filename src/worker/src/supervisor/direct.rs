@@ -31,7 +31,12 @@ const STACK_BYTES: usize = 64 * 1024;
 
 /// The memory that a child uses until it calls `execve` or exits. Dropping this value leaks the memory, because a child
 /// that is stuck in the kernel can outlive its job. Call [`Self::release`] instead.
-pub struct DirectStart(ManuallyDrop<(Rc<ExecPlan>, Stack)>);
+pub struct DirectStart(ManuallyDrop<ChildMemory>);
+
+struct ChildMemory {
+    plan: Rc<ExecPlan>,
+    _stack: Stack,
+}
 
 /// The element type gives the stack its alignment.
 type Stack = Box<[MaybeUninit<u128>]>;
@@ -67,10 +72,13 @@ impl DirectStart {
     pub fn spawn(settings: &Rc<ChildSettings>, start: StartRequest, pipes: &ChildPipes) -> nix::Result<(i32, Self)> {
         let plan = Rc::new(ExecPlan::new(settings, start, pipes));
         let mut stack: Stack = Box::new_uninit_slice(STACK_BYTES / size_of::<u128>());
-        let (top, argument) = (stack.as_mut_ptr_range().end.cast(), Rc::as_ptr(&plan).cast_mut().cast());
+        // The stack grows downward, so the child starts at its end.
+        let top = stack.as_mut_ptr_range().end.cast();
+        let argument = Rc::as_ptr(&plan).cast_mut().cast();
+
         // SAFETY: the returned value keeps the stack and the plan alive, and the supervisor does not modify them.
         let pid = unsafe { libc::clone(run_child, top, libc::CLONE_VM | libc::SIGCHLD, argument) };
-        Ok((nix::errno::Errno::result(pid)?, Self(ManuallyDrop::new((plan, stack)))))
+        Ok((nix::errno::Errno::result(pid)?, Self(ManuallyDrop::new(ChildMemory { plan, _stack: stack }))))
     }
 
     /// Frees the child's memory. Returns the command if the child gave up.
@@ -78,8 +86,8 @@ impl DirectStart {
     /// # Safety
     /// The child must have called `execve` or exited.
     pub unsafe fn release(self) -> Option<StartRequest> {
-        let (plan, _stack) = ManuallyDrop::into_inner(self.0);
-        let plan = Rc::into_inner(plan)?;
+        let memory = ManuallyDrop::into_inner(self.0);
+        let plan = Rc::into_inner(memory.plan)?;
         plan.gave_up.load(Ordering::Acquire).then_some(plan.start)
     }
 }
@@ -91,8 +99,10 @@ impl ExecPlan {
         let pwd = start.missing_pwd().and_then(|directory| CString::new(format!("PWD={directory}")).ok());
         let mut env = start.env.pointers();
         if let Some(pwd) = &pwd {
+            // The last pointer is the null terminator.
             env.insert(env.len() - 1, pwd.as_ptr());
         }
+
         Self {
             streams: [settings.dev_null.as_raw_fd(), pipes.stdout.as_raw_fd(), pipes.stderr.as_raw_fd()],
             status: pipes.status.as_raw_fd(),
@@ -114,6 +124,8 @@ extern "C" fn run_child(plan: *mut c_void) -> c_int {
     let plan = unsafe { &*plan.cast::<ExecPlan>() };
     // SAFETY: this is the child, and the plan owns everything that its pointers refer to.
     unsafe { detach(plan).and_then(|()| execute(plan)) };
+
+    // A successful `execve` does not return.
     plan.gave_up.store(true, Ordering::Release);
     127
 }
@@ -122,20 +134,26 @@ extern "C" fn run_child(plan: *mut c_void) -> c_int {
 unsafe fn detach(plan: &ExecPlan) -> Option<()> {
     let settings = &*plan.settings;
     let no_signals = 0_u64;
-    let (status, first_extra) = (plan.status as usize, FIRST_EXTRA_DESCRIPTOR as usize);
+    let status = plan.status as usize;
+    let first_extra = FIRST_EXTRA_DESCRIPTOR as usize;
+
     // SAFETY: the calls affect only this process, and only read the memory that they are given.
     unsafe {
         for (target, source) in plan.streams.iter().enumerate() {
             syscall(libc::SYS_dup3, [*source as usize, target, 0, 0])?;
         }
+
+        // The status pipe stays open, because its closing tells the supervisor that it can free the plan.
         if status > first_extra {
             syscall(libc::SYS_close_range, [first_extra, status - 1, 0, 0])?;
         }
         syscall(libc::SYS_close_range, [status + 1, RawFd::MAX as usize, 0, 0])?;
+
         syscall(libc::SYS_setpgid, [0; 4])?;
         syscall(libc::SYS_setpriority, [libc::PRIO_PROCESS as usize, 0, settings.nice as usize, 0])?;
         syscall(libc::SYS_prlimit64, [0, libc::RLIMIT_NOFILE as usize, (&raw const settings.open_files) as usize, 0])?;
         syscall(libc::SYS_prctl, [libc::PR_SET_NAME as usize, STARTING_NAME.as_ptr() as usize, 0, 0])?;
+
         for signal in &settings.ignored_signals {
             syscall(libc::SYS_rt_sigaction, [*signal as usize, DEFAULT_ACTION.as_ptr() as usize, 0, SET_BYTES])?;
         }
@@ -145,14 +163,15 @@ unsafe fn detach(plan: &ExecPlan) -> Option<()> {
 
 /// Returns only on failure. Any of these calls can block indefinitely.
 unsafe fn execute(plan: &ExecPlan) -> Option<()> {
-    let here = libc::AT_FDCWD as usize;
+    let at_cwd = libc::AT_FDCWD as usize;
     // SAFETY: the strings and both tables are null-terminated.
     unsafe {
-        let exists = |path: &CString| syscall(libc::SYS_faccessat, [here, path.as_ptr() as usize, 0, 0]).is_some();
+        let exists = |path: &CString| syscall(libc::SYS_faccessat, [at_cwd, path.as_ptr() as usize, 0, 0]).is_some();
         syscall(libc::SYS_chdir, [plan.cwd.as_ptr() as usize, 0, 0, 0])?;
         if !exists(&plan.scratch) {
-            syscall(libc::SYS_mkdirat, [here, plan.scratch.as_ptr() as usize, 0o700, 0])?;
+            syscall(libc::SYS_mkdirat, [at_cwd, plan.scratch.as_ptr() as usize, 0o700, 0])?;
         }
+
         let program = plan.programs.iter().find(|program| exists(program))?;
         syscall(
             libc::SYS_execve,

@@ -10,7 +10,7 @@ use std::{
 };
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
-use raftq_output::{AttemptId, Stream as Name};
+use raftq_output::{AttemptId, Stream};
 
 use super::{super::protocol::capture::StreamCapture, output_socket::OutputSocket};
 
@@ -69,25 +69,25 @@ impl Poller {
         Ok(Self { epoll, buffer: vec![0; READ_BYTES].into_boxed_slice() })
     }
 
-    pub fn register(&self, to: impl AsFd, source: PollToken) -> nix::Result<()> {
-        self.epoll.add(to, EpollEvent::new(EpollFlags::EPOLLIN, source.pack()))
+    pub fn register(&self, descriptor: impl AsFd, source: PollToken) -> nix::Result<()> {
+        self.epoll.add(descriptor, EpollEvent::new(EpollFlags::EPOLLIN, source.pack()))
     }
 
-    /// Sets whether epoll also reports that `to` is writable.
-    pub fn set_write_interest(&self, to: impl AsFd, source: PollToken, is_wanted: bool) -> nix::Result<()> {
+    /// Sets whether epoll also reports that `descriptor` is writable.
+    pub fn set_write_interest(&self, descriptor: impl AsFd, source: PollToken, is_wanted: bool) -> nix::Result<()> {
         let writable = if is_wanted { EpollFlags::EPOLLOUT } else { EpollFlags::empty() };
-        self.epoll.modify(to, &mut EpollEvent::new(EpollFlags::EPOLLIN | writable, source.pack()))
+        self.epoll.modify(descriptor, &mut EpollEvent::new(EpollFlags::EPOLLIN | writable, source.pack()))
     }
 
-    /// Registers `to` for writability events.
-    pub fn register_writable(&self, to: impl AsFd, source: PollToken) -> nix::Result<()> {
-        self.epoll.add(to, EpollEvent::new(EpollFlags::EPOLLOUT, source.pack()))
+    /// Registers `descriptor` for writability events.
+    pub fn register_writable(&self, descriptor: impl AsFd, source: PollToken) -> nix::Result<()> {
+        self.epoll.add(descriptor, EpollEvent::new(EpollFlags::EPOLLOUT, source.pack()))
     }
 
     /// Removes a descriptor from epoll. Closing the descriptor is not enough: a newly forked child still holds a copy,
     /// so epoll would keep reporting the end of the closed pipe.
     pub fn deregister(&self, descriptor: impl AsFd) {
-        let _is_known_to_be_there = self.epoll.delete(descriptor);
+        let _may_be_unregistered = self.epoll.delete(descriptor);
     }
 
     pub fn wait(&self, timeout: EpollTimeout) -> nix::Result<Vec<PollToken>> {
@@ -104,47 +104,54 @@ impl Poller {
 pub struct OutputPipe {
     pipe: Option<File>,
     source: PollToken,
-    is_listened_to: bool,
+    is_registered: bool,
     capture: StreamCapture,
-    run: AttemptId,
-    name: Name,
+    attempt: AttemptId,
+    stream: Stream,
     /// The stream goes to a file.
     is_long: bool,
 }
 
 impl OutputPipe {
-    pub fn new(pipe: OwnedFd, run: AttemptId, name: Name) -> Self {
-        let lease = run.lease.0;
-        let source = match name {
-            Name::Stdout => PollToken::Stdout { lease },
-            Name::Stderr => PollToken::Stderr { lease },
+    pub fn new(pipe: OwnedFd, attempt: AttemptId, stream: Stream) -> Self {
+        let lease = attempt.lease.0;
+        let source = match stream {
+            Stream::Stdout => PollToken::Stdout { lease },
+            Stream::Stderr => PollToken::Stderr { lease },
         };
-        let (pipe, capture) = (Some(pipe.into()), StreamCapture::default());
-        Self { pipe, source, is_listened_to: false, capture, run, name, is_long: false }
+        Self {
+            pipe: Some(pipe.into()),
+            source,
+            is_registered: false,
+            capture: StreamCapture::default(),
+            attempt,
+            stream,
+            is_long: false,
+        }
     }
 
     /// Watches the stream. If the kernel has no watches left, the command still runs, but its output waits in the pipe.
     /// A command that fills its pipe then blocks until this process reads it.
     pub fn register(&mut self, poller: &Poller) {
-        self.is_listened_to = self.pipe.as_ref().is_some_and(|pipe| poller.register(pipe, self.source).is_ok());
+        self.is_registered = self.pipe.as_ref().is_some_and(|pipe| poller.register(pipe, self.source).is_ok());
     }
 
     /// Pauses a long stream until [`Self::register`] if the node cannot accept more output. Returns whether the stream
     /// is paused.
     pub fn pause_if_backlogged(&mut self, poller: &Poller, outputs: &mut OutputSocket) -> bool {
-        let holds_back = self.is_long && outputs.should_pause(self.run);
-        if holds_back
-            && self.is_listened_to
+        let should_pause = self.is_long && outputs.should_pause(self.attempt);
+        if should_pause
+            && self.is_registered
             && let Some(pipe) = &self.pipe
         {
             poller.deregister(pipe);
-            self.is_listened_to = false;
+            self.is_registered = false;
         }
-        holds_back
+        should_pause
     }
 
     pub fn is_paused(&self) -> bool {
-        self.is_long && !self.is_listened_to && self.pipe.is_some()
+        self.is_long && !self.is_registered && self.pipe.is_some()
     }
 
     pub fn capture(&self) -> &StreamCapture {
@@ -160,14 +167,15 @@ impl OutputPipe {
         if !self.is_long && self.capture.would_fit(bytes) {
             return;
         }
+
         self.persist_all(outputs);
-        outputs.send(self.run, self.name, self.capture.total_bytes(), bytes);
+        outputs.send(self.attempt, self.stream, self.capture.total_bytes(), bytes);
     }
 
     /// Sends all of a short stream to a file.
     pub fn persist_all(&mut self, outputs: &mut OutputSocket) {
         if !std::mem::replace(&mut self.is_long, true) {
-            outputs.send(self.run, self.name, 0, &self.capture.whole());
+            outputs.send(self.attempt, self.stream, 0, &self.capture.whole());
         }
     }
 
@@ -177,6 +185,8 @@ impl OutputPipe {
         match pipe.read(&mut poller.buffer) {
             Ok(0) => self.close(poller),
             Ok(count) => {
+                // Persist first: the capture still holds all earlier bytes, and its total is the offset of the new
+                // ones.
                 self.persist_if_long(&poller.buffer[..count], outputs);
                 self.capture.push(&poller.buffer[..count]);
                 on_bytes(&poller.buffer[..count]);
@@ -190,18 +200,20 @@ impl OutputPipe {
 
     /// Reads what is left, and closes the pipe.
     pub fn drain(&mut self, poller: &mut Poller, outputs: &mut OutputSocket, mut on_bytes: impl FnMut(&[u8])) {
-        let mut read = 0;
-        while read <= PIPE_BYTES_MAX {
+        // No pipe holds more than the limit. Any further bytes come from a writer outside the tree, which must not keep
+        // the loop here.
+        let mut bytes_read = 0;
+        while bytes_read <= PIPE_BYTES_MAX {
             match self.read(poller, outputs, &mut on_bytes) {
                 0 => break,
-                count => read += count,
+                count => bytes_read += count,
             }
         }
         self.close(poller);
     }
 
     fn close(&mut self, poller: &Poller) {
-        if let Some(pipe) = self.pipe.take().filter(|_| self.is_listened_to) {
+        if let Some(pipe) = self.pipe.take().filter(|_| self.is_registered) {
             poller.deregister(&pipe);
         }
     }

@@ -80,6 +80,7 @@ impl StartStatus {
             // pipe.
             self.retry = self.direct.take().and_then(|direct| unsafe { direct.release() }).map(Box::new);
         }
+
         for event in decode::<StartEvent>(&mut self.inbox).unwrap_or_default() {
             match event {
                 StartEvent::Log(line) => self.log.push(format!("log {line}")),
