@@ -1,4 +1,8 @@
 //! Stores responses by idempotency key and returns them when a request is retried.
+//!
+//! A key consists of a name and a number. A *regular* name has a ring of responses for its most recent numbers
+//! ([`crate::state::idempotency_keys`]). Many clients use each name only once, with number 0, so such a *single-use*
+//! name has a cheaper form ([`crate::state::single_use_keys`]) until it is used with another number.
 
 use raftq_types::{
     applied::CommandResponse,
@@ -10,7 +14,7 @@ use raftq_types::{
 
 use crate::{
     context::ApplyContext,
-    rows::{Row, RowKey, SingleUseKey, StoredResponse},
+    rows::{SingleUseKey, StoredResponse, keys},
     state::{idempotency_keys::response_row_key, single_use_keys::KeyLocation},
 };
 
@@ -23,52 +27,77 @@ pub enum KeyLookup {
 
 /// Looks up the stored response for this key.
 pub fn find_response(context: &ApplyContext, key: &IdempotencyKey) -> KeyLookup {
-    let Some(known) = context.state.keys.get(&context.principal, &key.name) else {
-        return check_single_use(context, key);
+    let Some(name_state) = context.state.keys.get(&context.principal, &key.name) else {
+        return find_single_use_response(context, key);
     };
     if let Err(refusal) = limits::check_key_number(key) {
         return KeyLookup::Rejected(refusal);
     }
-    if key.number > known.highest {
+
+    // Clients count upward, so most requests are recognized as new without a read.
+    let highest = name_state.highest;
+    if key.number > highest {
         return KeyLookup::New;
     }
-    if known.highest - key.number >= limits::KEY_ANSWERS {
-        return KeyLookup::Rejected(Refusal::KeyExpired { oldest: known.highest - (limits::KEY_ANSWERS - 1) });
+
+    // The ring may have overwritten the response, so treating the request as new could apply it twice.
+    if highest - key.number >= limits::KEY_ANSWERS {
+        return KeyLookup::Rejected(Refusal::KeyExpired { oldest: highest - (limits::KEY_ANSWERS - 1) });
     }
-    match context.read(&slot(context, key)) {
-        Some(Row::KeySlot(stored)) if stored.number == key.number => replay_or_conflict(key, *stored),
+
+    // Concurrent requests arrive in any order, so the slot can be empty or still belong to an older number.
+    match context.read(response_row_key(&context.principal, &key.name, key.number)) {
+        Some(stored) if stored.number == key.number => replay_or_conflict(key, *stored),
         _ => KeyLookup::New,
     }
 }
 
-/// Looks up a key whose name is not a regular idempotency name.
-fn check_single_use(context: &ApplyContext, key: &IdempotencyKey) -> KeyLookup {
-    if let Err(refusal) = limits::check_key(key) {
-        return KeyLookup::Rejected(refusal);
+/// Stores the response for a key, if the response is final.
+pub fn store_response(context: &mut ApplyContext, key: &IdempotencyKey, response: &CommandResponse) {
+    if !is_final(response) {
+        return;
     }
-    if key.number == 0
-        && let Some((_, single)) = find_single_use(context, key)
+    let response = response.clone().for_level(context.state.rules());
+
+    let is_regular = context.state.keys.get(&context.principal, &key.name).is_some();
+    if !is_regular {
+        if let Some(location) = free_single_use_location(context, key) {
+            let principal = context.principal.clone();
+            let entry = SingleUseKey { principal, name: key.name.clone(), digest: key.digest, answer: response };
+            return store_single_use(context, location, Box::new(entry));
+        }
+        promote_single_use(context, key);
+    }
+
+    let stored = StoredResponse { number: key.number, digest: key.digest, index: context.index, answer: response };
+    store_regular(context, key, stored, context.now());
+}
+
+/// Retains the name for another 15 minutes. A retry is also a use. Otherwise, a request that a client retries for
+/// longer than that would be applied twice.
+pub fn record_use(context: &mut ApplyContext, key: &IdempotencyKey) {
+    let now = context.now();
+    let Some((old_location, entry)) = find_single_use(context, key) else {
+        return record_number(context, key, key.number, now);
+    };
+
+    // The row of a single-use name is keyed by the time of its last use, so it has to move.
+    if let Some(new_location) = KeyLocation::new(&context.principal, &key.name, now)
+        && new_location != old_location
     {
-        return replay_or_conflict(key, StoredResponse::from(*single));
+        remove_single_use(context, old_location);
+        store_single_use(context, new_location, entry);
     }
-    let has_capacity =
-        context.state.keys.name_count() < limits::KEY_NAMES_MAX || free_single_use_location(context, key).is_some();
-    if has_capacity { KeyLookup::New } else { KeyLookup::Rejected(StateCause::TooManyIdempotencyNames.into()) }
 }
 
-/// Returns the stored entry if the key's name is a single-use name.
-fn find_single_use(context: &ApplyContext, key: &IdempotencyKey) -> Option<(KeyLocation, Box<SingleUseKey>)> {
-    let place = context.state.single_keys.find(&context.principal, &key.name)?;
-    let Some(Row::SingleKey(single)) = context.read(&place.row_key()) else { panic!("a single name has its row") };
-    (single.principal == context.principal && single.name == key.name).then_some((place, single))
-}
-
-/// Returns the location for a new name, if the name can be stored as a single-use name.
-fn free_single_use_location(context: &ApplyContext, key: &IdempotencyKey) -> Option<KeyLocation> {
-    let singles = &context.state.single_keys;
-    let may_be = context.state.rules().single_use_keys && key.number == 0 && singles.has_capacity();
-    let is_free = may_be && singles.find(&context.principal, &key.name).is_none();
-    is_free.then(|| KeyLocation::new(&context.principal, &key.name, context.now()))?
+/// Returns false if the node proposes the command again with the same key: after an empty claim, an edit of a job that
+/// has changed, a submission whose environment was evicted, and a request that found the entry's budget spent.
+fn is_final(response: &CommandResponse) -> bool {
+    match response {
+        CommandResponse::Claimed(grants) if grants.is_empty() => false,
+        CommandResponse::Refused(Refusal::Changed { .. } | Refusal::EnvironmentGone) => false,
+        _ => !response.has_not_begun(),
+    }
 }
 
 fn replay_or_conflict(key: &IdempotencyKey, stored: StoredResponse) -> KeyLookup {
@@ -78,70 +107,68 @@ fn replay_or_conflict(key: &IdempotencyKey, stored: StoredResponse) -> KeyLookup
     KeyLookup::Rejected(StateCause::IdempotencyKeyReused { name: (&*key.name).into(), number: key.number }.into())
 }
 
-/// Stores the response for a key.
-///
-/// Four responses are not final and are not stored, because the node proposes the command again with the same key: an
-/// empty claim, an edit of a job that has changed, a submission whose environment was evicted, and a request that found
-/// the entry's budget spent.
-pub fn store_response(context: &mut ApplyContext, key: &IdempotencyKey, answer: &CommandResponse) {
-    match answer {
-        CommandResponse::Claimed(claimed) if claimed.is_empty() => return,
-        CommandResponse::Refused(Refusal::Changed { .. } | Refusal::EnvironmentGone) => return,
-        _ if answer.has_not_begun() => return,
-        _ => {}
-    }
-    let answer = answer.clone().for_level(context.state.rules());
-    let stored = StoredResponse { number: key.number, digest: key.digest, index: context.index, answer };
-    if context.state.keys.get(&context.principal, &key.name).is_none() {
-        if let Some(place) = free_single_use_location(context, key) {
-            let principal = context.principal.clone();
-            let name = key.name.clone();
-            let single = SingleUseKey { principal, name, digest: stored.digest, answer: stored.answer };
-            return store_single_use(context, place, Box::new(single));
-        }
-        if let Some((place, first)) = find_single_use(context, key) {
-            remove_single_use(context, place);
-            store_regular(context, key, StoredResponse::from(*first), place.last_used());
-        }
-    }
-    store_regular(context, key, stored, context.now());
-}
-
-fn store_regular(context: &mut ApplyContext, key: &IdempotencyKey, stored: StoredResponse, used: ClusterMs) {
+fn store_regular(context: &mut ApplyContext, key: &IdempotencyKey, stored: StoredResponse, used_at: ClusterMs) {
     let number = stored.number;
-    context.state.changes.put(response_row_key(&context.principal, &key.name, number), Row::KeySlot(Box::new(stored)));
-    record_number(context, key, number, used);
+    context.state.changes.put(response_row_key(&context.principal, &key.name, number), Box::new(stored));
+    record_number(context, key, number, used_at);
 }
 
-fn record_number(context: &mut ApplyContext, key: &IdempotencyKey, number: u64, used: ClusterMs) {
-    if let Some(row) = context.state.keys.record_use(&context.principal, &key.name, number, used) {
-        context.state.changes.put(RowKey::KeyName(context.principal.clone(), key.name.clone()), row);
+fn record_number(context: &mut ApplyContext, key: &IdempotencyKey, number: u64, used_at: ClusterMs) {
+    if let Some(row) = context.state.keys.record_use(&context.principal, &key.name, number, used_at) {
+        context.state.changes.put(keys::KeyName(context.principal.clone(), key.name.clone()), row);
     }
 }
 
-fn store_single_use(context: &mut ApplyContext, place: KeyLocation, single: Box<SingleUseKey>) {
-    context.state.single_keys.insert(place);
-    context.state.changes.put(place.row_key(), Row::SingleKey(single));
+/// Looks up a key whose name is single-use or unknown.
+fn find_single_use_response(context: &ApplyContext, key: &IdempotencyKey) -> KeyLookup {
+    if let Err(refusal) = limits::check_key(key) {
+        return KeyLookup::Rejected(refusal);
+    }
+    if key.number == 0
+        && let Some((_, entry)) = find_single_use(context, key)
+    {
+        return replay_or_conflict(key, StoredResponse::from(*entry));
+    }
+
+    // Once the command has run, it is too late to find that there is no room for its response.
+    let has_capacity =
+        context.state.keys.name_count() < limits::KEY_NAMES_MAX || free_single_use_location(context, key).is_some();
+    if has_capacity { KeyLookup::New } else { KeyLookup::Rejected(StateCause::TooManyIdempotencyNames.into()) }
 }
 
-fn remove_single_use(context: &mut ApplyContext, place: KeyLocation) {
-    context.state.single_keys.remove(place);
-    context.state.changes.delete(place.row_key());
+/// Returns the stored entry if the key's name is a single-use name.
+fn find_single_use(context: &ApplyContext, key: &IdempotencyKey) -> Option<(KeyLocation, Box<SingleUseKey>)> {
+    let location = context.state.single_keys.find(&context.principal, &key.name)?;
+    let entry = context.read(location.row_key()).expect("a single-use name has a row");
+
+    // Memory holds only a fingerprint, which can belong to another name.
+    (entry.principal == context.principal && entry.name == key.name).then_some((location, entry))
 }
 
-/// Retains the name for another 15 minutes. A retry is also a use. Otherwise, a request that a client retries for
-/// longer than that would be applied twice.
-pub fn record_use(context: &mut ApplyContext, key: &IdempotencyKey) {
-    let now = context.now();
-    let Some((before, single)) = find_single_use(context, key) else {
-        return record_number(context, key, key.number, now);
-    };
-    if let Some(place) = KeyLocation::new(&context.principal, &key.name, now).filter(|place| *place != before) {
-        remove_single_use(context, before);
-        store_single_use(context, place, single);
+/// Returns the location for a new name, if the name can be stored as a single-use name.
+fn free_single_use_location(context: &ApplyContext, key: &IdempotencyKey) -> Option<KeyLocation> {
+    let names = &context.state.single_keys;
+    let is_eligible = context.state.rules().single_use_keys && key.number == 0 && names.has_capacity();
+    if !is_eligible || names.find(&context.principal, &key.name).is_some() {
+        return None;
+    }
+    KeyLocation::new(&context.principal, &key.name, context.now())
+}
+
+/// Turns a single-use name into a regular name, so that a retry of number 0 still finds its response.
+fn promote_single_use(context: &mut ApplyContext, key: &IdempotencyKey) {
+    if let Some((location, entry)) = find_single_use(context, key) {
+        remove_single_use(context, location);
+        store_regular(context, key, StoredResponse::from(*entry), location.last_used());
     }
 }
 
-fn slot(context: &ApplyContext, key: &IdempotencyKey) -> RowKey {
-    response_row_key(&context.principal, &key.name, key.number)
+fn store_single_use(context: &mut ApplyContext, location: KeyLocation, entry: Box<SingleUseKey>) {
+    context.state.single_keys.insert(location);
+    context.state.changes.put(location.row_key(), entry);
+}
+
+fn remove_single_use(context: &mut ApplyContext, location: KeyLocation) {
+    context.state.single_keys.remove(location);
+    context.state.changes.delete(location.row_key());
 }

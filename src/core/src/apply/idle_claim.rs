@@ -8,7 +8,7 @@ use raftq_types::{
 
 use crate::{
     context::authorize,
-    rows::{Row, RowReader},
+    rows::{RowReader, TypedRows},
     scheduler::legacy::starvation::Moment,
     state::{State, idempotency_keys::response_row_key},
 };
@@ -32,12 +32,13 @@ impl State {
 
     /// Returns whether the request's idempotency key has a stored response, or is too old to tell.
     pub fn may_have_response(&self, rows: &dyn RowReader, request: &CommandRequest) -> bool {
-        let (principal, Some(key)) = (&request.principal, &request.key) else { return false };
+        let principal = &request.principal;
+        let Some(key) = &request.key else { return false };
         let Some(known) = self.keys.get(principal, &key.name) else {
             return key.number == 0 && self.single_keys.find(principal, &key.name).is_some();
         };
         let Some(age) = known.highest.checked_sub(key.number) else { return false };
-        let slot = || rows.get(&response_row_key(principal, &key.name, key.number));
-        age >= limits::KEY_ANSWERS || matches!(slot(), Some(Row::KeySlot(stored)) if stored.number == key.number)
+        let read_slot = || rows.read(response_row_key(principal, &key.name, key.number));
+        age >= limits::KEY_ANSWERS || read_slot().is_some_and(|stored| stored.number == key.number)
     }
 }

@@ -15,7 +15,7 @@ use crate::{
         authorized_job::{AuthorizedJob, FoundJob},
         brief,
     },
-    rows::{FinishedJob, JobSpan, RowKey},
+    rows::{FinishedJob, JobSpan, keys},
 };
 
 pub fn archive(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
@@ -57,7 +57,7 @@ pub fn move_all_to_archive(context: &mut ApplyContext, finished: Vec<FinishedJob
     for mut ended in finished {
         let (id, job) = (ended.job.id, &mut ended.job);
         (job.archived, job.version, job.changed_at) = (true, context.index, context.clocks.wall);
-        context.state.changes.delete(RowKey::Ended(id));
-        context.state.changes.put(RowKey::Archived(id), ended.into());
+        context.state.changes.delete(keys::Ended(id));
+        context.state.changes.put(keys::Archived(id), ended);
     }
 }

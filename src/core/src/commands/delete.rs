@@ -18,7 +18,7 @@ use crate::{
         brief,
         budget::{Account, deletion_cost},
     },
-    rows::{JobSpan, RowKey},
+    rows::{JobSpan, SubmittedSpec, keys},
 };
 
 pub fn delete(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
@@ -110,9 +110,9 @@ pub fn remove_finished(context: &mut ApplyContext, jobs: &[&Job]) {
     }
     for job in jobs {
         let Some(unique) = &job.extras().unique else { continue };
-        context.state.changes.delete(RowKey::Unique(unique.clone(), job.id));
+        context.state.changes.delete(keys::Unique(unique.clone(), job.id));
         if job.status() == Status::Success {
-            context.state.changes.delete(RowKey::Succeeded(unique.clone(), job.id));
+            context.state.changes.delete(keys::Succeeded(unique.clone(), job.id));
         }
     }
     remove_rows(context, jobs);
@@ -153,8 +153,7 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
     let ids: Vec<JobId> = jobs.iter().map(|job| job.id).collect();
     let (mut names, mut environments) = (Vec::new(), Vec::new());
     let mut groups: BTreeMap<Arc<str>, Vec<&Job>> = BTreeMap::new();
-    context.state.changes.read_each(context.rows, &ids, RowKey::Spec, |id, row| {
-        let Some((spec, _)) = row.into_spec() else { return };
+    context.state.changes.read_each(context.rows, &ids, keys::Spec, |id, SubmittedSpec { spec, .. }| {
         names.extend(spec.name.clone().map(|name| (id, name)));
         environments.extend(spec.environment);
         for group in &spec.groups {
@@ -168,7 +167,7 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
     for (group, mut members) in groups {
         members.sort_unstable_by_key(|job| job.id);
         context.uncount_finished(&group, &members);
-        members.iter().for_each(|job| context.state.changes.delete(RowKey::Group(group.clone(), job.id)));
+        members.iter().for_each(|job| context.state.changes.delete(keys::Group(group.clone(), job.id)));
     }
     context.delete_from_batches(&ids, jobs.iter().filter(|job| job.extras().waits).map(|job| job.id));
     context.unlist_not_plain(&ids);

@@ -8,8 +8,7 @@ use raftq_types::ids::{JobId, WallMs};
 use crate::{
     commands::delete,
     context::ApplyContext,
-    rows::{JobSpan, Row},
-    state::ended_index::FinishedPlace,
+    rows::{FinishedPlace, JobSpan},
 };
 
 /// Each sample is a point read. If a span mixes more queues and statuses than this, a scan reads the rest for less.
@@ -39,8 +38,7 @@ fn unindex_span(context: &mut ApplyContext, place: FinishedPlace, span: u64, end
     let mut removed = JobSpan { span, bits: 0 };
     for _ in 0..SAMPLES_MAX {
         let Some(first) = left.ids().next() else { break };
-        let row = context.read(&place.key_of(first));
-        let sample = row.and_then(Row::into_finished).expect("an indexed job has a row").job;
+        let sample = context.read(place.key_of(first)).expect("an indexed job has a row").job;
         let alike = context.jobs_indexed_like(&sample, left);
         left.bits &= !alike.bits;
         // The queue's own retention may not have indexed its older jobs yet.

@@ -15,7 +15,7 @@ use raftq_types::{
 use crate::{
     commands::submit::{cardinality, environment},
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, unschedulable},
-    rows::{Row, RowKey},
+    rows::{GroupEntry, keys},
 };
 
 /// Edits a job. If the job has changed since its spec was read, the entire request is rejected. The API then rebuilds
@@ -131,10 +131,10 @@ fn replace(
 ) {
     let id = target.id();
     for group in old.groups.difference(&new.groups) {
-        context.state.changes.delete(RowKey::Group(group.clone(), id));
+        context.state.changes.delete(keys::Group(group.clone(), id));
     }
     for group in new.groups.difference(&old.groups) {
-        context.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark);
+        context.state.changes.put(keys::Group(group.clone(), id), GroupEntry::Listed);
     }
     if old.name != new.name {
         context.unindex_name(id, old.name.as_deref());

@@ -13,7 +13,7 @@ use raftq_types::{
 use crate::{
     commands::{lease::expire, worker},
     context::ApplyContext,
-    rows::{Row, RowKey},
+    rows::keys,
 };
 
 pub fn pause_worker(context: &mut ApplyContext, id: &Arc<str>, paused: bool) -> CommandResponse {
@@ -30,7 +30,7 @@ pub fn pause_worker(context: &mut ApplyContext, id: &Arc<str>, paused: bool) -> 
             return CommandResponse::Refused(refusal);
         }
         state.paused_workers.insert(id.clone());
-        state.changes.put(RowKey::PausedWorker(id.clone()), Row::Mark);
+        state.changes.mark(keys::PausedWorker(id.clone()));
         if state.rules().devices && state.workers.all().get(id).is_some_and(|worker| !worker.more.gpu_ids.is_empty()) {
             context.wake_for_workers();
         }
@@ -39,7 +39,7 @@ pub fn pause_worker(context: &mut ApplyContext, id: &Arc<str>, paused: bool) -> 
         }
     } else {
         state.paused_workers.remove(id);
-        state.changes.delete(RowKey::PausedWorker(id.clone()));
+        state.changes.delete(keys::PausedWorker(id.clone()));
         context.wake_all();
     }
     context.emit(Effect::SettingsChanged);

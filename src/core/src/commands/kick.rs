@@ -32,7 +32,7 @@ use crate::{
         brief, counts,
     },
     query::deferred_children,
-    rows::{Row, RowKey},
+    rows::keys,
 };
 
 pub fn kick(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
@@ -81,7 +81,7 @@ fn dependency_order(context: &ApplyContext, ids: &[JobId]) -> Vec<JobId> {
 fn dependency_ids(context: &ApplyContext, id: JobId) -> impl DoubleEndedIterator<Item = JobId> + use<> {
     let deps = if context.live_job(id).is_some() {
         context.state.dependencies.for_job(id).to_vec()
-    } else if let Some(Row::Dependencies(deps)) = context.read(&RowKey::Dependencies(id)) {
+    } else if let Some(deps) = context.read(keys::Dependencies(id)) {
         deps.into_vec()
     } else {
         Vec::new()
@@ -231,7 +231,7 @@ fn refreshed_deps(context: &ApplyContext, job: &Job) -> Box<[Dependency]> {
 
 /// Returns a job's stored dependencies and the names of the groups among them.
 pub(super) fn stored_deps(context: &ApplyContext, job: &Job) -> (Box<[Dependency]>, BTreeMap<u32, Arc<str>>) {
-    let Some(Row::Dependencies(deps)) = context.read(&RowKey::Dependencies(job.id)) else {
+    let Some(deps) = context.read(keys::Dependencies(job.id)) else {
         return (Box::default(), BTreeMap::new());
     };
     let groups = match context.spec(job.id) {

@@ -15,7 +15,7 @@ use crate::{
         submit::{self, environment},
     },
     context::ApplyContext,
-    rows::{Row, RowKey},
+    rows::keys,
 };
 
 /// Changes the policy and the failure command. `None` removes the command.
@@ -27,8 +27,8 @@ pub fn set_command(context: &mut ApplyContext, change: &PolicyChange, command: O
     }
     let command = command.filter(|command| !command.trim().is_empty());
     match command {
-        Some(command) => context.state.changes.put(RowKey::FailureCommand, Row::FailureCommand((&**command).into())),
-        None => context.state.changes.delete(RowKey::FailureCommand),
+        Some(command) => context.state.changes.put(keys::FailureCommand, (&**command).into()),
+        None => context.state.changes.delete(keys::FailureCommand),
     }
     context.state.failure_command = command.cloned();
     answer
@@ -42,7 +42,7 @@ pub fn submit_notifications(context: &mut ApplyContext, notifications: &[Notific
         // Drop a notice that causes a panic, because the leader would otherwise resend it forever.
         if context.state.notices.contains_key(notice) && context.run_unit(is_submitted).unwrap_or(true) {
             context.state.notices.remove(notice);
-            context.state.changes.delete(RowKey::Notice(*notice));
+            context.state.changes.delete(keys::Notice(*notice));
         }
     }
     CommandResponse::Done

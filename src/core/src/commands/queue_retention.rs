@@ -18,7 +18,7 @@ use raftq_types::{
 use crate::{
     commands::{archive, delete, retention},
     context::ApplyContext,
-    rows::{FinishedJob, JobSpan, Row, RowKey, search::SearchTerm},
+    rows::{FinishedJob, JobSpan, keys, search::SearchTerm},
 };
 
 /// The number of jobs that one tick processes for all queues, which leaves part of its budget to the cluster's policy.
@@ -94,13 +94,17 @@ fn finish_failed_jobs(context: &mut ApplyContext, queue: &Arc<str>, max: usize) 
 /// Indexes the jobs that finished before the queue had its own deletion age.
 fn index_older_jobs(context: &mut ApplyContext, queue: &Arc<str>, max: usize) {
     let Some(first) = context.state.retention.get(queue).unindexed_span else { return };
-    let term = SearchTerm::Queue(queue.clone());
-    let spans = scan_spans(context, &RowKey::Search(term.clone(), first), max, |key| match key {
-        RowKey::Search(found, span) if *found == term => Some(((), *span)),
-        _ => None,
+    let first = keys::Search(SearchTerm::Queue(queue.clone()), first);
+    let mut spans = Vec::new();
+    let mut job_count = 0;
+    context.state.changes.scan_prefix(context.rows, first).visit_while(|keys::Search(_, span), bits| {
+        spans.push(JobSpan { span, bits });
+        job_count += bits.count_ones() as usize;
+        job_count < max
     });
+
     let mut next = None;
-    for ((), jobs) in spans {
+    for jobs in spans {
         next = Some(jobs.span);
         if !context.has_budget() {
             break;
@@ -120,19 +124,27 @@ fn process_index(context: &mut ApplyContext, queue: &Arc<str>, max: usize) {
     let now = context.wall();
     let is_due = |end: WallMs| record.index_due(end).is_some_and(|due| due <= now);
     let Some(oldest) = record.oldest_end.filter(|oldest| is_due(*oldest)) else { return };
-    let from = RowKey::QueueEndedAt(queue.clone(), oldest, 0);
-    let decode = |key: &RowKey| match key {
-        RowKey::QueueEndedAt(found, end, span) if found == queue => Some((*end, *span)),
-        _ => None,
-    };
-    let due = scan_spans(context, &from, max, |key| decode(key).filter(|(end, _)| is_due(*end)));
-    for (end, id) in due.into_iter().flat_map(|(end, jobs)| jobs.ids().map(move |id| (end, id))) {
+
+    let first = keys::QueueEndedAt(queue.clone(), oldest, 0);
+    let mut due = Vec::new();
+    let index = context.state.changes.scan_prefix(context.rows, first.clone());
+    index.visit_while(|keys::QueueEndedAt(_, end, span), bits| {
+        if !is_due(end) {
+            return false;
+        }
+        due.extend(JobSpan { span, bits }.ids().map(|id| (end, id)));
+        due.len() < max
+    });
+
+    for (end, id) in due {
         if !context.has_budget() {
             break;
         }
         process_job(context, queue, end, id);
     }
-    let oldest_end = scan_spans(context, &from, 1, decode).first().map(|(end, _)| *end);
+
+    let oldest_key = context.state.changes.scan_prefix(context.rows, first).first_key();
+    let oldest_end = oldest_key.map(|keys::QueueEndedAt(_, end, _)| end);
     context.state.retention.edit(&mut context.state.changes, queue, |record| record.oldest_end = oldest_end);
 }
 
@@ -149,24 +161,6 @@ fn process_job(context: &mut ApplyContext, queue: &Arc<str>, end: WallMs, id: Jo
         state.ended_index.remove_archived(&mut state.changes, context.rows, end, id);
         state.ended_index.add_archived(&mut state.changes, context.rows, end, id);
     }
-}
-
-/// Reads bitmap rows until they have `max` jobs, or until `decode` rejects a key. `decode` returns a label and the span.
-fn scan_spans<T>(
-    context: &ApplyContext,
-    from: &RowKey,
-    max: usize,
-    decode: impl Fn(&RowKey) -> Option<(T, u64)>,
-) -> Vec<(T, JobSpan)> {
-    let mut spans = Vec::new();
-    let mut jobs = 0;
-    context.state.changes.scan(context.rows, from, &mut |key, row| {
-        let (Some((label, span)), Row::Count(bits)) = (decode(key), row) else { return false };
-        spans.push((label, JobSpan { span, bits: *bits }));
-        jobs += bits.count_ones() as usize;
-        jobs < max
-    });
-    spans
 }
 
 fn end_of(job: &Job) -> WallMs {

@@ -13,7 +13,7 @@ use raftq_types::{
 use crate::{
     commands::delete,
     context::{ApplyContext, authorized_job::AuthorizedJob},
-    rows::{Row, RowKey},
+    rows::{Removal, keys},
 };
 
 /// Deletes the job unless it has another op to run. Dependents are woken as for any finished job.
@@ -23,15 +23,15 @@ pub fn remove_if_ended(context: &mut ApplyContext, target: AuthorizedJob, lease:
         return;
     }
     delete::remove(context, target);
-    context.state.changes.put(slot(lease), Row::Removal(id, lease));
+    context.state.changes.put(slot(lease), Removal { job: id, lease });
 }
 
 /// Returns whether this call is a retry of a call that already finished and deleted the job.
 pub fn is_retry(context: &ApplyContext, item: &LeaseItem) -> bool {
     matches!(item.action, LeaseAction::With(_, LeaseActionModifier::Remove))
-        && context.read(&slot(item.lease)) == Some(Row::Removal(item.job, item.lease))
+        && context.read(slot(item.lease)) == Some(Removal { job: item.job, lease: item.lease })
 }
 
-fn slot(lease: LeaseId) -> RowKey {
-    RowKey::Removal(lease.0 % limits::REMOVALS_KEPT)
+fn slot(lease: LeaseId) -> keys::Removal {
+    keys::Removal(lease.0 % limits::REMOVALS_KEPT)
 }

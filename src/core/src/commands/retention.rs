@@ -13,8 +13,7 @@ use raftq_types::{
 use crate::{
     commands::{archive, delete, delete_plain, legacy, queue_retention},
     context::{ApplyContext, budget::deletion_cost, plain_jobs::counted_bytes},
-    rows::{Cost, FinishedJob},
-    state::ended_index::FinishedPlace,
+    rows::{Cost, FinishedJob, FinishedPlace},
 };
 
 /// The bounds of the number of jobs that one tick selects. The entry's budget decides how many of them it processes.
@@ -118,7 +117,7 @@ fn delete_due(context: &mut ApplyContext, place: FinishedPlace, cutoff: WallMs, 
     let state = &*context.state;
     let action = RetentionAction::Delete(place);
     let limit = budget.jobs;
-    let due = state.ended_index.oldest_jobs((&state.changes, context.rows), place, None, cutoff, limit);
+    let due = state.ended_index.oldest_jobs(&state.changes, context.rows, place, None, cutoff, limit);
     let mut is_plain = context.plain_job_filter();
     let (mut plain, others): (Vec<_>, Vec<_>) = due.into_iter().partition(move |(_, id)| is_plain(*id));
     read_and_process(context, action, &others, budget);
@@ -142,7 +141,7 @@ pub fn process(
 ) -> Vec<(WallMs, JobId)> {
     let state = &*context.state;
     let limit = budget.jobs;
-    let mut due = state.ended_index.oldest_jobs((&state.changes, context.rows), action.place(), after, cutoff, limit);
+    let mut due = state.ended_index.oldest_jobs(&state.changes, context.rows, action.place(), after, cutoff, limit);
     read_and_process(context, action, &due, budget);
     due.truncate(limit - budget.jobs);
     due
@@ -196,9 +195,8 @@ fn load(context: &ApplyContext, place: FinishedPlace, jobs: &[(WallMs, JobId)]) 
     let mut ids: Vec<JobId> = jobs.iter().map(|(_, id)| *id).collect();
     ids.sort_unstable();
     let mut found = BTreeMap::new();
-    context
-        .state
-        .changes
-        .read_each(context.rows, &ids, key_of, |id, row| found.extend(row.into_finished().map(|it| (id, it))));
+    context.state.changes.read_each(context.rows, &ids, key_of, |id, finished| {
+        found.insert(id, finished);
+    });
     jobs.iter().map(move |(_, id)| found.remove(id).expect("an indexed job has a row"))
 }

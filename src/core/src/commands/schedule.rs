@@ -20,8 +20,7 @@ use raftq_types::{
 use crate::{
     commands::submit::{self, environment},
     context::{ApplyContext, notices},
-    rows::{Row, RowKey},
-    state::schedules::schedule_row,
+    rows::keys,
 };
 
 /// The source of the reason that a schedule's jobs carry.
@@ -115,9 +114,7 @@ fn emit_event(context: &mut ApplyContext, name: &Arc<str>, news: ScheduleEvent) 
 }
 
 pub(super) fn spec_of(context: &ApplyContext, name: &str) -> Arc<Spec> {
-    let Some(Row::Spec(spec)) = context.read(&RowKey::ScheduleSpec(name.into())) else {
-        panic!("a schedule has a spec")
-    };
+    let Some(spec) = context.read(keys::ScheduleSpec(name.into())) else { panic!("a schedule has a spec") };
     spec
 }
 
@@ -177,12 +174,12 @@ fn store_spec(context: &mut ApplyContext, name: &Arc<str>, spec: &Arc<Spec>) {
     delete_spec(context, name);
     let mut spec = spec.clone();
     context.apply_token_tenant(&mut spec);
-    context.state.changes.put(RowKey::ScheduleSpec(name.clone()), Row::Spec(spec));
+    context.state.changes.put(keys::ScheduleSpec(name.clone()), spec);
 }
 
 fn delete_spec(context: &mut ApplyContext, name: &Arc<str>) {
-    let key = RowKey::ScheduleSpec(name.clone());
-    if let Some(Row::Spec(spec)) = context.read(&key) {
+    let key = keys::ScheduleSpec(name.clone());
+    if let Some(spec) = context.read(key.clone()) {
         if let Some(digest) = spec.environment {
             context.state.environments.remove_use(&mut context.state.changes, digest);
         }
@@ -191,7 +188,7 @@ fn delete_spec(context: &mut ApplyContext, name: &Arc<str>) {
 }
 
 fn store(context: &mut ApplyContext, name: &Arc<str>, schedule: Schedule) {
-    context.state.changes.put(RowKey::Schedule(name.clone()), schedule_row(&schedule));
+    context.state.changes.put(keys::Schedule(name.clone()), schedule.clone());
     context.state.schedules.put(name.clone(), schedule);
 }
 
@@ -200,7 +197,7 @@ pub(super) fn remove(context: &mut ApplyContext, name: &Arc<str>) -> Result<(), 
     context.state.schedules.remove(name).ok_or_else(|| unknown(name))?;
     emit_event(context, name, ScheduleEvent::Removed);
     delete_spec(context, name);
-    context.state.changes.delete(RowKey::Schedule(name.clone()));
+    context.state.changes.delete(keys::Schedule(name.clone()));
     context.state.owners.release_schedule(&mut context.state.changes, name);
     Ok(())
 }

@@ -17,8 +17,7 @@ use raftq_types::{
 use crate::{
     commands::{evict, placement::reservation},
     context::{ApplyContext, unschedulable},
-    rows::{RowKey, WorkerDetails, WorkerRecord},
-    state::workers,
+    rows::{RegisteredWorker, WorkerDetails, WorkerRecord, keys},
 };
 
 pub fn change_worker(context: &mut ApplyContext, change: &WorkerChange) -> CommandResponse {
@@ -91,8 +90,7 @@ fn register(context: &mut ApplyContext, registration: &WorkerRegistration) -> Re
     let has_changed = before.as_ref() != Some(&worker.offer());
     let owner = context.token_user().filter(|_| context.state.rules().private_workers);
     let owner: Option<Box<str>> = owner.map(|user| (&**user).into());
-    context.state.changes.put(RowKey::Worker(id.clone()), workers::worker_row(&worker, owner.clone()));
-    context.state.workers.put(id.clone(), worker, owner);
+    context.state.workers.store(&mut context.state.changes, id.clone(), RegisteredWorker { worker, owner });
     // This may be the first worker that reports its resources.
     if has_changed {
         before.into_iter().for_each(|before| unschedulable::record_departed_offer(context, before));
@@ -162,7 +160,7 @@ fn check(context: &ApplyContext, id: &Arc<str>, info: &str) -> Result<(), Refusa
 pub(super) fn remove(context: &mut ApplyContext, id: &Arc<str>) -> bool {
     let Some(offer) = context.state.workers.all().get(id).map(WorkerRecord::offer) else { return false };
     context.state.workers.remove(id);
-    context.state.changes.delete(RowKey::Worker(id.clone()));
+    context.state.changes.delete(keys::Worker(id.clone()));
     if context.state.rules().backfilling {
         reservation::release_worker(context, id);
     }

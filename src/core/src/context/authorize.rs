@@ -23,7 +23,7 @@ use raftq_types::{
 
 use crate::{
     context::{ApplyContext, observe, permissions::RequestPermissions},
-    rows::{Row, RowKey, WorkerRecord},
+    rows::{WorkerRecord, keys},
     state::State,
 };
 
@@ -148,10 +148,8 @@ impl RequestPermissions {
 
     /// See [`ApplyContext::check_schedule`].
     fn check_schedule(&self, context: &ApplyContext, name: &Arc<str>) -> Result<(), Refusal> {
-        self.enforce(match context.read(&RowKey::ScheduleSpec(name.clone())) {
-            Some(Row::Spec(spec)) if !self.token.reaches(&spec.queue) => {
-                Err(Refusal::NoSchedule { name: (&**name).into() })
-            }
+        self.enforce(match context.read(keys::ScheduleSpec(name.clone())) {
+            Some(spec) if !self.token.reaches(&spec.queue) => Err(Refusal::NoSchedule { name: (&**name).into() }),
             _ => Ok(()),
         })
     }
@@ -318,7 +316,7 @@ impl ApplyContext<'_> {
     pub fn record_holder(&mut self, job: JobId) {
         let Some(user) = self.token_user() else { return };
         let user: Box<str> = (&**user).into();
-        self.state.changes.put(RowKey::HeldBy(job), Row::User(user.clone()));
+        self.state.changes.put(keys::HeldBy(job), user.clone());
         self.state.access.holders.insert(job, user);
     }
 }
@@ -328,9 +326,9 @@ impl State {
     /// lease, because final output can still arrive and only that user is allowed to send it.
     pub fn clear_holder(&mut self, job: JobId, ran: Option<LeaseId>) {
         let Some(user) = self.access.holders.remove(&job) else { return };
-        self.changes.delete(RowKey::HeldBy(job));
+        self.changes.delete(keys::HeldBy(job));
         if let Some(lease) = ran.filter(|_| self.rules().attempts_record_holder) {
-            self.changes.put(RowKey::WasHeldBy(job, lease.0), Row::User(user));
+            self.changes.put(keys::WasHeldBy(job, lease.0), user);
         }
     }
 }

@@ -29,7 +29,7 @@ use crate::{
         resolve_dependencies::apply_dependency_outcomes,
         writer::{JobRowWriter, PendingAttempt},
     },
-    rows::{FinishedJob, Row, RowKey, submitted_only},
+    rows::{FinishedJob, Row, RowKey, keys, submitted_only},
     state::State,
 };
 
@@ -177,7 +177,7 @@ impl ApplyContext<'_> {
             self.state.live_rows.mark_changed(job.id);
         }
         if !deps.is_empty() {
-            self.state.changes.put(RowKey::Dependencies(job.id), Row::Dependencies(deps.clone()));
+            self.state.changes.put(keys::Dependencies(job.id), deps.clone());
             self.state.dependencies.add(job.id, deps);
             self.await_groups(job.id);
         }
@@ -189,7 +189,7 @@ impl ApplyContext<'_> {
         let (spec, _) = self.spec(id).expect("a live job has a spec");
         self.bind_batches(id, &spec, &deps);
         self.state.dependencies.remove(id);
-        self.state.changes.put(RowKey::Dependencies(id), Row::Dependencies(deps.clone()));
+        self.state.changes.put(keys::Dependencies(id), deps.clone());
         self.state.dependencies.add(id, deps);
         self.note_waiting_again(id);
         self.await_groups(id);
@@ -218,20 +218,20 @@ impl ApplyContext<'_> {
         };
         if let Some(Row::Done(_, attempt)) = state.changes.read(self.rows, &key) {
             // More attempts can follow now, so move the inlined attempt to a separate row.
-            state.changes.put(RowKey::Attempt(job.id, 0, 0), Row::Attempt(attempt));
+            state.changes.put(keys::Attempt(job.id, 0, 0), attempt);
         }
         state.counters.ended = state.counters.ended.saturating_sub(1);
         state.changes.delete(key);
         if let Some(unique) = &job.extras().unique {
-            state.changes.delete(RowKey::Unique(unique.clone(), job.id));
+            state.changes.delete(keys::Unique(unique.clone(), job.id));
         }
         if !deps.is_empty() {
-            state.changes.put(RowKey::Dependencies(job.id), Row::Dependencies(deps.clone()));
+            state.changes.put(keys::Dependencies(job.id), deps.clone());
             state.dependencies.add(job.id, deps);
             self.note_waiting_again(job.id);
         } else if job.extras().waits {
             // No dependencies remain. Delete the row, or a restart would load the old dependencies.
-            state.changes.delete(RowKey::Dependencies(job.id));
+            state.changes.delete(keys::Dependencies(job.id));
             job.extras_mut().waits = false;
         }
         edit(&mut job);
@@ -243,8 +243,7 @@ impl ApplyContext<'_> {
     }
 
     pub(super) fn await_groups(&mut self, id: JobId) {
-        let State { dependencies, changes, .. } = &mut *self.state;
-        dependencies.await_groups(id, |key| changes.read(self.rows, key));
+        self.state.dependencies.await_groups(&self.state.changes, self.rows, id);
     }
 
     /// Inserts a new, revived or reshaped job into the live jobs.
@@ -333,9 +332,9 @@ impl ApplyContext<'_> {
         state.dependencies.groups.leave(job.id);
         state.dependencies.on_finished(&mut state.changes, job.id, status);
         if let Some(unique) = &job.extras().unique {
-            state.changes.put(RowKey::Unique(unique.clone(), job.id), Row::Mark);
+            state.changes.mark(keys::Unique(unique.clone(), job.id));
             if status == Status::Success && state.rules().submit_once {
-                state.changes.put(RowKey::Succeeded(unique.clone(), job.id), Row::Mark);
+                state.changes.mark(keys::Succeeded(unique.clone(), job.id));
             }
         }
         let queue = job.shape.queue.clone();

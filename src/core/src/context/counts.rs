@@ -5,19 +5,13 @@
 
 use raftq_types::{ids::JobId, job::JobCounts};
 
-use crate::{
-    context::ApplyContext,
-    rows::{Row, RowKey},
-};
+use crate::{context::ApplyContext, rows::keys};
 
 pub fn update(context: &mut ApplyContext, id: JobId, add: impl FnOnce(&mut JobCounts)) {
     if !context.state.rules().job_counts {
         return;
     }
-    let mut counts = match context.read(&RowKey::Counts(id)) {
-        Some(Row::Counts(counts)) => counts,
-        _ => JobCounts::default(),
-    };
+    let mut counts = context.read(keys::Counts(id)).unwrap_or_default();
     add(&mut counts);
-    context.state.changes.put(RowKey::Counts(id), Row::Counts(counts));
+    context.state.changes.put(keys::Counts(id), counts);
 }

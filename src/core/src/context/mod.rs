@@ -49,7 +49,7 @@ use crate::{
         authorized_job::FoundJob, batches::BatchContext, budget::Budget, legacy::counters::EntryCounters,
         permissions::RequestPermissions,
     },
-    rows::{Counters, FinishedJob, Meter, Row, RowKey, RowReader, UpgradeProgress},
+    rows::{Counters, FinishedJob, Meter, RowReader, TypedKey, UpgradeProgress, keys},
     scheduler::legacy::starvation::Moment,
     state::{State, indexes::JobClass},
 };
@@ -129,7 +129,7 @@ impl<'a> ApplyContext<'a> {
 
     pub fn set_upgrade(&mut self, progress: UpgradeProgress) {
         self.state.upgrade = Some(progress);
-        self.state.changes.put(RowKey::Upgrade, Row::Upgrade(progress));
+        self.state.changes.put(keys::Upgrade, progress);
     }
 
     pub fn into_effects(mut self) -> Vec<Effect> {
@@ -172,7 +172,8 @@ impl<'a> ApplyContext<'a> {
         self.effects.push(effect);
     }
 
-    pub fn read(&self, key: &RowKey) -> Option<Row> {
+    /// Reads a row, including the changes that are not stored yet, and charges the read to the budget.
+    pub fn read<K: TypedKey>(&self, key: K) -> Option<K::Value> {
         self.state.changes.read(self.rows, key)
     }
 
@@ -187,17 +188,17 @@ impl<'a> ApplyContext<'a> {
 
     /// Reads a finished job together with any attempt that is inlined in its row. Use this when rewriting the row.
     pub fn finished_row(&self, id: JobId) -> Option<FinishedJob> {
-        let row = self.read(&RowKey::Ended(id)).or_else(|| self.read(&RowKey::Archived(id)))?;
-        Some(row.into_finished().expect("the row of an ended job holds a job"))
+        self.state.changes.read_finished(self.rows, id)
     }
 
-    pub fn read_bits(&self, key: &RowKey) -> u64 {
-        self.state.changes.read_bits(self.rows, key)
+    /// Reads a row of a bitmap index. Empty rows are not stored.
+    pub fn read_bits(&self, key: impl TypedKey<Value = u64>) -> u64 {
+        self.read(key).unwrap_or(0)
     }
 
     /// Reads a job's spec and submission time.
     pub fn spec(&self, id: JobId) -> Option<(Arc<Spec>, SubmittedAt)> {
-        self.read(&RowKey::Spec(id))?.into_spec()
+        self.read(keys::Spec(id)).map(|submitted| (submitted.spec, submitted.submitted_at))
     }
 
     /// Looks up a job that the request specifies, and checks that the token has access to the job.

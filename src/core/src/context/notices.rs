@@ -8,10 +8,7 @@ use raftq_types::{
     notice::{FailureNotice, NoticeId},
 };
 
-use crate::{
-    context::ApplyContext,
-    rows::{Row, RowKey},
-};
+use crate::{context::ApplyContext, rows::keys};
 
 /// Stores a notice if the job's new status is a failure. A kicked job can fail again immediately.
 pub fn record_job_failure(context: &mut ApplyContext, id: JobId, policy: &RunPolicy, status: Status) {
@@ -22,7 +19,7 @@ pub fn record_job_failure(context: &mut ApplyContext, id: JobId, policy: &RunPol
 
 /// Stores a notice that a schedule did not submit a job for a slot.
 pub fn record_skipped_slot(context: &mut ApplyContext, schedule: &Arc<str>, notice: FailureNotice) {
-    let Some(Row::Spec(spec)) = context.read(&RowKey::ScheduleSpec(schedule.clone())) else { return };
+    let Some(spec) = context.read(keys::ScheduleSpec(schedule.clone())) else { return };
     if has_failure_command(context, &spec.policy.on_failure) {
         store(context, notice);
     }
@@ -37,6 +34,6 @@ fn has_failure_command(context: &ApplyContext, rule: &FailureRule) -> bool {
 fn store(context: &mut ApplyContext, notice: FailureNotice) {
     let last = context.state.notices.last_key_value().map(|(id, _)| *id).filter(|id| id.index == context.index);
     let id = NoticeId { index: context.index, number: last.map_or(0, |id| id.number + 1) };
-    context.state.changes.put(RowKey::Notice(id), Row::Notice(notice.clone()));
+    context.state.changes.put(keys::Notice(id), notice.clone());
     context.state.notices.insert(id, notice);
 }

@@ -19,7 +19,7 @@ use raftq_types::{
 
 use crate::{
     context::ApplyContext,
-    rows::{Row, RowChanges, RowKey},
+    rows::{RowChanges, keys},
     state::State,
 };
 
@@ -31,7 +31,7 @@ const SUSPENSION_MS: u64 = 3_600_000;
 const SKIPPED_UNITS_MAX: usize = 8;
 
 fn store_faults(faults: &PanicRecord, changes: &mut RowChanges) {
-    changes.put(RowKey::Faults, Row::Faults(Box::new(faults.clone())));
+    changes.put(keys::Faults, Box::new(faults.clone()));
 }
 
 impl State {

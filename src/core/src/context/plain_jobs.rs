@@ -14,7 +14,7 @@ use raftq_types::{
 
 use crate::{
     context::ApplyContext,
-    rows::{JobSpan, Row, RowKey},
+    rows::{JobSpan, SubmittedSpec, keys},
 };
 
 const SMALL_JOB_BYTES_MAX: u64 = 4 << 10;
@@ -30,7 +30,7 @@ impl ApplyContext<'_> {
     pub fn put_first_spec(&mut self, id: JobId, spec: Arc<Spec>, submitted_at: SubmittedAt) {
         if self.state.plain_jobs_from.is_none() && self.state.rules().retention_follows_backlog {
             self.state.plain_jobs_from = Some(id);
-            self.state.changes.put(RowKey::PlainJobsFrom, Row::Count(id.0));
+            self.state.changes.put(keys::PlainJobsFrom, id.0);
         }
         self.put_spec(id, spec, submitted_at);
     }
@@ -39,7 +39,7 @@ impl ApplyContext<'_> {
         if spec.name.is_some() || !spec.groups.is_empty() || spec.environment.is_some() {
             self.list_as_not_plain(id);
         }
-        self.state.changes.put(RowKey::Spec(id), Row::Born(spec, submitted_at));
+        self.state.changes.put(keys::Spec(id), SubmittedSpec { spec, submitted_at });
     }
 
     /// Records what the spec does not reveal about a job that has just finished.
@@ -56,7 +56,7 @@ impl ApplyContext<'_> {
         move |id| {
             let JobSpan { span, bits } = id.into();
             self.is_tracked(id)
-                && *listed.entry(span).or_insert_with(|| self.read_bits(&RowKey::NotPlain(span))) & bits == 0
+                && *listed.entry(span).or_insert_with(|| self.read_bits(keys::NotPlain(span))) & bits == 0
         }
     }
 
@@ -80,12 +80,10 @@ impl ApplyContext<'_> {
     }
 
     fn update_not_plain(&mut self, span: u64, change: impl FnOnce(u64) -> u64) {
-        let key = RowKey::NotPlain(span);
-        let before = self.read_bits(&key);
-        match change(before) {
-            bits if bits == before => {}
-            0 => self.state.changes.delete(key),
-            bits => self.state.changes.put(key, Row::Count(bits)),
+        let old_bits = self.read_bits(keys::NotPlain(span));
+        let new_bits = change(old_bits);
+        if new_bits != old_bits {
+            self.state.changes.set(keys::NotPlain(span), (new_bits != 0).then_some(new_bits));
         }
     }
 }

@@ -10,7 +10,7 @@ use raftq_types::{
 
 use crate::{
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob},
-    rows::{JobSpan, RowKey},
+    rows::{JobSpan, keys},
 };
 
 /// The source of the reason that a job gets when retention finishes it.
@@ -30,9 +30,7 @@ impl ApplyContext<'_> {
     pub fn add_to_retention_index(&mut self, queue: &Arc<str>, end: WallMs, id: JobId) {
         let job = JobSpan::from(id);
         let state = &mut *self.state;
-        state
-            .changes
-            .update_bits(self.rows, RowKey::QueueEndedAt(queue.clone(), end, job.span), |bits| bits | job.bits);
+        state.changes.update_bits(self.rows, keys::QueueEndedAt(queue.clone(), end, job.span), |bits| bits | job.bits);
         state.retention.edit(&mut state.changes, queue, |record| {
             record.oldest_end = Some(record.oldest_end.map_or(end, |oldest| oldest.min(end)));
         });
@@ -40,7 +38,7 @@ impl ApplyContext<'_> {
 
     pub fn remove_from_retention_index(&mut self, queue: &Arc<str>, end: WallMs, jobs: JobSpan) {
         if self.state.retention.get(queue).oldest_end.is_some() {
-            let key = RowKey::QueueEndedAt(queue.clone(), end, jobs.span);
+            let key = keys::QueueEndedAt(queue.clone(), end, jobs.span);
             self.state.changes.update_bits(self.rows, key, |bits| bits & !jobs.bits);
         }
     }

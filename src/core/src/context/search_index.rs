@@ -5,7 +5,7 @@ use raftq_types::{ids::JobId, job::Job};
 use crate::{
     context::ApplyContext,
     rows::{
-        JobSpan, RowKey,
+        JobSpan, keys,
         search::{self, SearchTerm},
     },
 };
@@ -34,7 +34,7 @@ impl ApplyContext<'_> {
     /// Returns those of the finished jobs that have the same terms as `job`.
     pub fn jobs_indexed_like(&self, job: &Job, jobs: JobSpan) -> JobSpan {
         let [queue, status] =
-            SearchTerm::for_finished_job(job).map(|term| self.read_bits(&RowKey::Search(term, jobs.span)));
+            SearchTerm::for_finished_job(job).map(|term| self.read_bits(keys::Search(term, jobs.span)));
         JobSpan { bits: jobs.bits & queue & status, ..jobs }
     }
 

@@ -12,7 +12,7 @@ use raftq_types::{
 use crate::{
     context::ApplyContext,
     rows::{
-        Row, RowKey,
+        Row, keys,
         workflow::{PendingOutcome, child_of_use_key, shared_result_use_key},
     },
 };
@@ -25,7 +25,7 @@ impl ApplyContext<'_> {
             return PendingOutcome { outcome, shared_bytes: None };
         };
         if self.add_use(child) == 1 {
-            self.state.changes.put(RowKey::SharedResult(child), Row::Json(result));
+            self.state.changes.put(keys::SharedResult(child), result);
         }
         PendingOutcome { outcome, shared_bytes: Some(bytes) }
     }
@@ -60,20 +60,20 @@ impl ApplyContext<'_> {
     /// Returns the new number of uses.
     fn add_use(&mut self, child: JobId) -> u64 {
         let uses = self.count_uses(child) + 1;
-        self.state.changes.put(RowKey::SharedResultUses(child), Row::Count(uses));
+        self.state.changes.put(keys::SharedResultUses(child), uses);
         uses
     }
 
     fn remove_use(&mut self, child: JobId) {
         let uses = self.count_uses(child) - 1;
         if uses > 0 {
-            return self.state.changes.put(RowKey::SharedResultUses(child), Row::Count(uses));
+            return self.state.changes.put(keys::SharedResultUses(child), uses);
         }
-        self.state.changes.delete(RowKey::SharedResultUses(child));
-        self.state.changes.delete(RowKey::SharedResult(child));
+        self.state.changes.delete(keys::SharedResultUses(child));
+        self.state.changes.delete(keys::SharedResult(child));
     }
 
     fn count_uses(&self, child: JobId) -> u64 {
-        if let Some(Row::Count(uses)) = self.read(&RowKey::SharedResultUses(child)) { uses } else { 0 }
+        self.read(keys::SharedResultUses(child)).unwrap_or(0)
     }
 }

@@ -10,8 +10,9 @@ use raftq_types::{
 
 use crate::{
     rows::{
-        Row, RowChanges, RowKey, RowReader,
+        GroupEntry, RowChanges, RowReader, TypedRows,
         batches::{Batch, BatchId, Membership, SHARED_OWNER, read_memberships},
+        keys,
     },
     state::{State, group_counts::GroupCounts},
 };
@@ -36,10 +37,9 @@ impl ResultMembers {
     pub fn candidates_after(&self, rows: &dyn RowReader, after: JobId, limit: usize) -> Vec<JobId> {
         let from = self.first.max(JobId(after.0.saturating_add(1)));
         let mut ids = BTreeSet::new();
-        rows.scan(&RowKey::Group(self.group.clone(), from), &mut |key, _| match key {
-            RowKey::Group(group, id) if group == self.group => ids.insert(id) && ids.len() < limit,
-            _ => false,
-        });
+        ids.extend(
+            rows.scan_prefix(keys::Group(self.group.clone(), from)).map_first(limit, |keys::Group(_, id), _| id),
+        );
         for batch in &self.batches {
             ids.extend(read_guests(&RowChanges::default(), rows, *batch, from, limit));
         }
@@ -64,8 +64,8 @@ impl ResultMembers {
         let is_member = memberships
             .iter()
             .any(|it| it.is_counted() && it.has_result() && self.batches.contains(&it.batch) && it.rank(id) < self.end);
-        let is_legacy_member = || match rows.get(&RowKey::Group(self.group.clone(), id)) {
-            Some(Row::CountedIn(batch)) => self.counted_in.contains(&batch),
+        let is_legacy_member = || match rows.read(keys::Group(self.group.clone(), id)) {
+            Some(GroupEntry::CountedIn(batch)) => self.counted_in.contains(&batch),
             _ => is_live && self.batches.is_empty(),
         };
         is_member || (id < self.end && is_legacy_member())
@@ -91,10 +91,7 @@ impl State {
     }
 
     pub(crate) fn run_batch(&self, rows: &dyn RowReader, run: JobId, group: &Arc<str>, owner: &str) -> Option<Batch> {
-        match self.changes.read(rows, &RowKey::RunBatch(run, group.clone(), owner.into())) {
-            Some(Row::Count(batch)) => Some(self.batch(rows, batch)),
-            _ => None,
-        }
+        self.changes.read(rows, keys::RunBatch(run, group.clone(), owner.into())).map(|batch| self.batch(rows, batch))
     }
 
     /// Returns the members that job `id` of `user` waits for, or has waited for.
@@ -135,10 +132,7 @@ impl State {
     }
 
     pub(crate) fn bindings(&self, rows: &dyn RowReader, id: JobId) -> Vec<(Arc<str>, BatchId)> {
-        match self.changes.read(rows, &RowKey::AwaitedBatches(id)) {
-            Some(Row::AwaitedBatches(bindings)) => bindings,
-            _ => Vec::new(),
-        }
+        self.changes.read(rows, keys::AwaitedBatches(id)).unwrap_or_default()
     }
 
     /// Returns the user's own batch, and the batches of the users who may change its jobs. For a user without members,
@@ -159,22 +153,14 @@ impl State {
 
     /// Returns the newest batch of each user in the group.
     pub(crate) fn current_batches(&self, rows: &dyn RowReader, group: &Arc<str>) -> Vec<Batch> {
-        let mut ids = Vec::new();
-        let first = RowKey::CurrentBatch(group.clone(), Arc::default());
-        self.changes.scan(rows, &first, &mut |key, row| match (key, row) {
-            (RowKey::CurrentBatch(of, _), Row::Count(id)) if of == group => {
-                ids.push(*id);
-                true
-            }
-            _ => false,
-        });
+        let ids = self.changes.scan_prefix(rows, keys::CurrentBatch(group.clone(), Arc::default())).map_all(|_, id| id);
         ids.into_iter().map(|id| self.batch(rows, id)).collect()
     }
 
     pub(crate) fn batch(&self, rows: &dyn RowReader, id: BatchId) -> Batch {
-        match self.changes.read(rows, &RowKey::Batch(id)) {
-            Some(Row::Batch(batch)) => *batch,
-            _ => panic!("batch {id} was deleted although something refers to it"),
+        match self.changes.read(rows, keys::Batch(id)) {
+            Some(batch) => *batch,
+            None => panic!("batch {id} was deleted although something refers to it"),
         }
     }
 
@@ -225,9 +211,8 @@ impl State {
         if let Some(job) = self.job(id) {
             return Some((Cow::Borrowed(job), self.dependencies.batches.memberships(id)));
         }
-        let read = |key: RowKey| self.changes.read(rows, &key);
-        let finished = read(RowKey::Ended(id)).or_else(|| read(RowKey::Archived(id)))?.into_finished()?;
-        let Row::Memberships(memberships) = read(RowKey::Memberships(id))? else { return None };
+        let finished = self.changes.read_finished(rows, id)?;
+        let memberships = self.changes.read(rows, keys::Memberships(id))?;
         Some((Cow::Owned(*finished.job), memberships))
     }
 
@@ -242,13 +227,5 @@ impl State {
 }
 
 fn read_guests(changes: &RowChanges, rows: &dyn RowReader, batch: BatchId, from: JobId, limit: usize) -> Vec<JobId> {
-    let mut ids = Vec::new();
-    changes.scan(rows, &RowKey::Guest(batch, from), &mut |key, _| match *key {
-        RowKey::Guest(of, id) if of == batch => {
-            ids.push(id);
-            ids.len() < limit
-        }
-        _ => false,
-    });
-    ids
+    changes.scan_prefix(rows, keys::Guest(batch, from)).map_first(limit, |keys::Guest(_, id), ()| id)
 }

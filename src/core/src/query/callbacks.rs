@@ -11,8 +11,9 @@ use raftq_types::{ids::JobId, job::Status};
 use crate::{
     query::waiters::Waiters,
     rows::{
-        Row, RowKey, RowReader,
+        RowReader,
         batches::{Batch, BatchId, failure_key},
+        keys,
     },
     state::{State, batches::Activity},
 };
@@ -106,14 +107,11 @@ impl State {
         if legacy_count > 0 || batch.failures == 0 {
             return (legacy_count > 0).then_some(JobId(0));
         }
-        let (mut found, end) = (None, failure_key(batch.id, status, callback, JobId(0)));
-        self.changes.scan(rows, &failure_key(batch.id, status, JobId(0), JobId(0)), &mut |key, row| match (key, row) {
-            (RowKey::BatchFailure(_, _, rank, id), Row::BatchFailure(failure)) if *key < end => {
-                found = (*id != callback && !failure.awaited_callbacks.contains(&callback)).then_some(*rank);
-                found.is_none()
-            }
-            _ => false,
-        });
-        found
+
+        let first = failure_key(batch.id, status, JobId(0), JobId(0));
+        let end = failure_key(batch.id, status, callback, JobId(0));
+        self.changes.scan_from(rows, first).before(end).find_map(|keys::BatchFailure(.., rank, id), failure| {
+            (id != callback && !failure.awaited_callbacks.contains(&callback)).then_some(rank)
+        })
     }
 }

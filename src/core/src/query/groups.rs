@@ -10,8 +10,9 @@ use raftq_types::{
 pub use crate::state::group_counts::GroupCounts;
 use crate::{
     rows::{
-        GroupTotals, Row, RowKey, RowReader,
+        GroupTotals, RowReader, Scan, ScanKey, TypedKey,
         batches::{Batch, Membership},
+        keys,
     },
     state::State,
 };
@@ -46,7 +47,7 @@ impl State {
         let batches = self.batches_for(rows, &name, user);
         let is_declared_empty = |batch: &Batch| {
             self.batch_counts(batch, |_| true).total() == 0
-                && self.changes.read(rows, &RowKey::DeclaredBatch(batch.id)).is_some()
+                && self.changes.read(rows, keys::DeclaredBatch(batch.id)).is_some()
         };
         if !batches.is_empty() && batches.iter().all(is_declared_empty) {
             return Some(GroupSummary::default());
@@ -116,19 +117,12 @@ impl State {
 
     /// Returns the first `limit` groups whose names sort after `after`.
     pub fn group_names(&self, rows: &dyn RowReader, after: &str, limit: usize) -> Vec<Arc<str>> {
-        let mut names: BTreeSet<Arc<str>> = self.active_group_names(after, limit).into_iter().collect();
-        for first in [RowKey::CurrentBatch(after.into(), Arc::default()), RowKey::GroupTotals(after.into())] {
-            let mut stored = BTreeSet::new();
-            self.changes.scan(rows, &first, &mut |key, _| {
-                if let RowKey::CurrentBatch(name, _) | RowKey::GroupTotals(name) = key
-                    && **name != *after
-                {
-                    stored.insert(name.clone());
-                }
-                stored.len() < limit
-            });
-            names.append(&mut stored);
-        }
+        let batches = self.changes.scan_from(rows, keys::CurrentBatch(after.into(), Arc::default()));
+        let legacy_totals = self.changes.scan_from(rows, keys::GroupTotals(after.into()));
+
+        let mut names = stored_names(batches, |keys::CurrentBatch(name, _)| name, after, limit);
+        names.extend(stored_names(legacy_totals, |keys::GroupTotals(name)| name, after, limit));
+        names.extend(self.active_group_names(after, limit));
         names.into_iter().take(limit).collect()
     }
 
@@ -153,9 +147,24 @@ impl State {
     }
 
     pub(crate) fn group_totals(&self, rows: &dyn RowReader, name: &Arc<str>) -> Option<Box<GroupTotals>> {
-        match self.changes.read(rows, &RowKey::GroupTotals(name.clone())) {
-            Some(Row::GroupTotals(totals)) => Some(totals),
-            _ => None,
-        }
+        self.changes.read(rows, keys::GroupTotals(name.clone()))
     }
+}
+
+/// Returns the first `limit` distinct group names in the keys of a scan, other than `after`.
+fn stored_names<K: TypedKey + ScanKey>(
+    scan: Scan<K>,
+    name_of: fn(K) -> Arc<str>,
+    after: &str,
+    limit: usize,
+) -> BTreeSet<Arc<str>> {
+    let mut names = BTreeSet::new();
+    scan.visit_while(|key, _| {
+        let name = name_of(key);
+        if *name != *after {
+            names.insert(name);
+        }
+        names.len() < limit
+    });
+    names
 }

@@ -9,7 +9,7 @@ use raftq_types::{
     job::{Spec, Status},
 };
 
-use crate::rows::{RowChanges, RowKey, RowReader};
+use crate::rows::{RowChanges, RowReader, keys};
 
 /// Returns the job with the spec's unique key that succeeded, or that may have succeeded and must not run twice.
 pub fn find_completed(changes: &RowChanges, rows: &dyn RowReader, level: FeatureLevel, spec: &Spec) -> Option<JobId> {
@@ -35,28 +35,18 @@ pub fn find_succeeded(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<s
 }
 
 fn find_succeeded_after(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<str>, after: JobId) -> Option<JobId> {
-    let mut first = None;
-    changes.scan(rows, &RowKey::Succeeded(unique.clone(), JobId(after.0 + 1)), &mut |key, _| {
-        if let RowKey::Succeeded(of, id) = key {
-            first = (of == unique).then_some(*id);
-        }
-        false
-    });
-    first
+    let successes = changes.scan_prefix(rows, keys::Succeeded(unique.clone(), JobId(after.0 + 1)));
+    successes.first_key().map(|keys::Succeeded(_, id)| id)
 }
 
 /// Returns the last finished job with this key, if that job failed with a lost attempt and must not run twice.
 fn find_in_doubt(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<str>) -> Option<JobId> {
     let mut last = None;
-    changes.scan(rows, &RowKey::Unique(unique.clone(), JobId(0)), &mut |key, _| match key {
-        RowKey::Unique(of, id) if of == unique => {
-            last = Some(*id);
-            true
-        }
-        _ => false,
-    });
+    changes
+        .scan_prefix(rows, keys::Unique(unique.clone(), JobId(0)))
+        .for_each(|keys::Unique(_, id), ()| last = Some(id));
+
     let id = last?;
-    let row = changes.read(rows, &RowKey::Ended(id)).or_else(|| changes.read(rows, &RowKey::Archived(id)))?;
-    let job = row.into_finished()?.job;
+    let job = changes.read_finished(rows, id)?.job;
     (job.status() == Status::Error && job.is_in_doubt()).then_some(id)
 }

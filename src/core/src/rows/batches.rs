@@ -11,7 +11,7 @@ use raftq_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::rows::{Row, RowKey, RowReader};
+use crate::rows::{RowReader, TypedRows, keys};
 
 pub type BatchId = u64;
 
@@ -48,7 +48,7 @@ pub struct Batch {
     pub first_deleted: Option<JobId>,
     /// The number of finished jobs and of dependents whose rows refer to this batch.
     pub references: u64,
-    /// The time in the key of the batch's [`RowKey::BatchExpiry`] row.
+    /// The time in the key of the batch's [`keys::BatchExpiry`] row.
     pub expires_at: Option<WallMs>,
     pub legacy: Option<LegacyMembers>,
 }
@@ -56,7 +56,7 @@ pub struct Batch {
 /// The members that finished before feature level 12, and that have no [`Membership`] yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LegacyMembers {
-    /// The value in their [`Row::CountedIn`] rows.
+    /// The value in their [`super::GroupEntry::CountedIn`] rows.
     pub counted_in: Index,
     pub ends: Ends,
 }
@@ -79,7 +79,7 @@ pub enum BatchRole {
     /// A job outside the group, such as a member's child. It affects callbacks, but not the group's counts.
     Outsider,
     /// A member whose spec does not name the group, or that another user's batch of the group also counts. A
-    /// [`RowKey::Guest`] row lets views list it, and count it only once. Requires feature level 13.
+    /// [`keys::Guest`] row lets views list it, and count it only once. Requires feature level 13.
     Guest,
 }
 
@@ -156,21 +156,21 @@ impl Membership {
         matches!(self.role, BatchRole::Member | BatchRole::Guest)
     }
 
-    pub fn failure_key(self, id: JobId, status: Status) -> RowKey {
+    pub fn failure_key(self, id: JobId, status: Status) -> keys::BatchFailure {
         failure_key(self.batch, status, self.rank(id), id)
     }
 }
 
-pub fn failure_key(batch: BatchId, status: Status, rank: JobId, id: JobId) -> RowKey {
-    RowKey::BatchFailure(batch, u32::from(status == Status::Canceled), rank, id)
+pub fn failure_key(batch: BatchId, status: Status, rank: JobId, id: JobId) -> keys::BatchFailure {
+    keys::BatchFailure(batch, u32::from(status == Status::Canceled), rank, id)
 }
 
 /// Reads the memberships of a live or finished job.
 pub fn read_memberships(rows: &dyn RowReader, id: JobId) -> Vec<Membership> {
-    if let Some(Row::Memberships(memberships)) = rows.get(&RowKey::Memberships(id)) {
+    if let Some(memberships) = rows.read(keys::Memberships(id)) {
         return memberships;
     }
     let (span, bit) = id_bitmap::span_and_bit(id);
-    let Some(Row::BatchSpan(all)) = rows.get(&RowKey::BatchSpan(span)) else { return Vec::new() };
+    let Some(all) = rows.read(keys::BatchSpan(span)) else { return Vec::new() };
     all.into_iter().filter(|(_, bits)| bits & bit != 0).map(|(membership, _)| membership).collect()
 }

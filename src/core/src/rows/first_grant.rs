@@ -7,7 +7,7 @@
 
 use raftq_types::{grants::SpanGrants, id_bitmap, job::Job};
 
-use crate::rows::{Row, RowKey, RowReader, load, submitted_only};
+use crate::rows::{Row, RowReader, TypedRows, keys, submitted_only};
 
 pub fn grants_from_row(row: Row) -> SpanGrants {
     let Row::Grants(grants) = row else { panic!("a row of granted jobs holds grants") };
@@ -17,7 +17,7 @@ pub fn grants_from_row(row: Row) -> SpanGrants {
 /// Reconstructs all of these jobs from the stored rows and returns their IDs.
 pub fn load(rows: &dyn RowReader, mut each: impl FnMut(Job)) -> id_bitmap::PersistentIdSet {
     let mut granted = id_bitmap::PersistentIdSet::default();
-    load!(rows, RowKey::Granted(0), RowKey::Granted(span), Row::Grants(grants) => {
+    rows.scan_all().for_each(|keys::Granted(span), grants| {
         granted.load(span, grants.bits());
         submitted_only::rebuild_jobs(rows, span, grants.bits(), |mut job| {
             grants.apply(&mut job);

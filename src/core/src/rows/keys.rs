@@ -1,5 +1,8 @@
 //! The row kinds. One table describes every kind, and macros generate the keys in this file and their encoding in
 //! `src/raft/src/state/rows.rs`.
+//!
+//! Each kind has a variant of [`RowKey`], which storage uses, and a struct of the same name, which determines the type
+//! of the value ([`super::TypedKey`]). A struct's default is the lowest key of its kind.
 
 use std::sync::Arc;
 
@@ -9,13 +12,13 @@ use raftq_types::{
     notice::NoticeId,
 };
 
-use super::search::SearchTerm;
+use super::{PrefixedKey, ScanKey, search::SearchTerm};
 
 /// Passes the table to a macro. Each line lists the key's parts, the kind's family and number, which must never change,
 /// and the number of rows per job. `One` and `Several` rows have keys that start with the job ID and are deleted with
 /// the job. All other rows are `Independent`.
 ///
-/// Append new kinds at the end, because changed rows are written in this order.
+/// Append new kinds at the end, because changed rows are written in this order. Declare their values in `values.rs`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! row_keys {
@@ -191,6 +194,26 @@ macro_rules! declare {
             $($(#[$doc])* $name $(($($type),+))?,)*
         }
 
+        $(
+            $(#[$doc])*
+            #[derive(Clone, Debug, Default, PartialEq, Eq)]
+            pub struct $name $(($(pub $type),+))?;
+
+            impl From<$name> for RowKey {
+                fn from($name $(($($part),+))?: $name) -> Self {
+                    Self::$name $(($($part),+))?
+                }
+            }
+
+            impl ScanKey for $name {
+                fn from_row_key(key: RowKey) -> Option<Self> {
+                    if let RowKey::$name $(($($part),+))? = key { Some(Self $(($($part),+))?) } else { None }
+                }
+            }
+
+            prefix!($name $($($part)+)?);
+        )*
+
         impl RowKey {
             /// Returns the job that owns the row. The key starts with the job's ID, and the row is deleted with the
             /// job.
@@ -204,6 +227,17 @@ macro_rules! declare {
             /// Calls `each` with the first and last key of every row kind that is deleted with the jobs in this range.
             pub(super) fn for_each_job_range(first: JobId, last: JobId, mut each: impl FnMut(Self, Self)) {
                 $(range!($own $name first last each $($($type),+)?);)*
+            }
+        }
+    };
+}
+
+macro_rules! prefix {
+    ($name:ident $($only:ident)?) => {};
+    ($name:ident $first:ident $($rest:ident)+) => {
+        impl PrefixedKey for $name {
+            fn shares_prefix(&self, other: &Self) -> bool {
+                self.0 == other.0
             }
         }
     };

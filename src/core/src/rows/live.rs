@@ -7,11 +7,11 @@ use raftq_types::{
     job::Job,
 };
 
-use crate::rows::{Row, RowKey, RowReader, first_grant, load, submitted_only};
+use crate::rows::{RowReader, TypedRows, first_grant, keys, submitted_only};
 
 /// Reads every live job. Returns the IDs of the submitted-only jobs and the IDs of the claimed-only jobs.
 pub fn load(rows: &dyn RowReader, mut each: impl FnMut(Box<Job>)) -> (PersistentIdSet, PersistentIdSet) {
-    load!(rows, RowKey::Live(JobId(0)), _, Row::Job(job) => each(job));
+    rows.scan_all::<keys::Live>().for_each(|_, job| each(job));
     let fresh = submitted_only::load(rows);
     for (span, bits) in fresh.iter() {
         submitted_only::rebuild_jobs(rows, span, bits, |job| each(Box::new(job)));
@@ -21,25 +21,19 @@ pub fn load(rows: &dyn RowReader, mut each: impl FnMut(Box<Job>)) -> (Persistent
 }
 
 pub fn read_job(rows: &dyn RowReader, id: JobId) -> Option<Box<Job>> {
-    if let Some(row) = rows.get(&RowKey::Live(id)) {
-        return job_from_row(row);
+    if let Some(job) = rows.read(keys::Live(id)) {
+        return Some(job);
     }
+
     let (span, bit) = id_bitmap::span_and_bit(id);
-    let granted =
-        rows.get(&RowKey::Granted(span)).map(first_grant::grants_from_row).filter(|grants| grants.bits() & bit != 0);
+    let granted = rows.read(keys::Granted(span)).filter(|grants| grants.bits() & bit != 0);
     if granted.is_none() && !submitted_only::is_submitted_only(rows, id) {
         return None;
     }
+
     let mut job = submitted_only::rebuild_job(rows, id).expect("a live job has a spec");
     if let Some(grants) = granted {
         grants.apply(&mut job);
     }
     Some(Box::new(job))
-}
-
-fn job_from_row(row: Row) -> Option<Box<Job>> {
-    match row {
-        Row::Job(job) => Some(job),
-        _ => None,
-    }
 }

@@ -5,20 +5,26 @@
 //! log, so these reads are deterministic. At startup, [`super::State::load`] rebuilds the in-memory state from the
 //! rows.
 //!
+//! [`keys`] lists the kinds of rows. A key determines the type of its value ([`TypedKey`]).
+//!
 //! Most jobs are submitted, claimed once and finished. A live job gets a dedicated row only after any other change.
 //! Until then, 64 consecutive IDs share a row ([`submitted_only`], [`first_grant`]).
 
 mod applications;
 pub mod batches;
+mod finished;
 pub mod first_grant;
 mod job_span;
-mod keys;
+pub mod keys;
 pub mod live;
 mod meter;
 mod overlay;
+mod scan;
 mod scheduling;
 pub mod search;
 pub mod submitted_only;
+mod typed;
+mod values;
 mod workers;
 pub mod workflow;
 
@@ -46,12 +52,17 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 
 pub use applications::{LimitOwner, RetentionRecord};
+pub(crate) use finished::{FinishTimeEntry, FinishTimeKey};
+pub use finished::{FinishedJob, FinishedKey, FinishedPlace};
 pub use job_span::JobSpan;
 pub use keys::RowKey;
 pub use meter::{Cost, Meter};
 pub use raftq_types::command::{StartFailureStreak, WorkerDetails};
+pub use scan::Scan;
 pub use scheduling::{GroupTotals, JobProfile, LimitGroup, PriorityTurn, ProfileTurn, Turn, UpgradeProgress};
-pub use workers::{DepartedWorker, EXPOSES_THE_NODE, WorkerOffer, WorkerRecord};
+pub use typed::{PrefixedKey, ScanKey, TypedKey, TypedRows};
+pub use values::{GroupEntry, JobLogEntry, Removal, ScheduleOwnership, StoredKeyName, SubmittedSpec};
+pub use workers::{DepartedWorker, EXPOSES_THE_NODE, RegisteredWorker, WorkerOffer, WorkerRecord};
 
 /// Reads all rows of a kind: `load!(rows, first_key, key_pattern, row_pattern => action, ...)`. Panics if a row matches
 /// no pattern, which is a broken invariant.
@@ -183,31 +194,7 @@ pub enum Row {
     QueueRetention(Box<RetentionRecord>),
 }
 
-/// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.
-pub struct FinishedJob {
-    pub job: Box<Job>,
-    pub attempt: Option<Box<Attempt>>,
-}
-
-impl From<FinishedJob> for Row {
-    fn from(ended: FinishedJob) -> Self {
-        match ended.attempt {
-            Some(attempt) => Self::Done(ended.job, attempt),
-            None => Self::Job(ended.job),
-        }
-    }
-}
-
 impl Row {
-    /// Returns the contents of a finished job's row.
-    pub fn into_finished(self) -> Option<FinishedJob> {
-        match self {
-            Self::Job(job) => Some(FinishedJob { job, attempt: None }),
-            Self::Done(job, attempt) => Some(FinishedJob { job, attempt: Some(attempt) }),
-            _ => None,
-        }
-    }
-
     /// Returns a job's spec and submission time. The oldest versions stored specs without the time and wrote a row for
     /// every job.
     pub fn into_spec(self) -> Option<(Arc<Spec>, SubmittedAt)> {
@@ -221,7 +208,7 @@ impl Row {
 
 /// Returns whether the first leader has applied the initial settings. The last row that they write is never deleted.
 pub fn has_initial_settings(rows: &dyn RowReader) -> bool {
-    rows.get(&RowKey::Policy).is_some()
+    rows.read(keys::Policy).is_some()
 }
 
 /// The state of an idempotency name.

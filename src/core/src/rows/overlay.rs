@@ -2,9 +2,11 @@
 
 use std::{mem::discriminant, sync::Arc};
 
-use raftq_types::ids::{JobId, WallMs};
+use raftq_types::ids::JobId;
 
-use crate::rows::{Cost, Row, RowChanges, RowKey, RowReader};
+use crate::rows::{
+    Cost, PrefixedKey, Row, RowChanges, RowKey, RowReader, Scan, ScanKey, TypedKey, keys, typed::decode,
+};
 
 /// A scan passes over the rows of at most this many other jobs to reach the next job.
 const RUN_GAP_MAX: u64 = 4;
@@ -12,122 +14,70 @@ const RUN_GAP_MAX: u64 = 4;
 const SCAN_JOBS_MIN: usize = 3;
 
 impl RowChanges {
-    pub fn put(&mut self, key: RowKey, row: Row) {
-        self.set(key, Some(row));
+    pub fn put<K: TypedKey>(&mut self, key: K, value: K::Value) {
+        self.set_row(key.into(), Some(K::encode(value)));
     }
 
-    pub fn delete(&mut self, key: RowKey) {
-        self.set(key, None);
+    /// Writes a row that has no value.
+    pub fn mark(&mut self, key: impl TypedKey<Value = ()>) {
+        self.put(key, ());
+    }
+
+    pub fn delete(&mut self, key: impl Into<RowKey>) {
+        self.set_row(key.into(), None);
     }
 
     /// Writes a row, or deletes it if there is no value.
-    pub(crate) fn set(&mut self, key: RowKey, row: Option<Row>) {
-        self.meter.charge_row(row.as_ref());
-        self.rows.insert(key, row);
+    pub(crate) fn set<K: TypedKey>(&mut self, key: K, value: Option<K::Value>) {
+        self.set_row(key.into(), value.map(K::encode));
     }
 
     /// Changes a row of a bitmap index with one lookup, and returns the bits that have changed.
-    pub(crate) fn update_bits(&mut self, rows: &dyn RowReader, key: RowKey, change: impl FnOnce(u64) -> u64) -> u64 {
-        let row = self.rows.entry(key).or_insert_with_key(|key| rows.get(key));
-        let before = if let Some(Row::Count(bits)) = *row { bits } else { 0 };
-        let bits = change(before);
-        *row = (bits != 0).then_some(Row::Count(bits));
+    pub(crate) fn update_bits<K: TypedKey<Value = u64>>(
+        &mut self,
+        rows: &dyn RowReader,
+        key: K,
+        change: impl FnOnce(u64) -> u64,
+    ) -> u64 {
+        let row = self.rows.entry(key.into()).or_insert_with_key(|key| rows.get(key));
+        let old_bits = row.take().map_or(0, decode::<K>);
+        let new_bits = change(old_bits);
+
+        *row = (new_bits != 0).then(|| K::encode(new_bits));
         self.meter.charge_row(row.as_ref());
-        bits ^ before
+        new_bits ^ old_bits
     }
 
     /// Reads a row, preferring a pending change to the stored value.
-    pub fn read(&self, rows: &dyn RowReader, key: &RowKey) -> Option<Row> {
-        let row = match self.rows.get(key) {
-            Some(changed) => changed.clone(),
-            None if self.is_dropped(key) => None,
-            None => rows.get(key),
-        };
-        self.meter.charge_row(row.as_ref());
-        row
-    }
-
-    /// Reads a row of a bitmap index. Empty rows are not stored.
-    pub(crate) fn read_bits(&self, rows: &dyn RowReader, key: &RowKey) -> u64 {
-        match self.read(rows, key) {
-            Some(Row::Count(bits)) => bits,
-            _ => 0,
-        }
+    pub fn read<K: TypedKey>(&self, rows: &dyn RowReader, key: K) -> Option<K::Value> {
+        self.read_row(rows, &key.into()).map(decode::<K>)
     }
 
     /// Reads one row for each of the sorted IDs, in no particular order. Adjacent IDs share a scan, which costs much
     /// less per row than a point read. The keys must sort like the IDs.
-    pub fn read_each(
+    pub fn read_each<K: TypedKey>(
         &self,
         rows: &dyn RowReader,
         ids: &[JobId],
-        key_of: impl Fn(JobId) -> RowKey,
-        mut each: impl FnMut(JobId, Row),
+        key_of: impl Fn(JobId) -> K,
+        mut visit: impl FnMut(JobId, K::Value),
     ) {
-        let is_pending = |key: RowKey| self.rows.contains_key(&key) || self.is_dropped(&key);
-        let (mut single, stored): (Vec<JobId>, Vec<JobId>) = ids.iter().partition(|id| is_pending(key_of(**id)));
-        for run in runs(&stored) {
-            if run.len() < SCAN_JOBS_MIN {
-                single.extend(run);
-                continue;
-            }
-            // A scan must cost as much as the point reads that a member with other pending changes makes instead.
-            self.meter.charge(Cost::rows(run.len() as u64));
-            let mut wanted = run.iter().map(|id| (*id, key_of(*id))).peekable();
-            rows.scan(&key_of(run[0]), &mut |key, row| {
-                while wanted.next_if(|(_, missing)| *missing < key).is_some() {}
-                if let Some((id, _)) = wanted.next_if(|(_, next)| *next == key) {
-                    self.meter.charge_bytes(&row);
-                    each(id, row);
-                }
-                wanted.peek().is_some()
-            });
-        }
-        for id in single {
-            self.read(rows, &key_of(id)).into_iter().for_each(|row| each(id, row));
-        }
+        self.read_rows(rows, ids, &|id| key_of(id).into(), &mut |id, row| visit(id, decode::<K>(row)));
     }
 
-    fn is_dropped(&self, key: &RowKey) -> bool {
-        match key {
-            RowKey::KeySlot(principal, name, _) if !self.dropped_names.is_empty() => {
-                self.dropped_names.contains(&(principal.clone(), name.clone()))
-            }
-            _ => key.job().is_some_and(|id| self.dropped_jobs.contains(&id)),
-        }
+    /// Selects the rows with keys of this type, starting at `first`. Pending changes override stored rows.
+    pub fn scan_from<'a, K: TypedKey + ScanKey>(&'a self, rows: &'a dyn RowReader, first: K) -> Scan<'a, K> {
+        Scan::new(rows, Some(self), first)
     }
 
-    /// Visits the rows of the same kind as `from` in key order, starting at `from`, until `each` returns false. Pending
-    /// changes override stored rows.
-    pub fn scan(&self, rows: &dyn RowReader, from: &RowKey, each: &mut dyn FnMut(&RowKey, &Row) -> bool) {
-        self.meter.charge(Cost::rows(1));
-        self.scan_merged(rows, from, &mut |key, row| {
-            self.meter.charge_row(Some(row));
-            each(key, row)
-        });
+    /// Like [`Self::scan_from`], for the rows that have the same prefix as `first`.
+    pub fn scan_prefix<'a, K: TypedKey + PrefixedKey>(&'a self, rows: &'a dyn RowReader, first: K) -> Scan<'a, K> {
+        self.scan_from(rows, first).within_prefix()
     }
 
-    fn scan_merged(&self, rows: &dyn RowReader, from: &RowKey, each: &mut dyn FnMut(&RowKey, &Row) -> bool) {
-        let kind = discriminant(from);
-        let mut changed = self.rows.range(from.clone()..).take_while(|(key, _)| discriminant(*key) == kind).peekable();
-        let mut more = true;
-        rows.scan(from, &mut |key, row| {
-            while let Some((ahead, new)) = changed.next_if(|(ahead, _)| **ahead < key) {
-                more = new.as_ref().is_none_or(|new| each(ahead, new));
-                if !more {
-                    return false;
-                }
-            }
-            more = match changed.next_if(|(ahead, _)| **ahead == key) {
-                Some((_, Some(new))) => each(&key, new),
-                Some((_, None)) => true,
-                None => self.is_dropped(&key) || each(&key, &row),
-            };
-            more
-        });
-        while let Some((key, new)) = changed.next().filter(|_| more) {
-            more = new.as_ref().is_none_or(|new| each(key, new));
-        }
+    /// Like [`Self::scan_from`], for untyped rows.
+    pub fn scan(&self, rows: &dyn RowReader, first: &RowKey, visit: &mut dyn FnMut(&RowKey, &Row) -> bool) {
+        self.scan_rows(rows, first, &mut |key, row| visit(&key, &row));
     }
 
     /// Deletes every row whose key starts with the job's ID. The caller deletes the job's other rows.
@@ -138,6 +88,8 @@ impl RowChanges {
     /// Like [`Self::drop_job`], for sorted IDs.
     pub fn drop_jobs(&mut self, ids: &[JobId]) {
         self.meter.charge(Cost::rows(ids.len() as u64));
+
+        // The store drops jobs before it writes the pending rows, which would otherwise outlive their jobs.
         for run in runs(ids) {
             RowKey::for_each_job_range(run[0], run[run.len() - 1], |first, last| {
                 let keys = self.rows.range(first..=last).map(|(key, _)| key);
@@ -154,24 +106,112 @@ impl RowChanges {
     pub fn drop_key_name(&mut self, principal: &Arc<str>, name: &Arc<str>) {
         let first = RowKey::KeySlot(principal.clone(), name.clone(), 0);
         let last = RowKey::KeySlot(principal.clone(), name.clone(), u32::MAX);
-        let gone: Vec<RowKey> = self.rows.range(first..=last).map(|(key, _)| key.clone()).collect();
-        for key in gone {
+        let pending_slots: Vec<RowKey> = self.rows.range(first..=last).map(|(key, _)| key.clone()).collect();
+        for key in pending_slots {
             self.rows.remove(&key);
         }
-        self.delete(RowKey::KeyName(principal.clone(), name.clone()));
+
+        self.delete(keys::KeyName(principal.clone(), name.clone()));
         self.dropped_names.insert((principal.clone(), name.clone()));
     }
 
-    /// Returns the first finish time in a finish-time index, starting at `from`.
-    pub fn first_finish_time(&self, rows: &dyn RowReader, from: &RowKey) -> Option<WallMs> {
-        let mut first = None;
-        self.scan(rows, from, &mut |key, _| {
-            if let RowKey::EndedAt(at, _) | RowKey::ArchivedAt(at, _) = key {
-                first = Some(*at);
+    fn set_row(&mut self, key: RowKey, row: Option<Row>) {
+        self.meter.charge_row(row.as_ref());
+        self.rows.insert(key, row);
+    }
+
+    fn read_row(&self, rows: &dyn RowReader, key: &RowKey) -> Option<Row> {
+        let row = match self.rows.get(key) {
+            Some(pending) => pending.clone(),
+            None if self.is_dropped(key) => None,
+            None => rows.get(key),
+        };
+        self.meter.charge_row(row.as_ref());
+        row
+    }
+
+    fn read_rows(
+        &self,
+        rows: &dyn RowReader,
+        ids: &[JobId],
+        key_of: &dyn Fn(JobId) -> RowKey,
+        visit: &mut dyn FnMut(JobId, Row),
+    ) {
+        let is_pending = |key: RowKey| self.rows.contains_key(&key) || self.is_dropped(&key);
+        let (mut point_reads, stored): (Vec<JobId>, Vec<JobId>) = ids.iter().partition(|id| is_pending(key_of(**id)));
+
+        for run in runs(&stored) {
+            if run.len() < SCAN_JOBS_MIN {
+                point_reads.extend(run);
+                continue;
             }
-            false
+
+            // A scan must cost as much as the point reads that a member with other pending changes makes instead.
+            self.meter.charge(Cost::rows(run.len() as u64));
+            let mut wanted = run.iter().map(|id| (*id, key_of(*id))).peekable();
+            rows.scan(&key_of(run[0]), &mut |key, row| {
+                while wanted.next_if(|(_, missing)| *missing < key).is_some() {}
+                if let Some((id, _)) = wanted.next_if(|(_, next)| *next == key) {
+                    self.meter.charge_bytes(&row);
+                    visit(id, row);
+                }
+                wanted.peek().is_some()
+            });
+        }
+
+        for id in point_reads {
+            if let Some(row) = self.read_row(rows, &key_of(id)) {
+                visit(id, row);
+            }
+        }
+    }
+
+    /// Visits and charges for the rows of the same kind as `first`, in key order, until `visit` returns false.
+    pub(super) fn scan_rows(&self, rows: &dyn RowReader, first: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
+        self.meter.charge(Cost::rows(1));
+        self.scan_merged(rows, first, &mut |key, row| {
+            let Some(row) = row else { return true };
+            self.meter.charge_row(Some(&row));
+            visit(key, row)
         });
-        first
+    }
+
+    /// Merges the stored and the pending rows, which are both sorted. `visit` receives `None` for a deleted row.
+    fn scan_merged(&self, rows: &dyn RowReader, first: &RowKey, visit: &mut dyn FnMut(RowKey, Option<Row>) -> bool) {
+        let kind = discriminant(first);
+        let mut pending = self.rows.range(first..).take_while(|(key, _)| discriminant(*key) == kind).peekable();
+        let mut wants_more = true;
+
+        rows.scan(first, &mut |stored_key, stored_row| {
+            while let Some((key, row)) = pending.next_if(|(key, _)| **key < stored_key) {
+                wants_more = visit(key.clone(), row.clone());
+                if !wants_more {
+                    return false;
+                }
+            }
+
+            let row = match pending.next_if(|(key, _)| **key == stored_key) {
+                Some((_, row)) => row.clone(),
+                None if self.is_dropped(&stored_key) => None,
+                None => Some(stored_row),
+            };
+            wants_more = visit(stored_key, row);
+            wants_more
+        });
+
+        // The remaining pending rows sort after the last stored row.
+        while wants_more && let Some((key, row)) = pending.next() {
+            wants_more = visit(key.clone(), row.clone());
+        }
+    }
+
+    fn is_dropped(&self, key: &RowKey) -> bool {
+        match key {
+            RowKey::KeySlot(principal, name, _) if !self.dropped_names.is_empty() => {
+                self.dropped_names.contains(&(principal.clone(), name.clone()))
+            }
+            _ => key.job().is_some_and(|id| self.dropped_jobs.contains(&id)),
+        }
     }
 }
 
@@ -182,6 +222,8 @@ fn runs(ids: &[JobId]) -> impl Iterator<Item = &[JobId]> {
 
 #[cfg(test)]
 mod tests {
+    use raftq_types::ids::WallMs;
+
     use super::*;
     use crate::testing::MemoryRows;
 

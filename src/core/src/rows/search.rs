@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use raftq_types::job::{Job, Status};
 
-use crate::rows::{JobSpan, RowChanges, RowKey, RowReader};
+use crate::rows::{JobSpan, RowChanges, RowReader, keys};
 
 /// A property by which jobs are indexed. Live jobs are indexed by queue and status in memory instead.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +23,13 @@ pub enum SearchTerm {
     Archived(Status),
 }
 
+/// The lowest term.
+impl Default for SearchTerm {
+    fn default() -> Self {
+        Self::Name(Arc::default())
+    }
+}
+
 impl SearchTerm {
     /// Returns the terms that a job matches only while it is finished or archived.
     pub fn for_finished_job(job: &Job) -> [Self; 2] {
@@ -33,14 +40,14 @@ impl SearchTerm {
 
 /// Adds jobs to a term. Returns how many of them were not included yet.
 pub(crate) fn insert(changes: &mut RowChanges, rows: &dyn RowReader, term: SearchTerm, jobs: JobSpan) -> u64 {
-    update(changes, rows, RowKey::Search(term, jobs.span), |bits| bits | jobs.bits)
+    update(changes, rows, keys::Search(term, jobs.span), |bits| bits | jobs.bits)
 }
 
 /// Removes those of the jobs that the term includes, and returns their number.
 pub(crate) fn remove(changes: &mut RowChanges, rows: &dyn RowReader, term: SearchTerm, jobs: JobSpan) -> u64 {
-    update(changes, rows, RowKey::Search(term, jobs.span), |bits| bits & !jobs.bits)
+    update(changes, rows, keys::Search(term, jobs.span), |bits| bits & !jobs.bits)
 }
 
-fn update(changes: &mut RowChanges, rows: &dyn RowReader, key: RowKey, change: impl FnOnce(u64) -> u64) -> u64 {
+fn update(changes: &mut RowChanges, rows: &dyn RowReader, key: keys::Search, change: impl FnOnce(u64) -> u64) -> u64 {
     changes.update_bits(rows, key, change).count_ones().into()
 }

@@ -13,7 +13,7 @@ use raftq_types::{
     job::Job,
 };
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader, load};
+use crate::rows::{Row, RowChanges, RowReader, TypedRows, keys};
 
 /// A job with a larger spec gets a dedicated row, so that startup reads about 100 bytes instead of the entire spec.
 pub const SPEC_BYTES_MAX: u32 = 1024;
@@ -28,7 +28,7 @@ pub fn bits(row: &Row) -> u64 {
 
 pub fn load(rows: &dyn RowReader) -> PersistentIdSet {
     let mut fresh = PersistentIdSet::default();
-    load!(rows, RowKey::Fresh(0), RowKey::Fresh(span), row => fresh.load(span, bits(&row)));
+    rows.scan_all().for_each(|keys::Fresh(span), bits| fresh.load(span, bits));
     fresh
 }
 
@@ -36,8 +36,8 @@ pub fn load(rows: &dyn RowReader) -> PersistentIdSet {
 pub fn store(fresh: &mut PersistentIdSet, changes: &mut RowChanges) {
     for (span, bits) in fresh.take_changed() {
         match bits {
-            0 => changes.delete(RowKey::Fresh(span)),
-            bits => changes.put(RowKey::Fresh(span), Row::Count(bits)),
+            0 => changes.delete(keys::Fresh(span)),
+            bits => changes.put(keys::Fresh(span), bits),
         }
     }
 }
@@ -55,13 +55,12 @@ pub fn rebuild_jobs(rows: &dyn RowReader, span: u64, bits: u64, mut each: impl F
 /// Returns whether the stored rows mark this job as submitted-only.
 pub fn is_submitted_only(rows: &dyn RowReader, id: JobId) -> bool {
     let (span, bit) = id_bitmap::span_and_bit(id);
-    rows.get(&RowKey::Fresh(span)).is_some_and(|row| bits(&row) & bit != 0)
+    rows.read(keys::Fresh(span)).is_some_and(|bits| bits & bit != 0)
 }
 
 /// Reconstructs a job as it was submitted.
 pub fn rebuild_job(rows: &dyn RowReader, id: JobId) -> Option<Job> {
-    let (spec, submitted_at) = rows.get(&RowKey::Spec(id)).and_then(Row::into_spec)?;
-    Some(submitted_at.build_job(id, &spec))
+    rows.read(keys::Spec(id)).map(|submitted| submitted.build_job(id))
 }
 
 fn rebuild_by_lookup(rows: &dyn RowReader, span: u64, bits: u64, each: &mut dyn FnMut(Job)) -> u64 {
@@ -76,15 +75,16 @@ fn rebuild_by_lookup(rows: &dyn RowReader, span: u64, bits: u64, each: &mut dyn 
 fn rebuild_by_scan(rows: &dyn RowReader, span: u64, bits: u64, each: &mut dyn FnMut(Job)) -> u64 {
     let Some(first) = id_bitmap::ids(span, bits).next() else { return 0 };
     let mut found = 0;
-    rows.scan(&RowKey::Spec(first), &mut |key, row| {
-        let RowKey::Spec(id) = key else { panic!("a scan stays within its kind") };
-        let (of, bit) = id_bitmap::span_and_bit(id);
-        if of == span && bits & bit != 0 {
-            let (spec, submitted_at) = row.into_spec().expect("the row of a spec holds a spec");
-            found |= bit;
-            each(submitted_at.build_job(id, &spec));
+    rows.scan_from(keys::Spec(first)).visit_while(|keys::Spec(id), submitted| {
+        let (job_span, bit) = id_bitmap::span_and_bit(id);
+        if job_span != span {
+            return false;
         }
-        of == span && found != bits
+        if bits & bit != 0 {
+            found |= bit;
+            each(submitted.build_job(id));
+        }
+        found != bits
     });
     found
 }

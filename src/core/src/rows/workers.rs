@@ -11,6 +11,8 @@ use raftq_types::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::rows::{Row, TypedKey, keys};
+
 /// A field in a pool's worker info, which indicates that commands can read the node's files.
 pub const EXPOSES_THE_NODE: &str = "exposes_the_node";
 
@@ -59,6 +61,45 @@ impl WorkerRecord {
             .as_ref()
             .map(|failure_streak| failure_streak.rests_until)
             .filter(|until| *until > ClusterMs(0))
+    }
+}
+
+/// A worker, and the user whose token registered it.
+#[derive(Clone, Debug)]
+pub struct RegisteredWorker {
+    pub worker: WorkerRecord,
+    pub owner: Option<Box<str>>,
+}
+
+impl TypedKey for keys::Worker {
+    type Value = RegisteredWorker;
+
+    fn encode(RegisteredWorker { worker, owner }: RegisteredWorker) -> Row {
+        let mut worker = Box::new(worker);
+        let details = std::mem::take(&mut worker.more);
+        let capabilities = std::mem::take(&mut worker.capabilities);
+
+        match owner {
+            _ if capabilities != WorkerCapabilities::default() => {
+                Row::CapableWorker(worker, owner, details, Box::new(capabilities))
+            }
+            _ if details != WorkerDetails::default() => Row::WorkerAndMore(worker, owner, details),
+            None => Row::Worker(worker),
+            Some(owner) => Row::WorkerOf(worker, owner),
+        }
+    }
+
+    fn decode(row: Row) -> Option<RegisteredWorker> {
+        let (worker, owner) = match row {
+            Row::Worker(worker) => (*worker, None),
+            Row::WorkerOf(worker, owner) => (*worker, Some(owner)),
+            Row::WorkerAndMore(worker, owner, details) => (WorkerRecord { more: details, ..*worker }, owner),
+            Row::CapableWorker(worker, owner, details, capabilities) => {
+                (WorkerRecord { more: details, capabilities: *capabilities, ..*worker }, owner)
+            }
+            _ => return None,
+        };
+        Some(RegisteredWorker { worker, owner })
     }
 }
 

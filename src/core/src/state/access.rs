@@ -7,7 +7,7 @@ use raftq_types::{
     ids::JobId,
 };
 
-use crate::rows::{Row, RowKey, RowReader, load};
+use crate::rows::{RowReader, TypedRows, keys};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessState {
@@ -32,18 +32,15 @@ impl AccessState {
     }
 
     pub fn load(rows: &dyn RowReader) -> Self {
-        let (mode, same_user) = match rows.get(&RowKey::AuthMode) {
-            Some(Row::AuthMode(mode)) => mode.parts(),
-            _ => AuthMode::default().parts(),
-        };
+        let (mode, same_user) = rows.read(keys::AuthMode).unwrap_or_default().parts();
         let mut tokens = BTreeMap::new();
-        load!(
-            rows,
-            RowKey::Token("".into()),
-            RowKey::Token(id), Row::Token(token) => tokens.insert(id, Arc::new(*token)),
-        );
+        rows.scan_all().for_each(|keys::Token(id), token| {
+            tokens.insert(id, Arc::new(*token));
+        });
         let mut holders = BTreeMap::new();
-        load!(rows, RowKey::HeldBy(JobId(0)), RowKey::HeldBy(job), Row::User(user) => holders.insert(job, user));
+        rows.scan_all().for_each(|keys::HeldBy(job), user| {
+            holders.insert(job, user);
+        });
         Self { mode, same_user, tokens, holders }
     }
 

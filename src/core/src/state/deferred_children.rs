@@ -11,7 +11,7 @@ use raftq_types::{
     job::{FinalStatuses, JobRef, Spec},
 };
 
-use crate::rows::{Row, RowKey, RowReader, load};
+use crate::rows::{RowReader, TypedRows, keys};
 
 /// The number of deferred jobs, per parent op and in total.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,11 +25,9 @@ pub struct DeferredChildren {
 impl DeferredChildren {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut deferred = Self::default();
-        load!(
-            rows,
-            RowKey::DeferredChildren(JobId(0), 0),
-            RowKey::DeferredChildren(parent, op), Row::DeferredChildren(jobs) => deferred.insert(parent, op, &jobs),
-        );
+        rows.scan_all().for_each(|keys::DeferredChildren(parent, op), jobs| {
+            deferred.insert(parent, op, &jobs);
+        });
         deferred
     }
 

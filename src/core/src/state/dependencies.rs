@@ -19,7 +19,7 @@ use raftq_types::{
 };
 
 use crate::{
-    rows::{Row, RowChanges, RowKey, RowReader, load},
+    rows::{RowChanges, RowReader, TypedRows, keys},
     state::{
         batches::{BatchIndex, BatchWait},
         groups::GroupIndex,
@@ -44,20 +44,16 @@ impl DependencyIndex {
     pub fn load(rows: &dyn RowReader, live: &BTreeMap<JobId, Box<Job>>) -> Self {
         let mut waits = DependencyIndex::default();
         for (id, _) in live.iter().filter(|(_, job)| job.extras().waits) {
-            let Some(Row::Dependencies(deps)) = rows.get(&RowKey::Dependencies(*id)) else {
-                panic!("job {id} lost its dependencies")
-            };
+            let Some(deps) = rows.read(keys::Dependencies(*id)) else { panic!("job {id} lost its dependencies") };
             waits.add(*id, deps);
         }
-        load!(
-            rows,
-            RowKey::Waking(JobId(0)),
-            RowKey::Waking(id), Row::Status(status) => waits.waking.insert(id, status),
-        );
+        rows.scan_all().for_each(|keys::Waking(id), status| {
+            waits.waking.insert(id, status);
+        });
         waits.groups = GroupIndex::load(rows);
         waits.batches = BatchIndex::load(rows);
         let jobs: Vec<JobId> = waits.deps.keys().copied().collect();
-        jobs.into_iter().for_each(|id| waits.await_groups(id, |key| rows.get(key)));
+        jobs.into_iter().for_each(|id| waits.await_groups(&RowChanges::default(), rows, id));
         live.values().for_each(|job| waits.count(job));
         waits.batches.load_work(rows);
         // Failure callbacks were already checked when the last request completed.
@@ -66,16 +62,16 @@ impl DependencyIndex {
     }
 
     /// Registers a job as a waiter for its pending group dependencies. Only the spec contains the group names.
-    pub fn await_groups(&mut self, id: JobId, read: impl Fn(&RowKey) -> Option<Row>) {
+    pub fn await_groups(&mut self, changes: &RowChanges, rows: &dyn RowReader, id: JobId) {
         let pending = self.for_job(id).iter().filter(|dep| dep.is_pending());
         let open: BTreeMap<u32, FinalStatuses> =
             pending.filter_map(|dep| Some((dep.group_position()?, dep.accept))).collect();
         if open.is_empty() {
             return;
         }
-        let (spec, _) = read(&RowKey::Spec(id)).and_then(Row::into_spec).expect("a live job has a spec");
-        let bindings =
-            if let Some(Row::AwaitedBatches(all)) = read(&RowKey::AwaitedBatches(id)) { all } else { vec![] };
+
+        let spec = changes.read(rows, keys::Spec(id)).expect("a live job has a spec").spec;
+        let bindings = changes.read(rows, keys::AwaitedBatches(id)).unwrap_or_default();
         for (position, group) in group_dependencies(&spec).filter(|(position, _)| open.contains_key(position)) {
             let accept = open[&position];
             let batches: Vec<_> = bindings.iter().filter(|(of, _)| *of == group).map(|(_, batch)| *batch).collect();
@@ -134,7 +130,7 @@ impl DependencyIndex {
     pub fn on_buried(&mut self, changes: &mut RowChanges, id: JobId) {
         if dependents_in(&self.for_failure, id).next().is_some() {
             self.waking.insert(id, Status::Buried);
-            changes.put(RowKey::Waking(id), Row::Status(Status::Buried));
+            changes.put(keys::Waking(id), Status::Buried);
         }
     }
 
@@ -142,7 +138,7 @@ impl DependencyIndex {
     pub fn on_requeued(&mut self, changes: &mut RowChanges, id: JobId) {
         if self.waking.get(&id) == Some(&Status::Buried) {
             self.waking.remove(&id);
-            changes.delete(RowKey::Waking(id));
+            changes.delete(keys::Waking(id));
         }
     }
 
@@ -150,7 +146,7 @@ impl DependencyIndex {
     pub fn on_finished(&mut self, changes: &mut RowChanges, id: JobId, status: Status) {
         if self.dependents_of(id).next().is_some() {
             self.waking.insert(id, status);
-            changes.put(RowKey::Waking(id), Row::Status(status));
+            changes.put(keys::Waking(id), status);
         }
     }
 
@@ -186,7 +182,7 @@ impl DependencyIndex {
                 dependents_in(if is_buried { &self.for_failure } else { &self.dependents }, id).next()
             else {
                 self.waking.remove(&id);
-                changes.delete(RowKey::Waking(id));
+                changes.delete(keys::Waking(id));
                 continue;
             };
             self.for_failure.remove(&(id, dependent));
@@ -200,7 +196,7 @@ impl DependencyIndex {
             if !deps.iter().any(|dep| dep.on == id && dep.is_pending()) {
                 self.dependents.remove(&(id, dependent));
             }
-            changes.put(RowKey::Dependencies(dependent), Row::Dependencies(deps.clone()));
+            changes.put(keys::Dependencies(dependent), deps.clone());
             return Some(dependent);
         }
     }
@@ -212,7 +208,7 @@ impl DependencyIndex {
         for dep in deps.iter_mut().filter(|dep| dep.group_position().is_some_and(|at| positions.contains(&at))) {
             dep.outcome = Some(dep.accept.group_outcome(|| outcome));
         }
-        changes.put(RowKey::Dependencies(id), Row::Dependencies(deps.clone()));
+        changes.put(keys::Dependencies(id), deps.clone());
     }
 
     /// Delivers the outcome of its batches to one dependency.
@@ -227,7 +223,7 @@ impl DependencyIndex {
         deps.iter_mut()
             .filter(|dep| dep.group_position() == Some(position))
             .for_each(|dep| dep.outcome = Some(outcome));
-        changes.put(RowKey::Dependencies(id), Row::Dependencies(deps.clone()));
+        changes.put(keys::Dependencies(id), deps.clone());
         self.batches.remove_wait(id, position)
     }
 

@@ -12,7 +12,7 @@ use raftq_types::{
     settings::ClusterPolicy,
 };
 
-use crate::rows::{JobSpan, Row, RowChanges, RowKey, RowReader, load};
+use crate::rows::{FinishTimeEntry, FinishTimeKey, FinishedPlace, JobSpan, RowChanges, RowReader, TypedRows, keys};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -28,43 +28,26 @@ pub struct FinishedIndex {
     stale: bool,
 }
 
-/// Where the row of a finished job is stored.
-#[derive(Clone, Copy, Debug)]
-pub enum FinishedPlace {
-    Unarchived,
-    Archived,
-}
-
-impl FinishedPlace {
-    pub fn key_of(self, id: JobId) -> RowKey {
-        match self {
-            Self::Unarchived => RowKey::Ended(id),
-            Self::Archived => RowKey::Archived(id),
-        }
-    }
-}
-
 impl FinishedIndex {
     pub fn load(rows: &dyn RowReader) -> Self {
-        let mut ended_index = FinishedIndex::default();
-        load!(
-            rows,
-            RowKey::EndedMinute(0),
-            RowKey::EndedMinute(minute), Row::Count(jobs) => ended_index.minutes.insert(minute, jobs),
-        );
-        (ended_index.oldest_ended, ended_index.oldest_archived) = (Some(WallMs(0)), Some(WallMs(0)));
-        ended_index.stale = true;
-        ended_index.refresh(&RowChanges::default(), rows);
-        ended_index
+        let mut minutes = BTreeMap::new();
+        rows.scan_all().for_each(|keys::EndedMinute(minute), jobs| {
+            minutes.insert(minute, jobs);
+        });
+
+        // The oldest times are not stored, so search both indexes from their start.
+        let mut index = Self { minutes, oldest_ended: Some(WallMs(0)), oldest_archived: Some(WallMs(0)), stale: true };
+        index.refresh(&RowChanges::default(), rows);
+        index
     }
 
     pub fn add_finished(&mut self, changes: &mut RowChanges, rows: &dyn RowReader, end: WallMs, id: JobId) {
-        add(changes, rows, RowKey::EndedAt, end, id.into());
+        add(changes, rows, FinishedPlace::Unarchived, end, id.into());
         self.oldest_ended = Some(self.oldest_ended.map_or(end, |oldest| oldest.min(end)));
         let minute = end.0 / MINUTE_MS;
         let jobs = self.minutes.entry(minute).or_default();
         *jobs += 1;
-        changes.put(RowKey::EndedMinute(minute), Row::Count(*jobs));
+        changes.put(keys::EndedMinute(minute), *jobs);
     }
 
     pub fn remove_finished(
@@ -75,17 +58,17 @@ impl FinishedIndex {
         ids: impl Into<JobSpan>,
     ) {
         let ids = ids.into();
-        remove(changes, rows, RowKey::EndedAt, end, ids);
+        remove(changes, rows, FinishedPlace::Unarchived, end, ids);
         self.stale |= self.oldest_ended == Some(end);
         let minute = end.0 / MINUTE_MS;
         let jobs = self.minutes.get_mut(&minute).expect("an ended job was counted");
         *jobs -= ids.count();
         if *jobs > 0 {
-            changes.put(RowKey::EndedMinute(minute), Row::Count(*jobs));
+            changes.put(keys::EndedMinute(minute), *jobs);
             return;
         }
         self.minutes.remove(&minute);
-        changes.delete(RowKey::EndedMinute(minute));
+        changes.delete(keys::EndedMinute(minute));
     }
 
     pub fn add_archived(
@@ -95,7 +78,7 @@ impl FinishedIndex {
         end: WallMs,
         ids: impl Into<JobSpan>,
     ) {
-        add(changes, rows, RowKey::ArchivedAt, end, ids.into());
+        add(changes, rows, FinishedPlace::Archived, end, ids.into());
         self.oldest_archived = Some(self.oldest_archived.map_or(end, |oldest| oldest.min(end)));
     }
 
@@ -106,7 +89,7 @@ impl FinishedIndex {
         end: WallMs,
         ids: impl Into<JobSpan>,
     ) {
-        remove(changes, rows, RowKey::ArchivedAt, end, ids.into());
+        remove(changes, rows, FinishedPlace::Archived, end, ids.into());
         self.stale |= self.oldest_archived == Some(end);
     }
 
@@ -117,10 +100,13 @@ impl FinishedIndex {
         if !std::mem::take(&mut self.stale) {
             return;
         }
-        let first =
-            |oldest: Option<WallMs>, from: fn(WallMs) -> RowKey| changes.first_finish_time(rows, &from(oldest?));
-        self.oldest_ended = first(self.oldest_ended, |at| RowKey::EndedAt(at, 0));
-        self.oldest_archived = first(self.oldest_archived, |at| RowKey::ArchivedAt(at, 0));
+
+        let first_end = |place, previous: Option<WallMs>| {
+            let first = FinishTimeKey { place, end: previous?, span: 0 };
+            changes.scan_from(rows, first).first_key().map(|key| key.end)
+        };
+        self.oldest_ended = first_end(FinishedPlace::Unarchived, self.oldest_ended);
+        self.oldest_archived = first_end(FinishedPlace::Archived, self.oldest_archived);
     }
 
     /// Returns the number of unarchived jobs that finished before `cutoff`.
@@ -130,13 +116,10 @@ impl FinishedIndex {
         if !self.minutes.contains_key(&split) {
             return jobs;
         }
-        changes.scan(rows, &RowKey::EndedAt(WallMs(split * MINUTE_MS), 0), &mut |key, row| {
-            let (end, _, bits) = decode_index_row(key, row);
-            if end < cutoff {
-                jobs += u64::from(bits.count_ones());
-            }
-            end < cutoff
-        });
+
+        let first = FinishTimeKey { place: FinishedPlace::Unarchived, end: WallMs(split * MINUTE_MS), span: 0 };
+        let partial_minute = changes.scan_from(rows, first).before(FinishTimeKey { end: cutoff, ..first });
+        partial_minute.for_each(|key, entry| jobs += key.jobs(entry).count());
         jobs
     }
 
@@ -154,28 +137,32 @@ impl FinishedIndex {
     /// Returns the first `limit` jobs that finished before `cutoff` and sort after `after`, in order of finish time.
     pub fn oldest_jobs(
         &self,
-        (changes, rows): (&RowChanges, &dyn RowReader),
+        changes: &RowChanges,
+        rows: &dyn RowReader,
         place: FinishedPlace,
         after: Option<(WallMs, JobId)>,
         cutoff: WallMs,
         limit: usize,
     ) -> Vec<(WallMs, JobId)> {
-        let (index, oldest): (IndexKeyFn, _) = match place {
-            FinishedPlace::Unarchived => (RowKey::EndedAt, self.oldest_ended),
-            FinishedPlace::Archived => (RowKey::ArchivedAt, self.oldest_archived),
+        let oldest = match place {
+            FinishedPlace::Unarchived => self.oldest_ended,
+            FinishedPlace::Archived => self.oldest_archived,
         };
+        let Some(oldest) = oldest.filter(|oldest| *oldest < cutoff && limit > 0) else { return Vec::new() };
+        let first = match after {
+            Some((end, id)) => FinishTimeKey { place, end, span: JobSpan::from(id).span },
+            // Only deleted rows precede the oldest time, and a scan would have to step over them.
+            None => FinishTimeKey { place, end: oldest, span: 0 },
+        };
+
         let mut chunk = Vec::new();
-        // Only deleted rows precede the oldest time, and a scan would have to step over them.
-        let Some(oldest) = oldest.filter(|oldest| *oldest < cutoff && limit > 0) else { return chunk };
-        let from = after.map_or(index(oldest, 0), |(at, id)| index(at, JobSpan::from(id).span));
-        changes.scan(rows, &from, &mut |key, row| {
-            let (end, span, bits) = decode_index_row(key, row);
-            if end < cutoff {
-                let jobs = id_bitmap::ids(span, bits).map(|id| (end, id));
+        changes.scan_from(rows, first).before(FinishTimeKey { place, end: cutoff, span: 0 }).visit_while(
+            |key, entry| {
+                let jobs = key.jobs(entry).ids().map(|id| (key.end, id));
                 chunk.extend(jobs.filter(|job| after.is_none_or(|after| *job > after)).take(limit - chunk.len()));
-            }
-            end < cutoff && chunk.len() < limit
-        });
+                chunk.len() < limit
+            },
+        );
         chunk
     }
 
@@ -187,42 +174,36 @@ impl FinishedIndex {
     }
 }
 
-/// Builds the key of an index row from a finish time and a span.
-type IndexKeyFn = fn(WallMs, u64) -> RowKey;
-
-fn add(changes: &mut RowChanges, rows: &dyn RowReader, index: IndexKeyFn, end: WallMs, ids: JobSpan) {
-    let key = index(end, ids.span);
-    let bits = changes.read_bits(rows, &key) | ids.bits;
-    changes.put(key, Row::Count(bits));
+fn add(changes: &mut RowChanges, rows: &dyn RowReader, place: FinishedPlace, end: WallMs, ids: JobSpan) {
+    let key = FinishTimeKey { place, end, span: ids.span };
+    let bits = read_bitmap(changes, rows, key) | ids.bits;
+    changes.put(key, FinishTimeEntry::Bitmap(bits));
 }
 
-fn remove(changes: &mut RowChanges, rows: &dyn RowReader, index: IndexKeyFn, end: WallMs, ids: JobSpan) {
-    let key = index(end, ids.span);
-    let stored = changes.read_bits(rows, &key);
+fn remove(changes: &mut RowChanges, rows: &dyn RowReader, place: FinishedPlace, end: WallMs, ids: JobSpan) {
+    let key = FinishTimeKey { place, end, span: ids.span };
+    let stored = read_bitmap(changes, rows, key);
+
     // The jobs that the bitmap lacks have legacy rows, or no row while a callback or their queue retains them.
     for id in id_bitmap::ids(ids.span, ids.bits & !stored) {
-        if changes.read(rows, &index(end, id.0)) == Some(Row::Mark) {
-            changes.delete(index(end, id.0));
+        let legacy_key = FinishTimeKey { span: id.0, ..key };
+        if changes.read(rows, legacy_key) == Some(FinishTimeEntry::LegacyJob) {
+            changes.delete(legacy_key);
         }
     }
+
     match stored & !ids.bits {
-        left if left == stored => {}
+        remaining if remaining == stored => {}
         0 => changes.delete(key),
-        left => changes.put(key, Row::Count(left)),
+        remaining => changes.put(key, FinishTimeEntry::Bitmap(remaining)),
     }
 }
 
-/// Decodes a row of a finish-time index into the time, the span and the bitmap of jobs. Legacy rows are a [`Row::Mark`]
-/// for a single job, keyed by the job's ID.
-fn decode_index_row(key: &RowKey, row: &Row) -> (WallMs, u64, u64) {
-    let (RowKey::EndedAt(end, number) | RowKey::ArchivedAt(end, number)) = key else {
-        panic!("a scan stays within its kind")
-    };
-    let (span, bits) = match row {
-        Row::Count(bits) => (*number, *bits),
-        _ => id_bitmap::span_and_bit(JobId(*number)),
-    };
-    (*end, span, bits)
+fn read_bitmap(changes: &RowChanges, rows: &dyn RowReader, key: FinishTimeKey) -> u64 {
+    match changes.read(rows, key) {
+        Some(FinishTimeEntry::Bitmap(bits)) => bits,
+        Some(FinishTimeEntry::LegacyJob) | None => 0,
+    }
 }
 
 fn due(oldest: Option<WallMs>, after_ms: Option<u64>) -> Option<WallMs> {
@@ -235,7 +216,10 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use crate::testing::MemoryRows;
+    use crate::{
+        rows::{Row, RowKey},
+        testing::MemoryRows,
+    };
 
     /// Counts the rows that are read.
     #[derive(Default)]
@@ -320,20 +304,16 @@ mod tests {
             (FinishedIndex::default(), CountingRows::default(), RowChanges::default());
         ended_index.add_finished(&mut changes, &rows, WallMs(5), JobId(700));
         changes.delete(RowKey::EndedAt(WallMs(5), id_bitmap::span_and_bit(JobId(700)).0));
-        changes.put(RowKey::EndedAt(WallMs(5), 700), Row::Mark);
+        changes.rows.insert(RowKey::EndedAt(WallMs(5), 700), Some(Row::Mark));
         rows.rows.store(changes);
         let mut changes = RowChanges::default();
         ended_index.add_finished(&mut changes, &rows, WallMs(6), JobId(701));
-        let named: Vec<_> = {
-            let mut named = Vec::new();
-            changes.scan(&rows, &RowKey::EndedAt(WallMs(0), 0), &mut |key, row| {
-                let (end, span, bits) = super::decode_index_row(key, row);
-                named.extend(id_bitmap::ids(span, bits).map(|id| (end.0, id.0)));
-                true
-            });
-            named
-        };
-        assert_eq!(named, [(5, 700), (6, 701)]);
+        let mut indexed = Vec::new();
+        let first = FinishTimeKey { place: FinishedPlace::Unarchived, end: WallMs(0), span: 0 };
+        changes.scan_from(&rows, first).for_each(|key, entry| {
+            indexed.extend(key.jobs(entry).ids().map(|id| (key.end.0, id.0)));
+        });
+        assert_eq!(indexed, [(5, 700), (6, 701)]);
         assert_eq!(ended_index.count_finished_before(&changes, &rows, WallMs(6)), 1);
         ended_index.remove_finished(&mut changes, &rows, WallMs(5), JobId(700));
         ended_index.refresh(&changes, &rows);

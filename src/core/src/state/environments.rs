@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader, load};
+use crate::rows::{RowChanges, RowReader, TypedRows, keys};
 
 /// Reference counts of environments, from schedules and from live and finished jobs. Archived jobs retain their
 /// environments because they can be rerun.
@@ -16,11 +16,9 @@ pub struct EnvironmentTable {
 impl EnvironmentTable {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut environments = EnvironmentTable::default();
-        load!(
-            rows,
-            RowKey::EnvironmentUses(0),
-            RowKey::EnvironmentUses(digest), Row::Count(uses) => environments.set(digest, uses),
-        );
+        rows.scan_all().for_each(|keys::EnvironmentUses(digest), uses| {
+            environments.set(digest, uses);
+        });
         environments
     }
 
@@ -53,7 +51,7 @@ impl EnvironmentTable {
 
     fn set_uses(&mut self, changes: &mut RowChanges, digest: u128, uses: u64) {
         self.set(digest, uses);
-        changes.put(RowKey::EnvironmentUses(digest), Row::Count(uses));
+        changes.put(keys::EnvironmentUses(digest), uses);
     }
 
     pub fn count(&self) -> usize {
@@ -69,8 +67,8 @@ impl EnvironmentTable {
     pub fn evict_unused(&mut self, changes: &mut RowChanges) -> bool {
         let Some(digest) = self.unused.pop_first() else { return false };
         self.uses.remove(&digest);
-        changes.delete(RowKey::EnvironmentUses(digest));
-        changes.delete(RowKey::Environment(digest));
+        changes.delete(keys::EnvironmentUses(digest));
+        changes.delete(keys::Environment(digest));
         true
     }
 }

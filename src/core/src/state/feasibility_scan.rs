@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raftq_types::ids::ClusterMs;
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader, WorkerOffer};
+use crate::rows::{Row, RowChanges, RowReader, TypedKey, TypedRows, WorkerOffer, keys};
 
 /// The maximum number of distinct departed offers.
 const DEPARTED_MAX: usize = 1_000;
@@ -15,34 +15,51 @@ pub struct FeasibilityScan {
     /// Whether the next tick scans all ready jobs.
     pub due: bool,
     /// The offers of departed workers, each with its expiry time.
-    gone: BTreeMap<WorkerOffer, ClusterMs>,
+    departed: BTreeMap<WorkerOffer, ClusterMs>,
+}
+
+impl TypedKey for keys::FeasibilityScanDue {
+    type Value = FeasibilityScan;
+
+    fn encode(FeasibilityScan { due, departed }: FeasibilityScan) -> Row {
+        if due && departed.is_empty() {
+            Row::Mark
+        } else if departed.keys().any(|offer| !offer.named_resources.is_empty()) {
+            Row::DepartedOffers(due, departed.into_iter().collect())
+        } else {
+            let workers = departed.into_iter().map(|(offer, until)| (offer.resources, offer.queues, until));
+            Row::FeasibilityScan(due, workers.collect())
+        }
+    }
+
+    fn decode(row: Row) -> Option<FeasibilityScan> {
+        let mut departed = BTreeMap::new();
+        let due = match row {
+            Row::Mark => true,
+            Row::DepartedOffers(due, offers) => {
+                departed.extend(offers);
+                due
+            }
+            Row::FeasibilityScan(due, workers) => {
+                for (resources, queues, until) in workers {
+                    departed.insert(WorkerOffer { resources, queues, ..WorkerOffer::default() }, until);
+                }
+                due
+            }
+            _ => return None,
+        };
+        Some(FeasibilityScan { due, departed })
+    }
 }
 
 impl FeasibilityScan {
     pub fn load(rows: &dyn RowReader) -> Self {
-        match rows.get(&RowKey::FeasibilityScanDue) {
-            None => Self::default(),
-            Some(Row::FeasibilityScan(due, gone)) => {
-                let offer =
-                    |(resources, queues, until)| (WorkerOffer { resources, queues, ..WorkerOffer::default() }, until);
-                Self { due, gone: gone.into_iter().map(offer).collect() }
-            }
-            Some(Row::DepartedOffers(due, gone)) => Self { due, gone: gone.into_iter().collect() },
-            Some(_) => Self { due: true, gone: BTreeMap::new() },
-        }
+        rows.read(keys::FeasibilityScanDue).unwrap_or_default()
     }
 
     fn store(&self, changes: &mut RowChanges) {
-        let gone_row = |(offer, until): (&WorkerOffer, &ClusterMs)| (offer.resources, offer.queues.clone(), *until);
-        let row = match (self.due, self.gone.is_empty()) {
-            (false, true) => return changes.delete(RowKey::FeasibilityScanDue),
-            (true, true) => Row::Mark,
-            (due, false) if self.gone.keys().any(|offer| !offer.named_resources.is_empty()) => {
-                Row::DepartedOffers(due, self.gone.clone().into_iter().collect())
-            }
-            (due, false) => Row::FeasibilityScan(due, self.gone.iter().map(gone_row).collect()),
-        };
-        changes.put(RowKey::FeasibilityScanDue, row);
+        let needs_row = self.due || !self.departed.is_empty();
+        changes.set(keys::FeasibilityScanDue, needs_row.then(|| self.clone()));
     }
 
     pub fn set_due(&mut self, changes: &mut RowChanges, due: bool) {
@@ -52,17 +69,17 @@ impl FeasibilityScan {
 
     /// Retains a departed worker's offer until `until`.
     pub fn record_departed(&mut self, changes: &mut RowChanges, offer: WorkerOffer, until: ClusterMs) {
-        if self.gone.len() < DEPARTED_MAX || self.gone.contains_key(&offer) {
-            self.gone.insert(offer, until);
+        if self.departed.len() < DEPARTED_MAX || self.departed.contains_key(&offer) {
+            self.departed.insert(offer, until);
             self.store(changes);
         }
     }
 
     /// Removes expired offers and returns whether any were removed.
     pub fn expire_departed(&mut self, changes: &mut RowChanges, now: ClusterMs) -> bool {
-        let before = self.gone.len();
-        self.gone.retain(|_, until| *until > now);
-        let has_changed = self.gone.len() < before;
+        let before = self.departed.len();
+        self.departed.retain(|_, until| *until > now);
+        let has_changed = self.departed.len() < before;
         if has_changed {
             self.store(changes);
         }
@@ -70,10 +87,10 @@ impl FeasibilityScan {
     }
 
     pub fn departed(&self) -> impl Iterator<Item = &WorkerOffer> {
-        self.gone.keys()
+        self.departed.keys()
     }
 
     pub fn next_deadline(&self) -> Option<ClusterMs> {
-        self.gone.values().min().copied()
+        self.departed.values().min().copied()
     }
 }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::job::{JobState, StateCounts, Status};
 
-use crate::rows::{Row, RowKey, RowReader, search::SearchTerm};
+use crate::rows::{RowReader, TypedRows, keys, search::SearchTerm};
 
 const FINAL: [(Status, JobState); 3] =
     [(Status::Success, JobState::Succeeded), (Status::Error, JobState::Failed), (Status::Canceled, JobState::Canceled)];
@@ -19,15 +19,13 @@ impl FinishedCounts {
     pub fn load(rows: &dyn RowReader) -> Self {
         let (spans, mut counts) = (load_spans(rows), Self::default());
         let Some(&first_span) = spans.keys().next() else { return counts };
-        let mut next = Some(RowKey::Search(SearchTerm::Queue("".into()), first_span));
+        let mut next = Some(keys::Search(SearchTerm::Queue("".into()), first_span));
         while let Some(from) = next.take() {
-            rows.scan(&from, &mut |key, row| {
-                let (RowKey::Search(SearchTerm::Queue(queue), span), Row::Count(bits)) = (key, row) else {
-                    return false;
-                };
+            rows.scan_from(from).visit_while(|keys::Search(term, span), bits| {
+                let SearchTerm::Queue(queue) = term else { return false };
                 // Skip the queue's archived history.
                 if span < first_span {
-                    next = Some(RowKey::Search(SearchTerm::Queue(queue), first_span));
+                    next = Some(keys::Search(SearchTerm::Queue(queue), first_span));
                     return false;
                 }
                 for ((_, state), finished) in FINAL.into_iter().zip(spans.get(&span).copied().unwrap_or_default()) {
@@ -64,13 +62,8 @@ impl FinishedCounts {
 fn load_spans(rows: &dyn RowReader) -> BTreeMap<u64, [u64; FINAL.len()]> {
     let mut spans: BTreeMap<u64, [u64; FINAL.len()]> = BTreeMap::new();
     for (at, (status, _)) in FINAL.into_iter().enumerate() {
-        let wanted = SearchTerm::Finished(status);
-        rows.scan(&RowKey::Search(wanted.clone(), 0), &mut |key, row| match (key, row) {
-            (RowKey::Search(term, span), Row::Count(bits)) if term == wanted => {
-                spans.entry(span).or_default()[at] = bits;
-                true
-            }
-            _ => false,
+        rows.scan_prefix(keys::Search(SearchTerm::Finished(status), 0)).for_each(|keys::Search(_, span), bits| {
+            spans.entry(span).or_default()[at] = bits;
         });
     }
     spans

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader, WorkerDetails, load};
+use crate::rows::{RowChanges, RowReader, TypedRows, WorkerDetails, keys};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GpuPauses(BTreeMap<Arc<str>, BTreeSet<PausedGpu>>);
@@ -45,16 +45,15 @@ impl PausedGpu {
         }
     }
 
-    fn key(&self, host: &str) -> RowKey {
-        RowKey::PausedHostGpu(host.into(), self.id.clone(), self.identity.clone())
+    fn key(&self, host: &str) -> keys::PausedHostGpu {
+        keys::PausedHostGpu(host.into(), self.id.clone(), self.identity.clone())
     }
 }
 
 impl GpuPauses {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut pauses = Self::default();
-        let first = RowKey::PausedHostGpu("".into(), "".into(), "".into());
-        load!(rows, first, RowKey::PausedHostGpu(host, id, identity), Row::Mark => {
+        rows.scan_all().for_each(|keys::PausedHostGpu(host, id, identity), ()| {
             pauses.0.entry(host).or_default().insert(PausedGpu { id, identity });
         });
         pauses
@@ -78,7 +77,7 @@ impl GpuPauses {
 
     pub fn insert(&mut self, changes: &mut RowChanges, gpu: HostGpu<'_>) {
         let paused = PausedGpu { id: gpu.id.into(), identity: gpu.uuid.unwrap_or(gpu.id).into() };
-        changes.put(paused.key(gpu.host), Row::Mark);
+        changes.mark(paused.key(gpu.host));
         self.0.entry(gpu.host.into()).or_default().insert(paused);
     }
 

@@ -21,7 +21,7 @@ use std::{
 use raftq_types::{id_bitmap, ids::JobId, job::Job};
 
 use crate::{
-    rows::{Row, RowChanges, RowKey, RowReader, load},
+    rows::{RowChanges, RowReader, TypedRows, keys},
     state::group_counts::GroupCounts,
 };
 
@@ -65,9 +65,9 @@ impl GroupIndex {
     /// Reads the members. [`Self::add_waiter`] adds the waiters.
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut groups = Self::default();
-        load!(rows, RowKey::Members("".into(), 0), RowKey::Members(group, span), Row::Count(bits) => {
+        rows.scan_all().for_each(|keys::Members(group, span), bits| {
             groups.of_span.entry(span).or_default().insert(group.clone(), bits);
-            groups.members.insert((group, span), bits)
+            groups.members.insert((group, span), bits);
         });
         groups
     }
@@ -75,9 +75,9 @@ impl GroupIndex {
     pub fn store(&mut self, changes: &mut RowChanges) {
         for place in std::mem::take(&mut self.changed) {
             let bits = self.members.get(&place).copied();
-            let key = RowKey::Members(place.0, place.1);
+            let key = keys::Members(place.0, place.1);
             match bits {
-                Some(bits) => changes.put(key, Row::Count(bits)),
+                Some(bits) => changes.put(key, bits),
                 None => changes.delete(key),
             }
         }

@@ -14,7 +14,7 @@ use std::{
 
 use raftq_types::{ids::ClusterMs, limits};
 
-use crate::rows::{KeyNameRecord, Row, RowKey, RowReader, load};
+use crate::rows::{KeyNameRecord, RowReader, StoredKeyName, TypedRows, keys};
 
 /// The time of the last use is rounded up to a multiple of this, so that a busy name does not move in the index with
 /// every request.
@@ -43,17 +43,12 @@ pub struct KeyNameState {
 impl IdempotencyKeys {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut keys = IdempotencyKeys::default();
-        load!(
-            rows,
-            RowKey::KeyName("".into(), "".into()),
-            RowKey::KeyName(principal, name), Row::KeyName(KeyNameRecord { highest, used }) => {
-                keys.insert(&principal, &name, KeyNameState { highest, used, stored: highest, lags: false });
-            },
-            RowKey::KeyName(principal, name), Row::KeyAhead(KeyNameRecord { highest: stored, used }) => {
-                let highest = highest_stored_above(rows, &principal, &name, stored).unwrap_or(stored);
-                keys.insert(&principal, &name, KeyNameState { highest, used, stored, lags: true });
-            },
-        );
+        rows.scan_all().for_each(|keys::KeyName(principal, name), StoredKeyName { record, lags }| {
+            let stored = record.highest;
+            let newer = if lags { highest_stored_above(rows, &principal, &name, stored) } else { None };
+            let highest = newer.unwrap_or(stored);
+            keys.insert(&principal, &name, KeyNameState { highest, used: record.used, stored, lags });
+        });
         keys
     }
 
@@ -67,7 +62,13 @@ impl IdempotencyKeys {
     }
 
     /// Records a use of a name. Returns the new row if the row must be written.
-    pub fn record_use(&mut self, principal: &Principal, name: &Name, number: u64, now: ClusterMs) -> Option<Row> {
+    pub fn record_use(
+        &mut self,
+        principal: &Principal,
+        name: &Name,
+        number: u64,
+        now: ClusterMs,
+    ) -> Option<StoredKeyName> {
         let used = round_use_time(now);
         let Some(known) = self.names.get_mut(principal).and_then(|names| names.get_mut(name)) else {
             let known = KeyNameState { highest: number, used, stored: number, lags: false };
@@ -120,9 +121,8 @@ impl KeyNameState {
         (Self { highest, used, stored, lags }, is_stale)
     }
 
-    fn to_row(self) -> Row {
-        let row = KeyNameRecord { highest: self.stored, used: self.used };
-        if self.lags { Row::KeyAhead(row) } else { Row::KeyName(row) }
+    fn to_row(self) -> StoredKeyName {
+        StoredKeyName { record: KeyNameRecord { highest: self.stored, used: self.used }, lags: self.lags }
     }
 }
 
@@ -136,15 +136,9 @@ fn highest_stored_above(rows: &dyn RowReader, principal: &Principal, name: &Name
     let beyond = stored.saturating_add(1)..stored.saturating_add(LAG_MAX);
     let mut highest = None;
     let mut scan_from = |number: u64| {
-        let slots = number % limits::KEY_ANSWERS..number % limits::KEY_ANSWERS + LAG_MAX;
-        rows.scan(&response_row_key(principal, name, number), &mut |key, row| match (key, row) {
-            (RowKey::KeySlot(whose, of, slot), Row::KeySlot(response))
-                if (&whose, &of) == (principal, name) && slots.contains(&u64::from(slot)) =>
-            {
-                highest = highest.max(Some(response.number).filter(|number| beyond.contains(number)));
-                true
-            }
-            _ => false,
+        let end = keys::KeySlot(principal.clone(), name.clone(), (number % limits::KEY_ANSWERS + LAG_MAX) as u32);
+        rows.scan_from(response_row_key(principal, name, number)).before(end).for_each(|_, response| {
+            highest = highest.max(Some(response.number).filter(|number| beyond.contains(number)));
         });
     };
     scan_from(beyond.start);
@@ -157,8 +151,8 @@ fn highest_stored_above(rows: &dyn RowReader, principal: &Principal, name: &Name
 }
 
 /// Returns the key of the row that stores the response for this number.
-pub fn response_row_key(principal: &Principal, name: &Name, number: u64) -> RowKey {
-    RowKey::KeySlot(principal.clone(), name.clone(), (number % limits::KEY_ANSWERS) as u32)
+pub fn response_row_key(principal: &Principal, name: &Name, number: u64) -> keys::KeySlot {
+    keys::KeySlot(principal.clone(), name.clone(), (number % limits::KEY_ANSWERS) as u32)
 }
 
 #[cfg(test)]
@@ -169,7 +163,11 @@ mod tests {
     };
 
     use super::*;
-    use crate::{state::State, testing::TestReplica};
+    use crate::{
+        rows::{Row, RowKey},
+        state::State,
+        testing::TestReplica,
+    };
 
     fn key(number: u64) -> IdempotencyKey {
         IdempotencyKey { name: "n".into(), number, digest: u128::from(number) }

@@ -8,7 +8,7 @@ use std::{
 use raftq_types::ids::ClusterMs;
 
 use crate::{
-    rows::{LimitGroup, Row, RowKey, RowReader, load},
+    rows::{LimitGroup, RowReader, TypedRows, keys},
     state::State,
 };
 
@@ -47,27 +47,12 @@ impl LimitGroup {
             self.window.expire(rate, now);
         }
     }
-
-    fn to_row(&self) -> Row {
-        match self {
-            Self { max: Some(max), rate: None, delayed_until: None, is_implicit: true, .. } => Row::LimitOfJobs(*max),
-            Self { max: Some(max), rate: None, delayed_until: None, .. } => Row::Limit(*max),
-            _ => Row::LimitGroup(Box::new(self.clone())),
-        }
-    }
 }
 
 impl LimitTable {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut table = Self::default();
-        let with_max = |max, is_implicit| LimitGroup { max: Some(max), is_implicit, ..LimitGroup::default() };
-        load!(
-            rows,
-            RowKey::Limit("".into()),
-            RowKey::Limit(name), Row::Limit(max) => table.insert(name, with_max(max, false)),
-            RowKey::Limit(name), Row::LimitOfJobs(max) => table.insert(name, with_max(max, true)),
-            RowKey::Limit(name), Row::LimitGroup(group) => table.insert(name, *group),
-        );
+        rows.scan_all().for_each(|keys::Limit(name), group| table.insert(name, group));
         table
     }
 
@@ -115,7 +100,7 @@ impl State {
         edit(&mut group);
         let after = (group.is_defined() || group.delayed_until.is_some()).then_some(group);
         if after != before {
-            self.changes.set(RowKey::Limit(name.clone()), after.as_ref().map(LimitGroup::to_row));
+            self.changes.set(keys::Limit(name.clone()), after.clone());
             self.indexes.mark_limit_changed(name);
         }
         if let Some(group) = after {

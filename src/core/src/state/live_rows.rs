@@ -20,7 +20,7 @@ use raftq_types::{
     job::Job,
 };
 
-use crate::rows::{Row, RowChanges, RowKey, submitted_only};
+use crate::rows::{RowChanges, keys, submitted_only};
 
 #[derive(Clone, Debug, Default)]
 pub struct LiveRows {
@@ -57,23 +57,23 @@ impl LiveRows {
     pub fn remove(&mut self, changes: &mut RowChanges, id: JobId) {
         self.changed.remove(&id);
         if !self.submitted.remove(id) && !self.granted.remove(id) {
-            changes.delete(RowKey::Live(id));
+            changes.delete(keys::Live(id));
         }
     }
 
     /// Writes what has changed since the last call.
     pub fn store(&mut self, changes: &mut RowChanges, live: &BTreeMap<JobId, Box<Job>>) {
         for job in mem::take(&mut self.changed).iter().filter_map(|id| live.get(id)) {
-            changes.put(RowKey::Live(job.id), Row::Job(job.clone()));
+            changes.put(keys::Live(job.id), job.clone());
         }
         submitted_only::store(&mut self.submitted, changes);
         for (span, bits) in self.granted.take_changed() {
             if bits == 0 {
-                changes.delete(RowKey::Granted(span));
+                changes.delete(keys::Granted(span));
                 continue;
             }
             let grants = SpanGrants::from_jobs(id_bitmap::ids(span, bits).map(|id| &*live[&id]));
-            changes.put(RowKey::Granted(span), Row::Grants(Box::new(grants)));
+            changes.put(keys::Granted(span), Box::new(grants));
         }
     }
 }

@@ -19,7 +19,6 @@ pub mod idempotency_keys;
 pub mod indexes;
 pub(crate) mod intern;
 pub mod invariants;
-pub mod learned;
 pub(crate) mod limit_groups;
 pub(crate) mod live_rows;
 pub mod owners;
@@ -46,13 +45,13 @@ use raftq_types::{
     ids::JobId,
     job::{Job, RunPolicy, Spec},
     needs::LearnedUsage,
-    notice::{NoticeId, PendingNotices},
+    notice::PendingNotices,
     settings::{ClusterPolicy, Drain, Pool},
     template::JobTemplate,
 };
 
 use crate::{
-    rows::{Cost, Counters, Row, RowChanges, RowKey, RowReader, UpgradeProgress, live, load},
+    rows::{Cost, Counters, RowChanges, RowKey, RowReader, TypedRows, UpgradeProgress, keys, live},
     state::{
         access::AccessState, deferred_children::DeferredChildren, dependencies::DependencyIndex,
         ended_index::FinishedIndex, environments::EnvironmentTable, feasibility_scan::FeasibilityScan,
@@ -146,7 +145,7 @@ impl State {
         self.totals.store(&mut self.changes);
         self.dependencies.groups.store(&mut self.changes);
         self.dependencies.batches.store(&mut self.changes);
-        self.changes.put(RowKey::Counters, Row::Counters(Box::new(self.counters)));
+        self.changes.put(keys::Counters, Box::new(self.counters));
         std::mem::take(&mut self.changes)
     }
 
@@ -191,7 +190,7 @@ impl State {
     /// Builds the state from its rows.
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut state = State::default();
-        if let Some(Row::Counters(counters)) = rows.get(&RowKey::Counters) {
+        if let Some(counters) = rows.read(keys::Counters) {
             state.counters = *counters;
         }
         state.load_settings(rows);
@@ -251,52 +250,46 @@ impl State {
     }
 
     fn load_settings(&mut self, rows: &dyn RowReader) {
-        if let Some(Row::Drain(drain)) = rows.get(&RowKey::Drain) {
+        if let Some(drain) = rows.read(keys::Drain) {
             self.drain = *drain;
         }
-        if let Some(Row::Pool(pool)) = rows.get(&RowKey::Pool) {
+        if let Some(pool) = rows.read(keys::Pool) {
             self.pool = pool;
         }
-        if let Some(Row::Policy(settings)) = rows.get(&RowKey::Policy) {
+        if let Some(settings) = rows.read(keys::Policy) {
             self.settings = settings;
         }
-        if let Some(Row::FailureCommand(command)) = rows.get(&RowKey::FailureCommand) {
+        if let Some(command) = rows.read(keys::FailureCommand) {
             self.failure_command = Some(command.into());
         }
-        if let Some(Row::Faults(faults)) = rows.get(&RowKey::Faults) {
+        if let Some(faults) = rows.read(keys::Faults) {
             self.faults = *faults;
         }
-        if let Some(Row::Count(id)) = rows.get(&RowKey::PlainJobsFrom) {
+        if let Some(id) = rows.read(keys::PlainJobsFrom) {
             self.plain_jobs_from = Some(JobId(id));
         }
         self.paused = Pauses::load(rows);
         self.limits = LimitTable::load(rows);
         self.turns = TurnTable::load(rows);
-        if let Some(Row::Upgrade(progress)) = rows.get(&RowKey::Upgrade) {
+        if let Some(progress) = rows.read(keys::Upgrade) {
             self.upgrade = Some(progress);
         }
-        load!(
-            rows,
-            RowKey::PausedWorker("".into()),
-            RowKey::PausedWorker(worker), Row::Mark => self.paused_workers.insert(worker),
-        );
+        rows.scan_all().for_each(|keys::PausedWorker(worker), ()| {
+            self.paused_workers.insert(worker);
+        });
         self.gpu_pauses = gpu_pauses::GpuPauses::load(rows);
-        load!(
-            rows,
-            RowKey::PausedDevice("".into(), "".into()),
-            RowKey::PausedDevice(worker, gpu), Row::Mark => self.paused_devices.entry(worker).or_default().insert(gpu),
-        );
-        load!(
-            rows,
-            RowKey::Halting("".into()),
-            RowKey::Halting(group), Row::Count(after) => self.halting.insert(group, JobId(after)),
-        );
-        self.learned = learned::load(rows);
-        load!(
-            rows,
-            RowKey::Notice(NoticeId::default()),
-            RowKey::Notice(id), Row::Notice(notice) => self.notices.insert(id, notice),
-        );
+        rows.scan_all().for_each(|keys::PausedDevice(worker, gpu), ()| {
+            self.paused_devices.entry(worker).or_default().insert(gpu);
+        });
+        rows.scan_all().for_each(|keys::Halting(group), after| {
+            self.halting.insert(group, JobId(after));
+        });
+        rows.scan_all().for_each(|keys::Learned(group), usage| {
+            self.learned.insert(group, usage);
+        });
+        rows.scan_all().for_each(|keys::Notice(id), notice| {
+            self.notices.insert(id, notice);
+        });
     }
 
     /// Adds a live job that was read from its row.

@@ -7,7 +7,7 @@ use std::{
 
 use raftq_types::{deploy::DeployedType, ids::Index, limits};
 
-use crate::rows::{LimitOwner, Row, RowChanges, RowKey, RowReader, load};
+use crate::rows::{LimitOwner, RowChanges, RowReader, ScheduleOwnership, TypedRows, keys};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Owners {
@@ -22,17 +22,13 @@ pub struct Owners {
 impl Owners {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut owners = Self::default();
-        load!(
-            rows,
-            RowKey::ScheduleOwner("".into()),
-            RowKey::ScheduleOwner(name), Row::ScheduleOwner(application) => owners.insert_schedule(name, application),
-            RowKey::ScheduleOwner(name), Row::RemovedSchedule(index) => owners.insert_tombstone(name, index),
-        );
-        load!(
-            rows,
-            RowKey::LimitOwner("".into()),
-            RowKey::LimitOwner(name), Row::LimitOwner(owner) => owners.insert_limit(name, *owner),
-        );
+        rows.scan_all().for_each(|keys::ScheduleOwner(name), ownership| match ownership {
+            ScheduleOwnership::DeclaredBy(application) => owners.insert_schedule(name, application),
+            ScheduleOwnership::RemovedIn(index) => owners.insert_tombstone(name, index),
+        });
+        rows.scan_all().for_each(|keys::LimitOwner(name), owner| {
+            owners.insert_limit(name, *owner);
+        });
         owners
     }
 
@@ -63,7 +59,7 @@ impl Owners {
     pub(crate) fn own_schedule(&mut self, changes: &mut RowChanges, name: &Arc<str>, application: &Arc<str>) {
         if self.of_schedule(name) != Some(application) {
             self.release_schedule(changes, name);
-            changes.put(RowKey::ScheduleOwner(name.clone()), Row::ScheduleOwner(application.clone()));
+            changes.put(keys::ScheduleOwner(name.clone()), ScheduleOwnership::DeclaredBy(application.clone()));
             self.insert_schedule(name.clone(), application.clone());
         }
     }
@@ -79,7 +75,7 @@ impl Owners {
         if let Some(index) = self.tombstones.remove(name) {
             self.tombstones_by_age.remove(&(index, name.clone()));
         }
-        changes.delete(RowKey::ScheduleOwner(name.clone()));
+        changes.delete(keys::ScheduleOwner(name.clone()));
     }
 
     /// Records that a deploy removed a schedule. Beyond the limit, the oldest tombstone is dropped.
@@ -90,7 +86,7 @@ impl Owners {
         {
             self.release_schedule(changes, &oldest);
         }
-        changes.put(RowKey::ScheduleOwner(name.clone()), Row::RemovedSchedule(index));
+        changes.put(keys::ScheduleOwner(name.clone()), ScheduleOwnership::RemovedIn(index));
         self.insert_tombstone(name.clone(), index);
     }
 
@@ -101,7 +97,7 @@ impl Owners {
         if let Some(old) = self.limits.remove(name) {
             self.by_application.remove(&(old.application, DeployedType::Limit, name.clone()));
         }
-        changes.set(RowKey::LimitOwner(name.clone()), owner.clone().map(|owner| Row::LimitOwner(Box::new(owner))));
+        changes.set(keys::LimitOwner(name.clone()), owner.clone().map(Box::new));
         if let Some(owner) = owner {
             self.insert_limit(name.clone(), owner);
         }

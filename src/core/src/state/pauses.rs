@@ -7,7 +7,7 @@ use std::{
 
 use raftq_types::ids::ClusterMs;
 
-use crate::rows::{Row, RowKey, RowReader, load};
+use crate::rows::{RowReader, TypedRows, keys};
 
 /// The name under which a pause of all queues is stored. No queue has this name.
 pub const ALL_QUEUES_KEY: &str = "";
@@ -23,12 +23,9 @@ pub struct Pauses {
 impl Pauses {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut pauses = Self::default();
-        load!(
-            rows,
-            RowKey::Paused(ALL_QUEUES_KEY.into()),
-            RowKey::Paused(queue), Row::PausedUntil(end) => pauses.insert(queue, Some(end)),
-            RowKey::Paused(queue), _ => pauses.insert(queue, None),
-        );
+        rows.scan_all().for_each(|keys::Paused(queue), end| {
+            pauses.insert(queue, end);
+        });
         pauses
     }
 

@@ -7,7 +7,7 @@ use std::{
 
 use raftq_types::ids::WallMs;
 
-use crate::rows::{RetentionRecord, Row, RowChanges, RowKey, RowReader, load};
+use crate::rows::{RetentionRecord, RowChanges, RowReader, TypedRows, keys};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetentionTable {
@@ -18,11 +18,9 @@ pub struct RetentionTable {
 impl RetentionTable {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut table = Self::default();
-        load!(
-            rows,
-            RowKey::QueueRetention("".into()),
-            RowKey::QueueRetention(queue), Row::QueueRetention(record) => table.insert(queue, *record),
-        );
+        rows.scan_all().for_each(|keys::QueueRetention(queue), record| {
+            table.insert(queue, *record);
+        });
         table
     }
 
@@ -58,9 +56,9 @@ impl RetentionTable {
         }
         if new == RetentionRecord::default() {
             self.queues.remove(queue);
-            return changes.delete(RowKey::QueueRetention(queue.clone()));
+            return changes.delete(keys::QueueRetention(queue.clone()));
         }
-        changes.put(RowKey::QueueRetention(queue.clone()), Row::QueueRetention(Box::new(new)));
+        changes.put(keys::QueueRetention(queue.clone()), Box::new(new));
         self.insert(queue.clone(), new);
     }
 

@@ -10,7 +10,7 @@ use raftq_types::{
     schedule::{NextSlot, Schedule},
 };
 
-use crate::rows::{Row, RowKey, RowReader, load};
+use crate::rows::{RowReader, TypedRows, keys};
 
 /// All schedules, with indexes of the schedules that the leader must advance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,12 +23,7 @@ pub struct Schedules {
 impl Schedules {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut schedules = Schedules::default();
-        load!(
-            rows,
-            RowKey::Schedule("".into()),
-            RowKey::Schedule(name), Row::Schedule(schedule) => schedules.put(name, *schedule),
-            RowKey::Schedule(name), Row::ScheduleSpans(schedule, spans) => schedules.put(name, Schedule { spans, ..*schedule }),
-        );
+        rows.scan_all().for_each(|keys::Schedule(name), schedule| schedules.put(name, schedule));
         schedules
     }
 
@@ -61,11 +56,4 @@ impl Schedules {
         }
         Some(schedule)
     }
-}
-
-/// The schedule as a row.
-pub fn schedule_row(schedule: &Schedule) -> Row {
-    let mut schedule = Box::new(schedule.clone());
-    let spans = std::mem::take(&mut schedule.spans);
-    if spans.is_empty() { Row::Schedule(schedule) } else { Row::ScheduleSpans(schedule, spans) }
 }

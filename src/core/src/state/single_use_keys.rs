@@ -16,7 +16,7 @@ use raftq_types::{ids::ClusterMs, limits};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
-    rows::{Row, RowKey, RowReader, load},
+    rows::{RowReader, TypedRows, keys},
     state::idempotency_keys::{USE_STEP_MS, round_use_time},
 };
 
@@ -42,8 +42,8 @@ impl KeyLocation {
         Some(Self { step, fingerprint: fingerprint(principal, name) })
     }
 
-    pub fn row_key(self) -> RowKey {
-        RowKey::SingleKey(self.step, self.fingerprint)
+    pub fn row_key(self) -> keys::SingleKey {
+        keys::SingleKey(self.step, self.fingerprint)
     }
 
     pub fn last_used(self) -> ClusterMs {
@@ -62,12 +62,7 @@ pub fn fingerprint(principal: &str, name: &str) -> u32 {
 
 impl SingleUseKeys {
     pub fn load(rows: &dyn RowReader) -> Self {
-        let mut places = Vec::new();
-        load!(
-            rows,
-            RowKey::SingleKey(0, 0),
-            RowKey::SingleKey(step, fingerprint), Row::SingleKey(_) => places.push(KeyLocation { step, fingerprint }),
-        );
+        let places = rows.scan_all().map_all(|keys::SingleKey(step, fingerprint), _| KeyLocation { step, fingerprint });
         let steps = places.iter().map(|place| (place.fingerprint, place.step)).collect();
         Self { steps, by_use: places.into_iter().collect() }
     }

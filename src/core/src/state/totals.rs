@@ -11,7 +11,7 @@ use std::{
 
 use raftq_types::{job::Status, limits, totals::Ends};
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader, load};
+use crate::rows::{RowChanges, RowReader, TypedRows, keys};
 
 /// The name for all queues beyond the limit and for forgotten ones, so that the totals add up and stay bounded. No
 /// queue has this name.
@@ -27,11 +27,9 @@ pub struct TotalsByQueue {
 impl TotalsByQueue {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut totals = TotalsByQueue::default();
-        load!(
-            rows,
-            RowKey::QueueEnds("".into()),
-            RowKey::QueueEnds(queue), Row::Ends(ends) => totals.of.insert(queue, ends),
-        );
+        rows.scan_all().for_each(|keys::QueueEnds(queue), ends| {
+            totals.of.insert(queue, ends);
+        });
         totals
     }
 
@@ -70,8 +68,8 @@ impl TotalsByQueue {
     pub fn store(&mut self, changes: &mut RowChanges) {
         for queue in std::mem::take(&mut self.touched) {
             match self.of.get(&queue) {
-                Some(ends) => changes.put(RowKey::QueueEnds(queue), Row::Ends(*ends)),
-                None => changes.delete(RowKey::QueueEnds(queue)),
+                Some(ends) => changes.put(keys::QueueEnds(queue), *ends),
+                None => changes.delete(keys::QueueEnds(queue)),
             }
         }
     }

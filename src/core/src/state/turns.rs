@@ -10,7 +10,7 @@ use raftq_types::{
     job::{Job, JobShape},
 };
 
-use crate::rows::{JobProfile, PriorityTurn, ProfileTurn, Row, RowChanges, RowKey, RowReader, Turn, load};
+use crate::rows::{JobProfile, PriorityTurn, ProfileTurn, RowChanges, RowReader, Turn, TypedRows, keys};
 
 /// The number of priorities at which a tenant's turn is stored. Some users give each job its own priority.
 const PRIORITIES_MAX: usize = 16;
@@ -37,22 +37,18 @@ pub struct TurnTable {
 impl TurnTable {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut table = Self::default();
-        load!(rows, RowKey::Fair("".into()), RowKey::Fair(queue), Row::Mark => table.fair.insert(queue));
-        load!(
-            rows,
-            RowKey::Turn("".into(), "".into()),
-            RowKey::Turn(queue, tenant), Row::Turn(turn) => table.legacy_turns.insert((queue, tenant), turn),
-        );
-        load!(
-            rows,
-            RowKey::Turns("".into(), "".into()),
-            RowKey::Turns(queue, tenant), Row::Turns(turns) => table.turns.insert((queue, tenant), turns),
-        );
-        load!(
-            rows,
-            RowKey::SharedLimit("".into(), "".into()),
-            RowKey::SharedLimit(queue, limit), Row::Mark => table.shared_limits.insert((queue, limit)),
-        );
+        rows.scan_all().for_each(|keys::Fair(queue), ()| {
+            table.fair.insert(queue);
+        });
+        rows.scan_all().for_each(|keys::Turn(queue, tenant), turn| {
+            table.legacy_turns.insert((queue, tenant), turn);
+        });
+        rows.scan_all().for_each(|keys::Turns(queue, tenant), turns| {
+            table.turns.insert((queue, tenant), turns);
+        });
+        rows.scan_all().for_each(|keys::SharedLimit(queue, limit), ()| {
+            table.shared_limits.insert((queue, limit));
+        });
         table
     }
 
@@ -66,12 +62,12 @@ impl TurnTable {
 
     pub fn set_fair(&mut self, changes: &mut RowChanges, queue: &Arc<str>) {
         self.fair.insert(queue.clone());
-        changes.put(RowKey::Fair(queue.clone()), Row::Mark);
+        changes.mark(keys::Fair(queue.clone()));
     }
 
     pub fn clear_fair(&mut self, changes: &mut RowChanges, queue: &Arc<str>) {
         self.fair.remove(queue);
-        changes.delete(RowKey::Fair(queue.clone()));
+        changes.delete(keys::Fair(queue.clone()));
         let (from, is_in_queue) = ((queue.clone(), Arc::default()), |(of, _): &&Tenant| of == queue);
         let current = self.turns.range(&from..).map(|(tenant, _)| tenant).take_while(is_in_queue);
         let legacy = self.legacy_turns.range(&from..).map(|(tenant, _)| tenant).take_while(is_in_queue);
@@ -127,21 +123,21 @@ impl TurnTable {
         let oldest = (0..turns.len()).min_by_key(|at| turns[*at].turn).filter(|_| turns.len() == PRIORITIES_MAX);
         let dropped = oldest.map(|at| turns.remove(at).priority);
         turns.insert(turns.partition_point(|other| other.priority < next.priority), next);
-        changes.put(RowKey::Turns(tenant.0.clone(), tenant.1.clone()), Row::Turns(turns.clone()));
+        changes.put(keys::Turns(tenant.0.clone(), tenant.1.clone()), turns.clone());
         dropped
     }
 
     pub fn set_legacy(&mut self, changes: &mut RowChanges, tenant: &Tenant, turn: Turn) {
-        changes.put(RowKey::Turn(tenant.0.clone(), tenant.1.clone()), Row::Turn(turn));
+        changes.put(keys::Turn(tenant.0.clone(), tenant.1.clone()), turn);
         self.legacy_turns.insert(tenant.clone(), turn);
     }
 
     pub fn remove(&mut self, changes: &mut RowChanges, tenant: Tenant) {
         if self.turns.remove(&tenant).is_some() {
-            changes.delete(RowKey::Turns(tenant.0.clone(), tenant.1.clone()));
+            changes.delete(keys::Turns(tenant.0.clone(), tenant.1.clone()));
         }
         if self.legacy_turns.remove(&tenant).is_some() {
-            changes.delete(RowKey::Turn(tenant.0, tenant.1));
+            changes.delete(keys::Turn(tenant.0, tenant.1));
         }
     }
 
@@ -149,14 +145,14 @@ impl TurnTable {
     pub fn share_limit(&mut self, changes: &mut RowChanges, queue: &Arc<str>, limit: &Arc<str>) -> bool {
         let is_new = self.shared_limits.insert((queue.clone(), limit.clone()));
         if is_new {
-            changes.put(RowKey::SharedLimit(queue.clone(), limit.clone()), Row::Mark);
+            changes.mark(keys::SharedLimit(queue.clone(), limit.clone()));
         }
         is_new
     }
 
     pub fn unshare_limit(&mut self, changes: &mut RowChanges, queue: &Arc<str>, limit: &Arc<str>) {
         if self.shared_limits.remove(&(queue.clone(), limit.clone())) {
-            changes.delete(RowKey::SharedLimit(queue.clone(), limit.clone()));
+            changes.delete(keys::SharedLimit(queue.clone(), limit.clone()));
         }
     }
 

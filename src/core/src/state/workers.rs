@@ -5,10 +5,11 @@ use std::{
     sync::Arc,
 };
 
-use raftq_types::{command::WorkerCapabilities, ids::ClusterMs};
+use raftq_types::ids::ClusterMs;
 
 use crate::rows::{
-    Row, RowChanges, RowKey, RowReader, StartFailureStreak, WorkerDetails, WorkerOffer, WorkerRecord, load,
+    RegisteredWorker, RowChanges, RowReader, StartFailureStreak, TypedRows, WorkerDetails, WorkerOffer, WorkerRecord,
+    keys,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,17 +27,14 @@ pub struct WorkerRegistry {
 impl WorkerRegistry {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut workers = WorkerRegistry::default();
-        load!(
-            rows,
-            RowKey::Worker("".into()),
-            RowKey::Worker(id), Row::Worker(worker) => workers.put(id, *worker, None),
-            RowKey::Worker(id), Row::WorkerOf(worker, user) => workers.put(id, *worker, Some(user)),
-            RowKey::Worker(id), Row::WorkerAndMore(worker, user, more) => workers.put(id, WorkerRecord { more, ..*worker }, user),
-            RowKey::Worker(id), Row::CapableWorker(worker, user, more, capabilities) => {
-                workers.put(id, WorkerRecord { more, capabilities: *capabilities, ..*worker }, user);
-            },
-        );
+        rows.scan_all().for_each(|keys::Worker(id), RegisteredWorker { worker, owner }| workers.put(id, worker, owner));
         workers
+    }
+
+    /// Adds or replaces a worker, and writes its row.
+    pub fn store(&mut self, changes: &mut RowChanges, id: Arc<str>, registration: RegisteredWorker) {
+        changes.put(keys::Worker(id.clone()), registration.clone());
+        self.put(id, registration.worker, registration.owner);
     }
 
     pub fn put(&mut self, id: Arc<str>, worker: WorkerRecord, owner: Option<Box<str>>) {
@@ -110,24 +108,9 @@ impl WorkerRegistry {
 
     /// Edits and stores a worker's details. Does nothing if the worker is not registered.
     pub fn update_details(&mut self, worker: &str, changes: &mut RowChanges, edit: impl FnOnce(&mut WorkerDetails)) {
-        let Some((id, known)) = self.known.get_key_value(worker) else { return };
-        let (id, mut known, owner) = (id.clone(), known.clone(), self.owners.get(worker).cloned());
-        edit(&mut known.more);
-        changes.put(RowKey::Worker(id.clone()), worker_row(&known, owner.clone()));
-        self.put(id, known, owner);
-    }
-}
-
-pub fn worker_row(worker: &WorkerRecord, owner: Option<Box<str>>) -> Row {
-    let mut worker = Box::new(worker.clone());
-    let more = std::mem::take(&mut worker.more);
-    let capabilities = std::mem::take(&mut worker.capabilities);
-    match owner {
-        _ if capabilities != WorkerCapabilities::default() => {
-            Row::CapableWorker(worker, owner, more, Box::new(capabilities))
-        }
-        _ if more != WorkerDetails::default() => Row::WorkerAndMore(worker, owner, more),
-        None => Row::Worker(worker),
-        Some(owner) => Row::WorkerOf(worker, owner),
+        let Some((id, record)) = self.known.get_key_value(worker) else { return };
+        let mut registration = RegisteredWorker { worker: record.clone(), owner: self.owners.get(worker).cloned() };
+        edit(&mut registration.worker.more);
+        self.store(changes, id.clone(), registration);
     }
 }

@@ -12,10 +12,7 @@ use raftq_types::{
 };
 
 use super::join;
-use crate::{
-    context::ApplyContext,
-    rows::{Row, RowKey},
-};
+use crate::{context::ApplyContext, rows::keys};
 
 pub fn change_token(context: &mut ApplyContext, change: &TokenChange) -> CommandResponse {
     let changed = match change {
@@ -152,7 +149,7 @@ fn forget(context: &mut ApplyContext, id: &TokenId) -> Result<(), Refusal> {
 
 pub(super) fn remove(context: &mut ApplyContext, id: &TokenId) {
     context.state.access.tokens.remove(id);
-    context.state.changes.delete(RowKey::Token(id.clone()));
+    context.state.changes.delete(keys::Token(id.clone()));
 }
 
 fn unknown(id: &TokenId) -> Refusal {
@@ -160,13 +157,13 @@ fn unknown(id: &TokenId) -> Refusal {
 }
 
 pub(super) fn store(context: &mut ApplyContext, id: &TokenId, token: Token) {
-    context.state.changes.put(RowKey::Token(id.clone()), Row::Token(Box::new(token.clone())));
+    context.state.changes.put(keys::Token(id.clone()), Box::new(token.clone()));
     context.state.access.tokens.insert(id.clone(), Arc::new(token));
 }
 
 pub fn set_auth_mode(context: &mut ApplyContext, mode: AuthMode) -> CommandResponse {
     // Write the row even if the mode is unchanged, to record that the mode was set explicitly.
-    context.state.changes.put(RowKey::AuthMode, Row::AuthMode(mode));
+    context.state.changes.put(keys::AuthMode, mode);
     let now = mode.parts();
     let access = &mut context.state.access;
     if (access.mode, access.same_user) != now {

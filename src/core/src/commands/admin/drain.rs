@@ -6,10 +6,7 @@ use raftq_types::{
     settings::Drain,
 };
 
-use crate::{
-    context::ApplyContext,
-    rows::{Row, RowKey},
-};
+use crate::{context::ApplyContext, rows::keys};
 
 /// Starts or stops draining. Repeating the command has no effect, so the original principal, reason and time are
 /// preserved.
@@ -21,7 +18,7 @@ pub fn drain(context: &mut ApplyContext, drained: bool, reason: Option<&str>) ->
         let by = (&*context.principal).into();
         let since = Some(context.wall());
         context.state.drain = Drain { drained, reason: reason.map(Into::into), by, since };
-        context.state.changes.put(RowKey::Drain, Row::Drain(Box::new(context.state.drain.clone())));
+        context.state.changes.put(keys::Drain, Box::new(context.state.drain.clone()));
         context.emit(Effect::SettingsChanged);
     }
     CommandResponse::Drain(context.state.drain.clone())

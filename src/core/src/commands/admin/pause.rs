@@ -11,11 +11,7 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use crate::{
-    context::ApplyContext,
-    rows::{Row, RowKey},
-    state::pauses::ALL_QUEUES_KEY,
-};
+use crate::{context::ApplyContext, rows::keys, state::pauses::ALL_QUEUES_KEY};
 
 pub fn pause(context: &mut ApplyContext, queue: Option<&Arc<str>>, paused: bool) -> CommandResponse {
     if let Err(refusal) = check(context, queue, paused) {
@@ -49,14 +45,14 @@ pub fn pause_for(context: &mut ApplyContext, queue: Option<&Arc<str>>, for_ms: u
 
 fn set(context: &mut ApplyContext, name: Arc<str>, end: Option<ClusterMs>) {
     if context.state.paused.insert(name.clone(), end) {
-        context.state.changes.put(RowKey::Paused(name), end.map_or(Row::Mark, Row::PausedUntil));
+        context.state.changes.put(keys::Paused(name), end);
         context.emit(Effect::SettingsChanged);
     }
 }
 
 fn resume(context: &mut ApplyContext, name: &Arc<str>) {
     if context.state.paused.remove(name) {
-        context.state.changes.delete(RowKey::Paused(name.clone()));
+        context.state.changes.delete(keys::Paused(name.clone()));
         if name.is_empty() {
             context.wake_all();
         } else {

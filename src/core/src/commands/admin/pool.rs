@@ -9,7 +9,7 @@ use raftq_types::{
 
 use crate::{
     context::{ApplyContext, unschedulable},
-    rows::{Row, RowKey},
+    rows::keys,
 };
 
 pub fn update_pool(context: &mut ApplyContext, change: &PoolChange) -> CommandResponse {
@@ -24,7 +24,7 @@ pub fn update_pool(context: &mut ApplyContext, change: &PoolChange) -> CommandRe
         pool.queues.clone_from(queues);
     }
     if *pool != before {
-        context.state.changes.put(RowKey::Pool, Row::Pool(context.state.pool.clone()));
+        context.state.changes.put(keys::Pool, context.state.pool.clone());
         context.emit(Effect::SettingsChanged);
         unschedulable::request_recheck(context);
         context.wake_for_workers();

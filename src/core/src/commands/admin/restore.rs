@@ -18,7 +18,7 @@ use crate::{
         lease::{expire, touch},
     },
     context::{ApplyContext, authorized_job::AuthorizedJob, wake},
-    rows::{RowKey, RowReader},
+    rows::{RowReader, keys},
     state::State,
 };
 
@@ -76,7 +76,7 @@ impl State {
     /// Removes the tokens that the backup contained. The authentication mode is unchanged.
     pub fn drop_tokens(&mut self) {
         for id in std::mem::take(&mut self.access.tokens).into_keys() {
-            self.changes.delete(RowKey::Token(id));
+            self.changes.delete(keys::Token(id));
         }
     }
 }

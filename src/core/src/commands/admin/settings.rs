@@ -9,7 +9,7 @@ use raftq_types::{
 
 use crate::{
     context::{ApplyContext, unschedulable},
-    rows::{Row, RowKey},
+    rows::keys,
 };
 
 pub fn update_settings(context: &mut ApplyContext, change: &PolicyChange) -> CommandResponse {
@@ -22,10 +22,10 @@ pub fn update_settings(context: &mut ApplyContext, change: &PolicyChange) -> Com
     settings.delete_after_ms = change.delete_after_ms.unwrap_or(settings.delete_after_ms);
     settings.bury_impossible = change.bury_impossible.unwrap_or(settings.bury_impossible);
     settings.limit_delay_max_ms = change.limit_delay_max_ms.or(settings.limit_delay_max_ms);
-    context.state.changes.put(RowKey::Policy, Row::Policy(context.state.settings.clone()));
+    context.state.changes.put(keys::Policy, context.state.settings.clone());
     if let Some(timeout_ms) = change.pool_timeout_ms {
         context.state.pool.timeout_ms = timeout_ms;
-        context.state.changes.put(RowKey::Pool, Row::Pool(context.state.pool.clone()));
+        context.state.changes.put(keys::Pool, context.state.pool.clone());
     }
     unschedulable::request_recheck(context);
     context.emit(Effect::SettingsChanged);

@@ -16,7 +16,7 @@ use raftq_types::{
 
 use crate::{
     commands::submit::children,
-    rows::{Row, RowKey, RowReader},
+    rows::{RowReader, SubmittedSpec, TypedRows, keys},
     state::State,
 };
 
@@ -49,8 +49,8 @@ pub fn rewrite_large_batch(command: &mut Command, state: &State, rows: &dyn RowR
 /// Gives child jobs the truncated reasons that they inherit at later levels. Otherwise they would inherit all reasons.
 fn inherit_truncated_reasons(item: &mut LeaseItem, state: &State, rows: &dyn RowReader) {
     let Some(parent) = state.job(item.job) else { return };
-    let Some((spec, _)) = rows.get(&RowKey::Spec(parent.id)).and_then(Row::into_spec) else { return };
-    let mut reasons = children::recent_reasons(&spec, parent, |key| rows.get(key));
+    let Some(SubmittedSpec { spec, .. }) = rows.read(keys::Spec(parent.id)) else { return };
+    let mut reasons = children::recent_reasons(&spec, parent, |key| rows.read(key));
     children::truncate_reasons(&mut reasons);
     for job in item.action.jobs_mut().iter_mut().flatten().filter(|job| job.reasons.is_empty()) {
         Arc::make_mut(job).reasons.clone_from(&reasons);
@@ -123,7 +123,7 @@ mod tests {
         let answer = apply_shortened(&mut bench, Command::Leases { items, claim: None });
         assert!(matches!(&answer, CommandResponse::Leases { results, .. } if results[0].is_ok()), "{answer:?}");
         let reasons = |id: u64| {
-            let (spec, _) = bench.rows.get(&RowKey::Spec(JobId(id))).and_then(Row::into_spec).expect("submitted");
+            let spec = bench.rows.read(keys::Spec(JobId(id))).expect("submitted").spec;
             spec.reasons.iter().map(|reason| reason.text.len()).collect::<Vec<_>>()
         };
         assert_eq!((reasons(2), reasons(3), reasons(1 + JOBS as u64)), (vec![3], vec![1_024], vec![1_024]));

@@ -9,7 +9,7 @@ use crate::{
     commands::{kick, submit::depend},
     context::ApplyContext,
     query::resubmitted_list::REPLACED_PREFIX,
-    rows::{Row, RowKey},
+    rows::keys,
 };
 
 /// Rejects the kick of a job that was replaced at feature level 10.
@@ -26,7 +26,7 @@ pub fn replacement_reason(context: &ApplyContext, job: &Job) -> Option<Box<str>>
         job.id <= upgrade.last_job && job.ended_at.time().is_some_and(|at| at <= upgrade.started_at)
     });
     let slot = job.reason_slots().last().filter(|_| is_old && job.status() == Status::Canceled)?;
-    let Row::Reason(reason) = context.read(&RowKey::Reason(job.id, slot))? else { return None };
+    let reason = context.read(keys::Reason(job.id, slot))?;
     reason.text.starts_with(REPLACED_PREFIX).then_some(reason.text)
 }
 

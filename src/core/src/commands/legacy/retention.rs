@@ -5,7 +5,7 @@ use raftq_types::{ids::WallMs, limits};
 use crate::{
     commands::retention::{self, RetentionAction, RetentionBudget},
     context::ApplyContext,
-    state::ended_index::FinishedPlace,
+    rows::FinishedPlace,
 };
 
 /// The size of the jobs that one tick processes at feature level 12.

@@ -7,17 +7,14 @@ use raftq_types::{ids::JobId, limits};
 
 use crate::{
     context::ApplyContext,
-    rows::{RowKey, UpgradeProgress},
+    rows::{UpgradeProgress, keys},
 };
 
 /// Indexes the next chunk of jobs. The scan reads specs, because live, finished and archived jobs all have a spec.
 pub fn index_old_jobs(context: &mut ApplyContext) {
     let Some(progress @ UpgradeProgress { next_to_index: Some(next), .. }) = context.state.upgrade else { return };
-    let mut names: Vec<(JobId, Option<Box<str>>)> = Vec::new();
-    context.state.changes.scan(context.rows, &RowKey::Spec(next), &mut |key, row| {
-        names.extend(key.job().zip(row.clone().into_spec().map(|(spec, _)| spec.name.clone())));
-        names.len() < limits::RETENTION_CHUNK
-    });
+    let specs = context.state.changes.scan_from(context.rows, keys::Spec(next));
+    let names = specs.map_first(limits::RETENTION_CHUNK, |keys::Spec(id), submitted| (id, submitted.spec.name.clone()));
     for (id, name) in &names {
         context.index_name(*id, name.as_deref());
         if context.live_job(*id).is_none()

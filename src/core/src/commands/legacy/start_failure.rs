@@ -16,7 +16,7 @@ use raftq_types::{
 use crate::{
     commands::placement::start_failure::{EXCLUDED_WORKERS_MAX, Relocation, STARTUP_WINDOW_MS},
     context::{ApplyContext, attempt},
-    rows::{EXPOSES_THE_NODE, Row, RowKey, StartFailureStreak, WorkerRecord},
+    rows::{EXPOSES_THE_NODE, StartFailureStreak, WorkerRecord, keys},
     scheduler::legacy::UNHEALTHY_STREAK_MIN,
     state::State,
 };
@@ -103,8 +103,8 @@ fn excluded_workers(context: &ApplyContext, job: &Job) -> BTreeSet<Box<str>> {
     let holder = job.lease().expect("a job under a lease has one").holder.worker.clone();
     let before = runs.start_failures.min(runs.recorded).min(limits::ATTEMPTS_KEPT);
     let slots = (1..=before).map(|back| (runs.recorded - back) % limits::ATTEMPTS_KEPT);
-    let attempts = slots.filter_map(|slot| match context.read(&RowKey::Attempt(job.id, op as u32, slot)) {
-        Some(Row::Attempt(attempt))
+    let attempts = slots.filter_map(|slot| match context.read(keys::Attempt(job.id, op as u32, slot)) {
+        Some(attempt)
             if attempt
                 .fail_reason
                 .as_deref()

@@ -13,7 +13,7 @@ use raftq_types::{
 
 use crate::{
     context::ApplyContext,
-    rows::{Row, RowKey},
+    rows::keys,
     state::{State, gpu_pauses::HostGpu},
 };
 
@@ -55,7 +55,7 @@ fn set_paused_by_name(state: &mut State, worker: &Arc<str>, gpu: &Arc<str>, paus
     if devices.is_empty() {
         state.paused_devices.remove(worker);
     }
-    state.changes.set(RowKey::PausedDevice(worker.clone(), gpu.clone()), paused.then_some(Row::Mark));
+    state.changes.set(keys::PausedDevice(worker.clone(), gpu.clone()), paused.then_some(()));
 }
 
 fn check(state: &State, worker: &str, gpus: &[Arc<str>], paused: bool) -> Result<(), Refusal> {

@@ -15,8 +15,8 @@ use raftq_types::{
 
 use crate::{
     context::{ApplyContext, attempt, unschedulable},
-    rows::RowKey,
-    state::{State, learned::learned_row},
+    rows::keys,
+    state::State,
 };
 
 /// Adds a run's resource usage to the statistics of the job's resource group.
@@ -43,7 +43,7 @@ pub fn record_usage(context: &mut ApplyContext, id: JobId, report: &FinishReport
     }
     learned.add(report);
     let has_changed = before != (learned.ram_mb(), learned.time_s());
-    state.changes.put(RowKey::Learned(group.clone()), learned_row(learned));
+    state.changes.put(keys::Learned(group.clone()), learned.clone());
     if has_changed {
         context.wake_group(&group);
         unschedulable::request_recheck(context);
@@ -56,7 +56,7 @@ pub fn remove_resource_group(context: &mut ApplyContext, group: &Arc<str>) -> Co
     if context.state.learned.remove(group).is_none() {
         return CommandResponse::Refused(Refusal::NoResourceGroup { name: (&**group).into() });
     }
-    context.state.changes.delete(RowKey::Learned(group.clone()));
+    context.state.changes.delete(keys::Learned(group.clone()));
     context.wake_all();
     unschedulable::request_recheck(context);
     CommandResponse::Done
@@ -80,7 +80,7 @@ impl State {
         unused.truncate(unused.len().div_ceil(2).max(new));
         for (_, group) in unused {
             self.learned.remove(&group);
-            self.changes.delete(RowKey::Learned(group));
+            self.changes.delete(keys::Learned(group));
         }
         true
     }
@@ -116,7 +116,7 @@ pub fn raised_needs(context: &ApplyContext, id: JobId, failed: &FailureDetails) 
     // A job that stores checkpoints makes progress on each worker.
     let outlived_worker = failed.reason == fail_reason::INTERRUPTED
         && failed.report.facts.worker_expired
-        && context.read(&RowKey::Checkpoint(id)).is_none();
+        && context.read(keys::Checkpoint(id)).is_none();
     let requested = state.needs(job);
     match failed.reason {
         _ if is_fixed => RaisedNeeds { is_hopeless: outlived_worker, ..RaisedNeeds::default() },

@@ -20,7 +20,7 @@ use raftq_types::{
 use crate::{
     commands::legacy,
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob},
-    rows::{Row, RowKey, StartFailureStreak},
+    rows::{StartFailureStreak, keys},
     scheduler::placement::Availability,
 };
 
@@ -169,10 +169,8 @@ fn blame_suspects(context: &mut ApplyContext, id: JobId) {
 fn last_attempt_on(context: &ApplyContext, job: &Job, worker: &str) -> Option<Box<Attempt>> {
     let recorded = job.current_op().runs().recorded;
     (recorded.saturating_sub(limits::ATTEMPTS_KEPT)..recorded).rev().find_map(|number| {
-        match context.read(&RowKey::Attempt(job.id, job.current() as u32, number % limits::ATTEMPTS_KEPT)) {
-            Some(Row::Attempt(attempt)) if *attempt.worker == *worker => Some(attempt),
-            _ => None,
-        }
+        let key = keys::Attempt(job.id, job.current() as u32, number % limits::ATTEMPTS_KEPT);
+        context.read(key).filter(|attempt| *attempt.worker == *worker)
     })
 }
 

@@ -14,7 +14,7 @@ use raftq_types::{
 use crate::{
     commands::{admin::limit, legacy},
     context::ApplyContext,
-    rows::{Row, RowKey},
+    rows::keys,
     state::State,
 };
 
@@ -150,6 +150,6 @@ pub fn create_groups(context: &mut ApplyContext, spec: &Spec) {
     if let Some(group) = spec.policy.resource_group.as_ref().filter(|group| !context.state.learned.contains_key(*group))
     {
         context.state.learned.insert(group.clone(), LearnedUsage::default());
-        context.state.changes.put(RowKey::Learned(group.clone()), Row::Learned(Box::default()));
+        context.state.changes.put(keys::Learned(group.clone()), LearnedUsage::default());
     }
 }

@@ -16,7 +16,7 @@ use raftq_types::{
 use crate::{
     commands::submit::{self, deferred_children},
     context::{ApplyContext, batches::Parent},
-    rows::{Row, RowKey},
+    rows::keys,
 };
 
 /// How a finish call handles rejected child jobs.
@@ -140,13 +140,10 @@ fn child_error(at: usize, fault: Refusal) -> Refusal {
 }
 
 /// Returns the most recent reasons of a live job.
-pub fn recent_reasons(spec: &Spec, job: &Job, read: impl Fn(&RowKey) -> Option<Row>) -> Vec<Reason> {
+pub fn recent_reasons(spec: &Spec, job: &Job, read: impl Fn(keys::Reason) -> Option<Reason>) -> Vec<Reason> {
     let mut reasons = spec.reasons.clone();
-    for slot in job.reason_slots() {
-        if let Some(Row::Reason(reason)) = read(&RowKey::Reason(job.id, slot)) {
-            reasons.push(reason);
-        }
-    }
+    reasons.extend(job.reason_slots().filter_map(|slot| read(keys::Reason(job.id, slot))));
+
     let excess = reasons.len().saturating_sub(limits::REASONS_KEPT as usize);
     reasons.drain(..excess);
     reasons

@@ -30,7 +30,7 @@ use crate::{
     commands::submit::{self, environment},
     context::{ApplyContext, batches::Parent},
     query::deferred_children::next_parent,
-    rows::{Row, RowKey},
+    rows::keys,
 };
 
 /// Defers the children of a finish call. Returns the entries for the parent's result, which explain why each child has
@@ -41,7 +41,7 @@ pub fn defer(context: &mut ApplyContext, parent: JobId, jobs: Vec<Arc<Spec>>, cl
     let jobs: Vec<_> = jobs.into_iter().map(|spec| submit::with_submitter(spec, &context.principal)).collect();
     context.state.deferred_children.insert(parent, op, &jobs);
     context.reserve_for_deferred_children(parent);
-    context.state.changes.put(RowKey::DeferredChildren(parent, op), Row::DeferredChildren(jobs));
+    context.state.changes.put(keys::DeferredChildren(parent, op), jobs);
     children
 }
 
@@ -70,24 +70,22 @@ pub fn record_deletion(context: &mut ApplyContext, id: JobId, status: Status) {
     let unmet: Vec<_> = waiting.filter(|(accept, _)| is_unmet(*accept)).collect();
     let is_meant = |depends: &Depends| depends.on == JobRef::Id(id) && is_unmet(depends.accept);
     for (accept, (parent, op)) in unmet {
-        let row = RowKey::DeferredChildren(parent, op);
-        let Some(Row::DeferredChildren(mut jobs)) = context.read(&row) else { panic!("what is kept has its row") };
+        let mut jobs = context.read(keys::DeferredChildren(parent, op)).expect("deferred children have a row");
         for spec in jobs.iter_mut().filter(|spec| spec.ops.iter().flat_map(|op| &op.depends).any(is_meant)) {
             let depends = Arc::make_mut(spec).ops.iter_mut().flat_map(|op| &mut op.depends);
             depends.filter(|depends| is_meant(depends)).for_each(|depends| depends.on = JobRef::Id(UNMET_DEPENDENCY));
         }
         context.state.deferred_children.replace_dependency((id, UNMET_DEPENDENCY), accept, (parent, op));
-        context.state.changes.put(row, Row::DeferredChildren(jobs));
+        context.state.changes.put(keys::DeferredChildren(parent, op), jobs);
     }
 }
 
 /// Submits the deferred jobs of the oldest parent, if the queue accepts them. The next tick continues with the rest.
 pub fn submit_next(context: &mut ApplyContext) {
     let Some((parent, op)) = next_parent(context.state) else { return };
-    let row = RowKey::DeferredChildren(parent, op);
-    let Some(Row::DeferredChildren(jobs)) = context.read(&row) else { panic!("what is kept has its row") };
+    let jobs = context.read(keys::DeferredChildren(parent, op)).expect("deferred children have a row");
     context.state.deferred_children.remove(parent, op, &jobs);
-    context.state.changes.delete(row);
+    context.state.changes.delete(keys::DeferredChildren(parent, op));
     if context.state.rules().deferred_children_are_reauthorized {
         let user = jobs.first().and_then(|job| job.submitted_by.clone());
         context.with_parent(Parent::Deferred(parent), |context| {
@@ -127,7 +125,7 @@ fn submit_part(context: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<S
         left.iter().map(|at| rewrite_references(&jobs[*at], *at, &awaited, &left, submitted)).collect();
     if !deferred.is_empty() {
         context.state.deferred_children.insert(parent, op, &deferred);
-        context.state.changes.put(RowKey::DeferredChildren(parent, op), Row::DeferredChildren(deferred));
+        context.state.changes.put(keys::DeferredChildren(parent, op), deferred);
     }
     update_deferred_results(context, parent, op, children);
 }
@@ -241,7 +239,7 @@ fn reject_dependents(
 /// Updates the parent's result for some of its deferred jobs. The keys of `children` are positions among the jobs that were
 /// still deferred.
 fn update_deferred_results(context: &mut ApplyContext, parent: JobId, op: u32, children: BTreeMap<usize, ChildResult>) {
-    let Some(Row::Result(result)) = context.read(&RowKey::Result(parent, op)) else { return };
+    let Some(result) = context.read(keys::Result(parent, op)) else { return };
     let mut jobs = result.jobs;
     let deferred = jobs.iter_mut().filter(|job| job.is_deferred());
     for (at, job) in deferred.enumerate() {
@@ -254,9 +252,8 @@ fn update_deferred_results(context: &mut ApplyContext, parent: JobId, op: u32, c
 
 /// Replaces the children's outcomes in the parent's result. Does nothing if the parent was deleted.
 fn store_child_results(context: &mut ApplyContext, parent: JobId, op: u32, jobs: Vec<ChildResult>) {
-    let row = RowKey::Result(parent, op);
-    if let Some(Row::Result(mut result)) = context.read(&row) {
+    if let Some(mut result) = context.read(keys::Result(parent, op)) {
         result.jobs = jobs;
-        context.state.changes.put(row, Row::Result(result));
+        context.state.changes.put(keys::Result(parent, op), result);
     }
 }

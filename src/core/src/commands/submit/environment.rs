@@ -7,10 +7,7 @@ use raftq_types::{
     refusal::{FieldCause, Refusal, StateCause},
 };
 
-use crate::{
-    context::ApplyContext,
-    rows::{Row, RowKey},
-};
+use crate::{context::ApplyContext, rows::keys};
 
 /// Stores an environment, so that subsequently submitted jobs can refer to its digest.
 pub fn store_environment(context: &mut ApplyContext, digest: u128, value: &Json) -> CommandResponse {
@@ -26,7 +23,7 @@ pub fn store_environment(context: &mut ApplyContext, digest: u128, value: &Json)
         return CommandResponse::Refused(StateCause::TooManyEnvironments.into());
     }
     state.environments.add(&mut state.changes, digest);
-    state.changes.put(RowKey::Environment(digest), Row::Json(value.clone()));
+    state.changes.put(keys::Environment(digest), value.clone());
     CommandResponse::Done
 }
 

@@ -36,12 +36,14 @@ use raftq_types::{
     template::JobTemplate,
 };
 
-use crate::query::deferred_children::reserved_capacity;
 use crate::{
     commands::submit::{cardinality::NewNames, resubmit::Replacements},
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob},
     query::resubmitted_list::{self, LineOutcome},
-    rows::{Row, RowKey},
+};
+use crate::{
+    query::deferred_children::reserved_capacity,
+    rows::{FinishedPlace, GroupEntry, keys},
 };
 
 /// Submits a batch. `default_policy` applies to the jobs that do not specify `on_conflict`.
@@ -458,7 +460,7 @@ fn extend_groups(context: &mut ApplyContext, spec: &Spec, id: JobId) {
         return;
     }
     context.restart_idle_groups(&added);
-    added.iter().for_each(|group| context.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark));
+    added.iter().for_each(|group| context.state.changes.put(keys::Group(group.clone(), id), GroupEntry::Listed));
     if context.live_job(id).is_some() {
         context.join_groups(id, &added);
     } else if let Some(job) = context.finished_job(id) {
@@ -478,8 +480,7 @@ fn set_spec_size(context: &mut ApplyContext, id: JobId, spec_bytes: usize) {
     }
     let mut ended = context.finished_row(id).expect("a job that is not live has ended");
     ended.job.spec_bytes = u32::try_from(spec_bytes).expect("the size of a spec was checked");
-    let key = if ended.job.archived { RowKey::Archived(id) } else { RowKey::Ended(id) };
-    context.state.changes.put(key, ended.into());
+    context.state.changes.put(FinishedPlace::of(&ended.job).key_of(id), ended);
 }
 
 fn create(context: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[JobId]) {
@@ -491,7 +492,7 @@ fn create(context: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate
         context.state.environments.add_use(&mut context.state.changes, digest);
     }
     for group in &spec.groups {
-        context.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark);
+        context.state.changes.put(keys::Group(group.clone(), id), GroupEntry::Listed);
     }
     context.index_name(id, spec.name.as_deref());
     context.report_name(id, spec.name.as_deref());

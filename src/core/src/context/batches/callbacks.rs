@@ -12,8 +12,8 @@ use crate::{
     context::ApplyContext,
     query::waiters::Waiters,
     rows::{
-        Row, RowKey,
         batches::{Batch, BatchId, SHARED_OWNER},
+        keys,
     },
 };
 
@@ -41,7 +41,7 @@ impl ApplyContext<'_> {
         }
         self.start_reading_batches(id, &bindings);
         if !bindings.is_empty() {
-            self.state.changes.put(RowKey::AwaitedBatches(id), Row::AwaitedBatches(bindings));
+            self.state.changes.put(keys::AwaitedBatches(id), bindings);
         }
     }
 
@@ -58,13 +58,13 @@ impl ApplyContext<'_> {
     pub(super) fn bind_to(&mut self, id: JobId, bindings: Vec<(Arc<str>, BatchId)>) {
         bindings.iter().for_each(|(_, batch)| self.edit_batch(*batch, |batch| batch.references += 1));
         if !bindings.is_empty() {
-            self.state.changes.put(RowKey::AwaitedBatches(id), Row::AwaitedBatches(bindings));
+            self.state.changes.put(keys::AwaitedBatches(id), bindings);
         }
     }
 
     pub(super) fn unbind_batches(&mut self, id: JobId) {
         for (_, batch) in self.state.bindings(self.rows, id) {
-            self.state.changes.delete(RowKey::AwaitedBatches(id));
+            self.state.changes.delete(keys::AwaitedBatches(id));
             self.edit_batch(batch, |batch| batch.references -= 1);
             self.schedule_expiry(batch);
         }

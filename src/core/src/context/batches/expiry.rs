@@ -10,8 +10,8 @@ use raftq_types::{
 use crate::{
     context::ApplyContext,
     rows::{
-        Row, RowKey,
         batches::{Batch, BatchId, failure_key},
+        keys,
     },
 };
 
@@ -21,8 +21,8 @@ impl ApplyContext<'_> {
     pub(in crate::context) fn schedule_expiry(&mut self, id: BatchId) {
         let batch = self.batch(id);
         let Some(at) = self.expiry(&batch).filter(|at| batch.expires_at.is_none_or(|old| *at < old)) else { return };
-        batch.expires_at.inspect(|old| self.state.changes.delete(RowKey::BatchExpiry(*old, id)));
-        self.state.changes.put(RowKey::BatchExpiry(at, id), Row::Mark);
+        batch.expires_at.inspect(|old| self.state.changes.delete(keys::BatchExpiry(*old, id)));
+        self.state.changes.mark(keys::BatchExpiry(at, id));
         self.save_batch(Batch { expires_at: Some(at), ..batch });
     }
 
@@ -31,23 +31,29 @@ impl ApplyContext<'_> {
         if self.state.dependencies.batches.last_id == 0 {
             return;
         }
-        let (mut due, mut budget, now) = (Vec::new(), limits::TICK_CHUNK, self.wall());
-        self.state.changes.scan(self.rows, &RowKey::BatchExpiry(WallMs(0), 0), &mut |key, _| match key {
-            RowKey::BatchExpiry(at, id) if *at <= now => {
-                due.push((*at, *id));
+
+        let now = self.wall();
+        let mut due = Vec::new();
+        self.state.changes.scan_from(self.rows, keys::BatchExpiry::default()).visit_while(
+            |keys::BatchExpiry(at, id), ()| {
+                if at > now {
+                    return false;
+                }
+                due.push((at, id));
                 due.len() < limits::TICK_CHUNK
-            }
-            _ => false,
-        });
+            },
+        );
+
+        let mut budget = limits::TICK_CHUNK;
         for (at, id) in due {
             let mut batch = self.batch(id);
             let is_due = self.expiry(&batch).is_some_and(|at| at <= now);
             if is_due && !self.delete_failures(&mut batch, &mut budget) {
                 return self.save_batch(batch);
             }
-            self.state.changes.delete(RowKey::BatchExpiry(at, id));
+            self.state.changes.delete(keys::BatchExpiry(at, id));
             if is_due {
-                self.state.changes.delete(RowKey::Batch(id));
+                self.state.changes.delete(keys::Batch(id));
                 self.forget_declaration(&batch);
             } else {
                 self.save_batch(Batch { expires_at: None, ..batch });
@@ -72,18 +78,16 @@ impl ApplyContext<'_> {
     /// Detaches the batch from its group, and returns whether the budget sufficed to delete all of its failures.
     fn delete_failures(&mut self, batch: &mut Batch, budget: &mut usize) -> bool {
         if !std::mem::replace(&mut batch.is_replaced, true) {
-            self.state.changes.delete(RowKey::CurrentBatch(batch.group.clone(), batch.owner.clone()));
+            self.state.changes.delete(keys::CurrentBatch(batch.group.clone(), batch.owner.clone()));
         }
-        let (mut failures, wanted) = (Vec::new(), (*budget).min(batch.failures as usize));
-        if wanted > 0 {
-            let first = failure_key(batch.id, Status::Error, JobId(0), JobId(0));
-            self.state.changes.scan(self.rows, &first, &mut |key, row| {
-                let Row::BatchFailure(failure) = row else { panic!("the row of {key:?} holds something else") };
-                failures.push((key.clone(), failure.clone()));
-                failures.len() < wanted
-            });
+
+        let wanted = (*budget).min(batch.failures as usize);
+        let first = failure_key(batch.id, Status::Error, JobId(0), JobId(0));
+        let failures = self.state.changes.scan_from(self.rows, first).map_first(wanted, |key, failure| (key, failure));
+        for (key, failure) in failures {
+            self.delete_failure_rows(key, &failure, &batch.group);
         }
-        failures.into_iter().for_each(|(key, failure)| self.delete_failure_rows(key, &failure, &batch.group));
+
         *budget -= wanted;
         batch.failures -= wanted as u64;
         batch.failures == 0

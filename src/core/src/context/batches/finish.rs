@@ -11,8 +11,8 @@ use raftq_types::{
 use crate::{
     context::ApplyContext,
     rows::{
-        Row, RowKey,
         batches::{BatchFailure, Membership, Standing},
+        keys,
     },
 };
 
@@ -79,7 +79,7 @@ impl ApplyContext<'_> {
             self.save_batch(batch);
             recorded.push(membership);
         }
-        self.state.changes.put(RowKey::Memberships(job.id), Row::Memberships(recorded));
+        self.state.changes.put(keys::Memberships(job.id), recorded);
     }
 
     pub(in crate::context) fn store_failure(
@@ -94,7 +94,7 @@ impl ApplyContext<'_> {
             self.add_failed_key(group, key, job.id, membership);
         }
         let failure = BatchFailure { queue: job.shape.queue.clone(), unique, awaited_callbacks };
-        self.state.changes.put(membership.failure_key(job.id, status), Row::BatchFailure(Box::new(failure)));
+        self.state.changes.put(membership.failure_key(job.id, status), Box::new(failure));
     }
 
     /// Moves a finished job that is about to be retried back among the live jobs of its batches.
@@ -105,7 +105,7 @@ impl ApplyContext<'_> {
         let memberships = self.finished_memberships(job, spec);
         memberships.iter().for_each(|membership| self.withdraw_from_batch(job, *membership));
         if !memberships.is_empty() {
-            self.state.changes.delete(RowKey::Memberships(job.id));
+            self.state.changes.delete(keys::Memberships(job.id));
         }
         self.rejoin_batches(job.id, spec, memberships);
     }
@@ -128,12 +128,8 @@ impl ApplyContext<'_> {
         if self.state.dependencies.batches.last_id == 0 {
             return;
         }
-        let mut found = Vec::new();
-        self.state.changes.read_each(self.rows, ids, RowKey::Memberships, |id, row| found.push((id, row)));
-        found.sort_unstable_by_key(|(id, _)| *id);
-        for (id, row) in found {
-            let Row::Memberships(memberships) = row else { panic!("the row of job {id} holds something else") };
-            self.state.changes.delete(RowKey::Memberships(id));
+        for (id, memberships) in self.stored_memberships_of_each(ids) {
+            self.state.changes.delete(keys::Memberships(id));
             self.release_memberships(id, &memberships);
         }
         dependents.into_iter().for_each(|id| self.unbind_batches(id));
@@ -160,17 +156,22 @@ impl ApplyContext<'_> {
     }
 
     pub(in crate::context) fn stored_memberships(&self, id: JobId) -> Vec<Membership> {
-        match self.read(&RowKey::Memberships(id)) {
-            Some(Row::Memberships(memberships)) => memberships,
-            _ => Vec::new(),
-        }
+        self.read(keys::Memberships(id)).unwrap_or_default()
+    }
+
+    /// Reads the memberships of those finished jobs that have any. The IDs must be sorted, and the result is too.
+    pub(super) fn stored_memberships_of_each(&self, ids: &[JobId]) -> Vec<(JobId, Vec<Membership>)> {
+        let mut jobs = Vec::new();
+        self.state.changes.read_each(self.rows, ids, keys::Memberships, |id, memberships| jobs.push((id, memberships)));
+        jobs.sort_unstable_by_key(|(id, _)| *id);
+        jobs
     }
 
     /// Removes the outcome of a finished job from a batch, if the job counts as a failure there.
     pub(super) fn remove_failure(&mut self, id: JobId, membership: Membership) {
         for status in [Status::Error, Status::Canceled] {
             let key = membership.failure_key(id, status);
-            let Some(Row::BatchFailure(failure)) = self.read(&key) else { continue };
+            let Some(failure) = self.read(key.clone()) else { continue };
             let mut batch = self.batch(membership.batch);
             self.delete_failure_rows(key, &failure, &batch.group);
             batch.failures -= 1;
@@ -183,9 +184,10 @@ impl ApplyContext<'_> {
         }
     }
 
-    pub(super) fn delete_failure_rows(&mut self, key: RowKey, failure: &BatchFailure, group: &Arc<str>) {
-        if let (Some(unique), RowKey::BatchFailure(batch, .., failed)) = (&failure.unique, &key) {
-            self.remove_failed_key(group, unique, *failed, *batch);
+    pub(super) fn delete_failure_rows(&mut self, key: keys::BatchFailure, failure: &BatchFailure, group: &Arc<str>) {
+        let keys::BatchFailure(batch, .., failed_job) = key;
+        if let Some(unique) = &failure.unique {
+            self.remove_failed_key(group, unique, failed_job, batch);
         }
         self.state.changes.delete(key);
     }
@@ -195,7 +197,7 @@ impl ApplyContext<'_> {
         let (mut causes, mut unvisited) = (Causes::default(), VecDeque::from([(job.id, true)]));
         for _ in 0..CAUSES_EXAMINED_MAX {
             let Some((id, has_ended_job)) = unvisited.pop_front() else { break };
-            let Some(Row::Dependencies(deps)) = self.read(&RowKey::Dependencies(id)) else { continue };
+            let Some(deps) = self.read(keys::Dependencies(id)) else { continue };
             if id != job.id && deps.iter().any(|dep| dep.group_position().is_some()) {
                 causes.callbacks.push(id);
             }

@@ -12,7 +12,7 @@ use raftq_types::{
 
 use crate::{
     context::ApplyContext,
-    rows::{Row, RowKey, batches::BatchId},
+    rows::{batches::BatchId, keys},
 };
 
 /// The number of jobs that return to the index between two checks of the budget.
@@ -26,13 +26,10 @@ impl ApplyContext<'_> {
             return readers;
         }
         ids.sort_unstable();
-        let mut rows = Vec::new();
-        self.state.changes.read_each(self.rows, &ids, RowKey::Memberships, |id, row| rows.push((id, row)));
-        rows.sort_unstable_by_key(|(id, _)| *id);
+
         // Most batches have no live callback, so each batch is checked once before its members are.
         let mut is_read = BTreeMap::new();
-        for (id, row) in rows {
-            let Row::Memberships(mut memberships) = row else { panic!("the row of job {id} holds something else") };
+        for (id, mut memberships) in self.stored_memberships_of_each(&ids) {
             memberships.retain(|it| {
                 let has_reader = || self.first_reader(it.batch, JobId(0)).is_some();
                 it.is_counted() && it.has_result() && *is_read.entry(it.batch).or_insert_with(has_reader)
@@ -47,7 +44,7 @@ impl ApplyContext<'_> {
     pub fn retain_input(&mut self, id: JobId, ended_at: WallMs, reader: JobId) {
         let state = &mut *self.state;
         state.ended_index.remove_archived(&mut state.changes, self.rows, ended_at, id);
-        state.changes.put(RowKey::RetainedInput(reader, id), Row::Mark);
+        state.changes.mark(keys::RetainedInput(reader, id));
     }
 
     /// Returns some inputs of a callback that has ended to retention, and returns whether there was anything to do.
@@ -58,7 +55,7 @@ impl ApplyContext<'_> {
             self.state.dependencies.batches.ended_readers.pending.remove(&reader);
         }
         for id in inputs {
-            self.state.changes.delete(RowKey::RetainedInput(JobId(reader), id));
+            self.state.changes.delete(keys::RetainedInput(JobId(reader), id));
             // A user may have deleted or retried the job in the meantime.
             let archived = self.finished_job(id).filter(|job| job.archived);
             if let Some((job, ended_at)) = archived.as_ref().and_then(|job| Some((job, job.ended_at.time()?))) {
@@ -72,7 +69,7 @@ impl ApplyContext<'_> {
 
     pub(super) fn start_reading_batches(&mut self, id: JobId, bindings: &[(Arc<str>, BatchId)]) {
         if self.state.rules().membership_defines_batches {
-            bindings.iter().for_each(|(_, batch)| self.state.changes.put(RowKey::BatchReader(*batch, id), Row::Mark));
+            bindings.iter().for_each(|(_, batch)| self.state.changes.mark(keys::BatchReader(*batch, id)));
         }
     }
 
@@ -82,7 +79,7 @@ impl ApplyContext<'_> {
             return;
         }
         let bindings = self.state.bindings(self.rows, job.id);
-        bindings.iter().for_each(|(_, batch)| self.state.changes.delete(RowKey::BatchReader(*batch, job.id)));
+        bindings.iter().for_each(|(_, batch)| self.state.changes.delete(keys::BatchReader(*batch, job.id)));
         if !bindings.is_empty() && !self.retained_inputs(job.id, 1).is_empty() {
             self.state.dependencies.batches.ended_readers.pending.insert(job.id.0);
         }
@@ -91,18 +88,11 @@ impl ApplyContext<'_> {
     /// Returns a live callback of the batch whose ID is above `rank`.
     pub(super) fn first_reader(&self, batch: BatchId, rank: JobId) -> Option<JobId> {
         let first = JobId(rank.0 + 1);
-        // A callback that was submitted at feature level 12 has no row.
-        let mut reader =
-            self.state.dependencies.batches.callbacks(batch, first..=JobId(u64::MAX)).next().map(|it| it.0);
-        self.state.changes.scan(self.rows, &RowKey::BatchReader(batch, first), &mut |key, _| {
-            if let RowKey::BatchReader(of, id) = *key
-                && of == batch
-            {
-                reader = Some(id);
-            }
-            false
-        });
-        reader
+        match self.state.changes.scan_prefix(self.rows, keys::BatchReader(batch, first)).first_key() {
+            Some(keys::BatchReader(_, reader)) => Some(reader),
+            // A callback that was submitted at feature level 12 has no row.
+            None => self.state.dependencies.batches.callbacks(batch, first..=JobId(u64::MAX)).next().map(|(id, ..)| id),
+        }
     }
 
     fn has_readers(&self) -> bool {
@@ -110,23 +100,12 @@ impl ApplyContext<'_> {
         if !self.state.rules().membership_defines_batches || index.last_id == 0 {
             return false;
         }
-        let mut has_readers = index.has_callbacks();
-        self.state.changes.scan(self.rows, &RowKey::BatchReader(0, JobId(0)), &mut |_, _| {
-            has_readers = true;
-            false
-        });
-        has_readers
+        self.state.changes.scan_from(self.rows, keys::BatchReader::default()).first_key().is_some()
+            || index.has_callbacks()
     }
 
     fn retained_inputs(&self, reader: JobId, limit: usize) -> Vec<JobId> {
-        let mut inputs = Vec::new();
-        self.state.changes.scan(self.rows, &RowKey::RetainedInput(reader, JobId(0)), &mut |key, _| match *key {
-            RowKey::RetainedInput(of, id) if of == reader => {
-                inputs.push(id);
-                inputs.len() < limit
-            }
-            _ => false,
-        });
-        inputs
+        let inputs = self.state.changes.scan_prefix(self.rows, keys::RetainedInput(reader, JobId(0)));
+        inputs.map_first(limit, |keys::RetainedInput(_, id), ()| id)
     }
 }

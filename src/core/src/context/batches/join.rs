@@ -12,8 +12,8 @@ use super::Parent;
 use crate::{
     context::ApplyContext,
     rows::{
-        Row, RowKey,
         batches::{Batch, BatchId, BatchRole, Membership, Standing},
+        keys,
     },
 };
 
@@ -225,10 +225,7 @@ impl ApplyContext<'_> {
         if let Some(batch) = self.batches.run_batches.get(group) {
             return Some(self.batch(*batch));
         }
-        match self.read(&RowKey::CurrentBatch(group.clone(), owner.clone())) {
-            Some(Row::Count(batch)) => Some(self.batch(batch)),
-            _ => None,
-        }
+        self.read(keys::CurrentBatch(group.clone(), owner.clone())).map(|batch| self.batch(batch))
     }
 
     pub(in crate::context) fn is_over(&self, batch: &Batch, how: Arrival) -> bool {
@@ -248,8 +245,8 @@ impl ApplyContext<'_> {
         }
         self.state.dependencies.batches.last_id += 1;
         let (id, group, owner) = (self.state.dependencies.batches.last_id, group.clone(), owner.clone());
-        self.state.changes.put(RowKey::LastBatch, Row::Count(id));
-        self.state.changes.put(RowKey::CurrentBatch(group.clone(), owner.clone()), Row::Count(id));
+        self.state.changes.put(keys::LastBatch, id);
+        self.state.changes.put(keys::CurrentBatch(group.clone(), owner.clone()), id);
         Batch { id, group, owner, first_member, last_finished_at: self.wall(), ..Batch::default() }
     }
 }

@@ -6,7 +6,7 @@
 //! | `enroll` | How a job that already exists becomes a member |
 //! | `runs` | Which batches a request or a run of a schedule starts |
 //! | `succession` | How a job takes the place of another job |
-//! | `keys` | Which failures a resubmission supersedes |
+//! | `failed_keys` | Which failures a resubmission supersedes |
 //! | `finish` | What a job leaves behind when it finishes, and what a retry or a deletion changes about that |
 //! | `callbacks` | Which batches a dependency waits for |
 //! | `halt` | Which jobs `max_fails` puts on hold |
@@ -16,11 +16,11 @@
 mod callbacks;
 mod enroll;
 mod expiry;
+mod failed_keys;
 mod finish;
 mod halt;
 mod inputs;
 mod join;
-mod keys;
 mod runs;
 mod succession;
 
@@ -35,8 +35,8 @@ pub(super) use self::join::{Arrival, arrival, keep_lowest_ranks, role};
 use crate::{
     context::{ApplyContext, legacy::batch_members::Bequests},
     rows::{
-        Row, RowKey,
         batches::{Batch, BatchId, BatchRole, Membership, SHARED_OWNER},
+        keys,
     },
 };
 
@@ -100,7 +100,7 @@ impl ApplyContext<'_> {
     }
 
     pub(super) fn save_batch(&mut self, batch: Batch) {
-        self.state.changes.put(RowKey::Batch(batch.id), Row::Batch(Box::new(batch)));
+        self.state.changes.put(keys::Batch(batch.id), Box::new(batch));
     }
 
     fn edit_batch(&mut self, id: BatchId, edit: impl FnOnce(&mut Batch)) {
@@ -124,12 +124,12 @@ impl ApplyContext<'_> {
         self.index_guests(id, &old, new);
     }
 
-    /// Keeps a [`RowKey::Guest`] row for each of a job's memberships with that role.
+    /// Keeps a [`keys::Guest`] row for each of a job's memberships with that role.
     fn index_guests(&mut self, id: JobId, old: &[Membership], new: &[Membership]) {
         let old = guest_batches(old);
         let new = guest_batches(new);
-        old.difference(&new).for_each(|batch| self.state.changes.delete(RowKey::Guest(*batch, id)));
-        new.difference(&old).for_each(|batch| self.state.changes.put(RowKey::Guest(*batch, id), Row::Mark));
+        old.difference(&new).for_each(|batch| self.state.changes.delete(keys::Guest(*batch, id)));
+        new.difference(&old).for_each(|batch| self.state.changes.mark(keys::Guest(*batch, id)));
     }
 }
 

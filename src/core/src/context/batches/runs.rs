@@ -15,8 +15,8 @@ use super::Parent;
 use crate::{
     context::ApplyContext,
     rows::{
-        Row, RowKey,
         batches::{Batch, BatchId, ScheduleRun},
+        keys,
     },
 };
 
@@ -85,10 +85,10 @@ impl ApplyContext<'_> {
         if !self.state.rules().runs_own_batches {
             return;
         }
-        let Some(Row::DeclaredBatch(run)) = self.read(&RowKey::DeclaredBatch(batch.id)) else { return };
-        self.state.changes.delete(RowKey::DeclaredBatch(batch.id));
+        let Some(run) = self.read(keys::DeclaredBatch(batch.id)) else { return };
+        self.state.changes.delete(keys::DeclaredBatch(batch.id));
         if let Some(run) = run {
-            self.state.changes.delete(RowKey::RunBatch(run.job, batch.group.clone(), batch.owner.clone()));
+            self.state.changes.delete(keys::RunBatch(run.job, batch.group.clone(), batch.owner.clone()));
         }
     }
 
@@ -97,7 +97,7 @@ impl ApplyContext<'_> {
             return batch.id;
         }
         let batch = self.start_declared_batch(group, owner, Some(run.clone()));
-        self.state.changes.put(RowKey::RunBatch(run.job, group.clone(), owner.clone()), Row::Count(batch));
+        self.state.changes.put(keys::RunBatch(run.job, group.clone(), owner.clone()), batch);
         batch
     }
 
@@ -108,14 +108,13 @@ impl ApplyContext<'_> {
         let batch = Batch { last_member: Some(JobId(0)), ..self.start_batch(last_job, group, owner) };
         let id = batch.id;
         self.save_batch(batch);
-        self.state.changes.put(RowKey::DeclaredBatch(id), Row::DeclaredBatch(run));
+        self.state.changes.put(keys::DeclaredBatch(id), run);
         self.schedule_expiry(id);
         id
     }
 
     fn is_of_schedule(&self, batch: BatchId, schedule: &Arc<str>) -> bool {
-        let row = self.read(&RowKey::DeclaredBatch(batch));
-        matches!(row, Some(Row::DeclaredBatch(Some(run))) if run.schedule == *schedule)
+        self.read(keys::DeclaredBatch(batch)).flatten().is_some_and(|run| run.schedule == *schedule)
     }
 
     fn owner_of(&self, spec: &Spec) -> Arc<str> {

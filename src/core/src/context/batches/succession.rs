@@ -19,8 +19,9 @@ use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob},
     query::waiters::Waiters,
     rows::{
-        Row, RowKey,
+        FinishedPlace, Row,
         batches::{BatchId, Membership, Standing},
+        keys,
     },
     state::workflows::ChildSlot,
 };
@@ -48,7 +49,7 @@ impl ApplyContext<'_> {
         if is_live {
             self.set_memberships(id, &memberships);
         } else if !memberships.is_empty() {
-            self.state.changes.put(RowKey::Memberships(id), Row::Memberships(memberships));
+            self.state.changes.put(keys::Memberships(id), memberships);
         }
         if is_final {
             self.uncount_success(id, membership);
@@ -225,8 +226,7 @@ impl ApplyContext<'_> {
             self.change_silently(AuthorizedJob::system(id), |job, _| job.extras_mut().place_taken_by = Some(successor));
         } else if let Some(mut ended) = self.finished_row(id) {
             ended.job.extras_mut().place_taken_by = Some(successor);
-            let key = if ended.job.archived { RowKey::Archived(id) } else { RowKey::Ended(id) };
-            self.state.changes.put(key, ended.into());
+            self.state.changes.put(FinishedPlace::of(&ended.job).key_of(id), ended);
         }
     }
 

@@ -17,8 +17,9 @@ use crate::{
         batches::{Arrival, role},
     },
     rows::{
-        Row, RowKey,
+        GroupEntry,
         batches::{BatchId, BatchRole, LegacyMembers, Membership, SHARED_OWNER},
+        keys,
     },
 };
 
@@ -59,7 +60,7 @@ impl ApplyContext<'_> {
     fn adopt_group(&mut self, group: &Arc<str>) -> BatchId {
         let mut batch = self.start_batch(JobId(0), group, &SHARED_OWNER.into());
         if let Some(totals) = self.state.group_totals(self.rows, group) {
-            self.state.changes.delete(RowKey::GroupTotals(group.clone()));
+            self.state.changes.delete(keys::GroupTotals(group.clone()));
             let mut ends = Ends::default();
             totals.by_queue.values().for_each(|of_queue| ends.add(*of_queue));
             batch.legacy = Some(LegacyMembers { counted_in: totals.batch, ends });
@@ -77,15 +78,15 @@ impl ApplyContext<'_> {
     }
 
     pub(in crate::context) fn adopt_legacy_member_of(&mut self, job: &Job, spec: &Spec, group: &Arc<str>) {
-        if let Some(Row::CountedIn(counted_in)) = self.read(&RowKey::Group(group.clone(), job.id)) {
+        if let Some(GroupEntry::CountedIn(counted_in)) = self.read(keys::Group(group.clone(), job.id)) {
             self.adopt_counted_member(job, group, counted_in, role(spec, group));
         }
     }
 
     pub(super) fn adopt_counted_member(&mut self, job: &Job, group: &Arc<str>, counted_in: Index, role: BatchRole) {
-        self.state.changes.put(RowKey::Group(group.clone(), job.id), Row::Mark);
+        self.state.changes.put(keys::Group(group.clone(), job.id), GroupEntry::Listed);
         self.adopt_legacy_totals(group);
-        let Some(Row::Count(id)) = self.read(&RowKey::CurrentBatch(group.clone(), SHARED_OWNER.into())) else { return };
+        let Some(id) = self.read(keys::CurrentBatch(group.clone(), SHARED_OWNER.into())) else { return };
         let mut batch = self.batch(id);
         let Some(legacy) = batch.legacy.as_mut().filter(|legacy| legacy.counted_in == counted_in) else { return };
         legacy.ends.uncount(job.status());
@@ -97,7 +98,7 @@ impl ApplyContext<'_> {
         }
         self.save_batch(batch);
         memberships.push(membership);
-        self.state.changes.put(RowKey::Memberships(job.id), Row::Memberships(memberships));
+        self.state.changes.put(keys::Memberships(job.id), memberships);
     }
 
     /// Counts a job that finished before level 11, in a cluster that reached level 12 before it had counted the job.

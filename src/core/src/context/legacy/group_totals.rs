@@ -18,7 +18,7 @@ use raftq_types::{
 use crate::{
     context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
     query::groups::MAX_FAILS_SOURCE,
-    rows::{GroupTotals, Row, RowKey, batches::BatchRole},
+    rows::{GroupEntry, GroupTotals, batches::BatchRole, keys},
 };
 
 impl ApplyContext<'_> {
@@ -38,7 +38,7 @@ impl ApplyContext<'_> {
             if !self.state.dependencies.groups.is_active(group)
                 && self.state.group_totals(self.rows, group).is_some_and(is_old)
             {
-                self.state.changes.delete(RowKey::GroupTotals(group.clone()));
+                self.state.changes.delete(keys::GroupTotals(group.clone()));
             }
         }
     }
@@ -53,17 +53,18 @@ impl ApplyContext<'_> {
         totals.by_queue.entry(job.shape.queue.clone()).or_default().count(job.status());
         totals.started_at = totals.started_at.into_iter().chain(job.started_at.time().or(job.ended_at.time())).min();
         totals.last_finished_at = totals.last_finished_at.max(self.wall());
-        self.state.changes.put(RowKey::Group(group.clone(), job.id), Row::CountedIn(totals.batch));
-        self.state.changes.put(RowKey::GroupTotals(group.clone()), Row::GroupTotals(totals));
+        self.state.changes.put(keys::Group(group.clone(), job.id), GroupEntry::CountedIn(totals.batch));
+        self.state.changes.put(keys::GroupTotals(group.clone()), totals);
     }
 
     /// Removes finished jobs from the totals of a group, because they are being retried or deleted. The jobs must be
     /// sorted by ID. Since level 12, this instead moves the jobs to their batch, which decides what happens to them.
     pub fn uncount_finished(&mut self, group: &Arc<str>, jobs: &[&Job]) {
         let ids: Vec<JobId> = jobs.iter().map(|job| job.id).collect();
-        let (member, mut counted) = (|id| RowKey::Group(group.clone(), id), Vec::new());
-        self.state.changes.read_each(self.rows, &ids, member, |id, row| {
-            if let Row::CountedIn(batch) = row {
+        let member = |id| keys::Group(group.clone(), id);
+        let mut counted = Vec::new();
+        self.state.changes.read_each(self.rows, &ids, member, |id, entry| {
+            if let GroupEntry::CountedIn(batch) = entry {
                 counted.push((jobs[ids.partition_point(|other| *other < id)], batch));
             }
         });
@@ -76,7 +77,7 @@ impl ApplyContext<'_> {
             }
             return;
         }
-        counted.iter().for_each(|(job, _)| self.state.changes.put(member(job.id), Row::Mark));
+        counted.iter().for_each(|(job, _)| self.state.changes.put(member(job.id), GroupEntry::Listed));
         let Some(mut totals) = self.state.group_totals(self.rows, group) else { return };
         counted.retain(|(_, batch)| *batch == totals.batch);
         if counted.is_empty() {
@@ -86,8 +87,7 @@ impl ApplyContext<'_> {
             totals.by_queue.get_mut(&job.shape.queue).expect("the job was counted").uncount(job.status());
         }
         totals.by_queue.retain(|_, ends| *ends != Ends::default());
-        let row = (!totals.by_queue.is_empty()).then_some(Row::GroupTotals(totals));
-        self.state.changes.set(RowKey::GroupTotals(group.clone()), row);
+        self.state.changes.set(keys::GroupTotals(group.clone()), (!totals.by_queue.is_empty()).then_some(totals));
     }
 
     /// Starts putting the rest of a group on hold if this job's failure reached its failure limit.
@@ -140,7 +140,7 @@ impl ApplyContext<'_> {
     }
 
     fn set_halting(&mut self, group: &Arc<str>, after: Option<JobId>) {
-        self.state.changes.set(RowKey::Halting(group.clone()), after.map(|after| Row::Count(after.0)));
+        self.state.changes.set(keys::Halting(group.clone()), after.map(|after| after.0));
         match after {
             Some(after) => self.state.halting.insert(group.clone(), after),
             None => self.state.halting.remove(group),

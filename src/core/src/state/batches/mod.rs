@@ -24,9 +24,9 @@ use raftq_types::{
 use self::{bitmaps::KeyedIdSets, work_list::WorkList};
 use crate::{
     rows::{
-        Row, RowChanges, RowKey, RowReader,
+        RowChanges, RowReader, TypedRows,
         batches::{BatchId, BatchRole, Membership, Standing},
-        load,
+        keys,
     },
     state::group_counts::GroupCounts,
 };
@@ -101,10 +101,10 @@ impl BatchIndex {
     /// Reads the memberships. The caller adds the waits and counts the jobs, and then calls [`Self::load_work`].
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut index = Self::default();
-        if let Some(Row::Count(id)) = rows.get(&RowKey::LastBatch) {
+        if let Some(id) = rows.read(keys::LastBatch) {
             index.last_id = id;
         }
-        load!(rows, RowKey::BatchSpan(0), RowKey::BatchSpan(span), Row::BatchSpan(memberships) => {
+        rows.scan_all().for_each(|keys::BatchSpan(span), memberships| {
             for (membership, bits) in memberships {
                 id_bitmap::ids(span, bits).for_each(|id| index.add(id, membership));
             }
@@ -114,22 +114,22 @@ impl BatchIndex {
     }
 
     pub fn load_work(&mut self, rows: &dyn RowReader) {
-        self.due = WorkList::load(rows, RowKey::DueBatches);
-        self.halting = WorkList::load(rows, RowKey::HaltingBatches);
-        self.ended_readers = WorkList::load(rows, RowKey::EndedReaders);
+        self.due = WorkList::load(rows, keys::DueBatches);
+        self.halting = WorkList::load(rows, keys::HaltingBatches);
+        self.ended_readers = WorkList::load(rows, keys::EndedReaders);
     }
 
     pub fn store(&mut self, changes: &mut RowChanges) {
         for span in std::mem::take(&mut self.changed) {
-            let row = self.spans.get(&span).map(|all| Row::BatchSpan(all.clone().into_iter().collect()));
-            changes.set(RowKey::BatchSpan(span), row);
+            let memberships = self.spans.get(&span).map(|bitmaps| bitmaps.clone().into_iter().collect());
+            changes.set(keys::BatchSpan(span), memberships);
         }
     }
 
     pub fn store_work(&mut self, changes: &mut RowChanges) {
-        self.due.store(changes, RowKey::DueBatches);
-        self.halting.store(changes, RowKey::HaltingBatches);
-        self.ended_readers.store(changes, RowKey::EndedReaders);
+        self.due.store(changes, keys::DueBatches);
+        self.halting.store(changes, keys::HaltingBatches);
+        self.ended_readers.store(changes, keys::EndedReaders);
     }
 
     pub fn has_work(&self) -> bool {

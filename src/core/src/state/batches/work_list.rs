@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::rows::{Row, RowChanges, RowKey, RowReader, batches::BatchId};
+use crate::rows::{RowChanges, RowReader, TypedKey, TypedRows, batches::BatchId};
 
 /// A request usually finishes the work that it causes, so only what is left at its end is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,15 +12,15 @@ pub struct WorkList {
 }
 
 impl WorkList {
-    pub fn load(rows: &dyn RowReader, key: RowKey) -> Self {
-        let stored = if let Some(Row::BatchIds(ids)) = rows.get(&key) { ids } else { BTreeSet::new() };
+    pub fn load(rows: &dyn RowReader, key: impl TypedKey<Value = BTreeSet<BatchId>>) -> Self {
+        let stored = rows.read(key).unwrap_or_default();
         Self { pending: stored.clone(), stored }
     }
 
-    pub fn store(&mut self, changes: &mut RowChanges, key: RowKey) {
+    pub fn store(&mut self, changes: &mut RowChanges, key: impl TypedKey<Value = BTreeSet<BatchId>>) {
         if self.pending != self.stored {
             self.stored.clone_from(&self.pending);
-            changes.set(key, (!self.stored.is_empty()).then(|| Row::BatchIds(self.stored.clone())));
+            changes.set(key, (!self.stored.is_empty()).then(|| self.stored.clone()));
         }
     }
 }

@@ -7,8 +7,8 @@ use raftq_types::ids::JobId;
 use crate::{
     context::ApplyContext,
     rows::{
-        Row, RowKey,
         batches::{BatchId, Membership},
+        keys,
     },
 };
 
@@ -56,19 +56,10 @@ impl ApplyContext<'_> {
     }
 
     fn read_failed_key(&self, group: &Arc<str>, key: &Arc<str>) -> Vec<(JobId, Membership)> {
-        match self.read(&RowKey::FailedKey(group.clone(), key.clone())) {
-            Some(Row::FailedKey(id, membership)) => vec![(id, membership)],
-            Some(Row::FailedKeys(failures)) => failures,
-            _ => Vec::new(),
-        }
+        self.read(keys::FailedKey(group.clone(), key.clone())).unwrap_or_default()
     }
 
     fn write_failed_key(&mut self, group: &Arc<str>, key: &Arc<str>, failures: Vec<(JobId, Membership)>) {
-        let row_key = RowKey::FailedKey(group.clone(), key.clone());
-        match *failures {
-            [] => self.state.changes.delete(row_key),
-            [(id, membership)] => self.state.changes.put(row_key, Row::FailedKey(id, membership)),
-            _ => self.state.changes.put(row_key, Row::FailedKeys(failures)),
-        }
+        self.state.changes.set(keys::FailedKey(group.clone(), key.clone()), (!failures.is_empty()).then_some(failures));
     }
 }
