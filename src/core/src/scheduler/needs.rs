@@ -6,7 +6,10 @@ use raftq_types::{
 };
 
 use crate::{
-    scheduler::{legacy, placement::Availability},
+    scheduler::{
+        legacy,
+        placement::{Availability, Eligibility},
+    },
     state::State,
 };
 
@@ -36,7 +39,7 @@ impl State {
     /// excluded.
     fn largest(&self, job: &Job, has: ResourceSelector, among: Availability) -> Option<u64> {
         let mut largest = None;
-        for (offer, is_excluded, availability) in self.serving_offers(job, job.excluded_workers()) {
+        for (offer, Eligibility { is_excluded, availability }) in self.serving_offers(job, job.excluded_workers()) {
             if !is_excluded && availability <= among && offer.named_resources.fits(&job.shape.resources) {
                 largest = largest.max(Some(offer.resources.as_ref().and_then(has)?));
             }

@@ -11,8 +11,11 @@ use raftq_types::{
     resources::{DeviceIds, GPU, Supplies, WorkerDevices},
 };
 
-use crate::state::gpu_pauses::HostGpu;
-use crate::{rows::WorkerOffer, scheduler::legacy, state::State};
+use crate::{
+    rows::WorkerOffer,
+    scheduler::legacy,
+    state::{State, gpu_pauses::HostGpu},
+};
 
 /// How a job compares with a worker that serves its queue and kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +47,13 @@ pub struct Placement<'a> {
     pub fit: Fit,
 }
 
+/// Whether a worker would take a job that fits. A more suitable worker sorts first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Eligibility {
+    pub is_excluded: bool,
+    pub availability: Availability,
+}
+
 /// The resources that a claim has left.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Capacity {
@@ -64,6 +74,12 @@ static UNREGISTERED_POOL: WorkerOffer = WorkerOffer {
     exposes_the_node: false,
     claims: None,
 };
+
+impl Eligibility {
+    const BEST: Self = Self { is_excluded: false, availability: Availability::Active };
+    const DEPARTED: Self = Self { is_excluded: false, availability: Availability::Departed };
+    const WORST: Self = Self { is_excluded: true, availability: Availability::Off };
+}
 
 impl Placement<'_> {
     pub fn can_run_now(&self) -> bool {
@@ -93,6 +109,7 @@ impl Capacity {
             self.named.take(&job.shape.resources);
             return DeviceIds::new();
         };
+
         let assignment = self.named.take_gpus_at(&job.shape.resources, |at| is_usable[at]).unwrap_or_default();
         assignment.get(GPU).into_iter().flatten().map(|share| gpus.ids[share.device].clone()).collect()
     }
@@ -108,8 +125,9 @@ impl Capacity {
     fn usable_gpus(&self, state: &State, job: &Job) -> Option<Vec<bool>> {
         let gpus = self.gpus.as_ref().filter(|_| job.shape.resources.contains_key(GPU))?;
         let mut is_usable = state.usable_gpus(job, &gpus.worker, &gpus.ids);
+
         // The first claim of a restarted worker can overtake its registration.
-        let is_registered = state.workers.all().get(&*gpus.worker).is_some_and(|it| it.more.gpu_host.is_some());
+        let is_registered = state.workers.all().get(&*gpus.worker).is_some_and(|worker| worker.more.gpu_host.is_some());
         if let Some(host) = self.gpu_host.as_deref().filter(|_| !is_registered) {
             for (id, is_usable) in gpus.ids.iter().zip(&mut is_usable) {
                 *is_usable &= !state.gpu_pauses.contains(HostGpu { host, id, uuid: None });
@@ -123,28 +141,23 @@ impl Capacity {
         self.free.give(&state.needs(job));
         let leased = job.lease().map(|lease| &lease.gpus).filter(|leased| !leased.is_empty());
         let Some((gpus, leased)) = self.gpus.as_ref().zip(leased) else { return self.named.give(&job.shape.resources) };
-        let mut others = job.shape.resources.clone();
-        let milli = others.remove(GPU).unwrap_or(0);
-        self.named.give(&others);
-        for (at, _) in gpus.ids.iter().enumerate().filter(|(_, id)| leased.contains(id)) {
-            self.named.give_gpu_at(at, milli);
+
+        let mut other_resources = job.shape.resources.clone();
+        let gpu_milli = other_resources.remove(GPU).unwrap_or(0);
+        self.named.give(&other_resources);
+        for (device, _) in gpus.ids.iter().enumerate().filter(|(_, id)| leased.contains(id)) {
+            self.named.give_gpu_at(device, gpu_milli);
         }
     }
 
     pub fn fits(&self, state: &State, job: &Job) -> bool {
-        place(job, &state.needs(job), &self.free, &self.named_for(state, job), false) == Fit::Fits
+        has_room(job, &state.needs(job), &self.free, &self.named_for(state, job))
     }
 }
 
 /// Compares a job with the resources of a worker. Every placement decision ends here.
-fn place(job: &Job, needs: &Needs, free: &Free, named: &Supplies, is_excluded: bool) -> Fit {
-    if !free.fits(needs) || !named.fits(&job.shape.resources) {
-        Fit::TooSmall
-    } else if is_excluded {
-        Fit::Excluded
-    } else {
-        Fit::Fits
-    }
+fn has_room(job: &Job, needs: &Needs, free: &Free, named: &Supplies) -> bool {
+    free.fits(needs) && named.fits(&job.shape.resources)
 }
 
 /// Returns whether the claim's kind and resource group filters match, and the worker can replay the job's steps.
@@ -160,17 +173,23 @@ pub fn claim_accepts(claim: &Claim, kind: &Arc<str>, shape: &JobShape) -> bool {
 impl State {
     /// Compares a job with a claim on its queue. Returns `None` if the claim does not accept the job.
     pub fn place_on_claim(&self, job: &Job, claim: &Claim, capacity: &Capacity) -> Option<Fit> {
+        if !claim_accepts(claim, &job.current_op().kind, &job.shape) {
+            return None;
+        }
+        if !capacity.fits(self, job) {
+            return Some(Fit::TooSmall);
+        }
+
         let is_excluded = self.is_excluded(job.excluded_workers(), &claim.worker, claim.pool)
             || self.must_avoid_neighbors(job, &claim.worker);
-        claim_accepts(claim, &job.current_op().kind, &job.shape)
-            .then(|| place(job, &self.needs(job), &capacity.free, &capacity.named_for(self, job), is_excluded))
+        Some(if is_excluded { Fit::Excluded } else { Fit::Fits })
     }
 
     /// Returns whether the job must not join the jobs that this worker holds, because one of them may crash it.
     pub(crate) fn must_avoid_neighbors(&self, job: &Job, worker: &str) -> bool {
         let history = job.shape.loss_history;
         history != LossHistory::Clean
-            && self.indexes.held_by(worker).any(|held| self.live[&held].shape.loss_history.conflicts_with(history))
+            && self.indexes.held_by(worker).any(|id| self.live[&id].shape.loss_history.conflicts_with(history))
     }
 
     /// Compares a job with all known workers that serve its queue and kind.
@@ -185,15 +204,13 @@ impl State {
         excluded: &'a ExcludedWorkers,
     ) -> impl Iterator<Item = Placement<'a>> {
         let needs = self.needs(job);
-        self.serving_offers(job, excluded)
-            .map(move |(offer, is_excluded, availability)| placement(job, &needs, offer, is_excluded, availability))
+        self.serving_offers(job, excluded).map(move |(offer, eligibility)| placement(job, &needs, offer, eligibility))
     }
 
     /// Compares a job with one registered worker. Returns `None` if the worker does not serve the job.
     pub fn worker_placement(&self, job: &Job, worker: &str) -> Option<Placement<'_>> {
         let offer = self.workers.offer_of(worker).filter(|offer| self.serves(offer, job))?;
-        let is_excluded = self.is_excluded(job.excluded_workers(), worker, offer.is_pool);
-        Some(placement(job, &self.needs(job), offer, is_excluded, self.availability(offer, worker, job)))
+        Some(placement(job, &self.needs(job), offer, self.eligibility(offer, worker, job, job.excluded_workers())))
     }
 
     /// Returns whether workers serve the job, but all of them are too small. The `bury_impossible` policy suspends
@@ -253,24 +270,22 @@ impl State {
         })
     }
 
-    /// Returns each offer that serves the job, whether all of its workers are excluded, and their availability.
+    /// Returns each offer that serves the job, with the eligibility of its most suitable worker.
     pub(super) fn serving_offers<'a>(
         &'a self,
         job: &'a Job,
         excluded: &'a ExcludedWorkers,
-    ) -> impl Iterator<Item = (&'a WorkerOffer, bool, Availability)> {
+    ) -> impl Iterator<Item = (&'a WorkerOffer, Eligibility)> {
         let serving = self.workers.by_offer().filter(|(offer, _)| self.serves(offer, job));
-        let registered = serving.map(|(offer, workers)| {
-            let (is_excluded, availability) = self.best_worker(offer, workers, job, excluded);
-            (offer, is_excluded, availability)
-        });
+        let registered = serving.map(|(offer, workers)| (offer, self.best_worker(offer, workers, job, excluded)));
+
         let leading_pool = self.serves(&UNREGISTERED_POOL, job).then(|| self.leading_pool());
-        let unregistered = leading_pool.filter(|pool| !self.workers.all().contains_key(pool)).map(|pool| {
-            let offer = &UNREGISTERED_POOL;
-            (offer, self.is_excluded(excluded, &pool, true), self.availability(offer, &pool, job))
-        });
+        let unregistered = leading_pool
+            .filter(|pool| !self.workers.all().contains_key(pool))
+            .map(|pool| (&UNREGISTERED_POOL, self.eligibility(&UNREGISTERED_POOL, &pool, job, excluded)));
+
         let departed = self.feasibility_scan.departed().filter(|offer| self.serves(offer, job));
-        registered.chain(unregistered).chain(departed.map(|offer| (offer, false, Availability::Departed)))
+        registered.chain(unregistered).chain(departed.map(|offer| (offer, Eligibility::DEPARTED)))
     }
 
     fn best_worker(
@@ -279,15 +294,24 @@ impl State {
         workers: &BTreeSet<Arc<str>>,
         job: &Job,
         excluded: &ExcludedWorkers,
-    ) -> (bool, Availability) {
-        let mut best = (true, Availability::Off);
+    ) -> Eligibility {
+        let mut best = Eligibility::WORST;
         for worker in workers {
-            best = best.min((self.is_excluded(excluded, worker, offer.is_pool), self.availability(offer, worker, job)));
-            if best == (false, Availability::Active) {
+            best = best.min(self.eligibility(offer, worker, job, excluded));
+
+            // Many workers can share an offer, and the first one usually settles the question.
+            if best == Eligibility::BEST {
                 break;
             }
         }
         best
+    }
+
+    fn eligibility(&self, offer: &WorkerOffer, worker: &str, job: &Job, excluded: &ExcludedWorkers) -> Eligibility {
+        Eligibility {
+            is_excluded: self.is_excluded(excluded, worker, offer.is_pool),
+            availability: self.availability(offer, worker, job),
+        }
     }
 
     fn serves(&self, offer: &WorkerOffer, job: &Job) -> bool {
@@ -314,13 +338,13 @@ impl State {
     }
 }
 
-fn placement<'a>(
-    job: &Job,
-    needs: &Needs,
-    offer: &'a WorkerOffer,
-    is_excluded: bool,
-    availability: Availability,
-) -> Placement<'a> {
-    let fit = place(job, needs, &offer.resources.unwrap_or_default(), &offer.named_resources, is_excluded);
-    Placement { offer, availability, fit }
+fn placement<'a>(job: &Job, needs: &Needs, offer: &'a WorkerOffer, eligibility: Eligibility) -> Placement<'a> {
+    let fit = if !has_room(job, needs, &offer.resources.unwrap_or_default(), &offer.named_resources) {
+        Fit::TooSmall
+    } else if eligibility.is_excluded {
+        Fit::Excluded
+    } else {
+        Fit::Fits
+    };
+    Placement { offer, availability: eligibility.availability, fit }
 }

@@ -1,4 +1,8 @@
 //! Finds the first job that a claim can take.
+//!
+//! The search is a branch and bound over the tree of lots ([`super`]). It skips a subtree whose label or summary rules
+//! out all of its jobs, or whose first job ranks after the best job so far. These tests only save time:
+//! [`Search::can_take`] has the last word on each candidate.
 
 use std::{
     cell::Cell,
@@ -32,6 +36,7 @@ pub struct Tentative {
     slots: BTreeMap<Arc<str>, u32>,
 }
 
+/// A claim, and the conditions that its next job must meet.
 #[derive(Clone, Copy)]
 pub struct Search<'a> {
     pub state: &'a State,
@@ -60,12 +65,12 @@ enum Order {
     Age,
 }
 
-/// The search of one root lot.
+/// The search of one queue.
 struct Traversal<'a> {
     search: &'a Search<'a>,
     queue: &'a Arc<str>,
     order: Order,
-    /// The position of the best job so far, which can be in another root.
+    /// The position of the best job so far, which can be in another queue.
     best: &'a Cell<Option<Rank>>,
 }
 
@@ -90,8 +95,15 @@ impl<'a> Search<'a> {
     pub fn new(state: &'a State, claim: &'a Claim, capacity: &'a Capacity) -> Self {
         static NOTHING: Tentative =
             Tentative { jobs: BTreeSet::new(), classes: BTreeSet::new(), slots: BTreeMap::new() };
-        let (larger_than_share, reservation) = (None, None);
-        Self { state, claim, capacity, tentative: &NOTHING, larger_than_share, reservation, skips_reserved_jobs: false }
+        Self {
+            state,
+            claim,
+            capacity,
+            tentative: &NOTHING,
+            larger_than_share: None,
+            reservation: None,
+            skips_reserved_jobs: false,
+        }
     }
 
     /// Returns the first job of the queue that has the oldest job of the highest priority. Turns are compared only
@@ -99,10 +111,13 @@ impl<'a> Search<'a> {
     pub fn run(&self, queues: &[Arc<str>]) -> Option<Rank> {
         let state = self.state;
         let has_own_order = |queue: &str| queues.len() > 1 && state.rules().turns_per_resource && state.is_fair(queue);
+
         let best = Cell::new(None);
         for queue in queues.iter().filter(|queue| !state.is_paused(queue)) {
             self.search_queue(queue, if has_own_order(queue) { Order::Age } else { Order::Rank }, &best);
         }
+
+        // Age has only chosen the queue. Within a fair queue, the turns choose the job.
         let queue = &state.live[&best.get()?.id].shape.queue;
         if has_own_order(queue) {
             best.set(None);
@@ -114,11 +129,9 @@ impl<'a> Search<'a> {
     /// Returns whether the claim could take this ready job, if the job is in one of its queues.
     fn can_take(&self, job: &Job) -> bool {
         let state = self.state;
-        let gpus = || job.shape.resources.get(GPU).copied().unwrap_or(0);
-        let is_large_enough = || self.is_large_enough(&Size::of_needs(&state.needs(job), 0), gpus());
         self.is_open(job)
             && state.place_on_claim(job, self.claim, self.capacity) == Some(Fit::Fits)
-            && (self.larger_than_share.is_none() || is_large_enough())
+            && (self.larger_than_share.is_none() || self.is_job_large_enough(job))
             && self.reservation.is_none_or(|reservation| reservation.admits(state, self.capacity, job))
     }
 
@@ -131,23 +144,13 @@ impl<'a> Search<'a> {
     /// Looks up the lots of the claim's resources and kinds, so that other lots cost nothing.
     fn search_queue(&self, queue: &Arc<str>, order: Order, best: &Cell<Option<Rank>>) {
         let lots = &self.state.ready.lots;
+        let traversal = Traversal { search: self, queue, order, best };
+
+        // A queue has one root for each first named resource, and one for the jobs that request none.
         for resource in self.capacity.named.0.keys().map(Some).chain([None]) {
-            // The names are sorted, so the classes whose first resource comes after `gpu` request no GPU.
-            let gpus = |summary: &Summary| match resource.map(|name| (**name).cmp(GPU)) {
-                Some(Ordering::Less) => u64::MAX,
-                Some(Ordering::Equal) => summary.max.named_milli,
-                Some(Ordering::Greater) | None => 0,
-            };
             let Some(root) = lots.find(Label::Queue(queue.clone(), resource.cloned()), None) else { continue };
-            let free = self.capacity.size(resource);
-            let spare = self.reservation.map(|reservation| (reservation, reservation.spare.size(resource)));
-            let accepts = |summary: &Summary| {
-                summary.min.fits_in(&free)
-                    && self.is_large_enough(&summary.max, gpus(summary))
-                    && (!self.claim.gpu_jobs_only || gpus(summary) > 0)
-                    && spare.is_none_or(|(it, spare)| summary.min.fits_in(&spare) || it.backfill.may_admit(summary))
-            };
-            let traversal = Traversal { search: self, queue, order, best };
+            let accepts = self.size_filter(resource);
+
             let Some(kinds) = &self.claim.kinds else {
                 traversal.visit(root, ProfileTurn::default(), &accepts);
                 continue;
@@ -158,11 +161,31 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Returns a test of whether a subtree below the root of this resource can contain a job of a suitable size.
+    fn size_filter(&self, resource: Option<&Arc<str>>) -> impl Fn(&Summary) -> bool {
+        let free = self.capacity.size(resource);
+        let reserved = self.reservation.map(|reservation| (&reservation.backfill, reservation.spare.size(resource)));
+
+        move |summary| {
+            let gpus_milli = largest_gpu_request(resource, summary);
+            summary.min.fits_in(&free)
+                && self.is_large_enough(&summary.max, gpus_milli)
+                && (!self.claim.gpu_jobs_only || gpus_milli > 0)
+                && reserved.is_none_or(|(backfill, spare)| summary.min.fits_in(&spare) || backfill.may_admit(summary))
+        }
+    }
+
+    /// Returns false for a job that the index lists as ready, but that this search must pass over.
     fn is_visible(&self, id: JobId) -> bool {
         let is_reserved = || self.state.reserving_worker(&self.state.live[&id]).is_some();
         !(self.tentative.jobs.contains(&id)
             || self.state.faults.is_job_suspended(id)
             || (self.skips_reserved_jobs && is_reserved()))
+    }
+
+    fn is_job_large_enough(&self, job: &Job) -> bool {
+        let gpus_milli = job.shape.resources.get(GPU).copied().unwrap_or(0);
+        self.is_large_enough(&Size::of_needs(&self.state.needs(job), 0), gpus_milli)
     }
 
     fn is_large_enough(&self, size: &Size, gpus_milli: u64) -> bool {
@@ -193,12 +216,15 @@ impl<'a> Search<'a> {
         if self.tentative.classes.contains(&head) {
             return None;
         }
-        let first = match self.is_visible(head) {
-            true => head,
-            false => state.indexes.class_of(&state.live[&head])?.iter().find(|(_, id)| self.is_visible(*id))?.1,
+
+        let id = if self.is_visible(head) {
+            head
+        } else {
+            let class = state.indexes.class_of(&state.live[&head])?;
+            class.iter().map(|(_, id)| id).find(|id| self.is_visible(*id))?
         };
-        let first = &*state.live[&first];
-        if state.rules().backfilling { Some(first) } else { legacy::starvation::offered_job(state, first) }
+        let job = &*state.live[&id];
+        if state.rules().backfilling { Some(job) } else { legacy::starvation::offered_job(state, job) }
     }
 }
 
@@ -208,7 +234,10 @@ impl Traversal<'_> {
         if !self.search.accepts(&lot.label) {
             return;
         }
+
+        // The keys within a lot ignore the turns of the lot and its ancestors, so the latest turn is passed down.
         let turn = turn.max(lot.status.turn);
+
         if let Label::Limit(limit) = &lot.label
             && let Some(backfill) = state.limit_backfill(limit)
         {
@@ -225,10 +254,14 @@ impl Traversal<'_> {
             LotEntry::Class => self.search.offered_job(first.id).into_iter().for_each(|job| self.consider(job)),
             LotEntry::Lot(id) => self.visit(self.search.state.ready.lots.get(*id), turn, accepts),
         };
+
+        // The entries are sorted by rank, so a search by age has only the summaries to guide it.
         if self.order == Order::Age {
             let may_improve = |summary: &Summary| self.improves(Rank::by_age(summary.oldest)) && accepts(summary);
             return lot.entries.visit_oldest_first(&may_improve, &visit_entry);
         }
+
+        // No job ranks before the key of its entry, so the first key that is too late ends the search of this lot.
         let _ = lot.entries.visit(accepts, &mut |first, entry| {
             if !self.improves(first.not_before(turn)) {
                 return ControlFlow::Break(());
@@ -257,5 +290,16 @@ impl Capacity {
     /// Returns the size to compare with the classes whose first named resource is this one.
     fn size(&self, resource: Option<&Arc<str>>) -> Size {
         Size::of_free(&self.free, resource.map_or(0, |name| self.named.largest_request(name)))
+    }
+}
+
+/// Returns an upper bound for the GPU requests of the classes whose first named resource is this one.
+fn largest_gpu_request(first_resource: Option<&Arc<str>>, summary: &Summary) -> u64 {
+    match first_resource.map(|name| (**name).cmp(GPU)) {
+        // A summary covers only the first resource.
+        Some(Ordering::Less) => u64::MAX,
+        Some(Ordering::Equal) => summary.max.named_milli,
+        // The names are sorted, so `gpu` would have come first.
+        Some(Ordering::Greater) | None => 0,
     }
 }

@@ -17,16 +17,19 @@ const LARGE_SHARES: [u64; 4] = [2, 4, 8, 16];
 
 /// Returns the values of [`Search::larger_than_share`] that a claim tries, in order.
 pub fn size_preferences(state: &State, claim: &Claim) -> impl Iterator<Item = Option<Share>> {
-    let counts_gpus = claim.largest_first && state.rules().largest_first_counts_gpus;
-    let gpus = LARGE_SHARES.map(Share::Gpus).into_iter().filter(move |_| counts_gpus);
-    gpus.chain(LARGE_SHARES.map(Share::CoresOrMemory)).filter(|_| claim.largest_first).map(Some).chain([None])
+    let counts_gpus = state.rules().largest_first_counts_gpus;
+    let gpu_shares = LARGE_SHARES.map(Share::Gpus).into_iter().filter(move |_| counts_gpus);
+    let shares = gpu_shares.chain(LARGE_SHARES.map(Share::CoresOrMemory)).filter(|_| claim.largest_first);
+
+    // Every claim ends with a search for a job of any size.
+    shares.map(Some).chain([None])
 }
 
 /// Returns the capacity that the claim's worker would have without its jobs.
 pub fn idle_capacity(state: &State, claim: &Claim) -> Capacity {
     let mut capacity = Capacity::of_claim(claim);
     if claim.free.is_some() || !claim.named_resources.is_empty() {
-        state.indexes.held_by(&claim.worker).for_each(|held| capacity.give(state, &state.live[&held]));
+        state.indexes.held_by(&claim.worker).for_each(|id| capacity.give(state, &state.live[&id]));
     }
     capacity
 }
@@ -34,23 +37,33 @@ pub fn idle_capacity(state: &State, claim: &Claim) -> Capacity {
 impl Search<'_> {
     /// Returns the job that the claim receives next, unless it first has to make a reservation.
     pub fn next_job(&self) -> Option<JobId> {
+        // While the worker is reserved, the search sees only the jobs that the reservation admits.
         let reservation = self.worker_reservation();
         let search = Search { reservation: reservation.as_ref(), ..*self };
-        let first = size_preferences(self.state, self.claim)
+        let best = size_preferences(self.state, self.claim)
             .find_map(|larger_than_share| Search { larger_than_share, ..search }.run(self.claim.wanted.queues()));
-        let reserved = reservation.as_ref().filter(|reservation| {
-            reservation.blockers == 0 && first.is_none_or(|first| reservation.backfill.priority <= first.priority)
-        });
-        reserved.map(|reservation| reservation.job).or(first.map(|first| first.id))
+
+        // Once the reserved job fits, only a more urgent job goes before it. A lower value is more urgent.
+        if let Some(reservation) = &reservation
+            && reservation.blockers == 0
+            && best.is_none_or(|best| reservation.backfill.priority <= best.priority)
+        {
+            return Some(reservation.job);
+        }
+        best.map(|best| best.id)
     }
 
     /// Returns the first reservation of the worker whose job waits for nothing but this claim's capacity.
     pub(super) fn worker_reservation(&self) -> Option<WorkerReservation> {
-        let (state, claim) = (self.state, self.claim);
-        let ids = state.indexes.reservations_on(&claim.worker).filter(|_| state.rules().backfilling);
-        let plans = ids.map(|id| &*state.live[&id]).filter_map(|job| {
+        let Self { state, claim, capacity, .. } = *self;
+        if !state.rules().backfilling {
+            return None;
+        }
+
+        let reserved_jobs = state.indexes.reservations_on(&claim.worker).map(|id| &*state.live[&id]);
+        let plans = reserved_jobs.filter_map(|job| {
             let is_requested = claim.wanted.queues().contains(&job.shape.queue) && !state.is_paused(&job.shape.queue);
-            WorkerReservation::plan(state, claim, self.capacity, job).filter(|_| is_requested && self.is_open(job))
+            WorkerReservation::plan(state, claim, capacity, job).filter(|_| is_requested && self.is_open(job))
         });
         plans.min_by_key(|plan| (plan.backfill.priority, plan.job))
     }

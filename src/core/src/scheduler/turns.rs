@@ -23,21 +23,28 @@ const PROFILES_MAX: usize = 128;
 impl State {
     /// Returns the turns of a job's tenant after the job is granted to a claim with this capacity.
     pub(crate) fn turns_after(&self, job: &Job, claim: &Claim, capacity: &Capacity, turn: Turn) -> PriorityTurn {
-        let (tenant, priority) = (tenant_of(&job.shape), job.priority());
-        let granted = self.turns.profile(&job.current_op().kind, &job.shape);
-        let mut profiles: Vec<&JobProfile> =
+        let tenant = tenant_of(&job.shape);
+        let priority = job.priority();
+        let granted_profile = self.turns.profile(&job.current_op().kind, &job.shape);
+
+        let profiles: Vec<&JobProfile> =
             self.ready.profiles(&tenant, priority).take(PROFILES_MAX + 1).map(|profile| &**profile).collect();
-        if profiles.len() > PROFILES_MAX || profiles == [&granted] {
-            profiles.clear();
+        if profiles.len() > PROFILES_MAX || profiles == [&granted_profile] {
+            return PriorityTurn { priority, turn, exceptions: Vec::new() };
         }
-        let exception = |profile: &JobProfile| {
-            let before = self.turns.of_profile(&tenant, priority, profile);
-            let is_used = *profile == granted || self.could_take(profile, claim, capacity);
-            let is_plentiful = before.is_plentiful && self.is_plentiful(profile, claim);
-            let after = ProfileTurn { turn: if is_used { turn } else { before.turn }, is_plentiful };
-            (!is_used || !is_plentiful).then(|| (profile.clone(), after))
-        };
-        PriorityTurn { priority, turn, exceptions: profiles.into_iter().filter_map(exception).collect() }
+
+        // A profile follows the tenant's new turn by default, so only those that differ from that are stored.
+        let mut exceptions = Vec::new();
+        for profile in profiles {
+            let previous = self.turns.of_profile(&tenant, priority, profile);
+            let loses_turn = *profile == granted_profile || self.could_take(profile, claim, capacity);
+            let is_plentiful = previous.is_plentiful && self.is_plentiful(profile, claim);
+            if !loses_turn || !is_plentiful {
+                let turn = if loses_turn { turn } else { previous.turn };
+                exceptions.push((profile.clone(), ProfileTurn { turn, is_plentiful }));
+            }
+        }
+        PriorityTurn { priority, turn, exceptions }
     }
 
     fn could_take(&self, profile: &JobProfile, claim: &Claim, capacity: &Capacity) -> bool {

@@ -75,14 +75,12 @@ impl IdempotencyKeys {
             self.insert(principal, name, known);
             return Some(known.to_row());
         };
-        let before = *known;
-        let (after, is_stale) = before.after_use(number, used);
-        *known = after;
-        if before.used != used {
-            self.by_use.remove(&(before.used, principal.clone(), name.clone()));
+
+        if known.used != used {
+            self.by_use.remove(&(known.used, principal.clone(), name.clone()));
             self.by_use.insert((used, principal.clone(), name.clone()));
         }
-        is_stale.then(|| after.to_row())
+        known.record_use(number, used)
     }
 
     pub fn remove(&mut self, used: ClusterMs, principal: &Principal, name: &Name) {
@@ -110,15 +108,22 @@ impl IdempotencyKeys {
 }
 
 impl KeyNameState {
-    /// Returns the state after one more use, and whether the row must be written.
-    fn after_use(self, number: u64, used: ClusterMs) -> (Self, bool) {
-        let highest = self.highest.max(number);
-        let rises = highest > self.highest;
-        // The row must be written before its number falls behind, unless the row is already marked as lagging.
-        let is_stale = used != self.used || (rises && (!self.lags || highest - self.stored >= LAG_MAX));
-        let lags = self.lags || rises;
-        let stored = if is_stale { highest } else { self.stored };
-        (Self { highest, used, stored, lags }, is_stale)
+    /// Returns the new row if the row must be written.
+    fn record_use(&mut self, number: u64, used: ClusterMs) -> Option<StoredKeyName> {
+        // A restart looks for higher numbers only if the row is marked as lagging, and only up to `LAG_MAX`.
+        let is_highest = number > self.highest;
+        let would_be_missed = is_highest && (!self.lags || number - self.stored >= LAG_MAX);
+        let needs_write = would_be_missed || used != self.used;
+
+        self.highest = self.highest.max(number);
+        self.lags |= is_highest;
+        self.used = used;
+        if !needs_write {
+            return None;
+        }
+
+        self.stored = self.highest;
+        Some(self.to_row())
     }
 
     fn to_row(self) -> StoredKeyName {

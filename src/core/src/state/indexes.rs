@@ -40,20 +40,27 @@ pub struct JobIndexes {
     /// Leases without a deadline, which belong to the current pool.
     pool: BTreeSet<JobId>,
     /// Leased jobs by holder. A few holders have many jobs, so each holder is compared once instead of once per job.
-    held: BTreeMap<Arc<LeaseOwner>, BTreeSet<JobId>>,
+    leased: BTreeMap<Arc<LeaseOwner>, BTreeSet<JobId>>,
     limits: LimitUsageMap,
     /// Jobs by unique key. The newest job owns the key, and older jobs failed before it was submitted.
     unique: BTreeSet<(Arc<str>, JobId)>,
     /// Workers that reserve capacity for a job.
     reservations: BTreeSet<(Box<str>, JobId)>,
     /// Buried jobs that are requeued once a worker has the resources that they request.
-    unserved: BTreeMap<JobClass, PriorityJobSet>,
+    unschedulable: BTreeMap<JobClass, PriorityJobSet>,
     /// The number of live jobs that exclude a worker.
     with_exclusions: usize,
-    /// The classes whose first job has changed, and the limit groups whose free slots may have changed, since the last
-    /// call of [`Self::take_changed`].
-    changed_classes: BTreeSet<JobClass>,
-    changed_limits: BTreeSet<Arc<str>>,
+    /// What has changed since the last call of [`Self::take_changed`].
+    changed: IndexChanges,
+}
+
+/// What the ready index must update.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IndexChanges {
+    /// The classes whose first job has changed.
+    pub classes: BTreeSet<JobClass>,
+    /// The limit groups whose free slots may have changed.
+    pub limits: BTreeSet<Arc<str>>,
 }
 
 /// One queue's live jobs.
@@ -69,21 +76,21 @@ pub struct QueueIndex {
 /// The usage of a limit group. Each active lease occupies one slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct LimitUsage {
-    held: PriorityJobSet,
+    leased: PriorityJobSet,
     /// Ready jobs for which a slot is reserved.
     reserved_for: BTreeSet<JobId>,
-    /// Queues with ready jobs in this group, and the number of their shapes. Claims on these queues are woken when the
+    /// Queues with ready jobs in this group, and the number of their classes. Claims on these queues are woken when the
     /// group has a free slot.
     waiting: BTreeMap<Arc<str>, u32>,
 }
 
 impl LimitUsage {
     fn running(&self) -> u32 {
-        u32::try_from(self.held.len()).unwrap_or(u32::MAX)
+        u32::try_from(self.leased.len()).unwrap_or(u32::MAX)
     }
 
     fn is_empty(&self) -> bool {
-        self.held.is_empty() && self.reserved_for.is_empty() && self.waiting.is_empty()
+        self.leased.is_empty() && self.reserved_for.is_empty() && self.waiting.is_empty()
     }
 }
 
@@ -91,131 +98,141 @@ impl JobIndexes {
     pub fn insert(&mut self, job: &Job) {
         let status = job.status();
         let queue_index = entry(&mut self.queues, &job.shape.queue);
-        queue_index.by_status.entry(status).or_default().insert(job.id);
-        self.with_exclusions += usize::from(!job.excluded_workers().is_empty());
-        queue_index.states[job.state_with(status)] += 1;
-        if job.awaits_retry() {
-            queue_index.failed.insert((job.changed_at, job.id));
-        }
+        queue_index.insert(job, status);
         match status {
-            Status::Queued => self.changed_classes.extend(queue_index.insert_ready(job, &mut self.limits)),
-            Status::Reserved | Status::Running | Status::Canceling => self.insert_held(job),
+            Status::Queued => self.changed.classes.extend(queue_index.insert_ready(job, &mut self.limits)),
+            Status::Reserved | Status::Running | Status::Canceling => self.insert_leased(job),
             Status::Delayed | Status::Blocked | Status::Buried => {}
             Status::Success | Status::Error | Status::Canceled => panic!("job {} is final and not live", job.id),
         }
+
         if let Some(due) = job.due() {
             self.due.insert((due, job.id));
         }
-        if let (Status::Delayed, Some(NotBefore::Wall(at))) = (status, &job.wait.not_before) {
-            self.run_at.insert((*at, job.id));
+        if let Some(start) = run_at(job, status) {
+            self.run_at.insert((start, job.id));
         }
+
+        self.with_exclusions += usize::from(!job.excluded_workers().is_empty());
         if let Some(unique) = &job.extras().unique {
             self.unique.insert((unique.clone(), job.id));
         }
-        if let Some(next) = job.reservation() {
-            self.reservations.extend(next.worker.clone().map(|worker| (worker, job.id)));
-            for limit in job.limits() {
-                entry(&mut self.limits, limit).reserved_for.insert(job.id);
-            }
+        if let Some(reservation) = job.reservation() {
+            self.insert_reservation(job, reservation);
         }
         if job.is_unschedulable() {
-            self.unserved.entry(JobClass::of(job)).or_default().insert(job.priority(), job.id);
+            self.unschedulable.entry(JobClass::of(job)).or_default().insert(job.priority(), job.id);
         }
     }
 
+    /// Undoes [`Self::insert`]. The job must not have changed since then, because its fields are the keys.
+    ///
+    /// Entries that become empty are removed, so that the indexes equal those of a replica that has just loaded.
     pub fn remove(&mut self, job: &Job) {
         let status = job.status();
         let queue_index = self.queues.get_mut(&job.shape.queue).expect("the queue of a live job has an index");
         queue_index.remove(job, status);
-        self.with_exclusions -= usize::from(!job.excluded_workers().is_empty());
         let queue_is_empty = queue_index.by_status.is_empty();
         match status {
-            Status::Queued => self.changed_classes.extend(queue_index.remove_ready(job, &mut self.limits)),
-            Status::Reserved | Status::Running | Status::Canceling => self.remove_held(job),
+            Status::Queued => self.changed.classes.extend(queue_index.remove_ready(job, &mut self.limits)),
+            Status::Reserved | Status::Running | Status::Canceling => self.remove_leased(job),
             Status::Delayed | Status::Blocked | Status::Buried => {}
             Status::Success | Status::Error | Status::Canceled => panic!("job {} is final and not live", job.id),
         }
         if queue_is_empty {
             self.queues.remove(&job.shape.queue);
         }
+
         if let Some(due) = job.due() {
             self.due.remove(&(due, job.id));
         }
-        if let (Status::Delayed, Some(NotBefore::Wall(at))) = (status, &job.wait.not_before) {
-            self.run_at.remove(&(*at, job.id));
+        if let Some(start) = run_at(job, status) {
+            self.run_at.remove(&(start, job.id));
         }
+
+        self.with_exclusions -= usize::from(!job.excluded_workers().is_empty());
         if let Some(unique) = &job.extras().unique {
             self.unique.remove(&(unique.clone(), job.id));
         }
-        if let Some(next) = job.reservation() {
-            self.remove_reservation(job, next);
+        if let Some(reservation) = job.reservation() {
+            self.remove_reservation(job, reservation);
         }
         if job.is_unschedulable() {
             self.remove_unschedulable(job);
         }
     }
 
-    fn remove_reservation(&mut self, job: &Job, next: &CapacityReservation) {
-        if let Some(worker) = &next.worker {
+    fn insert_reservation(&mut self, job: &Job, reservation: &CapacityReservation) {
+        if let Some(worker) = &reservation.worker {
+            self.reservations.insert((worker.clone(), job.id));
+        }
+        for limit in job.limits() {
+            entry(&mut self.limits, limit).reserved_for.insert(job.id);
+        }
+    }
+
+    fn remove_reservation(&mut self, job: &Job, reservation: &CapacityReservation) {
+        if let Some(worker) = &reservation.worker {
             self.reservations.remove(&(worker.clone(), job.id));
         }
         for limit in job.limits() {
-            let used = self.limits.get_mut(limit).expect("the limits of such a job know it");
-            used.reserved_for.remove(&job.id);
-            if used.is_empty() {
+            let usage = self.limits.get_mut(limit).expect("a reservation is indexed by its limit groups");
+            usage.reserved_for.remove(&job.id);
+            if usage.is_empty() {
                 self.limits.remove(limit);
             }
         }
     }
 
     fn remove_unschedulable(&mut self, job: &Job) {
-        let key = JobClass::of(job);
-        let jobs = self.unserved.get_mut(&key).expect("a job without a worker is in the set of its shape");
+        let class = JobClass::of(job);
+        let jobs = self.unschedulable.get_mut(&class).expect("an unschedulable job is in its class");
         jobs.remove(job.priority(), job.id);
         if jobs.is_empty() {
-            self.unserved.remove(&key);
+            self.unschedulable.remove(&class);
         }
     }
 
-    fn insert_held(&mut self, job: &Job) {
+    fn insert_leased(&mut self, job: &Job) {
         let lease = job.lease().expect("these statuses have a lease");
-        self.held.entry(Arc::clone(&lease.holder)).or_default().insert(job.id);
+        self.leased.entry(Arc::clone(&lease.holder)).or_default().insert(job.id);
         if lease.deadline.is_none() {
             self.pool.insert(job.id);
         }
+
         for limit in job.limits() {
-            entry(&mut self.limits, limit).held.insert(job.priority(), job.id);
+            entry(&mut self.limits, limit).leased.insert(job.priority(), job.id);
             self.mark_limit_changed(limit);
         }
     }
 
-    fn remove_held(&mut self, job: &Job) {
+    fn remove_leased(&mut self, job: &Job) {
         let lease = job.lease().expect("these statuses have a lease");
-        let held = self.held.get_mut(&lease.holder).expect("the holder of a lease is in the index");
-        held.remove(&job.id);
-        if held.is_empty() {
-            self.held.remove(&lease.holder);
+        let leased = self.leased.get_mut(&lease.holder).expect("the holder of a lease is in the index");
+        leased.remove(&job.id);
+        if leased.is_empty() {
+            self.leased.remove(&lease.holder);
         }
         if lease.deadline.is_none() {
             self.pool.remove(&job.id);
         }
+
         for limit in job.limits() {
             self.mark_limit_changed(limit);
-            let used = self.limits.get_mut(limit).expect("the limits of a held job count it");
-            used.held.remove(job.priority(), job.id);
-            if used.is_empty() {
+            let usage = self.limits.get_mut(limit).expect("a lease is indexed by its limit groups");
+            usage.leased.remove(job.priority(), job.id);
+            if usage.is_empty() {
                 self.limits.remove(limit);
             }
         }
     }
 
     pub fn mark_limit_changed(&mut self, limit: &Arc<str>) {
-        self.changed_limits.insert(limit.clone());
+        self.changed.limits.insert(limit.clone());
     }
 
-    /// Returns the classes and limit groups that the ready index must update.
-    pub fn take_changed(&mut self) -> (BTreeSet<JobClass>, BTreeSet<Arc<str>>) {
-        (std::mem::take(&mut self.changed_classes), std::mem::take(&mut self.changed_limits))
+    pub fn take_changed(&mut self) -> IndexChanges {
+        std::mem::take(&mut self.changed)
     }
 
     pub fn has_exclusions(&self) -> bool {
@@ -232,15 +249,15 @@ impl JobIndexes {
         self.queues.get(queue).into_iter().flat_map(|queue_index| &queue_index.ready)
     }
 
-    /// Returns the highest-priority ready job with this key that satisfies `is_free`.
-    pub fn first_ready(&self, key: &JobClass, is_free: impl Fn(JobId) -> bool) -> Option<(Priority, JobId)> {
-        let ready = self.queues.get(&key.shape.queue)?.ready.get(key)?;
+    /// Returns the highest-priority ready job of this class that satisfies `is_free`.
+    pub fn first_ready(&self, class: &JobClass, is_free: impl Fn(JobId) -> bool) -> Option<(Priority, JobId)> {
+        let ready = self.queues.get(&class.shape.queue)?.ready.get(class)?;
         ready.first().filter(|(_, id)| is_free(*id)).or_else(|| ready.iter().find(|(_, id)| is_free(*id)))
     }
 
     /// Returns the unschedulable jobs by kind and shape.
     pub fn unschedulable(&self) -> impl Iterator<Item = (&JobClass, &PriorityJobSet)> {
-        self.unserved.iter()
+        self.unschedulable.iter()
     }
 
     pub fn running(&self, limit: &str) -> u32 {
@@ -249,7 +266,7 @@ impl JobIndexes {
 
     /// Returns the jobs that occupy a slot in this limit group.
     pub fn limit_holders(&self, limit: &str) -> impl Iterator<Item = JobId> {
-        self.limits.get(limit).into_iter().flat_map(|used| used.held.iter()).map(|(_, id)| id)
+        self.limits.get(limit).into_iter().flat_map(|usage| usage.leased.iter()).map(|(_, id)| id)
     }
 
     /// Returns the jobs that occupy a slot in this limit group and follow the given position in claim order.
@@ -258,14 +275,14 @@ impl JobIndexes {
         limit: &str,
         (priority, id): (Priority, JobId),
     ) -> impl Iterator<Item = JobId> {
-        let held = self.limits.get(limit).map(|used| &used.held);
+        let leased = self.limits.get(limit).map(|usage| &usage.leased);
         let behind = JobId(id.0.saturating_add(1));
-        held.into_iter().flat_map(move |held| held.iter_from(priority, behind)).map(|(_, id)| id)
+        leased.into_iter().flat_map(move |leased| leased.iter_from(priority, behind)).map(|(_, id)| id)
     }
 
     /// Returns the ready jobs for which a slot in this limit group is reserved.
     pub fn reserved_for(&self, limit: &str) -> impl Iterator<Item = JobId> {
-        self.limits.get(limit).into_iter().flat_map(|used| &used.reserved_for).copied()
+        self.limits.get(limit).into_iter().flat_map(|usage| &usage.reserved_for).copied()
     }
 
     /// Returns the jobs for which this worker reserves capacity.
@@ -285,7 +302,7 @@ impl JobIndexes {
 
     /// Returns the queues whose ready jobs wait for a slot in `limit`.
     pub fn waiting_for(&self, limit: &str) -> impl Iterator<Item = &Arc<str>> {
-        self.limits.get(limit).into_iter().flat_map(|used| used.waiting.keys())
+        self.limits.get(limit).into_iter().flat_map(|usage| usage.waiting.keys())
     }
 
     pub fn job_with_unique_key(&self, key: &str) -> Option<JobId> {
@@ -318,20 +335,20 @@ impl JobIndexes {
 
     /// Returns the copy of this holder that its other leases share, which makes comparisons cheap.
     pub fn shared_holder(&self, holder: LeaseOwner) -> Arc<LeaseOwner> {
-        self.held.get_key_value(&holder).map_or_else(|| Arc::new(holder), |(shared, _)| Arc::clone(shared))
+        self.leased.get_key_value(&holder).map_or_else(|| Arc::new(holder), |(shared, _)| Arc::clone(shared))
     }
 
     /// Returns the jobs that a worker holds, across all hosts and process IDs.
     pub fn held_by(&self, worker: &str) -> impl Iterator<Item = JobId> {
         let first = LeaseOwner { worker: worker.into(), ..LeaseOwner::default() };
-        let held = self.held.range(Arc::new(first)..).take_while(move |(holder, _)| *holder.worker == *worker);
-        held.flat_map(|(_, ids)| ids).copied()
+        let leased = self.leased.range(Arc::new(first)..).take_while(move |(holder, _)| *holder.worker == *worker);
+        leased.flat_map(|(_, ids)| ids).copied()
     }
 
     /// Returns the sorted names of the workers that hold jobs and start with `prefix`.
     pub fn holders(&self, prefix: &str) -> impl Iterator<Item = &str> {
         let first = LeaseOwner { worker: prefix.into(), ..LeaseOwner::default() };
-        let holders = self.held.range(Arc::new(first)..).map(|(holder, _)| &*holder.worker);
+        let holders = self.leased.range(Arc::new(first)..).map(|(holder, _)| &*holder.worker);
         holders.take_while(move |worker| worker.starts_with(prefix))
     }
 
@@ -347,6 +364,14 @@ impl JobIndexes {
 type LimitUsageMap = BTreeMap<Arc<str>, LimitUsage>;
 
 impl QueueIndex {
+    fn insert(&mut self, job: &Job, status: Status) {
+        self.by_status.entry(status).or_default().insert(job.id);
+        self.states[job.state_with(status)] += 1;
+        if job.awaits_retry() {
+            self.failed.insert((job.changed_at, job.id));
+        }
+    }
+
     fn remove(&mut self, job: &Job, status: Status) {
         let ids = self.by_status.get_mut(&status).expect("a live job is indexed by its status");
         ids.remove(job.id);
@@ -366,41 +391,45 @@ impl QueueIndex {
 
     /// Returns the job's class if the job is now its first job.
     fn insert_ready(&mut self, job: &Job, limits: &mut LimitUsageMap) -> Option<JobClass> {
-        let key = JobClass::of(job);
-        if let Some(ready) = self.ready.get_mut(&key) {
+        let class = JobClass::of(job);
+        if let Some(ready) = self.ready.get_mut(&class) {
             ready.insert(job.priority(), job.id);
-            return (ready.first() == Some((job.priority(), job.id))).then_some(key);
+            return (ready.first() == Some((job.priority(), job.id))).then_some(class);
         }
-        self.ready.entry(key.clone()).or_default().insert(job.priority(), job.id);
+
+        // Limit groups count their waiting classes instead of jobs, so only a new class concerns them.
+        self.ready.entry(class.clone()).or_default().insert(job.priority(), job.id);
         for limit in job.limits() {
-            let used = entry(limits, limit);
-            *entry(&mut used.waiting, &job.shape.queue) += 1;
+            let usage = entry(limits, limit);
+            *entry(&mut usage.waiting, &job.shape.queue) += 1;
         }
-        Some(key)
+        Some(class)
     }
 
     /// Returns the job's class if the job was its first job.
     fn remove_ready(&mut self, job: &Job, limits: &mut LimitUsageMap) -> Option<JobClass> {
-        let key = JobClass::of(job);
-        let ready = self.ready.get_mut(&key).expect("a queued job is in the set of its shape");
+        let class = JobClass::of(job);
+        let ready = self.ready.get_mut(&class).expect("a queued job is in its class");
         let was_first = ready.first() == Some((job.priority(), job.id));
         ready.remove(job.priority(), job.id);
         if !ready.is_empty() {
-            return was_first.then_some(key);
+            return was_first.then_some(class);
         }
-        self.ready.remove(&key);
+
+        self.ready.remove(&class);
         for limit in job.limits() {
-            let used = limits.get_mut(limit).expect("the limits of a ready shape know its queue");
-            let shapes = used.waiting.get_mut(&job.shape.queue).expect("the limits of a ready shape know its queue");
-            *shapes -= 1;
-            if *shapes == 0 {
-                used.waiting.remove(&job.shape.queue);
+            let usage = limits.get_mut(limit).expect("a ready class is indexed by its limit groups");
+            let classes =
+                usage.waiting.get_mut(&job.shape.queue).expect("a ready class is indexed by its limit groups");
+            *classes -= 1;
+            if *classes == 0 {
+                usage.waiting.remove(&job.shape.queue);
             }
-            if used.is_empty() {
+            if usage.is_empty() {
                 limits.remove(limit);
             }
         }
-        Some(key)
+        Some(class)
     }
 
     pub fn count(&self, status: Status) -> usize {
@@ -419,6 +448,14 @@ impl QueueIndex {
 
     pub fn ready(&self) -> &BTreeMap<JobClass, PriorityJobSet> {
         &self.ready
+    }
+}
+
+/// Returns the wall time for which a delayed job waits. Delays on the cluster clock are part of [`Job::due`].
+fn run_at(job: &Job, status: Status) -> Option<WallMs> {
+    match job.wait.not_before {
+        Some(NotBefore::Wall(start)) if status == Status::Delayed => Some(start),
+        _ => None,
     }
 }
 

@@ -41,16 +41,19 @@ use crate::{
 
 pub fn claim(context: &mut ApplyContext, claim: &Claim) -> CommandResponse {
     match claim_jobs(context, claim) {
-        Ok(claimed) => CommandResponse::Claimed(claimed),
+        Ok(grants) => CommandResponse::Claimed(grants),
         Err(refusal) => CommandResponse::Refused(refusal),
     }
 }
 
 pub fn claim_jobs(context: &mut ApplyContext, claim: &Claim) -> Result<Vec<Result<ClaimGrant, Refusal>>, Refusal> {
     claim.check()?;
+
+    // A finish in the same request may have unblocked jobs, and this claim should see them.
     settle::settle_before_claim(context);
+
     let mut claim_context = ClaimContext::new(context, claim);
-    let claimed: Vec<_> = match &claim.wanted {
+    let grants: Vec<_> = match &claim.wanted {
         ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => {
             ids.iter().map(|id| claim_by_id(context, &mut claim_context, *id)).collect()
         }
@@ -59,11 +62,16 @@ pub fn claim_jobs(context: &mut ApplyContext, claim: &Claim) -> Result<Vec<Resul
             claim_from_queues(context, &mut claim_context, queues).into_iter().map(Ok).collect()
         }
     };
-    if claimed.is_empty() && claim_context.has_run_out_of_budget(context) {
+
+    // An empty response would tell the worker that no job is ready, although the search was cut short.
+    if grants.is_empty() && claim_context.has_run_out_of_budget(context) {
         return Ok(vec![Err(POSTPONED)]);
     }
-    claimed.iter().flatten().for_each(|claimed| context.record_holder(claimed.job));
-    Ok(claimed)
+
+    for grant in grants.iter().flatten() {
+        context.record_holder(grant.job);
+    }
+    Ok(grants)
 }
 
 fn claim_from_queues(
@@ -74,17 +82,20 @@ fn claim_from_queues(
     if !context.state.rules().backfilling {
         return legacy::claim::claim_from_queues(context, claim_context, queues);
     }
-    let mut claimed = claim_for_slots(context, claim_context, claim_context.slots());
-    if let Some(max) = claim_context.begin_prefetch(context, claimed.len()) {
-        claimed.extend(prefetch(context, claim_context, queues, max));
+
+    let mut grants = claim_for_slots(context, claim_context, claim_context.slots());
+    if let Some(max) = claim_context.begin_prefetch(context, grants.len()) {
+        grants.extend(prefetch(context, claim_context, queues, max));
     }
-    claimed
+    grants
 }
 
 fn claim_for_slots(context: &mut ApplyContext, claim_context: &mut ClaimContext, max: u32) -> Vec<ClaimGrant> {
     let mut planner = ReservationPlanner::new(context.state, claim_context.claim);
-    let mut claimed = Vec::new();
-    while claimed.len() < max as usize && !claim_context.is_full(context) {
+    let mut grants = Vec::new();
+
+    while grants.len() < max as usize && !claim_context.is_full(context) {
+        // The previous grant has changed the first job of a class, and may have filled a limit group.
         context.state.refresh_ready();
         let Some(next) = Search::new(context.state, claim_context.claim, &claim_context.capacity).next_job() else {
             break;
@@ -92,12 +103,14 @@ fn claim_for_slots(context: &mut ApplyContext, claim_context: &mut ClaimContext,
         if claim_context.cancel_if_orphaned(context, next) {
             continue;
         }
+
+        // A new reservation can rule out this job, so the loop then searches again.
         match planner.before_grant(context.state, &claim_context.capacity, &context.state.live[&next]) {
-            Some((id, new)) => reservation::reserve(context, id, new),
-            None => claimed.extend(claim_context.try_grant(context, next)),
+            Some((overtaken_job, capacity)) => reservation::reserve(context, overtaken_job, capacity),
+            None => grants.extend(claim_context.try_grant(context, next)),
         }
     }
-    claimed
+    grants
 }
 
 /// Prefetches jobs. Stops at the first job that cannot be prefetched, whether or not that job fits.
@@ -107,18 +120,18 @@ pub(in crate::commands) fn prefetch(
     queues: &[Arc<str>],
     max: u32,
 ) -> Vec<ClaimGrant> {
-    let mut claimed = Vec::new();
-    while claimed.len() < max as usize
+    let mut grants = Vec::new();
+    while grants.len() < max as usize
         && !claim_context.is_full(context)
         && let Some(next) = first_of_any_size(context, claim_context.claim, queues)
         && can_prefetch(context, next.id)
         && !follows_constrained_job(context, queues, next)
     {
         if !claim_context.cancel_if_orphaned(context, next.id) {
-            claimed.extend(claim_context.try_grant(context, next.id));
+            grants.extend(claim_context.try_grant(context, next.id));
         }
     }
-    claimed
+    grants
 }
 
 fn first_of_any_size(context: &mut ApplyContext, claim: &Claim, queues: &[Arc<str>]) -> Option<Rank> {
@@ -136,46 +149,56 @@ fn follows_constrained_job(context: &ApplyContext, queues: &[Arc<str>], next: Ra
 fn claim_by_id(context: &mut ApplyContext, claim_context: &mut ClaimContext, id: JobId) -> Result<ClaimGrant, Refusal> {
     orphans::cancel_if_due(context, id);
     let job = context.find_authorized(id)?.require_waiting()?;
-    match obstacle(context, claim_context, job)
-        .or_else(|| claim_context.is_full(context).then_some(ClaimCause::ResponseFull))
-    {
-        Some(cause) => Err(Refusal::Claim { status: job.status(), cause }),
-        None => claim_context.try_grant(context, id).ok_or_else(panic_record::panic_rejection),
+
+    if let Some(cause) = obstacle(context, claim_context, job) {
+        return Err(Refusal::Claim { status: job.status(), cause });
     }
+    if claim_context.is_full(context) {
+        return Err(Refusal::Claim { status: job.status(), cause: ClaimCause::ResponseFull });
+    }
+    claim_context.try_grant(context, id).ok_or_else(panic_record::panic_rejection)
 }
 
+/// Returns the first reason why the claim cannot have this job.
 fn obstacle(context: &ApplyContext, claim_context: &ClaimContext, job: &Job) -> Option<ClaimCause> {
-    let takes_any = matches!(claim_context.claim.wanted, ClaimTarget::AnyState(_));
+    let state = &*context.state;
+    let claim = claim_context.claim;
+
+    // A claim for any state overrides a delay, a burial and a paused queue, but never a dependency.
+    let takes_any_state = matches!(claim.wanted, ClaimTarget::AnyState(_));
     let is_held_back = matches!(job.status(), Status::Delayed | Status::Buried);
-    if job.status() != Status::Queued && !(takes_any && is_held_back) {
-        return context.state.wait_reasons(job.id).first().map(|reason| match reason {
-            WaitReason::Buried => ClaimCause::Failed,
-            WaitReason::Held => ClaimCause::OnHold,
-            WaitReason::Unschedulable => ClaimCause::Unschedulable,
-            WaitReason::Delay => ClaimCause::Delay,
-            WaitReason::RunAt => ClaimCause::StartTime,
-            WaitReason::Job(id) if context.can_disclose(*id) => ClaimCause::Dependency { id: *id },
-            WaitReason::Job(_) => ClaimCause::HiddenDependency,
-            WaitReason::Group(name) => ClaimCause::Group { name: (&**name).into() },
-            WaitReason::Step(_) => ClaimCause::AwaitsSteps,
-            reason => panic!("{reason:?} applies only to ready or leased jobs"),
-        });
+    if job.status() != Status::Queued && !(takes_any_state && is_held_back) {
+        return state.wait_reasons(job.id).first().map(|reason| not_ready_cause(context, reason));
     }
-    if is_held_back && !dependency::are_met(context.state.dependencies.for_job(job.id), job.current()) {
+    if is_held_back && !dependency::are_met(state.dependencies.for_job(job.id), job.current()) {
         return Some(ClaimCause::PendingDependencies);
     }
-    if !takes_any && context.state.is_paused(&job.shape.queue) {
+    if !takes_any_state && state.is_paused(&job.shape.queue) {
         return Some(ClaimCause::QueuePaused { name: (&*job.shape.queue).into() });
     }
-    if context.state.is_worker_paused(&claim_context.claim.worker) {
-        return Some(ClaimCause::WorkerPaused { name: (&*claim_context.claim.worker).into() });
+
+    if state.is_worker_paused(&claim.worker) {
+        return Some(ClaimCause::WorkerPaused { name: (&*claim.worker).into() });
     }
     // An excluded worker can still ask for the job explicitly.
-    if matches!(
-        context.state.place_on_claim(job, claim_context.claim, &claim_context.capacity),
-        None | Some(Fit::TooSmall)
-    ) {
+    if matches!(state.place_on_claim(job, claim, &claim_context.capacity), None | Some(Fit::TooSmall)) {
         return Some(ClaimCause::Mismatch);
     }
-    context.state.first_full_limit(job).map(|limit| ClaimCause::LimitFull { name: (&**limit).into() })
+
+    state.first_full_limit(job).map(|limit| ClaimCause::LimitFull { name: (&**limit).into() })
+}
+
+fn not_ready_cause(context: &ApplyContext, reason: &WaitReason) -> ClaimCause {
+    match reason {
+        WaitReason::Buried => ClaimCause::Failed,
+        WaitReason::Held => ClaimCause::OnHold,
+        WaitReason::Unschedulable => ClaimCause::Unschedulable,
+        WaitReason::Delay => ClaimCause::Delay,
+        WaitReason::RunAt => ClaimCause::StartTime,
+        WaitReason::Job(id) if context.can_disclose(*id) => ClaimCause::Dependency { id: *id },
+        WaitReason::Job(_) => ClaimCause::HiddenDependency,
+        WaitReason::Group(name) => ClaimCause::Group { name: (&**name).into() },
+        WaitReason::Step(_) => ClaimCause::AwaitsSteps,
+        reason => panic!("{reason:?} applies only to ready or leased jobs"),
+    }
 }

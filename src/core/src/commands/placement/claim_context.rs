@@ -6,7 +6,7 @@ use raftq_types::{
     applied::ClaimGrant,
     command::{Claim, ClaimTarget, panic_record::BackgroundTask},
     ids::JobId,
-    job::{Lease, LeaseOwner, Needs, WaitState},
+    job::{Job, Lease, LeaseOwner, Needs, WaitState},
     limits,
 };
 
@@ -15,7 +15,7 @@ use crate::{
         admin::{fair, limit},
         workflow::orphans,
     },
-    context::{ApplyContext, authorized_job::AuthorizedJob, job_log},
+    context::{ApplyContext, authorized_job::AuthorizedJob, job_log, writer::JobRowWriter},
     scheduler::placement::Capacity,
 };
 
@@ -30,13 +30,11 @@ pub struct ClaimContext<'a> {
 
 impl<'a> ClaimContext<'a> {
     pub fn new(context: &ApplyContext, claim: &'a Claim) -> Self {
-        let leader_term = claim.pool.then_some(context.leader_term);
-        let (worker, host) = (claim.worker.clone(), claim.host.clone());
         let holder = LeaseOwner {
-            worker,
-            host,
+            worker: claim.worker.clone(),
+            host: claim.host.clone(),
             pid: claim.pid,
-            leader_term,
+            leader_term: claim.pool.then_some(context.leader_term),
             prefetched: false,
             instance: claim.instance,
             step_outcomes: claim.step_outcomes,
@@ -60,6 +58,7 @@ impl<'a> ClaimContext<'a> {
         if granted != slots as usize {
             return None;
         }
+
         let prefetched = context.state.rules().worker_prefetch;
         self.holder = Arc::new(LeaseOwner { pid: 0, prefetched, ..(*self.holder).clone() });
         Some(self.claim.max - slots)
@@ -91,27 +90,23 @@ impl<'a> ClaimContext<'a> {
 
     fn grant(&mut self, context: &mut ApplyContext, id: JobId) -> ClaimGrant {
         let lease_id = context.next_lease_id();
-        let now = context.now();
-        let (claim, holder) = (self.claim, self.holder.clone());
-        fair::end_turn(context, id, claim, &self.capacity, lease_id);
+
+        // The tenant's turn depends on what else the claim could take, so it ends before the capacity shrinks.
+        fair::end_turn(context, id, self.claim, &self.capacity, lease_id);
+
         let job = context.live_job(id).expect("a granted job is live");
         let gpus = self.capacity.take(context.state, job);
-        self.granted_bytes += u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes);
-        self.granted_bytes += job.workflow().map_or(0, |workflow| workflow.bytes.min(limits::GRANTED_STEP_BYTES_MAX));
+        self.granted_bytes += response_bytes(job);
+
+        // The pool runs in the leader's process, so its leases need no deadline until the leader changes.
+        let length_ms = self.claim.lease_ms.unwrap_or(job.policy.lease_ms);
+        let deadline = (!self.claim.pool).then(|| context.now().after(length_ms));
+        let lease = Lease { gpus, ..Lease::new(lease_id, self.holder.clone(), length_ms, deadline) };
+
         let shape = job.shape.clone();
         limit::record_claim(context, &shape);
         context.grant(AuthorizedJob::system(id), |job, writer| {
-            let starts = claim.start || (claim.start_rerunnable && job.survives_loss());
-            if !writer.rules.lasting_exclusions {
-                job.wait = WaitState::default();
-            }
-            let length_ms = claim.lease_ms.unwrap_or(job.policy.lease_ms);
-            let deadline = (!claim.pool).then(|| now.after(length_ms));
-            job_log::mark_retry(job, writer);
-            job.grant(Lease { gpus, ..Lease::new(lease_id, holder, length_ms, deadline) }, starts, writer.clocks.wall);
-            if starts {
-                job.start_time_limit(now);
-            }
+            begin_lease(job, writer, self.claim, lease);
             let attempts = job.current_op().runs().attempts;
             ClaimGrant { job: id, op: job.current() as u32, lease: lease_id, lease_ms: length_ms, attempts }
         })
@@ -127,4 +122,25 @@ pub fn can_prefetch(context: &ApplyContext, id: JobId) -> bool {
         job.limits().is_empty() && job.shape.resources.is_empty() && context.state.needs(job) == Needs::default();
     let can_rerun = if context.state.rules().recalls { job.survives_loss() } else { job.policy.rerun_on_loss };
     needs_only_a_slot && can_rerun && job.policy.max_fails.is_none()
+}
+
+fn begin_lease(job: &mut Job, writer: &mut JobRowWriter, claim: &Claim, lease: Lease) {
+    // Starting with the grant saves a request. If the response is lost, however, the job counts as a lost attempt.
+    let starts = claim.start || (claim.start_rerunnable && job.survives_loss());
+
+    if !writer.rules.lasting_exclusions {
+        job.wait = WaitState::default();
+    }
+    job_log::mark_retry(job, writer);
+
+    job.grant(lease, starts, writer.clocks.wall);
+    if starts {
+        job.start_time_limit(writer.clocks.cluster);
+    }
+}
+
+/// Estimates how much a job adds to the response of a claim.
+fn response_bytes(job: &Job) -> u64 {
+    let step_bytes = job.workflow().map_or(0, |workflow| workflow.bytes.min(limits::GRANTED_STEP_BYTES_MAX));
+    u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes) + step_bytes
 }

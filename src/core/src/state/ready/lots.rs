@@ -68,6 +68,14 @@ pub struct LotTree {
     last_id: u64,
 }
 
+impl Label {
+    /// Returns the profile, if this label has one and belongs to this tenant and priority.
+    pub(super) fn profile_of(&self, tenant: &Tenant, priority: Priority) -> Option<&Arc<JobProfile>> {
+        let Self::Profile(own_tenant, own_priority, profile) = self else { return None };
+        (own_tenant == tenant && *own_priority == priority).then_some(profile)
+    }
+}
+
 impl LotTree {
     pub fn get(&self, id: LotId) -> &Lot {
         &self.lots[&id]
@@ -91,11 +99,16 @@ impl LotTree {
     pub fn insert(
         &mut self,
         path: Vec<Label>,
-        (rank, summary): (Rank, Summary),
+        rank: Rank,
+        summary: Summary,
         status: impl Fn(&Label) -> LotStatus,
     ) -> LotId {
-        let descend = |parent, label| Some(self.find_or_create(label, parent, &status));
-        let id = path.into_iter().fold(None, descend).expect("a path has a root");
+        let mut deepest = None;
+        for label in path {
+            deepest = Some(self.find_or_create(label, deepest, &status));
+        }
+        let id = deepest.expect("a path has a root");
+
         let lot = self.get_mut(id);
         lot.members += 1;
         lot.entries.insert(rank, summary, LotEntry::Class);
@@ -111,9 +124,9 @@ impl LotTree {
     }
 
     /// Gives a class a new rank within its lot.
-    pub fn rerank(&mut self, id: LotId, before: Rank, (rank, summary): (Rank, Summary)) {
+    pub fn rerank(&mut self, id: LotId, old_rank: Rank, rank: Rank, summary: Summary) {
         let lot = self.get_mut(id);
-        lot.entries.remove(before);
+        lot.entries.remove(old_rank);
         lot.entries.insert(rank, summary, LotEntry::Class);
         self.relist(id);
     }
@@ -132,9 +145,20 @@ impl LotTree {
         if let Some(id) = self.by_label.get(&key) {
             return *id;
         }
+
         self.last_id += 1;
-        let (id, label, status) = (LotId(self.last_id), key.0.clone(), status(&key.0));
-        let lot = Lot { id, label, status, entries: SizeTree::default(), parent, members: 0, listed_as: None };
+        let id = LotId(self.last_id);
+        let label = key.0.clone();
+        let lot = Lot {
+            id,
+            status: status(&label),
+            label,
+            entries: SizeTree::default(),
+            parent,
+            members: 0,
+            listed_as: None,
+        };
+
         self.lots.insert(id, Box::new(lot));
         self.by_label.insert(key, id);
         if let Some(parent) = parent {
@@ -148,14 +172,19 @@ impl LotTree {
         loop {
             let lot = self.get_mut(id);
             let listing = lot.listing();
-            let before = std::mem::replace(&mut lot.listed_as, listing.map(|(rank, _)| rank));
-            let (parent, is_empty) = (lot.parent, lot.members == 0);
+            let old_rank = std::mem::replace(&mut lot.listed_as, listing.map(|(rank, _)| rank));
+            let parent = lot.parent;
+
+            // A lot whose children are all closed has no entries, but must remain for when they open again.
+            let is_empty = lot.members == 0;
             if is_empty && let Some(lot) = self.lots.remove(&id) {
                 self.by_label.remove(&(lot.label, parent));
             }
+
+            // The summary can change even if the rank does not, so the entry is always replaced.
             let Some(parent) = parent.map(|parent| self.get_mut(parent)) else { return };
             parent.members -= u32::from(is_empty);
-            if let Some(rank) = before {
+            if let Some(rank) = old_rank {
                 parent.entries.remove(rank);
             }
             if let Some((rank, summary)) = listing {

@@ -30,7 +30,7 @@ use crate::{
     rows::{JobProfile, ProfileTurn, Turn},
     state::{
         State,
-        indexes::JobClass,
+        indexes::{IndexChanges, JobClass},
         shapes::ShapeChange,
         turns::{Tenant, tenant_of},
     },
@@ -48,10 +48,16 @@ pub struct Rank {
 pub struct ReadyIndex {
     pub lots: LotTree,
     pub limit_sets: LimitSetIndex,
-    /// The lot of each class, and its key there.
-    parked: BTreeMap<JobClass, (LotId, Rank)>,
+    parked: BTreeMap<JobClass, ParkedClass>,
     /// The first jobs of the classes that have limit groups or named resources, whether or not they are blocked.
     constrained: BTreeSet<(Arc<str>, Priority, JobId)>,
+}
+
+/// The lot of a class, and its key there.
+#[derive(Clone, Copy, Debug)]
+struct ParkedClass {
+    lot: LotId,
+    rank: Rank,
 }
 
 impl Rank {
@@ -69,24 +75,24 @@ impl Rank {
 impl ReadyIndex {
     /// Returns the first jobs of the queue's classes that have limit groups or named resources, by priority and ID.
     pub fn constrained<'a>(&'a self, queue: &'a Arc<str>) -> impl Iterator<Item = (Priority, JobId)> {
-        let from = self.constrained.range((queue.clone(), Priority(i64::MIN), JobId(0))..);
-        from.take_while(move |(of, ..)| of == queue).map(|(_, priority, id)| (*priority, *id))
+        let heads = self.constrained.range((queue.clone(), Priority(i64::MIN), JobId(0))..);
+        heads.take_while(move |(head_queue, ..)| head_queue == queue).map(|(_, priority, id)| (*priority, *id))
     }
 
     /// Returns the distinct profiles of a tenant's classes whose first jobs have this priority.
     pub fn profiles<'a>(&'a self, tenant: &'a Tenant, priority: Priority) -> impl Iterator<Item = &'a Arc<JobProfile>> {
-        let mut last = None;
         let lots = self.lots.starting_at(Label::Profile(tenant.clone(), priority, Arc::default()));
-        let profiles = lots.map_while(move |lot| match &lot.label {
-            Label::Profile(of, at, profile) if (of, *at) == (tenant, priority) => Some(profile),
-            _ => None,
-        });
-        profiles.filter(move |profile| last.replace(*profile) != Some(*profile))
+        let profiles = lots.map_while(move |lot| lot.label.profile_of(tenant, priority));
+
+        // Lots with different parents can have the same label, and are then adjacent.
+        let mut previous = None;
+        profiles.filter(move |profile| previous.replace(*profile) != Some(*profile))
     }
 
     fn unpark(&mut self, class: &JobClass) {
-        let Some((lot, rank)) = self.parked.remove(class) else { return };
+        let Some(ParkedClass { lot, rank }) = self.parked.remove(class) else { return };
         self.lots.remove(lot, rank);
+
         if !class.shape.limits.is_empty() {
             self.limit_sets.remove_class(&class.shape, (rank.priority, rank.id));
         }
@@ -108,18 +114,22 @@ impl State {
 
     /// Brings the ready index up to date with the jobs and limit groups.
     pub(crate) fn refresh_ready(&mut self) {
-        let (mut classes, limits) = self.indexes.take_changed();
+        let IndexChanges { mut classes, limits } = self.indexes.take_changed();
         if classes.len() == 1 && classes.first().is_some_and(|class| self.try_rerank(class)) {
             classes.clear();
         }
+
         // Remove all classes first, because an edit can move a job, and thus its key, from one class to another.
         classes.iter().for_each(|class| self.ready.unpark(class));
+
+        // A limit set must outlive the classes that use it, so the sets change between unparking and parking.
         for change in self.shared.shapes.take_limited_changes() {
             match change {
                 ShapeChange::Added(shape) => self.ready.limit_sets.add_shape(&shape),
                 ShapeChange::Removed(shape) => self.ready.limit_sets.remove_shape(&shape),
             }
         }
+
         for limit in limits {
             let label = Label::Limit(limit);
             self.refresh_lots(label.clone(), |other| *other == label);
@@ -134,23 +144,24 @@ impl State {
             return false;
         }
         let Some(head) = self.indexes.first_ready(class, |_| true) else { return false };
-        let Some((lot, rank)) = self.ready.parked.get_mut(class) else { return false };
-        let before = std::mem::replace(rank, Rank::by_age(head));
-        self.ready.lots.rerank(*lot, before, (*rank, Summary::of_class(&class.shape, head)));
+        let Some(parked) = self.ready.parked.get_mut(class) else { return false };
+
+        let old_rank = std::mem::replace(&mut parked.rank, Rank::by_age(head));
+        self.ready.lots.rerank(parked.lot, old_rank, parked.rank, Summary::of_class(&class.shape, head));
         true
     }
 
     /// Updates the lots of a tenant that has been served at this priority, or at all priorities.
     pub(crate) fn refresh_tenant(&mut self, tenant: &Tenant, priority: Option<Priority>) {
         let first = Label::Tenant(tenant.clone(), priority.unwrap_or(Priority(i64::MIN)));
-        let is_meant = |of: &Tenant, at: Priority| of == tenant && priority.is_none_or(|priority| at == priority);
-        self.refresh_lots(first, |label| matches!(label, Label::Tenant(of, at) if is_meant(of, *at)));
+        let last = Label::Tenant(tenant.clone(), priority.unwrap_or(Priority(i64::MAX)));
+        self.refresh_lots(first, |label| *label <= last);
     }
 
     /// Updates the lots of a tenant's profiles, whose turns have changed.
     pub(crate) fn refresh_profiles(&mut self, tenant: &Tenant, priority: Priority) {
         let first = Label::Profile(tenant.clone(), priority, Arc::default());
-        self.refresh_lots(first, |label| matches!(label, Label::Profile(of, at, _) if (of, *at) == (tenant, priority)));
+        self.refresh_lots(first, |label| label.profile_of(tenant, priority).is_some());
     }
 
     /// Moves the classes of these ready jobs, whose labels have changed.
@@ -163,51 +174,76 @@ impl State {
     }
 
     /// Updates the status of the consecutive lots that start at the label `first`.
-    fn refresh_lots(&mut self, first: Label, is_meant: impl Fn(&Label) -> bool) {
-        let lots = self.ready.lots.starting_at(first).take_while(|lot| is_meant(&lot.label));
-        let statuses = lots.map(|lot| (lot, self.lot_status(&lot.label)));
-        let changed: Vec<_> =
-            statuses.filter(|(lot, new)| lot.status != *new).map(|(lot, new)| (lot.id, new)).collect();
-        changed.into_iter().for_each(|(id, status)| self.ready.lots.set_status(id, status));
+    fn refresh_lots(&mut self, first: Label, is_in_range: impl Fn(&Label) -> bool) {
+        let mut stale_lots = Vec::new();
+        for lot in self.ready.lots.starting_at(first).take_while(|lot| is_in_range(&lot.label)) {
+            let status = self.lot_status(&lot.label);
+            if status != lot.status {
+                stale_lots.push((lot.id, status));
+            }
+        }
+
+        for (id, status) in stale_lots {
+            self.ready.lots.set_status(id, status);
+        }
     }
 
     /// Parks a class if it has ready jobs.
     fn park(&mut self, class: JobClass) {
         let Some(head) = self.indexes.first_ready(&class, |_| true) else { return };
-        let (path, rank) = (self.path_of(&class, head.0), Rank::by_age(head));
+        let rank = Rank::by_age(head);
+        let path = self.path_of(&class, rank.priority);
+
+        // The status of a new lot comes from the rest of the state, which cannot be borrowed while it holds the tree.
         let mut lots = std::mem::take(&mut self.ready.lots);
-        let lot = lots.insert(path, (rank, Summary::of_class(&class.shape, head)), |label| self.lot_status(label));
+        let lot = lots.insert(path, rank, Summary::of_class(&class.shape, head), |label| self.lot_status(label));
         self.ready.lots = lots;
+
         if !class.shape.limits.is_empty() {
             self.ready.limit_sets.add_class(&class.shape, head);
         }
         if is_constrained(&class) {
-            self.ready.constrained.insert((class.shape.queue.clone(), head.0, head.1));
+            self.ready.constrained.insert((class.shape.queue.clone(), rank.priority, rank.id));
         }
-        self.ready.parked.insert(class, (lot, rank));
+        self.ready.parked.insert(class, ParkedClass { lot, rank });
     }
 
-    /// Returns the labels of a class. Limit groups and the tenant are ordered by how many shapes use them, so that
-    /// each of them labels few lots.
+    /// Returns the labels of a class, from the root to its lot.
     fn path_of(&self, class: &JobClass, priority: Priority) -> Vec<Label> {
-        let (shape, shapes) = (&class.shape, &self.shared.shapes);
+        let shape = &class.shape;
+
+        // A search looks up the first two labels, and tests the others.
         let mut resources = shape.resources.keys().cloned();
         let mut path = vec![Label::Queue(shape.queue.clone(), resources.next()), Label::Kind(class.kind.clone())];
         path.extend(resources.map(Label::Resource));
         path.extend((!class.excluded.is_empty()).then(|| Label::Excluded(class.excluded.clone())));
         path.extend(shape.has_steps.then_some(Label::Steps));
         path.extend(shape.needs_outcome_worker.then_some(Label::StepOutcomes));
+
+        path.extend(self.labels_with_status(class, priority));
+        path
+    }
+
+    /// Returns the labels of the tenant and the limit groups, whose lots move when their status changes. The labels
+    /// that the most shapes use come first, so that each of them has few lots.
+    fn labels_with_status(&self, class: &JobClass, priority: Priority) -> impl Iterator<Item = Label> {
+        let shape = &class.shape;
+        let shapes = &self.shared.shapes;
         let mut by_use = Vec::new();
+
         if self.turns.is_fair(&shape.queue) {
-            let (tenant, profile) = (tenant_of(shape), Arc::new(self.turns.profile(&class.kind, shape)));
+            let tenant = tenant_of(shape);
+            let profile = Arc::new(self.turns.profile(&class.kind, shape));
             let uses = Reverse(shapes.count_with_tenant(&tenant));
             by_use.push((uses, Label::Tenant(tenant.clone(), priority)));
             by_use.push((uses, Label::Profile(tenant, priority, profile)));
         }
-        by_use.extend(shape.limits.iter().map(|it| (Reverse(shapes.count_with_limit(it)), Label::Limit(it.clone()))));
+        for limit in &shape.limits {
+            by_use.push((Reverse(shapes.count_with_limit(limit)), Label::Limit(limit.clone())));
+        }
+
         by_use.sort();
-        path.extend(by_use.into_iter().map(|(_, label)| label));
-        path
+        by_use.into_iter().map(|(_, label)| label)
     }
 
     /// A tenant's turn applies to the tenant's lot, unless its profiles have different turns.
@@ -227,14 +263,18 @@ impl State {
     /// Checks that every class is parked under its labels and at its rank.
     pub(super) fn check_ready_index(&self) {
         let classes = self.indexes.queues().flat_map(|(_, queue)| queue.ready());
-        assert!(
-            classes.clone().map(|(class, _)| class).collect::<BTreeSet<_>>().into_iter().eq(self.ready.parked.keys())
-        );
+        assert_eq!(classes.clone().count(), self.ready.parked.len(), "exactly the ready classes are parked");
+
         for (class, jobs) in classes {
             let head = &self.live[&jobs.first().expect("a class has a job").1];
-            let (lot, mut rank) = self.ready.parked[class];
-            let labels: BTreeSet<Label> = self.ready.lots.path(lot).map(|lot| lot.label.clone()).collect();
-            assert_eq!(labels, self.path_of(class, head.priority()).into_iter().collect(), "job {}", head.id);
+            let ParkedClass { lot, mut rank } = self.ready.parked[class];
+
+            // The order of the labels depends on when the class was parked.
+            let labels: Vec<&Label> = self.ready.lots.path(lot).map(|lot| &lot.label).collect();
+            let expected = self.path_of(class, head.priority());
+            let has_labels = labels.len() == expected.len() && expected.iter().all(|label| labels.contains(&label));
+            assert!(has_labels, "job {} is parked under {labels:?} instead of {expected:?}", head.id);
+
             for lot in self.ready.lots.path(lot) {
                 assert_eq!(lot.status, self.lot_status(&lot.label), "{:?} is stale", lot.label);
                 rank = rank.not_before(lot.status.turn);

@@ -55,20 +55,25 @@ impl Size {
 impl Summary {
     /// Returns bounds that hold regardless of what the shape's resource group learns and which workers exist.
     pub fn of_class(shape: &JobShape, head: (Priority, JobId)) -> Self {
-        let own = Size::of_needs(&shape.needs, shape.resources.values().next().copied().unwrap_or(0));
-        let floors = Size { ram_mb: shape.ram_floor_mb, time_s: shape.time_floor_s, ..own };
-        let mut range = Self { min: own, max: own.combine(&floors, u64::max), oldest: head };
+        let requested = Size::of_needs(&shape.needs, shape.resources.values().next().copied().unwrap_or(0));
+        let floors = Size { ram_mb: shape.ram_floor_mb, time_s: shape.time_floor_s, ..requested };
+        let mut summary = Self { min: requested, max: requested.combine(&floors, u64::max), oldest: head };
+
+        // Learned values change without the class being parked again, so the bounds must allow for any value.
         if shape.resource_group.is_some() {
-            range.max = Size { ram_mb: u64::MAX, time_s: u64::MAX, ..own };
+            summary.max = Size { ram_mb: u64::MAX, time_s: u64::MAX, ..requested };
             if shape.needs_override == needs_override::LEARNED {
-                range.min = Size { ram_mb: 0, time_s: 0, ..own };
+                summary.min = Size { ram_mb: 0, time_s: 0, ..requested };
             }
         }
-        range
+        summary
     }
 
     pub fn union(&self, other: &Self) -> Self {
-        let (min, max) = (self.min.combine(&other.min, u64::min), self.max.combine(&other.max, u64::max));
-        Self { min, max, oldest: self.oldest.min(other.oldest) }
+        Self {
+            min: self.min.combine(&other.min, u64::min),
+            max: self.max.combine(&other.max, u64::max),
+            oldest: self.oldest.min(other.oldest),
+        }
     }
 }

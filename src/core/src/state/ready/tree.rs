@@ -37,8 +37,10 @@ impl<K: Ord + Copy, V> SizeTree<K, V> {
             self.0 = Some(Box::new(Node { key, value, summary, subtree_summary: summary, height: 1, children }));
             return;
         };
+
         assert!(key != node.key, "each key is inserted once");
-        node.children[usize::from(key > node.key)].insert(key, summary, value);
+        let side = if key < node.key { LEFT } else { RIGHT };
+        node.children[side].insert(key, summary, value);
         self.rebalance();
     }
 
@@ -48,8 +50,13 @@ impl<K: Ord + Copy, V> SizeTree<K, V> {
         match key.cmp(&node.key) {
             Ordering::Less => node.children[LEFT].remove(key),
             Ordering::Greater => node.children[RIGHT].remove(key),
+            // The next entry in key order can take this node's place without disturbing either subtree.
             Ordering::Equal => match node.children[RIGHT].pop_first() {
-                Some(next) => (node.key, node.summary, node.value) = (next.key, next.summary, next.value),
+                Some(successor) => {
+                    node.key = successor.key;
+                    node.summary = successor.summary;
+                    node.value = successor.value;
+                }
                 None => *self = std::mem::take(&mut node.children[LEFT]),
             },
         }
@@ -87,6 +94,8 @@ impl<K: Ord + Copy, V> SizeTree<K, V> {
     /// suitable job can therefore reject most other subtrees.
     pub fn visit_oldest_first(&self, accepts: &dyn Fn(&Summary) -> bool, each: &impl Fn(K, &V)) {
         let Some(node) = self.0.as_ref().filter(|node| accepts(&node.subtree_summary)) else { return };
+
+        // `None` stands for the node's own entry.
         let mut parts = [Some(&node.children[LEFT]), None, Some(&node.children[RIGHT])];
         parts.sort_by_key(|part| part.map_or(Some(node.summary), Self::summary).map(|summary| summary.oldest));
         for part in parts {
@@ -119,7 +128,11 @@ impl<K: Ord + Copy, V> SizeTree<K, V> {
         if left.abs_diff(right) < 2 {
             return node.update();
         }
-        let (heavy, light) = if left > right { (LEFT, RIGHT) } else { (RIGHT, LEFT) };
+
+        let heavy = if left > right { LEFT } else { RIGHT };
+        let light = 1 - heavy;
+
+        // A rotation leaves the inner grandchild at the same depth, so excess height must first move to the outside.
         let child = node.children[heavy].0.as_ref().expect("the heavy side has a node");
         if child.children[light].height() > child.children[heavy].height() {
             node.children[heavy].lift(light);
@@ -131,6 +144,8 @@ impl<K: Ord + Copy, V> SizeTree<K, V> {
     fn lift(&mut self, side: usize) {
         let mut root = self.0.take().expect("a rotated tree has a root");
         let mut child = root.children[side].0.take().expect("a lifted child exists");
+
+        // The old root becomes a subtree of the child, so its summary must be updated first.
         root.children[side] = std::mem::take(&mut child.children[1 - side]);
         root.update();
         child.children[1 - side] = Self(Some(root));
