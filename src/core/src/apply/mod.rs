@@ -6,7 +6,7 @@ mod idle_claim;
 use raftq_types::{
     applied::{ApplyResult, CommandResponse},
     command::{
-        Command, CommandRequest, LimitChange, QueueEntry,
+        Command, CommandRequest, IdempotencyKey, LimitChange, QueueEntry,
         panic_record::{self, ApplyUnits},
     },
     ids::Index,
@@ -14,8 +14,9 @@ use raftq_types::{
     remainder::POSTPONED,
 };
 
+use self::idempotency::KeyLookup;
 use crate::{
-    commands,
+    commands::{self, submit::Atomicity},
     context::{ApplyContext, authorize},
     rows::RowReader,
     state::State,
@@ -40,27 +41,31 @@ impl State {
         self.units = units;
         let rules = self.rules();
         let mut context = ApplyContext::begin(self, rows, index, entry);
-        let answers =
+
+        let responses =
             entry.requests.iter().map(|request| apply_request(&mut context, request).for_level(rules)).collect();
         let activity = std::mem::take(&mut context.activity);
         let effects = context.into_effects();
+
         // The unit tracking is only needed after a panic.
         self.units = ApplyUnits::default();
-        ApplyResult { answers, effects, activity }
+        ApplyResult { answers: responses, effects, activity }
     }
 }
 
 fn apply_request(context: &mut ApplyContext, request: &CommandRequest) -> CommandResponse {
     context.principal = request.principal.clone();
     context.state.units.next_request();
-    if let Some(answer) = context.run_unit(|context| apply_idempotently(context, request)) {
-        return answer;
+    if let Some(response) = context.run_unit(|context| apply_idempotently(context, request)) {
+        return response;
     }
-    let refused = CommandResponse::Refused(panic_record::panic_rejection());
+
+    // The request was skipped because it caused a panic. Storing the rejection keeps a retry from causing another.
+    let rejection = CommandResponse::Refused(panic_record::panic_rejection());
     if let Some(key) = &request.key {
-        context.run_unit(|context| idempotency::store_response(context, key, &refused));
+        context.run_unit(|context| idempotency::store_response(context, key, &rejection));
     }
-    refused
+    rejection
 }
 
 /// Applies one request, unless its idempotency key already has a stored response.
@@ -69,28 +74,38 @@ fn apply_idempotently(context: &mut ApplyContext, request: &CommandRequest) -> C
     if let Err(refusal) = authorize::check_anonymous(context, &request.command) {
         return CommandResponse::Refused(refusal);
     }
+
     let Some(key) = &request.key else { return dispatch_within_budget(context, &request.command) };
     match idempotency::find_response(context, key) {
-        idempotency::KeyLookup::New => {
-            let answer = dispatch_within_budget(context, &request.command);
-            idempotency::store_response(context, key, &answer);
-            answer
+        KeyLookup::New => {
+            let response = dispatch_within_budget(context, &request.command);
+            idempotency::store_response(context, key, &response);
+            response
         }
-        idempotency::KeyLookup::Replay(partial) if partial.is_partial() => {
-            let rest = dispatch_within_budget(context, &request.command.remainder(&partial));
-            if rest.has_not_begun() {
-                return rest;
-            }
-            let answer = partial.completed_by(rest);
-            idempotency::store_response(context, key, &answer);
-            answer
-        }
-        idempotency::KeyLookup::Replay(answer) => {
+        KeyLookup::Replay(partial) if partial.is_partial() => resume(context, key, &request.command, partial),
+        KeyLookup::Replay(response) => {
             idempotency::record_use(context, key);
-            answer
+            response
         }
-        idempotency::KeyLookup::Rejected(refusal) => CommandResponse::Refused(refusal),
+        KeyLookup::Rejected(refusal) => CommandResponse::Refused(refusal),
     }
+}
+
+/// Applies the part of a command for which an earlier entry had no budget, and combines the responses.
+fn resume(
+    context: &mut ApplyContext,
+    key: &IdempotencyKey,
+    command: &Command,
+    partial: CommandResponse,
+) -> CommandResponse {
+    let remainder = dispatch_within_budget(context, &command.remainder(&partial));
+    if remainder.has_not_begun() {
+        return remainder;
+    }
+
+    let response = partial.completed_by(remainder);
+    idempotency::store_response(context, key, &response);
+    response
 }
 
 fn dispatch_within_budget(context: &mut ApplyContext, command: &Command) -> CommandResponse {
@@ -100,14 +115,17 @@ fn dispatch_within_budget(context: &mut ApplyContext, command: &Command) -> Comm
     dispatch(context, command)
 }
 
+/// Runs a command, and then applies its consequences so that the next request sees them.
 fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
-    let answer = match command {
+    let response = match command {
         Command::Tick { hold_wall } => commands::lease::expire::tick(context, *hold_wall),
         Command::Submit { jobs, atomic } => commands::submit::submit(context, jobs, *atomic, OnConflict::Keep),
         Command::SubmitOnce { jobs, atomic } => {
             commands::submit::submit(context, jobs, *atomic, OnConflict::SkipSucceeded)
         }
-        Command::SubmitAgain { jobs, atomic, earlier } => commands::submit::resubmit(context, jobs, *atomic, *earlier),
+        Command::SubmitAgain { jobs, atomic, earlier } => {
+            commands::submit::resubmit(context, jobs, Atomicity::from_flag(*atomic), *earlier)
+        }
         Command::Claim(claim) => commands::placement::claim::claim(context, claim),
         Command::Leases { items, claim } => commands::lease::batch::apply_lease_calls(context, items, claim.as_ref()),
         Command::Cancel { ids, how, reason } => commands::cancel::cancel(context, ids, *how, reason.as_deref()),
@@ -162,24 +180,29 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::Tell(notifications) => commands::notices::submit_notifications(context, notifications),
         Command::Token(change) => commands::admin::access::change_token(context, change),
         Command::AuthMode(mode) => commands::admin::access::set_auth_mode(context, *mode),
+
+        // The remaining commands wrap another command.
         Command::As(token, command) => authorize::run_authorized(context, token, command, dispatch),
         Command::Anonymous(command) => return dispatch(context, command),
         Command::Chunk { command, ids, versions, next } => {
             let skipped = commands::bulk::skipped_jobs(context, ids, versions);
-            let answer = match skipped.is_empty() {
+            let response = match skipped.is_empty() {
                 true => dispatch(context, command),
                 false => dispatch(context, &command.without(&skipped.keys().copied().collect())),
             };
-            commands::bulk::merge_results(ids, &skipped, answer, *next)
+            commands::bulk::merge_results(ids, &skipped, response, *next)
         }
         Command::IfVersion { id, version, command } => match commands::edit::check_version(context, *id, *version) {
             Ok(()) => dispatch(context, command),
             Err(refusal) => CommandResponse::Refused(refusal),
         },
     };
+
     commands::settle::settle(context);
+
+    // The derived indexes catch up once per request instead of once per job.
     let state = &mut *context.state;
     state.finish_request();
     state.ended_index.refresh(&state.changes, context.rows);
-    answer
+    response
 }

@@ -217,7 +217,7 @@ fn refreshed_deps(context: &ApplyContext, job: &Job) -> Box<[Dependency]> {
     let check_dependency = |dep: &Dependency| {
         let outcome = match dep.group_position() {
             _ if (dep.op as usize) < job.current() => return Some(*dep),
-            Some(position) => depend::group_outcome(context, &groups[&position], (job.id, &spec), dep.accept),
+            Some(position) => depend::group_outcome(context, &groups[&position], job.id, &spec, dep.accept),
             None if context.live_job(dep.on).is_some() => depend::known_outcome(context, dep.on, dep.accept),
             None => {
                 let accepted = dep.outcome.filter(|outcome| dep.accepts(*outcome));

@@ -12,8 +12,10 @@ pub fn settle(context: &mut ApplyContext) {
     if !context.state.rules().settles_before_claims {
         return super::legacy::settle::after_request(context);
     }
+
     // This cannot be left to a later entry, so the request pays for it and later requests wait instead.
     context.recheck_callbacks();
+
     // Earlier changes decide the consequences, so the token of the current request must not restrict them.
     let rights = context.rights.take();
     context.charge_to(Account::Consequences, run_work_lists);
@@ -27,15 +29,22 @@ pub fn settle_before_claim(context: &mut ApplyContext) {
     }
 }
 
-/// Orphans come first, so that neither an outcome nor a dependency starts a job that is about to be canceled.
 fn run_work_lists(context: &mut ApplyContext) {
     loop {
-        while context.has_budget() && (orphans::cancel_next(context) || context.deliver_next_outcome()) {}
+        while advance_workflows(context) {}
         wake::dependents(context);
         while context.has_budget() && context.release_next_inputs() {}
-        // Waking a job can end it, which adds to the first two lists.
-        if !context.has_budget() || !(orphans::cancel_next(context) || context.deliver_next_outcome()) {
+
+        // Waking a job can end it, which orphans its children and gives its parents an outcome.
+        if !advance_workflows(context) {
             return;
         }
     }
+}
+
+/// Cancels one orphan or delivers one child's outcome. Returns false if there is no such work, or no budget.
+///
+/// Orphans come first, so that neither an outcome nor a dependency starts a job that is about to be canceled.
+fn advance_workflows(context: &mut ApplyContext) -> bool {
+    context.has_budget() && (orphans::cancel_next(context) || context.deliver_next_outcome())
 }

@@ -16,6 +16,7 @@ pub mod counts;
 mod groups;
 pub mod job_log;
 mod legacy;
+mod lifecycle;
 pub mod notices;
 mod observe;
 mod old_pool;
@@ -49,7 +50,7 @@ use crate::{
         authorized_job::FoundJob, batches::BatchContext, budget::Budget, legacy::counters::EntryCounters,
         permissions::RequestPermissions,
     },
-    rows::{Counters, FinishedJob, Meter, RowReader, TypedKey, UpgradeProgress, keys},
+    rows::{FinishedJob, Meter, RowReader, TypedKey, UpgradeProgress, keys},
     scheduler::legacy::starvation::Moment,
     state::{State, indexes::JobClass},
 };
@@ -67,7 +68,7 @@ pub struct ApplyContext<'a> {
     budget: Budget<'a>,
     legacy_counters: EntryCounters,
     /// The template of the last created job, which the next job can usually reuse.
-    pub last: Option<Arc<JobTemplate>>,
+    pub last_template: Option<Arc<JobTemplate>>,
     batches: BatchContext,
     /// The jobs that have begun to wait again since the last [`crate::commands::settle`].
     waiting_again: Vec<JobId>,
@@ -76,18 +77,21 @@ pub struct ApplyContext<'a> {
     effects: Vec<Effect>,
     pub activity: Vec<Activity>,
     /// Queues that may have newly claimable jobs.
-    ready: BTreeSet<Arc<str>>,
+    ready_queues: BTreeSet<Arc<str>>,
 }
 
 impl<'a> ApplyContext<'a> {
+    /// Advances the state to this entry, and does the work that precedes its requests.
     pub fn begin(state: &'a mut State, rows: &'a dyn RowReader, index: Index, entry: &'a QueueEntry) -> Self {
-        let before = state.counters.position;
-        assert!(index > before.index, "entry {index} comes after {}", before.index);
+        let previous = state.counters.position;
+        assert!(index > previous.index, "entry {index} comes after {}", previous.index);
+
         // A new leader's cluster clock starts at the last timestamp in the log, so this `max` is only a safeguard.
-        let cluster = entry.clocks.cluster.max(before.clocks.cluster);
+        let cluster = entry.clocks.cluster.max(previous.clocks.cluster);
         let clocks = EntryClocks { cluster, wall: entry.clocks.wall };
         state.counters.position = EntryPosition { index, clocks, leader_term: entry.leader_term };
         state.changes.meter = Meter::running();
+
         let mut context = Self {
             state,
             rows,
@@ -98,33 +102,47 @@ impl<'a> ApplyContext<'a> {
             rights: None,
             budget: Budget::new(entry),
             legacy_counters: EntryCounters::default(),
-            last: None,
+            last_template: None,
             batches: BatchContext::default(),
             waiting_again: Vec::new(),
             reported_failure: None,
             effects: Vec::new(),
             activity: Vec::new(),
-            ready: BTreeSet::new(),
+            ready_queues: BTreeSet::new(),
         };
-        if (before.leader_term.node, before.leader_term.incarnation)
-            != (entry.leader_term.node, entry.leader_term.incarnation)
-        {
-            context.set_old_pool_deadlines();
-            if context.state.rules().leader_change_rechecks_jobs {
-                unschedulable::request_recheck(&mut context);
-            }
-        }
-        if context.state.rules().group_outcomes && context.state.upgrade.is_none() {
-            let Counters { last_job, ended, .. } = context.state.counters;
-            context.set_upgrade(UpgradeProgress {
-                started_at: context.wall(),
-                last_job,
-                next: (ended > 0).then_some(JobId(0)),
-                next_to_index: (ended > 0 || !context.state.live.is_empty()).then_some(JobId(0)),
-            });
-        }
+
+        context.handle_leader_change(previous.leader_term);
+        context.begin_upgrade_if_due();
         context.adopt_live_groups();
         context
+    }
+
+    /// The pool belongs to the leader's process, so it survives a new term in which the same process leads.
+    fn handle_leader_change(&mut self, previous: LeaderTerm) {
+        if previous.node == self.leader_term.node && previous.incarnation == self.leader_term.incarnation {
+            return;
+        }
+
+        self.set_old_pool_deadlines();
+        if self.state.rules().leader_change_rechecks_jobs {
+            unschedulable::request_recheck(self);
+        }
+    }
+
+    /// In the first entry at feature level 11 or higher, records which older jobs the ticks must count and index.
+    fn begin_upgrade_if_due(&mut self) {
+        if !self.state.rules().group_outcomes || self.state.upgrade.is_some() {
+            return;
+        }
+
+        let has_finished_jobs = self.state.counters.ended > 0;
+        let has_jobs = has_finished_jobs || !self.state.live.is_empty();
+        self.set_upgrade(UpgradeProgress {
+            started_at: self.wall(),
+            last_job: self.state.counters.last_job,
+            next: has_finished_jobs.then_some(JobId(0)),
+            next_to_index: has_jobs.then_some(JobId(0)),
+        });
     }
 
     pub fn set_upgrade(&mut self, progress: UpgradeProgress) {
@@ -135,7 +153,9 @@ impl<'a> ApplyContext<'a> {
     pub fn into_effects(mut self) -> Vec<Effect> {
         self.state.finish_request();
         self.state.last_entry_cost = std::mem::take(&mut self.state.changes.meter).total();
-        self.effects.extend(self.ready.into_iter().map(|queue| Effect::Ready { queue }));
+
+        // One effect per queue is enough, however many of its jobs became ready.
+        self.effects.extend(self.ready_queues.into_iter().map(|queue| Effect::Ready { queue }));
         self.effects
     }
 
@@ -215,7 +235,7 @@ impl<'a> ApplyContext<'a> {
 
     /// Builds a command's result for a job that is known to exist.
     pub fn brief(&self, id: JobId, changed: bool) -> JobBrief {
-        let found = self.find_unchecked(id).expect("no verb that answers about a job removes it");
+        let found = self.find_unchecked(id).expect("a command does not delete a job that it describes");
         brief(found.job(), changed)
     }
 
@@ -232,11 +252,14 @@ impl<'a> ApplyContext<'a> {
     /// Wakes waiting claims on all queues with ready jobs, for example after a pause or a reservation is lifted.
     pub fn wake_all(&mut self) {
         let ready = self.state.indexes.queues().filter(|(_, queue_index)| !queue_index.ready().is_empty());
-        self.ready.extend(ready.map(|(queue, _)| queue.clone()));
+        self.ready_queues.extend(ready.map(|(queue, _)| queue.clone()));
     }
 
     pub fn wake(&mut self, queue: &Arc<str>) {
-        self.ready.insert(queue.clone());
+        // This runs for every queued job, so avoid the atomic operations of a clone.
+        if !self.ready_queues.contains(queue) {
+            self.ready_queues.insert(queue.clone());
+        }
     }
 
     /// Wakes claims on the queues with ready jobs of a resource group whose learned needs have changed. Scanning all
@@ -254,15 +277,15 @@ impl<'a> ApplyContext<'a> {
         });
     }
 
-    fn wake_shapes(&mut self, is_meant: impl Fn(&JobShape) -> bool) {
-        let is_meant = |class: &JobClass| is_meant(&class.shape);
-        let ready = self.state.indexes.queues().filter(|(_, queue_index)| queue_index.ready().keys().any(is_meant));
-        self.ready.extend(ready.map(|(queue, _)| queue.clone()));
+    fn wake_shapes(&mut self, is_affected: impl Fn(&JobShape) -> bool) {
+        let is_affected = |class: &JobClass| is_affected(&class.shape);
+        let ready = self.state.indexes.queues().filter(|(_, queue_index)| queue_index.ready().keys().any(is_affected));
+        self.ready_queues.extend(ready.map(|(queue, _)| queue.clone()));
     }
 
     /// Wakes the claims that wait for a slot in a limit group.
     pub fn wake_limit(&mut self, limit: &str) {
-        self.ready.extend(self.state.indexes.waiting_for(limit).cloned());
+        self.ready_queues.extend(self.state.indexes.waiting_for(limit).cloned());
     }
 }
 

@@ -16,8 +16,10 @@ pub fn apply_dependency_outcomes(job: &mut Job, deps: &[Dependency], writer: &mu
     if !is_subject_to_dependencies(job, writer.rules) {
         return;
     }
+
     match evaluate(deps, job.current()) {
         DependencyState::Failed(dep) => fail(job, dep, writer),
+        // The end of the delay is another change, which evaluates the dependencies again.
         _ if job.status() == Status::Delayed => {}
         DependencyState::Satisfied => job.wait.blocked = job.awaits_steps(),
         DependencyState::Pending => job.wait.blocked = true,
@@ -36,12 +38,14 @@ pub fn is_subject_to_dependencies(job: &Job, rules: &Rules) -> bool {
 
 fn fail(job: &mut Job, dep: &Dependency, writer: &mut JobRowWriter) {
     let text = dep.failure_message();
+
     // A dependent of a group is a callback, and a callback that is not needed has not failed.
     if dep.outcome == Some(Status::Canceled) || dep.group_position().is_some() {
         attempt::append_reason(job, writer, DEPENDENCY, &text);
         job.cancel_rest(writer.clocks.wall);
         return;
     }
+
     let current = job.current();
     attempt::record_without_lease(job, writer, current, DEPENDENCY, Some(&text));
     attempt::fail(job, writer);

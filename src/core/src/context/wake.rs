@@ -14,6 +14,7 @@ use crate::context::{ApplyContext, authorized_job::AuthorizedJob, resolve_depend
 pub fn dependents(context: &mut ApplyContext) {
     context.hold_failed_groups();
     context.halt_batches();
+
     loop {
         while context.can_wake()
             && let Some(dependent) = resolve_next(context)
@@ -22,6 +23,7 @@ pub fn dependents(context: &mut ApplyContext) {
             wake(context, dependent);
             context.halt_batches();
         }
+
         // The list of changed groups is not stored, so it must be emptied regardless of the budget.
         let Some(group) = context.state.dependencies.groups.pop_changed_with_callbacks() else { return };
         if context.state.group_counts(context.rows, &group).outcome() == Some(Status::Error) {
@@ -38,6 +40,7 @@ fn resolve_next(context: &mut ApplyContext) -> Option<JobId> {
     if let Some(dependent) = state.dependencies.resolve_next(&mut state.changes) {
         return Some(dependent);
     }
+
     let Some((group, dependent)) = state.dependencies.groups.first_ready() else {
         return context.resolve_next_callback();
     };
@@ -54,8 +57,10 @@ fn wake(context: &mut ApplyContext, dependent: JobId) {
         DependencyState::Satisfied => job.status() == Status::Blocked,
         DependencyState::Failed(_) => is_subject_to_dependencies(job, context.state.rules()),
     };
+
+    // Every change applies the outcomes of the job's dependencies, so an empty edit is enough. If this unit is skipped
+    // after a panic, the job is left unchanged.
     if is_due {
-        // If this unit is skipped after a panic, the job is left unchanged.
         context.run_unit(|context| context.change(AuthorizedJob::system(dependent), |_, _| ()));
     }
 }

@@ -17,7 +17,7 @@ use raftq_types::{
 };
 
 use crate::rows::{
-    Row, RowChanges, RowKey, RowReader,
+    Row, RowChanges, RowKey, RowReader, TypedKey,
     workflow::{StepId, change_key},
 };
 
@@ -35,7 +35,7 @@ pub struct JobRowWriter<'a> {
     /// The lease that this change terminates, if an attempt was recorded for that lease.
     pub(super) ran: Option<LeaseId>,
     /// The reason why the job will not be retried.
-    pub(super) given_up: Option<&'static str>,
+    pub(super) give_up_reason: Option<&'static str>,
 }
 
 impl<'a> JobRowWriter<'a> {
@@ -45,17 +45,28 @@ impl<'a> JobRowWriter<'a> {
         clocks: EntryClocks,
         rules: &'static Rules,
     ) -> Self {
-        Self { changes, rows, clocks, rules, attempt: None, ran: None, given_up: None }
+        Self { changes, rows, clocks, rules, attempt: None, ran: None, give_up_reason: None }
     }
 
+    /// Records an attempt. If the change has already recorded one, that one is not the job's only attempt.
     pub fn buffer_attempt(&mut self, key: RowKey, attempt: Box<Attempt>) {
-        self.changes.put_attempt(self.attempt.replace((key, attempt)));
+        self.flush_attempt();
+        self.attempt = Some((key, attempt));
+    }
+
+    /// Writes the buffered attempt to a separate row.
+    pub(super) fn flush_attempt(&mut self) {
+        self.changes.put_attempt(self.attempt.take());
+    }
+
+    pub(super) fn latest_attempt(&self) -> Option<&Attempt> {
+        self.attempt.as_ref().map(|pending| &*pending.1)
     }
 
     /// Records that the job will not be retried because of its latest attempt.
     pub fn give_up(&mut self) {
-        let newest = self.attempt.as_ref().and_then(|(_, attempt)| attempt.fail_reason.as_deref());
-        self.given_up = newest.map(fail_reason::terminal_category);
+        let reason = self.latest_attempt().and_then(|attempt| attempt.fail_reason.as_deref());
+        self.give_up_reason = reason.map(fail_reason::terminal_category);
     }
 
     /// Stores a step, and numbers the change so that a worker can read only the steps that have changed.
@@ -72,14 +83,14 @@ impl<'a> JobRowWriter<'a> {
         self.changes.put(id.key(), Row::Step(step));
     }
 
-    pub fn read(&self, key: &RowKey) -> Option<Row> {
+    pub fn read<K: TypedKey>(&self, key: K) -> Option<K::Value> {
         self.changes.read(self.rows, key)
     }
 }
 
 impl RowChanges {
-    pub fn put_attempt(&mut self, recorded: Option<PendingAttempt>) {
-        if let Some((key, attempt)) = recorded {
+    pub fn put_attempt(&mut self, pending: Option<PendingAttempt>) {
+        if let Some((key, attempt)) = pending {
             self.put(key, Row::Attempt(attempt));
         }
     }

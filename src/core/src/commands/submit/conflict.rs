@@ -21,9 +21,10 @@ const REPLACED_ROWS_MAX: usize = 16;
 
 /// Returns whether a live job keeps this spec from creating a new job.
 pub fn holds_key(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnConflict) -> bool {
-    let until_start = spec.unique_until_start || policy == OnConflict::Replace;
-    let is_released = until_start && (holder.has_started() || holder.awaits_retry());
-    !(is_released || (policy == OnConflict::AddIfFailed && is_retryable(context, holder)))
+    let is_held_until_start = spec.unique_until_start || policy == OnConflict::Replace;
+    let is_released_by_start = is_held_until_start && (holder.has_started() || holder.awaits_retry());
+    let is_released_by_failure = policy == OnConflict::AddIfFailed && is_retryable(context, holder);
+    !is_released_by_start && !is_released_by_failure
 }
 
 /// Returns the finished job that has done the work of this spec. If that job was rerun, the rerun decides.
@@ -36,10 +37,12 @@ pub fn completed_job(context: &ApplyContext, spec: &Spec) -> Option<JobId> {
         id = once::find_completed_after(&context.state.changes, context.rows, context.state.level, spec, id)?;
         let current = context.finished_job(id).and_then(|job| context.find_unchecked(context.current_job(&job)?));
         let Some(current) = current.as_ref().map(|found| found.job()) else { return Some(id) };
+
         let has_same_key = current.extras().unique == spec.unique;
         if has_same_key && current.status().is_final() {
             return (current.status() == Status::Success || current.is_in_doubt()).then_some(current.id);
         }
+
         let is_corrected_row = spec.index.is_some() && !has_same_key && current.extras().unique.is_some();
         if !is_corrected_row {
             return Some(id);
@@ -141,11 +144,14 @@ fn retry(context: &mut ApplyContext, id: JobId, new: &Spec) -> SubmitOutcome {
         kick::kick_buried(context, id);
         return SubmitOutcome::Existing;
     }
-    let (job, (old, _)) = (&context.state.live[&id], context.spec(id).expect("a live job has a spec"));
+
+    let job = &context.state.live[&id];
+    let (old, _) = context.spec(id).expect("a live job has a spec");
     let merged =
         resubmitted_list::merged_spec(job, &old, new).filter(|spec| edit::check_spec(context, job, spec).is_ok());
     let spec = merged.unwrap_or_else(|| Spec::clone(&old));
     update(context, id, Spec { when: new.when, ..spec }).ok();
+
     if kick::kick_buried(context, id) { SubmitOutcome::Retried } else { SubmitOutcome::Existing }
 }
 

@@ -18,59 +18,61 @@ use crate::{commands::submit::environment, context::ApplyContext};
 /// cyclic dependencies.
 pub fn resolve(context: &ApplyContext, jobs: &[BatchItem]) -> BatchDependencies {
     let names = index_names(jobs);
-    let mut links: BatchDependencies = jobs
-        .iter()
-        .enumerate()
-        .map(|(at, job)| {
-            let spec = job.as_ref().map_err(Refusal::clone)?;
-            spec.check_under(context.state.rules())?;
-            environment::check(context, spec)?;
-            check_name(spec, at, &names)?;
-            targets(context, spec, at, &names)
-        })
-        .collect();
-    reject_groups_with_forward_references(&mut links);
-    cycles::reject_cycles(jobs, &mut links, context.state.level);
-    links
+    let mut dependencies: BatchDependencies =
+        jobs.iter().enumerate().map(|(position, job)| resolve_job(context, job, position, &names)).collect();
+
+    reject_groups_with_forward_references(&mut dependencies);
+    cycles::reject_cycles(jobs, &mut dependencies, context.state.level);
+    dependencies
 }
 
 /// Rejects group dependencies in a batch that contains a forward reference. A group dependency waits for jobs with
 /// lower IDs, and a forward reference from one of those jobs could create a cycle.
-fn reject_groups_with_forward_references(links: &mut BatchDependencies) {
-    if !links.iter().enumerate().any(|(at, link)| batch_targets(link).any(|member| member > at)) {
+fn reject_groups_with_forward_references(dependencies: &mut BatchDependencies) {
+    let mut jobs = dependencies.iter().enumerate();
+    if !jobs.any(|(position, targets)| batch_targets(targets).any(|member| member > position)) {
         return;
     }
-    for link in links.iter_mut().filter(|link| link.iter().flatten().any(|target| *target == DependencyTarget::Group)) {
-        *link = Err(Constraint::GroupWithForwardReference.at("depends"));
+
+    for targets in dependencies {
+        if targets.as_ref().is_ok_and(|targets| targets.contains(&DependencyTarget::Group)) {
+            *targets = Err(Constraint::GroupWithForwardReference.at("depends"));
+        }
     }
 }
 
-fn check_name(spec: &Spec, at: usize, names: &BatchNames) -> Result<(), Refusal> {
-    match spec.batch_name.as_deref() {
-        Some(name) if names.get(name) != Some(&at) => Err(Constraint::DuplicateBatchName.at("as")),
-        _ => Ok(()),
-    }
-}
-
-fn targets(
+/// Validates the job at this position of the batch, and returns the targets of all its ops.
+fn resolve_job(
     context: &ApplyContext,
-    spec: &Spec,
-    at: usize,
+    job: &BatchItem,
+    position: usize,
     names: &BatchNames,
 ) -> Result<Vec<DependencyTarget>, Refusal> {
+    let spec = job.as_ref().map_err(Refusal::clone)?;
+    spec.check_under(context.state.rules())?;
+    environment::check(context, spec)?;
+    if spec.batch_name.as_deref().is_some_and(|name| names.get(name) != Some(&position)) {
+        return Err(Constraint::DuplicateBatchName.at("as"));
+    }
+
     let mut targets = Vec::new();
-    for (op, depends) in spec.ops.iter().enumerate() {
-        for (position, depend) in depends.depends.iter().enumerate() {
-            let target = target(context, &depend.on, at, names);
-            let field = || format!("ops[{op}].depends[{position}]");
-            targets.push(target.map_err(|cause| cause.at(field()))?);
+    for (op_index, op) in spec.ops.iter().enumerate() {
+        for (index, depends) in op.depends.iter().enumerate() {
+            let target = resolve_target(context, &depends.on, position, names);
+            targets.push(target.map_err(|cause| cause.at(format!("ops[{op_index}].depends[{index}]")))?);
         }
     }
     Ok(targets)
 }
 
-fn target(context: &ApplyContext, on: &JobRef, at: usize, names: &BatchNames) -> Result<DependencyTarget, FieldCause> {
-    match resolve_reference(on, at, names)? {
+fn resolve_target(
+    context: &ApplyContext,
+    reference: &JobRef,
+    position: usize,
+    names: &BatchNames,
+) -> Result<DependencyTarget, FieldCause> {
+    match resolve_reference(reference, position, names)? {
+        // A job outside the token's scope gets the same error as a missing job, so that its existence stays hidden.
         DependencyTarget::Job(id) if !context.is_visible(id) => Err(FieldCause::UnknownJob { id }),
         target => Ok(target),
     }
@@ -99,7 +101,8 @@ pub fn stored_statuses(context: &ApplyContext, depends: &Depends) -> FinalStatus
 pub fn group_outcome(
     context: &ApplyContext,
     group: &Arc<str>,
-    (id, spec): (JobId, &Spec),
+    id: JobId,
+    spec: &Spec,
     accept: FinalStatuses,
 ) -> Option<Status> {
     if context.state.rules().batches && !accept.is_empty() {
@@ -111,8 +114,9 @@ pub fn group_outcome(
         let totals = context.state.legacy_group(context.rows, group, |_| true);
         return Some(totals.counts.worst_status());
     }
-    let actual = || context.state.group_counts(context.rows, group).worst_status();
-    (!context.state.dependencies.groups.blocks(group, id)).then(|| accept.group_outcome(actual))
+
+    let worst_status = || context.state.group_counts(context.rows, group).worst_status();
+    (!context.state.dependencies.groups.blocks(group, id)).then(|| accept.group_outcome(worst_status))
 }
 
 /// Returns the outcome of job `on` as a dependent sees it. Since feature level 7, a job that was buried after a failure
