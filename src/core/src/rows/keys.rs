@@ -224,6 +224,15 @@ macro_rules! declare {
                 }
             }
 
+            /// Returns whether a scan that starts at this key continues to a later key. A scan stays within its kind,
+            /// and within its job if the kind has several rows per job.
+            pub(crate) fn scan_reaches(&self, later: &Self) -> bool {
+                match (self, later) {
+                    $((Self::$name { .. }, Self::$name { .. }) => scan_reaches!($own self later),)*
+                    _ => false,
+                }
+            }
+
             /// Calls `each` with the first and last key of every row kind that is deleted with the jobs in this range.
             pub(super) fn for_each_job_range(first: JobId, last: JobId, mut each: impl FnMut(Self, Self)) {
                 $(range!($own $name first last each $($($type),+)?);)*
@@ -249,6 +258,15 @@ macro_rules! job {
     };
     ($own:ident $job:ident $($part:ident)*) => {
         Some(*$job)
+    };
+}
+
+macro_rules! scan_reaches {
+    (Several $first:ident $later:ident) => {
+        $first.job() == $later.job()
+    };
+    ($own:ident $first:ident $later:ident) => {
+        true
     };
 }
 

@@ -281,7 +281,7 @@ pub trait RowReader {
     fn get(&self, key: &RowKey) -> Option<Row>;
 
     /// Visits rows in key order, starting at `from`, until `each` returns false. Only rows of the same kind as `from`
-    /// are visited. For kinds with several rows per job (results, attempts, log, reasons), the scan can stop after the
+    /// are visited. For kinds with several rows per job (results, attempts, log, reasons), the scan stops after the
     /// rows of that job.
     fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool);
 }

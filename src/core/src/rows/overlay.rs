@@ -1,6 +1,6 @@
 //! Overlays a batch's pending changes on the stored rows, so that apply reads its own writes.
 
-use std::{mem::discriminant, sync::Arc};
+use std::sync::Arc;
 
 use raftq_types::ids::JobId;
 
@@ -178,8 +178,9 @@ impl RowChanges {
 
     /// Merges the stored and the pending rows, which are both sorted. `visit` receives `None` for a deleted row.
     fn scan_merged(&self, rows: &dyn RowReader, first: &RowKey, visit: &mut dyn FnMut(RowKey, Option<Row>) -> bool) {
-        let kind = discriminant(first);
-        let mut pending = self.rows.range(first..).take_while(|(key, _)| discriminant(*key) == kind).peekable();
+        // The pending rows must end where the store ends a scan. Otherwise, a member that has not stored a row yet would
+        // pay for it while the others do not, and the members would run out of budget at different points.
+        let mut pending = self.rows.range(first..).take_while(|(key, _)| first.scan_reaches(key)).peekable();
         let mut wants_more = true;
 
         rows.scan(first, &mut |stored_key, stored_row| {

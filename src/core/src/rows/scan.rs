@@ -2,7 +2,7 @@
 //!
 //! A scan is not an iterator, because the store lends its cursor only to a callback. It never reads ahead: apply pays
 //! for every row that it reads, so the point at which a scan stops is part of the replicated behavior. A scan that
-//! reaches the end of its range also reads the first row beyond it.
+//! reaches the end of its range also reads the first row beyond it, unless the store ends the scan there.
 
 use crate::rows::{PrefixedKey, Row, RowChanges, RowKey, RowReader, ScanKey, TypedKey, typed::decode};
 
@@ -147,6 +147,21 @@ mod tests {
                 changes.scan_prefix(&rows, keys::Guest(2, JobId(0))).map_first(limit, parts);
                 assert_eq!(changes.meter.total().rows, charged_rows, "limit {limit}");
             }
+        }
+    }
+
+    #[test]
+    fn scan_of_one_job_never_charges_for_the_next_job() {
+        let mut holders = RowChanges::default();
+        holders.put(keys::WasHeldBy(JobId(1), 7), "first".into());
+        holders.put(keys::WasHeldBy(JobId(2), 8), "second".into());
+
+        for (rows, mut changes) in [(stored(holders.clone()), RowChanges::default()), (MemoryRows::default(), holders)]
+        {
+            changes.meter = Meter::running();
+            let users = changes.scan_prefix(&rows, keys::WasHeldBy(JobId(1), 0)).map_all(|_, user| user.into_string());
+            assert_eq!(users, ["first"]);
+            assert_eq!(changes.meter.total().rows, 2, "the start of the scan, and one row");
         }
     }
 

@@ -45,7 +45,7 @@ pub trait TypedRows {
         self.as_reader().get(&key.into()).map(decode::<K>)
     }
 
-    /// Selects all rows with keys of this type.
+    /// Selects all rows with keys of this type, which must not have several rows per job ([`RowReader::scan`]).
     fn scan_all<K: TypedKey + ScanKey + Default>(&self) -> Scan<'_, K> {
         self.scan_from(K::default())
     }

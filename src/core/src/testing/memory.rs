@@ -1,6 +1,6 @@
 //! An in-memory row store that behaves like the state machine's store, without encoding.
 
-use std::{collections::BTreeMap, mem::discriminant};
+use std::collections::BTreeMap;
 
 use crate::rows::{Row, RowChanges, RowKey, RowReader};
 
@@ -37,8 +37,7 @@ impl RowReader for MemoryRows {
     }
 
     fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
-        let kind = discriminant(from);
-        for (key, row) in self.rows.range(from.clone()..).take_while(|(key, _)| discriminant(*key) == kind) {
+        for (key, row) in self.rows.range(from..).take_while(|(key, _)| from.scan_reaches(key)) {
             if !each(key.clone(), row.clone()) {
                 return;
             }
