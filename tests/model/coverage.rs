@@ -184,6 +184,7 @@ fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
             results.iter().filter(is_late).for_each(|_| note("stops", "grace expired"));
         }
         CommandResponse::Evicted { .. }
+        | CommandResponse::Delivered(_)
         | CommandResponse::Signaled { .. }
         | CommandResponse::Deployed(_)
         | CommandResponse::Done
@@ -349,6 +350,8 @@ fn action(action: &LeaseAction) -> &'static str {
             _,
             LeaseActionModifier::FailedSteps(_)
             | LeaseActionModifier::Run(_)
+            | LeaseActionModifier::Receipt(_)
+            | LeaseActionModifier::Continue
             | LeaseActionModifier::RaisedByHandler
             | LeaseActionModifier::Log { .. },
         ) => "steps",

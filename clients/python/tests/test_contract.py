@@ -424,10 +424,8 @@ def run(contract: Contract) -> None:
 
 def look(contract: Contract) -> None:
     ask = contract.ask
-    ask(
-        "listJobs",
-        fields=",".join(contract.document["components"]["schemas"]["Job"]["properties"].keys() - {"similar", "missing"}),
-    )
+    job_fields = contract.document["components"]["schemas"]["Job"]["properties"]
+    ask("listJobs", fields=",".join(name for name, schema in job_fields.items() if not schema.get("x-list-marker")))
     ask("listJobs", ids=f"1,{10**9}")
     ask("listJobs", similar=1, archived="true")
     ask("listJobs", status="queued,error", queue=QUEUE, unclaimed="true", order="priority", limit=2)

@@ -136,6 +136,7 @@ export type Bulk = {
   after_op?: boolean;
   do: BulkVerb | Verb;
   dry_run?: boolean;
+  from_step?: string;
   kill?: boolean;
   limit?: number;
   priority?: Priority;
@@ -152,7 +153,9 @@ export type BulkAnswer = {
   refusals: Refusal[];
   refused: number;
   results?: Record<string, unknown>[];
+  skipped_children?: number;
   skipped_on_hold?: number;
+  started_workflows?: number;
   unchanged: number;
   would_change?: number;
 };
@@ -594,6 +597,15 @@ export type Grant = {
   lease_ms?: number;
   ok?: boolean;
   op?: GrantedOp;
+  replay?: {
+    backoffs?: {
+      name: string;
+      failures: number;
+      wait_ms: number;
+    }[];
+    received?: number;
+    unread?: string[];
+  };
   started?: boolean;
 };
 
@@ -718,12 +730,14 @@ export type Job = {
   changed_at?: number;
   checkpoint?: unknown;
   comment?: string | null;
+  continued_as?: number;
   effective_needs?: Needs;
   ended_at?: number | null;
   error_line?: string | null;
   exit_code?: number | null;
   fail_reason?: string | null;
   failed_at?: number | null;
+  failure_owner?: number;
   gpus?: string[];
   grace_s?: number | null;
   groups?: string[];
@@ -775,6 +789,7 @@ export type Job = {
   status?: Status;
   step_count?: number;
   submitted_by?: string | null;
+  successor?: number;
   suspended?: Suspension | null;
   tenant?: string | null;
   timeout_s?: number | null;
@@ -789,6 +804,8 @@ export type JobAnswer = {
   changed: boolean;
   dependents?: number[];
   job: JobBrief;
+  state?: JobState;
+  stream_after?: number;
 };
 
 export type JobBrief = {
@@ -891,6 +908,7 @@ export type LeaseItem = {
   cause?: ReleaseCause;
   checkpoint?: unknown;
   compensate_on_cancel?: boolean;
+  continue_as?: Spec;
   cpu_ms?: number;
   delay_limit?: DelayLimit;
   delay_ms?: number;
@@ -919,6 +937,18 @@ export type LeaseItem = {
   raised_by_handler?: boolean;
   reached?: number;
   reason?: string;
+  receipt?: {
+    backoff?: string[];
+    canceled?: boolean;
+    compensating?: boolean;
+    held?: string[];
+    read?: string[];
+    received?: number;
+    resume?: boolean;
+    resume_after_ms?: number;
+    retrying?: string[];
+    withdrawn?: string[];
+  };
   remove?: boolean;
   result?: unknown;
   resume?: boolean;
@@ -1479,6 +1509,8 @@ export type SignaledJob = {
   id: number;
   changed: boolean;
   created: boolean;
+  state?: JobState;
+  stream_after?: number;
 };
 
 export type Slot = {
@@ -1687,6 +1719,7 @@ export type StreamPage = {
   events: StreamEvent[];
   next: number;
   status: Status;
+  successor?: number;
 };
 
 export type Submission = Spec | Batch;
@@ -1817,6 +1850,7 @@ export type UniqueSignal = {
 
 export type Verb = {
   after_op?: boolean;
+  from_step?: string;
   kill?: boolean;
   priority?: Priority;
   reason?: Text;

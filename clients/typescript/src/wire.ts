@@ -64,7 +64,7 @@ export interface SettledJob extends Pick<WireJob, "id" | "fail_reason" | "ops" |
 type Nullable<Fields> = { [Key in keyof Fields]?: Fields[Key] | null };
 
 export type WireReplay = NonNullable<Schema.Grant["replay"]>;
-export type WireReceipt = Schema.Receipt;
+export type WireReceipt = NonNullable<Schema.LeaseItem["receipt"]>;
 export type StepType = Schema.Step["type"];
 export type WireStep = Present<Schema.Step, "name" | "type" | "status"> &
   Nullable<Omit<Schema.Step, "name" | "type" | "status">>;

@@ -76,6 +76,8 @@ pub use messages::cluster_status::{
     ClusterStatus, LeaderView, LevelPinView, MemberView, StateHashView, TlsPortView, TlsView, VoterChangeView,
 };
 pub use messages::demand::{DemandAnswer, DemandView};
+#[doc(hidden)]
+pub use messages::extended::Extended;
 pub use messages::failures::{FailureGroupView, FailureSelector, FailuresResponse};
 pub use messages::groups::{
     GroupCountsView, GroupListResponse, GroupResetResponse, GroupView, ReplaceMembersRequest, ReplaceMembersResponse,
@@ -92,6 +94,8 @@ pub use messages::job_details::JobDetails;
 #[doc(hidden)]
 pub use messages::job_fields::FieldDisplay;
 pub use messages::job_fields::{Field, JobRecord, Source};
+#[doc(hidden)]
+pub use messages::job_links::JobLinks;
 pub use messages::job_record::{
     AttemptRecord, BackoffRecord, BlockerRecord, NeedsRecord, OpRecord, ReasonRecord, UserJson,
 };
@@ -113,6 +117,10 @@ pub use messages::queue_admin::{
     NoticeView, PauseResponse, PolicyResponse, ResetResponse, ScheduleDueView, ScheduleListResponse,
     ScheduleRemovedResponse,
 };
+#[doc(hidden)]
+pub use messages::receipts::{
+    CallExtras, Grant, GrantExtras, GrantsResponse, LeaseCall, LeaseCallsRequest, Receipt, ReplayState, StepBackoff,
+};
 pub use messages::rerun::{RerunJobsRequest, RerunJobsResponse, RerunResult};
 #[doc(hidden)]
 pub use messages::results::{ResultPage, ResultRecord};
@@ -120,7 +128,7 @@ pub use messages::retention::{DeleteAfter, QueueRetentionView};
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
 #[doc(hidden)]
-pub use messages::signals::{SignalRequest, UniqueSignalRequest, UniqueSignalResponse};
+pub use messages::signals::{Recipient, SignalRequest, UniqueSignalRequest, UniqueSignalResponse};
 pub use messages::stats::{HistoryResponse, LearnedNeedsView, RatesView, StatsResponse, TotalsView};
 #[doc(hidden)]
 pub use messages::steps::{ChildRecord, FinalRunView, RunningStepSpec, StepPage, StepRecord, StepSpec, StepVersion};
@@ -128,7 +136,7 @@ pub use messages::stops::StopCause;
 #[doc(hidden)]
 pub use messages::stops::{StopListResponse, StopView};
 #[doc(hidden)]
-pub use messages::stream::{StreamEventView, StreamPage};
+pub use messages::stream::{StreamEnd, StreamEventView, StreamPage};
 pub use messages::submit::{
     LimitDifference, Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission,
 };

@@ -87,6 +87,19 @@ pub enum CommandResponse {
         changed: bool,
     },
     Deployed(Vec<DeployChange>),
+    /// The response to any accepted signal since feature level 14.
+    Delivered(Delivery),
+}
+
+/// What the sender of a signal learns about its recipient.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delivery {
+    pub job: JobBrief,
+    /// Whether the signal's spec created the job.
+    pub created: bool,
+    pub state: JobState,
+    /// A reply follows this event in the job's stream.
+    pub stream_position: u64,
 }
 
 impl CommandResponse {
@@ -111,6 +124,7 @@ impl CommandResponse {
             | Self::Pool(_)
             | Self::Evicted { .. }
             | Self::Signaled { .. }
+            | Self::Delivered(_)
             | Self::Deployed(_) => {}
         }
         self

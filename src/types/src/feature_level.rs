@@ -320,7 +320,14 @@ rules! {
         /// A queue can have its own retention, which also finishes failed jobs ([`crate::retention`]).
         queue_retention,
     }
-    14 => {}
+    14 => {
+        /// A job has one mailbox, which a successor can take over, and workers report what their handlers have
+        /// received.
+        receipts,
+        /// A cancellation reaches a workflow between its steps, and a workflow that compensates either succeeds, is
+        /// told why not, or fails. A child's failure belongs to the parent that received it.
+        reliable_compensation,
+    }
 }
 
 impl FeatureLevel {

@@ -76,6 +76,9 @@ pub const STEPS_MAX: u32 = 10_000;
 pub const STEP_VALUE_BYTES_MAX: usize = 2 << 20;
 /// The maximum total size of a job's steps, child outcomes and signals.
 pub const WORKFLOW_BYTES_MAX: u64 = 64 << 20;
+/// The additional steps and bytes with which a workflow can compensate once its history is full.
+pub const RESERVE_STEPS: u32 = 1_000;
+pub const RESERVE_BYTES: u64 = 4 << 20;
 /// The maximum size of the steps that a grant includes. The worker reads the rest in pages.
 pub const GRANTED_STEP_BYTES_MAX: u64 = 64 << 10;
 /// Like [`GRANTED_STEP_BYTES_MAX`], for a worker that caches histories and therefore rarely needs all steps.

@@ -16,10 +16,13 @@ use crate::{
     job::{Json, Status},
 };
 pub use crate::{
+    command::receipt::Receipt,
     command::workflow::{AnnouncedStep, ClosedStep, NewStep, NewSteps, RunReport, Signal, StepAction, StepCause},
     job::{
-        step_state::{Compensation, FinalRun, RunningStep, StepState},
-        workflow::{StepType, Workflow, value_bytes},
+        lineage::{Handover, HandoverCause, Lineage},
+        mailbox::{Arrival, Mailbox},
+        step_state::{Compensation, FinalRun, RunFacts, RunningStep, StepBackoff, StepRejection, StepState},
+        workflow::{StepType, Workflow, signal_bytes, value_bytes},
     },
 };
 
@@ -62,11 +65,13 @@ pub struct Step {
     pub cause: StepCause,
     /// Whether a retry from an earlier step has discarded the step. Its stored children then mean nothing.
     pub is_discarded: bool,
+    /// Present if the result is a signal from the job's mailbox.
+    pub arrival: Option<Arrival>,
 }
 
 extended_layout!(Step {
     op, name, step_type, status, [order], started_at, ended_at, result, error, deadline, signal, children
-} adds { change, cause, is_discarded });
+} adds { change, cause, is_discarded, arrival });
 
 /// A job that a step waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use raftq_types::{
     job::{FailureRule, Json, Spec},
     refusal::Refusal,
     workflow::{
-        ChildOutcome, ClosedStep, NewStep, NewSteps, RunReport, Signal, Step, StepAction, StepStatus, StepType,
+        ChildOutcome, ClosedStep, NewStep, NewSteps, Receipt, RunReport, Signal, Step, StepAction, StepStatus, StepType,
     },
 };
 
@@ -132,6 +132,21 @@ pub fn fail_step(name: &str, step_type: StepType) -> NewSteps {
 
 pub fn with_report(action: LeaseAction, report: RunReport) -> LeaseAction {
     LeaseAction::With(Box::new(action), LeaseActionModifier::Run(Box::new(report)))
+}
+
+pub fn with_receipt(action: LeaseAction, receipt: Receipt) -> LeaseAction {
+    LeaseAction::With(Box::new(action), LeaseActionModifier::Receipt(Box::new(receipt)))
+}
+
+/// Combines steps without children into one call.
+pub fn together(steps: impl IntoIterator<Item = NewSteps>) -> NewSteps {
+    NewSteps { steps: steps.into_iter().flat_map(|new| new.steps).collect(), jobs: Vec::new() }
+}
+
+pub fn continue_as(spec: Spec) -> LeaseAction {
+    let jobs = vec![Ok(Arc::new(spec))];
+    let success = LeaseAction::Success { result: None, jobs, atomic_children: false, report: Box::default() };
+    LeaseAction::With(Box::new(success), LeaseActionModifier::Continue)
 }
 
 /// A child with the default that the API sets.

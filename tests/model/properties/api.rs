@@ -73,7 +73,7 @@ impl<'a> Api<'a> {
 
     /// Counts the signals that no step has consumed.
     pub fn stored_signals(self, job: JobId) -> u32 {
-        let mut total = 0;
+        let mut total = self.0.job(job).mailbox().map_or(0, |mailbox| mailbox.queued);
         scan_stored_signals(&self.0.rows, job, |_, count| {
             total += count;
             true

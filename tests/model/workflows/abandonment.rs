@@ -172,9 +172,11 @@ fn signal_by_key_submits_a_job_only_if_no_live_job_has_the_key() {
     let job = || Some(Spec { unique: Some("chat".into()), ..spec() });
     let id = JobId(1);
     assert_eq!(send("1", None), CommandResponse::Refused(StateCause::NoUniqueJob { name: "chat".into() }.into()));
-    assert_eq!(send("1", job()), CommandResponse::Signaled { id, created: true, changed: true });
-    assert_eq!(send("1", job()), CommandResponse::Signaled { id, created: false, changed: false });
-    assert_eq!(send("2", None), CommandResponse::Signaled { id, created: false, changed: true });
+    for (key, job, created, changed) in [("1", job(), true, true), ("1", job(), false, false), ("2", None, false, true)]
+    {
+        let CommandResponse::Delivered(delivery) = send(key, job) else { panic!("signal {key} was rejected") };
+        assert_eq!((delivery.job.id, delivery.created, delivery.job.changed), (id, created, changed));
+    }
     replica.resume_with_outcomes(id);
     replica.call(id, Record(wait_for("a", "go", None)));
     replica.call(id, Record(wait_for("b", "go", None)));

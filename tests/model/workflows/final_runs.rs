@@ -68,15 +68,17 @@ fn run_out_of_attempts_grants_one_final_run_for_each_progress() {
 }
 
 #[test]
-fn lose_final_run_fails_job_and_retry_earns_another() {
+fn lose_final_run_beyond_loss_limit_fails_job_and_retry_earns_another() {
     let mut replica = Replica::new();
     let id = replica.begin_with_outcomes(with_retries(0));
     for _ in 0..2 {
         replica.call(id, announce("charge", None));
         replica.call(id, fail());
-        replica.resume_with_outcomes(id);
-        assert_eq!(final_run(&replica, id), Some("exception"));
-        replica.advance(LEASE_MS_DEFAULT);
+        for _ in 0..=replica.job(id).policy.lost_limit {
+            replica.resume_with_outcomes(id);
+            assert_eq!(final_run(&replica, id), Some("exception"));
+            replica.advance(LEASE_MS_DEFAULT);
+        }
         assert!(replica.job(id).has_failed());
         replica.accept(Command::Kick { ids: vec![id] });
         assert_eq!(final_run(&replica, id), None);
@@ -156,8 +158,9 @@ fn lose_workflow_that_must_not_run_twice_grants_final_run() {
 }
 
 #[test]
-fn cancel_suspended_workflow_cancels_children_compensates_and_ends_canceled() {
-    for ending in [succeed("1"), LeaseAction::With(Box::new(fail()), LeaseActionModifier::RaisedByHandler)] {
+fn cancel_suspended_workflow_cancels_children_and_ends_as_its_compensation_does() {
+    let unexpected_error = LeaseAction::With(Box::new(fail()), LeaseActionModifier::RaisedByHandler);
+    for (ending, status) in [(succeed("1"), Status::Canceled), (unexpected_error, Status::Buried)] {
         let mut replica = Replica::new();
         let id = replica.begin_with_outcomes(with_retries(0));
         replica.call(id, ask_to_compensate());
@@ -175,7 +178,7 @@ fn cancel_suspended_workflow_cancels_children_compensates_and_ends_canceled() {
         replica.advance(100);
         replica.resume_with_outcomes(id);
         replica.call(id, ending);
-        assert_eq!(replica.status(id), Status::Canceled);
+        assert_eq!(replica.status(id), status);
         assert_eq!(replica.statuses(id), [StepStatus::Error, StepStatus::Success]);
     }
 }

@@ -42,6 +42,9 @@ fn retry_from_step_keeps_earlier_steps_and_starts_later_ones_afresh() {
     replica.end(old_children[0], succeed("1"));
     replica.accept(signal(id, "ok", "1", None));
     replica.call(id, Record(wait_for("review", "ok", None)));
+    // This worker receives the signal only in its next run.
+    replica.call(id, Suspend(NewSteps::default()));
+    replica.resume(id);
     replica.accept(retry_from(id, "charge"));
     assert_eq!(replica.statuses(id)[0], StepStatus::Success, "a running job is not retried");
     fail_job(&mut replica, id);

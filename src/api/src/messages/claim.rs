@@ -314,6 +314,7 @@ impl Capabilities {
 /// A job and its lease. For a claim by `ids`, an entry can instead explain why a job was not granted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Grant"))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::GrantExtras>))]
 pub struct ClaimedJob {
     /// False if the job was not granted, and otherwise absent.
     #[serde(default = "yes", skip_serializing_if = "is_true")]

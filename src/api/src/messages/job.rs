@@ -18,6 +18,7 @@ use serde::{
 use super::{
     job_actions::StatusName,
     job_fields::{Field, FieldDisplay},
+    job_links::links_of,
     op::OpDoc,
     title::title,
 };
@@ -120,6 +121,9 @@ impl Serialize for JobDoc<'_> {
             if !(is_whole && value.is_omitted_zero()) {
                 map.serialize_entry(field.name(), &value)?;
             }
+        }
+        for (name, id) in links_of(&self.parts.job, self.fields) {
+            map.serialize_entry(name, &id)?;
         }
         if let Some(similar) = self.similar {
             map.serialize_entry("similar", &similar)?;

@@ -108,6 +108,7 @@ pub struct Nothing {}
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[cfg_attr(test, schemars(transform = schema::add_fields::<untyped::Dependents>))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::Recipient>))]
 pub struct JobAnswer {
     pub job: JobBrief,
     /// False if there was nothing to do.

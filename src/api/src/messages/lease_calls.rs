@@ -8,7 +8,8 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::{
     claim::ClaimRequest,
-    leases::{LeaseItem, LeasesRequest},
+    leases::LeaseItem,
+    receipts::{CallExtras, LeaseCall, LeaseCallsRequest},
 };
 use crate::json::{decode::decode, object};
 
@@ -18,19 +19,29 @@ pub struct LeaseCalls {
     /// An item that failed to decode is replaced by an empty placeholder.
     pub items: Vec<LeaseItem>,
     pub claim: Option<ClaimRequest>,
+    /// The extra fields of each item.
+    extras: Vec<CallExtras>,
     malformed: BTreeMap<usize, Refusal>,
 }
 
 impl LeaseCalls {
+    fn new(calls: Vec<LeaseCall>, claim: Option<ClaimRequest>, malformed: BTreeMap<usize, Refusal>) -> Self {
+        let (items, extras) = calls.into_iter().map(|call| (call.base, call.extra)).unzip();
+        Self { items, claim, extras, malformed }
+    }
+
     /// Splits the items into valid items for the core and errors by position. Rejects the entire request if no item is
     /// valid.
     pub fn apart(self) -> Result<(Vec<command::LeaseItem>, BTreeMap<usize, Refusal>), Refusal> {
-        let (mut valid, mut rejected) = (Vec::new(), self.malformed);
+        let mut valid = Vec::new();
+        let mut rejected = self.malformed;
+        let mut extras = self.extras.into_iter();
         for (index, item) in self.items.into_iter().enumerate() {
+            let extra = extras.next().unwrap_or_default();
             if rejected.contains_key(&index) {
                 continue;
             }
-            match item.into_call() {
+            match extra.into_call(item) {
                 Ok(item) => valid.push(item),
                 Err(refusal) => drop(rejected.insert(index, refusal)),
             }
@@ -57,8 +68,8 @@ struct RawLeasesRequest<'a> {
 /// Decodes a lease request. If there are several items, a malformed item is rejected individually. Any other error
 /// applies to the entire request.
 pub fn decode_leases(body: &[u8]) -> Result<LeaseCalls, Refusal> {
-    let mut calls = match decode::<LeasesRequest>(body) {
-        Ok(LeasesRequest { items, claim }) => LeaseCalls { items, claim, malformed: BTreeMap::new() },
+    let mut calls = match decode::<LeaseCallsRequest>(body) {
+        Ok(LeaseCallsRequest { items, claim }) => LeaseCalls::new(items, claim, BTreeMap::new()),
         Err(refusal) => match serde_json::from_slice::<RawLeasesRequest<'_>>(body) {
             Ok(raw) if raw.items.len() > 1 => decode_items(raw),
             _ => return Err(refusal),
@@ -73,11 +84,11 @@ fn decode_items(RawLeasesRequest { items, claim }: RawLeasesRequest<'_>) -> Leas
     let decoded = items.into_iter().enumerate().map(|(index, item)| {
         decode(item.get().as_bytes()).unwrap_or_else(|refusal| {
             malformed.insert(index, refusal);
-            LeaseItem::default()
+            LeaseCall::default()
         })
     });
     let items = decoded.collect();
-    LeaseCalls { items, claim, malformed }
+    LeaseCalls::new(items, claim, malformed)
 }
 
 /// Which items have a list of submitted jobs, even an empty one.

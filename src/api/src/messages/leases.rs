@@ -54,6 +54,7 @@ pub struct LeasesRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, remote = "Self")]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LeaseItem"))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::CallExtras>))]
 pub struct LeaseItem {
     pub job: JobId,
     /// The lease ID from the claim.
@@ -283,9 +284,13 @@ impl From<LeaseAction> for LeaseItem {
             LeaseAction::With(action, LeaseActionModifier::FailedSteps(failed_steps)) => {
                 Self { failed_steps, ..(*action).into() }
             }
-            LeaseAction::With(action, LeaseActionModifier::Run(_) | LeaseActionModifier::Log { .. }) => {
-                (*action).into()
-            }
+            LeaseAction::With(
+                action,
+                LeaseActionModifier::Receipt(_)
+                | LeaseActionModifier::Continue
+                | LeaseActionModifier::Run(_)
+                | LeaseActionModifier::Log { .. },
+            ) => (*action).into(),
             LeaseAction::With(action, LeaseActionModifier::RaisedByHandler) => {
                 Self { raised_by_handler: true, ..(*action).into() }
             }
@@ -362,12 +367,16 @@ impl LeasesRequest {
 
 impl LeaseItem {
     /// Converts the item to the core's type. An error identifies the invalid field.
-    pub fn into_call(mut self) -> Result<command::LeaseItem, Refusal> {
+    pub fn into_call(self) -> Result<command::LeaseItem, Refusal> {
+        self.into_call_with(Vec::new())
+    }
+
+    pub(super) fn into_call_with(mut self, extras: Vec<LeaseActionModifier>) -> Result<command::LeaseItem, Refusal> {
         self.check_fields()?;
         self.truncate_texts();
         let job = self.job;
         let lease = self.lease;
-        let modifiers = self.take_modifiers()?;
+        let modifiers = self.take_modifiers()?.chain(extras);
         let action = match &*self.verb {
             "start" => LeaseAction::Start { host: self.host, pid: self.pid },
             "touch" => LeaseAction::Touch {

@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 
+use raftq_types::ids::JobId;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::job_status::JobStatus;
+use super::{extended::extra_fields, job_status::JobStatus};
+#[cfg(test)]
+use crate::openapi::schema;
 
 /// A part of a job's stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::StreamEnd>))]
 pub struct StreamPage {
     pub events: Vec<StreamEventView>,
     /// The `after` parameter for the next read.
@@ -17,6 +21,13 @@ pub struct StreamPage {
     /// Whether the job has finished or failed, and no events follow this page.
     pub done: bool,
     pub status: JobStatus,
+}
+
+extra_fields! {
+    pub struct StreamEnd {
+        /// With `done`: the job whose stream continues this one.
+        pub successor: Option<JobId>,
+    }
 }
 
 /// One event of a job's stream.

@@ -30,7 +30,7 @@ pub struct WorkflowSummary {
     /// Whether the job was canceled, and finishes when its compensation does. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub compensating: bool,
-    /// Up to 100 names of signals that no step has consumed. Omitted if empty.
+    /// Up to 100 names of signals that no handler has received. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signals: Vec<StoredSignalSummary>,
     /// The failed step whose stored failure a plain retry would only replay. A retry with `from_step` runs it again.

@@ -123,7 +123,7 @@ pub fn truncated(field: &mut Schema) {
     field.insert("x-truncated".into(), true.into());
 }
 
-/// Marks a property of a listed job that describes the list entry, and that cannot be selected or filtered.
+/// Marks a property of a job that is present only in some responses, and that cannot be selected or filtered.
 pub fn list_marker(field: &mut Schema) {
     field.insert("x-list-marker".into(), true.into());
 }

@@ -55,7 +55,8 @@ pub fn bury_leased(context: &mut ApplyContext, target: AuthorizedJob, reason: Op
         }
         let canceling = is_canceling(job);
         let lease = job.end_lease(LeaseEnd::Buried, writer.clocks.wall);
-        if canceling || lease.cancel_after || job.is_compensating() {
+        let ends_compensation = job.is_compensating() && !writer.rules.reliable_compensation;
+        if canceling || lease.cancel_after || ends_compensation {
             job.cancel_or_compensate(writer.clocks.wall);
         } else {
             job.wait.suspend(Suspension::Failed);

@@ -25,10 +25,19 @@ pub fn cancel_one(
     how: CancelHow,
     reason: Option<&str>,
 ) -> Result<JobBrief, Refusal> {
-    let found = context.find_authorized(id)?;
+    let mut found = context.find_authorized(id)?;
+    if let Some(continuation) = context.latest_continuation(found.job()) {
+        found = context.find_authorized(continuation)?;
+    }
     let target = found.authorized();
+    let id = target.id();
     let status = found.require_live()?.status();
-    let how = if how == CancelHow::Force { skip_compensation(context, target) } else { how };
+
+    let how = match how {
+        CancelHow::Force => skip_compensation(context, target),
+        _ if stops_at_step_boundary(context, &context.state.live[&id], how) => CancelHow::AfterOp,
+        _ => how,
+    };
     if is_compensation_due(&context.state.live[&id]) {
         return Ok(context.brief(id, false));
     }
@@ -57,6 +66,15 @@ pub fn cancel_one(
     Ok(context.brief(id, changed))
 }
 
+/// Returns whether a running workflow finishes its current steps first. Its steps give it safe places to stop, so it
+/// needs no `kill`, and an interrupted compensation would leave its work half undone.
+fn stops_at_step_boundary(context: &ApplyContext, job: &Job, how: CancelHow) -> bool {
+    let is_running_workflow = job.status() == Status::Running && job.has_steps();
+    context.state.rules().reliable_compensation
+        && is_running_workflow
+        && (how == CancelHow::Waiting || job.run_facts().is_in_compensation_step)
+}
+
 /// Returns how the cancellation continues.
 fn skip_compensation(context: &mut ApplyContext, target: AuthorizedJob) -> CancelHow {
     context.change(target, |job, _| job.update_step_state(|state| state.compensation = Compensation::Off));
@@ -65,7 +83,9 @@ fn skip_compensation(context: &mut ApplyContext, target: AuthorizedJob) -> Cance
 
 /// Returns whether the job has already been canceled, and compensates now or once its run has stopped.
 fn is_compensation_due(job: &Job) -> bool {
-    job.is_compensating() || (job.compensation() == Compensation::OnCancel && job.status() == Status::Canceling)
+    // A failed compensation can be discarded like any other failure.
+    let is_compensating = job.is_compensating() && !job.awaits_retry();
+    is_compensating || (job.compensation() == Compensation::OnCancel && job.status() == Status::Canceling)
 }
 
 fn cancel_waiting(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
@@ -135,6 +155,11 @@ fn cancel_after(context: &mut ApplyContext, target: AuthorizedJob, reason: Optio
         reason.inspect(|text| append_reason(job, writer, &who, text));
         job.current_op_mut().status.lease_mut().expect("a running op has a lease").cancel_after = true;
     });
+
+    let job = &context.state.live[&target.id()];
+    if let Some(lease) = job.lease().filter(|_| job.stops_between_steps()) {
+        context.emit(Effect::Recall { job: target.id(), lease: lease.id });
+    }
     true
 }
 

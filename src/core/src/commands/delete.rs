@@ -11,7 +11,7 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::submit::deferred_children,
+    commands::{submit::deferred_children, workflow::handover},
     context::{
         ApplyContext,
         authorized_job::{AuthorizedJob, FoundJob},
@@ -146,6 +146,7 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
         context.state.changes.meter.charge(deletion_cost(job));
         if job.workflow().is_some() {
             context.release_shared_results(job.id);
+            handover::delete_rows(context, job);
         }
     }
     let mut jobs = jobs.to_vec();

@@ -215,6 +215,8 @@ fn refreshed_deps(context: &ApplyContext, job: &Job) -> Box<[Dependency]> {
     let (deps, groups) = stored_deps(context, job);
     let spec = LazyCell::new(|| context.spec(job.id).expect("each job has a spec").0);
     let check_dependency = |dep: &Dependency| {
+        let on = if dep.group_position().is_some() { dep.on } else { context.follow_continuations(dep.on) };
+        let dep = &Dependency { on, ..*dep };
         let outcome = match dep.group_position() {
             _ if (dep.op as usize) < job.current() => return Some(*dep),
             Some(position) => depend::group_outcome(context, &groups[&position], job.id, &spec, dep.accept),

@@ -5,8 +5,9 @@
 //! needs no expiration.
 
 use raftq_types::{
-    command::{LeaseAction, LeaseActionModifier, LeaseItem},
+    command::{LeaseActionModifier, LeaseItem},
     ids::LeaseId,
+    job::Job,
     limits,
 };
 
@@ -22,13 +23,20 @@ pub fn remove_if_ended(context: &mut ApplyContext, target: AuthorizedJob, lease:
     if context.live_job(id).is_some() {
         return;
     }
+
+    // Readers still need the link to a successor, and unread signals must stay visible.
+    let is_needed = |job: Box<Job>| job.successor().is_some() || job.has_unread_signals();
+    if context.state.rules().receipts && context.finished_job(id).is_some_and(is_needed) {
+        return;
+    }
+
     delete::remove(context, target);
     context.state.changes.put(slot(lease), Removal { job: id, lease });
 }
 
 /// Returns whether this call is a retry of a call that already finished and deleted the job.
 pub fn is_retry(context: &ApplyContext, item: &LeaseItem) -> bool {
-    matches!(item.action, LeaseAction::With(_, LeaseActionModifier::Remove))
+    item.action.modifiers().any(|modifier| *modifier == LeaseActionModifier::Remove)
         && context.read(slot(item.lease)) == Some(Removal { job: item.job, lease: item.lease })
 }
 

@@ -138,14 +138,15 @@ pub fn append_reason(job: &mut Job, writer: &mut JobRowWriter, source: &str, tex
     more.reasons = more.reasons.wrapping_add(1);
 }
 
-/// Buries or fails a job whose op will not be retried, according to the job's policy. A job that was compensating
-/// finishes as canceled instead.
+/// Buries or fails a job whose op will not be retried, according to the job's policy.
 pub fn give_up(job: &mut Job, writer: &mut JobRowWriter) {
-    if job.is_compensating() {
+    if job.is_compensating() && !writer.rules.reliable_compensation {
         return job.cancel_rest(writer.clocks.wall);
     }
-    // A final run that has recorded nothing must not hide why the job ran out of attempts.
-    if let Some(FinalRun { reason, error, summary }) = job.final_run().cloned() {
+    // A final run that has recorded nothing must not hide why the job ran out of attempts. A cancellation stays
+    // due instead, so that a retry delivers it.
+    let final_run = job.final_run().filter(|cause| !job.is_compensating() || **cause != FinalRun::canceled());
+    if let Some(FinalRun { reason, error, summary }) = final_run.cloned() {
         job.step_state_mut().final_run = None;
         let ended_at = Some(writer.clocks.wall);
         let attempt = Attempt { ended_at, fail_reason: Some(reason), error, summary, ..Attempt::default() };
@@ -153,8 +154,9 @@ pub fn give_up(job: &mut Job, writer: &mut JobRowWriter) {
     }
     writer.give_up();
     match job.policy.on_failure.action() {
-        OnFailure::Bury => job.wait.suspend(Suspension::Failed),
-        OnFailure::Error => fail(job, writer),
+        // An unfinished compensation stays live whatever the policy, because no parent is left to handle its failure.
+        OnFailure::Error if !job.is_compensating() => fail(job, writer),
+        OnFailure::Error | OnFailure::Bury => job.wait.suspend(Suspension::Failed),
     }
 }
 
@@ -188,6 +190,9 @@ pub fn fail(job: &mut Job, writer: &mut JobRowWriter) {
     job.fail_rest(writer.clocks.wall);
 }
 
+/// How often a lost final run is granted again, if the job's loss limit is lower.
+const LOST_FINAL_RUNS_MIN: u32 = 2;
+
 /// A loss after a run of this length is not attributed to the job, and resets the count of earlier losses.
 const LONG_RUN_MS: u64 = 86_400_000;
 
@@ -199,14 +204,31 @@ pub fn record_loss(job: &mut Job, writer: &mut JobRowWriter) {
     // A job that crashes its workers does so sooner. The reset applies since feature level 7.
     let begins_anew = writer.rules.long_runs_reset_losses && ran_ms >= LONG_RUN_MS;
     runs.lost = if begins_anew { 1 } else { runs.lost.saturating_add(1) };
-    if !job.policy.rerun_on_loss || !absorb_loss(job) {
+
+    let runs_again = match job.final_run() {
+        Some(_) if writer.rules.reliable_compensation && !job.run_facts().is_in_compensation_step => {
+            absorb_lost_final_run(job)
+        }
+        _ => job.policy.rerun_on_loss && absorb_loss(job),
+    };
+    if !runs_again {
         run_out_of_attempts(job, writer);
     }
 }
 
+/// Returns whether a lost final run is granted again. It has run no step, so even a job that must not run twice can
+/// repeat it.
+fn absorb_lost_final_run(job: &mut Job) -> bool {
+    let limit = job.policy.lost_limit.max(LOST_FINAL_RUNS_MIN);
+    let state = job.step_state_mut();
+    state.lost_final_runs += 1;
+    state.lost_final_runs <= limit
+}
+
 /// Returns whether the job's limits allow another attempt after a loss. A step with its own limit pays with a retry.
 fn absorb_loss(job: &mut Job) -> bool {
-    if job.final_run().is_none() && job.step_retries().is_none() {
+    let runs_steps = job.final_run().is_none() || job.run_facts().is_in_compensation_step;
+    if runs_steps && job.step_retries().is_none() {
         return job.current_op().runs().lost <= job.policy.lost_limit;
     }
     let limit = job.retry_limit();

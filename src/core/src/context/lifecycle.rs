@@ -19,7 +19,9 @@ use raftq_types::{
 
 use crate::{
     context::{
-        ApplyContext, counts, notices,
+        ApplyContext,
+        continuations::status_of_work,
+        counts, notices,
         resolve_dependencies::apply_dependency_outcomes,
         writer::{JobRowWriter, PendingAttempt},
     },
@@ -208,7 +210,7 @@ impl ApplyContext<'_> {
         self.classify_finished(&job);
         self.index_for_queue_retention(&job);
         self.move_to_finished_tables(&job, status);
-        self.put_finished_rows(job, status, attempt);
+        self.put_finished_rows(job, attempt);
         self.emit(change.into_effect());
 
         // Parents read the outcome from the finished job's row, so it must be written by now.
@@ -255,14 +257,14 @@ impl ApplyContext<'_> {
 
         state.dependencies.remove(job.id);
         state.dependencies.groups.leave(job.id);
-        state.dependencies.on_finished(&mut state.changes, job.id, status);
+        state.dependencies.on_finished(&mut state.changes, job.id, status_of_work(job));
     }
 
-    fn put_finished_rows(&mut self, job: Box<Job>, status: Status, mut attempt: Option<PendingAttempt>) {
+    fn put_finished_rows(&mut self, job: Box<Job>, mut attempt: Option<PendingAttempt>) {
         let state = &mut *self.state;
         if let Some(unique) = &job.extras().unique {
             state.changes.mark(keys::Unique(unique.clone(), job.id));
-            if status == Status::Success && state.rules().submit_once {
+            if status_of_work(&job) == Status::Success && state.rules().submit_once {
                 state.changes.mark(keys::Succeeded(unique.clone(), job.id));
             }
         }

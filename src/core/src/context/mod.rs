@@ -12,6 +12,7 @@ pub mod batches;
 pub mod budget;
 mod change;
 mod cleanup;
+pub mod continuations;
 pub mod counts;
 mod groups;
 pub mod job_log;

@@ -12,8 +12,8 @@ use raftq_types::{
 };
 
 use crate::{
-    context::{ApplyContext, authorized_job::AuthorizedJob},
-    rows::{Row, RowKey, workflow::PendingOutcome},
+    context::{ApplyContext, authorized_job::AuthorizedJob, continuations::status_of_work},
+    rows::{FinishedPlace, Row, RowKey, workflow::PendingOutcome},
     state::workflows::ChildSlot,
 };
 
@@ -69,12 +69,22 @@ impl ApplyContext<'_> {
     }
 
     /// Stores a child's outcome with its step, and ends the wait if this was the last child.
-    pub(super) fn deliver_outcome(&mut self, slot: ChildSlot, pending: PendingOutcome) {
+    pub(super) fn deliver_outcome(&mut self, slot: ChildSlot, mut pending: PendingOutcome) {
         let (id, at) = slot;
+        if pending.outcome.status == Status::Running {
+            if self.await_continuation(slot) {
+                return;
+            }
+            pending.outcome = outcome_of_deleted_job();
+        }
         if pending.outcome.status != Status::Success && self.follow_successor(slot) {
             return;
         }
         let child = self.state.waits.remove_child(&mut self.state.changes, slot);
+        if child.is_owned && pending.outcome.status == Status::Error && self.state.rules().reliable_compensation {
+            self.assign_failure(child.id, id.job);
+        }
+
         let PendingOutcome { outcome, shared_bytes } = self.fit_into_parent(id.job, pending);
         let mut wait = self.state.waits.get(id).expect("an awaited child has an open wait").clone();
         wait.pending -= 1;
@@ -93,12 +103,21 @@ impl ApplyContext<'_> {
         }
     }
 
+    /// Records that the parent handles this failure. Retrying only the child could pack an order that was refunded.
+    fn assign_failure(&mut self, child: JobId, parent: JobId) {
+        if self.live_job(child).is_some() {
+            self.change_silently(AuthorizedJob::system(child), |job, _| job.lineage_mut().failure_owner = Some(parent));
+        } else if let Some(mut finished) = self.finished_row(child) {
+            finished.job.lineage_mut().failure_owner = Some(parent);
+            self.state.changes.put(FinishedPlace::of(&finished.job).key_of(child), finished);
+        }
+    }
+
     /// Counts the outcome toward the parent's size limit. A shared result counts too, because each replay loads it.
     fn fit_into_parent(&mut self, parent: JobId, mut pending: PendingOutcome) -> PendingOutcome {
         self.change_silently(AuthorizedJob::system(parent), |job, _| {
-            let workflow = job.workflow_mut();
             let PendingOutcome { outcome, shared_bytes } = &mut pending;
-            if !workflow.has_room_for(outcome.bytes() + shared_bytes.unwrap_or(0)) {
+            if !job.history_has_room_for(outcome.bytes() + shared_bytes.unwrap_or(0)) {
                 outcome.error = None;
                 outcome.summary = None;
                 if outcome.result.take().is_some() || shared_bytes.take().is_some() {
@@ -106,7 +125,7 @@ impl ApplyContext<'_> {
                     outcome.fail_reason = Some(RESULT_TOO_LARGE.into());
                 }
             }
-            workflow.bytes += outcome.bytes() + shared_bytes.unwrap_or(0);
+            job.workflow_mut().bytes += outcome.bytes() + shared_bytes.unwrap_or(0);
         });
         pending
     }
@@ -117,15 +136,8 @@ impl ApplyContext<'_> {
             return job.awaits_retry().then(|| self.describe_outcome(job, Status::Error, None));
         }
         Some(match self.finished_row(id) {
-            Some(ended) => self.describe_outcome(&ended.job, ended.job.status(), ended.attempt),
-            None => ChildOutcome {
-                status: Status::Canceled,
-                result: None,
-                fail_reason: Some(DELETED.into()),
-                error: None,
-                run_ms: None,
-                summary: None,
-            },
+            Some(ended) => self.describe_outcome(&ended.job, status_of_work(&ended.job), ended.attempt),
+            None => outcome_of_deleted_job(),
         })
     }
 
@@ -155,6 +167,17 @@ impl ApplyContext<'_> {
             }
         }
         outcome
+    }
+}
+
+fn outcome_of_deleted_job() -> ChildOutcome {
+    ChildOutcome {
+        status: Status::Canceled,
+        result: None,
+        fail_reason: Some(DELETED.into()),
+        error: None,
+        run_ms: None,
+        summary: None,
     }
 }
 

@@ -9,7 +9,7 @@ use raftq_types::{
 
 use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob},
-    rows::{Row, workflow::StepId},
+    rows::{Row, mailbox::QueuedSignal, workflow::StepId},
 };
 
 impl ApplyContext<'_> {
@@ -19,17 +19,29 @@ impl ApplyContext<'_> {
 
     /// Records the outcome of an open wait, and resumes the job.
     pub fn end_wait(&mut self, id: StepId, status: StepStatus, result: Option<Json>) {
+        let step = Step { status, result, ..*self.read_step(id) };
+        self.store_outcome(id, step);
+    }
+
+    pub fn end_wait_with_signal(&mut self, id: StepId, signal: QueuedSignal) {
+        let arrival = Some(signal.arrival);
+        let step = Step { status: StepStatus::Success, result: signal.value, arrival, ..*self.read_step(id) };
+        self.store_outcome(id, step);
+    }
+
+    fn store_outcome(&mut self, id: StepId, step: Step) {
         self.state.waits.remove(&mut self.state.changes, id);
-        let mut step = self.read_step(id);
         self.change(AuthorizedJob::system(id.job), |job, writer| {
-            let workflow = job.workflow_mut();
-            workflow.has_news = true;
-            workflow.is_suspended = false;
-            step.status = status;
-            step.order = Some(job.next_order(step.step_type));
-            step.result = result;
-            step.ended_at = Some(writer.clocks.wall);
-            writer.put_step(job, id, step);
+            let order = job.next_order(step.step_type);
+            writer.put_step(job, id, Box::new(Step { order: Some(order), ended_at: Some(writer.clocks.wall), ..step }));
+
+            // A run suspends only after it has received every outcome, even if its worker sends no receipts.
+            if writer.rules.receipts && job.awaits_steps() {
+                job.step_state_mut().received.get_or_insert(order);
+            }
+
+            job.workflow_mut().has_news = true;
+            job.resume();
             job.restart_time_limit(writer.clocks.cluster);
         });
     }

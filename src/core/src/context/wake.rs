@@ -8,7 +8,10 @@ use raftq_types::{
     },
 };
 
-use crate::context::{ApplyContext, authorized_job::AuthorizedJob, resolve_dependencies::is_subject_to_dependencies};
+use crate::{
+    context::{ApplyContext, authorized_job::AuthorizedJob, resolve_dependencies::is_subject_to_dependencies},
+    state::dependencies::Wakeup,
+};
 
 /// Wakes the dependents of finished jobs, up to the entry's remaining budget.
 pub fn dependents(context: &mut ApplyContext) {
@@ -37,8 +40,13 @@ pub fn dependents(context: &mut ApplyContext) {
 /// Delivers one pending outcome and returns the dependent that received it.
 fn resolve_next(context: &mut ApplyContext) -> Option<JobId> {
     let state = &mut *context.state;
-    if let Some(dependent) = state.dependencies.resolve_next(&mut state.changes) {
-        return Some(dependent);
+    match state.dependencies.resolve_next(&mut state.changes) {
+        Some(Wakeup::Delivered { dependent }) => return Some(dependent),
+        Some(Wakeup::Continued { job, dependent }) => {
+            context.redirect_dependent(dependent, job);
+            return Some(dependent);
+        }
+        None => {}
     }
 
     let Some((group, dependent)) = state.dependencies.groups.first_ready() else {

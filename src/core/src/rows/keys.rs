@@ -182,6 +182,20 @@ macro_rules! row_keys {
             QueueRetention(queue: Arc<str>) = SETTINGS 57 Independent;
             /// Indexes the finished jobs of a queue that has its own deletion age, like `EndedAt`.
             QueueEndedAt(queue: Arc<str>, end: WallMs, span: u64) = INDEX 55 Independent;
+            /// A signal that no wait has taken ([`crate::rows::mailbox`]). The rows of a mailbox are deleted with the job
+            /// that has it last. Requires feature level 14, as do the following kinds.
+            MailboxSignal(mailbox: JobId, name: Arc<str>, slot: u32) = JOBS 13 Independent;
+            MailboxQueue(mailbox: JobId, name: Arc<str>) = INDEX 60 Independent;
+            /// A deduplication key that the mailbox has received.
+            MailboxKey(mailbox: JobId, key: Arc<str>) = INDEX 61 Independent;
+            /// A ring of the newest deduplication keys.
+            MailboxKeySlot(mailbox: JobId, slot: u64) = INDEX 62 Independent;
+            /// The latest spec that came with a signal.
+            MailboxSpec(mailbox: JobId) = JOBS 14 Independent;
+            /// The job that has the mailbox, after a handover.
+            MailboxOwner(mailbox: JobId) = INDEX 63 Independent;
+            /// The last job in the chain of continuations that began with this job.
+            LatestContinuation(chain: JobId) = INDEX 64 Independent;
         }
     };
 }

@@ -17,6 +17,7 @@ pub mod first_grant;
 mod job_span;
 pub mod keys;
 pub mod live;
+pub mod mailbox;
 mod meter;
 mod overlay;
 mod scan;
@@ -192,6 +193,10 @@ pub enum Row {
     RemovedSchedule(Index),
     LimitOwner(Box<LimitOwner>),
     QueueRetention(Box<RetentionRecord>),
+    /// Requires feature level 14, as do the following variants.
+    QueuedSignal(mailbox::QueuedSignal),
+    SignalSlots(mailbox::SignalSlots),
+    SignalKey(Arc<str>),
 }
 
 impl Row {

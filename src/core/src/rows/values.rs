@@ -25,6 +25,7 @@ use crate::rows::{
     StoredResponse, Turn, TypedKey, UpgradeProgress,
     batches::{Batch, BatchFailure, BatchId, Membership, ScheduleRun},
     keys,
+    mailbox::{QueuedSignal, SignalSlots},
     workflow::{OpenWait, PendingOutcome},
 };
 
@@ -80,7 +81,7 @@ values! {
     keys::Fresh, keys::Members, keys::Search, keys::NotPlain, keys::QueueEndedAt => Count(u64);
 
     // Job IDs
-    keys::Halting, keys::PlainJobsFrom => Count(u64);
+    keys::Halting, keys::PlainJobsFrom, keys::MailboxOwner, keys::LatestContinuation => Count(u64);
 
     // Counters
     keys::Counters => Counters(Box<Counters>);
@@ -109,6 +110,10 @@ values! {
 
     // Workflows
     keys::OpenWait => OpenWait(Box<OpenWait>);
+    keys::MailboxSignal => QueuedSignal(QueuedSignal);
+    keys::MailboxQueue => SignalSlots(SignalSlots);
+    keys::MailboxKeySlot => SignalKey(Arc<str>);
+    keys::MailboxSpec => Spec(Arc<Spec>);
     keys::Orphan => Orphan(CancelHow);
     keys::PendingOutcome => PendingOutcome(Box<PendingOutcome>);
 
@@ -125,7 +130,7 @@ values! {
 }
 
 marks! {
-    keys::Unique, keys::Succeeded,
+    keys::Unique, keys::Succeeded, keys::MailboxKey,
     keys::Fair, keys::SharedLimit,
     keys::PausedWorker, keys::PausedDevice, keys::PausedHostGpu,
     keys::BatchExpiry, keys::Guest, keys::BatchReader, keys::RetainedInput,

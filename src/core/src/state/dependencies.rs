@@ -40,6 +40,18 @@ pub struct DependencyIndex {
     pub batches: BatchIndex,
 }
 
+/// One item of the work list.
+pub enum Wakeup {
+    Delivered {
+        dependent: JobId,
+    },
+    /// The job has continued as another job, to which the caller must [redirect](DependencyIndex::redirect) the dependent.
+    Continued {
+        job: JobId,
+        dependent: JobId,
+    },
+}
+
 impl DependencyIndex {
     pub fn load(rows: &dyn RowReader, live: &BTreeMap<JobId, Box<Job>>) -> Self {
         let mut waits = DependencyIndex::default();
@@ -173,8 +185,8 @@ impl DependencyIndex {
         !self.waking.is_empty() || self.groups.has_ready() || self.batches.has_work()
     }
 
-    /// Delivers the outcome of the first job on the work list to one dependent, and returns that dependent.
-    pub fn resolve_next(&mut self, changes: &mut RowChanges) -> Option<JobId> {
+    /// Delivers the outcome of the first job on the work list to one dependent.
+    pub fn resolve_next(&mut self, changes: &mut RowChanges) -> Option<Wakeup> {
         loop {
             let (id, status) = self.waking.first_key_value().map(|(id, status)| (*id, *status))?;
             let is_buried = status == Status::Buried;
@@ -185,6 +197,10 @@ impl DependencyIndex {
                 changes.delete(keys::Waking(id));
                 continue;
             };
+            if status == Status::Running {
+                return Some(Wakeup::Continued { job: id, dependent });
+            }
+
             self.for_failure.remove(&(id, dependent));
             let deps = self.deps.get_mut(&dependent).expect("a dependent has dependencies");
             // Preserve known outcomes. After a kick, one op can have the outcome of a job that another op still waits
@@ -197,8 +213,19 @@ impl DependencyIndex {
                 self.dependents.remove(&(id, dependent));
             }
             changes.put(keys::Dependencies(dependent), deps.clone());
-            return Some(dependent);
+            return Some(Wakeup::Delivered { dependent });
         }
+    }
+
+    /// Makes a dependent wait for job `new` instead of job `old`.
+    pub fn redirect(&mut self, changes: &mut RowChanges, dependent: JobId, old: JobId, new: JobId) {
+        self.dependents.remove(&(old, dependent));
+        self.for_failure.remove(&(old, dependent));
+
+        let mut deps: Box<[Dependency]> = self.for_job(dependent).into();
+        deps.iter_mut().filter(|dep| dep.on == old && dep.is_pending()).for_each(|dep| dep.on = new);
+        changes.put(keys::Dependencies(dependent), deps.clone());
+        self.add(dependent, deps);
     }
 
     /// Delivers the outcome of a group to one of its waiters.

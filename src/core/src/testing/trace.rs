@@ -35,6 +35,7 @@ fn answer(text: &mut String, answer: &CommandResponse) {
         CommandResponse::Signaled { id, created, changed } => {
             line(text, Ok(format!("signaled job {id}, created {created}, changed {changed}")));
         }
+        CommandResponse::Delivered(delivery) => drop(writeln!(text, "delivered: {delivery:?}")),
         CommandResponse::Done => text.push_str("done\n"),
         CommandResponse::Refused(refusal) => line(text, Err(refusal)),
         CommandResponse::Submitted(results) => each(text, results, submitted),

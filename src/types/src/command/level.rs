@@ -170,6 +170,8 @@ impl LeaseAction {
                     LeaseActionModifier::Run(_) => require(rules.step_outcomes, "step outcomes"),
                     LeaseActionModifier::RaisedByHandler => require(rules.step_outcomes, "raised_by_handler"),
                     LeaseActionModifier::Log { .. } => require(rules.streams, "an emitted value"),
+                    LeaseActionModifier::Receipt(_) => require(rules.receipts, "receipt"),
+                    LeaseActionModifier::Continue => require(rules.receipts, "continue_as"),
                 }?;
                 action.check_level(rules)
             }

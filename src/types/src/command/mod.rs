@@ -7,6 +7,7 @@ pub mod deploy;
 pub mod facts;
 mod level;
 pub mod panic_record;
+pub(crate) mod receipt;
 mod registry;
 pub mod retention;
 mod worker;

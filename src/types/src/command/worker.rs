@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::receipt::Receipt;
 use super::workflow::{NewSteps, RunReport};
 use crate::{
     codec::extension::extended_layout,
@@ -246,6 +247,16 @@ impl LeaseAction {
         if let Self::With(action, _) = self { action.unmodified() } else { self }
     }
 
+    /// Returns the modifiers, starting with the outermost.
+    pub fn modifiers(&self) -> impl Iterator<Item = &LeaseActionModifier> {
+        let mut next = self;
+        std::iter::from_fn(move || {
+            let Self::With(action, modifier) = next else { return None };
+            next = action;
+            Some(modifier)
+        })
+    }
+
     /// Returns the child jobs that this call submits.
     pub fn jobs_mut(&mut self) -> &mut [BatchItem] {
         match self {
@@ -302,6 +313,10 @@ pub enum LeaseActionModifier {
     RaisedByHandler,
     /// Takes the place of the lines of a touch or a finish, if they include emitted values.
     Log { entries: Vec<NewLogEntry>, log_seq: Option<u64> },
+    /// Requires feature level 14, as does the following variant.
+    Receipt(Box<Receipt>),
+    /// Accompanies a success whose only job is not a child, but continues the job's work.
+    Continue,
 }
 
 /// An entry for a job's log.
@@ -379,4 +394,5 @@ pub struct FailureDetails<'a> {
     pub report: &'a FinishReport,
     /// See [`LeaseActionModifier::RaisedByHandler`].
     pub raised_by_handler: bool,
+    pub receipt: Option<&'a Receipt>,
 }

@@ -8,7 +8,7 @@ use crate::{
     command::BatchItem,
     job::{
         Json,
-        workflow::{ROW_BYTES, StepType, value_bytes},
+        workflow::{ROW_BYTES, StepType, signal_bytes, value_bytes},
     },
     limits::{self, check_count, check_name, check_range, check_text},
     refusal::{Constraint, Refusal},
@@ -214,7 +214,7 @@ impl Signal {
     }
 
     pub fn bytes(&self) -> u64 {
-        ROW_BYTES + value_bytes(self.value.as_ref())
+        signal_bytes(self.value.as_ref())
     }
 }
 

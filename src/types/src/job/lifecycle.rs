@@ -41,6 +41,8 @@ static NO_EXTRAS: JobExtras = JobExtras {
     place_taken_by: None,
     step_state: None,
     stream: None,
+    mailbox: None,
+    lineage: None,
 };
 
 impl OpStatus {
@@ -218,6 +220,7 @@ impl Job {
             OpStatus::Running(lease) if lease.is_prefetched() && (lease.cancel_after || lease.hold_after) => {
                 Some(StopRequest::Recall)
             }
+            OpStatus::Running(lease) if lease.cancel_after && self.stops_between_steps() => Some(StopRequest::Recall),
             _ => None,
         }
     }
@@ -323,6 +326,7 @@ impl Job {
         self.wait.suspension = None;
         self.wait.set_not_before(None);
         self.update_workflow(Workflow::begin_run);
+        self.update_step_state(StepState::begin_run);
         self.set_outcome_worker(lease.holder.step_outcomes);
         self.reserve(lease, wall);
         if start {

@@ -12,6 +12,8 @@ mod child_result;
 pub mod dependency;
 mod lease;
 mod lifecycle;
+pub(crate) mod lineage;
+pub(crate) mod mailbox;
 mod state;
 pub(crate) mod step_state;
 mod stored_wait;
@@ -23,7 +25,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 pub use self::{lease::*, state::*, wait::*};
-use self::{step_state::StepState, workflow::Workflow};
+use self::{lineage::Lineage, mailbox::Mailbox, step_state::StepState, workflow::Workflow};
 pub use super::spec::*;
 pub use crate::fail_reason::{DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE};
 use crate::{
@@ -144,6 +146,8 @@ pub struct JobExtras {
     pub step_state: Option<Box<StepState>>,
     /// Present once the job has emitted a value.
     pub stream: Option<Box<StreamState>>,
+    pub mailbox: Option<Box<Mailbox>>,
+    pub lineage: Option<Box<Lineage>>,
 }
 
 /// The state of a job's stream ([`crate::stream`]).
@@ -157,7 +161,7 @@ pub struct StreamState {
 
 extended_layout!(JobExtras {
     [unique], log_serial, log_dropped, log_bytes, output_bytes, reasons, waits
-} adds { replaced_by, workflow, superseded_by, place_taken_by, step_state, stream });
+} adds { replaced_by, workflow, superseded_by, place_taken_by, step_state, stream, mailbox, lineage });
 
 /// How often a job was released by its holder, buried for any reason, and kicked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

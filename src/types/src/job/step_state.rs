@@ -7,13 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use super::workflow::{StepType, Workflow};
 use crate::{
+    codec::extension::extended_layout,
     fail_reason,
-    ids::{LeaseId, WallMs},
-    job::Job,
+    ids::{ClusterMs, LeaseId, WallMs},
+    job::{Job, NotBefore},
+    limits,
 };
 
 /// Extends [`Workflow`], whose stored layout cannot gain fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StepState {
     /// Increases when a cached history becomes useless: with the next op, and with each retry by a user.
     pub generation: u32,
@@ -32,6 +34,47 @@ pub struct StepState {
     /// Whether the job has had a final run since it last made progress.
     pub has_used_final_run: bool,
     pub compensation: Compensation,
+    /// A handler has received the outcomes below this order. Requires feature level 14, as do the following fields.
+    pub received: Option<u64>,
+    /// The steps that have failed and will run again.
+    pub backoffs: Vec<StepBackoff>,
+    /// The end of a delay that any of the job's waits cuts short.
+    pub resumes_at: Option<ClusterMs>,
+    /// Whether the history has filled up, so that the job can use its reserve.
+    pub has_reserve: bool,
+    /// How often the current final run has been lost.
+    pub lost_final_runs: u32,
+    pub run: RunFacts,
+}
+
+extended_layout!(StepState {
+    generation, changes, has_outcome_worker, has_closed_steps, running, reached, [final_run], has_used_final_run,
+    compensation
+} adds { (received, backoffs, resumes_at, has_reserve, lost_final_runs, run) });
+
+/// What the cluster knows about the latest run. Each grant starts over.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunFacts {
+    pub sends_receipts: bool,
+    /// Whether a step is running that its author has marked as a compensation.
+    pub is_in_compensation_step: bool,
+    pub rejection: Option<StepRejection>,
+}
+
+/// Why the cluster could not store a step. The handler learns of it in a final run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StepRejection {
+    HistoryFull,
+    Child,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepBackoff {
+    pub name: Arc<str>,
+    /// The progress of other steps resets the job's count, but not this one.
+    pub failures: u32,
+    pub failed_at: WallMs,
+    pub until: ClusterMs,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +101,7 @@ pub enum Compensation {
     Off,
     /// A cancellation leads to a final run.
     OnCancel,
-    /// The job was canceled, and finishes as canceled when its handler ends.
+    /// The job was canceled, and its handler is due to learn that or is compensating.
     Begun,
 }
 
@@ -68,9 +111,15 @@ impl StepState {
         *self = Self { generation: self.generation.wrapping_add(1), changes: self.changes, ..Self::default() };
     }
 
+    pub(super) fn begin_run(&mut self) {
+        self.run = RunFacts::default();
+        self.resumes_at = None;
+    }
+
     /// Drops the work that a finished job no longer does.
     pub(super) fn finish(&mut self) {
         self.final_run = None;
+        self.backoffs.clear();
         if self.compensation == Compensation::Begun {
             self.compensation = Compensation::OnCancel;
         }
@@ -79,6 +128,14 @@ impl StepState {
     pub fn begin_final_run(&mut self, cause: FinalRun) {
         self.final_run = Some(cause);
         self.has_used_final_run = true;
+        self.lost_final_runs = 0;
+        self.backoffs.clear();
+    }
+}
+
+impl FinalRun {
+    pub fn canceled() -> Self {
+        Self { reason: fail_reason::CANCELED.into(), error: None, summary: None }
     }
 }
 
@@ -132,6 +189,50 @@ impl Job {
         self.step_state().map_or(&[], |state| &state.running)
     }
 
+    pub fn run_facts(&self) -> RunFacts {
+        self.step_state().map(|state| state.run).unwrap_or_default()
+    }
+
+    /// Returns whether the job's worker understands a recall as a request to start no further step.
+    pub fn stops_between_steps(&self) -> bool {
+        self.run_facts().sends_receipts
+    }
+
+    /// Returns the maximum number of the job's steps.
+    pub fn step_limit(&self) -> u32 {
+        limits::STEPS_MAX + if self.has_reserve() { limits::RESERVE_STEPS } else { 0 }
+    }
+
+    /// Returns whether outcomes of this size fit into the job's history. Signals cannot use the reserve.
+    pub fn history_has_room_for(&self, bytes: u64) -> bool {
+        let limit = limits::WORKFLOW_BYTES_MAX + if self.has_reserve() { limits::RESERVE_BYTES } else { 0 };
+        self.workflow().map_or(0, |workflow| workflow.bytes) + bytes <= limit
+    }
+
+    fn has_reserve(&self) -> bool {
+        self.step_state().is_some_and(|state| state.has_reserve)
+    }
+
+    pub fn step_backoffs(&self) -> &[StepBackoff] {
+        self.step_state().map_or(&[], |state| &state.backoffs)
+    }
+
+    /// Delays the job until this time, or until one of its waits ends.
+    pub fn resume_at(&mut self, at: ClusterMs) {
+        self.step_state_mut().resumes_at = Some(at);
+        self.wait.set_not_before(Some(NotBefore::Cluster(at)));
+    }
+
+    /// Lets a workflow run again that waits for its steps. A delay that a user has set since then stays.
+    pub fn resume(&mut self) {
+        self.update_workflow(|workflow| workflow.is_suspended = false);
+
+        let resumes_at = self.step_state().and_then(|state| state.resumes_at);
+        if resumes_at.is_some_and(|at| self.wait.not_before == Some(NotBefore::Cluster(at))) {
+            self.wait.set_not_before(None);
+        }
+    }
+
     /// Returns the lowest retry limit of the running steps that have one.
     pub fn step_retries(&self) -> Option<u32> {
         self.running_steps().iter().filter_map(|step| step.retries).min()
@@ -140,8 +241,8 @@ impl Job {
     /// Returns the number of retries that apply to the current attempt.
     pub fn retry_limit(&self) -> u32 {
         match self.final_run() {
-            Some(_) => 0,
-            None => self.step_retries().unwrap_or(self.policy.retries),
+            Some(_) if !self.run_facts().is_in_compensation_step => 0,
+            _ => self.step_retries().unwrap_or(self.policy.retries),
         }
     }
 
@@ -184,7 +285,7 @@ impl Job {
         }
         let state = self.step_state_mut();
         state.compensation = Compensation::Begun;
-        state.begin_final_run(FinalRun { reason: fail_reason::CANCELED.into(), error: None, summary: None });
+        state.begin_final_run(FinalRun::canceled());
         self.update_workflow(|workflow| workflow.is_suspended = false);
         self.wait.suspension = None;
         self.wait.set_not_before(None);

@@ -49,8 +49,14 @@ impl Workflow {
     /// Assigns the order of an outcome for a worker that follows its waits while it runs. Such a run has a single phase,
     /// in which a step can have two outcomes if it is abandoned.
     pub fn next_commit_order(&mut self) -> u64 {
-        let number = u64::from(self.outcomes).min(2 * ORDERS_PER_PHASE - 1);
+        let order = self.upcoming_commit_order();
         self.outcomes = self.outcomes.saturating_add(1);
+        order
+    }
+
+    /// Returns the order that [`Self::next_commit_order`] assigns next.
+    pub fn upcoming_commit_order(&self) -> u64 {
+        let number = u64::from(self.outcomes).min(2 * ORDERS_PER_PHASE - 1);
         2 * u64::from(self.run) * ORDERS_PER_PHASE + number
     }
 
@@ -98,4 +104,9 @@ impl Workflow {
 
 pub fn value_bytes(value: Option<&Json>) -> u64 {
     value.map_or(0, |json| json.0.len() as u64)
+}
+
+/// The size that a signal with this value adds to its job.
+pub fn signal_bytes(value: Option<&Json>) -> u64 {
+    ROW_BYTES + value_bytes(value)
 }

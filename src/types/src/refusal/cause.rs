@@ -287,6 +287,7 @@ pub enum Constraint {
     /// The IDs do not match the GPUs of a claim or a registration.
     GpuIds,
     UnknownGpu,
+    ContinuationBeforeLastOp,
 }
 
 /// The things whose number is limited per cluster.

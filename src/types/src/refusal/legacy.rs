@@ -281,6 +281,7 @@ texts!(Constraint {
     BackupWithQueues => "a backup contains all queues, so the role backup cannot be limited",
     WorkerWithRunAs => "this is for tokens that submit, without the roles work and admin",
     RepeatedStep => "the step is repeated",
+    ContinuationBeforeLastOp => "only the last op can continue as a new job",
     WaitCycle => "the job would wait for itself",
     GpuIds => "expected one distinct ID for each GPU",
     UnknownGpu => "expected GPUs of this worker",

@@ -177,6 +177,9 @@ fn describe_constraint(constraint: Constraint) -> String {
         }
         Constraint::BackupWithQueues => "a backup contains all queues, so the role backup cannot be limited",
         Constraint::RepeatedStep => "another step has this name; give each step its own name",
+        Constraint::ContinuationBeforeLastOp => {
+            "only the last op can continue as a new job; submit the workflow as its own job"
+        }
         Constraint::WaitCycle => {
             "this job would wait for its parent, which would wait for it; remove the dependency or unique key"
         }

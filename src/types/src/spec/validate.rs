@@ -293,6 +293,10 @@ impl LeaseAction {
             LeaseAction::With(action, LeaseActionModifier::Remove | LeaseActionModifier::RaisedByHandler) => {
                 action.check()
             }
+            LeaseAction::With(action, LeaseActionModifier::Continue) => action.check(),
+            LeaseAction::With(action, LeaseActionModifier::Receipt(receipt)) => {
+                receipt.check().and_then(|()| action.check())
+            }
             LeaseAction::With(action, LeaseActionModifier::Run(report)) => report.check().and_then(|()| action.check()),
             LeaseAction::With(action, LeaseActionModifier::Log { entries, .. }) => {
                 entries.iter().try_for_each(crate::command::NewLogEntry::check)?;

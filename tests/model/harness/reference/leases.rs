@@ -131,6 +131,8 @@ impl Model {
                 _,
                 LeaseActionModifier::FailedSteps(_)
                 | LeaseActionModifier::Run(_)
+                | LeaseActionModifier::Receipt(_)
+                | LeaseActionModifier::Continue
                 | LeaseActionModifier::RaisedByHandler
                 | LeaseActionModifier::Log { .. },
             ) => {

@@ -147,6 +147,8 @@ pub fn wrong_call(action: &LeaseAction) -> Field {
             _,
             LeaseActionModifier::FailedSteps(_)
             | LeaseActionModifier::Run(_)
+            | LeaseActionModifier::Receipt(_)
+            | LeaseActionModifier::Continue
             | LeaseActionModifier::RaisedByHandler
             | LeaseActionModifier::Log { .. },
         ) => {

@@ -51,6 +51,7 @@ macro_rules! fields {
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
         #[serde(default)]
         #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Job", transform = schema::optional_fields))]
+        #[cfg_attr(test, schemars(transform = schema::add_fields::<crate::JobLinks>))]
         pub struct JobRecord {
             $(
                 $(#[doc = $doc])+

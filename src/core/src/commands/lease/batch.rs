@@ -15,7 +15,7 @@ use raftq_types::{
     limits,
     refusal::Refusal,
     remainder::POSTPONED,
-    workflow::RunReport,
+    workflow::{Receipt, RunReport},
 };
 
 use crate::{
@@ -31,7 +31,11 @@ use crate::{
         placement::{claim, start_failure},
         priority, removal, run_job_unit,
         submit::children::ChildRejectionPolicy,
-        workflow::{record, reopen},
+        workflow::{
+            receipt,
+            record::{self, StepCall},
+            reopen, suspend,
+        },
     },
     context::{ApplyContext, authorized_job::AuthorizedJob},
 };
@@ -93,13 +97,18 @@ fn apply_lease_call(context: &mut ApplyContext, item: &LeaseItem) -> Result<Leas
     item.action.check()?;
     item.action.check_checkpoint(context.state.level())?;
     match caller {
-        LeaseCaller::Retry => Ok(LeaseState::default()),
+        LeaseCaller::Retry => {
+            if context.state.rules().receipts && asks_to_resume(&item.action) {
+                suspend::resume(context, item.job);
+            }
+            Ok(LeaseState::default())
+        }
         LeaseCaller::Holder => {
             if item.action.renews_lease() {
                 stop::check_renewal(context, target)?;
             }
             let state = lease_state(context.live_job(item.job).expect("a job under a lease is live"));
-            apply_action(context, target, &item.action).map(|()| state)
+            apply_action(context, target, &item.action, CallFacts::default()).map(|()| state)
         }
     }
 }
@@ -113,34 +122,52 @@ fn lease_state(job: &Job) -> LeaseState {
     }
 }
 
-fn apply_action(context: &mut ApplyContext, target: AuthorizedJob, action: &LeaseAction) -> Result<(), Refusal> {
+/// The modifiers that only describe a call, and that its action needs to know.
+#[derive(Clone, Copy, Default)]
+struct CallFacts<'a> {
+    run: Option<&'a RunReport>,
+    receipt: Option<&'a Receipt>,
+    raised_by_handler: bool,
+    continues: bool,
+}
+
+fn apply_action<'a>(
+    context: &mut ApplyContext,
+    target: AuthorizedJob,
+    action: &'a LeaseAction,
+    facts: CallFacts<'a>,
+) -> Result<(), Refusal> {
+    let CallFacts { receipt, raised_by_handler, continues, .. } = facts;
+    let no_report = RunReport::default();
+    let run = facts.run.unwrap_or(&no_report);
+
     match action {
         LeaseAction::Start { host, pid } => touch::start(context, target, host.as_deref(), *pid),
         LeaseAction::Touch { .. } => {
             start_failure::record_renewal(context, target.id());
             touch::touch(context, target, action);
         }
-        LeaseAction::Success { result, jobs, atomic_children, report } => {
-            let on_refusal =
-                if *atomic_children { ChildRejectionPolicy::RejectFinish } else { ChildRejectionPolicy::Report };
-            return success::finish_with_success(context, target, &SuccessReport { result, jobs, on_refusal, report });
-        }
-        LeaseAction::SuccessKeepingJobs { result, jobs, report } => {
-            let on_refusal = ChildRejectionPolicy::Defer;
-            return success::finish_with_success(context, target, &SuccessReport { result, jobs, on_refusal, report });
-        }
-        LeaseAction::Failure { .. } | LeaseAction::With(_, LeaseActionModifier::RaisedByHandler) => {
-            let raised_by_handler = matches!(action, LeaseAction::With(..));
-            let LeaseAction::Failure { fail_reason, retryable, delay_ms, report } = action.unmodified() else {
-                return apply_action(context, target, action.unmodified());
+        LeaseAction::Success { result, jobs, report, .. }
+        | LeaseAction::SuccessKeepingJobs { result, jobs, report } => {
+            let on_refusal = match action {
+                LeaseAction::Success { atomic_children: true, .. } => ChildRejectionPolicy::RejectFinish,
+                LeaseAction::Success { .. } => ChildRejectionPolicy::Report,
+                _ => ChildRejectionPolicy::Defer,
             };
+            let done = SuccessReport { result, jobs, on_refusal, report, receipt, continues };
+            receipt::acknowledge(context, target, receipt);
+            success::finish_with_success(context, target, &done)?;
+        }
+        LeaseAction::Failure { fail_reason, retryable, delay_ms, report } => {
             let failed = FailureDetails {
                 reason: fail_reason,
                 retryable: *retryable,
                 delay_ms: *delay_ms,
                 report,
                 raised_by_handler,
+                receipt,
             };
+            receipt::acknowledge(context, target, receipt);
             failure::finish_with_failure(context, target, &failed, LeaseEnd::FinishedFailure);
         }
         LeaseAction::Release { delay_ms, reason } => {
@@ -150,40 +177,54 @@ fn apply_action(context: &mut ApplyContext, target: AuthorizedJob, action: &Leas
             release::release(context, target, Some(*cause), *delay_ms, reason.as_deref());
         }
         LeaseAction::Bury { reason } => bury::bury_leased(context, target, reason.as_deref()),
-        LeaseAction::Record(new) => return record::record(context, target, new, &RunReport::default()),
-        LeaseAction::Suspend(new) => return record::suspend(context, target, new, &RunReport::default()),
-        LeaseAction::With(action, LeaseActionModifier::Run(report)) => {
-            return match &**action {
-                LeaseAction::Record(new) => record::record(context, target, new, report),
-                LeaseAction::Suspend(new) => record::suspend(context, target, new, report),
-                other => apply_action(context, target, other),
-            };
-        }
-        LeaseAction::With(action, LeaseActionModifier::Log { entries, log_seq }) => {
-            touch::add_entries(context, target, entries, *log_seq);
-            apply_action(context, target, action)?;
-        }
-        LeaseAction::With(action, LeaseActionModifier::FailedSteps(names)) => {
-            reopen::mark_failed_steps(context, target, names);
-            apply_action(context, target, action)?;
-        }
-        LeaseAction::With(action, LeaseActionModifier::Remove) => {
-            let lease = context.live_job(target.id()).and_then(Job::lease).expect("a job under a lease is live").id;
-            apply_action(context, target, action)?;
-            removal::remove_if_ended(context, target, lease);
-        }
-        LeaseAction::With(action, LeaseActionModifier::DelayLimit { name, delay_ms }) => {
-            let shape = &context.live_job(target.id()).expect("a job under a lease is live").shape;
-            let groups = limit::groups_to_delay(shape, name.as_ref())?;
-            apply_action(context, target, action)?;
-            groups.iter().for_each(|group| limit::delay(context, group, *delay_ms));
-        }
-        LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
-            apply_action(context, target, action)?;
-            priority::set_one(context, target.id(), *priority)?;
-        }
+        LeaseAction::Record(new) => record::record(context, target, StepCall { new, report: run, receipt })?,
+        LeaseAction::Suspend(new) => suspend::suspend(context, target, StepCall { new, report: run, receipt })?,
+        LeaseAction::With(action, modifier) => apply_modified_action(context, target, action, modifier, facts)?,
     }
     Ok(())
+}
+
+fn apply_modified_action<'a>(
+    context: &mut ApplyContext,
+    target: AuthorizedJob,
+    action: &'a LeaseAction,
+    modifier: &'a LeaseActionModifier,
+    mut facts: CallFacts<'a>,
+) -> Result<(), Refusal> {
+    match modifier {
+        LeaseActionModifier::Run(report) => facts.run = Some(report),
+        LeaseActionModifier::Receipt(receipt) => facts.receipt = Some(receipt),
+        LeaseActionModifier::RaisedByHandler => facts.raised_by_handler = true,
+        LeaseActionModifier::Continue => facts.continues = true,
+
+        // These need the lease, which the action can end.
+        LeaseActionModifier::Log { entries, log_seq } => touch::add_entries(context, target, entries, *log_seq),
+        LeaseActionModifier::FailedSteps(names) => reopen::mark_failed_steps(context, target, names),
+
+        // These take effect only after the action has been accepted.
+        LeaseActionModifier::Remove => {
+            let lease = context.live_job(target.id()).and_then(Job::lease).expect("a job under a lease is live").id;
+            apply_action(context, target, action, facts)?;
+            removal::remove_if_ended(context, target, lease);
+            return Ok(());
+        }
+        LeaseActionModifier::DelayLimit { name, delay_ms } => {
+            let shape = &context.live_job(target.id()).expect("a job under a lease is live").shape;
+            let groups = limit::groups_to_delay(shape, name.as_ref())?;
+            apply_action(context, target, action, facts)?;
+            groups.iter().for_each(|group| limit::delay(context, group, *delay_ms));
+            return Ok(());
+        }
+        LeaseActionModifier::Priority(priority) => {
+            apply_action(context, target, action, facts)?;
+            return priority::set_one(context, target.id(), *priority).map(drop);
+        }
+    }
+    apply_action(context, target, action, facts)
+}
+
+fn asks_to_resume(action: &LeaseAction) -> bool {
+    action.modifiers().any(|modifier| matches!(modifier, LeaseActionModifier::Run(report) if report.resumes))
 }
 
 enum LeaseCaller {

@@ -7,7 +7,7 @@ use raftq_types::{
     ids::OptionalWallMs,
     job::{Job, LeaseEnd, OpStatus},
     limits,
-    workflow::Compensation,
+    workflow::{Compensation, StepRejection},
 };
 
 use crate::{
@@ -17,6 +17,7 @@ use crate::{
             stop, touch,
         },
         placement::{devices, learn, start_failure},
+        workflow::{backoff, receipt, reopen},
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
 };
@@ -88,6 +89,7 @@ pub fn finish_with_failure(
         rule = RetryRule { attempt: true, then: RetryAction::Lost };
     }
     let relocation = start_failure::plan_relocation(context, target.id(), failed);
+    let has_compensated = has_compensated(context, target, failed);
     context.change(target, |job, writer| {
         count_attempt(job, writer, rule);
         touch::add_log(job, writer, &failed.report.log, failed.report.log_seq);
@@ -108,6 +110,8 @@ pub fn finish_with_failure(
         let has_compensation = job.compensation() == Compensation::OnCancel;
         if canceling || (lease.cancel_after && has_compensation) {
             job.cancel_or_compensate(writer.clocks.wall);
+        } else if has_compensated {
+            job.cancel_rest(writer.clocks.wall);
         } else if lease.cancel_after {
             job.fail_one(writer.clocks.wall);
         } else if let Some(relocation) = relocation {
@@ -120,6 +124,18 @@ pub fn finish_with_failure(
             retry_or_give_up(job, writer, rule, failed, ran_ms);
         }
     });
+}
+
+/// Returns whether the handler of a canceled job has ended as intended: by passing on the cancellation, or with another
+/// permanent error of its own. After any other failure, its compensation may be incomplete.
+fn has_compensated(context: &ApplyContext, target: AuthorizedJob, failed: &FailureDetails) -> bool {
+    let job = &context.state.live[&target.id()];
+    context.state.rules().reliable_compensation
+        && failed.raised_by_handler
+        && failed.retryable == Some(false)
+        && job.run_facts().rejection.is_none()
+        && receipt::has_received_cancellation(job, failed.receipt)
+        && !reopen::has_own_failure(context, job)
 }
 
 /// Returns the reason that selects the retry rule. Since feature level 7, exit code 128 is retried like any other exit
@@ -149,6 +165,11 @@ fn count_attempt(job: &mut Job, writer: &JobRowWriter, rule: RetryRule) {
 
 /// Schedules a retry, or applies the job's failure policy if no retry is allowed.
 fn retry_or_give_up(job: &mut Job, writer: &mut JobRowWriter, rule: RetryRule, failed: &FailureDetails, ran_ms: u64) {
+    if let Some(receipt) = failed.receipt {
+        backoff::restore_failures(job, receipt);
+    }
+
+    let rejection = job.run_facts().rejection;
     let retries = job.retry_limit();
     let too_long = job.policy.no_retry_after_ms.is_some_and(|max| ran_ms > max);
     let runs = job.current_op_mut().runs_mut();
@@ -167,6 +188,10 @@ fn retry_or_give_up(job: &mut Job, writer: &mut JobRowWriter, rule: RetryRule, f
             delay_retry(job, writer, failed, failures);
         }
         RetryAction::Retry if !failed.raised_by_handler => attempt::run_out_of_attempts(job, writer),
+        RetryAction::Never if rejection.is_some() => {
+            job.step_state_mut().has_reserve |= rejection == Some(StepRejection::HistoryFull);
+            attempt::run_out_of_attempts(job, writer);
+        }
         RetryAction::Lost => attempt::record_loss(job, writer),
         RetryAction::Retry | RetryAction::RetryStart | RetryAction::Never | RetryAction::Release => {
             attempt::give_up(job, writer);
@@ -177,4 +202,7 @@ fn retry_or_give_up(job: &mut Job, writer: &mut JobRowWriter, rule: RetryRule, f
 fn delay_retry(job: &mut Job, writer: &JobRowWriter, failed: &FailureDetails, failures: u32) {
     let delay_ms = failed.delay_ms.unwrap_or_else(|| attempt::backoff_ms(job, failures));
     attempt::delay(job, writer.clocks.cluster, delay_ms);
+    if let Some(receipt) = failed.receipt {
+        backoff::assign_to_steps(job, receipt, delay_ms, writer.clocks);
+    }
 }

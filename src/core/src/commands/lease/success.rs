@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use raftq_types::{
     command::{BatchItem, FinishReport},
+    feature_level::Rules,
     ids::JobId,
-    job::{ChildResult, Job, Json, LeaseEnd, OpResult, OpStatus},
+    job::{ChildResult, Job, Json, Lease, LeaseEnd, OpResult, OpStatus},
     refusal::Refusal,
+    workflow::{Compensation, HandoverCause, Receipt},
 };
 
 use crate::{
@@ -14,6 +16,7 @@ use crate::{
         lease::{release::is_canceling, touch},
         placement::{devices, learn, start_failure},
         submit::children::{self, ChildRejectionPolicy},
+        workflow::{handover, mailbox, receipt},
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
     rows::{Row, RowKey},
@@ -24,6 +27,9 @@ pub struct SuccessReport<'a> {
     pub jobs: &'a [BatchItem],
     pub on_refusal: ChildRejectionPolicy,
     pub report: &'a FinishReport,
+    pub receipt: Option<&'a Receipt>,
+    /// Whether `jobs` has the job's continuation instead of its children.
+    pub continues: bool,
 }
 
 pub fn finish_with_success(
@@ -32,44 +38,107 @@ pub fn finish_with_success(
     done: &SuccessReport,
 ) -> Result<(), Refusal> {
     let id = target.id();
-    let job = context.live_job(id).expect("a job under a lease is live");
-    let canceling = is_canceling(job) || job.is_compensating();
-    let jobs = if canceling { Vec::new() } else { submit_children(context, id, done)? };
+    let verdict = judge(&context.state.live[&id], done, context.state.rules());
+
+    // Only a submission can still reject the call, so it comes before any other change.
+    let mut children = Vec::new();
+    let mut continuation = None;
+    match verdict {
+        Verdict::Succeeded if done.continues => {
+            continuation = Some(handover::submit_continuation(context, id, done.jobs)?);
+        }
+        Verdict::Succeeded => children = submit_children(context, id, done)?,
+        Verdict::Canceled | Verdict::Interrupted => {}
+    }
+
     learn::record_usage(context, id, done.report);
     start_failure::record_success(context, id);
     devices::record_success(context, id);
+    if verdict == Verdict::Succeeded {
+        pass_on_mailbox(context, id, continuation, done.report);
+    }
+
     context.change(target, |job, writer| {
         if matches!(job.current_op().status, OpStatus::Reserved(_)) {
             job.start(writer.clocks.wall);
         }
         touch::add_log(job, writer, &done.report.log, done.report.log_seq);
-        if !canceling {
-            store_result(job, writer, OpResult { result: done.result.clone(), jobs });
+        if verdict == Verdict::Succeeded {
+            store_result(job, writer, OpResult { result: done.result.clone(), jobs: children });
         }
+
         // Record the attempt after the result. The result is known to fit, whereas outputs can be omitted.
         attempt::record(job, writer, None, done.report);
         let lease = job.end_lease(LeaseEnd::FinishedSuccess, writer.clocks.wall);
-        if !canceling {
-            // The next op can need other programs and files.
-            job.wait.clear_exclusions();
-            if job.shape.failed_on.is_some() {
-                Arc::make_mut(&mut job.shape).failed_on = None;
-            }
-            job.succeed(writer.clocks.wall);
-        }
-        let rest = !job.status().is_final();
-        if rest && !canceling {
-            // The checkpoint and progress belong to the op that just finished.
-            writer.changes.delete(RowKey::Checkpoint(id));
-            writer.changes.delete(RowKey::Progress(id));
-        }
-        if rest && (canceling || lease.cancel_after) {
-            job.cancel_rest(writer.clocks.wall);
+        match verdict {
+            Verdict::Succeeded => complete_op(job, writer, &lease),
+            Verdict::Canceled => job.cancel_rest(writer.clocks.wall),
+            Verdict::Interrupted => job.cancel_or_compensate(writer.clocks.wall),
         }
     });
+
     // The steps belong to the op, so its open waits end even if another op follows.
     context.cancel_waits(id, false);
     Ok(())
+}
+
+/// What a reported success means for a job that may have been canceled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Succeeded,
+    Canceled,
+    /// A handler that compensates was told to stop, and may have returned early. A final run shows whether it had.
+    Interrupted,
+}
+
+fn judge(job: &Job, done: &SuccessReport, rules: &Rules) -> Verdict {
+    if !rules.reliable_compensation {
+        return if is_canceling(job) || job.is_compensating() { Verdict::Canceled } else { Verdict::Succeeded };
+    }
+
+    if is_canceling(job) && job.compensation() == Compensation::OnCancel {
+        Verdict::Interrupted
+    } else if is_canceling(job) || receipt::has_received_cancellation(job, done.receipt) {
+        Verdict::Canceled
+    } else {
+        Verdict::Succeeded
+    }
+}
+
+/// Leaves the unread signals to the next op or to a successor, if there is one.
+fn pass_on_mailbox(context: &mut ApplyContext, id: JobId, continuation: Option<JobId>, report: &FinishReport) {
+    let unread = mailbox::unread_waits(context, id);
+    mailbox::withdraw(context, &unread);
+
+    // The lines of this call are not in the log yet, but the successor's events must follow them.
+    let stream_offset = context.state.live[&id].stream_position() + report.log.len() as u64;
+    if let Some(successor) = continuation {
+        handover::hand_over(context, id, successor, HandoverCause::Continuation, stream_offset);
+    } else if let Some(successor) = handover::submit_for_unread_signals(context, id) {
+        handover::hand_over(context, id, successor, HandoverCause::UnreadSignals, stream_offset);
+    }
+}
+
+fn complete_op(job: &mut Job, writer: &mut JobRowWriter, lease: &Lease) {
+    // A cancellation that came too late for this op still stops the following ones.
+    let is_canceled = lease.cancel_after || job.is_compensating();
+
+    // The next op can need other programs and files.
+    job.wait.clear_exclusions();
+    if job.shape.failed_on.is_some() {
+        Arc::make_mut(&mut job.shape).failed_on = None;
+    }
+    job.succeed(writer.clocks.wall);
+    if job.status().is_final() {
+        return;
+    }
+
+    // The checkpoint and progress belong to the op that just finished.
+    writer.changes.delete(RowKey::Checkpoint(job.id));
+    writer.changes.delete(RowKey::Progress(job.id));
+    if is_canceled {
+        job.cancel_rest(writer.clocks.wall);
+    }
 }
 
 fn submit_children(context: &mut ApplyContext, id: JobId, done: &SuccessReport) -> Result<Vec<ChildResult>, Refusal> {

@@ -10,5 +10,6 @@ pub mod reservation;
 pub mod retention;
 pub mod search_backfill;
 pub mod settle;
+pub mod signal_queues;
 pub mod start_failure;
 pub mod upgrade;

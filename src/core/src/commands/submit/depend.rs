@@ -12,7 +12,10 @@ use raftq_types::{
     refusal::{Constraint, FieldCause, Refusal},
 };
 
-use crate::{commands::submit::environment, context::ApplyContext};
+use crate::{
+    commands::submit::environment,
+    context::{ApplyContext, continuations::final_status},
+};
 
 /// Resolves every dependency in a batch. Rejects jobs with unknown or out-of-range references, self-references or
 /// cyclic dependencies.
@@ -138,6 +141,6 @@ pub fn known_outcome(context: &ApplyContext, on: JobId, accept: FinalStatuses) -
 pub fn outcome(context: &ApplyContext, on: JobId) -> Option<Status> {
     match context.live_job(on) {
         Some(_) => None,
-        None => context.finished_job(on).map(|job| job.status()),
+        None => context.finished_job(on).map(|job| final_status(&job)),
     }
 }

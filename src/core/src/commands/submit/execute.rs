@@ -119,7 +119,10 @@ fn evaluate_dependencies(context: &ApplyContext, id: JobId, spec: &Spec) -> Box<
         for depends in &op.depends {
             let accept = depend::stored_statuses(context, depends);
             let (on, outcome) = match &depends.on {
-                JobRef::Id(target) => (*target, depend::known_outcome(context, *target, accept)),
+                JobRef::Id(target) => {
+                    let target = context.follow_continuations(*target);
+                    (target, depend::known_outcome(context, target, accept))
+                }
                 JobRef::Group(group) => {
                     let marker = Dependency::group_marker(dependencies.len());
                     (marker, depend::group_outcome(context, group, id, spec, accept))

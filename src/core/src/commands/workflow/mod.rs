@@ -1,17 +1,24 @@
 //! The commands of durable workflows (docs/reference/workflows.md), and their background work.
 //!
-//! A worker [`record`]s steps and suspends its job. A wait ends through a [`signal`], a deadline or its [`children`],
+//! A worker [`record`]s steps and [`suspend`]s its job. A wait ends through a [`signal`], a deadline or its [`children`],
 //! and [`ApplyContext::end_wait`] then resumes the job. A retry [`reopen`]s the steps that failed the job, or
 //! all steps from a given one ([`retry_from`]). The children of a job that has ended become [`orphans`].
+//!
+//! Signals stay in the [`mailbox`] until a [`receipt`] confirms them, or until a [`handover`] passes them on.
 
+pub mod backoff;
 mod children;
 mod cycles;
+pub mod handover;
+pub mod mailbox;
 pub mod orphans;
+pub mod receipt;
 pub mod record;
 pub mod reopen;
 pub mod retry_from;
 mod run_report;
 pub mod signal;
+pub mod suspend;
 
 use raftq_types::{
     command::panic_record::BackgroundTask,

@@ -1,18 +1,22 @@
-//! The `record` and `suspend` calls. A call records all of its steps or none. The first record of a step wins, so a
-//! repeated call changes nothing.
+//! The `record` call, which stores all of its steps or none. The first record of a step wins, so a repeated call
+//! changes nothing.
+
+use std::sync::Arc;
 
 use raftq_types::{
     command::{BatchItem, CancelHow},
     ids::{ClusterMs, JobId, WallMs},
-    job::{Job, LeaseEnd, LeasePhase, Status},
+    job::{Job, LeasePhase, Status},
     limits,
     refusal::{Refusal, StateCause},
-    workflow::{ClosedStep, NewStep, NewSteps, RunReport, Step, StepAction, StepStatus, StepType, Workflow},
+    workflow::{
+        ClosedStep, NewStep, NewSteps, Receipt, RunReport, Step, StepAction, StepRejection, StepStatus, StepType,
+    },
 };
 
-use super::{children, find_step, run_report, signal};
+use super::{children, find_step, mailbox, receipt, run_report};
 use crate::{
-    commands::lease::touch,
+    commands::{lease::touch, legacy::signal_queues},
     context::{ApplyContext, authorized_job::AuthorizedJob, writer::JobRowWriter},
     rows::{
         Row,
@@ -30,68 +34,49 @@ pub(super) struct PlannedStep<'a> {
     pub old: Option<Box<Step>>,
 }
 
-pub fn record(
-    context: &mut ApplyContext,
-    target: AuthorizedJob,
-    new: &NewSteps,
-    report: &RunReport,
-) -> Result<(), Refusal> {
-    let planned = plan(context, target.id(), new)?;
+/// The contents of a `record` or `suspend` call.
+#[derive(Clone, Copy)]
+pub struct StepCall<'a> {
+    pub new: &'a NewSteps,
+    pub report: &'a RunReport,
+    pub receipt: Option<&'a Receipt>,
+}
+
+pub fn record(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall) -> Result<(), Refusal> {
+    apply_receipt(context, target, call);
+
+    let planned = plan(context, target, call.new)?;
     if is_ending(&context.state.live[&target.id()]) && planned.iter().any(|planned| !planned.jobs.is_empty()) {
         return Err(Refusal::Canceling);
     }
-    store(context, target, &planned, report)
+    store(context, target, &planned, call.report)
 }
 
-/// Ends the lease without a failure or a loss. No attempt is stored, so that suspensions do not evict failures from the
-/// job's history.
-pub fn suspend(
-    context: &mut ApplyContext,
-    target: AuthorizedJob,
-    new: &NewSteps,
-    report: &RunReport,
-) -> Result<(), Refusal> {
-    let mut planned = plan(context, target.id(), new)?;
-    let job = &context.state.live[&target.id()];
-    let is_ending = is_ending(job);
-    let has_missed_changes = has_missed_changes(job, report);
-    let outcomes_before = job.workflow().map_or(0, |workflow| workflow.outcomes);
-    planned.retain(|planned| !is_ending || !planned.new.action.opens_wait());
-    store(context, target, &planned, report)?;
-    let has_waits = context.state.waits.of_job(target.id()).next().is_some();
-    context.change(target, |job, writer| {
-        job.end_lease(LeaseEnd::Suspended, writer.clocks.wall);
-        job.update_step_state(|state| state.running.clear());
-        if is_ending {
-            return job.cancel_or_compensate(writer.clocks.wall);
-        }
-        let has_news = job.workflow().is_some_and(|workflow| match job.has_outcome_worker() {
-            true => has_missed_changes || workflow.outcomes != outcomes_before,
-            false => workflow.has_news,
-        });
-        let resumes = has_news || report.resumes || job.final_run().is_some();
-        job.update_workflow(|workflow| workflow.is_suspended = has_waits && !resumes);
-    });
-    Ok(())
-}
-
-/// Returns whether the history has changed since the version that the worker knows.
-fn has_missed_changes(job: &Job, report: &RunReport) -> bool {
-    match report.known_change {
-        Some(known) => known != job.step_state().map_or(0, |state| state.changes),
-        None => job.workflow().is_some_and(Workflow::has_steps),
+/// Call this before [`plan`], which must see the waits that the receipt withdraws as void.
+pub(super) fn apply_receipt(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall) {
+    receipt::acknowledge(context, target, call.receipt);
+    if let Some(receipt) = call.receipt {
+        receipt::note_run(context, target, receipt);
+        receipt::withdraw_replaced_waits(context, target.id(), call.new, receipt);
     }
 }
 
 /// Returns whether the job is canceled as soon as its lease ends.
-fn is_ending(job: &Job) -> bool {
+pub(super) fn is_ending(job: &Job) -> bool {
     job.status() == Status::Canceling || job.lease().is_some_and(|lease| lease.cancel_after)
 }
 
 /// Selects the steps that must be stored, and checks the job's limits.
-fn plan<'a>(context: &ApplyContext, job: JobId, new: &'a NewSteps) -> Result<Vec<PlannedStep<'a>>, Refusal> {
-    let workflow = context.state.live[&job].workflow().cloned().unwrap_or_default();
-    let (mut planned, mut count, mut rest) = (Vec::new(), workflow.steps, &*new.jobs);
+pub(super) fn plan<'a>(
+    context: &mut ApplyContext,
+    target: AuthorizedJob,
+    new: &'a NewSteps,
+) -> Result<Vec<PlannedStep<'a>>, Refusal> {
+    let job = target.id();
+    let mut count = context.state.live[&job].workflow().map_or(0, |workflow| workflow.steps);
+    let mut planned = Vec::new();
+    let mut rest = &*new.jobs;
+
     for (at, new) in new.steps.iter().enumerate() {
         let jobs;
         (jobs, rest) = rest.split_at(new.action.children() as usize);
@@ -108,12 +93,26 @@ fn plan<'a>(context: &ApplyContext, job: JobId, new: &'a NewSteps) -> Result<Vec
             planned.push(PlannedStep { id, at, new, jobs, old: Some(old) });
         }
     }
-    if count > limits::STEPS_MAX {
+
+    check_limits(&context.state.live[&job], count, &planned)
+        .inspect_err(|_| note_rejection(context, target, StepRejection::HistoryFull))?;
+    Ok(planned)
+}
+
+fn check_limits(job: &Job, steps: u32, planned: &[PlannedStep]) -> Result<(), Refusal> {
+    if steps > job.step_limit() {
         return Err(StateCause::TooManySteps { max: limits::STEPS_MAX.into() }.into());
     }
-    match workflow.has_room_for(planned.iter().map(PlannedStep::added_bytes).sum()) {
-        true => Ok(planned),
-        false => Err(StateCause::WorkflowTooLarge { max: limits::WORKFLOW_BYTES_MAX }.into()),
+    if !job.history_has_room_for(planned.iter().map(PlannedStep::added_bytes).sum()) {
+        return Err(StateCause::WorkflowTooLarge { max: limits::WORKFLOW_BYTES_MAX }.into());
+    }
+    Ok(())
+}
+
+/// The worker fails the job after a rejection, without asking the handler. This earns the handler a final run.
+fn note_rejection(context: &mut ApplyContext, target: AuthorizedJob, rejection: StepRejection) {
+    if context.state.rules().reliable_compensation {
+        context.change_silently(target, |job, _| job.update_step_state(|state| state.run.rejection = Some(rejection)));
     }
 }
 
@@ -133,14 +132,16 @@ fn replaces(old: &Step, new: &StepAction) -> bool {
     }
 }
 
-fn store(
+pub(super) fn store(
     context: &mut ApplyContext,
     target: AuthorizedJob,
     planned: &[PlannedStep],
     report: &RunReport,
 ) -> Result<(), Refusal> {
     // Only this can still fail, so it comes before any other change.
-    let awaited = children::submit(context, target.id(), planned)?;
+    let awaited = children::submit(context, target.id(), planned)
+        .inspect_err(|_| note_rejection(context, target, StepRejection::Child))?;
+
     let job = &context.state.live[&target.id()];
     let has_report = job.lease().is_some_and(|lease| lease.holder.step_outcomes)
         || *report != RunReport::default()
@@ -153,6 +154,7 @@ fn store(
     if planned.is_empty() && !has_report {
         return Ok(());
     }
+
     let running = has_report.then(|| run_report::running_steps(context, target.id(), report, planned));
     close_waits(context, planned);
     context.change(target, |job, writer| {
@@ -166,10 +168,12 @@ fn store(
             planned.write(job, writer);
         }
     });
-    signal::give_back(context, target.id(), planned.iter().filter_map(|planned| planned.old.as_deref()));
-    for (planned, awaited) in planned.iter().zip(awaited) {
-        open_wait(context, planned, &awaited);
-    }
+
+    // Signals return before the new waits open, so that those waits get the oldest.
+    let replaced: Vec<_> = planned.iter().filter_map(|planned| Some((planned.id, planned.old.as_deref()?))).collect();
+    signal_queues::give_back(context, target.id(), replaced.iter().map(|(_, step)| *step));
+    let returned_signals = mailbox::take_back(context, replaced);
+    open_waits(context, target.id(), planned, &awaited, returned_signals);
     Ok(())
 }
 
@@ -184,28 +188,53 @@ fn close_waits(context: &mut ApplyContext, planned: &[PlannedStep]) {
     }
 }
 
-/// Opens the wait of a stored step. A signal that arrived early, children that have already ended, or a deadline that
-/// has passed end the wait.
-fn open_wait(context: &mut ApplyContext, planned: &PlannedStep, awaited: &children::AwaitedChildren) {
-    if !planned.new.action.opens_wait() {
+/// Opens the waits of stored steps. A signal that arrived early, children that have already ended, or a deadline that
+/// has passed end a wait at once.
+fn open_waits(
+    context: &mut ApplyContext,
+    job: JobId,
+    planned: &[PlannedStep],
+    awaited: &[children::AwaitedChildren],
+    mut signals: Vec<Arc<str>>,
+) {
+    let waits = planned.iter().zip(awaited).filter(|(planned, _)| planned.new.action.opens_wait());
+    if !context.state.rules().receipts {
+        for (planned, awaited) in waits {
+            if let Some(signal) = open_wait(context, planned.id, awaited) {
+                signal_queues::deliver_stored(context, planned.id, &signal);
+            }
+            expire_if_due(context, planned.id);
+        }
         return;
     }
-    let Step { name, step_type, deadline, signal, .. } = *context.read_step(planned.id);
-    let (pending, failed) = (awaited.pending.len() as u32, awaited.failed);
-    let wait = OpenWait { name, step_type, deadline, signal: signal.clone(), pending, failed };
-    context.state.waits.put(&mut context.state.changes, planned.id, wait);
-    if let Some(signal) = signal {
-        signal::deliver_stored(context, planned.id, &signal);
-    } else if step_type == StepType::Children {
-        children::begin_waiting(context, planned.id, awaited);
+
+    // All waits open before any takes a signal, so that their order in the call does not decide a race.
+    for (planned, awaited) in waits.clone() {
+        signals.extend(open_wait(context, planned.id, awaited));
     }
-    // A worker that follows its waits would otherwise need a tick and another read to learn this outcome.
-    let is_due = deadline.is_some_and(|deadline| deadline <= context.now());
-    if is_due
-        && context.state.waits.get(planned.id).is_some()
-        && context.state.live[&planned.id.job].has_outcome_worker()
-    {
-        context.end_wait(planned.id, super::expired_status(step_type), None);
+    mailbox::deliver(context, job, signals);
+    waits.for_each(|(planned, _)| expire_if_due(context, planned.id));
+}
+
+/// Returns the signal that the step waits for, if any.
+fn open_wait(context: &mut ApplyContext, id: StepId, awaited: &children::AwaitedChildren) -> Option<Arc<str>> {
+    let Step { name, step_type, deadline, signal, .. } = *context.read_step(id);
+    let pending = awaited.pending.len() as u32;
+    let wait = OpenWait { name, step_type, deadline, signal: signal.clone(), pending, failed: awaited.failed };
+    context.state.waits.put(&mut context.state.changes, id, wait);
+
+    if step_type == StepType::Children {
+        children::begin_waiting(context, id, awaited);
+    }
+    signal
+}
+
+/// A worker that follows its waits would otherwise need a tick and another read to learn this outcome.
+fn expire_if_due(context: &mut ApplyContext, id: StepId) {
+    let Some(wait) = context.state.waits.get(id) else { return };
+    let is_due = wait.deadline.is_some_and(|deadline| deadline <= context.now());
+    if is_due && context.state.live[&id.job].has_outcome_worker() {
+        context.end_wait(id, super::expired_status(wait.step_type), None);
     }
 }
 

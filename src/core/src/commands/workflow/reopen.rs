@@ -6,7 +6,9 @@
 use std::sync::Arc;
 
 use raftq_types::{
+    fail_reason,
     ids::JobId,
+    job::Job,
     workflow::{StepState, StepStatus},
 };
 
@@ -29,8 +31,19 @@ pub fn mark_failed_steps(context: &mut ApplyContext, target: AuthorizedJob, name
     context.change_silently(target, |job, _| job.update_workflow(|workflow| workflow.failed_steps = failed));
 }
 
+/// Returns whether any of the marked steps has failed for another reason than the job's cancellation.
+pub fn has_own_failure(context: &ApplyContext, job: &Job) -> bool {
+    let mut positions = job.workflow().into_iter().flat_map(|workflow| &workflow.failed_steps);
+    positions.any(|&position| {
+        context.read_step(StepId { job: job.id, position }).cause.reason.as_deref() != Some(fail_reason::CANCELED)
+    })
+}
+
 /// Makes the outcomes of the marked steps void, so that the next run sends those steps again.
 pub fn reopen_failed_steps(context: &mut ApplyContext, job: JobId) {
+    if context.live_job(job).is_some_and(|job| job.failure_owner().is_some()) {
+        context.change_silently(AuthorizedJob::system(job), |job, _| job.lineage_mut().failure_owner = None);
+    }
     if context.live_job(job).is_some_and(|job| job.step_state().is_some()) {
         context.change_silently(AuthorizedJob::system(job), |job, _| begin_retry(job.step_state_mut()));
     }
@@ -47,6 +60,8 @@ pub fn reopen_failed_steps(context: &mut ApplyContext, job: JobId) {
 fn begin_retry(state: &mut StepState) {
     state.generation = state.generation.wrapping_add(1);
     state.running.clear();
+    state.backoffs.clear();
     state.reached = 0;
+    state.lost_final_runs = 0;
     state.has_used_final_run = state.final_run.is_some();
 }

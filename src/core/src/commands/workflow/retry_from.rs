@@ -14,7 +14,7 @@ use raftq_types::{
     workflow::{Step, StepCause, StepStatus, StepType},
 };
 
-use super::find_step_of;
+use super::{find_step_of, mailbox};
 use crate::{
     commands::kick,
     context::{ApplyContext, authorized_job::AuthorizedJob, brief},
@@ -40,7 +40,14 @@ fn retry_job(context: &mut ApplyContext, id: JobId, step: &str) -> Result<JobBri
     if kicked.status.is_final() {
         return Ok(kicked);
     }
+
+    // Signals that no handler has received must not be discarded with their waits.
+    let mut unread = mailbox::unread_waits(context, id);
+    unread.retain(|wait| wait.position >= first);
+    let returned_signals = mailbox::withdraw(context, &unread);
+
     let (freed_bytes, is_complete) = discard_steps(context, id, first..end);
+    mailbox::deliver(context, id, returned_signals);
     resume(context, target, freed_bytes);
     if !is_complete {
         context.change(target, |job, _| job.wait.suspend(Suspension::OnHold));
@@ -71,6 +78,7 @@ fn discard_steps(context: &mut ApplyContext, job: JobId, positions: std::ops::Ra
             status: StepStatus::Reopened,
             order: None,
             result: None,
+            arrival: None,
             error: None,
             cause: StepCause::default(),
             is_discarded: true,

@@ -61,6 +61,7 @@ pub fn apply(job: &mut Job, report: &RunReport, planned: &[PlannedStep], running
         state.compensation = Compensation::OnCancel;
     }
     state.has_closed_steps |= planned.iter().any(PlannedStep::needs_outcome_worker);
+    state.backoffs.retain(|backoff| planned.iter().all(|planned| planned.new.name != backoff.name));
     if state.final_run.is_some() && planned.iter().any(|planned| planned.new.action.is_failure()) {
         state.final_run = None;
         // The steps that were running in the last attempt are over, and their limits must not apply to later steps.

@@ -1,141 +1,184 @@
-//! The `signal` command. Signals queue by job and name, and each wait consumes the oldest.
+//! The `signal` commands, which find a signal's recipient and put the signal into its [`mailbox`].
 
-use std::{cmp::Reverse, sync::Arc};
+use std::sync::Arc;
 
 use raftq_types::{
-    applied::{CommandResponse, JobBrief},
+    applied::{CommandResponse, Delivery},
     ids::JobId,
-    job::{OnConflict, Spec},
+    job::{Job, OnConflict, Spec},
     limits,
     refusal::{Refusal, StateCause},
-    workflow::{Signal, Step, StepStatus},
+    workflow::{Arrival, Signal},
 };
 
+use super::mailbox::{self, storage};
 use crate::{
-    commands::submit,
-    context::{ApplyContext, brief},
-    rows::{
-        Row,
-        workflow::{StepId, received_key, signal_key, signal_name_key, signal_queue_key},
-    },
+    commands::{legacy::signal_queues, submit},
+    context::{ApplyContext, authorized_job::AuthorizedJob, brief},
+    rows::{keys, mailbox::QueuedSignal},
 };
 
 pub fn send(context: &mut ApplyContext, id: JobId, signal: &Signal) -> CommandResponse {
-    CommandResponse::Jobs(vec![send_to_job(context, id, signal)])
+    if !context.state.rules().receipts {
+        return signal_queues::send(context, id, signal);
+    }
+
+    match signal.check().and_then(|()| send_to_job(context, id, signal, None)) {
+        Ok(delivery) => CommandResponse::Delivered(delivery),
+        Err(refusal) => CommandResponse::Jobs(vec![Err(refusal)]),
+    }
 }
 
-/// Signals the live job with this unique key. If there is none, first submits `job`.
+/// Signals the job with this unique key. With a spec, the recipient is the job that submitting the spec returns.
 pub fn send_by_key(
     context: &mut ApplyContext,
     unique: &str,
     signal: &Signal,
-    job: Option<&Arc<Spec>>,
+    spec: Option<&Arc<Spec>>,
 ) -> CommandResponse {
-    let mut send = || {
-        limits::check_name("unique", unique)?;
-        signal.check()?;
-        let (id, created) = find_or_submit(context, unique, job)?;
-        let changed = send_to_job(context, id, signal)?.changed;
-        Ok(CommandResponse::Signaled { id, created, changed })
-    };
-    send().unwrap_or_else(CommandResponse::Refused)
+    if !context.state.rules().receipts {
+        return signal_queues::send_by_key(context, unique, signal, spec);
+    }
+
+    send_to_key_holder(context, unique, signal, spec).map_or_else(CommandResponse::Refused, CommandResponse::Delivered)
 }
 
-/// Returns the job, and whether it was created.
-fn find_or_submit(context: &mut ApplyContext, unique: &str, job: Option<&Arc<Spec>>) -> Result<(JobId, bool), Refusal> {
-    let holder = context.state.indexes.job_with_unique_key(unique);
-    match (holder, job) {
-        (Some(id), _) if context.can_disclose(id) => Ok((id, false)),
-        (Some(_), Some(_)) => Err(StateCause::UniqueKeyTaken.into()),
-        (_, None) => Err(StateCause::NoUniqueJob { name: unique.into() }.into()),
-        (None, Some(spec)) => match submit::submit(context, &[Ok(spec.clone())], true, OnConflict::Keep) {
-            CommandResponse::Submitted(mut results) => {
-                let submitted = results.remove(0).map_err(|refusal| refusal.within("job"))?;
-                Ok((submitted.id, !submitted.existed()))
-            }
-            CommandResponse::Refused(refusal) => Err(refusal),
-            other => panic!("a submission cannot respond with {other:?}"),
-        },
-    }
-}
-
-fn send_to_job(context: &mut ApplyContext, id: JobId, signal: &Signal) -> Result<JobBrief, Refusal> {
-    signal.check()?;
-    let found = context.find_authorized(id)?;
-    let received = signal.key.as_ref().map(|key| received_key(id, key));
-    // This comes first, because the original signal may have let the job finish.
-    if received.as_ref().is_some_and(|key| context.read(key).is_some()) {
-        return Ok(brief(found.job(), false));
-    }
-    let target = found.authorized();
-    let workflow = found.require_live()?.workflow().cloned().unwrap_or_default();
+/// Counts a signal toward the limits of a live job, if it fits.
+pub fn count_signal(context: &mut ApplyContext, target: AuthorizedJob, signal: &Signal) -> Result<(), Refusal> {
+    let workflow = context.state.live[&target.id()].workflow().cloned().unwrap_or_default();
     if workflow.signals >= limits::STEPS_MAX {
         return Err(StateCause::TooManySignals { max: limits::STEPS_MAX.into() }.into());
     }
     if !workflow.has_room_for(signal.bytes()) {
         return Err(StateCause::WorkflowTooLarge { max: limits::WORKFLOW_BYTES_MAX }.into());
     }
+
     context.change_silently(target, |job, _| {
         let workflow = job.workflow_mut();
         workflow.signals += 1;
         workflow.bytes += signal.bytes();
     });
-    if let Some(key) = received {
-        context.state.changes.put(key, Row::Mark);
-    }
-    match context.state.waits.listener(id, &signal.name) {
-        Some(wait) => context.end_wait(wait, StepStatus::Success, signal.value.clone()),
-        None => store(context, id, signal),
-    }
-    Ok(context.brief(id, true))
+    Ok(())
 }
 
-fn store(context: &mut ApplyContext, id: JobId, signal: &Signal) {
-    let (oldest, next) = read_queue(context, id, &signal.name);
-    context.state.changes.put(signal_key(id, &signal.name, next), Row::Signal(signal.value.clone()));
-    write_queue(context, id, &signal.name, oldest, next + 1);
-}
+fn send_to_key_holder(
+    context: &mut ApplyContext,
+    unique: &str,
+    signal: &Signal,
+    spec: Option<&Arc<Spec>>,
+) -> Result<Delivery, Refusal> {
+    limits::check_name("unique", unique)?;
+    signal.check()?;
 
-/// Ends a wait with the oldest stored signal of this name. Returns false if there is none.
-pub(super) fn deliver_stored(context: &mut ApplyContext, wait: StepId, name: &Arc<str>) -> bool {
-    let (oldest, next) = read_queue(context, wait.job, name);
-    let key = signal_key(wait.job, name, oldest);
-    let Some(Row::Signal(value)) = context.read(&key) else { return false };
-    context.state.changes.delete(key);
-    write_queue(context, wait.job, name, oldest.wrapping_add(1), next);
-    context.end_wait(wait, StepStatus::Success, value);
-    true
-}
-
-/// Returns the signals that these replaced steps had consumed to the front of their queues, in their original order.
-pub(super) fn give_back<'a>(context: &mut ApplyContext, id: JobId, replaced: impl Iterator<Item = &'a Step>) {
-    let consumers = replaced.filter(|step| step.status == StepStatus::Success);
-    let mut consumers: Vec<_> = consumers.filter_map(|step| Some((step.signal.as_ref()?, step))).collect();
-    consumers.sort_by_key(|(_, step)| Reverse(step.order));
-    for (name, step) in &consumers {
-        let (oldest, next) = read_queue(context, id, name);
-        // A signal that went straight to its wait never had a serial number, so the numbers can fall below 0.
-        let serial = oldest.wrapping_sub(1);
-        context.state.changes.put(signal_key(id, name, serial), Row::Signal(step.result.clone()));
-        write_queue(context, id, name, serial, next);
+    let holder = context.state.indexes.job_with_unique_key(unique);
+    let visible_holder = holder.filter(|id| context.can_disclose(*id));
+    let Some(spec) = spec else {
+        let id = visible_holder.ok_or_else(|| StateCause::NoUniqueJob { name: unique.into() })?;
+        return send_to_job(context, id, signal, None);
+    };
+    if holder != visible_holder {
+        return Err(StateCause::UniqueKeyTaken.into());
     }
-    for (name, _) in consumers {
-        if let Some(wait) = context.state.waits.listener(id, name) {
-            deliver_stored(context, wait, name);
-        }
+
+    // A redelivery must not apply the conflict policy a second time.
+    let job = holder.and_then(|id| context.live_job(id));
+    match job.filter(|job| !could_conflict(job, spec) || is_duplicate(context, job, signal)) {
+        Some(job) => send_to_job(context, job.id, signal, Some(spec)),
+        None => submit_and_send(context, spec, signal),
     }
 }
 
-fn read_queue(context: &ApplyContext, id: JobId, name: &str) -> (u32, u32) {
-    match context.read(&signal_queue_key(id, name)) {
-        Some(Row::SignalQueue(oldest, next)) => (oldest, next),
-        _ => (0, 0),
-    }
+/// Returns whether submitting the spec could do more than find this job. Other signals skip the submission, so that
+/// they still reach their workflows during a drain.
+fn could_conflict(holder: &Job, spec: &Spec) -> bool {
+    let policy_applies = match spec.on_conflict.unwrap_or(OnConflict::Keep) {
+        OnConflict::Keep => false,
+        OnConflict::Replace => true,
+        OnConflict::RetryFailed | OnConflict::AddIfFailed | OnConflict::SkipSucceeded => holder.awaits_retry(),
+    };
+    policy_applies || spec.unique_until_start
 }
 
-fn write_queue(context: &mut ApplyContext, id: JobId, name: &Arc<str>, oldest: u32, next: u32) {
-    context.state.changes.put(signal_queue_key(id, name), Row::SignalQueue(oldest, next));
-    if context.state.rules().step_outcomes {
-        context.state.changes.set(signal_name_key(id, name), (oldest != next).then(|| Row::SignalName(name.clone())));
+fn submit_and_send(context: &mut ApplyContext, spec: &Arc<Spec>, signal: &Signal) -> Result<Delivery, Refusal> {
+    let submitted = match submit::submit(context, &[Ok(spec.clone())], true, OnConflict::Keep) {
+        CommandResponse::Submitted(mut results) => results.remove(0).map_err(|refusal| refusal.within("job"))?,
+        CommandResponse::Refused(refusal) => return Err(refusal),
+        other => panic!("a submission cannot respond with {other:?}"),
+    };
+    let delivery = send_to_job(context, submitted.id, signal, Some(spec))?;
+
+    let created = !submitted.existed();
+    if created {
+        // This signal has had its new job, so it does not justify another.
+        storage::update(context, submitted.id, |mailbox| mailbox.is_active = false);
     }
+    Ok(Delivery { created, ..delivery })
+}
+
+fn send_to_job(
+    context: &mut ApplyContext,
+    id: JobId,
+    signal: &Signal,
+    spec: Option<&Arc<Spec>>,
+) -> Result<Delivery, Refusal> {
+    let mut found = context.find_authorized(id)?;
+    if let Some(owner) = found.job().handover().and_then(|handover| context.read(keys::MailboxOwner(handover.mailbox)))
+    {
+        found = context.find_authorized(JobId(owner))?;
+    }
+
+    // This comes first, because the original signal may have let the job finish.
+    if is_duplicate(context, found.job(), signal) {
+        let mut delivery = describe(found.job());
+        delivery.job.changed = false;
+        return Ok(delivery);
+    }
+
+    let target = found.authorized();
+    found.require_live()?;
+    count_signal(context, target, signal)?;
+
+    store(context, target.id(), signal, spec);
+    Ok(describe(&context.state.live[&target.id()]))
+}
+
+fn is_duplicate(context: &ApplyContext, job: &Job, signal: &Signal) -> bool {
+    let Some(key) = &signal.key else { return false };
+    job.mailbox().is_some_and(|mailbox| storage::has_key(context, mailbox, key))
+        || signal_queues::has_key(context, job.id, key)
+}
+
+fn store(context: &mut ApplyContext, id: JobId, signal: &Signal, spec: Option<&Arc<Spec>>) {
+    let spec = spec.and_then(|spec| spec_for_successor(context, spec));
+    let number = context.state.live[&id].mailbox().map_or(0, |mailbox| mailbox.arrivals);
+    let arrival = Arrival { number, has_spec: spec.is_some() };
+    let mailbox = storage::update(context, id, |mailbox| {
+        mailbox.arrivals += 1;
+        mailbox.is_active |= arrival.has_spec;
+    });
+
+    if let Some(spec) = spec {
+        context.state.changes.put(keys::MailboxSpec(mailbox), spec);
+    }
+    if let Some(key) = signal.key.as_deref() {
+        storage::add_key(context, id, key.into());
+    }
+    mailbox::accept(context, id, &signal.name, QueuedSignal { arrival, value: signal.value.clone() });
+}
+
+/// Applies the sender's token to the spec now, because a worker's call submits it. Returns `None` if the spec could
+/// not start a job after this one has succeeded.
+fn spec_for_successor(context: &ApplyContext, spec: &Arc<Spec>) -> Option<Arc<Spec>> {
+    if spec.on_conflict == Some(OnConflict::SkipSucceeded) {
+        return None;
+    }
+    context.authorize_new_job(&spec.queue, spec.unique.as_deref()).ok()?;
+
+    let mut spec = submit::with_submitter(spec.clone(), &context.principal);
+    context.apply_token_tenant(&mut spec);
+    Some(spec)
+}
+
+fn describe(job: &Job) -> Delivery {
+    Delivery { job: brief(job, true), created: false, state: job.state(), stream_position: job.stream_position() }
 }

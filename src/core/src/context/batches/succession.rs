@@ -122,9 +122,14 @@ impl ApplyContext<'_> {
     /// Transfers a live job's memberships to the job's successor, if there is one.
     pub fn hand_over_batches(&mut self, id: JobId) {
         if let Some(successor) = self.live_job(id).and_then(|job| self.successor(job)) {
-            let memberships = self.hand_over(id, self.batch_memberships(id), successor);
-            self.set_memberships(id, &memberships);
+            self.pass_batches_to(id, successor);
         }
+    }
+
+    /// Transfers a live job's memberships to this job.
+    pub fn pass_batches_to(&mut self, id: JobId, successor: JobId) {
+        let memberships = self.hand_over(id, self.batch_memberships(id), successor);
+        self.set_memberships(id, &memberships);
     }
 
     /// Transfers the counted memberships of job `id` to `successor`, and returns the updated memberships of job `id`.
@@ -151,18 +156,12 @@ impl ApplyContext<'_> {
         if !self.state.rules().successors_take_places {
             return false;
         }
-        let (step, index) = slot;
+        let (step, _) = slot;
         let successor =
             self.find_unchecked(self.state.waits.child(slot).id).and_then(|found| self.current_job(found.job()));
         let Some(successor) = successor.filter(|successor| self.can_await(step.job, *successor)) else { return false };
         // Someone else submitted the successor, so it is neither canceled nor retried with the parent.
-        let child = Child { id: successor, is_owned: false };
-        self.state.waits.remove_child(&mut self.state.changes, slot);
-        self.state.waits.add_child(&mut self.state.changes, slot, child);
-        self.state.changes.put(step.child_key(index), Row::Child(child, None));
-        if self.state.waits.outcome(successor).is_none() {
-            self.report_to_parents(successor);
-        }
+        self.replace_child(slot, Child { id: successor, is_owned: false });
         true
     }
 

@@ -3,6 +3,7 @@
 
 mod applications;
 mod inventory;
+mod mailbox;
 mod runs;
 mod step_outcomes;
 
@@ -34,7 +35,7 @@ use super::*;
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-const UNSET_FIELDS: [&str; 26] = [
+const UNSET_FIELDS: [&str; 27] = [
     ".Batch.finished.fair.error",
     ".Batch.legacy",
     ".Batch.owner",
@@ -43,6 +44,7 @@ const UNSET_FIELDS: [&str; 26] = [
     ".CapableWorker[].resources",
     ".CapableWorker[].failure_streak",
     ".Job.extras.unique.Extended[].failed_steps",
+    ".Job.extras.unique.Extended[].final_run.Extended[][].rejection",
     ".Job.extras.unique.Extended[].first_step",
     ".Job.extras.unique.Extended[].has_news",
     ".Job.extras.unique.Extended[].kills_children",
@@ -454,6 +456,7 @@ async fn fill(leader: &Node) {
     take_turns(leader).await;
     workflow(leader).await;
     step_outcomes::final_run(leader).await;
+    mailbox::continued_entity(leader).await;
     batches(leader).await;
     runs::submit_from_run(leader).await;
     devices(leader).await;

@@ -3,7 +3,7 @@
 //! A claim's result in the log has only IDs and leases. The rest is read here, from a view that is at least as new. A
 //! job that has been canceled and deleted in between is omitted, because its lease is gone too.
 
-use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, JobDetails, NeedsSpec, raw_value, to_amounts};
+use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, Grant, JobDetails, NeedsSpec, raw_value, to_amounts};
 use raftq_core::{
     State,
     rows::{Row, RowKey, RowReader},
@@ -29,13 +29,13 @@ pub fn describe_grants(
     history: HistoryReader,
     named_ids: &[JobId],
     grants: Vec<Result<ClaimGrant, Refusal>>,
-) -> Vec<ClaimedJob> {
+) -> Vec<Grant> {
     let ids: Vec<_> = grants.iter().flatten().map(|claimed| claimed.job).collect();
     let result = read::read_jobs(view, &ids, &[]);
     let mut jobs = result.value.into_iter();
     let described = grants.into_iter().enumerate().filter_map(|(at, grant)| match grant {
         Ok(claimed) => jobs.next().flatten().and_then(|parts| granted_job(&*result.rows, history, &claimed, &parts)),
-        Err(refusal) => Some(rejected_job(named_ids.get(at).copied().unwrap_or_default(), &refusal)),
+        Err(refusal) => Some(rejected_job(named_ids.get(at).copied().unwrap_or_default(), &refusal).into()),
     });
     described.collect()
 }
@@ -54,10 +54,11 @@ fn granted_job(
     history: HistoryReader,
     claimed: &ClaimGrant,
     parts: &JobDetails,
-) -> Option<ClaimedJob> {
+) -> Option<Grant> {
     let stored = || Some(rows.get(&RowKey::Spec(claimed.job))?.into_spec()?.0);
     let spec = parts.spec.clone().or_else(stored)?;
-    Some(ClaimedJob {
+
+    let mut grant = Grant::from(ClaimedJob {
         ok: true,
         job: job_summary(rows, history, claimed, parts, &spec),
         op: Some(claimed_op(claimed, &spec)?),
@@ -66,7 +67,11 @@ fn granted_job(
         started: parts.job.lease().is_some_and(|lease| lease.id == claimed.lease)
             && parts.job.lease_phase() != Some(LeasePhase::Reserved),
         error: None,
-    })
+    });
+    if grant.job.step_outcomes {
+        grant.extra.replay = history.replay_state(rows, &parts.job);
+    }
+    Some(grant)
 }
 
 fn job_summary(

@@ -3,7 +3,10 @@
 use std::{fmt, str::FromStr, sync::Arc};
 
 use raftq_api::{Field, JobDetails, ResultPage, ResultRecord, raw_value};
-use raftq_core::{query::batches::ResultMembers, rows::RowReader};
+use raftq_core::{
+    query::batches::ResultMembers,
+    rows::{RowReader, TypedRows, keys},
+};
 use raftq_raft::StateView;
 use raftq_types::{
     ids::JobId,
@@ -102,6 +105,12 @@ impl<'a> ResultReader<'a> {
     /// Returns whether the job fit into the page.
     fn add_job(&mut self, id: JobId) -> bool {
         let read::WithRows { rows, mut value, .. } = read::read_job(self.view, id, &[]);
+        if let Some(continued) = value.take_if(|parts| parts.job.continued_as().is_some())
+            && let Some(latest) = continued.job.chain().and_then(|chain| rows.read(keys::LatestContinuation(chain)))
+        {
+            return self.add_job(JobId(latest));
+        }
+
         let record = value.take_if(|parts| self.is_visible(&*rows, parts)).map(|parts| describe(&*rows, parts));
         self.push(record.unwrap_or_else(|| ResultRecord { id, ..ResultRecord::default() }))
     }

@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeSet, fmt, num::ParseIntError, ops::RangeInclusive, str::FromStr, sync::Arc};
 
-use raftq_api::{FinalRunView, StepPage, StepVersion, summary_line};
+use raftq_api::{FinalRunView, ReplayState, StepBackoff, StepPage, StepVersion, summary_line};
 use raftq_core::rows::{
     RowReader,
     workflow::{StepId, read_change, read_step, scan_changes},
@@ -21,7 +21,7 @@ use raftq_types::{
     ids::JobId,
     job::Job,
     limits,
-    workflow::{FinalRun, Workflow},
+    workflow::{FinalRun, Step, Workflow},
 };
 
 use super::{
@@ -41,6 +41,7 @@ pub struct HistoryCursor {
 pub struct HistoryReader {
     cluster: u64,
     clocks: EntryClocks,
+    accepts_receipts: bool,
 }
 
 impl fmt::Display for HistoryCursor {
@@ -61,7 +62,23 @@ impl FromStr for HistoryCursor {
 impl HistoryReader {
     pub fn new(node: &Node, view: &StateView) -> Self {
         let cluster = node.cluster().map_or(0, |id| id.0 as u64);
-        Self { cluster, clocks: view.with_state(|reading| reading.state().position().clocks) }
+        view.with_state(|reading| {
+            let state = reading.state();
+            Self { cluster, clocks: state.position().clocks, accepts_receipts: state.rules().receipts }
+        })
+    }
+
+    /// Returns what a grant says about the earlier runs, or `None` if the cluster does not track that yet.
+    pub fn replay_state(&self, rows: &dyn RowReader, job: &Job) -> Option<ReplayState> {
+        let mut replay = self.accepts_receipts.then(ReplayState::default)?;
+        replay.received = job.step_state().and_then(|state| state.received);
+        replay.unread = unread_waits(rows, job).map(|step| step.name).collect();
+
+        for backoff in job.step_backoffs() {
+            let wait_ms = backoff.until.0.saturating_sub(self.clocks.cluster.0);
+            replay.backoffs.push(StepBackoff::new(backoff.name.clone(), backoff.failures, wait_ms));
+        }
+        Some(replay)
     }
 
     /// Returns whether a read since this version would list anything.
@@ -183,6 +200,11 @@ fn visit_changes(
             changes.contains(&change) && each(change, position)
         }),
     }
+}
+
+/// Returns the waits whose signals no handler has received.
+pub fn unread_waits(rows: &dyn RowReader, job: &Job) -> impl Iterator<Item = Box<Step>> {
+    job.unread_waits().filter_map(|position| read_step(rows, StepId { job: job.id, position }))
 }
 
 pub fn describe_final_run(cause: &FinalRun) -> FinalRunView {

@@ -1,32 +1,45 @@
 //! Reads the events of a job's stream from its log.
 
-use raftq_api::{StreamEventView, StreamPage, raw_value};
-use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_api::{Extended, StreamEnd, StreamEventView, StreamPage, raw_value};
+use raftq_core::rows::{JobLogEntry, RowReader, TypedRows, keys};
 use raftq_types::{job::Job, stream::StreamContent};
 
-/// Returns up to `limit` events after the log entry with the serial number `after`.
-pub fn read_events(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) -> StreamPage {
-    let newest = job.extras().log_serial;
-    let mut events = Vec::new();
-    if let Some(stream) = job.extras().stream.as_deref().filter(|_| after < newest) {
-        if after < stream.last_dropped {
-            events.push(StreamEventView { id: stream.last_dropped, kind: "gap".into(), ..StreamEventView::default() });
-        }
-        rows.scan(&RowKey::Log(job.id, after + 1), &mut |key, row| {
-            let RowKey::Log(of, serial) = key else { return false };
-            if of != job.id || events.len() >= limit {
-                return false;
-            }
-            if let Row::StreamEvent(event) = row {
-                events.push(describe(serial, event.content));
-            }
-            true
-        });
-    }
+pub type EventPage = Extended<StreamPage, StreamEnd>;
+
+/// Returns up to `limit` events after the event with the ID `after`.
+pub fn read_events(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) -> EventPage {
+    let newest = job.stream_position();
+    let events = if after < newest { events_after(rows, job, after, limit) } else { Vec::new() };
+
     // A page that is not full has passed over all lines of text, which the next read need not scan again.
     let next = events.last().filter(|_| events.len() >= limit).map_or(newest.max(after), |last| last.id);
     let has_ended = job.status().is_final() || job.awaits_retry();
-    StreamPage { events, next, done: has_ended && next >= newest, status: job.status().into() }
+    let done = has_ended && next >= newest;
+
+    let mut page = EventPage::from(StreamPage { events, next, done, status: job.status().into() });
+    page.extra.successor = job.successor().filter(|_| done);
+    page
+}
+
+fn events_after(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) -> Vec<StreamEventView> {
+    let Some(stream) = &job.extras().stream else { return Vec::new() };
+    // Lower IDs belong to the job's predecessors.
+    let after_serial = after.saturating_sub(job.event_id(0));
+
+    let mut events = Vec::new();
+    if after_serial < stream.last_dropped {
+        let id = job.event_id(stream.last_dropped);
+        events.push(StreamEventView { id, kind: "gap".into(), ..StreamEventView::default() });
+    }
+
+    rows.scan_prefix(keys::Log(job.id, after_serial + 1)).visit_while(|keys::Log(_, serial), entry| {
+        let has_room = events.len() < limit;
+        if has_room && let JobLogEntry::StreamEvent(event) = entry {
+            events.push(describe(job.event_id(serial), event.content));
+        }
+        has_room
+    });
+    events
 }
 
 fn describe(id: u64, content: StreamContent) -> StreamEventView {

@@ -1,13 +1,13 @@
 //! Selects the steps and children that matter most to a person, so that the CLI and the web UI need one small response.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_api::{
     ChildSummary, Field, GroupCountsView, JobDetails, MaybeKnown, RunningStepStatus, RunningStepSummary, StepStatus,
     StepSummary, StepType, StoredSignalSummary, WorkflowSummary,
 };
 use raftq_core::rows::{
-    RowReader,
+    RowReader, TypedRows, keys,
     workflow::{StepId, scan_children, scan_steps, scan_stored_signals},
 };
 use raftq_raft::StateView;
@@ -15,12 +15,15 @@ use raftq_types::{
     ids::JobId,
     job::{Job, JobState, Json, Status},
     limits::truncate_text,
-    workflow::{ChildOutcome, RunningStep, Step},
+    workflow::{ChildOutcome, Step},
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{read, step_history::describe_final_run};
+use super::{
+    read,
+    step_history::{describe_final_run, unread_waits},
+};
 use crate::views::read_scope::ReadScope;
 
 const STEPS_LISTED_MAX: usize = 100;
@@ -71,22 +74,32 @@ impl WorkflowSummarizer<'_> {
         WorkflowSummary {
             steps: steps.collect(),
             omitted,
-            running: workflow.running_steps().iter().map(|step| describe_running_step(workflow, step)).collect(),
+            running: describe_running_steps(workflow),
             final_run: workflow.final_run().map(describe_final_run),
             compensating: workflow.is_compensating(),
-            signals: self.stored_signals(job),
+            signals: self.unread_signals(workflow),
             stored_failure: stored_failure(self.rows, workflow),
         }
     }
 
-    fn stored_signals(&self, job: JobId) -> Vec<StoredSignalSummary> {
-        let mut signals = Vec::new();
-        scan_stored_signals(self.rows, job, |name, count| {
-            signals.push(StoredSignalSummary { name: name.to_string(), count });
-            signals.len() < SIGNALS_LISTED_MAX
-        });
-        signals.sort_by(|a, b| a.name.cmp(&b.name));
-        signals
+    fn unread_signals(&self, job: &Job) -> Vec<StoredSignalSummary> {
+        let mut counts = BTreeMap::new();
+        let mut add = |name: Arc<str>, count: u32| {
+            *counts.entry(name).or_insert(0) += count;
+            counts.len() < SIGNALS_LISTED_MAX
+        };
+
+        scan_stored_signals(self.rows, job.id, &mut add);
+        if let Some(mailbox) = job.mailbox().filter(|mailbox| mailbox.queued > 0) {
+            let queues = self.rows.scan_prefix(keys::MailboxQueue(mailbox.id, "".into()));
+            queues.visit_while(|keys::MailboxQueue(_, name), slots| add(name, slots.count));
+        }
+        for name in unread_waits(self.rows, job).filter_map(|step| step.signal) {
+            add(name, 1);
+        }
+
+        let listed = counts.into_iter().take(SIGNALS_LISTED_MAX);
+        listed.map(|(name, count)| StoredSignalSummary { name: name.to_string(), count }).collect()
     }
 
     fn describe_step(&self, step: &Step) -> StepSummary {
@@ -173,15 +186,31 @@ pub fn stored_failure(rows: &dyn RowReader, job: &Job) -> Option<String> {
     latest.filter(|_| job.has_failed() || !has_unfinished_step).map(|(_, _, name)| name.to_string())
 }
 
-fn describe_running_step(job: &Job, step: &RunningStep) -> RunningStepSummary {
-    let status = if job.lease().is_some_and(|lease| lease.id == step.lease) {
-        RunningStepStatus::Running
-    } else if job.status().is_final() || job.has_failed() || job.final_run().is_some() {
-        RunningStepStatus::Interrupted
-    } else {
-        RunningStepStatus::Retrying
-    };
-    RunningStepSummary { name: step.name.to_string(), status, started_at: step.started_at, retries: step.retries }
+/// Lists the announced steps, and the steps in backoff, which a short or suspended run has not announced.
+fn describe_running_steps(job: &Job) -> Vec<RunningStepSummary> {
+    let has_stopped = job.status().is_final() || job.has_failed() || job.final_run().is_some();
+    let between_attempts = if has_stopped { RunningStepStatus::Interrupted } else { RunningStepStatus::Retrying };
+
+    let mut steps = Vec::new();
+    for step in job.running_steps() {
+        let is_running = job.lease().is_some_and(|lease| lease.id == step.lease);
+        let status = if is_running { RunningStepStatus::Running } else { between_attempts };
+        let name = step.name.to_string();
+        steps.push(RunningStepSummary { name, status, started_at: step.started_at, retries: step.retries });
+    }
+
+    for backoff in job.step_backoffs() {
+        if job.running_steps().iter().all(|step| step.name != backoff.name) {
+            let name = backoff.name.to_string();
+            steps.push(RunningStepSummary {
+                name,
+                status: between_attempts,
+                started_at: backoff.failed_at,
+                retries: None,
+            });
+        }
+    }
+    steps
 }
 
 fn describe_child(id: JobId, outcome: Option<&ChildOutcome>) -> ChildSummary {

@@ -141,6 +141,8 @@ fn of_action(action: &mut LeaseAction) -> Vec<Number<'_>> {
             action,
             LeaseActionModifier::FailedSteps(_)
             | LeaseActionModifier::Run(_)
+            | LeaseActionModifier::Receipt(_)
+            | LeaseActionModifier::Continue
             | LeaseActionModifier::RaisedByHandler
             | LeaseActionModifier::Log { .. }
             | LeaseActionModifier::Remove

@@ -80,7 +80,10 @@ pub(crate) async fn propose_for_job(call: &ApiRequest, command: Command) -> Json
     Ok(JsonResponse::json(&single_result(call, results)?).at_index(committed.index))
 }
 
-fn single_result(call: &ApiRequest, mut results: Vec<Result<JobBrief, Refusal>>) -> Result<JobAnswer, ApiError> {
+pub(super) fn single_result(
+    call: &ApiRequest,
+    mut results: Vec<Result<JobBrief, Refusal>>,
+) -> Result<JobAnswer, ApiError> {
     match results.pop() {
         Some(Ok(brief)) => Ok(brief.into()),
         Some(Err(Refusal::NotFound { id })) => Err(call.job_not_found(id)),

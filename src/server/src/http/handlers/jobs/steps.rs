@@ -1,13 +1,16 @@
 //! The routes of workflows: reading and summarizing a job's steps, and sending signals.
 
 use raftq_api::{
-    JobAnswer, SignalRequest, StepPage, UniqueSignalRequest, UniqueSignalResponse, WorkflowSummary,
-    endpoints::PageQuery,
+    Extended, JobAnswer, Recipient, SignalRequest, StepPage, UniqueSignalRequest, UniqueSignalResponse,
+    WorkflowSummary, endpoints::PageQuery,
 };
-use raftq_types::{applied::CommandResponse, command::Command};
+use raftq_types::{
+    applied::{CommandResponse, Delivery},
+    command::Command,
+};
 
 use super::{
-    actions::propose_for_job,
+    actions::single_result,
     paging::{parse_cursor, parse_limit},
     read::find,
 };
@@ -56,16 +59,28 @@ pub async fn signal(JobPath(id): JobPath, WithBody(call, request): WithBody<Sign
     let command = Command::Signal { id, signal: request.into_queue()? };
     call.leader_only().await?;
     call.check_level(&command)?;
-    propose_for_job(&call, command).await
+
+    let committed = call.propose(command).await?;
+    let response: Extended<JobAnswer, Recipient> = match committed.answer {
+        CommandResponse::Delivered(delivery) => Extended::new(delivery.job.into(), delivery.into()),
+        CommandResponse::Jobs(results) => single_result(&call, results)?.into(),
+        _ => return Err(ApiError::unexpected_result()),
+    };
+    Ok(JsonResponse::equivalent(&response).at_index(committed.index))
 }
 
 pub async fn signal_by_key(WithBody(call, request): WithBody<UniqueSignalRequest>) -> JsonResult<UniqueSignalResponse> {
     let command = request.into_command()?;
     call.leader_only().await?;
     call.check_level(&command)?;
+
     let committed = call.propose(command).await?;
-    let CommandResponse::Signaled { id, created, changed } = committed.answer else {
-        return Err(ApiError::unexpected_result());
+    let response: Extended<UniqueSignalResponse, Recipient> = match committed.answer {
+        CommandResponse::Delivered(delivery @ Delivery { job, created, .. }) => {
+            Extended::new(UniqueSignalResponse { id: job.id, created, changed: job.changed }, delivery.into())
+        }
+        CommandResponse::Signaled { id, created, changed } => UniqueSignalResponse { id, created, changed }.into(),
+        _ => return Err(ApiError::unexpected_result()),
     };
-    Ok(JsonResponse::json(&UniqueSignalResponse { id, created, changed }).at_index(committed.index))
+    Ok(JsonResponse::equivalent(&response).at_index(committed.index))
 }

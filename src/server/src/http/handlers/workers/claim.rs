@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_api::{Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, endpoints::WithdrawResponse};
+use raftq_api::{Capabilities, ClaimAnswer, ClaimRequest, GrantsResponse, endpoints::WithdrawResponse};
 use raftq_raft::{CommittedResponse, Consistency, ProposeError, StateView};
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse},
@@ -13,7 +13,6 @@ use raftq_types::{
     ids::{JobId, WallMs},
     refusal::Refusal,
 };
-use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::{
@@ -62,9 +61,9 @@ pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
         record_response(&call, &offer.claim, &attempt.grants);
         (attempt, None)
     };
-    let capabilities = Capabilities::at(call.http.node.feature_level());
-    let answer = move |jobs| ClaimAnswer { jobs, waited_ms, capabilities };
-    reply_with(&call, attempt.index, named_ids, attempt.grants, answer).await
+    let mut response = GrantsResponse::default();
+    response.waited_ms = waited_ms;
+    reply_with(&call, attempt.index, named_ids, attempt.grants, response).await
 }
 
 /// DELETE /v1/workers/{id}/offers. A user can withdraw only their own claims, because a claim can use any name.
@@ -215,14 +214,18 @@ async fn waited_ms(call: &ApiRequest, attempt: &Attempt, arrived_at: Instant) ->
 }
 
 /// Describes the jobs granted at `index` for the worker, and builds the response with `answer`.
-pub(crate) async fn reply_with<A: Serialize + 'static>(
+pub(crate) async fn reply_with<A: 'static>(
     call: &ApiRequest,
     index: u64,
     named_ids: Vec<JobId>,
     grants: Grants,
-    answer: impl FnOnce(Vec<ClaimedJob>) -> A + Send + 'static,
+    mut response: GrantsResponse,
 ) -> JsonResult<A> {
-    let reply = move |jobs| JsonResponse::json(&answer(jobs)).at_index(index);
+    response.capabilities = Capabilities::at(call.http.node.feature_level());
+    let mut reply = move |jobs| {
+        response.jobs = jobs;
+        JsonResponse::equivalent(&response).at_index(index)
+    };
     if grants.is_empty() {
         return Ok(reply(Vec::new()));
     }

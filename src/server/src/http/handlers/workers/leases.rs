@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::HeaderMap;
-use raftq_api::{Capabilities, ClaimRequest, LeaseItem, LeasesAnswer, OutputTail, decode_leases};
+use raftq_api::{ClaimRequest, GrantsResponse, LeaseItem, LeasesAnswer, OutputTail, decode_leases};
 use raftq_types::{
     applied::CommandResponse,
     command::{self, Claim, Command},
@@ -70,10 +70,9 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
         }
     }
     let results = results.into_iter().map(Into::into).collect();
-    let results = record_results::complete(&call, committed.index, records, results).await?;
-    let capabilities = Capabilities::at(call.http.node.feature_level());
-    reply_with(&call, committed.index, named_ids, claimed, move |jobs| LeasesAnswer { results, jobs, capabilities })
-        .await
+    let mut response = GrantsResponse::default();
+    response.results = Some(record_results::complete(&call, committed.index, records, results).await?);
+    reply_with(&call, committed.index, named_ids, claimed, response).await
 }
 
 /// Returns the holders of the jobs with resource requests whose leases these calls end. The offers of those workers

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{LeaseItem, LeaseResult};
+use raftq_api::{LeaseItem, LeaseResult, StopCause};
 use raftq_raft::{Consistency, StateView};
-use raftq_types::ids::JobId;
+use raftq_types::{ids::JobId, job::StopRequest};
 
 use crate::{
     http::{
@@ -74,5 +74,10 @@ fn add_steps(view: &StateView, history: HistoryReader, records: &[RecordCall], r
         let result = &mut results[record.at];
         result.steps = Some(history.read_for_record(&*jobs.rows, &parts.job, since, &record.steps, &mut budget));
         result.failures = Some(parts.job.current_op().runs().retries_used);
+
+        // The poll for stop requests could arrive after the next step has started.
+        if parts.job.stop_request() == Some(StopRequest::Recall) {
+            result.stop.get_or_insert(StopCause::Recall);
+        }
     }
 }

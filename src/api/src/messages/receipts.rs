@@ -1,0 +1,202 @@
+//! How far a workflow's handler has come: what a grant says about earlier runs, and what a lease call says about this
+//! one.
+
+use std::sync::Arc;
+
+#[cfg(test)]
+use raftq_types::limits;
+use raftq_types::{
+    command::{self, LeaseActionModifier},
+    refusal::Refusal,
+    workflow,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::{
+    claim::{Capabilities, ClaimRequest, ClaimedJob},
+    extended::{Extended, extra_fields},
+    lease_results::LeaseResult,
+    leases::LeaseItem,
+};
+use crate::json::object;
+
+pub type Grant = Extended<ClaimedJob, GrantExtras>;
+pub type LeaseCall = Extended<LeaseItem, CallExtras>;
+
+extra_fields! {
+    pub struct GrantExtras {
+        /// Present if the calls of this run can have a `receipt`.
+        pub replay: Option<ReplayState>,
+    }
+}
+
+extra_fields! {
+    pub struct CallExtras {
+        /// For record, suspend and finish. Requires a grant with `replay`.
+        pub receipt: Option<Box<Receipt>>,
+        /// For a success without `result` and `jobs`: the job that continues the work. Requires a grant with `replay`.
+        #[cfg_attr(test, schemars(with = "Option<crate::Spec>"))]
+        pub continue_as: Option<Box<RawValue>>,
+    }
+}
+
+/// What the earlier runs of a workflow have left for this run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[non_exhaustive]
+pub struct ReplayState {
+    /// An earlier run has received the outcomes below this order. Absent if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub received: Option<u64>,
+    /// The waits whose signals no handler has received.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unread: Vec<Arc<str>>,
+    /// The steps that have failed and will run again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backoffs: Vec<StepBackoff>,
+}
+
+/// A step that has failed and will run again.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[non_exhaustive]
+pub struct StepBackoff {
+    pub name: Arc<str>,
+    /// The step's failed attempts so far.
+    pub failures: u32,
+    /// How long after the grant the step can start.
+    pub wait_ms: u64,
+}
+
+/// What the handler has received. All lists contain the names of steps.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[non_exhaustive]
+pub struct Receipt {
+    /// One more than the highest `order` that the handler has received.
+    #[serde(deserialize_with = "object::or_absent")]
+    pub received: u64,
+    /// The waits whose signals the handler has received.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
+    #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
+    pub read: Vec<Arc<str>>,
+    /// For suspend: the waits for signals that the handler has called but not awaited.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
+    #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
+    pub held: Vec<Arc<str>>,
+    /// The stored waits that the handler has not called, for the same signals as the waits that this call opens.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
+    #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
+    pub withdrawn: Vec<Arc<str>>,
+    /// Whether the handler has received a step's error with the reason `canceled`.
+    #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
+    pub canceled: bool,
+    /// Whether a compensation step is running, which only a forced cancellation interrupts.
+    #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
+    pub compensating: bool,
+    /// For a failure: the steps whose errors have failed the attempt.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
+    #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
+    pub retrying: Vec<Arc<str>>,
+    /// For suspend and a failure: the steps for whose backoff the handler is waiting.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
+    #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
+    pub backoff: Vec<Arc<str>>,
+    /// For a failure: another branch of the handler can continue during the backoff.
+    #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
+    pub resume: bool,
+    /// For suspend: resumes the job after this time, even if none of its waits has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
+    pub resume_after_ms: Option<u64>,
+}
+
+/// A [`LeasesRequest`](crate::LeasesRequest) whose calls can have receipts.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct LeaseCallsRequest {
+    #[serde(default, deserialize_with = "object::short_list_or_absent")]
+    pub items: Vec<LeaseCall>,
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
+    pub claim: Option<ClaimRequest>,
+}
+
+/// A [`ClaimAnswer`](crate::ClaimAnswer) or a [`LeasesAnswer`](crate::LeasesAnswer) with complete grants.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct GrantsResponse {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub results: Option<Vec<LeaseResult>>,
+    pub jobs: Vec<Grant>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waited_ms: Option<u64>,
+    pub capabilities: Capabilities,
+}
+
+impl StepBackoff {
+    pub fn new(name: Arc<str>, failures: u32, wait_ms: u64) -> Self {
+        Self { name, failures, wait_ms }
+    }
+}
+
+impl LeaseCallsRequest {
+    pub fn new(items: Vec<LeaseCall>, claim: Option<ClaimRequest>) -> Self {
+        Self { items, claim }
+    }
+}
+
+impl CallExtras {
+    /// Converts a call with these fields to the core's type.
+    pub(super) fn into_call(self, mut item: LeaseItem) -> Result<command::LeaseItem, Refusal> {
+        let mut modifiers = Vec::new();
+
+        if let Some(receipt) = self.receipt {
+            if !matches!(&*item.verb, "record" | "suspend" | "finish") {
+                return Err(Refusal::invalid("receipt", "only record, suspend and finish accept receipt"));
+            }
+            modifiers.push(LeaseActionModifier::Receipt(Box::new(receipt.into_queue()?)));
+        }
+
+        if let Some(spec) = self.continue_as {
+            if !item.is_success() || item.result.is_some() || !item.jobs.is_empty() {
+                return Err(Refusal::invalid("continue_as", "expected a success without a result and without jobs"));
+            }
+            // As one of the call's jobs, the spec passes the same checks as a child, and gets the same forced user.
+            item.jobs.push(spec);
+            modifiers.push(LeaseActionModifier::Continue);
+        }
+
+        let continues = modifiers.contains(&LeaseActionModifier::Continue);
+        let mut call = item.into_call_with(modifiers)?;
+        if continues && call.action.jobs_mut().iter().flatten().any(|spec| spec.awaited().next().is_some()) {
+            return Err(Refusal::invalid(
+                "continue_as.depends",
+                "a continuation cannot have dependencies; wait in a step",
+            ));
+        }
+        Ok(call)
+    }
+}
+
+impl Receipt {
+    fn into_queue(self) -> Result<workflow::Receipt, Refusal> {
+        let receipt = workflow::Receipt {
+            received: self.received,
+            read: self.read,
+            held: self.held,
+            withdrawn: self.withdrawn,
+            canceled: self.canceled,
+            compensating: self.compensating,
+            retrying: self.retrying,
+            backoff: self.backoff,
+            resume: self.resume,
+            resume_after_ms: self.resume_after_ms,
+        };
+        receipt.check().map(|()| receipt)
+    }
+}

@@ -1,0 +1,151 @@
+//! Passes the unique key and the mailbox of a job that succeeds to a successor.
+//!
+//! A handler cannot close its own mailbox, because a signal can always arrive between its last wait and its finish.
+//! The successor is therefore created in the entry that finishes the job, and no sender ever finds the key free.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    command::{BatchItem, CancelHow},
+    ids::JobId,
+    job::{Job, Spec},
+    refusal::{Constraint, Refusal},
+    workflow::{Compensation, Handover, HandoverCause, Mailbox},
+};
+
+use super::mailbox::storage;
+use crate::{
+    commands::{
+        cancel,
+        submit::{self, children},
+    },
+    context::{ApplyContext, authorized_job::AuthorizedJob, batches::Parent},
+    rows::keys,
+};
+
+/// Submits the job as which a handler continues. A drain accepts it, like the children of a step.
+pub fn submit_continuation(context: &mut ApplyContext, id: JobId, jobs: &[BatchItem]) -> Result<JobId, Refusal> {
+    let job = &context.state.live[&id];
+    if jobs.len() != 1 || job.current() + 1 != job.ops.len() {
+        return Err(Constraint::ContinuationBeforeLastOp.at("continue_as"));
+    }
+    children::check_forced_user(context, id, jobs)?;
+
+    let inherited = children::with_inherited_defaults(context, id, jobs).remove(0);
+    let mut spec = Arc::unwrap_or_clone(inherited.map_err(|refusal| refusal.within("continue_as"))?);
+    let (own_spec, _) = context.spec(id).expect("a live job has a spec");
+    spec.groups.extend(own_spec.groups.iter().cloned());
+    spec.unique = held_key(context, job);
+    // The API rejects dependencies, which could end the successor at once, or make it wait for itself.
+    spec.ops.iter_mut().for_each(|op| op.depends.clear());
+
+    context
+        .with_parent(Parent::Finishing(id), |context| submit_successor(context, spec))
+        .map_err(|refusal| refusal.within("continue_as"))
+}
+
+/// Submits the latest spec that came with a signal, if such signals are unread. If that fails, they stay visible in
+/// the finished job.
+pub fn submit_for_unread_signals(context: &mut ApplyContext, id: JobId) -> Option<JobId> {
+    let job = &context.state.live[&id];
+    let mailbox = job.mailbox().filter(|mailbox| mailbox.queued_with_spec > 0 && mailbox.is_active)?;
+    if job.current() + 1 != job.ops.len() {
+        return None;
+    }
+
+    let unique = Some(held_key(context, job)?);
+    let spec = Arc::unwrap_or_clone(context.read(keys::MailboxSpec(mailbox.id))?);
+    let successor = submit_successor(context, Spec { unique, ..spec }).ok()?;
+
+    // A failed dependency ends a job as soon as it is submitted.
+    context.live_job(successor).map(|_| successor)
+}
+
+/// Gives the successor what the job leaves. Call this before the job finishes.
+pub fn hand_over(context: &mut ApplyContext, id: JobId, successor: JobId, cause: HandoverCause, stream_offset: u64) {
+    let mailbox = context.change_silently(AuthorizedJob::system(id), |job, _| {
+        let mailbox = job.mailbox_mut().clone();
+        job.extras_mut().mailbox = None;
+        job.lineage_mut().handover = Some(Handover { successor, mailbox: mailbox.id, cause });
+
+        let workflow = job.workflow_mut();
+        workflow.signals -= mailbox.queued;
+        workflow.bytes = workflow.bytes.saturating_sub(mailbox.queued_bytes);
+        mailbox
+    });
+
+    context.state.changes.put(keys::MailboxOwner(mailbox.id), successor.0);
+    context.change_silently(AuthorizedJob::system(successor), |job, _| {
+        let workflow = job.workflow_mut();
+        workflow.signals = mailbox.queued;
+        workflow.bytes = mailbox.queued_bytes;
+        job.lineage_mut().stream_offset = stream_offset;
+
+        // A continuation is part of the same work, so the spec of the signals has not had its turn yet.
+        let is_active = mailbox.is_active && cause == HandoverCause::Continuation;
+        *job.mailbox_mut() = Mailbox { is_active, ..mailbox };
+    });
+
+    if cause == HandoverCause::Continuation {
+        extend_chain(context, id, successor);
+        pass_on_cancellation(context, id, successor);
+    }
+}
+
+/// Deletes the rows that a job has inherited, when the job is deleted.
+pub fn delete_rows(context: &mut ApplyContext, job: &Job) {
+    if let Some(mailbox) = job.mailbox() {
+        storage::delete(context, mailbox);
+    }
+    if let Some(chain) = job.chain().filter(|_| job.continued_as().is_none()) {
+        context.state.changes.delete(keys::LatestContinuation(chain));
+    }
+}
+
+/// Returns the job's unique key, unless a newer job has taken it.
+fn held_key(context: &ApplyContext, job: &Job) -> Option<Arc<str>> {
+    job.extras().unique.clone().filter(|key| context.state.indexes.job_with_unique_key(key) == Some(job.id))
+}
+
+fn submit_successor(context: &mut ApplyContext, spec: Spec) -> Result<JobId, Refusal> {
+    // The predecessor is still live, but it has started, so this option lets the new job take its key.
+    let spec = Spec { unique_until_start: spec.unique.is_some(), on_conflict: None, ..spec };
+    let submitter = spec.submitted_by.clone();
+    let jobs = [Ok(Arc::new(spec))];
+
+    let mut results =
+        context.with_permissions_of(submitter.as_deref(), |context| submit::submit_batch(context, &jobs, true));
+    Ok(results.remove(0)?.id)
+}
+
+/// Lets the successor's outcome count in place of the job's. Steps and dependents follow when the job finishes.
+fn extend_chain(context: &mut ApplyContext, id: JobId, successor: JobId) {
+    let chain = context.state.live[&id].chain().unwrap_or(id);
+    for member in [id, successor] {
+        context.change_silently(AuthorizedJob::system(member), |job, _| job.lineage_mut().chain = Some(chain));
+    }
+
+    context.state.changes.put(keys::LatestContinuation(chain), successor.0);
+    context.pass_batches_to(id, successor);
+}
+
+/// Without this, an endless workflow would escape any cancellation that arrives during its last step.
+fn pass_on_cancellation(context: &mut ApplyContext, id: JobId, successor: JobId) {
+    let job = &context.state.live[&id];
+    let is_canceled = job.is_compensating() || job.lease().is_some_and(|lease| lease.cancel_after);
+
+    if job.compensation() != Compensation::Off {
+        let target = AuthorizedJob::system(successor);
+        context.change_silently(target, |job, _| job.step_state_mut().compensation = Compensation::OnCancel);
+    }
+
+    if let Some(how) = context.state.waits.orphan(id) {
+        context.state.waits.add_orphan(&mut context.state.changes, successor, how);
+    }
+    if is_canceled {
+        // The cancellation was authorized when it was requested, and the worker's token need not permit it.
+        let rights = context.rights.take();
+        cancel::cancel_one(context, successor, CancelHow::Waiting, None).expect("a new job can be canceled");
+        context.rights = rights;
+    }
+}

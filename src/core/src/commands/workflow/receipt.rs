@@ -1,0 +1,99 @@
+//! Applies what a worker states about its handler: which outcomes, signals and cancellations it has received.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use raftq_types::{
+    ids::JobId,
+    job::Job,
+    workflow::{FinalRun, NewSteps, Receipt},
+};
+
+use super::{find_step, mailbox};
+use crate::{
+    context::{ApplyContext, authorized_job::AuthorizedJob},
+    rows::workflow::StepId,
+};
+
+/// Stores how far the handler has come. These facts hold even if the rest of the call is rejected.
+pub fn acknowledge(context: &mut ApplyContext, target: AuthorizedJob, receipt: Option<&Receipt>) {
+    let Some(receipt) = receipt else { return assume_receipt(context, target) };
+
+    context.change_silently(target, |job, _| {
+        job.update_step_state(|state| state.received = state.received.max(Some(receipt.received)));
+    });
+    for wait in find_steps(context, target.id(), &receipt.read) {
+        mailbox::mark_read(context, wait);
+    }
+}
+
+/// Stores the facts of a `record` or `suspend` call, which can be the first to make its job a workflow.
+pub fn note_run(context: &mut ApplyContext, target: AuthorizedJob, receipt: &Receipt) {
+    context.change_silently(target, |job, _| {
+        let state = job.step_state_mut();
+        state.received.get_or_insert(receipt.received);
+        state.run.sends_receipts = true;
+        state.run.is_in_compensation_step = receipt.compensating;
+    });
+}
+
+/// Withdraws the waits that would take signals from the waits of this call.
+pub fn withdraw_replaced_waits(context: &mut ApplyContext, job: JobId, new: &NewSteps, receipt: &Receipt) {
+    // A repeated call opens nothing, and must not withdraw a wait that the handler has called in the meantime.
+    if receipt.withdrawn.is_empty() || !opens_any_wait(context, job, new) {
+        return;
+    }
+
+    let listens = |id| context.state.waits.get(id).is_some_and(|wait| wait.signal.is_some());
+    let named = find_steps(context, job, &receipt.withdrawn).into_iter();
+    let waits: Vec<_> = named.filter(|id| listens(*id) || mailbox::is_unread(context, *id)).collect();
+
+    let names = mailbox::withdraw(context, &waits);
+    mailbox::deliver(context, job, names);
+}
+
+/// Handles a run that is blocked although it knows every outcome. What it has not received by now, no code awaits.
+pub fn reclaim_unreceived(context: &mut ApplyContext, target: AuthorizedJob, receipt: &Receipt) {
+    let id = target.id();
+    let held = find_steps(context, id, &receipt.held);
+    let mut waits = mailbox::unread_waits(context, id);
+    waits.retain(|wait| !held.contains(wait));
+
+    let names = mailbox::withdraw(context, &waits);
+    mailbox::deliver(context, id, names);
+
+    // The step that recorded the cancellation has lost a race, or a deploy has removed it.
+    let job = &context.state.live[&id];
+    if job.is_compensating() && job.final_run().is_none() && !receipt.canceled {
+        context.change_silently(target, |job, _| job.step_state_mut().begin_final_run(FinalRun::canceled()));
+    }
+}
+
+/// Returns whether the handler knows that its job was canceled. Without a receipt, a recorded failure has to suffice.
+pub fn has_received_cancellation(job: &Job, receipt: Option<&Receipt>) -> bool {
+    job.is_compensating() && receipt.map_or(job.final_run().is_none(), |receipt| receipt.canceled)
+}
+
+/// A worker that sends no receipts consumes every signal that its run can see.
+fn assume_receipt(context: &mut ApplyContext, target: AuthorizedJob) {
+    let id = target.id();
+    for wait in mailbox::unread_waits(context, id) {
+        let job = &context.state.live[&id];
+        let is_visible = |order| job.workflow().is_some_and(|workflow| workflow.is_visible(order));
+        if job.has_outcome_worker() || context.read_step(wait).order.is_some_and(is_visible) {
+            mailbox::mark_read(context, wait);
+        }
+    }
+
+    if context.state.live[&id].step_state().is_some_and(|state| state.received.is_some()) {
+        context.change_silently(target, |job, _| job.step_state_mut().received = None);
+    }
+}
+
+fn opens_any_wait(context: &ApplyContext, job: JobId, new: &NewSteps) -> bool {
+    let mut waits = new.steps.iter().filter(|step| step.action.opens_wait());
+    waits.any(|step| find_step(context, job, &step.name).is_none_or(|id| context.read_step(id).status.is_void()))
+}
+
+fn find_steps(context: &ApplyContext, job: JobId, names: &[Arc<str>]) -> BTreeSet<StepId> {
+    names.iter().filter_map(|name| find_step(context, job, name)).collect()
+}

@@ -1,0 +1,95 @@
+//! The `suspend` call, which records steps and ends the lease without a failure or a loss.
+//!
+//! No attempt is stored, so that suspensions do not evict failures from the job's history.
+
+use raftq_types::{
+    ids::{ClusterMs, JobId},
+    job::{Job, LeaseEnd},
+    refusal::Refusal,
+    workflow::{Receipt, RunReport, Workflow},
+};
+
+use super::{
+    backoff, receipt,
+    record::{self, StepCall},
+};
+use crate::context::{ApplyContext, authorized_job::AuthorizedJob};
+
+pub fn suspend(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall) -> Result<(), Refusal> {
+    // What the worker knows is compared with the history before this call changes it.
+    let job = &context.state.live[&target.id()];
+    let is_ending = record::is_ending(job);
+    let has_missed_changes = has_missed_changes(job, call.report);
+    let outcomes_before = job.workflow().map_or(0, |workflow| workflow.outcomes);
+
+    record::apply_receipt(context, target, call);
+    if let Some(receipt) = call.receipt.filter(|_| !has_missed_changes && !call.report.resumes) {
+        receipt::reclaim_unreceived(context, target, receipt);
+    }
+
+    let mut planned = record::plan(context, target, call.new)?;
+    planned.retain(|planned| !is_ending || !planned.new.action.opens_wait());
+    record::store(context, target, &planned, call.report)?;
+
+    let job = &context.state.live[&target.id()];
+    let has_news = job.workflow().is_some_and(|workflow| match job.has_outcome_worker() {
+        true => has_missed_changes || workflow.outcomes != outcomes_before,
+        false => workflow.has_news,
+    });
+    let resumption = match has_news || call.report.resumes {
+        true => Resumption::Now,
+        false => resumption_of_blocked_run(context, job, call.receipt),
+    };
+
+    context.change(target, |job, writer| {
+        job.end_lease(LeaseEnd::Suspended, writer.clocks.wall);
+        job.update_step_state(|state| state.running.clear());
+        match resumption {
+            _ if is_ending => job.cancel_or_compensate(writer.clocks.wall),
+            Resumption::Now => {}
+            Resumption::AfterWait => job.update_workflow(|workflow| workflow.is_suspended = true),
+            Resumption::AtLatest(at) => job.resume_at(at),
+        }
+    });
+    Ok(())
+}
+
+/// Requeues a suspended job, because a branch of its last run has reached a step after the suspension.
+pub fn resume(context: &mut ApplyContext, id: JobId) {
+    let is_suspended = |job: &Job| job.awaits_steps() || job.step_state().is_some_and(|it| it.resumes_at.is_some());
+    if context.live_job(id).is_some_and(is_suspended) {
+        context.change(AuthorizedJob::system(id), |job, _| job.resume());
+    }
+}
+
+/// When a suspended job runs again.
+#[derive(Clone, Copy)]
+enum Resumption {
+    Now,
+    AfterWait,
+    /// After a wait or at this time, whichever comes first.
+    AtLatest(ClusterMs),
+}
+
+fn resumption_of_blocked_run(context: &ApplyContext, job: &Job, receipt: Option<&Receipt>) -> Resumption {
+    // A final run waits for nothing but the backoff of a compensation step.
+    let backoff_ends = receipt.and_then(|receipt| backoff::first_due(job, receipt));
+    if job.final_run().is_some() && backoff_ends.is_none() {
+        return Resumption::Now;
+    }
+
+    let requested = receipt.and_then(|receipt| receipt.resume_after_ms).map(|ms| context.now().after(ms));
+    match backoff_ends.into_iter().chain(requested).min() {
+        Some(at) if at > context.now() => Resumption::AtLatest(at),
+        None if context.state.waits.of_job(job.id).next().is_some() => Resumption::AfterWait,
+        _ => Resumption::Now,
+    }
+}
+
+/// Returns whether the history has changed since the version that the worker knows.
+fn has_missed_changes(job: &Job, report: &RunReport) -> bool {
+    match report.known_change {
+        Some(known) => known != job.step_state().map_or(0, |state| state.changes),
+        None => job.workflow().is_some_and(Workflow::has_steps),
+    }
+}

@@ -1,0 +1,79 @@
+//! Lets whatever waits for a job follow the job's continuation.
+//!
+//! Any number of steps and dependents can wait for one job, so they move through the same work lists that deliver
+//! outcomes. In those lists, a continued job has the status `Running`, because its work still is.
+
+use raftq_types::{
+    ids::JobId,
+    job::{Job, Status},
+    workflow::Child,
+};
+
+use crate::{
+    context::ApplyContext,
+    rows::{Row, keys},
+    state::workflows::ChildSlot,
+};
+
+/// Returns the status with which a finished job enters the work lists.
+pub fn status_of_work(job: &Job) -> Status {
+    if job.continued_as().is_some() { Status::Running } else { job.status() }
+}
+
+impl ApplyContext<'_> {
+    /// Returns the job that does this job's work by now, or `None` if the job has not continued or that job was deleted.
+    pub fn latest_continuation(&self, job: &Job) -> Option<JobId> {
+        job.continued_as()?;
+        self.read(keys::LatestContinuation(job.chain()?)).map(JobId)
+    }
+
+    /// Returns the job whose outcome counts for a dependency on job `id`.
+    pub fn follow_continuations(&self, id: JobId) -> JobId {
+        if !self.state.rules().receipts || self.live_job(id).is_some() {
+            return id;
+        }
+        self.finished_job(id).and_then(|job| self.latest_continuation(&job)).unwrap_or(id)
+    }
+
+    /// Makes a step wait for the continuation of its child. Returns false if that job was deleted.
+    pub(super) fn await_continuation(&mut self, slot: ChildSlot) -> bool {
+        let old = self.state.waits.child(slot);
+        let child = Child { id: self.follow_continuations(old.id), ..old };
+        if child != old {
+            self.replace_child(slot, child);
+        }
+        child != old
+    }
+
+    /// Makes a step wait for another job, which may have ended already.
+    pub(super) fn replace_child(&mut self, slot: ChildSlot, child: Child) {
+        let (step, index) = slot;
+        self.state.waits.remove_child(&mut self.state.changes, slot);
+        self.state.waits.add_child(&mut self.state.changes, slot, child);
+        self.state.changes.put(step.child_key(index), Row::Child(child, None));
+
+        if self.state.waits.outcome(child.id).is_none() {
+            self.report_to_parents(child.id);
+        }
+    }
+
+    /// Makes a dependent of a continued job wait for the continuation, which may have ended already.
+    pub(super) fn redirect_dependent(&mut self, dependent: JobId, continued: JobId) {
+        let latest = self.follow_continuations(continued);
+        self.state.dependencies.redirect(&mut self.state.changes, dependent, continued, latest);
+
+        match self.live_job(latest).map(Job::awaits_retry) {
+            Some(false) => {}
+            Some(true) => self.state.dependencies.on_buried(&mut self.state.changes, latest),
+            None => {
+                let status = self.finished_job(latest).map_or(Status::Canceled, |job| final_status(&job));
+                self.state.dependencies.on_finished(&mut self.state.changes, latest, status);
+            }
+        }
+    }
+}
+
+/// Returns the outcome of a finished job that has no continuation to follow. If it had one, that job was deleted.
+pub fn final_status(job: &Job) -> Status {
+    if job.continued_as().is_some() { Status::Canceled } else { job.status() }
+}
