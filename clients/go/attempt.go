@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -37,12 +38,20 @@ type attempt struct {
 	// hasStepOutcomes selects the protocol for the steps. Only that protocol has isLastAttempt and finalRun.
 	hasStepOutcomes, isLastAttempt bool
 	finalRun                       *finalRun
+	// replay is nil unless the cluster takes receipts. Its backoffs count from receivedAt.
+	replay     *replayState
+	receivedAt time.Time
 	// limit is nil unless the job has a time limit.
 	limit *timeLimitContext
 
 	// signal ends ctx, from which the handler's context is derived.
 	ctx    context.Context
 	signal context.CancelCauseFunc
+	// keepsContext lets the handler's context outlast the attempt.
+	keepsContext atomic.Bool
+	// recalled ends when the cluster wants a workflow back at its next step, in order to cancel it.
+	recalled context.Context
+	recall   context.CancelFunc
 	// stopRequested asks for a touch, which starts the grace period.
 	stopRequested chan struct{}
 	// flushRequests carries a channel to close once the buffered log lines have been sent.
@@ -51,6 +60,8 @@ type attempt struct {
 	renewalsEnded chan struct{}
 	// executed is closed once the attempt no longer waits for its handler.
 	executed chan struct{}
+	// reported is closed after the attempt's last lease call.
+	reported chan struct{}
 }
 
 func (s *session) newAttempt(g grant, grantedAt time.Time) *attempt {
@@ -65,14 +76,23 @@ func (s *session) newAttempt(g grant, grantedAt time.Time) *attempt {
 		firstSteps: g.Job.Steps, stopRequested: make(chan struct{}, 1), executed: make(chan struct{}),
 		flushRequests: make(chan chan struct{}), renewalsEnded: make(chan struct{}),
 		hasStepOutcomes: g.Job.StepOutcomes, isLastAttempt: g.Job.StepOutcomes && g.Job.LastAttempt, finalRun: g.Job.FinalRun,
+		replay: g.Replay, receivedAt: time.Now(), reported: make(chan struct{}),
 	}
 	if !g.Started {
 		a.task.Attempt++
 	}
 	a.ctx, a.signal = context.WithCancelCause(s.handling)
+	a.recalled, a.recall = context.WithCancel(context.Background())
 	s.active.add(a)
 	notify(s.wakeStopWatcher)
 	return a
+}
+
+func (a *attempt) applyStop(order stopOrder) {
+	if order.Stop == "recall" && a.replay != nil {
+		a.recall()
+	}
+	a.requestStop(order.cause())
 }
 
 // requestStop signals the handler, unless cause is nil. Any goroutine can call it, so a slow renewal delays no signal.
@@ -112,9 +132,11 @@ func (a *attempt) isUnwanted() bool {
 
 func (a *attempt) run() {
 	defer a.session.slots.release(1)
+	defer close(a.reported)
 	outcome, err := a.execute()
 	a.session.active.remove(a)
-	a.signal(nil)
+	signal := a.signal // A context that outlasts the attempt must not keep it in memory.
+	a.endContext(func() { signal(nil) })
 	close(a.executed)
 	if err == nil {
 		err = a.report(outcome)
@@ -148,12 +170,13 @@ func (a *attempt) execute() (leaseCall, error) {
 func (a *attempt) supervise() (leaseCall, error) {
 	ctx := a.ctx
 	if a.timeLimit > 0 {
-		a.limit = newTimeLimitContext(ctx, a.timeLimit, func() { notify(a.stopRequested) })
-		defer a.limit.close()
+		stopRequested := a.stopRequested
+		a.limit = newTimeLimitContext(ctx, a.timeLimit, func() { notify(stopRequested) })
+		defer a.endContext(a.limit.close)
 		// One goroutine watches the custom context, instead of one for each context that is derived from it.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithCancel(a.limit)
-		defer cancel()
+		defer a.endContext(cancel)
 	}
 	outcomes := make(chan leaseCall, 1)
 	recordLease := *a.lease
@@ -303,7 +326,7 @@ func (a *attempt) report(outcome leaseCall) error {
 	item.freesSlot = len(item.body) <= maxBytesWithClaim && !hasChildren
 	err := a.lease.send(ctx, item)
 	if _, isResponse := err.(*Error); isResponse && item.hasSteps && ctx.Err() == nil {
-		return a.report(unrecordedStepsCall(outcome.Steps, err))
+		return a.report(unrecordedStepsCall(outcome.Steps, err).replacing(outcome))
 	}
 	if !isRejection(err) {
 		return err
@@ -311,7 +334,7 @@ func (a *attempt) report(outcome leaseCall) error {
 	// Without an outcome, the lease would expire and the job would run again with the same problem.
 	err = fmt.Errorf("cannot store the job's outcome: %w", err)
 	a.warn("raftq: job failed", err)
-	return a.lease.send(ctx, a.lease.newItem(a.withSupportedSummary(permanentFailureCall(err))))
+	return a.lease.send(ctx, a.lease.newItem(a.withSupportedSummary(permanentFailureCall(err).replacing(outcome))))
 }
 
 func (a *attempt) withSupportedSummary(outcome leaseCall) leaseCall {

@@ -72,6 +72,7 @@ type grant struct {
 	Lease   int64
 	LeaseMs int64 `json:"lease_ms"`
 	Started bool
+	Replay  *replayState
 }
 
 func newClaimRequest(config WorkerConfig, handlers map[string]HandlerFunc) claimRequest {

@@ -94,6 +94,8 @@ type LogLine struct {
 // Wait blocks until the job succeeds and returns the result. If the job is buried, fails or is canceled, the error is a
 // [*JobError]. Only ctx limits the wait, which continues through failovers and outages. All waits of a client
 // share at most four connections. Inside a handler, use [All] or [Kind.Call], which don't hold a slot.
+//
+// If the job continues as a new job, Wait returns the outcome of the last job in that chain.
 func (j *Job[R]) Wait(ctx context.Context) (R, error) {
 	var result R
 	info, err := j.client.Wait(ctx, j.ID)
@@ -115,6 +117,10 @@ func (j *Job[R]) Cancel(ctx context.Context) error { return j.client.Cancel(ctx,
 // Wait is the untyped form of [Job.Wait]. A [*JobError] comes with the job's final state.
 func (c *Client) Wait(ctx context.Context, id int64) (*JobInfo, error) {
 	record, err := c.waiter.wait(ctx, id)
+	for err == nil && record.ContinuedAs != 0 {
+		id = record.ContinuedAs
+		record, err = c.waiter.wait(ctx, id)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -207,6 +213,7 @@ type jobRecord struct {
 	Meta              map[string]any
 	Progress          json.RawMessage
 	FailReason        string `json:"fail_reason"`
+	ContinuedAs       int64  `json:"continued_as"`
 	ReceivedAt        int64  `json:"received_at"`
 	StartedAt         int64  `json:"started_at"`
 	EndedAt           int64  `json:"ended_at"`

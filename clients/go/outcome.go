@@ -12,8 +12,12 @@ import (
 // maxDelay is the longest delay that the cluster accepts.
 const maxDelay = 3660 * 24 * time.Hour
 
-// reasonTime is the reason of an attempt or a step that has exceeded its time limit.
-const reasonTime = "time"
+// The reasons of failures that the client tells apart.
+const (
+	reasonTime          = "time"
+	reasonCanceled      = "canceled"
+	reasonInvalidResult = "invalid_result"
+)
 
 // The causes of a release.
 const (

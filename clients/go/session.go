@@ -34,6 +34,8 @@ type session struct {
 	active    *attemptSet
 	histories *historyCache
 	contact   *contactMonitor
+	// patienceByJob has a time.Duration for the ID of each job that this worker has suspended prematurely.
+	patienceByJob sync.Map
 	// isWaitingForJobs means that the worker has a free slot.
 	isWaitingForJobs atomic.Bool
 	// capabilities comes from the latest response, and is nil before the first one.

@@ -23,10 +23,20 @@ type uniqueSignal struct {
 	Job    json.RawMessage `json:"job,omitempty"`
 }
 
-// SendSignal sends a signal to a job. A finished job rejects a new signal with [ErrFinished].
+type signalResponse struct {
+	ID      int64
+	Created bool
+	State   State
+	// Job replaces ID in the response to a signal by ID.
+	Job struct{ ID int64 }
+}
+
+// SendSignal sends a signal to a job, or to the successor that has its mailbox. A finished job without a successor rejects a
+// new signal with [ErrFinished]. A failed job stores the signal for its retry, and the client logs a warning.
 func (c *Client) SendSignal(ctx context.Context, id int64, signal Signal) error {
 	signal.Key = cmp.Or(signal.Key, randomHex(16))
-	return c.Do(ctx, http.MethodPost, fmt.Sprintf("/v1/jobs/%d/signals", id), signal, nil)
+	_, err := c.postSignal(ctx, fmt.Sprintf("/v1/jobs/%d/signals", id), signal)
+	return err
 }
 
 // SendSignal sends a signal to the job. See [Client.SendSignal].
@@ -35,8 +45,8 @@ func (j *Job[R]) SendSignal(ctx context.Context, signal Signal) error {
 }
 
 // SignalUnique sends a signal to the unfinished job that has a [Unique] key. If there is none, it submits job under that key
-// and signals it in one step, or returns [ErrNotFound] if job is nil. The result tells which job received the signal, and
-// whether it existed. SignalUnique needs feature level 13.
+// and signals it in one step, or returns [ErrNotFound] if job is nil. The result tells which job received the signal,
+// whether it existed, and its state. SignalUnique needs feature level 13.
 func (c *Client) SignalUnique(ctx context.Context, unique string, signal Signal, job *Spec) (SubmitResult, error) {
 	body := uniqueSignal{Signal: signal, Unique: unique}
 	body.Key = cmp.Or(body.Key, randomHex(16))
@@ -61,12 +71,21 @@ func (c *Client) SignalUnique(ctx context.Context, unique string, signal Signal,
 }
 
 func (c *Client) sendUniqueSignal(ctx context.Context, body uniqueSignal) (SubmitResult, error) {
-	var response struct {
-		ID      int64
-		Created bool
-	}
-	if err := c.Do(ctx, http.MethodPost, "/v1/signals", body, &response); err != nil {
+	response, err := c.postSignal(ctx, "/v1/signals", body)
+	if err != nil {
 		return SubmitResult{}, err
 	}
-	return c.toSubmitResult(itemResult{ID: response.ID, Existed: !response.Created}), nil
+	result := c.toSubmitResult(itemResult{ID: response.ID, Existed: !response.Created})
+	result.State = response.State
+	return result, nil
+}
+
+func (c *Client) postSignal(ctx context.Context, path string, body any) (signalResponse, error) {
+	var response signalResponse
+	err := c.Do(ctx, http.MethodPost, path, body, &response)
+	if err == nil && response.State == StateFailed {
+		recipient := cmp.Or(response.ID, response.Job.ID)
+		c.transport.logger.Warn("raftq: the signal's recipient has failed, and reads the signal only after a retry", "job", recipient)
+	}
+	return response, err
 }

@@ -14,8 +14,11 @@ var (
 	// Return it from the handler. The handler then runs again from the top.
 	ErrSuspended = errors.New("raftq: the job is suspended")
 	// ErrStepTimedOut is the cause with which a function's context ends at its [StepTimeLimit]. It wraps
-	// [context.DeadlineExceeded].
+	// [context.DeadlineExceeded]. It also matches the [*StepError] of an expired time limit or [WaitFor] timeout.
 	ErrStepTimedOut = fmt.Errorf("raftq: the step exceeded its time limit: %w", context.DeadlineExceeded)
+	// ErrStepCanceled matches the [*StepError] through which a handler receives its job's cancellation. See
+	// [CompensateOnCancel].
+	ErrStepCanceled = errors.New("raftq: the step failed because the job was canceled")
 )
 
 // A Child describes a job with the result type R, for [All]. [Kind.Child] builds a Child from a typed payload. To mix kinds
@@ -30,12 +33,13 @@ type WaitOptions struct {
 	Signal string
 }
 
-// A StepOption configures a step in [StepWith] or [StepCase]. The options need feature level 13.
+// A StepOption configures a step in [StepWith] or [StepCase]. A time limit and retries need feature level 13.
 type StepOption func(*stepOptions)
 
 type stepOptions struct {
-	timeLimit time.Duration
-	retries   *int
+	timeLimit      time.Duration
+	retries        *int
+	isCompensation bool
 }
 
 // A Case describes one step of a [Race], and where to store the step's result if it wins. A nil target discards the result.
@@ -55,6 +59,10 @@ func StepTimeLimit(limit time.Duration) StepOption {
 // retries, so a step with zero retries runs at most once.
 func StepRetries(count int) StepOption { return func(o *stepOptions) { o.retries = &count } }
 
+// StepCompensation marks a step that undoes earlier steps. The step never receives a cancellation, and from feature level 14,
+// only a forced cancellation interrupts it.
+func StepCompensation() StepOption { return func(o *stepOptions) { o.isCompensation = true } }
+
 // Step runs a function, stores its result under a name, and returns the result as decoded from JSON. In later runs of the
 // handler, Step returns the stored outcome without calling the function. The context must come from the handler.
 //
@@ -62,6 +70,8 @@ func StepRetries(count int) StepOption { return func(o *stepOptions) { o.retries
 // handler cancels the context and the function then fails, the step is abandoned, and returns [context.Canceled] in every
 // run. After any other error from a step, including [ErrSuspended], the handler should return. Further steps then run
 // nothing, and the handler's outcome is ignored.
+//
+// A result that is not JSON of at most 2 MiB becomes a [*StepError] with the reason "invalid_result".
 func Step[R any](ctx context.Context, name string, function func(ctx context.Context) (R, error)) (R, error) {
 	return StepWith(ctx, name, function)
 }
@@ -190,8 +200,8 @@ func WaitCase[V any](name string, options WaitOptions, value *V) Case {
 	return Case{step: step{stepSpec: spec}, decode: decodeInto(value)}
 }
 
-// CompensateOnCancel makes a cancellation give the job a final run, in which the unfinished step returns a [*StepError] with
-// the reason "canceled". The handler can then run further steps, and the job ends as canceled. Call it before the first
+// CompensateOnCancel makes a cancellation give the job a final run, in which the unfinished step returns a [*StepError] that
+// matches [ErrStepCanceled]. The handler can then run further steps, and the job ends as canceled. Call it before the first
 // step. It needs feature level 13. See [Step] for the errors.
 func CompensateOnCancel(ctx context.Context) error {
 	r, err := runOf(ctx, "compensate on cancellation")

@@ -28,10 +28,10 @@ type (
 
 // A stepCall is one call by the handler: a single step, or the steps of a race. It ends with the first outcome among them.
 type stepCall struct {
-	ctx       context.Context
-	run       *workflowRun
-	steps     []*step
-	goroutine goroutineID
+	ctx    context.Context
+	run    *workflowRun
+	steps  []*step
+	caller callerKind
 	// stored is the outcome to return, and is nil until the call is decided.
 	stored *storedStep
 	// position is the place of stored in the order of delivery.
@@ -53,7 +53,7 @@ func runOf(ctx context.Context, action string) (*workflowRun, error) {
 
 // callSteps returns the step that had the first outcome, and its result. The step is nil if none had an outcome.
 func (r *workflowRun) callSteps(ctx context.Context, steps []*step) (*step, *storedStep, error) {
-	c := &stepCall{ctx: ctx, run: r, steps: steps, goroutine: currentGoroutine(), turn: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
+	c := &stepCall{ctx: ctx, run: r, steps: steps, caller: currentCaller(), turn: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 	r.mu.Lock()
 	defer r.unlock()
 	if r.hasEnded() {
@@ -71,13 +71,19 @@ func (r *workflowRun) callSteps(ctx context.Context, steps []*step) (*step, *sto
 		return nil, nil, c.giveUp()
 	}
 	r.failedSteps = nil
-	r.sequencer.noteCall(c.goroutine)
+	r.sequencer.noteCall(c.caller)
+	r.hasActiveBranch = c.caller == callerBranch
+	if !r.sequencer.isConcurrent {
+		r.received = r.delivered
+	}
 	r.noteActivity()
 	if steps[0].isEmptyList() {
 		return steps[0], &storedStep{}, nil
 	}
 	if c.stored == nil {
 		c.begin()
+	} else {
+		r.attempt.task.dropHeldUpdates()
 	}
 	if err := c.awaitDecision(); err != nil {
 		return nil, nil, err
@@ -90,10 +96,6 @@ func (r *workflowRun) callSteps(ctx context.Context, steps []*step) (*step, *sto
 func (c *stepCall) check(s *step) error {
 	r := c.run
 	enclosing, isNested := c.ctx.Value(enclosingStepKey{}).(string)
-	if !isNested {
-		// A function can ignore its own context and use the handler's.
-		enclosing, isNested = r.functions[c.goroutine]
-	}
 	stored := r.history.steps[s.Name]
 	switch {
 	case !r.attempt.session.supports().Steps:
@@ -102,6 +104,9 @@ func (c *stepCall) check(s *step) error {
 		return fmt.Errorf("cannot use the step name %q: expected 1 to %d bytes of printable text", s.Name, maxStepNameBytes)
 	case isNested:
 		return fmt.Errorf("cannot run step %q inside step %q; call it from the handler", s.Name, enclosing)
+	case c.caller == callerStep:
+		// A function can ignore its own context and use the handler's.
+		return fmt.Errorf("cannot run step %q inside another step; call it from the handler", s.Name)
 	case r.steps[s.Name] != nil:
 		return fmt.Errorf("cannot use the step name %q twice in one run; in a loop, put the index in the name", s.Name)
 	case len(s.children) > maxChildrenPerCall:
@@ -190,7 +195,10 @@ func (c *stepCall) close(reason string) {
 func (c *stepCall) begin() {
 	r := c.run
 	if c.hasNewStep() {
-		r.attempt.task.isReplaying.Store(false)
+		if slices.ContainsFunc(c.steps, (*step).endsReplay) {
+			r.hasProgressed = true
+			r.attempt.task.endReplay()
+		}
 		if !r.sequencer.isLive {
 			// A replayed outcome can cancel this call's context, as it did in the original run.
 			r.sequencer.add(c)
@@ -205,8 +213,10 @@ func (c *stepCall) begin() {
 	r.undecided[c] = true
 	r.releaseAbandonments()
 	r.watchForStop()
-	hasFunction := slices.ContainsFunc(c.steps, func(s *step) bool { return s.Type == stepRun && r.history.steps[s.Name] == nil })
-	if hasFunction && r.finalRun == nil && r.isStopping() {
+	startsFunction := slices.ContainsFunc(c.steps, func(s *step) bool {
+		return s.Type == stepRun && r.history.steps[s.Name] == nil && !s.receivesFinalFailure()
+	})
+	if r.isRecalled() || startsFunction && r.isStopping() {
 		r.mustResume = true
 		return
 	}
@@ -220,6 +230,7 @@ func (c *stepCall) hasNewStep() bool {
 }
 
 func (c *stepCall) markReplayed() {
+	c.run.attempt.task.dropHeldUpdates()
 	for _, s := range c.steps {
 		c.run.markReplayed(s.Name)
 	}
@@ -269,9 +280,12 @@ func (c *stepCall) receive() (*step, *storedStep, error) {
 	if r.hasEnded() {
 		return nil, nil, r.endCause
 	}
-	r.sequencer.noteDelivery(c.goroutine)
+	r.sequencer.noteDelivery(c.caller)
+	r.hasActiveBranch = r.hasActiveBranch || c.caller == callerBranch
 	r.noteActivity()
 	c.markReplayed()
+	r.noteOutcome(c.stored)
+
 	s, stored := r.steps[c.stored.Name], c.stored
 	switch {
 	case stored.Status == stepAbandoned && stored.Reason == abandonedByDeadline:
@@ -295,8 +309,7 @@ func (c *stepCall) awaitTurn() {
 	c.hasTurn = false
 }
 
-// block releases the mutex until something has happened that concerns the call. The goroutine census recognizes a waiting
-// step by this method's name.
+// block releases the mutex until something has happened that concerns the call.
 func (c *stepCall) block(canceled <-chan struct{}) {
 	c.run.unlock()
 	defer c.run.mu.Lock()

@@ -16,8 +16,8 @@ type StepError struct {
 	Message string
 	// Type is the name of the original error's type, such as "net.OpError", or "error" for a plain error.
 	Type string
-	// Reason comes from [WithReason], and is otherwise "error", "panic" or "time". In a final run, it tells what ended the
-	// job's attempts, such as "time", "lost_contact" or "canceled".
+	// Reason comes from [WithReason], and is otherwise "error", "panic", "time" or "invalid_result". In a final run, it
+	// tells what ended the job's attempts, such as "time", "lost_contact" or "canceled".
 	Reason string
 	// Data is the JSON from [WithReason], or nil.
 	Data json.RawMessage
@@ -25,6 +25,8 @@ type StepError struct {
 	TimedOut bool
 	// Children has the outcome of every child of [All] or [Kind.Call], in input order.
 	Children []Result
+
+	original error
 }
 
 type detailedError struct {
@@ -54,6 +56,20 @@ func (e *StepError) Error() string {
 	return fmt.Sprintf("raftq: step %q failed: %d of %d children did not succeed, including job %d: %s",
 		e.Step, len(failed), len(e.Children), first.JobID, cmp.Or(first.Summary, first.Message, first.Reason, string(first.Status)))
 }
+
+// Is matches [ErrStepTimedOut] and [ErrStepCanceled].
+func (e *StepError) Is(target error) bool {
+	switch target {
+	case ErrStepTimedOut:
+		return e.TimedOut || e.Reason == reasonTime
+	case ErrStepCanceled:
+		return e.Reason == reasonCanceled
+	}
+	return false
+}
+
+// Unwrap gives [Middleware] the function's own error, if the step has failed in this run. Inside the handler, it returns nil.
+func (e *StepError) Unwrap() error { return e.original }
 
 func newStepError(stored *storedStep) *StepError {
 	message := stored.Error

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"runtime/pprof"
 	"time"
 )
 
@@ -20,6 +19,7 @@ type stepPhase int
 
 const (
 	phaseIdle       stepPhase = iota
+	phaseBackoff              // An earlier attempt has failed in this step, whose retry is not due yet.
 	phaseAnnouncing           // A record has to commit before the function can start.
 	phaseReady
 	phaseExecuting
@@ -76,8 +76,6 @@ func (s *step) outcomeSpec() stepSpec {
 
 // execute runs the function and hands its result to the run, whatever the application's code does.
 func (s *step) execute(ctx context.Context) {
-	r, goroutine := s.call.run, currentGoroutine()
-	r.update(func() { r.functions[goroutine] = s.Name })
 	var result *stepResult
 	defer func() {
 		if value := recover(); value != nil {
@@ -85,15 +83,12 @@ func (s *step) execute(ctx context.Context) {
 		} else if result == nil {
 			result = s.endAttempt(errGoexit)
 		}
-		r.update(func() {
-			delete(r.functions, goroutine)
-			s.finish(*result)
-		})
+		s.call.run.update(func() { s.finish(*result) })
 	}()
-	pprof.Do(context.WithValue(ctx, enclosingStepKey{}, s.Name), pprof.Labels(runLabelKey, stepLabel), func(ctx context.Context) {
-		value, err := recoverPanics(func(ctx context.Context, _ *RawTask) (any, error) { return s.function(ctx) })(ctx, nil)
-		result = s.judge(ctx, value, err)
-	})
+
+	ctx = context.WithValue(ctx, enclosingStepKey{}, s.Name)
+	value, err := recoverPanics(s.callFunction)(ctx, nil)
+	result = s.judge(ctx, value, err)
 }
 
 func (s *step) judge(ctx context.Context, value any, err error) *stepResult {
@@ -104,7 +99,7 @@ func (s *step) judge(ctx context.Context, value any, err error) *stepResult {
 	case err == nil:
 		spec := s.outcomeSpec()
 		if spec.Result, err = encodeUpdate("step result", value, maxStepResultBytes); err != nil {
-			return s.endAttempt(Permanent(fmt.Errorf("cannot record its result: %w", err)))
+			return s.unstorable(err)
 		}
 		return &stepResult{verdict: verdictRecord, spec: spec}
 	case hasTimedOut(jobContext) || jobContext.Err() != nil || errors.As(err, new(*SnoozeError)):
@@ -114,14 +109,24 @@ func (s *step) judge(ctx context.Context, value any, err error) *stepResult {
 		return &stepResult{verdict: verdictDiscard}
 	}
 	result := s.endAttempt(err)
-	if result.spec, err = s.failureSpec(err); err != nil {
-		return s.endAttempt(Permanent(fmt.Errorf("cannot record its error: %w", err)))
+	var dataErr error
+	if result.spec, dataErr = s.failureSpec(err); dataErr != nil {
+		return s.unstorable(fmt.Errorf("%w, after: %w", dataErr, err))
 	}
 	result.verdict = verdictRetry
 	if errors.As(result.err, new(*PermanentError)) {
 		result.verdict = verdictRecord
 	}
 	return result
+}
+
+// unstorable fails the step for good. A retry would repeat its effect, and failing the job would skip the compensation.
+func (s *step) unstorable(err error) *stepResult {
+	spec := legacyFailure(s.outcomeSpec(), err)
+	if s.call.run.attempt.hasStepOutcomes {
+		spec.ErrorType, spec.Reason = plainErrorType, reasonInvalidResult
+	}
+	return &stepResult{verdict: verdictRecord, spec: spec, err: err}
 }
 
 func (s *step) endAttempt(err error) *stepResult {
@@ -155,24 +160,39 @@ func (s *step) failureSpec(err error) (stepSpec, error) {
 
 // The remaining methods require the run's mutex.
 
+// endsReplay reports whether the step is new. One in backoff counts as an open wait.
+func (s *step) endsReplay() bool {
+	r := s.call.run
+	return r.history.steps[s.Name] == nil && r.attempt.backoffOf(s.Name).WaitMs == 0
+}
+
+// receivesFinalFailure reports whether the step fails with the cause of the final run, instead of starting.
+func (s *step) receivesFinalFailure() bool {
+	cause := s.call.run.finalRun
+	return cause != nil && !(s.isCompensation && cause.Reason == reasonCanceled)
+}
+
 // begin queues whatever the cluster has to hear before the step can have an outcome.
 func (s *step) begin() {
 	r := s.call.run
 	stored := r.history.steps[s.Name]
 	switch {
 	case stored.hasOutcome():
-	case r.finalRun != nil:
+	case s.receivesFinalFailure():
 		spec := s.outcomeSpec()
 		text := cmp.Or(r.finalRun.Error, r.finalRun.Reason)
 		spec.Error, spec.Reason = &text, r.finalRun.Reason
 		s.phase, s.isFailedByFinalRun = phaseFinished, true
 		r.finished = append(r.finished, spec)
+	case s.Type == stepRun && s.remainingBackoff() > 0:
+		s.awaitBackoff()
 	case s.Type == stepRun:
 		r.running = append(r.running, s)
 		s.phase = phaseReady
 		// Without any step, the cluster would not know that a crash of this job calls for a final run.
 		revealsWorkflow := len(r.history.steps) == 0 && (r.attempt.isLastAttempt || r.compensates)
-		if s.retries != nil || revealsWorkflow || r.dueAbandonments > 0 {
+		needsProtection := s.isCompensation && r.attempt.replay != nil
+		if s.retries != nil || needsProtection || revealsWorkflow || r.dueAbandonments > 0 {
 			s.phase, r.needsAnnouncement = phaseAnnouncing, true
 		}
 	case stored == nil:
@@ -188,7 +208,10 @@ func (s *step) launch() {
 		s.after(announcementDelay, func() { r.needsAnnouncement = true })
 	}
 	if len(c.steps) == 1 && s.timeLimit == 0 {
-		c.withoutLock(func() { s.execute(c.ctx) })
+		// Whatever the function leaves behind ends with the run, even if the handler's context outlasts it.
+		ctx, cancel := context.WithCancel(c.ctx)
+		r.functionCancels = append(r.functionCancels, cancel)
+		c.withoutLock(func() { s.execute(ctx) })
 		return
 	}
 	ctx, cancel := context.WithCancelCause(c.ctx)
@@ -205,11 +228,12 @@ func (s *step) launch() {
 	go s.execute(ctx)
 }
 
-// after makes a change if the function is still running after the delay.
+// after makes a change if the step is still in its current phase after the delay.
 func (s *step) after(delay time.Duration, change func()) {
+	phase := s.phase
 	s.timers = append(s.timers, time.AfterFunc(delay, func() {
 		s.call.run.update(func() {
-			if s.phase == phaseExecuting {
+			if s.phase == phase {
 				change()
 			}
 		})

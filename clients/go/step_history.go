@@ -55,16 +55,20 @@ func (h *history) apply(changes historyChanges) {
 		*h = *newHistory()
 	}
 	for _, stored := range changes.steps {
-		if previous := h.steps[stored.Name]; previous != nil {
-			h.bytes -= previous.size()
-			delete(h.steps, stored.Name)
-		}
+		h.forget(stored.Name)
 		if stored.Status != stepCanceled && stored.Status != stepReopened {
 			h.bytes += stored.size()
 			h.steps[stored.Name] = stored
 		}
 	}
 	h.version = changes.version
+}
+
+func (h *history) forget(name string) {
+	if stored := h.steps[name]; stored != nil {
+		h.bytes -= stored.size()
+		delete(h.steps, name)
+	}
 }
 
 // outcomes returns the steps that have an outcome, in the order of their commits.

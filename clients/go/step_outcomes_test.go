@@ -7,8 +7,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -98,44 +96,12 @@ func TestSleep_JobWithATimeLimit_MovesTheDeadline(t *testing.T) {
 	assertEqual(t, must(e.submitFlow("", raftq.TimeLimit(time.Hour)).Wait(e.ctx)), "true")
 }
 
-func TestSuspend_GoroutinesOfTheHandler_CauseALogLineOnlyIfTheyMightHaveWork(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		e.awaitFeatures()
-		address := serve(e.T, func(http.ResponseWriter, *http.Request) {})
-		nap := func(ctx context.Context) error { return raftq.Sleep(ctx, "nap", time.Hour) }
-		linger := func(context.Context) (any, error) {
-			go func() { <-e.ctx.Done() }()
-			return nil, nil
-		}
-		cases := map[string]func(context.Context) error{
-			"still busy": func(ctx context.Context) error {
-				return inGroup(ctx, nap, func(ctx context.Context) error { <-ctx.Done(); return nil })
-			},
-			"blocked on a channel": func(ctx context.Context) error { return <-inBackground(func() error { return nap(ctx) }) },
-			"": func(ctx context.Context) error {
-				_, _ = raftq.Step(ctx, "leave a goroutine", linger)
-				client := http.Client{Transport: &http.Transport{}}
-				defer client.CloseIdleConnections()
-				must(client.Get(address)).Body.Close()
-				return inGroup(ctx, nap)
-			},
-		}
-		for notice, handler := range cases {
-			config := raftq.WorkerConfig{PendingWorkTimeout: patience}
-			if notice == "still busy" {
-				config.PendingWorkTimeout = time.Millisecond
-			}
-			worker := e.newWorker(config)
-			flow.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) { return "", handler(ctx) })
-			stop := e.run(worker)
-			job := e.submitFlow(notice)
-			e.awaitStatus(job.ID, raftq.StatusBlocked)
-			stop()
-			lines := e.logOf(job)
-			assertEqual(e.T, len(lines), min(len(notice), 1))
-			assertEqual(e.T, slices.ContainsFunc(lines, func(line string) bool { return !strings.Contains(line, notice) }), false)
-		}
-	})
+func TestSignalUnique_FailedRecipient_ReturnsItsState(t *testing.T) {
+	t.Parallel()
+	e := onNode(t)
+	e.workOnFlows(func(context.Context, *raftq.Task[string]) (string, error) { return "", io.EOF })
+	e.awaitFailure(e.submitFlow("", raftq.Unique("chat")))
+	assertEqual(t, must(e.client.SignalUnique(e.ctx, "chat", raftq.Signal{Name: "message"}, nil)).State, raftq.StateFailed)
 }
 
 func TestRun_StoppedWithoutGracePeriodWhileLingering_KeepsAnAtMostOnceJob(t *testing.T) {

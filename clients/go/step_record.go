@@ -17,6 +17,9 @@ type recordState struct {
 	dueAbandonments int
 	// failing has the steps whose error either ends the attempt or is recorded, depending on the retries.
 	failing []*step
+	// retrying has the steps whose errors have ended the attempt. With canContinue, other steps need not await their backoff.
+	retrying    []string
+	canContinue bool
 	// running has the run steps that have begun and whose outcome has not been sent.
 	running           []*step
 	needsAnnouncement bool
@@ -26,7 +29,6 @@ type recordState struct {
 
 // record sends one call and applies its result. The steps in admitted can start after the commit.
 func (r *workflowRun) record(call leaseCall, admitted []*step) {
-	clearGoroutineLabels()
 	changes, err := r.commit(call)
 	r.mu.Lock()
 	defer r.unlock()
@@ -38,8 +40,17 @@ func (r *workflowRun) record(call leaseCall, admitted []*step) {
 		r.end(unrecordedStepsError(call.Steps, err), unrecordedStepsCall(call.Steps, err))
 		return
 	}
+	if call.Receipt != nil {
+		r.read = r.read[len(call.Receipt.Read):]
+	}
+
 	for _, s := range admitted {
-		if s.phase == phaseAnnouncing {
+		switch {
+		case s.phase != phaseAnnouncing:
+		case r.isRecalled():
+			s.phase = phaseIdle
+			r.removeRunning(s)
+		default:
 			s.phase, s.isAnnounced = phaseReady, true
 			notify(s.call.wake)
 		}
@@ -66,7 +77,7 @@ func (r *workflowRun) send(call leaseCall) error {
 	if err == ErrLeaseLost {
 		r.attempt.signal(err)
 	}
-	r.attempt.requestStop(r.lease.stop)
+	r.attempt.applyStop(r.lease.latest.stopOrder)
 	return err
 }
 
@@ -106,23 +117,6 @@ func (r *workflowRun) startRecording() {
 	go r.record(r.stepsCall("record", specs), admitted)
 }
 
-func (r *workflowRun) settleFailures() {
-	for _, s := range r.failing {
-		retries := r.attempt.task.Retries
-		if s.retries != nil {
-			retries = *s.retries
-		}
-		switch {
-		case s.phase == phaseClosed:
-		case r.failures < retries:
-			r.end(s.result.err, s.result.attemptOutcome)
-		default:
-			r.finished = append(r.finished, s.result.spec)
-		}
-	}
-	r.failing = nil
-}
-
 func (r *workflowRun) stepsCall(action string, specs []stepSpec) leaseCall {
 	call := leaseCall{Action: action, Steps: specs}
 	if !r.attempt.hasStepOutcomes {
@@ -130,6 +124,7 @@ func (r *workflowRun) stepsCall(action string, specs []stepSpec) leaseCall {
 	}
 	reached := len(r.reached)
 	call.workflowFields = workflowFields{Since: r.history.version, Reached: &reached, CompensateOnCancel: r.compensates}
+	call.Receipt = r.newReceipt(specs)
 	if action == "record" {
 		announcement := r.announcement()
 		call.Running = &announcement

@@ -1,11 +1,8 @@
 package raftq
 
 import (
-	"bytes"
-	"runtime"
 	"slices"
 	"sort"
-	"strconv"
 	"time"
 )
 
@@ -23,7 +20,6 @@ const (
 
 // A stepSequencer lets steps return one at a time, in the order of their commits. The run's mutex guards it.
 type stepSequencer struct {
-	handler      goroutineID
 	isConcurrent bool
 	// queue holds the calls that wait for their turn, by position.
 	queue []*stepCall
@@ -35,40 +31,33 @@ type stepSequencer struct {
 	isLive bool
 
 	isDelivering           bool
-	lastReceiver           goroutineID
+	lastReceiver           callerKind
 	handoffs, handoffTicks int
 	// quietTicks restarts at every event, and ticksSinceCall only when the handler calls a step.
 	quietTicks, ticksSinceCall int
 }
 
-// A goroutineID tells a handler's sequential steps from its concurrent ones. A context can't, because goroutines share it.
-type goroutineID uint64
-
-func currentGoroutine() goroutineID {
-	var buffer [32]byte
-	header := bytes.TrimPrefix(buffer[:runtime.Stack(buffer[:], false)], []byte("goroutine "))
-	digits, _, _ := bytes.Cut(header, []byte(" "))
-	id, _ := strconv.ParseUint(string(digits), 10, 64) // Every Go release has started a stack trace with the ID.
-	return goroutineID(id)
-}
-
-func (s *stepSequencer) noteCall(caller goroutineID) {
-	s.isConcurrent = s.isConcurrent || caller != s.handler
+func (s *stepSequencer) noteCall(caller callerKind) {
+	s.isConcurrent = s.isConcurrent || caller == callerBranch
 	s.quietTicks, s.ticksSinceCall = 0, 0
-	if caller == s.lastReceiver {
+
+	// The receiver's next call ends its pause. Early in a run, a branch's call could be the first one of another branch.
+	if caller == s.lastReceiver && (caller == callerHandler || s.handoffPause() == 1) {
 		s.handoffTicks = 0
 	}
 }
 
+func (s *stepSequencer) handoffPause() int { return max(maxHandoffTicks-s.handoffs/4, 1) }
+
 func (s *stepSequencer) noteActivity() { s.quietTicks = 0 }
 
 // noteDelivery starts the pause only once the receiver is running, however long the scheduler took to wake it.
-func (s *stepSequencer) noteDelivery(receiver goroutineID) {
-	if receiver != s.lastReceiver {
+func (s *stepSequencer) noteDelivery(receiver callerKind) {
+	if receiver == callerBranch {
 		s.handoffs++
 	}
 	s.isDelivering, s.lastReceiver, s.quietTicks = false, receiver, 0
-	s.handoffTicks = max(maxHandoffTicks-s.handoffs/4, 1)
+	s.handoffTicks = s.handoffPause()
 }
 
 func (s *stepSequencer) tick() {

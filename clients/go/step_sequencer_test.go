@@ -19,7 +19,7 @@ func TestSequencer_CallsArriveInReverse_TakeTurnsInCommitOrder(t *testing.T) {
 				if len(c.turn) > 0 {
 					<-c.turn
 					turns = append(turns, index)
-					s.noteDelivery(c.goroutine)
+					s.noteDelivery(c.caller)
 				}
 			}
 		}
@@ -29,8 +29,8 @@ func TestSequencer_CallsArriveInReverse_TakeTurnsInCommitOrder(t *testing.T) {
 	}
 	for index := len(calls) - 1; index >= 0; index-- {
 		advance(concurrentQuietTicks - 1)
-		calls[index].goroutine, calls[index].turn = goroutineID(index+1), make(chan struct{}, 1)
-		s.noteCall(calls[index].goroutine)
+		calls[index].caller, calls[index].turn = callerBranch, make(chan struct{}, 1)
+		s.noteCall(calls[index].caller)
 		s.add(calls[index])
 	}
 	advance(maxHandoffTicks, 0)

@@ -71,6 +71,7 @@ type workflowFields struct {
 	CompensateOnCancel bool           `json:"compensate_on_cancel,omitempty"`
 	Resume             bool           `json:"resume,omitempty"`
 	RaisedByHandler    bool           `json:"raised_by_handler,omitempty"`
+	Receipt            *receipt       `json:"receipt,omitempty"`
 }
 
 type runningStep struct {
@@ -89,6 +90,7 @@ type storedStep struct {
 	Order    uint64
 	Result   json.RawMessage
 	Error    string
+	Signal   string
 	Children int
 	// Until is when an open wait expires, in Unix milliseconds.
 	Until int64
@@ -111,6 +113,10 @@ func (s *storedStep) hasOutcome() bool { return s != nil && s.Status != stepWait
 func (s *storedStep) isOpen() bool     { return s != nil && s.Status == stepWaiting }
 func (s *storedStep) hasFailed() bool {
 	return s != nil && (s.Status == stepFailure || s.Status == stepTimeout)
+}
+
+func (s *storedStep) holdsSignal() bool {
+	return s != nil && s.Type == stepSignal && s.Status == stepSuccess
 }
 
 func (s stepSpec) hasOutcome() bool { return s.Type == stepRun || s.Error != nil || s.Abandoned }

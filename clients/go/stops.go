@@ -48,7 +48,7 @@ func (s *attemptSet) add(a *attempt) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.attempts[a.lease.id] = a
-	a.requestStop(s.orders[a.lease.id].cause())
+	a.applyStop(s.orders[a.lease.id])
 }
 
 func (s *attemptSet) remove(a *attempt) {
@@ -80,7 +80,7 @@ func (s *attemptSet) applyStops(list stopList) {
 	for _, entry := range list.Stops {
 		orders[entry.leaseID] = entry.stopOrder
 		if a := s.attempts[entry.leaseID]; a != nil && s.orders[entry.leaseID] != entry.stopOrder {
-			a.requestStop(entry.cause())
+			a.applyStop(entry.stopOrder)
 		}
 	}
 	s.orders = orders

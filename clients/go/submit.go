@@ -43,6 +43,8 @@ type SubmitResult struct {
 	Differs []string
 	// Err is the reason why this job of a batch was rejected.
 	Err error
+	// State is the state of the recipient of [Client.SignalUnique]. It is empty for other calls, and on an older cluster.
+	State State
 }
 
 // A SubmitFunc submits a batch and returns one result for each job.

@@ -2,7 +2,6 @@ package raftq
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"time"
 )
@@ -10,75 +9,33 @@ import (
 const (
 	// lingerPeriod is how long a run keeps its slot for a wait. A shorter wait then costs no replay.
 	lingerPeriod = time.Second
-	// The pause between two looks at pending work doubles within these bounds.
-	minCensusPause = time.Millisecond
-	maxCensusPause = 250 * time.Millisecond
-
-	channelNotice = "raftq: suspending while the handler is blocked on a channel; " +
-		"if it waits for anything but steps, move that work into a step"
+	// settlePeriod lets a goroutine that has just started reach its first step, which saves a premature suspension.
+	settlePeriod = 2 * time.Millisecond
 )
 
 // suspensionState holds what a run needs to decide when to suspend.
 //
-// A run suspends when its calls can only continue with a wait, it has lingered, and the handler has no other pending work.
-// Go cannot prove that a goroutine will ever call a step, so work that stays pending only causes a line in the job's log.
+// A run suspends when its calls can only continue with a wait, and nothing has happened for a while. That period is longer
+// if another goroutine might still call a step (branches.go).
 type suspensionState struct {
-	// activityCount tells a census that a call or an outcome has overtaken it.
-	activityCount int
-	quietSince    time.Time
+	quietSince time.Time
 	// isContended means that another job could use the slot.
 	isContended bool
-	// hasPendingWork is the result of the latest census since the latest activity.
-	hasPendingWork bool
-	isCounting     bool
-	censusPause    time.Duration
-	nextCensusAt   time.Time
-	timer          *time.Timer
-	stopWatch      func() bool
+	timer       *time.Timer
+	stopWatch   func() bool
 	// stopFollowing is nil unless a read of the history is in flight.
 	stopFollowing context.CancelFunc
 
-	// mustResume means that the job has more to do without any wait, because its worker is stopping.
+	// mustResume means that the job has more to do without any wait, because this run has to stop.
 	mustResume bool
-	// isPresumedIdle means that the run suspended while a goroutine only appeared to wait for the steps.
-	isPresumedIdle   bool
-	wasPremature     bool
+	// resumeAfter is zero unless it limits the suspension.
+	resumeAfter      time.Duration
+	keepsContext     bool
 	suspensionNotice string
-}
-
-// count suspends the run unless the handler has pending work.
-func (r *workflowRun) count(activityCount int) {
-	clearGoroutineLabels()
-	activity := census.activityOf(r.label)
-	r.mu.Lock()
-	defer r.unlock()
-	r.isCounting = false
-	if activityCount != r.activityCount || r.hasEnded() || !r.isBlocked() {
-		return
-	}
-	timeout := r.attempt.session.config.PendingWorkTimeout
-	switch {
-	case activity < activityReceiving:
-		r.isPresumedIdle = activity != activityNone
-	case r.isStopping():
-		r.mustResume = true
-	case activity == activityReceiving && !r.isPatient:
-		r.isPresumedIdle, r.suspensionNotice = true, channelNotice
-	case time.Now().Before(r.quietUntil(timeout)):
-		r.hasPendingWork = true
-		r.censusPause = min(max(2*r.censusPause, minCensusPause), maxCensusPause)
-		r.nextCensusAt = time.Now().Add(r.censusPause)
-		return
-	default:
-		r.suspensionNotice = fmt.Sprintf("raftq: suspending although a goroutine of the handler is still busy after %s; "+
-			"move its work into a step, or it continues only when the job resumes", time.Since(r.quietSince).Round(time.Second/10))
-	}
-	r.end(ErrSuspended, leaseCall{})
 }
 
 // follow reads the changes of the history, and waits for one if there is none.
 func (r *workflowRun) follow(ctx context.Context, since string, recordCount int, wait time.Duration, yields bool) {
-	clearGoroutineLabels()
 	a := r.attempt
 	query := a.replayQuery(since)
 	if yields {
@@ -106,23 +63,26 @@ func (r *workflowRun) follow(ctx context.Context, since string, recordCount int,
 // The remaining methods require the mutex.
 
 func (r *workflowRun) considerSuspension() {
-	if !r.isBlocked() {
+	if !r.isBlocked() || r.hasEnded() {
 		return
 	}
 	due := r.lingersUntil()
-	if r.hasPendingWork {
-		due = r.nextCensusAt
-	}
 	switch {
 	case len(r.abandonments) > 0:
 		// An abandoned wait can hold the signal that another wait needs.
 		r.releaseAbandonments()
-	case r.mustResume:
+	case r.isRecalled():
+		// The next run receives the cancellation in place of these waits.
+		r.newWaits, r.mustResume = nil, true
 		r.end(ErrSuspended, leaseCall{})
-	case r.isCounting, len(r.newWaits) > 0 && !r.defersWaits():
+	case r.mustResume, r.isStopping() && r.isInDoubt():
+		r.mustResume = true
+		r.end(ErrSuspended, leaseCall{})
+	case len(r.newWaits) > 0 && !r.defersWaits():
 	case !time.Now().Before(due):
-		r.isCounting = true
-		go r.count(r.activityCount)
+		r.received = r.delivered
+		r.provideForBranches()
+		r.end(ErrSuspended, leaseCall{})
 	case r.timer == nil:
 		r.timer = time.AfterFunc(time.Until(due), func() { r.update(func() {}) })
 	default:
@@ -137,7 +97,7 @@ func (r *workflowRun) isBlocked() bool {
 
 // defersWaits reports whether new waits should open with the suspension, which saves a commit.
 func (r *workflowRun) defersWaits() bool {
-	return len(r.running) == 0 && !r.hasPendingWork && !r.isWorthLingering()
+	return len(r.running) == 0 && !r.isInDoubt() && !r.isWorthLingering()
 }
 
 func (r *workflowRun) isWorthLingering() bool {
@@ -148,6 +108,8 @@ func (r *workflowRun) isWorthLingering() bool {
 		switch {
 		case stored.hasOutcome():
 			return false
+		case s.phase == phaseBackoff:
+			return s.remainingBackoff() <= lingerPeriod
 		case s.Type != stepSleep:
 			return true
 		case stored != nil:
@@ -169,8 +131,11 @@ func (r *workflowRun) hasUndecidedStep(matches func(*step, *storedStep) bool) bo
 }
 
 func (r *workflowRun) lingersUntil() time.Time {
+	if r.isInDoubt() {
+		return r.quietUntil(r.doubtPeriod())
+	}
 	if r.isContended || !r.isWorthLingering() {
-		return r.quietSince
+		return r.quietUntil(settlePeriod)
 	}
 	if limit := r.attempt.timeLimit; limit > 0 {
 		return r.quietUntil(min(lingerPeriod, limit/2))
@@ -199,8 +164,8 @@ func (r *workflowRun) startFollowing() {
 		return
 	}
 	wait, yields := longPollDuration, false
-	if len(r.running) == 0 && !r.hasPendingWork {
-		if wait = time.Until(r.lingersUntil()); wait <= 0 {
+	if len(r.running) == 0 && (!r.isInDoubt() || r.canYield()) {
+		if wait = min(time.Until(r.lingersUntil()), lingerPeriod); wait <= settlePeriod || r.isContended {
 			return
 		}
 		yields = !r.attempt.session.isWaitingForJobs.Load()
@@ -212,31 +177,30 @@ func (r *workflowRun) startFollowing() {
 
 func (r *workflowRun) noteActivity() {
 	r.sequencer.noteActivity()
-	r.activityCount++
 	r.quietSince = time.Now()
-	r.isContended, r.hasPendingWork, r.censusPause = false, false, 0
+	r.isContended = false
 }
 
-func (r *workflowRun) noteLateCall(c *stepCall) {
-	if r.isPresumedIdle && !r.isPatient && !r.isDetached && c.hasNewStep() {
-		r.wasPremature = true
-	}
-}
+func (r *workflowRun) isRecalled() bool { return r.attempt.recalled.Err() != nil }
 
 func (r *workflowRun) isStopping() bool {
-	return r.attempt.hasStepOutcomes && r.attempt.session.claiming.Err() != nil
+	return r.isRecalled() || r.attempt.hasStepOutcomes && r.attempt.session.claiming.Err() != nil
 }
 
-// watchForStop ends the lingering as soon as the worker begins to stop.
+// watchForStop ends the lingering as soon as the worker begins to stop, or the cluster recalls the job.
 func (r *workflowRun) watchForStop() {
 	if r.stopWatch == nil {
 		r.stopWatch = context.AfterFunc(r.attempt.session.claiming, func() { r.update(func() {}) })
+		context.AfterFunc(r.attempt.recalled, func() { r.update(func() {}) })
 	}
 }
 
 func (r *workflowRun) stopWatching() {
 	if r.stopWatch != nil {
 		r.stopWatch()
+	}
+	for _, name := range r.stepsInBackoff() {
+		r.steps[name].stopTimers()
 	}
 	if r.timer != nil {
 		r.timer.Stop()

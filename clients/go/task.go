@@ -52,6 +52,8 @@ type RawTask struct {
 
 	mu      sync.Mutex
 	pending taskUpdates
+	// held has the updates of a replay since its latest stored step. They are new if no such step follows.
+	held taskUpdates
 }
 
 // taskUpdates holds the optional fields of a touch.
@@ -66,14 +68,14 @@ type logEntry struct {
 }
 
 // IsReplaying reports whether the handler is repeating code that an earlier run has passed. During that time,
-// [RawTask.Logf] and [RawTask.SetProgress] have no effect.
+// [RawTask.Logf] and [RawTask.SetProgress] repeat nothing.
 func (t *RawTask) IsReplaying() bool { return t.isReplaying.Load() }
 
 // SetProgress publishes a value of up to 4 KiB of JSON, which appears in [JobInfo.Progress] and the web UI.
 func (t *RawTask) SetProgress(value any) error {
 	progress, err := encodeUpdate("progress", value, maxProgressBytes)
-	if err == nil && !t.IsReplaying() {
-		t.update(func(u *taskUpdates) { u.Progress = progress })
+	if err == nil {
+		t.publish(func(u *taskUpdates) { u.Progress = progress })
 	}
 	return err
 }
@@ -100,20 +102,50 @@ func (t *RawTask) LoadCheckpoint(target any) error {
 
 // Logf appends a line to the job's log, truncated to 4,096 bytes.
 func (t *RawTask) Logf(format string, args ...any) {
-	if !t.IsReplaying() {
-		t.appendLog(fmt.Sprintf(format, args...))
-	}
+	entry := logEntry{Text: truncateText(fmt.Sprintf(format, args...))}
+	t.publish(func(u *taskUpdates) { t.appendLog(u, entry) })
 }
 
-func (t *RawTask) appendLog(text string) {
-	entry := logEntry{Text: truncateText(text)}
-	t.update(func(u *taskUpdates) {
-		if len(u.Log) == maxBufferedLogLines {
-			u.Log = u.Log[1:]
-		}
-		u.Log = append(u.Log, entry)
-		t.logLineCount.Add(1)
-	})
+func (t *RawTask) appendLog(u *taskUpdates, entries ...logEntry) {
+	u.Log = append(u.Log, entries...)
+	u.Log = u.Log[max(len(u.Log)-maxBufferedLogLines, 0):]
+	t.logLineCount.Add(int64(len(entries)))
+}
+
+// publish is like update, but holds the change back during a replay.
+func (t *RawTask) publish(change func(*taskUpdates)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.IsReplaying() {
+		change(&t.held)
+		return
+	}
+	change(&t.pending)
+	notify(t.updated)
+}
+
+// dropHeldUpdates discards what an earlier run has already sent.
+func (t *RawTask) dropHeldUpdates() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.held = taskUpdates{}
+}
+
+// endReplay publishes the held updates.
+func (t *RawTask) endReplay() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.isReplaying.Store(false)
+	if t.held.isEmpty() {
+		return
+	}
+
+	t.appendLog(&t.pending, t.held.Log...)
+	if t.held.Progress != nil {
+		t.pending.Progress = t.held.Progress
+	}
+	t.held = taskUpdates{}
+	notify(t.updated)
 }
 
 func (t *RawTask) update(change func(*taskUpdates)) {

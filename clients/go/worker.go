@@ -36,7 +36,7 @@ type WorkerConfig struct {
 	ID string
 	// ContactTimeout is how long the worker's requests can fail before it logs an error. The default is 30 seconds.
 	ContactTimeout time.Duration
-	// PendingWorkTimeout is how long a workflow that waits keeps its slot while its goroutines do other work outside steps.
+	// PendingWorkTimeout is how long a workflow that waits keeps its slot if its goroutines might be working outside steps.
 	// The default is 30 seconds.
 	PendingWorkTimeout time.Duration
 	// HistoryCacheBytes limits the memory for the steps of suspended workflows, which saves reading them again. The default
@@ -137,7 +137,7 @@ func (w *Worker) startSession() (*session, error) {
 	}
 	handlers := make(map[string]HandlerFunc, len(w.handlers))
 	for kind, handler := range w.handlers {
-		handler = recoverPanics(labelGoroutines(handler))
+		handler = recoverPanics(observeHandler(handler))
 		for index := len(w.middleware) - 1; index >= 0; index-- {
 			handler = w.middleware[index](handler)
 		}

@@ -27,8 +27,14 @@ type workflow struct {
 	finalRun *finalRun
 	// sentLogLines is the task's count of log lines at the latest record.
 	sentLogLines int64
-	// isPatient is set once a suspension has turned out to be premature.
-	isPatient bool
+	// patience is zero unless the previous suspension was premature. The run then waits at least this long for branches.
+	patience time.Duration
+	// unread has the grant's unread waits, until the handler receives their signals.
+	unread map[string]bool
+	// read has the waits whose signals the handler has received, until a call that lists them has committed.
+	read []string
+	// hasWithdrawnWaits means that the history lacks steps that the cluster might have kept.
+	hasWithdrawnWaits bool
 }
 
 // A workflowRun is one call of a handler, with the state of its steps.
@@ -41,8 +47,6 @@ type workflow struct {
 // (suspension.go).
 type workflowRun struct {
 	*workflow
-	// label marks the goroutines that the handler starts outside steps.
-	label          string
 	handlerContext context.Context
 	cancelHandler  context.CancelCauseFunc
 	ended          chan struct{}
@@ -54,18 +58,21 @@ type workflowRun struct {
 	// steps has every step that the handler has called.
 	steps map[string]*step
 	// positions has the index of each stored outcome in the order of delivery.
-	positions map[string]int
+	positions    map[string]int
+	nextPosition int
 	// unreplayed has the steps of earlier runs that the handler has yet to pass.
 	unreplayed map[string]bool
 	// undecided has the calls that have started and have no stored outcome yet.
 	undecided map[*stepCall]bool
-	// functions has the name of the step whose function each goroutine is running.
-	functions    map[goroutineID]string
-	failedSteps  []string
-	compensates  bool
-	cleanupTimer *time.Timer
+	// functionCancels ends the contexts of the functions that have run in their callers' goroutines.
+	functionCancels []context.CancelFunc
+	failedSteps     []string
+	compensates     bool
+	cleanupTimer    *time.Timer
 	recordState
+	receiptState
 	suspensionState
+	branchState
 
 	endCause error
 	outcome  leaseCall
@@ -79,30 +86,42 @@ func (a *attempt) runWorkflow(ctx context.Context, recordLease *lease) leaseCall
 	if err != nil {
 		return handlerOutcome(ctx, nil, fmt.Errorf("cannot read the job's steps: %w", err))
 	}
-	w := &workflow{attempt: a, jobContext: ctx, lease: recordLease, history: h, failures: a.task.Failures, finalRun: a.finalRun}
-	r := w.run()
-	if r.wasPremature {
+	w := a.newWorkflow(ctx, recordLease, h)
+	r, extraPatience := w.run()
+	if extraPatience > 0 {
 		// The late step could be the one that leads to the awaited signal. Running it in the old run would be unsafe,
 		// because the call could also be a reaction to ErrSuspended.
-		w.isPatient = true
-		r = w.run()
+		w.patience = extraPatience
+		r, _ = w.run()
 	}
+
 	outcome := r.finalCall()
-	if outcome.Outcome != "success" && outcome.Retryable == nil {
+	if outcome.Outcome != "success" && outcome.Retryable == nil && !w.hasWithdrawnWaits {
 		a.session.histories.put(a.task.JobID, h)
 	}
 	return outcome
 }
 
-// run returns after the handler has returned and its steps have committed.
-func (w *workflow) run() *workflowRun {
-	r := w.newRun()
-	defer r.cancelHandler(nil)
+func (a *attempt) newWorkflow(ctx context.Context, recordLease *lease, h *history) *workflow {
+	w := &workflow{attempt: a, jobContext: ctx, lease: recordLease, history: h, failures: a.task.Failures, finalRun: a.finalRun}
+	if patience, found := a.session.patienceByJob.LoadAndDelete(a.task.JobID); found {
+		w.patience = patience.(time.Duration)
+	}
+	if a.replay != nil {
+		w.unread = map[string]bool{}
+		for _, name := range a.replay.Unread {
+			w.unread[name] = true
+		}
+	}
+	return w
+}
+
+// run returns after the handler has returned and its steps have committed. If extraPatience is positive, the handler has to
+// run again.
+func (w *workflow) run() (r *workflowRun, extraPatience time.Duration) {
+	r = w.newRun()
 	outcomes := make(chan leaseCall, 1)
-	go func() {
-		r.sequencer.handler = currentGoroutine()
-		runHandler(r.handlerContext, w.attempt.session.handlers[w.attempt.task.Kind], w.attempt.task, outcomes)
-	}()
+	go runHandler(r.handlerContext, w.attempt.session.handlers[w.attempt.task.Kind], w.attempt.task, outcomes)
 	outcome := <-outcomes
 	outcome.RaisedByHandler = w.attempt.hasStepOutcomes && outcome.Outcome == "failure" && outcome.FailReason != reasonTime
 
@@ -119,50 +138,72 @@ func (w *workflow) run() *workflowRun {
 		<-r.changed
 		r.mu.Lock()
 	}
-	r.isDetached = true
-	if r.cleanupTimer != nil {
-		r.cleanupTimer.Stop()
-	}
-	return r
+	r.detach()
+	return r, r.extraPatience
 }
 
 func (w *workflow) newRun() *workflowRun {
 	r := &workflowRun{
-		workflow: w, label: newRunLabel(), ended: make(chan struct{}), changed: make(chan struct{}, 1),
+		workflow: w, ended: make(chan struct{}), changed: make(chan struct{}, 1),
 		steps: map[string]*step{}, positions: map[string]int{}, unreplayed: map[string]bool{},
-		undecided: map[*stepCall]bool{}, functions: map[goroutineID]string{}, recordState: recordState{reached: map[string]bool{}},
+		undecided: map[*stepCall]bool{}, recordState: recordState{reached: map[string]bool{}},
 	}
-	r.handlerContext, r.cancelHandler = context.WithCancelCause(context.WithValue(w.jobContext, workflowRunKey{}, r))
+	ctx, cancel := context.WithCancelCause(w.jobContext)
+	r.handlerContext, r.cancelHandler = context.WithValue(ctx, workflowRunKey{}, r), cancel
+
 	for position, stored := range w.history.outcomes() {
 		r.positions[stored.Name] = position
 	}
-	for name := range w.history.steps {
-		r.unreplayed[name] = true
-	}
+	r.nextPosition = len(r.positions)
 	r.sequencer = stepSequencer{replayed: make([]bool, len(r.positions)), isLive: len(r.positions) == 0}
+
+	for name, stored := range w.history.steps {
+		r.unreplayed[name] = true
+		if stored.Type == stepSignal && (stored.isOpen() || w.unread[name]) {
+			r.earlierWaits = append(r.earlierWaits, name)
+		}
+	}
+	if replay := w.attempt.replay; replay != nil {
+		for _, backoff := range replay.Backoffs {
+			if backoff.WaitMs > 0 {
+				r.unreplayed[backoff.Name] = true
+			}
+		}
+	}
 	w.attempt.task.isReplaying.Store(len(r.unreplayed) > 0)
 	return r
 }
 
 // finalCall completes the outcome. The waits that don't fit in a suspend call are recorded first.
 func (r *workflowRun) finalCall() leaseCall {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if r.outcome.Outcome == "failure" {
 		r.outcome.FailedSteps = r.failedSteps
+	}
+	if r.outcome.Action == "finish" {
+		r.outcome.Receipt = r.finishReceipt()
 	}
 	if r.endCause != ErrSuspended {
 		return r.outcome
 	}
+
 	if r.suspensionNotice != "" {
-		r.attempt.task.appendLog(r.suspensionNotice)
+		r.attempt.task.Logf("%s", r.suspensionNotice)
 	}
 	waits, rest := splitSteps(r.newWaits)
 	for ; len(rest) > 0; waits, rest = splitSteps(rest) {
-		if err := r.send(r.stepsCall("record", waits)); err != nil {
-			return unrecordedStepsCall(waits, err)
+		call := r.stepsCall("record", waits)
+		if err := r.send(call); err != nil {
+			return unrecordedStepsCall(waits, err).replacing(call)
 		}
 	}
+
 	call := r.stepsCall("suspend", waits)
 	call.Resume = r.mustResume
+	if call.Receipt != nil {
+		call.Receipt.Backoff, call.Receipt.ResumeAfterMs = r.stepsInBackoff(), toMillis(r.resumeAfter)
+	}
 	return call
 }
 
@@ -194,10 +235,38 @@ func (r *workflowRun) unlock() {
 	if r.endCause == nil {
 		r.startFollowing()
 	} else if !r.isDetached && !r.isExecuting() && r.cleanupTimer == nil {
-		// A handler that drops the error might be waiting for a result that will never come.
-		r.cleanupTimer = time.AfterFunc(cleanupPeriod, func() { r.cancelHandler(r.endCause) })
+		r.cleanupTimer = time.AfterFunc(cleanupPeriod, func() { r.update(r.interruptHandler) })
 	}
 	notify(r.changed)
+}
+
+// interruptHandler stops a handler that has outlasted its run. It might be waiting for a result that will never come.
+func (r *workflowRun) interruptHandler() {
+	if r.isDetached {
+		return
+	}
+	// It might also be waiting for an unknown branch, which now cannot reach its step.
+	if !r.isInDoubt() {
+		r.notePrematureSuspension()
+	}
+	r.cancelHandler(r.endCause)
+}
+
+func (r *workflowRun) detach() {
+	r.isDetached = true
+	r.attempt.task.endReplay()
+	if r.cleanupTimer != nil {
+		r.cleanupTimer.Stop()
+	}
+
+	for _, cancel := range r.functionCancels {
+		cancel()
+	}
+	if r.keepsContext && r.extraPatience == 0 {
+		r.attempt.keepsContext.Store(true)
+	} else {
+		r.cancelHandler(nil)
+	}
 }
 
 func (r *workflowRun) dispatch() {
@@ -227,8 +296,11 @@ func (r *workflowRun) apply(changes historyChanges) {
 	}
 	r.history.apply(changes)
 	for _, stored := range changes.steps {
-		if _, hasPosition := r.positions[stored.Name]; !hasPosition && r.history.steps[stored.Name].hasOutcome() {
-			r.positions[stored.Name] = len(r.positions)
+		if !r.history.steps[stored.Name].hasOutcome() {
+			r.forgetPosition(stored.Name)
+		} else if _, hasPosition := r.positions[stored.Name]; !hasPosition {
+			r.positions[stored.Name] = r.nextPosition
+			r.nextPosition++
 		}
 	}
 	for _, stored := range changes.steps {
@@ -238,9 +310,16 @@ func (r *workflowRun) apply(changes historyChanges) {
 	}
 }
 
+func (r *workflowRun) forgetPosition(name string) {
+	if position, found := r.positions[name]; found {
+		r.sequencer.skip(position)
+		delete(r.positions, name)
+	}
+}
+
 func (r *workflowRun) markReplayed(name string) {
 	if delete(r.unreplayed, name); len(r.unreplayed) == 0 {
-		r.attempt.task.isReplaying.Store(false)
+		r.attempt.task.endReplay()
 	}
 }
 

@@ -45,8 +45,12 @@ func (l *stepLog) String() string {
 
 // workOnFlows runs flows and their children in a single slot.
 func (e environment) workOnFlows(handler flowHandler) (stop func()) {
+	return e.workOnFlowsWith(time.Second, handler)
+}
+
+func (e environment) workOnFlowsWith(pendingWorkTimeout time.Duration, handler flowHandler) (stop func()) {
 	e.awaitFeatures()
-	worker := e.newWorker(raftq.WorkerConfig{Slots: 1, GracePeriod: -1, StopTimeout: patience})
+	worker := e.newWorker(raftq.WorkerConfig{Slots: 1, GracePeriod: -1, StopTimeout: patience, PendingWorkTimeout: pendingWorkTimeout})
 	flow.Handle(worker, handler)
 	echo.Handle(worker, failOnEmpty)
 	return e.run(worker)
@@ -186,12 +190,6 @@ func TestWorkflow_Misuse_FailsPermanentlyEvenIfIgnored(t *testing.T) {
 			`"captured" inside`: func(ctx context.Context, _ int) {
 				nest(ctx, func(context.Context) error { return waitFor(ctx, "captured") })
 			},
-			"cannot encode": func(ctx context.Context, _ int) {
-				_, _ = raftq.Step(ctx, "a", func(context.Context) (float64, error) { return math.NaN(), nil })
-			},
-			"the limit is": func(ctx context.Context, _ int) {
-				_, _ = raftq.Step(ctx, "a", func(context.Context) ([]byte, error) { return make([]byte, 2<<20), nil })
-			},
 			"cannot decode": func(ctx context.Context, _ int) {
 				_, _ = raftq.All(ctx, "a", raftq.Child[int]{Spec: echo.Spec("text", raftq.Queue(e.queue))})
 			},
@@ -222,6 +220,47 @@ func TestWorkflow_Misuse_FailsPermanentlyEvenIfIgnored(t *testing.T) {
 		assertEqual(e.T, log.String(), "")
 		assertIs(e.T, waitFor(e.ctx, "outside"), raftq.ErrInvalid)
 	})
+}
+
+func TestStep_UnstorableResult_FailsOnlyTheStepAndUsesNoRetry(t *testing.T) {
+	onEachCluster(t, func(e environment) {
+		results := map[string]any{"cannot encode": math.NaN(), "the limit is": make([]byte, 2<<20)}
+		var log stepLog
+		e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+			_, err := raftq.Step(ctx, "book", func(context.Context) (any, error) { return results[task.Args], nil })
+			if errors.As(err, new(*raftq.StepError)) {
+				_, _ = log.step(ctx, "undo", nil)
+			}
+			return "", err
+		})
+		for message := range results {
+			job := e.submitFlow(message, raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour))
+			assertContains(e.T, e.awaitFailure(job).Message, message)
+		}
+		assertEqual(e.T, log.String(), "undo undo")
+	})
+}
+
+func TestStep_Fails_OnlyMiddlewareSeesTheOriginalError(t *testing.T) {
+	cluster := raftqtest.New(t)
+	declined := errors.New("declined")
+	var matches []bool
+	worker := raftq.NewWorker(cluster.Client(), raftq.WorkerConfig{})
+	worker.Use(func(next raftq.HandlerFunc) raftq.HandlerFunc {
+		return func(ctx context.Context, task *raftq.RawTask) (any, error) {
+			result, err := next(ctx, task)
+			matches = append(matches, errors.Is(err, declined))
+			return result, err
+		}
+	})
+	flow.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		_, err := new(stepLog).step(ctx, "pay", declined)
+		matches = append(matches, errors.Is(err, declined))
+		return "", err
+	})
+	must(flow.Submit(context.Background(), cluster.Client(), ""))
+	cluster.Drain(worker)
+	assertEqual(t, matches, []bool{false, true})
 }
 
 func TestStep_SnoozeShutdownOrTimeLimit_EndsTheAttempt(t *testing.T) {

@@ -21,14 +21,14 @@ type instruction struct {
 	Race                              []instruction
 	Parallel                          [][]instruction
 
-	Fail, Unless, Hold, Reason string
-	Signal, Compensate, Note   string
-	Result, Data               json.RawMessage
-	Jobs                       []jobSpec
-	Ms                         int64
-	TimeoutMs                  int64 `json:"timeout_ms"`
-	Retries                    *int
-	Catch, Swallow             bool
+	Fail, Unless, Hold, Reason   string
+	Signal, Compensate, Note     string
+	Result, Data                 json.RawMessage
+	Jobs                         []jobSpec
+	Ms                           int64
+	TimeoutMs                    int64 `json:"timeout_ms"`
+	Retries                      *int
+	Catch, Swallow, Compensation bool
 }
 
 type workflowTask = raftq.Task[[]instruction]
@@ -71,7 +71,7 @@ func (i instruction) handleErrors(ctx context.Context, t *workflowTask) (any, er
 		}
 		return object{"failed": failure.Step, "timed_out": failure.TimedOut, "children": children}, nil
 	case failure != nil && i.Compensate != "":
-		if _, err := (instruction{Run: i.Compensate}).execute(ctx, t); err != nil {
+		if _, err := (instruction{Run: i.Compensate, Compensation: true}).execute(ctx, t); err != nil {
 			return nil, err
 		}
 	case err != nil && i.Swallow:
@@ -81,8 +81,15 @@ func (i instruction) handleErrors(ctx context.Context, t *workflowTask) (any, er
 }
 
 func emitCaught(t *workflowTask, failure *raftq.StepError) {
+	class := "failed"
+	switch {
+	case errors.Is(failure, raftq.ErrStepTimedOut):
+		class = "timeout"
+	case errors.Is(failure, raftq.ErrStepCanceled):
+		class = "canceled"
+	}
 	emit(object{
-		"event": "caught", "job": t.JobID, "name": failure.Step,
+		"event": "caught", "job": t.JobID, "name": failure.Step, "class": class,
 		"error": failure.Message, "error_type": failure.Type, "reason": failure.Reason, "data": failure.Data,
 	})
 }
@@ -183,6 +190,9 @@ func followInParallel(ctx context.Context, t *workflowTask, branches [][]instruc
 
 func (i instruction) stepOptions() []raftq.StepOption {
 	options := []raftq.StepOption{raftq.StepTimeLimit(millis(i.TimeoutMs))}
+	if i.Compensation {
+		options = append(options, raftq.StepCompensation())
+	}
 	if i.Retries != nil {
 		options = append(options, raftq.StepRetries(*i.Retries))
 	}

@@ -1,0 +1,136 @@
+package raftq
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+const (
+	// yieldPeriod lets the branches reach their steps before a run gives its slot to its children.
+	yieldPeriod = 100 * time.Millisecond
+	// patienceLifetime bounds the memory for jobs that never return to this worker.
+	patienceLifetime = 24 * time.Hour
+)
+
+// branchState is what a run knows about the handler's other goroutines.
+//
+// Go doesn't tell whether such a branch exists, or will call a step. That step could be the one that leads to the awaited
+// signal, so a run guards against it twice. If its calls suggest a branch, it is in doubt, and waits for a bounded time
+// before it suspends. If a branch calls a step after the suspension anyway, the handler runs again with more patience.
+type branchState struct {
+	// handlerDone identifies the handler's own context, as opposed to one that the handler can cancel.
+	handlerDone <-chan struct{}
+	// hasActiveBranch means that a branch has used a step since the handler's own goroutine last called one.
+	hasActiveBranch bool
+	// suspendedAt is zero unless the job waits, and a late call should therefore resume it.
+	suspendedAt time.Time
+	// extraPatience is positive once the suspension has turned out to be premature.
+	extraPatience time.Duration
+}
+
+// resumeLate requeues the job after this attempt has suspended it.
+func (a *attempt) resumeLate(patience time.Duration) {
+	s, id := a.session, a.lease.id
+	s.patienceByJob.Store(id.Job, patience)
+	time.AfterFunc(patienceLifetime, func() { s.patienceByJob.Delete(id.Job) })
+
+	<-a.reported
+	if a.replay == nil {
+		a.warn("raftq: a goroutine called a step too late; wait for the handler's goroutines before returning", ErrSuspended)
+		return
+	}
+
+	// A lost lease means that the job has already resumed.
+	call := leaseCall{Action: "suspend", workflowFields: workflowFields{Resume: true, Receipt: &receipt{}}}
+	if err := a.lease.send(s.reporting, a.lease.newItem(call)); err != nil && err != ErrLeaseLost {
+		a.warn("raftq: cannot resume the job for a goroutine that called a step late", err)
+	}
+}
+
+// endContext cancels the handler's context once the attempt no longer needs it.
+func (a *attempt) endContext(cancel context.CancelFunc) {
+	if a.keepsContext.Load() {
+		time.AfterFunc(a.session.config.PendingWorkTimeout, cancel)
+		return
+	}
+	cancel()
+}
+
+// The remaining methods require the mutex.
+
+// isInDoubt reports whether a branch might be working outside steps.
+func (r *workflowRun) isInDoubt() bool {
+	if r.patience > 0 || r.hasActiveBranch {
+		return true
+	}
+	for c := range r.undecided {
+		// A handler usually cancels a derived context when it returns, which would stop a branch before its step.
+		if c.caller == callerBranch || c.ctx.Done() != r.handlerDone {
+			return true
+		}
+	}
+	return false
+}
+
+// canYield reports whether a run in doubt can suspend early, because its children might need the slot. Their end resumes
+// the job, so a branch is only delayed, and without a deadline, that delay changes no outcome.
+func (r *workflowRun) canYield() bool {
+	// A run without progress is the one that an earlier yield has scheduled for the branches.
+	if r.patience > 0 || r.attempt.replay != nil && !r.hasProgressed {
+		return false
+	}
+	hasChildren := r.hasUndecidedStep(func(s *step, _ *storedStep) bool { return s.Type == stepChildren })
+	hasDeadline := r.hasUndecidedStep(func(s *step, _ *storedStep) bool { return s.Ms != nil || s.TimeoutMs != nil })
+	return hasChildren && !hasDeadline
+}
+
+// isYielding assumes contention on a cluster that cannot report it.
+func (r *workflowRun) isYielding() bool {
+	return (r.isContended || !r.attempt.hasStepOutcomes) && r.canYield()
+}
+
+func (r *workflowRun) doubtPeriod() time.Duration {
+	if r.isYielding() {
+		return yieldPeriod
+	}
+	return max(r.patience, r.attempt.session.config.PendingWorkTimeout)
+}
+
+// provideForBranches prepares a suspension, after which the job waits.
+func (r *workflowRun) provideForBranches() {
+	a := r.attempt
+	r.suspendedAt = time.Now()
+	switch {
+	case !r.isInDoubt():
+		// An unknown branch must be able to finish its work and reveal itself.
+		r.keepsContext = a.replay != nil
+	case r.isYielding() && a.replay != nil:
+		r.resumeAfter = a.session.config.PendingWorkTimeout
+	default:
+		r.suspensionNotice = fmt.Sprintf("raftq: suspending after %s without a new step; if a goroutine is still working "+
+			"outside steps, move that work into a step, or it starts over when the job resumes",
+			time.Since(r.quietSince).Round(time.Second/10))
+	}
+}
+
+// noteLateCall ignores a call that is probably a reaction to ErrSuspended.
+func (r *workflowRun) noteLateCall(late *stepCall) {
+	for c := range r.undecided {
+		if c.caller == late.caller && (c.caller == callerHandler || time.Since(r.suspendedAt) < lingerPeriod) {
+			return
+		}
+	}
+	r.notePrematureSuspension()
+}
+
+// notePrematureSuspension has no effect in a run that was already patient, so that no handler repeats forever.
+func (r *workflowRun) notePrematureSuspension() {
+	if r.suspendedAt.IsZero() || r.extraPatience > 0 || r.patience > 0 {
+		return
+	}
+	r.extraPatience = 2 * time.Since(r.quietSince)
+	if r.isDetached {
+		go r.attempt.resumeLate(r.extraPatience)
+	}
+}

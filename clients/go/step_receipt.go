@@ -1,0 +1,114 @@
+package raftq
+
+import "slices"
+
+// A replayState tells how far a job's earlier runs have come. Grants have it from feature level 14.
+type replayState struct {
+	// Received is the order of the first outcome that no handler has received, if the cluster knows it.
+	Received *uint64
+	// Unread lists the waits that hold a signal that no handler has received.
+	Unread   []string
+	Backoffs []stepBackoff
+}
+
+// A receipt tells the cluster what the handler has received. The workflow reference describes its fields.
+type receipt struct {
+	Received      uint64   `json:"received"`
+	Read          []string `json:"read,omitempty"`
+	Withdrawn     []string `json:"withdrawn,omitempty"`
+	Canceled      bool     `json:"canceled,omitempty"`
+	Compensating  bool     `json:"compensating,omitempty"`
+	Retrying      []string `json:"retrying,omitempty"`
+	Backoff       []string `json:"backoff,omitempty"`
+	Resume        bool     `json:"resume,omitempty"`
+	ResumeAfterMs int64    `json:"resume_after_ms,omitempty"`
+}
+
+// receiptState holds what one run's receipts report.
+type receiptState struct {
+	// delivered is one more than the highest order that a call has returned.
+	delivered uint64
+	// received catches up with delivered once the code after those calls has certainly run.
+	received uint64
+	// hasProgressed means that the handler has called a new step, or received a new outcome.
+	hasProgressed           bool
+	hasReceivedCancellation bool
+	// earlierWaits has the waits of earlier runs that could keep a signal from a new wait.
+	earlierWaits []string
+}
+
+// replacing returns the call with what a rejected call has said about the handler.
+func (c leaseCall) replacing(rejected leaseCall) leaseCall {
+	if sent := rejected.Receipt; sent != nil && c.Action == "finish" {
+		c.Receipt = &receipt{Received: sent.Received, Read: sent.Read, Canceled: sent.Canceled}
+	}
+	return c
+}
+
+// The remaining methods require the mutex.
+
+// noteOutcome is called just before a call returns a stored outcome.
+func (r *workflowRun) noteOutcome(stored *storedStep) {
+	replay := r.attempt.replay
+	if replay == nil {
+		return
+	}
+	r.delivered = max(r.delivered, stored.Order+1)
+	if stored.hasFailed() && stored.Reason == reasonCanceled {
+		r.hasReceivedCancellation = true
+	}
+
+	mightBeNew := replay.Received == nil || stored.Order >= *replay.Received
+	r.hasProgressed = r.hasProgressed || mightBeNew
+	if mightBeNew && replay.Received != nil {
+		r.attempt.task.endReplay()
+	}
+	if stored.holdsSignal() && (mightBeNew || r.unread[stored.Name]) {
+		delete(r.unread, stored.Name)
+		r.read = append(r.read, stored.Name)
+	}
+}
+
+// newReceipt returns the receipt for a call with these steps, or nil if the cluster takes none.
+func (r *workflowRun) newReceipt(specs []stepSpec) *receipt {
+	if r.attempt.replay == nil {
+		return nil
+	}
+	return &receipt{
+		Received: r.received, Read: slices.Clone(r.read), Withdrawn: r.withdrawWaits(specs), Canceled: r.hasReceivedCancellation,
+		Compensating: slices.ContainsFunc(r.running, func(s *step) bool { return s.isCompensation }),
+	}
+}
+
+// finishReceipt returns nil for a job that is not a workflow.
+func (r *workflowRun) finishReceipt() *receipt {
+	if len(r.steps) == 0 && r.attempt.firstSteps == nil {
+		return nil
+	}
+	final := r.newReceipt(nil)
+	if final != nil && r.outcome.Outcome == "failure" {
+		final.Retrying, final.Resume, final.Backoff = r.retrying, r.canContinue, r.stepsInBackoff()
+	}
+	return final
+}
+
+// withdrawWaits forgets the uncalled waits for the signals that specs wait for. A deploy has probably renamed them.
+func (r *workflowRun) withdrawWaits(specs []stepSpec) []string {
+	r.earlierWaits = slices.DeleteFunc(r.earlierWaits, func(name string) bool {
+		stored := r.history.steps[name]
+		return r.steps[name] != nil || !stored.isOpen() && !stored.holdsSignal()
+	})
+
+	var withdrawn []string
+	for _, name := range r.earlierWaits {
+		signal := r.history.steps[name].Signal
+		if !slices.ContainsFunc(specs, func(spec stepSpec) bool { return spec.Signal != "" && spec.Signal == signal }) {
+			continue
+		}
+		withdrawn = append(withdrawn, name)
+		r.history.forget(name)
+		r.forgetPosition(name)
+		r.hasWithdrawnWaits = true
+	}
+	return withdrawn
+}
