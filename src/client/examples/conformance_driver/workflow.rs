@@ -1,6 +1,7 @@
 //! The `workflow` handler, which follows a list of instructions.
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -15,7 +16,7 @@ use crate::{output::emit, requests::Job};
 pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub const EXIT_STATUS: i32 = 70;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Workflow(Vec<Instruction>);
 
 #[derive(Serialize, Deserialize)]
@@ -30,17 +31,43 @@ struct Instruction {
     compensate: Option<String>,
     #[serde(default)]
     swallow: bool,
+    note: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum Action {
     Step(Box<Step>),
-    Race { race: Vec<Step> },
-    Parallel { parallel: (Workflow, Workflow) },
-    Pause { pause: PathBuf },
-    Log { log: String },
-    Inputs { inputs: bool },
+    Race {
+        race: Vec<Step>,
+    },
+    Parallel {
+        parallel: (Workflow, Workflow),
+    },
+    Try {
+        r#try: Workflow,
+        #[serde(default)]
+        undo: Workflow,
+    },
+    If {
+        r#if: PathBuf,
+        #[serde(default)]
+        then: Workflow,
+        #[serde(default)]
+        r#else: Workflow,
+    },
+    Emit {
+        emit: String,
+    },
+    Pause {
+        pause: PathBuf,
+    },
+    Log {
+        log: String,
+    },
+    Inputs {
+        inputs: bool,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -67,6 +94,14 @@ struct Run {
     other_fields: Map<String, Value>,
 }
 
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum RunResult {
+    Json(Value),
+    /// JSON has no object whose keys are pairs.
+    Unencodable(BTreeMap<(u8, u8), u8>),
+}
+
 #[derive(Debug, thiserror::Error)]
 #[error("the step failed")]
 struct ScriptedError;
@@ -81,8 +116,8 @@ pub async fn run(workflow: Workflow, task: Task) -> Result<Value, Failure> {
 fn follow(Workflow(instructions): Workflow, task: &Task) -> BoxFuture<'_, Result<Value, Failure>> {
     Box::pin(async move {
         let mut results = Vec::new();
-        for Instruction { action, catch, compensate, swallow } in instructions {
-            results.push(match action.execute(task).await {
+        for Instruction { action, catch, compensate, swallow, note } in instructions {
+            let result = match action.execute(task).await.or_else(into_step_error) {
                 Ok(Ok(result)) => result,
                 Ok(Err(error)) if catch => {
                     emit_caught(task, &error)?;
@@ -97,10 +132,21 @@ fn follow(Workflow(instructions): Workflow, task: &Task) -> BoxFuture<'_, Result
                     return Err(error.into());
                 }
                 Err(failure) => return Err(failure),
-            });
+            };
+            if let Some(label) = note {
+                emit(
+                    json!({ "event": "noted", "job": task.id(), "lease": task.lease(), "label": label, "value": result }),
+                );
+            }
+            results.push(result);
         }
         Ok(results.into())
     })
+}
+
+/// Recovers the error of a step that has failed in a nested list.
+fn into_step_error(failure: Failure) -> Result<Result<Value, StepError>, Failure> {
+    failure.downcast_ref::<StepError>().cloned().map(Err).ok_or(failure)
 }
 
 impl Action {
@@ -116,6 +162,20 @@ impl Action {
             }
             Self::Parallel { parallel: (first, second) } => {
                 Ok(json!(try_join(follow(first, task), follow(second, task)).await?))
+            }
+            Self::Try { r#try, undo } => {
+                let outcome = follow(r#try, task).await.map(Ok).or_else(into_step_error)?;
+                if let Err(error) = &outcome {
+                    emit_caught(task, error)?;
+                    follow(undo, task).await?;
+                }
+                outcome
+            }
+            Self::If { r#if, then, r#else } => Ok(follow(if r#if.exists() { then } else { r#else }, task).await?),
+            Self::Emit { emit } => {
+                // The library has no streams. A replay treats a log line like an emitted value.
+                task.log(&emit);
+                Ok(Value::Null)
             }
             Self::Pause { pause } => {
                 wait_for_file(&pause, task).await?;
@@ -172,10 +232,10 @@ impl Run {
         if let Some(retries) = self.retries {
             options = options.retries(retries);
         }
-        task.step_with(&self.name, options, || self.run_code(task)).await
+        task.step_with(&self.name, options, || self.run_code(task)).await.map(|result| json!(result))
     }
 
-    async fn run_code(&self, task: &Task) -> Result<Value, Failure> {
+    async fn run_code(&self, task: &Task) -> Result<RunResult, Failure> {
         emit(json!({ "event": "step", "job": task.id(), "name": self.name, "lease": task.lease() }));
         if let Some(path) = &self.hold {
             let mut event =
@@ -186,9 +246,14 @@ impl Run {
         let is_fixed = self.unless.as_ref().is_some_and(|path| path.exists());
         let mut failure = match self.fail.as_deref().filter(|_| !is_fixed) {
             Some("exit") => std::process::exit(EXIT_STATUS),
+            Some("oversized") => return Ok(RunResult::Json("x".repeat(3 << 20).into())),
+            Some("unencodable") => return Ok(RunResult::Unencodable([((0, 0), 0)].into())),
             Some("permanent") => Failure::permanent(ScriptedError),
             Some(_) => ScriptedError.into(),
-            None => return Ok(self.other_fields.get("result").cloned().unwrap_or_else(|| json!(task.lease()))),
+            None => {
+                let result = self.other_fields.get("result").cloned();
+                return Ok(RunResult::Json(result.unwrap_or_else(|| json!(task.lease()))));
+            }
         };
         if let Some(reason) = &self.reason {
             failure = failure.with_reason(reason);
