@@ -91,7 +91,7 @@ pub use raftq_api::{JobState, OnConflict, OnFailure, SubmitOutcome};
 pub use streaming::Download;
 pub use trace::TraceContext;
 pub use transport::Answer;
-pub use worker::{ChildJob, Failure, Interrupt, Next, StepError, StepOptions, Task, WaitFor, Worker};
+pub use worker::{ChildJob, Failure, Interrupt, Next, StepError, StepErrorKind, StepOptions, Task, WaitFor, Worker};
 
 pub use crate::raw::{
     connection::{RawAnswer, RawConnection, RawRequest},

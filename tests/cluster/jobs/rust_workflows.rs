@@ -4,7 +4,8 @@ use std::{future::pending, time::Duration};
 
 use anyhow::Context;
 use raftq_client::{
-    Batch, Client, Failure, JobHandle, JobStatus, Kind, NewJob, OnFailure, ResultError, Task, WaitError, Worker,
+    Batch, Client, Failure, JobHandle, JobState, JobStatus, Kind, NewJob, OnFailure, ResultError, Task, WaitError,
+    Worker,
     testing::{TestCluster, TestNode},
 };
 use serde::{Deserialize, Serialize};
@@ -162,8 +163,9 @@ async fn check_dropped_steps(client: &Client) -> anyhow::Result<()> {
     assert_eq!(client.submit(Flow::TimerRace).await?.wait().await?, false);
     assert_eq!(client.submit(Flow::ChangedRace).await?.wait().await?, "abandoned");
 
-    let job = client.submit(Flow::TryJoin).await?;
+    let job = client.submit(Flow::TryJoin).unique("join").await?;
     assert!(error_of(&job).await.ends_with("broken"));
+    assert_eq!(client.signal("join", "note", ()).await?.recipient_state(), Some(JobState::Failed));
     job.retry().await?;
     assert_eq!(job.wait().await?, json!([1, 2]), "the failure has not abandoned the sibling");
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures::future::{BoxFuture, select_all, try_join};
-use raftq_client::{Failure, NewJob, StepError, StepOptions, Task};
+use raftq_client::{Failure, NewJob, StepError, StepErrorKind, StepOptions, Task};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -89,6 +89,8 @@ struct Run {
     reason: Option<String>,
     timeout_ms: Option<u64>,
     retries: Option<u32>,
+    #[serde(default)]
+    compensation: bool,
     /// Has `result` and `data`, for which an `Option` would not distinguish null from an absent field.
     #[serde(flatten)]
     other_fields: Map<String, Value>,
@@ -127,7 +129,7 @@ fn follow(Workflow(instructions): Workflow, task: &Task) -> BoxFuture<'_, Result
                 Ok(Err(error)) => {
                     if let Some(name) = compensate {
                         emit_caught(task, &error)?;
-                        Run { name, ..Run::default() }.execute(task).await?;
+                        Run { name, compensation: true, ..Run::default() }.execute(task).await?;
                     }
                     return Err(error.into());
                 }
@@ -232,6 +234,9 @@ impl Run {
         if let Some(retries) = self.retries {
             options = options.retries(retries);
         }
+        if self.compensation {
+            options = options.compensation();
+        }
         task.step_with(&self.name, options, || self.run_code(task)).await.map(|result| json!(result))
     }
 
@@ -280,8 +285,14 @@ async fn wait_for_file(path: &Path, task: &Task) -> Result<(), Failure> {
 }
 
 fn emit_caught(task: &Task, error: &StepError) -> Result<(), Failure> {
+    let class = match error.kind() {
+        StepErrorKind::TimedOut => "timeout",
+        StepErrorKind::Canceled => "canceled",
+        _ => "failed",
+    };
     emit(json!({
         "event": "caught",
+        "class": class,
         "job": task.id(),
         "name": error.name(),
         "error": error.message(),

@@ -3,13 +3,16 @@
 use std::{fmt, marker::PhantomData, time::Duration};
 
 use raftq_api::{
-    CancelRequest, JobId, LogDoc, RetryRequest, SignalRequest, SubmitOutcome, UserJson,
+    CancelRequest, Extended, JobId, JobState, LogDoc, Recipient, RetryRequest, SignalRequest, SubmitOutcome, UserJson,
     endpoints::{CancelJob, DeleteJob, KickJob, LogQuery, LogResponse, RetryJob, SendSignal, ShowJob, ShowLog},
 };
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{
+    Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use serde_json::{Value, value::to_raw_value};
 
-use super::{JobInfo, JobStatus, new_job::encoding_error, waiter};
+use super::{JobInfo, JobStatus, new_job::encoding_error, signal::note_recipient, waiter};
 use crate::{Client, ClientError};
 
 /// A submitted job whose result has the type `T`. Dropping the handle does not affect the job.
@@ -17,6 +20,7 @@ pub struct JobHandle<T = Value> {
     pub(super) client: Client,
     pub(super) id: JobId,
     pub(super) outcome: SubmitOutcome,
+    pub(super) recipient_state: Option<JobState>,
     pub(super) output: PhantomData<fn() -> T>,
 }
 
@@ -56,7 +60,13 @@ pub struct JobFailure {
 impl Client {
     /// Returns a handle to an existing job, which any process can have submitted. `T` is the type of the result.
     pub fn job<T>(&self, id: JobId) -> JobHandle<T> {
-        JobHandle { client: self.clone(), id, outcome: SubmitOutcome::Existing, output: PhantomData }
+        JobHandle {
+            client: self.clone(),
+            id,
+            outcome: SubmitOutcome::Existing,
+            recipient_state: None,
+            output: PhantomData,
+        }
     }
 }
 
@@ -74,6 +84,12 @@ impl<T> JobHandle<T> {
     /// Returns what the submission did, which depends on its [conflict policy](crate::NewJob::on_conflict).
     pub fn outcome(&self) -> SubmitOutcome {
         self.outcome
+    }
+
+    /// Returns the state in which the job has accepted a signal, if this handle comes from [`Client::signal`]. Older
+    /// clusters do not report the state.
+    pub fn recipient_state(&self) -> Option<JobState> {
+        self.recipient_state
     }
 
     /// Reads the job's current state.
@@ -116,7 +132,8 @@ impl<T> JobHandle<T> {
         self.client.endpoint(DeleteJob(self.id)).execute().await
     }
 
-    /// Sends a signal, which the job stores until a step [waits for it](crate::Task::wait_for).
+    /// Sends a signal, which the job stores until a step [waits for it](crate::Task::wait_for). If the job has
+    /// failed, the signal waits for a retry, and the client logs a warning.
     pub async fn send_signal(&self, name: &str, value: impl Serialize) -> Result<(), ClientError> {
         self.send_signal_with_key(name, value, &random_signal_key()).await
     }
@@ -125,7 +142,10 @@ impl<T> JobHandle<T> {
     pub async fn send_signal_with_key(&self, name: &str, value: impl Serialize, key: &str) -> Result<(), ClientError> {
         let value = to_raw_value(&value).map_err(|error| encoding_error("the signal's value", &error))?;
         let signal = SignalRequest { name: name.into(), value: Some(value), key: Some(key.into()) };
-        self.client.endpoint(SendSignal(self.id)).body(&signal).execute().await
+        let response: Extended<IgnoredAny, Recipient> =
+            self.client.endpoint(SendSignal(self.id)).body(&signal).fetch().await?;
+        note_recipient(self.id, response.extra);
+        Ok(())
     }
 }
 
@@ -134,17 +154,23 @@ impl<T: DeserializeOwned> JobHandle<T> {
     ///
     /// All waits of a client share a few connections. Dropping the future stops waiting, and does not affect the job.
     /// In a handler, use [`Task::child`](crate::Task::child) instead.
+    ///
+    /// If the job continues as a new job, this method returns the outcome of the last job in that chain.
     pub async fn wait(&self) -> Result<T, WaitError> {
-        let job = waiter::wait_for_end(&self.client, self.id).await?;
+        let mut job = waiter::wait_for_end(&self.client, self.id).await?;
+        while let Some(continuation) = job.extra.continued_as {
+            job = waiter::wait_for_end(&self.client, continuation).await?;
+        }
+
         let status = JobStatus::of_record(&job.status);
         if status == JobStatus::Success {
             let result = job.ops.last().map_or_else(|| UserJson(None).decode(), |op| op.result.decode());
-            return result.map_err(|error| WaitError::Decode(self.id, error));
+            return result.map_err(|error| WaitError::Decode(job.id, error));
         }
         let attempt = job.ops.iter().rev().find_map(|op| op.history.last().filter(|attempt| attempt.error.is_some()));
         let error = attempt.and_then(|attempt| attempt.error.clone());
         let summary = attempt.and_then(|attempt| attempt.summary.clone());
-        Err(WaitError::Failed(JobFailure { id: self.id, status, reason: job.fail_reason.clone(), error, summary }))
+        Err(WaitError::Failed(JobFailure { id: job.id, status, reason: job.fail_reason.clone(), error, summary }))
     }
 
     /// Like [`JobHandle::wait`], but returns [`WaitError::Timeout`] after `timeout`.

@@ -3,7 +3,10 @@
 use std::marker::PhantomData;
 
 use futures::future::BoxFuture;
-use raftq_api::{SubmitOutcome, UniqueSignalRequest, UniqueSignalResponse, endpoints::SignalByKey};
+use raftq_api::{
+    Extended, JobId, JobState, Recipient, SubmitOutcome, UniqueSignalRequest, UniqueSignalResponse,
+    endpoints::SignalByKey,
+};
 use serde::Serialize;
 use serde_json::value::to_raw_value;
 
@@ -60,11 +63,22 @@ impl IntoFuture for UniqueSignal {
         let Self { client, request } = self;
         Box::pin(async move {
             let call = client.endpoint(SignalByKey).body(&request?);
-            let response: UniqueSignalResponse = call.fetch().await.map_err(explain_missing_route)?;
+            let Extended::<UniqueSignalResponse, Recipient> { base: response, extra: recipient, .. } =
+                call.fetch().await.map_err(explain_missing_route)?;
+            let recipient_state = note_recipient(response.id, recipient);
             let outcome = if response.created { SubmitOutcome::Created } else { SubmitOutcome::Existing };
-            Ok(JobHandle { client, id: response.id, outcome, output: PhantomData })
+            Ok(JobHandle { client, id: response.id, outcome, recipient_state, output: PhantomData })
         })
     }
+}
+
+/// Returns the recipient's state, and warns if nothing is going to read the signal.
+pub(super) fn note_recipient(job: JobId, recipient: Recipient) -> Option<JobState> {
+    let state = recipient.state?.known()?;
+    if state == JobState::Failed {
+        tracing::warn!(job = job.0, "the signal's recipient has failed, and reads the signal only after a retry");
+    }
+    Some(state)
 }
 
 /// An older node responds with `not_found`, which would read as if the job did not exist.

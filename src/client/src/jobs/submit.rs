@@ -228,7 +228,7 @@ impl FromIterator<NewJob> for Batch {
 
 impl Submitted {
     fn into_handle<T>(self, client: Client) -> JobHandle<T> {
-        JobHandle { client, id: self.id, outcome: self.outcome, output: PhantomData }
+        JobHandle { client, id: self.id, outcome: self.outcome, recipient_state: None, output: PhantomData }
     }
 }
 

@@ -12,7 +12,7 @@ use std::{
 };
 
 use raftq_api::{
-    ErrorBody, Field, JobId, JobRecord, JobStatus,
+    ErrorBody, Extended, Field, JobId, JobLinks, JobRecord, JobStatus,
     endpoints::{JobListQuery, JobListResponse, ListJobs},
 };
 use tokio::{
@@ -36,6 +36,8 @@ const ID_LIST_BYTES_MAX: usize = 7500;
 const ENCODED_COMMA: &str = "%2C";
 const ENDED: [JobStatus; 4] = [JobStatus::Success, JobStatus::Error, JobStatus::Canceled, JobStatus::Buried];
 
+type EndedJob = Extended<JobRecord, JobLinks>;
+
 #[derive(Default)]
 pub(crate) struct Waiter {
     queue: Mutex<Queue>,
@@ -52,7 +54,7 @@ struct Queue {
 /// Two callers never share a wait, because a poll in flight can report a failure that the later caller has retried.
 struct Wait {
     job: JobId,
-    reply: oneshot::Sender<Result<Arc<JobRecord>, ClientError>>,
+    reply: oneshot::Sender<Result<Arc<EndedJob>, ClientError>>,
 }
 
 /// Counts as a poller until the queue is empty or the poller's runtime shuts down.
@@ -62,7 +64,7 @@ struct Poller {
 }
 
 /// Returns the job once it has finished or is buried.
-pub(super) async fn wait_for_end(client: &Client, job: JobId) -> Result<Arc<JobRecord>, ClientError> {
+pub(super) async fn wait_for_end(client: &Client, job: JobId) -> Result<Arc<EndedJob>, ClientError> {
     loop {
         let (reply, result) = oneshot::channel();
         {
@@ -163,7 +165,7 @@ impl Poller {
     }
 
     /// Returns the jobs that have ended or are missing.
-    async fn poll(&self, jobs: BTreeSet<JobId>, duration: Duration) -> Result<Vec<JobRecord>, ClientError> {
+    async fn poll(&self, jobs: BTreeSet<JobId>, duration: Duration) -> Result<Vec<EndedJob>, ClientError> {
         let query = JobListQuery {
             ids: Some(jobs.iter().map(JobId::to_string).collect::<Vec<_>>().join(",")),
             status: Some(JobStatus::join(&ENDED)),
@@ -174,7 +176,7 @@ impl Poller {
         };
         let started = Instant::now();
         let call = self.client.endpoint(ListJobs).query(&query).waiting(duration);
-        match call.deadline(self.client.deadline() + duration).fetch::<JobListResponse>().await {
+        match call.deadline(self.client.deadline() + duration).fetch::<JobListResponse<EndedJob>>().await {
             Ok(list) if !list.jobs.is_empty() => return Ok(list.jobs),
             // A node that is shutting down responds immediately.
             Ok(_) => sleep_until(started + duration.min(OUTAGE_PAUSE)).await,
@@ -206,7 +208,7 @@ async fn wait_until_abandoned(waits: &mut [Wait]) {
 }
 
 /// Returns the waits that have no result yet.
-fn deliver(waits: Vec<Wait>, polled: Result<Vec<JobRecord>, ClientError>) -> Vec<Wait> {
+fn deliver(waits: Vec<Wait>, polled: Result<Vec<EndedJob>, ClientError>) -> Vec<Wait> {
     let ended = polled.map(|jobs| jobs.into_iter().map(|job| (job.id, Arc::new(job))).collect::<HashMap<_, _>>());
     let mut remaining = Vec::new();
     for wait in waits {

@@ -3,6 +3,7 @@
 use std::{
     collections::HashMap,
     future::pending,
+    num::ParseIntError,
     pin::pin,
     sync::{Arc, Mutex},
     time::Duration,
@@ -10,7 +11,7 @@ use std::{
 
 use futures::future::{self, Either, try_join_all};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Value, json, value::to_raw_value};
 use tokio::{sync::Notify, time::timeout};
 
 use super::{
@@ -272,8 +273,7 @@ async fn interrupt_in_step_is_not_recorded_and_starts_no_further_step() {
 
 #[tokio::test]
 async fn misuse_fails_job_permanently_even_if_handler_ignores_errors() {
-    let hints =
-        ["used twice", "inside another", "outside the handler", "cannot encode", "exceed", "cannot decode", "1 to 200"];
+    let hints = ["used twice", "inside another", "outside the handler", "cannot decode", "1 to 200"];
     for (case, hint) in hints.into_iter().enumerate() {
         let fixture = Fixture::start(3, move |task, effects| async move {
             let (spawned, shared) = (task.clone(), effects.clone());
@@ -281,9 +281,7 @@ async fn misuse_fails_job_permanently_even_if_handler_ignores_errors() {
                 0 => drop(tokio::join!(effects.step(&task, "a"), task.sleep("a", HOUR))),
                 1 => drop(task.step("a", async || Ok(effects.step(&task, "b").await.is_ok())).await),
                 2 => drop(tokio::spawn(async move { shared.step(&spawned, "a").await }).await),
-                3 => drop(task.step("a", async || Ok(HashMap::from([((1, 2), 3)]))).await),
-                4 => drop(task.step("a", async || Ok("x".repeat(2 << 20))).await),
-                5 => drop(task.step("a", async || Ok(f64::NAN)).await),
+                3 => drop(task.step("a", async || Ok(f64::NAN)).await),
                 _ => drop(effects.step(&task, "").await),
             }
             Ok(json!(effects.step(&task, "after").await.is_ok()))
@@ -292,6 +290,40 @@ async fn misuse_fails_job_permanently_even_if_handler_ignores_errors() {
         fixture.assert_fails_once_with(hint).await;
         assert!(fixture.effects.list().is_empty(), "{hint}");
     }
+}
+
+#[tokio::test]
+async fn step_with_unstorable_result_fails_without_retry_and_can_be_compensated() {
+    for hint in ["cannot encode", "exceed"] {
+        let fixture = Fixture::start(3, move |task, effects| async move {
+            let booking = match hint {
+                "exceed" => task.step("book", async || Ok("x".repeat(2 << 20))).await.map(drop),
+                _ => task.step("book", async || Ok(HashMap::from([((1, 2), 3)]))).await.map(drop),
+            };
+            task.step_with("undo", StepOptions::new().compensation(), async || Ok(effects.add("undo"))).await?;
+            Ok(booking.map(Value::from)?)
+        })
+        .await;
+        fixture.assert_fails_once_with(hint).await;
+        assert_eq!(fixture.effects.list(), ["undo"]);
+    }
+}
+
+#[tokio::test]
+async fn middleware_after_failed_step_finds_original_error() {
+    let cluster = TestCluster::new();
+    let worker = Worker::new(cluster.client())
+        .handle(async |Flow, task: Task| Ok(json!(task.step("parse", async || Ok("x".parse::<u8>()?)).await?)))
+        .middleware(async |task: Task, next: Next| {
+            let failure = next.run(task).await.unwrap_err();
+            let found =
+                [failure.downcast_ref::<StepError>().is_some(), failure.downcast_ref::<ParseIntError>().is_some()];
+            Ok(to_raw_value(&found)?)
+        });
+    let job = cluster.client().submit(Flow).await.unwrap();
+
+    cluster.drain(&worker).await.unwrap();
+    assert_eq!(job.wait_timeout(TIMEOUT).await.unwrap(), json!([true, true]));
 }
 
 #[tokio::test]

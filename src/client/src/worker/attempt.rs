@@ -2,7 +2,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use raftq_api::{LeaseItem, ReleaseCause};
+use raftq_api::{LeaseItem, Receipt, ReleaseCause};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -11,6 +11,7 @@ use super::{
     claim::{Grant, Slot},
     lease::{self, Lease, LeaseError},
     session::Session,
+    stops::StopRequest,
     supervisor::Supervisor,
     workflow::{self, HistoryPage, Protocol, RunSettings, Workflow},
 };
@@ -53,6 +54,7 @@ fn run_settings(session: &Session, grant: &Grant) -> RunSettings {
         failures: grant.job.failures,
         is_last_attempt: grant.job.last_attempt,
         final_run: grant.job.final_run.clone(),
+        replay: grant.replay.clone(),
         time_limit: grant.op.timeout_ms.map(Duration::from_millis),
         pending_work_timeout: session.pending_work_timeout,
     }
@@ -68,8 +70,8 @@ impl Attempt {
     }
 
     fn should_run(&self) -> bool {
-        let is_listed = self.session.stops.borrow().contains_key(&(self.task.id(), self.task.lease()));
-        if is_listed || self.lease.stop.is_some() {
+        let listed = self.session.stops.borrow().get(&(self.task.id(), self.task.lease())).copied();
+        if listed.into_iter().chain(self.lease.stop).any(|request| request != StopRequest::Recall) {
             return false;
         }
         // Without a cause, the release of a started job would fail a job that must not run twice.
@@ -81,11 +83,11 @@ impl Attempt {
         if !self.is_started || self.lease.renewed_at.elapsed() > self.lease.duration / 2 {
             // On an older cluster, a second `start` does not renew the lease.
             let verb = if self.is_started && !self.session.capabilities().offers { "touch" } else { "start" };
-            self.lease.send(lease::call(verb), None).await?;
+            self.lease.renew(lease::call(verb)).await?;
             self.is_started = true;
         }
         while self.lease.renewed_at.elapsed() > self.lease.duration * 2 / 3 {
-            self.lease.send(lease::call("touch"), None).await?;
+            self.lease.renew(lease::call("touch")).await?;
         }
         Ok(())
     }
@@ -121,13 +123,13 @@ impl Attempt {
     /// Returns the attempt's last call, and keeps the history if the job is likely to run again.
     fn conclude_workflow(&self, outcome: LeaseItem) -> LeaseItem {
         let workflow = self.task.workflow();
+        self.task.publish_held_updates();
         if let Some(warning) = workflow.inspect(|run| run.suspension_warning()) {
             self.task.updates().push_log(warning);
         }
         let call = workflow.change(|run| run.conclude(outcome));
         let has_job_ended = call.outcome.as_deref() == Some(LeaseItem::SUCCESS) || call.retryable == Some(false);
-        if !has_job_ended {
-            let history = workflow.change(|run| run.take_history());
+        if !has_job_ended && let Some(history) = workflow.change(|run| run.take_history()) {
             self.session.histories().insert(self.task.id(), history);
         }
         call
@@ -160,9 +162,9 @@ impl Attempt {
 
     /// Records the next steps from the outbox, and tells the handler the result.
     async fn record(&mut self, supervisor: &Supervisor) {
-        let call = self.task.workflow().change(|run| run.take_call());
+        let (call, receipt) = self.task.workflow().change(|run| run.take_call());
         let steps = call.steps.clone();
-        let recorded = watch_expiry(self.lease.expiry(), supervisor, self.send_record(call)).await;
+        let recorded = watch_expiry(self.lease.expiry(), supervisor, self.send_record(call, receipt)).await;
         // The stop comes first, so that the next step does not start.
         if let Some(request) = self.lease.stop {
             supervisor.stop(request);
@@ -179,10 +181,14 @@ impl Attempt {
     }
 
     /// Sends the buffered updates first, because a replay does not repeat them.
-    async fn send_record(&mut self, call: LeaseItem) -> Result<(HistoryPage, Option<u32>), LeaseError> {
+    async fn send_record(
+        &mut self,
+        call: LeaseItem,
+        receipt: Option<Receipt>,
+    ) -> Result<(HistoryPage, Option<u32>), LeaseError> {
         self.flush_updates().await;
         let since = call.since.clone();
-        let status = self.lease.record(call).await?;
+        let status = self.lease.record(call, receipt).await?;
         let Some(first_page) = status.steps else { return Ok((HistoryPage::default(), None)) };
         let first_page = serde_json::from_str(first_page.get()).map_err(|error| {
             LeaseError::Rejected(unexpected_response(format!("cannot decode the job's steps: {error}")))
@@ -205,10 +211,10 @@ impl Attempt {
     /// Sends pending updates, and renews the lease even if the cluster rejects the updates.
     async fn touch(&mut self) -> Result<(), LeaseError> {
         let touch = self.task.updates().take_touch();
-        match self.lease.send(touch, None).await {
+        match self.lease.renew(touch).await {
             Err(LeaseError::Rejected(error)) => {
                 tracing::warn!(job = self.task.id().0, %error, "cannot store the job's progress, checkpoint or log");
-                self.lease.send(lease::call("touch"), None).await
+                self.lease.renew(lease::call("touch")).await
             }
             result => result,
         }
@@ -224,7 +230,7 @@ impl Attempt {
         let waits = (&*outcome.verb == "suspend").then(|| outcome.steps.clone());
         let mut slot = Some(slot);
         let result_bytes = outcome.result.as_ref().map_or(0, |result| result.get().len());
-        match self.lease.send(outcome, slot.take_if(|_| result_bytes <= RESULT_BYTES_WITH_CLAIM_MAX)).await {
+        match self.send_outcome(outcome, slot.take_if(|_| result_bytes <= RESULT_BYTES_WITH_CLAIM_MAX)).await {
             // Without an outcome, the lease would expire and the job would run again with the same problem.
             Err(LeaseError::Rejected(error)) => {
                 tracing::warn!(job = self.task.id().0, %error, "cannot store the job's outcome; failing the job");
@@ -233,10 +239,15 @@ impl Attempt {
                     None => (Failure::permanent(format!("cannot store the job's outcome: {error}")), None),
                 };
                 let call = self.task.workflow().change(|run| run.conclude(failure.to_lease_call(interrupt)));
-                self.lease.send(call, slot).await
+                self.send_outcome(call, slot).await
             }
             result => result,
         }
+    }
+
+    async fn send_outcome(&self, call: LeaseItem, slot: Option<Slot>) -> Result<(), LeaseError> {
+        let receipt = self.task.workflow().change(|run| run.last_receipt(&call));
+        self.lease.end(call, receipt, slot).await
     }
 }
 

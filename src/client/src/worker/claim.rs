@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use raftq_api::{
-    Capabilities, ClaimRequest, JobId, LeaseId, StopCause, WallMs,
+    Capabilities, ClaimRequest, JobId, LeaseId, ReplayState, StopCause, WallMs,
     endpoints::{Claim, UpdateLeases, WithdrawOffers},
 };
 use serde::Deserialize;
@@ -44,6 +44,7 @@ pub(super) struct Grant {
     pub lease_ms: u64,
     #[serde(default)]
     pub started: bool,
+    pub replay: Option<ReplayState>,
 }
 
 #[derive(Deserialize)]

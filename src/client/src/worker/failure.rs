@@ -6,7 +6,7 @@ use raftq_api::{DelayLimit, LeaseItem, ReleaseCause, StepSpec};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::{lease, summary, task::encode, updates::truncate, workflow::StepCause};
+use super::{Task, lease, summary, task::encode, updates::truncate, workflow::StepCause};
 use crate::request::millis;
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -26,6 +26,8 @@ pub struct Failure {
     /// Formatted on creation, so that the worker's thread never runs the application's `Display` code.
     message: String,
     source: Option<BoxError>,
+    /// The error of the step's code, if `source` is a step's failure.
+    step_source: Option<BoxError>,
     details: Box<Details>,
 }
 
@@ -144,9 +146,19 @@ impl Failure {
         self.action == Action::Panic
     }
 
-    /// Returns the original error if its type is `E`.
+    /// Returns the original error if its type is `E`. In middleware, this also finds the error behind a
+    /// [`StepError`](crate::StepError), if the step has failed in this run.
     pub fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
-        self.source.as_ref()?.downcast_ref()
+        self.source.iter().chain(&self.step_source).find_map(|error| error.downcast_ref())
+    }
+
+    /// Adds the original error of the failed step. The handler never sees it, because a replay would lack it.
+    pub(super) fn with_step_source(self, task: &Task) -> Self {
+        let first = self.source.as_deref().map(|error| error as &dyn Error);
+        let cause =
+            std::iter::successors(first, |&error| error.source()).find_map(<dyn Error>::downcast_ref::<StepCause>);
+        let original = cause.and_then(|cause| task.workflow().change(|run| run.take_original_error(&cause.step)));
+        Self { step_source: original.and_then(|original| original.source), ..self }
     }
 
     pub(super) fn from_panic(payload: Box<dyn Any + Send>) -> Self {
@@ -165,6 +177,7 @@ impl Failure {
             action: self.action.clone(),
             message: self.message.clone(),
             source: self.source.take(),
+            step_source: self.step_source.take(),
             details: self.details.clone(),
         }
     }
@@ -206,7 +219,7 @@ impl Failure {
 
     fn without_source(action: Action, message: String) -> Self {
         let details = Box::new(Details { summary: summary::one_line(&message), ..Details::default() });
-        Self { action, message, source: None, details }
+        Self { action, message, source: None, step_source: None, details }
     }
 
     fn reason(&self) -> &str {
@@ -224,7 +237,7 @@ impl<E: Into<BoxError>> From<E> for Failure {
         let error_type = summary::type_name::<E>();
         let summary = summary::summarize(error_type.as_deref(), &*error);
         let details = Box::new(Details { summary, error_type, ..Details::default() });
-        Self { action, message, source: Some(error), details }
+        Self { action, message, source: Some(error), step_source: None, details }
     }
 }
 

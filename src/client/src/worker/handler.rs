@@ -78,9 +78,9 @@ where
     R: Future<Output = Result<K::Output, Failure>> + Send + 'static,
 {
     Arc::new(move |task: Task| {
-        let call = decode_args(&task).map(|args| function(args, task));
+        let call = decode_args(&task).map(|args| function(args, task.clone()));
         Box::pin(async move {
-            let output = call?.await?;
+            let output = call?.await.map_err(|failure| failure.with_step_source(&task))?;
             to_raw_value(&output).map_err(|error| Failure::permanent(format!("cannot encode the result: {error}")))
         })
     })

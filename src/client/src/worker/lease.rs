@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use raftq_api::{JobId, LeaseId, LeaseItem, LeasesRequest, ReleaseCause, endpoints::UpdateLeases};
+use raftq_api::{JobId, LeaseCall, LeaseId, LeaseItem, LeasesRequest, Receipt, ReleaseCause, endpoints::UpdateLeases};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
@@ -64,7 +64,7 @@ struct SingleResult {
     error: Option<ResponseError>,
 }
 
-/// Creates a lease call, which [`Lease::send`] addresses to its job.
+/// Creates a lease call, which a [`Lease`] addresses to its job.
 pub(super) fn call(verb: &str) -> LeaseItem {
     LeaseItem { verb: verb.into(), ..LeaseItem::default() }
 }
@@ -84,19 +84,24 @@ impl Lease {
     }
 
     /// Retries a call until the cluster accepts or rejects it, even past the local expiry, because leases do not expire
-    /// during an outage. If the call gives up the job, `slot` lets the same request claim a replacement.
-    pub async fn send(&mut self, call: LeaseItem, slot: Option<Slot>) -> Result<(), LeaseError> {
+    /// during an outage.
+    pub async fn renew(&mut self, call: LeaseItem) -> Result<(), LeaseError> {
         let sent_at = Instant::now();
-        let status = self.retry(&self.address(call), slot).await?;
+        let status = self.retry(call, None, None).await?;
         self.renewed_at = sent_at;
         self.duration = status.duration.unwrap_or(self.duration);
         self.stop = status.stop;
         Ok(())
     }
 
-    /// Like [`Lease::send`], for a call that stores steps and does not renew the lease.
-    pub async fn record(&mut self, call: LeaseItem) -> Result<LeaseStatus, LeaseError> {
-        let status = self.retry(&self.address(call), None).await?;
+    /// Like [`Lease::renew`], for a call that gives up the job. `slot` lets the same request claim a replacement.
+    pub async fn end(&self, call: LeaseItem, receipt: Option<Receipt>, slot: Option<Slot>) -> Result<(), LeaseError> {
+        self.retry(call, receipt, slot).await.map(drop)
+    }
+
+    /// Like [`Lease::renew`], for a call that stores steps and does not renew the lease.
+    pub async fn record(&mut self, call: LeaseItem, receipt: Option<Receipt>) -> Result<LeaseStatus, LeaseError> {
+        let status = self.retry(call, receipt, None).await?;
         self.stop = status.stop.or(self.stop);
         Ok(status)
     }
@@ -120,9 +125,17 @@ impl Lease {
         LeaseItem { job: self.job, lease: self.id, cause, summary, ..call }
     }
 
-    async fn retry(&self, call: &LeaseItem, mut slot: Option<Slot>) -> Result<LeaseStatus, LeaseError> {
-        let item = Bytes::from(serde_json::to_vec(call).expect("the application's values are already JSON"));
+    async fn retry(
+        &self,
+        call: LeaseItem,
+        receipt: Option<Receipt>,
+        mut slot: Option<Slot>,
+    ) -> Result<LeaseStatus, LeaseError> {
+        let mut call = LeaseCall::from(self.address(call));
+        call.extra.receipt = receipt.map(Box::new);
+        let item = Bytes::from(serde_json::to_vec(&call).expect("the application's values are already JSON"));
         let has_children = call.steps.iter().any(|step| !step.jobs.is_empty());
+
         let mut pause = RETRY_PAUSE_FIRST;
         loop {
             let deadline = Instant::now() + KEY_LIFETIME;

@@ -39,7 +39,7 @@ pub use self::{
     failure::{Failure, Interrupt},
     handler::Next,
     task::Task,
-    workflow::{ChildJob, StepError, StepOptions, WaitFor},
+    workflow::{ChildJob, StepError, StepErrorKind, StepOptions, WaitFor},
 };
 use self::{
     handler::{Handler, HandlerResult, Middleware},

@@ -17,9 +17,13 @@ const ERROR_PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(super) type StopList = HashMap<(JobId, LeaseId), StopRequest>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct StopRequest {
-    pub reason: Interrupt,
-    pub skips_grace: bool,
+pub(super) enum StopRequest {
+    Interrupt {
+        reason: Interrupt,
+        skips_grace: bool,
+    },
+    /// A workflow stops at its next step. This worker does not prefetch, so a recall concerns no other job.
+    Recall,
 }
 
 impl StopRequest {
@@ -29,10 +33,10 @@ impl StopRequest {
             Some(StopCause::Canceled) => Interrupt::Canceled,
             Some(StopCause::Timeout) => Interrupt::TimedOut,
             None if signal.is_some_and(|signal| signal != "none") => Interrupt::Canceled,
-            // This worker does not prefetch, so it has no job to recall.
+            Some(StopCause::Recall) => return Some(Self::Recall),
             _ => return None,
         };
-        Some(Self { reason, skips_grace: signal == Some("kill") })
+        Some(Self::Interrupt { reason, skips_grace: signal == Some("kill") })
     }
 }
 
@@ -81,17 +85,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decode_list_with_recall_and_unknown_cause_ignores_both() {
+    fn decode_list_with_unknown_cause_ignores_it() {
         let stops = [(1, "timeout"), (2, "recall"), (3, "future")]
             .map(|(job, stop)| json!({ "job": job, "lease": 7, "stop": stop, "cancel": "term" }));
         let list = serde_json::from_value(json!({ "version": 1, "stops": stops })).unwrap();
-        let timeout = StopRequest { reason: Interrupt::TimedOut, skips_grace: false };
-        assert_eq!(decode_list(&list), StopList::from([((JobId(1), LeaseId(7)), timeout)]));
+        let timeout = StopRequest::Interrupt { reason: Interrupt::TimedOut, skips_grace: false };
+        assert_eq!(
+            decode_list(&list),
+            StopList::from([((JobId(1), LeaseId(7)), timeout), ((JobId(2), LeaseId(7)), StopRequest::Recall)])
+        );
     }
 
     #[test]
     fn decode_result_of_older_node_treats_any_signal_as_cancellation() {
-        let canceled = |skips_grace| Some(StopRequest { reason: Interrupt::Canceled, skips_grace });
+        let canceled = |skips_grace| Some(StopRequest::Interrupt { reason: Interrupt::Canceled, skips_grace });
         let requests = [None, Some("none"), Some("term"), Some("kill")].map(|signal| StopRequest::decode(None, signal));
         assert_eq!(requests, [None, None, canceled(false), canceled(true)]);
     }

@@ -60,14 +60,17 @@ impl Supervisor {
     }
 
     pub fn stop(&self, request: StopRequest) {
-        self.task.signal(request.reason);
-        if request.skips_grace {
+        let StopRequest::Interrupt { reason, skips_grace } = request else {
+            return self.task.workflow().change(|run| run.recall());
+        };
+        self.task.signal(reason);
+        if skips_grace {
             self.grace_revoked.cancel();
         }
     }
 
     pub fn signal_lost_lease(&self) {
-        self.stop(StopRequest { reason: Interrupt::LeaseLost, skips_grace: true });
+        self.stop(StopRequest::Interrupt { reason: Interrupt::LeaseLost, skips_grace: true });
     }
 
     async fn run_handler(&self) -> LeaseItem {

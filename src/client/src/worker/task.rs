@@ -1,7 +1,7 @@
 //! A handler's view of its job.
 
 use std::{
-    fmt,
+    fmt, mem,
     sync::{Arc, Mutex, MutexGuard, OnceLock},
     time::{Duration, SystemTime},
 };
@@ -42,6 +42,8 @@ struct TaskState {
     interrupt: OnceLock<Interrupt>,
     interrupted: CancellationToken,
     updates: Mutex<Updates>,
+    /// The updates of a replay since its latest stored step. They are new if no such step follows.
+    held_updates: Mutex<Updates>,
     updated: Notify,
     /// Blocking handlers, which outlive their futures.
     threads: TaskTracker,
@@ -133,21 +135,17 @@ impl Task {
         self.interrupt().map_or(Ok(()), Err)
     }
 
-    /// Appends a line to the job's log. The line is truncated to 4 KiB, and dropped during a
+    /// Appends a line to the job's log. The line is truncated to 4 KiB, and not repeated by a
     /// [replay](Task::is_replaying).
     pub fn log(&self, line: impl AsRef<str>) {
         let line = line.as_ref();
-        if !self.is_replaying() {
-            self.update(|updates| updates.push_log(line));
-        }
+        self.publish(|updates| updates.push_log(line));
     }
 
     /// Shows a value while the job runs. Fails if the value is not JSON of at most 4 KiB.
     pub fn set_progress(&self, progress: impl Serialize) -> Result<(), ClientError> {
         let progress = encode("progress", &progress, PROGRESS_BYTES_MAX)?;
-        if !self.is_replaying() {
-            self.update(|updates| updates.progress = Some(progress));
-        }
+        self.publish(|updates| updates.progress = Some(progress));
         Ok(())
     }
 
@@ -173,6 +171,7 @@ impl Task {
             interrupt: OnceLock::new(),
             interrupted: CancellationToken::new(),
             updates: Mutex::default(),
+            held_updates: Mutex::default(),
             updated: Notify::new(),
             threads: TaskTracker::new(),
             workflow,
@@ -222,6 +221,30 @@ impl Task {
     pub(super) async fn wait_for_updates(&self) {
         while self.updates().pending_touches() == 0 {
             self.state.updated.notified().await;
+        }
+    }
+
+    /// Discards what an earlier run has already sent.
+    pub(super) fn drop_held_updates(&self) {
+        *self.held_updates() = Updates::default();
+    }
+
+    pub(super) fn publish_held_updates(&self) {
+        let held = mem::take(&mut *self.held_updates());
+        if held.pending_touches() > 0 {
+            self.update(|updates| updates.append(held));
+        }
+    }
+
+    fn held_updates(&self) -> MutexGuard<'_, Updates> {
+        self.state.held_updates.lock().expect("nothing panics under this lock")
+    }
+
+    fn publish(&self, edit: impl FnOnce(&mut Updates)) {
+        if self.is_replaying() {
+            edit(&mut self.held_updates());
+        } else {
+            self.update(edit);
         }
     }
 

@@ -28,6 +28,13 @@ impl Updates {
         self.log.push_back(LogEntry { kind: "message".into(), text: truncate(text).into() });
     }
 
+    /// Adds later progress and log lines.
+    pub fn append(&mut self, later: Self) {
+        self.progress = later.progress.or(self.progress.take());
+        self.log.extend(later.log);
+        self.log.drain(..self.log.len().saturating_sub(BUFFERED_LINES_MAX));
+    }
+
     /// Returns how many touches it takes to send everything.
     pub fn pending_touches(&self) -> usize {
         let has_values = self.progress.is_some() || self.checkpoint.is_some();

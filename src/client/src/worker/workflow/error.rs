@@ -8,18 +8,31 @@ use serde_json::value::RawValue;
 
 use crate::{JobOutcome, JobStatus};
 
+pub(super) const REASON_CANCELED: &str = "canceled";
+
 /// A step has failed for good, and fails in the same way in every replay.
 ///
 /// If the handler returns this error, even as the source of another error, the job fails without a retry.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("step '{name}' failed")]
+#[error("step '{}' failed", .cause.step)]
 pub struct StepError {
-    name: Arc<str>,
     #[source]
     cause: StepCause,
     is_timeout: bool,
     children: Vec<JobOutcome>,
     details: Box<Details>,
+}
+
+/// The classes of [`StepError`] that a handler usually treats differently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StepErrorKind {
+    /// The timeout of a wait or a time limit has expired.
+    TimedOut,
+    /// The job was canceled, and its handler [compensates](crate::Task::compensate_on_cancel).
+    Canceled,
+    /// Any other failure, including that of a canceled child.
+    Failed,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -31,18 +44,30 @@ struct Details {
 
 /// The source of every [`StepError`]. A wrapper such as `anyhow::Error` hides an error's type, but not its source.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{0}")]
-pub(in crate::worker) struct StepCause(Box<str>);
+#[error("{message}")]
+pub(in crate::worker) struct StepCause {
+    pub step: Arc<str>,
+    message: Box<str>,
+}
 
 impl StepError {
     /// Returns the step's name.
     pub fn name(&self) -> &str {
-        &self.name
+        &self.cause.step
+    }
+
+    /// Tells a timeout and a cancellation from other failures.
+    pub fn kind(&self) -> StepErrorKind {
+        match self.reason() {
+            Some(REASON_CANCELED) => StepErrorKind::Canceled,
+            reason if self.is_timeout || reason == Some("time") => StepErrorKind::TimedOut,
+            _ => StepErrorKind::Failed,
+        }
     }
 
     /// Returns the recorded error of the step's code, or else a description of the failure.
     pub fn message(&self) -> &str {
-        &self.cause.0
+        &self.cause.message
     }
 
     /// Returns the name of the original error's type, such as `ParseIntError`. A string or a boxed error has none.
@@ -51,7 +76,8 @@ impl StepError {
     }
 
     /// Returns why the step failed, as a word: the [code's own reason](crate::Failure::with_reason), `error`, `panic`,
-    /// `time`, `lost_contact`, `canceled` or `abandoned`. A wait that has failed by itself has no reason.
+    /// `time`, `invalid_result`, `lost_contact`, `canceled` or `abandoned`. A wait that has failed by itself has no
+    /// reason.
     pub fn reason(&self) -> Option<&str> {
         self.details.reason.as_deref()
     }
@@ -73,8 +99,7 @@ impl StepError {
 
     pub(super) fn new(name: &Arc<str>, message: impl Into<Box<str>>) -> Self {
         Self {
-            name: Arc::clone(name),
-            cause: StepCause(message.into()),
+            cause: StepCause { step: Arc::clone(name), message: message.into() },
             is_timeout: false,
             children: Vec::new(),
             details: Box::default(),

@@ -67,6 +67,10 @@ impl History {
         self.steps.get(name)
     }
 
+    pub fn forget(&mut self, name: &str) {
+        self.steps.remove(name);
+    }
+
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }

@@ -40,7 +40,12 @@ pub(super) use self::{
     replay::{follow_waits, load_history, read_remaining_pages},
     run::{FinalRun, Protocol, RunSettings},
 };
-pub use self::{error::StepError, options::StepOptions, signal_wait::WaitFor, steps::ChildJob};
+pub use self::{
+    error::{StepError, StepErrorKind},
+    options::StepOptions,
+    signal_wait::WaitFor,
+    steps::ChildJob,
+};
 
 /// The steps of one attempt, which the handler and the worker's thread share.
 pub(super) struct Workflow {

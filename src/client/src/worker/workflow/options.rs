@@ -1,13 +1,14 @@
-//! The limits of a single step.
+//! The options of a single step.
 
 use std::time::Duration;
 
-/// The options of [`Task::step_with`](crate::Task::step_with). They require feature level 13.
+/// The options of [`Task::step_with`](crate::Task::step_with). A timeout and retries require feature level 13.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct StepOptions {
     pub(super) timeout: Option<Duration>,
     pub(super) retries: Option<u32>,
+    pub(super) is_compensation: bool,
 }
 
 impl StepOptions {
@@ -20,6 +21,12 @@ impl StepOptions {
     /// Code that blocks cannot be dropped, so its late result is discarded.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
+    }
+
+    /// Marks a step that undoes earlier steps. The step never receives a cancellation, and from feature level 14, only a
+    /// forced cancellation interrupts it.
+    pub fn compensation(self) -> Self {
+        Self { is_compensation: true, ..self }
     }
 
     /// Replaces the job's retries during this step. A lost worker also uses a retry, so 0 means at most once.

@@ -96,6 +96,10 @@ impl Outbox {
         self.held_abandonments.push(step);
     }
 
+    pub fn discard_waits(&mut self) {
+        self.held_waits.clear();
+    }
+
     pub fn release_waits(&mut self) {
         self.was_used |= !self.held_waits.is_empty();
         self.queue.append(&mut self.held_waits);

@@ -40,16 +40,16 @@ pub trait ChildJob {
 }
 
 /// How a step's code ended.
-enum CodeOutcome {
-    Returned(Result<Box<RawValue>, Failure>, Duration),
-    Unstorable(ClientError),
+struct CodeOutcome {
+    result: Result<Box<RawValue>, Failure>,
+    elapsed: Duration,
 }
 
 /// A step that the handler has reached. Dropping it before its outcome abandons it.
 pub(super) struct Step<'a> {
     task: &'a Task,
     name: Arc<str>,
-    retries: Option<u32>,
+    options: StepOptions,
     /// A repeated name belongs to another step.
     is_open: bool,
 }
@@ -58,7 +58,8 @@ impl Task {
     /// Runs `code` and stores its result under `name`, or returns the result that an earlier run has stored.
     ///
     /// An error or a panic uses one of the job's retries, after which the step runs again. Without retries left, or if
-    /// the error is [permanent](Failure::permanent), the step returns a [`StepError`].
+    /// the error is [permanent](Failure::permanent), the step returns a [`StepError`]. So does a step whose result is not
+    /// JSON of at most 2 MiB, with the reason `invalid_result`.
     ///
     /// Await steps in the handler's own task, and combine them with `join!` or `select!`. Dropping the future stops
     /// `code` and abandons the step, which then never runs again.
@@ -71,7 +72,7 @@ impl Task {
         self.step_with(name, StepOptions::new(), code).await
     }
 
-    /// Like [`Task::step`], with the step's own time limit or retries.
+    /// Like [`Task::step`], with [options](StepOptions).
     pub async fn step_with<T, F, R>(&self, name: impl AsRef<str>, options: StepOptions, code: F) -> Result<T, StepError>
     where
         T: Serialize + DeserializeOwned,
@@ -79,9 +80,9 @@ impl Task {
         R: Future<Output = Result<T, Failure>>,
     {
         let mut step = Step::new(self, name.as_ref());
-        step.retries = options.retries;
+        step.options = options;
         let shape = StepShape { step_type: StepType::Run, children: 0 };
-        if options != StepOptions::new() && !self.has_step_outcomes() {
+        if (options.timeout.is_some() || options.retries.is_some()) && !self.has_step_outcomes() {
             step.fail_job(&format!("it has its own time limit or retries, and {NEEDS_STEP_OUTCOMES}"));
         } else if step.admit(shape) {
             step.open(shape, None);
@@ -91,7 +92,8 @@ impl Task {
     }
 
     /// Requests a final run if the job is canceled, in which the unfinished step fails with the reason `canceled` and
-    /// later steps can compensate. Call this method before the first step. The job still ends as canceled.
+    /// later steps can compensate. Call this method before the first step. A job whose handler has received that failure
+    /// ends as canceled.
     ///
     /// # Errors
     /// A permanent failure, if the cluster is below feature level 13.
@@ -104,7 +106,7 @@ impl Task {
     }
 
     /// Returns whether the handler is repeating what an earlier run has done. Meanwhile, [`Task::log`] and
-    /// [`Task::set_progress`] have no effect.
+    /// [`Task::set_progress`] repeat nothing.
     pub fn is_replaying(&self) -> bool {
         self.workflow().inspect(Run::is_replaying)
     }
@@ -148,7 +150,7 @@ impl Task {
 
 impl<'a> Step<'a> {
     pub fn new(task: &'a Task, name: &str) -> Self {
-        Self { task, name: name.into(), retries: None, is_open: false }
+        Self { task, name: name.into(), options: StepOptions::new(), is_open: false }
     }
 
     /// Returns the outcome of a wait. `define` runs only if the wait is new.
@@ -190,7 +192,13 @@ impl<'a> Step<'a> {
     }
 
     fn open(&mut self, shape: StepShape, new_wait: Option<StepSpec>) {
-        let call = StepCall { shape, retries: self.retries, new_wait };
+        if self.task.workflow().inspect(|run| run.is_new(&self.name)) {
+            self.task.publish_held_updates();
+        } else {
+            self.task.drop_held_updates();
+        }
+
+        let call = StepCall { shape, options: self.options, new_wait };
         self.task.workflow().change(|run| run.open(&self.name, call));
         self.is_open = true;
     }
@@ -207,7 +215,10 @@ impl<'a> Step<'a> {
                 return Poll::Pending;
             }
             match self.task.workflow().change(|run| run.poll_step(&self.name, context.waker(), self.task.interrupt())) {
-                Turn::Return(outcome) => return Poll::Ready(outcome),
+                Turn::Return(outcome) => {
+                    self.task.drop_held_updates();
+                    return Poll::Ready(outcome);
+                }
                 Turn::RunCode(waker) => {
                     let mut context = Context::from_waker(&waker);
                     if let Poll::Ready(outcome) = Scope::StepCode.enter(|| code.as_mut().poll(&mut context)) {
@@ -221,18 +232,17 @@ impl<'a> Step<'a> {
         .await
     }
 
-    fn finish_code(&self, outcome: CodeOutcome) {
-        let (spec, elapsed) = match outcome {
-            CodeOutcome::Returned(Ok(result), elapsed) => {
-                (StepSpec { result: Some(result), ..StepSpec::default() }, elapsed)
-            }
-            CodeOutcome::Returned(Err(failure), elapsed) if self.is_final(&failure) => {
+    fn finish_code(&self, CodeOutcome { result, elapsed }: CodeOutcome) {
+        let spec = match result {
+            Ok(result) => StepSpec { result: Some(result), ..StepSpec::default() },
+            Err(failure) if self.is_final(&failure) => {
                 // The handler sees only what is recorded.
                 tracing::warn!(step = &*self.name, error = %failure, "step failed");
-                (self.describe_failure(&failure), elapsed)
+                let spec = self.describe_failure(&failure);
+                self.task.workflow().change(|run| run.keep_original_error(&self.name, failure));
+                spec
             }
-            CodeOutcome::Returned(Err(failure), _) => return self.fail_attempt(failure),
-            CodeOutcome::Unstorable(error) => return self.fail_job(&error.to_string()),
+            Err(failure) => return self.fail_attempt(failure),
         };
         let spec = StepSpec { name: Arc::clone(&self.name), wall_ms: Some(millis(elapsed)), ..spec };
         self.task.workflow().change(|run| run.record(spec));
@@ -247,7 +257,8 @@ impl<'a> Step<'a> {
 
     /// An ordinary error after an interrupt counts as its consequence, and not as the step's outcome.
     fn is_final(&self, failure: &Failure) -> bool {
-        let has_retries = self.task.failures().unwrap_or(0) < self.retries.or(self.task.retries()).unwrap_or(0);
+        let failures = self.task.workflow().inspect(|run| run.failures_of(&self.name));
+        let has_retries = failures < self.options.retries.or(self.task.retries()).unwrap_or(0);
         failure.is_permanent() || !(has_retries || failure.is_snooze() || self.task.interrupt().is_some())
     }
 
@@ -291,6 +302,10 @@ impl Drop for Step<'_> {
     fn drop(&mut self) {
         if self.is_open {
             self.task.workflow().change(|run| run.close(&self.name, self.task.interrupt()));
+            // A replay can also end when the handler drops the loser of a race.
+            if !self.task.is_replaying() {
+                self.task.drop_held_updates();
+            }
         }
     }
 }
@@ -310,13 +325,13 @@ async fn run_code<T: Serialize, R: Future<Output = Result<T, Failure>>>(
                 _ => Err(Failure::from(format!("the step exceeded its time limit of {limit:?}")).with_reason("time")),
             },
         };
-        result.map(|value| encode("result", &value, RESULT_BYTES_MAX))
+        // A retry would repeat the step's effect, and failing the job would skip the compensation.
+        encode("result", &result?, RESULT_BYTES_MAX)
+            .map_err(|error| Failure::permanent(error).with_reason("invalid_result"))
     };
-    match AssertUnwindSafe(encoded).catch_unwind().await.unwrap_or_else(|payload| Err(Failure::from_panic(payload))) {
-        Ok(Ok(result)) => CodeOutcome::Returned(Ok(result), started.elapsed()),
-        Ok(Err(error)) => CodeOutcome::Unstorable(error),
-        Err(failure) => CodeOutcome::Returned(Err(failure), started.elapsed()),
-    }
+    let result =
+        AssertUnwindSafe(encoded).catch_unwind().await.unwrap_or_else(|payload| Err(Failure::from_panic(payload)));
+    CodeOutcome { result, elapsed: started.elapsed() }
 }
 
 impl<K: Kind> ChildJob for K {

@@ -1,9 +1,11 @@
 //! The state of one run of a workflow. Nothing here waits or calls the application.
 //!
 //! This file decides which step goes next. [`recording`] exchanges steps with the cluster, and [`suspension`] decides
-//! when an idle handler gives up its slot.
+//! when an idle handler gives up its slot. [`receipts`] and [`backoff`] add what feature level 14 needs.
 
+mod backoff;
 mod legacy;
+mod receipts;
 mod recording;
 mod suspension;
 
@@ -15,13 +17,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftq_api::{LeaseItem, StepSpec, StepType};
+use raftq_api::{LeaseItem, ReplayState, StepSpec, StepType};
 use serde::Deserialize;
 
 pub(in crate::worker) use self::suspension::Follow;
-use self::suspension::{Idleness, Probe};
+use self::{
+    backoff::Backoffs,
+    receipts::Receipts,
+    suspension::{Idleness, Probe},
+};
 use super::{
-    StepError,
+    StepError, StepOptions,
+    error::REASON_CANCELED,
     history::{History, StepOutcome, StepShape},
     outbox::Outbox,
 };
@@ -52,6 +59,8 @@ pub(in crate::worker) struct RunSettings {
     pub failures: Option<u32>,
     pub is_last_attempt: bool,
     pub final_run: Option<FinalRun>,
+    /// `None` if the cluster takes no receipts.
+    pub replay: Option<ReplayState>,
     pub time_limit: Option<Duration>,
     pub pending_work_timeout: Duration,
 }
@@ -100,11 +109,19 @@ pub(in crate::worker) struct Run {
     time_limit_started_at: Option<Instant>,
     legacy_commits: u64,
     failed_steps: Vec<Arc<str>>,
+    /// The original errors of the failures that this run has recorded.
+    original_errors: HashMap<Arc<str>, Failure>,
     /// In a final run, later steps run normally.
     has_received_final_failure: bool,
     compensates_on_cancel: bool,
-    /// The worker is shutting down, so no further step starts.
+    /// The called steps that undo other steps.
+    compensations: HashSet<Arc<str>>,
+    /// The worker is shutting down or the job is recalled, so no further step starts.
     is_stopping: bool,
+    /// The cluster wants the job back in order to cancel it, so no further wait opens either.
+    is_recalled: bool,
+    receipts: Receipts,
+    backoffs: Backoffs,
     probe: Probe,
     idleness: Idleness,
     ending: Option<Ending>,
@@ -148,7 +165,7 @@ struct Ending {
 /// What the handler has stated about a step that it has reached.
 pub(in crate::worker) struct StepCall {
     pub shape: StepShape,
-    pub retries: Option<u32>,
+    pub options: StepOptions,
     /// The definition of a wait that is not stored.
     pub new_wait: Option<StepSpec>,
 }
@@ -170,15 +187,18 @@ pub(in crate::worker) enum Progress {
 
 impl Run {
     pub fn new(settings: RunSettings) -> Self {
-        Self { settings, time_limit_started_at: Some(Instant::now()), ..Self::default() }
+        let backoffs = settings.replay.as_ref().map(Backoffs::new).unwrap_or_default();
+        let unreplayed = backoffs.due.keys().cloned().collect();
+        Self { settings, backoffs, unreplayed, time_limit_started_at: Some(Instant::now()), ..Self::default() }
     }
 
     pub fn begin_replay(&mut self, history: History) {
         let last_outcome = history.records().max_by_key(|record| record.order);
         self.last_stored_order = last_outcome.and_then(|record| record.order);
         let open_waits = history.records().filter(|record| record.order.is_none());
-        self.unreplayed = open_waits.chain(last_outcome).map(|record| Arc::clone(&record.name)).collect();
+        self.unreplayed.extend(open_waits.chain(last_outcome).map(|record| Arc::clone(&record.name)));
         self.history = history;
+        self.find_earlier_waits();
     }
 
     pub fn is_replaying(&self) -> bool {
@@ -187,6 +207,11 @@ impl Run {
 
     pub fn is_stored(&self, name: &str) -> bool {
         self.history.get(name).is_some()
+    }
+
+    /// Returns whether a call of this step ends the replay. A step in backoff counts as an open wait.
+    pub fn is_new(&self, name: &str) -> bool {
+        !self.is_stored(name) && !self.backoffs.due.contains_key(name)
     }
 
     pub fn has_step_outcomes(&self) -> bool {
@@ -207,16 +232,26 @@ impl Run {
         self.wake_driver();
     }
 
+    /// Like [`Run::begin_stop`], but the next run receives a cancellation in place of any new wait.
+    pub fn recall(&mut self) {
+        if self.settings.replay.is_some() {
+            self.is_recalled = true;
+            self.outbox.discard_waits();
+            self.begin_stop();
+        }
+    }
+
     pub fn demand(&self) -> Demand {
         Demand {
             has_call: self.outbox.has_call(),
             follow: self.follow(),
-            timer: self.announce_at.into_iter().chain(self.wake_at).min(),
+            timer: self.announce_at.into_iter().chain(self.wake_at).chain(self.next_retry()).min(),
             time_limit_started_at: self.time_limit_started_at,
         }
     }
 
     pub fn fire_timers(&mut self, now: Instant) {
+        self.queue_due_retries(now);
         if self.announce_at.take_if(|at| *at <= now).is_some() && self.ending.is_none() {
             self.outbox.request_call();
         }
@@ -253,15 +288,21 @@ impl Run {
         let stored = self.history.get(name);
         let order = stored.and_then(|stored| stored.record.order);
         let opened_at = Instant::now();
-        let sleep_end = suspension::sleep_end(stored, call.new_wait.as_ref());
-        let is_final_failure = self.settings.final_run.is_some() && !self.has_received_final_failure && order.is_none();
-        if stored.is_none() {
+        let retry_due = self.backoffs.due.get(name).copied().filter(|_| call.shape.step_type == StepType::Run);
+        let sleep_end = retry_due.or_else(|| suspension::sleep_end(stored, call.new_wait.as_ref()));
+        let is_final_failure = order.is_none() && self.has_final_failure_for(call.options);
+        if call.options.is_compensation {
+            self.compensations.insert(Arc::clone(name));
+        }
+
+        if self.is_new(name) {
             self.unreplayed.clear();
         } else if order.is_some() {
             self.reached.insert(Arc::clone(name));
         } else {
             self.unreplayed.remove(name);
         }
+
         let phase = match stored.zip(order) {
             Some((stored, order)) if stored.is_abandoned() => {
                 let deadline = opened_at + stored.duration() + self.settings.pending_work_timeout;
@@ -269,17 +310,22 @@ impl Run {
                 Phase::Abandoned(order)
             }
             Some((stored, order)) => Phase::Decided(order, stored.outcome()),
-            None if is_final_failure || call.shape.step_type == StepType::Run => {
+            None if is_final_failure || (call.shape.step_type == StepType::Run && retry_due.is_none()) => {
                 self.queued.push(Arc::clone(name));
                 Phase::Queued
             }
             None => {
-                call.new_wait.into_iter().for_each(|wait| self.outbox.hold_wait(wait));
+                if let Some(due) = retry_due {
+                    self.backoffs.pending.insert(Arc::clone(name), due);
+                } else if let Some(wait) = call.new_wait.filter(|_| !self.is_recalled) {
+                    self.outbox.hold_wait(wait);
+                }
                 self.waiting.insert(Arc::clone(name));
                 Phase::Waiting
             }
         };
-        let StepCall { shape, retries, .. } = call;
+
+        let StepCall { shape, options: StepOptions { retries, .. }, .. } = call;
         let waker = Waker::noop().clone();
         let step = OpenStep { phase, waker, shape, retries, opened_at, sleep_end, is_final_failure };
         self.open.insert(Arc::clone(name), step);
@@ -301,6 +347,9 @@ impl Run {
         // A step that the end of the run has cut short must be able to run again.
         if !has_outcome && self.has_step_outcomes() && self.ending.is_none() && interrupt.is_none() {
             self.outbox.hold_abandonment(recording::abandonment(name, &step));
+        }
+        if self.ending.is_none() {
+            self.backoffs.pending.remove(name);
         }
         self.in_flight.remove(name);
         self.waiting.remove(name);
@@ -334,13 +383,14 @@ impl Run {
             (Phase::Committing, _) => self.probe.saw_code = true,
             (Phase::Waiting, _) => self.probe.saw_wait = true,
             (Phase::Decided(..), _) if self.offered.as_ref() == Some(name) => {
-                if let Phase::Decided(_, outcome) = mem::replace(&mut step.phase, Phase::Halted) {
+                if let Phase::Decided(order, outcome) = mem::replace(&mut step.phase, Phase::Halted) {
                     if let Err(error) = &outcome {
                         // A wait can fail by itself before the cluster receives the final run's failure for it.
                         let cause = self.settings.final_run.as_ref().map(|cause| &*cause.reason);
                         self.has_received_final_failure |= step.is_final_failure && error.reason() == cause;
                         self.failed_steps.push(Arc::clone(name));
                     }
+                    self.note_delivery(name, order, &outcome);
                     return Turn::Return(outcome);
                 }
             }
@@ -351,10 +401,21 @@ impl Run {
     }
 
     /// Ends the run because of a step's code, and records nothing for the step.
-    pub fn fail_step(&mut self, name: &str, failure: Failure, interrupt: Option<Interrupt>) {
+    pub fn fail_step(&mut self, name: &Arc<str>, failure: Failure, interrupt: Option<Interrupt>) {
         self.set_phase(name, Phase::Halted);
         self.in_flight.remove(name);
+        if !failure.is_permanent() && !failure.is_snooze() && interrupt.is_none() {
+            self.note_retry(name);
+        }
         self.end(failure, interrupt);
+    }
+
+    pub fn keep_original_error(&mut self, name: &Arc<str>, original: Failure) {
+        self.original_errors.insert(Arc::clone(name), original);
+    }
+
+    pub fn take_original_error(&mut self, name: &str) -> Option<Failure> {
+        self.original_errors.remove(name)
     }
 
     /// Decides the attempt's outcome. Code in flight can finish and is recorded, so that no later run repeats it.
@@ -398,6 +459,7 @@ impl Run {
     /// Takes the next action for a handler that is idle.
     pub fn advance(&mut self, interrupt: Option<Interrupt>) -> Progress {
         self.offered = None;
+        self.receipts.note_idle_handler();
         if self.ending.is_none() && (self.offer_next_outcome() || self.start_queued_steps()) {
             self.note_activity();
             return Progress::PollAgain;
@@ -407,6 +469,12 @@ impl Run {
 
     pub fn wake_driver(&self) {
         self.driver.iter().for_each(Waker::wake_by_ref);
+    }
+
+    /// A cancellation passes over a compensation, which must still run.
+    fn has_final_failure_for(&self, options: StepOptions) -> bool {
+        let cause = self.settings.final_run.as_ref().filter(|_| !self.has_received_final_failure);
+        cause.is_some_and(|cause| !(options.is_compensation && &*cause.reason == REASON_CANCELED))
     }
 
     fn offer_next_outcome(&mut self) -> bool {

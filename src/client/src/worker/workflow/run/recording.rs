@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftq_api::{LeaseItem, RunningStepSpec, StepRecord, StepSpec, StepStatus, StepType};
+use raftq_api::{LeaseItem, Receipt, RunningStepSpec, StepRecord, StepSpec, StepStatus, StepType};
 
 use super::{OpenStep, Phase, Run};
 use crate::{
@@ -47,7 +47,7 @@ impl Run {
     }
 
     /// Returns the next `record` call. Its result must be passed to [`Run::commit`] or [`Run::fail_call`].
-    pub fn take_call(&mut self) -> LeaseItem {
+    pub fn take_call(&mut self) -> (LeaseItem, Option<Receipt>) {
         let mut call = LeaseItem { steps: self.outbox.take_call(), ..lease::call("record") };
         if self.has_step_outcomes() {
             for step in call.steps.iter().filter(|step| is_outcome(step)) {
@@ -58,12 +58,14 @@ impl Run {
             call.running = Some(self.running_steps());
             self.describe_progress(&mut call);
         }
-        call
+        let receipt = self.receipt(&call.steps);
+        (call, receipt)
     }
 
     /// Makes the outcomes of a successful `record` call available.
     pub fn commit(&mut self, steps: Vec<StepSpec>, mut changes: HistoryPage, failures: Option<u32>) {
         self.outbox.finish_call();
+        self.receipts.confirm_call();
         if self.has_step_outcomes() {
             restore_results(&mut changes, steps);
             self.settings.failures = failures.or(self.settings.failures);
@@ -93,8 +95,9 @@ impl Run {
         self.history.version.clone()
     }
 
-    pub fn take_history(&mut self) -> History {
-        mem::take(&mut self.history)
+    /// Returns the history, if the next run can rely on it.
+    pub fn take_history(&mut self) -> Option<History> {
+        (!self.receipts.has_withdrawn_waits).then(|| mem::take(&mut self.history))
     }
 
     /// Sets the fields that `record` and `suspend` share.
@@ -119,7 +122,9 @@ impl Run {
         let is_unknown = self.history.is_empty() && (self.settings.is_last_attempt || self.compensates_on_cancel);
         for name in queued {
             let Some(step) = self.open.get(name).filter(|step| !step.is_final_failure) else { continue };
-            if (is_unknown || step.retries.is_some()) && self.running.insert(Arc::clone(name), step.retries).is_none() {
+            let needs_protection = self.settings.replay.is_some() && self.compensations.contains(name);
+            let needs_announcement = is_unknown || needs_protection || step.retries.is_some();
+            if needs_announcement && self.running.insert(Arc::clone(name), step.retries).is_none() {
                 self.outbox.request_call_before_next_step();
             }
         }

@@ -220,8 +220,10 @@ impl Run {
         call.steps = self.outbox.take_waits();
         if self.has_step_outcomes() {
             self.describe_progress(&mut call);
+            self.prepare_suspension_receipt(&call.steps);
             // The next run repeats whatever this run had no time for.
-            call.resume = must_leave && (!self.queued.is_empty() || other_work != OtherWork::Absent);
+            call.resume =
+                must_leave && (self.is_recalled || !self.queued.is_empty() || other_work != OtherWork::Absent);
         }
         self.idleness.warning = match other_work {
             OtherWork::Pending if !call.resume => Some(PENDING_WORK_WARNING),
