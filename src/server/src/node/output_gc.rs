@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
-use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_core::rows::{RowReader, TypedRows, keys};
 use raftq_output::{AttemptId, IoClass, OutputStore};
 use raftq_raft::Node;
 use raftq_types::{
@@ -145,11 +145,11 @@ async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
     }
     let (outputs, rows) = (store(node), node.with_state(|reading| Arc::clone(reading.rows())));
     let removal = outputs.run_blocking(IoClass::Background, move |files| {
-        let Some(Row::Counters(counters)) = rows.get(&RowKey::Counters) else { return Ok(()) };
+        let Some(counters) = rows.read(keys::Counters) else { return Ok(()) };
         let mut removed = Ok(());
         // This node may not have applied the newest jobs yet.
         for job in jobs.into_iter().filter(|job| *job <= counters.last_job) {
-            if rows.get(&RowKey::Spec(job)).is_none() {
+            if rows.read(keys::Spec(job)).is_none() {
                 files.schedule_job_cleanup(job);
             } else {
                 let recorded = recorded_leases(&*rows, job);
@@ -162,15 +162,7 @@ async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
 }
 
 fn recorded_leases(rows: &dyn RowReader, job: JobId) -> Vec<LeaseId> {
-    let mut leases = Vec::new();
-    rows.scan(&RowKey::Attempt(job, 0, 0), &mut |key, row| match (key, row) {
-        (RowKey::Attempt(owner, ..), Row::Attempt(attempt)) if owner == job => {
-            leases.push(attempt.lease);
-            true
-        }
-        _ => false,
-    });
-    leases
+    rows.scan_prefix(keys::Attempt(job, 0, 0)).map_all(|_, attempt| attempt.lease)
 }
 
 /// Whether newer attempts have replaced the record of this one. A lease above all recorded ones may still be running.

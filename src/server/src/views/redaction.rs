@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_api::{Field, JobDetails, WaitCause, hide_values};
-use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_core::rows::{RowReader, TypedRows, keys};
 use raftq_types::{ids::JobId, job::Job};
 
 use super::{
@@ -67,6 +67,6 @@ impl Redaction {
     }
 
     fn is_lease_holder(&self, rows: &dyn RowReader, id: JobId) -> bool {
-        matches!(rows.get(&RowKey::HeldBy(id)), Some(Row::User(holder)) if self.user.as_deref() == Some(&*holder))
+        rows.read(keys::HeldBy(id)).is_some_and(|holder| self.user.as_deref() == Some(&*holder))
     }
 }

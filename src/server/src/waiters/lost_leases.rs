@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use raftq_core::{
     State,
-    rows::{RowKey, RowReader},
+    rows::{RowReader, TypedRows, keys},
 };
 use raftq_raft::{AppliedBatch, Consistency, Node};
 use raftq_types::{
@@ -52,6 +52,6 @@ fn last_holder(state: &State, rows: &dyn RowReader, id: JobId, lease: LeaseId) -
     match state.job(id) {
         Some(job) => holder(job),
         // The loss has ended the job.
-        None => holder(&rows.get(&RowKey::Ended(id))?.into_finished()?.job),
+        None => holder(&rows.read(keys::Ended(id))?.job),
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use raftq_api::{attempt_error_line, spec::exec_args::format_command_line};
 use raftq_core::{
     State,
-    rows::{Row, RowKey, RowReader},
+    rows::{RowReader, TypedRows, keys},
 };
 use raftq_types::{
     ids::JobId,
@@ -63,13 +63,13 @@ impl FailureReport {
     }
 
     fn from_slot(state: &State, rows: &dyn RowReader, schedule: &Arc<str>, reason: String) -> Option<Self> {
-        let Some(Row::Spec(spec)) = rows.get(&RowKey::ScheduleSpec(schedule.clone())) else { return None };
+        let spec = rows.read(keys::ScheduleSpec(schedule.clone()))?;
         let submitted_by = state.schedules().all().get(schedule).map(|known| known.created_by.clone());
         Some(Self { submitted_by, schedule: Some(schedule.clone()), reason, ..Self::from_spec(&spec) })
     }
 
     fn from_job(state: &State, rows: &dyn RowReader, id: JobId) -> Option<Self> {
-        let (spec, _) = rows.get(&RowKey::Spec(id))?.into_spec()?;
+        let spec = rows.read(keys::Spec(id))?.spec;
         let attempt = last_attempt(rows, id);
         let reason = attempt.as_deref().map_or_else(|| "no attempt was recorded".to_owned(), reason);
         let error_line = attempt.as_deref().and_then(attempt_error_line);
@@ -174,21 +174,17 @@ fn user(op: &OpSpec) -> Option<String> {
 
 /// Returns the last attempt that actually ran. Ops after a failed op only record the preceding failure.
 fn last_attempt(rows: &dyn RowReader, id: JobId) -> Option<Box<Attempt>> {
-    if let Some(Row::Done(_, attempt)) = rows.get(&RowKey::Ended(id)) {
+    if let Some(attempt) = rows.read(keys::Ended(id)).and_then(|finished| finished.attempt) {
         return Some(attempt);
     }
+
     let mut last: Option<(u32, Box<Attempt>)> = None;
-    rows.scan(&RowKey::Attempt(id, 0, 0), &mut |key, row| {
-        let (RowKey::Attempt(job, op, _), Row::Attempt(attempt)) = (key, row) else { return false };
-        if job != id {
-            return false;
-        }
+    rows.scan_prefix(keys::Attempt(id, 0, 0)).for_each(|keys::Attempt(_, op, _), attempt| {
         let is_newer =
             last.as_ref().is_none_or(|(last_op, known)| (*last_op, known.ended_at) <= (op, attempt.ended_at));
         if is_newer && attempt.fail_reason.as_deref() != Some(PRECEDING_OP) {
             last = Some((op, attempt));
         }
-        true
     });
     last.map(|(_, attempt)| attempt)
 }

@@ -1,6 +1,6 @@
 //! Reads the inputs of a granted op's command from the job's rows.
 
-use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_core::rows::{RowReader, SubmittedSpec, TypedRows, keys};
 use raftq_types::{ids::WallMs, job::Payload};
 use raftq_worker::{
     ClusterAccess, RunPermit, Task,
@@ -26,31 +26,23 @@ pub struct TaskInput {
 impl TaskInput {
     /// `None` if the job has been deleted, and its rows with it.
     pub fn read(rows: &dyn RowReader, grant: LeaseGrant, write_result: ResultSerializer) -> Option<Self> {
-        let (spec, submitted_at) = rows.get(&RowKey::Spec(grant.job))?.into_spec()?;
-        let checkpoint = match rows.get(&RowKey::Checkpoint(grant.job)) {
-            Some(Row::Json(json)) => Some(checkpoint_to_bytes(&json.0)),
-            _ => None,
-        };
-        let earlier: Vec<_> = (0..grant.op)
-            .map(|op| match rows.get(&RowKey::Result(grant.job, op)) {
-                Some(Row::Result(result)) => write_result(&result),
-                _ => None,
-            })
-            .collect();
-        let environment = match spec.environment.and_then(|digest| rows.get(&RowKey::Environment(digest))) {
-            Some(Row::Json(json)) => Some(json.0.into()),
-            _ => None,
-        };
+        let SubmittedSpec { spec, submitted_at } = rows.read(keys::Spec(grant.job))?;
         let op = spec.ops.get(usize::try_from(grant.op).ok()?)?;
+
+        let checkpoint = rows.read(keys::Checkpoint(grant.job)).map(|json| checkpoint_to_bytes(&json.0));
+        let earlier_results: Vec<_> =
+            (0..grant.op).map(|op| write_result(&rows.read(keys::Result(grant.job, op))?)).collect();
+        let environment = spec.environment.and_then(|digest| rows.read(keys::Environment(digest)));
+
         Some(Self {
             kind: op.kind.to_string(),
             args: args(&op.payload),
-            environment,
+            environment: environment.map(|json| json.0.into()),
             keep_output: spec.keep_output,
             grace_ms: spec.policy.grace_ms,
             scheduled_at: spec.scheduled_at(submitted_at.clocks.wall),
             checkpoint,
-            results: encode_earlier_results(&earlier),
+            results: encode_earlier_results(&earlier_results),
         })
     }
 

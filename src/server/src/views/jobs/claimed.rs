@@ -6,7 +6,7 @@
 use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, Grant, JobDetails, NeedsSpec, raw_value, to_amounts};
 use raftq_core::{
     State,
-    rows::{Row, RowKey, RowReader},
+    rows::{RowReader, TypedRows, keys},
 };
 use raftq_raft::StateView;
 use raftq_types::{
@@ -55,8 +55,7 @@ fn granted_job(
     claimed: &ClaimGrant,
     parts: &JobDetails,
 ) -> Option<Grant> {
-    let stored = || Some(rows.get(&RowKey::Spec(claimed.job))?.into_spec()?.0);
-    let spec = parts.spec.clone().or_else(stored)?;
+    let spec = parts.spec.clone().or_else(|| read::stored_spec(rows, claimed.job))?;
 
     let mut grant = Grant::from(ClaimedJob {
         ok: true,
@@ -81,13 +80,10 @@ fn job_summary(
     parts: &JobDetails,
     spec: &Spec,
 ) -> ClaimedSummary {
-    let results = (0..claimed.op).map(|op| match rows.get(&RowKey::Result(claimed.job, op)) {
-        Some(Row::Result(result)) => raftq_api::result_value(&result),
-        _ => None,
-    });
+    let results = (0..claimed.op).map(|op| raftq_api::result_value(&rows.read(keys::Result(claimed.job, op))?));
     // Only an earlier lease can have left a checkpoint.
-    let checkpoint = parts.job.had_leases().then(|| read::read_json(rows, &RowKey::Checkpoint(claimed.job))).flatten();
-    let environment = spec.environment.and_then(|digest| read::read_json(rows, &RowKey::Environment(digest)));
+    let checkpoint = parts.job.had_leases().then(|| rows.read(keys::Checkpoint(claimed.job))).flatten();
+    let environment = spec.environment.and_then(|digest| rows.read(keys::Environment(digest)));
     let step_outcomes = parts.job.lease().is_some_and(|lease| lease.holder.step_outcomes);
     ClaimedSummary {
         id: claimed.job,
@@ -130,8 +126,8 @@ fn scheduled_at(rows: &dyn RowReader, job: &Job, spec: &Spec) -> WallMs {
 
 /// A submission that replaces a job restarts its delay, and only the spec's row has that time.
 fn last_submitted_at(rows: &dyn RowReader, job: &Job) -> WallMs {
-    let row = rows.get(&RowKey::Spec(job.id)).and_then(Row::into_spec);
-    row.map_or(job.received_at, |(_, submitted_at)| submitted_at.clocks.wall.max(job.received_at))
+    let stored = rows.read(keys::Spec(job.id));
+    stored.map_or(job.received_at, |stored| stored.submitted_at.clocks.wall.max(job.received_at))
 }
 
 fn claimed_op(claimed: &ClaimGrant, spec: &Spec) -> Option<ClaimedOp> {

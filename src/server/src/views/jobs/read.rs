@@ -6,12 +6,12 @@ use std::{collections::BTreeSet, sync::Arc};
 use raftq_api::{Blocker, Field, Inherited, JobDetails, JobParts, Source, StatusName};
 use raftq_core::{
     State,
-    rows::{FinishedJob, Row, RowKey, RowReader, batches::read_memberships},
+    rows::{FinishedJob, JobLogEntry, RowReader, TypedRows, batches::read_memberships, keys},
 };
 use raftq_raft::{PinnedRows, ReadGuard, StateView};
 use raftq_types::{
     ids::JobId,
-    job::{Job, Json, LogLine, Reason, Spec, Status},
+    job::{Job, LogLine, Reason, Spec, Status},
 };
 
 use super::wait_reasons;
@@ -93,8 +93,7 @@ pub fn buried_in_awaited_groups(state: &State, id: JobId) -> Vec<Blocker> {
 }
 
 pub fn read_finished_job(rows: &dyn RowReader, id: JobId) -> Option<JobDetails> {
-    let row = rows.get(&RowKey::Ended(id)).or_else(|| rows.get(&RowKey::Archived(id)))?;
-    row.into_finished().map(from_finished_row)
+    rows.read(keys::Ended(id)).or_else(|| rows.read(keys::Archived(id))).map(from_finished_row)
 }
 
 /// Converts the row of a finished job, including the attempt stored in it.
@@ -124,10 +123,10 @@ pub fn load_fields(rows: &dyn RowReader, parts: &mut JobParts, fields: &[Field])
             }
             // A job that was never granted has neither row. Skip the lookup, because a miss costs as much as a hit.
             Source::Progress | Source::Checkpoint if !was_granted => {}
-            Source::Progress => parts.progress = read_json(rows, &RowKey::Progress(id)),
-            Source::Checkpoint => parts.checkpoint = read_json(rows, &RowKey::Checkpoint(id)),
+            Source::Progress => parts.progress = rows.read(keys::Progress(id)),
+            Source::Checkpoint => parts.checkpoint = rows.read(keys::Checkpoint(id)),
             Source::Counts => {
-                if let Some(Row::Counts(counts)) = rows.get(&RowKey::Counts(id)) {
+                if let Some(counts) = rows.read(keys::Counts(id)) {
                     parts.counts = counts;
                 }
             }
@@ -143,7 +142,7 @@ pub fn is_superseded(rows: &dyn RowReader, job: &Job) -> bool {
 }
 
 pub fn stored_spec(rows: &dyn RowReader, id: JobId) -> Option<Arc<Spec>> {
-    rows.get(&RowKey::Spec(id)).and_then(Row::into_spec).map(|(spec, _)| spec)
+    rows.read(keys::Spec(id)).map(|stored| stored.spec)
 }
 
 pub fn read_submitter(rows: &dyn RowReader, id: JobId) -> Option<String> {
@@ -158,23 +157,16 @@ fn read_spec(rows: &dyn RowReader, parts: &mut JobParts) {
 
 fn read_ops(rows: &dyn RowReader, parts: &mut JobParts) {
     let id = parts.job.id;
-    rows.scan(&RowKey::Result(id, 0), &mut |key, row| match (key, row) {
-        (RowKey::Result(of, op), Row::Result(result)) if of == id => {
-            parts.results.insert(op, result);
-            true
-        }
-        _ => false,
+    rows.scan_prefix(keys::Result(id, 0)).for_each(|keys::Result(_, op), result| {
+        parts.results.insert(op, result);
     });
-    rows.scan(&RowKey::Attempt(id, 0, 0), &mut |key, row| match (key, row) {
-        (RowKey::Attempt(of, op, _), Row::Attempt(attempt)) if of == id => {
-            let attempts = parts.attempts.entry(op).or_default();
-            // Listing similar jobs reads the attempts twice: once to group the jobs and once to show them.
-            if attempts.iter().all(|known| known.lease != attempt.lease) {
-                attempts.push(*attempt);
-            }
-            true
+
+    rows.scan_prefix(keys::Attempt(id, 0, 0)).for_each(|keys::Attempt(_, op, _), attempt| {
+        let attempts = parts.attempts.entry(op).or_default();
+        // Listing similar jobs reads the attempts twice: once to group the jobs and once to show them.
+        if attempts.iter().all(|known| known.lease != attempt.lease) {
+            attempts.push(*attempt);
         }
-        _ => false,
     });
     for (op, attempts) in &mut parts.attempts {
         parts.job.ops[*op as usize].runs().sort_oldest_first(attempts);
@@ -184,36 +176,19 @@ fn read_ops(rows: &dyn RowReader, parts: &mut JobParts) {
 fn read_reasons(rows: &dyn RowReader, parts: &JobParts) -> Vec<Reason> {
     let id = parts.job.id;
     let mut reasons = parts.spec.as_ref().map(|spec| spec.reasons.clone()).unwrap_or_default();
-    let later = parts.job.reason_slots().filter_map(|slot| rows.get(&RowKey::Reason(id, slot)));
-    reasons.extend(later.filter_map(|row| if let Row::Reason(reason) = row { Some(reason) } else { None }));
+    reasons.extend(parts.job.reason_slots().filter_map(|slot| rows.read(keys::Reason(id, slot))));
     reasons
-}
-
-pub fn read_json(rows: &dyn RowReader, key: &RowKey) -> Option<Json> {
-    match rows.get(key) {
-        Some(Row::Json(json)) => Some(json),
-        _ => None,
-    }
 }
 
 /// Returns the digest that identifies a job's inherited environment.
 pub fn inherited_digest(rows: &dyn RowReader, spec: &Spec) -> Option<Inherited> {
-    raftq_api::inherited(&read_json(rows, &RowKey::Environment(spec.environment?))?)
+    raftq_api::inherited(&rows.read(keys::Environment(spec.environment?))?)
 }
 
 /// Log lines newer than `after`, with their serials.
 pub fn read_log(rows: &dyn RowReader, id: JobId, after: u64, max: usize) -> Vec<(u64, LogLine)> {
-    let mut lines = Vec::new();
-    rows.scan(&RowKey::Log(id, after.saturating_add(1)), &mut |key, row| match (key, row) {
-        (RowKey::Log(of, serial), Row::Log(line)) if of == id && lines.len() < max => {
-            lines.push((serial, line));
-            true
-        }
-        (RowKey::Log(of, serial), Row::StreamEvent(event)) if of == id && lines.len() < max => {
-            lines.push((serial, event.into_line()));
-            true
-        }
-        _ => false,
-    });
-    lines
+    rows.scan_prefix(keys::Log(id, after.saturating_add(1))).map_first(max, |keys::Log(_, serial), entry| match entry {
+        JobLogEntry::Line(line) => (serial, line),
+        JobLogEntry::StreamEvent(event) => (serial, event.into_line()),
+    })
 }

@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, fmt, num::ParseIntError, ops::RangeInclusive, s
 
 use raftq_api::{FinalRunView, ReplayState, StepBackoff, StepPage, StepVersion, summary_line};
 use raftq_core::rows::{
-    RowReader,
+    RowReader, TypedRows,
     workflow::{StepId, read_change, read_step, scan_changes},
 };
 use raftq_raft::{Node, StateView};
@@ -177,7 +177,7 @@ fn add_changes(builder: &mut PageBuilder<'_>, first: u32, last: u32, from: StepC
     visit_changes(rows, job, from..=last, |change, position| {
         let index = if change == from { first_index } else { 0 };
         // Most steps have no children, and their rows can be large.
-        if rows.get(&StepId { job, position }.child_key(0)).is_some() {
+        if rows.read(StepId { job, position }.child_key(0)).is_some() {
             next = builder.add_children_of(position, index).map(|index| StepCursor::Child(change, index));
         }
         next.is_none()

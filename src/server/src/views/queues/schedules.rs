@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_api::{OwnedSchedule, ScheduleView, Spec, hidden, hide_values};
-use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_core::rows::{RowReader, TypedRows, keys};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::{
     ids::WallMs,
@@ -15,7 +15,7 @@ use raftq_types::{
 use crate::{
     history::History,
     views::{
-        jobs::read::{self, AtIndex, WithRows, query_and_pin},
+        jobs::read::{AtIndex, WithRows, query_and_pin},
         read_scope::ReadScope,
         redaction::Redaction,
     },
@@ -41,8 +41,8 @@ pub fn list_schedules(view: &StateView, history: &History, scope: Option<&ReadSc
 
 /// Returns whether the token can access the queue that the schedule submits to.
 pub fn is_in_scope(rows: &dyn RowReader, name: &Arc<str>, scope: &ReadScope) -> bool {
-    let spec = rows.get(&RowKey::ScheduleSpec(Arc::clone(name)));
-    matches!(spec, Some(Row::Spec(spec)) if scope.includes_queue(&spec.queue))
+    let spec = rows.read(keys::ScheduleSpec(Arc::clone(name)));
+    spec.is_some_and(|spec| scope.includes_queue(&spec.queue))
 }
 
 /// A schedule, and the rows of the same log index.
@@ -74,15 +74,15 @@ impl ScheduleWithRows {
     /// the schedule.
     pub fn describe(&self, history: &History, redaction: &Redaction, is_whole: bool) -> ScheduleView {
         let Self { rows, name, schedule, now, .. } = self;
-        let spec = match rows.get(&RowKey::ScheduleSpec(Arc::clone(name))) {
-            Some(Row::Spec(spec)) if redaction.applies_to(Some(&schedule.created_by)) => {
+        let spec = match rows.read(keys::ScheduleSpec(Arc::clone(name))) {
+            Some(spec) if redaction.applies_to(Some(&schedule.created_by)) => {
                 Some(Box::new(redact_spec(&**rows, spec, is_whole)))
             }
-            Some(Row::Spec(spec)) => {
+            Some(spec) => {
                 let shown = Spec::from(&*spec);
                 Some(Box::new(if is_whole { with_omitted_fields(&**rows, &spec, shown) } else { shown }))
             }
-            _ => None,
+            None => None,
         };
         let notes = redefinition_note(schedule, *now).into_iter().map(Into::into).collect();
         ScheduleView {
@@ -112,7 +112,7 @@ fn redact_spec(rows: &dyn RowReader, mut spec: Arc<job::Spec>, is_whole: bool) -
 
 /// Adds the fields that are normally omitted: the environment, which is long, and the reason, which each job shows.
 fn with_omitted_fields(rows: &dyn RowReader, spec: &job::Spec, shown: Spec) -> Spec {
-    let environment = spec.environment.and_then(|digest| read::read_json(rows, &RowKey::Environment(digest)));
+    let environment = spec.environment.and_then(|digest| rows.read(keys::Environment(digest)));
     Spec {
         environment: environment.and_then(|json| serde_json::from_str(&json.0).ok()),
         reason: spec.reasons.first().map(|reason| reason.text.clone()),

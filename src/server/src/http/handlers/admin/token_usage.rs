@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_api::TokenListResponse;
-use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_core::rows::{TypedRows, keys};
 use raftq_raft::{Consistency, ReadGuard};
 use raftq_types::{
     access::TokenId,
     command::{Command, CommandRequest, LeaseAction, LeaseItem},
-    ids::{JobId, WallMs},
+    ids::WallMs,
     job::Job,
 };
 
@@ -51,11 +51,9 @@ fn user_leases(reading: &ReadGuard<'_>, token: &str) -> Vec<LeaseItem> {
     let state = reading.state();
     let Some(token) = state.access().tokens.get(token) else { return Vec::new() };
     let mut items = Vec::new();
-    reading.rows().scan(&RowKey::HeldBy(JobId(0)), &mut |key, row| {
-        let (RowKey::HeldBy(job), Row::User(user)) = (key, row) else { return false };
+    reading.rows().scan_all::<keys::HeldBy>().for_each(|keys::HeldBy(job), user| {
         let lease = state.job(job).and_then(Job::lease).filter(|_| *user == *token.user);
         items.extend(lease.map(|lease| LeaseItem { job, lease: lease.id, action: release_action() }));
-        true
     });
     items
 }

@@ -1,7 +1,7 @@
 //! Authorizes reads by a lease. The role `work` cannot read jobs, but a worker must read the inputs of its own job.
 
 use raftq_api::JobDetails;
-use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_core::rows::{TypedRows, keys};
 use raftq_raft::StateView;
 use raftq_types::{
     access::denial::Denial,
@@ -29,9 +29,9 @@ pub fn find_leased(
     let stale = || ApiError::new("stale_lease", "the job is not held under this lease");
     let held = value.job.lease().filter(|held| held.id == lease).ok_or_else(stale)?;
     if let Some(known) = call.principal.verified_token() {
-        let is_of_other = match rows.get(&RowKey::HeldBy(id)) {
-            Some(Row::User(holder)) => *holder != *known.token.user,
-            _ => held.holder.leader_term.is_some(),
+        let is_of_other = match rows.read(keys::HeldBy(id)) {
+            Some(holder) => *holder != *known.token.user,
+            None => held.holder.leader_term.is_some(),
         };
         match (is_of_other, known.is_required) {
             (true, true) => return Err(stale()),
