@@ -32,10 +32,12 @@ pub fn describe_grants(
 ) -> Vec<Grant> {
     let ids: Vec<_> = grants.iter().flatten().map(|claimed| claimed.job).collect();
     let result = read::read_jobs(view, &ids, &[]);
+
+    // `jobs` has one element for each successful grant, in the same order.
     let mut jobs = result.value.into_iter();
-    let described = grants.into_iter().enumerate().filter_map(|(at, grant)| match grant {
+    let described = grants.into_iter().enumerate().filter_map(|(position, grant)| match grant {
         Ok(claimed) => jobs.next().flatten().and_then(|parts| granted_job(&*result.rows, history, &claimed, &parts)),
-        Err(refusal) => Some(rejected_job(named_ids.get(at).copied().unwrap_or_default(), &refusal).into()),
+        Err(refusal) => Some(rejected_job(named_ids.get(position).copied().unwrap_or_default(), &refusal).into()),
     });
     described.collect()
 }
@@ -85,6 +87,7 @@ fn job_summary(
     let checkpoint = parts.job.had_leases().then(|| rows.read(keys::Checkpoint(claimed.job))).flatten();
     let environment = spec.environment.and_then(|digest| rows.read(keys::Environment(digest)));
     let step_outcomes = parts.job.lease().is_some_and(|lease| lease.holder.step_outcomes);
+
     ClaimedSummary {
         id: claimed.job,
         queue: Some(parts.job.shape.queue.clone()),
@@ -131,21 +134,15 @@ fn last_submitted_at(rows: &dyn RowReader, job: &Job) -> WallMs {
 }
 
 fn claimed_op(claimed: &ClaimGrant, spec: &Spec) -> Option<ClaimedOp> {
-    let written = spec.ops.get(claimed.op as usize)?;
-    let (args, body) = match &written.payload {
+    let op = spec.ops.get(claimed.op as usize)?;
+    let (args, body) = match &op.payload {
         Payload::Args(args) => (raw_value(args), None),
         Payload::Text(text) => (None, Some(Body::Text(text.clone()))),
         Payload::Binary(bytes) => (None, Some(Body::Binary(bytes.to_vec()))),
     };
     let timeout_ms = spec.policy.time_limits_ms.get(&claimed.op).copied();
-    Some(ClaimedOp {
-        index: claimed.op,
-        kind: written.kind.clone(),
-        args,
-        body,
-        attempts: claimed.attempts,
-        timeout_ms,
-    })
+
+    Some(ClaimedOp { index: claimed.op, kind: op.kind.clone(), args, body, attempts: claimed.attempts, timeout_ms })
 }
 
 fn rejected_job(id: JobId, refusal: &Refusal) -> ClaimedJob {

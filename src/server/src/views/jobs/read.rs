@@ -50,6 +50,8 @@ pub fn read_jobs(view: &StateView, ids: &[JobId], fields: &[Field]) -> WithRows<
         rows: Arc::clone(reading.rows()),
         value: ids.iter().map(|id| read_current_live_job(reading, *id, fields)).collect::<Vec<_>>(),
     });
+
+    // Finished jobs come from disk, so they are read after the state lock is released.
     for (id, job) in ids.iter().zip(&mut result.value) {
         if job.is_none() {
             *job = read_finished_job(&*result.rows, *id);
@@ -97,16 +99,18 @@ pub fn read_finished_job(rows: &dyn RowReader, id: JobId) -> Option<JobDetails> 
 }
 
 /// Converts the row of a finished job, including the attempt stored in it.
-pub fn from_finished_row(ended: FinishedJob) -> JobDetails {
-    let mut parts = JobDetails::new(*ended.job);
-    parts.attempts.extend(ended.attempt.map(|attempt| (0, vec![*attempt])));
+pub fn from_finished_row(finished: FinishedJob) -> JobDetails {
+    let mut parts = JobDetails::new(*finished.job);
+    parts.attempts.extend(finished.attempt.map(|attempt| (0, vec![*attempt])));
     parts
 }
 
 /// Reads what these fields need in addition to the job and the state.
 pub fn load_fields(rows: &dyn RowReader, parts: &mut JobParts, fields: &[Field]) {
     let sources: BTreeSet<Source> = fields.iter().map(|field| field.source()).collect();
-    let (id, was_granted) = (parts.job.id, parts.job.was_granted());
+    let id = parts.job.id;
+    let was_granted = parts.job.was_granted();
+
     for source in sources {
         match source {
             Source::Job | Source::State => {}
@@ -138,7 +142,7 @@ pub fn load_fields(rows: &dyn RowReader, parts: &mut JobParts, fields: &[Field])
 /// twice.
 pub fn is_superseded(rows: &dyn RowReader, job: &Job) -> bool {
     let is_unsuccessful = job.has_failed() || job.status() == Status::Canceled;
-    is_unsuccessful && read_memberships(rows, job.id).iter().any(|it| it.is_superseded(job))
+    is_unsuccessful && read_memberships(rows, job.id).iter().any(|membership| membership.is_superseded(job))
 }
 
 pub fn stored_spec(rows: &dyn RowReader, id: JobId) -> Option<Arc<Spec>> {

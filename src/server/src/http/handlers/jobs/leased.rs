@@ -21,23 +21,27 @@ pub fn find_leased(
     lease: LeaseId,
 ) -> Result<WithRows<JobDetails>, ApiError> {
     let WithRows { index, rows, value } = read::read_job(view, id, &[]);
-    let in_reach = |queue: &str| call.read_scope().is_none_or(|scope| scope.includes_queue(queue));
-    let Some(value) = value.filter(|parts| in_reach(&parts.job.shape.queue)) else {
+    let is_in_scope = |queue: &str| call.read_scope().is_none_or(|scope| scope.includes_queue(queue));
+    let Some(value) = value.filter(|parts| is_in_scope(&parts.job.shape.queue)) else {
         return Err(call.job_not_found(id));
     };
+
     // Lease IDs are guessable, so another user's lease gets the same response as a wrong lease.
     let stale = || ApiError::new("stale_lease", "the job is not held under this lease");
-    let held = value.job.lease().filter(|held| held.id == lease).ok_or_else(stale)?;
-    if let Some(known) = call.principal.verified_token() {
-        let is_of_other = match rows.read(keys::HeldBy(id)) {
-            Some(holder) => *holder != *known.token.user,
-            None => held.holder.leader_term.is_some(),
+    let current_lease = value.job.lease().filter(|current_lease| current_lease.id == lease).ok_or_else(stale)?;
+
+    if let Some(verified) = call.principal.verified_token() {
+        let is_held_by_other_user = match rows.read(keys::HeldBy(id)) {
+            Some(holder) => *holder != *verified.token.user,
+            // Without a recorded user, only a lease of the pool is known to belong to someone else.
+            None => current_lease.holder.leader_term.is_some(),
         };
-        match (is_of_other, known.is_required) {
+        match (is_held_by_other_user, verified.is_required) {
             (true, true) => return Err(stale()),
             (true, false) => call.http.observe(&call.context, &call.principal, Denial::OtherHolder.reason()),
             (false, _) => {}
         }
     }
+
     Ok(WithRows { index, rows, value })
 }

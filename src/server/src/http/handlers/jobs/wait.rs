@@ -38,23 +38,28 @@ pub async fn wait(
     }
     let until = Instant::now() + Duration::from_millis(timeout_ms);
     let fields = params.fields.as_deref().map(parse_fields).transpose()?;
-    let shown = JobProjection { fields: fields.unwrap_or_else(|| Field::ALL.to_vec()), redaction: call.redaction() };
+    let projection =
+        JobProjection { fields: fields.unwrap_or_else(|| Field::ALL.to_vec()), redaction: call.redaction() };
+
     call.release_read_buffer();
-    let waiting = call.http.waiters.jobs.register(id);
+    let waiter = call.http.waiters.jobs.register(id);
+
     // The first read uses the requested consistency. Later reads follow the entries that this node applies. Reads are
     // boxed, because each waiting request would otherwise hold their memory.
     let mut index = Box::pin(call.view()).await?.min_index();
     loop {
-        let mut changed = Box::pin(waiting.changed().notified());
+        let mut changed = Box::pin(waiter.changed().notified());
         // Register before reading, so that no change is missed.
         changed.as_mut().enable();
+
         let local_view = call.http.view(Consistency::Local, index, call.context.deadline.max(until));
-        let polled = poll_job(&params, &call, &Box::pin(local_view).await?, id, &shown)?;
+        let polled = poll_job(&params, &call, &Box::pin(local_view).await?, id, &projection)?;
         call.authorize_read()?;
         index = match polled {
             PollResult::Changed(reply) => return Ok(reply),
             PollResult::Unchanged { index } => index,
         };
+
         let is_over = call.wait(until, changed).await.is_none();
         if is_over || call.http.waiters.is_shut_down() {
             return Ok(JsonResponse::equivalent(&UnchangedJob { unchanged: true }).at_index(index));
@@ -80,19 +85,19 @@ fn poll_job(
     call: &ApiRequest,
     view: &StateView,
     id: JobId,
-    shown: &JobProjection,
+    projection: &JobProjection,
 ) -> Result<PollResult, ApiError> {
-    let result = find(call, view, id, &shown.fields)?;
+    let result = find(call, view, id, &projection.fields)?;
     Ok(match has_changed(params, &result.value.job) {
-        true => PollResult::Changed(response(params, result.index, &*result.rows, result.value, shown)),
+        true => PollResult::Changed(response(params, result.index, &*result.rows, result.value, projection)),
         false => PollResult::Unchanged { index: result.index },
     })
 }
 
 fn has_changed(params: &WaitQuery, job: &Job) -> bool {
-    let newer = params.since.is_none_or(|since| job.version.0 > since);
-    let logged = params.log_serial.is_some_and(|serial| job.extras().log_serial > serial);
-    newer || logged || job.status().is_final()
+    let is_newer = params.since.is_none_or(|since| job.version.0 > since);
+    let has_new_log_lines = params.log_serial.is_some_and(|serial| job.extras().log_serial > serial);
+    is_newer || has_new_log_lines || job.status().is_final()
 }
 
 fn response(
@@ -100,13 +105,13 @@ fn response(
     index: u64,
     rows: &dyn RowReader,
     mut parts: JobDetails,
-    shown: &JobProjection,
+    projection: &JobProjection,
 ) -> JsonResponse<WaitResponse> {
-    shown.redaction.load_and_redact(rows, &mut parts, &shown.fields);
+    projection.redaction.load_and_redact(rows, &mut parts, &projection.fields);
     let log = match params.log_serial {
         Some(after) => read::read_log(rows, parts.job.id, after, LOG_LINES_MAX),
         None => Vec::new(),
     };
     let log = log.into_iter().map(LogDoc::from).collect();
-    JsonResponse::equivalent(&ChangedJob { job: parts.to_doc(&shown.fields), log }).at_index(index)
+    JsonResponse::equivalent(&ChangedJob { job: parts.to_doc(&projection.fields), log }).at_index(index)
 }

@@ -44,23 +44,24 @@ struct Attempt {
 pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     params::reject_any(&call.context.path)?;
     let request: ClaimRequest = call.decode().await?;
-    let (arrived_at, wait) = (Instant::now(), Duration::from_millis(request.wait_ms));
-    let claim = request.into_queue()?;
-    let (named_ids, command) = (claim.wanted.ids().to_vec(), Command::Claim(claim.clone()));
-    call.check_level(&command)?;
-    let request = call.proposal(call.context.idempotency_key(&call.body), command);
-    let offer = Arc::new(Offer { claim, request, timeout: call.context.timeout });
-    let (attempt, waited_ms) = if !wait.is_zero() && matches!(offer.claim.wanted, ClaimTarget::Queues(_)) {
+    let arrived_at = Instant::now();
+    let wait = Duration::from_millis(request.wait_ms);
+    let offer = build_offer(&call, request.into_queue()?)?;
+
+    let is_long_poll = !wait.is_zero() && matches!(offer.claim.wanted, ClaimTarget::Queues(_));
+    let attempt = if is_long_poll {
         call.release_read_buffer();
         call.context.wait = wait;
-        let attempt = wait_for_work(&call, &offer, call.http.idle_pacing.end_of_wait(arrived_at, wait)).await?;
-        let waited_ms = waited_ms(&call, &attempt, arrived_at).await?;
-        (attempt, waited_ms)
+        wait_for_work(&call, &offer, call.http.idle_pacing.end_of_wait(arrived_at, wait)).await?
     } else {
         let attempt = claim_now(&call, &offer).await?;
         record_response(&call, &offer.claim, &attempt.grants);
-        (attempt, None)
+        attempt
     };
+
+    // A worker counts its leases from when it sent the request, so it must learn how much of that time was waiting.
+    let waited_ms = if is_long_poll { waited_ms(&call, &attempt, arrived_at).await? } else { None };
+    let named_ids = offer.claim.wanted.ids().to_vec();
     let mut response = GrantsResponse::default();
     response.waited_ms = waited_ms;
     reply_with(&call, attempt.index, named_ids, attempt.grants, response).await
@@ -77,13 +78,23 @@ pub async fn withdraw(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<Wi
     Ok(JsonResponse::json(&WithdrawResponse { withdrawn }))
 }
 
+fn build_offer(call: &ApiRequest, claim: Claim) -> Result<Arc<Offer>, ApiError> {
+    let command = Command::Claim(claim.clone());
+    call.check_level(&command)?;
+
+    let request = call.proposal(call.context.idempotency_key(&call.body), command);
+    Ok(Arc::new(Offer { claim, request, timeout: call.context.timeout }))
+}
+
 async fn claim_now(call: &ApiRequest, offer: &Offer) -> Result<Attempt, ApiError> {
+    // The local check comes first, so that a claim that finds work does not also pay for a confirmation of leadership.
     let request = &offer.request;
     if skip_if_idle(call, request, &open_view(call, Consistency::Local).await?).is_some()
         && let Some(empty) = skip_if_idle(call, request, &open_view(call, Consistency::Linearizable).await?)
     {
         return Ok(empty);
     }
+
     propose(call, offer).await
 }
 
@@ -95,6 +106,7 @@ async fn wait_for_work(call: &ApiRequest, offer: &Arc<Offer>, until: Instant) ->
         Some(empty) => empty,
         None => propose(call, offer).await?,
     };
+
     while attempt.grants.is_empty() {
         queued.report_empty(attempt.index);
         if call.http.waiters.is_shut_down() || !wait_until_ready(call, &queued, until).await? {
@@ -106,6 +118,7 @@ async fn wait_for_work(call: &ApiRequest, offer: &Arc<Offer>, until: Instant) ->
             None => propose(call, offer).await?,
         };
     }
+
     // The claim is still registered, so the worker counts as available without a gap.
     record_response(call, &offer.claim, &attempt.grants);
     Ok(attempt)
@@ -147,6 +160,8 @@ async fn end_wait(call: &ApiRequest, offer: &Offer, queued: &QueuedClaim<'_>) ->
     {
         return Ok(attempt);
     }
+
+    // An earlier try with the same key may have taken jobs. Proposing the claim then returns its stored response.
     let view = open_view(call, Consistency::Linearizable).await?;
     match view.with_state(|reading| reading.state().may_have_response(reading, &offer.request)) {
         true => propose(call, offer).await,
@@ -161,7 +176,9 @@ async fn open_view(call: &ApiRequest, consistency: Consistency) -> Result<StateV
 /// Returns an empty attempt if proposing the claim would change nothing. Only the leader can tell, and only after it
 /// has applied the entries of earlier terms.
 fn skip_if_idle(call: &ApiRequest, request: &CommandRequest, view: &StateView) -> Option<Attempt> {
-    let (term, wall) = (call.http.leadership().borrow().term, WallMs(call.http.node.clock().wall_ms()));
+    let term = call.http.leadership().borrow().term;
+    let wall = WallMs(call.http.node.clock().wall_ms());
+
     view.with_state(|reading| {
         call.http.waiters.claims.observe(reading.state());
         let is_current = call.http.is_leader() && reading.state().position().leader_term.term == term;
@@ -175,6 +192,7 @@ async fn propose(call: &ApiRequest, offer: &Offer) -> Result<Attempt, ApiError> 
     let began_at = Instant::now();
     let claim = Claim { rivals: rivals_of(call, &offer.claim, &[]), ..offer.claim.clone() };
     let request = call.proposal(offer.request.key.clone(), Command::Claim(claim));
+
     let committed = call.send_proposal(request, Vec::new(), began_at + call.context.timeout).await?;
     Attempt::from_response(began_at, committed)
 }
@@ -208,12 +226,13 @@ async fn waited_ms(call: &ApiRequest, attempt: &Attempt, arrived_at: Instant) ->
     if attempt.grants.is_empty() {
         return Ok(None);
     }
+
     let view = call.http.view(Consistency::Local, attempt.index, Instant::now() + call.context.timeout).await?;
     let age_ms = view.with_state(|reading| claimed::oldest_lease_ms(reading.state(), &attempt.grants));
     Ok(Some(((attempt.began_at - arrived_at).as_millis() as u64).saturating_sub(age_ms)))
 }
 
-/// Describes the jobs granted at `index` for the worker, and builds the response with `answer`.
+/// Describes the jobs granted at `index` for the worker, and adds them to `response`.
 pub(crate) async fn reply_with<A: 'static>(
     call: &ApiRequest,
     index: u64,
@@ -229,6 +248,7 @@ pub(crate) async fn reply_with<A: 'static>(
     if grants.is_empty() {
         return Ok(reply(Vec::new()));
     }
+
     let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
     let is_small = grants.len() <= INLINE_GRANTS_MAX;
     let history = HistoryReader::new(&call.http.node, &view);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::http::HeaderMap;
 use raftq_api::{ClaimRequest, GrantsResponse, LeaseItem, LeasesAnswer, OutputTail, decode_leases};
 use raftq_types::{
-    applied::CommandResponse,
+    applied::{CommandResponse, LeaseState},
     command::{self, Claim, Command},
     ids::{JobId, LeaseId},
     job::Needs,
@@ -28,40 +28,76 @@ use crate::http::{
 };
 use crate::waiters::Offer;
 
+type CallResult = Result<LeaseState, Refusal>;
+
 /// Proposes the lease actions and the optional claim in a single log entry.
 pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
     params::reject_any(&call.context.path)?;
     let totals = parse_totals(&call.headers);
-    let DecodedLeaseCalls { mut items, mut refused, mut claim, outputs, finished, records } =
+    let DecodedLeaseCalls { mut items, rejections, mut claim, outputs, finished, records } =
         call.decode_with(move |body| DecodedLeaseCalls::decode(body, &totals)).await?;
     if keeps_jobs(&call) {
         items.iter_mut().for_each(|item| item.keep_jobs());
     }
+
+    // The holders are looked up before the proposal, which ends their leases.
+    let stale_workers = workers_that_free_resources(&call, &items);
     let named_ids = claim.as_ref().map(|claim| claim.wanted.ids().to_vec()).unwrap_or_default();
-    let relieved = workers_that_free_resources(&call, &items);
-    let offered = claim.as_mut().filter(|_| call.http.waiters.claims.may_have_rivals()).map(|claim| {
-        let offered = claim.clone();
-        let ending = items.iter().filter(|item| item.action.ends_lease().is_some());
-        claim.rivals = rivals_of(&call, claim, &ending.map(|item| item.job).collect::<Vec<_>>());
-        offered
-    });
+    let offer = claim.as_mut().and_then(|claim| add_rivals(&call, claim, &items));
+
     let command = Command::Leases { items, claim };
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
-    for worker in relieved {
-        let is_stale = |offer: &Offer| offer.lists_resources() && offer.request.principal == call.context.principal;
-        call.http.waiters.claims.withdraw(&worker, is_stale);
-    }
-    let CommandResponse::Leases { results: done, claimed } = committed.answer else {
+
+    withdraw_stale_offers(&call, stale_workers);
+    let CommandResponse::Leases { results, claimed } = committed.answer else {
         return Err(ApiError::unexpected_result());
     };
-    if let Some(offered) = offered {
-        record_response(&call, &offered, &claimed);
+    if let Some(offer) = offer {
+        record_response(&call, &offer, &claimed);
     }
-    let (count, mut done) = (done.len() + refused.len(), done.into_iter());
-    let results: Vec<_> = (0..count).filter_map(|at| refused.remove(&at).map(Err).or_else(|| done.next())).collect();
-    for (at, job, lease, output) in outputs {
-        if results.get(at).is_some_and(Result::is_ok) {
+
+    let results = in_request_order(results, rejections);
+    publish_outputs(&call, outputs, &results, &finished);
+
+    let results = results.into_iter().map(Into::into).collect();
+    let mut response = GrantsResponse::default();
+    response.results = Some(record_results::complete(&call, committed.index, records, results).await?);
+    reply_with(&call, committed.index, named_ids, claimed, response).await
+}
+
+/// Adds the competing offers to the claim, and returns the claim as it was. Returns `None` if no offer can compete.
+fn add_rivals(call: &ApiRequest, claim: &mut Claim, items: &[command::LeaseItem]) -> Option<Claim> {
+    if !call.http.waiters.claims.may_have_rivals() {
+        return None;
+    }
+
+    let offer = claim.clone();
+    let ending_jobs: Vec<JobId> =
+        items.iter().filter(|item| item.action.ends_lease().is_some()).map(|item| item.job).collect();
+    claim.rivals = rivals_of(call, claim, &ending_jobs);
+    Some(offer)
+}
+
+/// A claim can use any worker name, so only the offers of the request's own user are withdrawn.
+fn withdraw_stale_offers(call: &ApiRequest, workers: BTreeSet<Box<str>>) {
+    let is_stale = |offer: &Offer| offer.lists_resources() && offer.request.principal == call.context.principal;
+    for worker in workers {
+        call.http.waiters.claims.withdraw(&worker, is_stale);
+    }
+}
+
+/// Merges the results from the log with the rejections of the items that were never proposed.
+fn in_request_order(applied: Vec<CallResult>, mut rejections: BTreeMap<usize, Refusal>) -> Vec<CallResult> {
+    let count = applied.len() + rejections.len();
+    let mut applied = applied.into_iter();
+    (0..count).filter_map(|position| rejections.remove(&position).map(Err).or_else(|| applied.next())).collect()
+}
+
+/// Output bypasses the log, so only an accepted touch proves that its sender holds the lease.
+fn publish_outputs(call: &ApiRequest, outputs: Vec<TouchOutput>, results: &[CallResult], finished: &[JobId]) {
+    for TouchOutput { position, job, lease, output } in outputs {
+        if results.get(position).is_some_and(Result::is_ok) {
             call.http.live_output.put(job, lease, output);
             // The waiters may not have seen the end of the command yet.
             if finished.contains(&job) {
@@ -69,10 +105,6 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
             }
         }
     }
-    let results = results.into_iter().map(Into::into).collect();
-    let mut response = GrantsResponse::default();
-    response.results = Some(record_results::complete(&call, committed.index, records, results).await?);
-    reply_with(&call, committed.index, named_ids, claimed, response).await
 }
 
 /// Returns the holders of the jobs with resource requests whose leases these calls end. The offers of those workers
@@ -81,6 +113,7 @@ fn workers_that_free_resources(call: &ApiRequest, items: &[command::LeaseItem]) 
     if call.http.waiters.claims.count() == 0 {
         return BTreeSet::new();
     }
+
     call.http.node.with_state(|reading| {
         let state = reading.state();
         let ending = items.iter().filter(|item| item.action.ends_lease().is_some());
@@ -94,7 +127,7 @@ fn workers_that_free_resources(call: &ApiRequest, items: &[command::LeaseItem]) 
 struct DecodedLeaseCalls {
     items: Vec<command::LeaseItem>,
     /// The rejected items, by position in the request.
-    refused: BTreeMap<usize, Refusal>,
+    rejections: BTreeMap<usize, Refusal>,
     claim: Option<Claim>,
     outputs: Vec<TouchOutput>,
     finished: Vec<JobId>,
@@ -108,9 +141,10 @@ impl DecodedLeaseCalls {
         let outputs = take_outputs(&mut request.items, totals);
         let finished = request.items.iter().filter(|item| &*item.verb == "finish").map(|item| item.job).collect();
         let records = record_results::find_calls(&request.items);
+
         let claim = request.claim.take().map(convert_claim).transpose()?;
-        let (items, refused) = request.apart()?;
-        Ok(Self { items, refused, claim, outputs, finished, records })
+        let (items, rejections) = request.apart()?;
+        Ok(Self { items, rejections, claim, outputs, finished, records })
     }
 }
 
@@ -121,17 +155,29 @@ fn keeps_jobs(call: &ApiRequest) -> bool {
     is_requested && call.http.node.status().feature_level.rules().deferred_children
 }
 
-type TouchOutput = (usize, JobId, LeaseId, LiveOutput);
+/// The output that a touch carries.
+struct TouchOutput {
+    /// The touch's position in the request.
+    position: usize,
+    job: JobId,
+    lease: LeaseId,
+    output: LiveOutput,
+}
 
-/// Bytes written to standard output and standard error.
-type OutputTotals = BTreeMap<LeaseId, (u64, u64)>;
+/// How many bytes a command has written in total.
+struct OutputBytes {
+    stdout: u64,
+    stderr: u64,
+}
+
+type OutputTotals = BTreeMap<LeaseId, OutputBytes>;
 
 /// Parses the output size header. Invalid values are ignored, because no lease depends on them.
 fn parse_totals(headers: &HeaderMap) -> OutputTotals {
     let text = headers.get(OUTPUT_BYTES).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let read = |item: &str| {
         let mut numbers = item.split(':').map(|number| number.parse().ok());
-        Some((LeaseId(numbers.next()??), (numbers.next()??, numbers.next()??)))
+        Some((LeaseId(numbers.next()??), OutputBytes { stdout: numbers.next()??, stderr: numbers.next()?? }))
     };
     text.split(',').filter_map(read).collect()
 }
@@ -139,15 +185,17 @@ fn parse_totals(headers: &HeaderMap) -> OutputTotals {
 /// Takes the output out of the touches, by item.
 fn take_outputs(items: &mut [LeaseItem], totals: &OutputTotals) -> Vec<TouchOutput> {
     let touches = items.iter_mut().enumerate().filter(|(_, item)| &*item.verb == "touch");
-    let outputs = touches.filter_map(|(at, item)| {
+    let outputs = touches.filter_map(|(position, item)| {
         let (stdout, stderr) = match item.output.take()? {
             OutputTail::Stdout(stdout) => (stdout, String::new()),
             OutputTail::Both { stdout, stderr } => (stdout, stderr),
         };
+
         let total = totals.get(&item.lease);
-        let stdout = LiveText { text: stdout, total: total.map(|(stdout, _)| *stdout) };
-        let stderr = LiveText { text: stderr, total: total.map(|(_, stderr)| *stderr) };
-        Some((at, item.job, item.lease, LiveOutput { stdout, stderr, ram_mb: None }))
+        let stdout = LiveText { text: stdout, total: total.map(|total| total.stdout) };
+        let stderr = LiveText { text: stderr, total: total.map(|total| total.stderr) };
+        let output = LiveOutput { stdout, stderr, ram_mb: None };
+        Some(TouchOutput { position, job: item.job, lease: item.lease, output })
     });
     outputs.collect()
 }

@@ -24,7 +24,7 @@ const INLINE_CALLS_MAX: usize = 4;
 /// What the result of a `record` call depends on.
 pub struct RecordCall {
     /// The call's position in the request.
-    at: usize,
+    position: usize,
     job: JobId,
     since: Option<String>,
     steps: BTreeSet<Arc<str>>,
@@ -32,8 +32,8 @@ pub struct RecordCall {
 
 pub fn find_calls(items: &[LeaseItem]) -> Vec<RecordCall> {
     let records = items.iter().enumerate().filter(|(_, item)| &*item.verb == "record");
-    let describe = |(at, item): (usize, &LeaseItem)| RecordCall {
-        at,
+    let describe = |(position, item): (usize, &LeaseItem)| RecordCall {
+        position,
         job: item.job,
         since: item.since.clone(),
         steps: item.steps.iter().map(|step| step.name.clone()).collect(),
@@ -48,10 +48,11 @@ pub async fn complete(
     mut records: Vec<RecordCall>,
     mut results: Vec<LeaseResult>,
 ) -> Result<Vec<LeaseResult>, ApiError> {
-    records.retain(|record| results.get(record.at).is_some_and(|result| result.ok));
+    records.retain(|record| results.get(record.position).is_some_and(|result| result.ok));
     if records.is_empty() {
         return Ok(results);
     }
+
     let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
     let history = HistoryReader::new(&call.http.node, &view);
     let is_small = records.len() <= INLINE_CALLS_MAX;
@@ -66,12 +67,13 @@ pub async fn complete(
 fn add_steps(view: &StateView, history: HistoryReader, records: &[RecordCall], results: &mut [LeaseResult]) {
     let ids: Vec<JobId> = records.iter().map(|record| record.job).collect();
     let jobs = read::read_jobs(view, &ids, &[]);
+
     let mut budget = PageBudget::new(PAGE_ENTRIES_MAX);
     for (record, parts) in records.iter().zip(&jobs.value) {
         let Some(parts) = parts.as_ref().filter(|parts| parts.job.has_outcome_worker()) else { continue };
         budget.entries = PAGE_ENTRIES_MAX;
         let since = record.since.as_deref();
-        let result = &mut results[record.at];
+        let result = &mut results[record.position];
         result.steps = Some(history.read_for_record(&*jobs.rows, &parts.job, since, &record.steps, &mut budget));
         result.failures = Some(parts.job.current_op().runs().retries_used);
 
