@@ -168,7 +168,11 @@ fn extend_action(action: &mut LeaseAction, random: &mut StdRng) {
         let modifier = LeaseActionModifier::DelayLimit { name, delay_ms: pick(random, &[0, 300, 300, u64::MAX]) };
         *action = LeaseAction::With(Box::new(action.clone()), modifier);
     }
-    action.jobs_mut().iter_mut().flatten().for_each(|spec| extend_spec(spec, random));
+    for spec in action.jobs_mut().iter_mut().flatten() {
+        extend_spec(spec, random);
+        // Only the rerun route sets this origin, and it proposes a submission. A worker cannot state an origin.
+        Arc::make_mut(spec).origin.take_if(|origin| matches!(origin, Origin::Rerun(_)));
+    }
 }
 
 fn state_cause(action: &mut LeaseAction, random: &mut StdRng) {
