@@ -11,7 +11,7 @@ import subprocess
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 DAY_MS = 86_400_000
@@ -31,7 +31,8 @@ Json = dict[str, Any]
 class Node:
     """A single-node cluster and an HTTP client for it."""
 
-    def __init__(self, program: str, directory: pathlib.Path) -> None:
+    def __init__(self, program: str, directory: pathlib.Path, launcher: Sequence[str] = ()) -> None:
+        self.launcher = launcher
         self.program = program
         self.directory = directory
         self.api = free_address()
@@ -49,8 +50,7 @@ class Node:
     def start(self, level: int) -> None:
         self.level = level
         environment = {"PATH": os.defpath + ":/usr/sbin", "RAFTQ_TEST_WALL_OFFSET_MS": str(self.wall_offset_ms)}
-        # A private host name keeps this machine's name out of the log.
-        command = ["unshare", "--uts", "--map-root-user", "sh", "-c", 'hostname node && exec "$@"', "sh", self.program]
+        command = [*self.launcher, self.program]
         command += ["node", "--config", f"{self.directory}/node.toml", "--init-if-new", "--feature-level-max", str(level)]
         with (self.directory / "node.log").open("ab") as log:
             self.process = subprocess.Popen(command, env=environment, cwd="/", stdout=log, stderr=log)

@@ -63,7 +63,7 @@ pub use node::Node;
 pub use oracle::Oracle;
 pub use power::Left;
 pub use process::Process;
-pub use releases::{LATEST_RELEASE, LATEST_RELEASE_LEVEL, RELEASE_0_11, cache_directory, released_program};
+pub use releases::{LATEST_RELEASE, LATEST_RELEASE_LEVEL, RELEASE_0_11, RELEASE_0_12, cache_directory, released_program};
 pub use skip::{Tier, skip, skip_unless_root};
 pub use small_disk::SmallDisk;
 pub use wait::{eventually, stays, within};

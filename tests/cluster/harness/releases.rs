@@ -5,12 +5,14 @@ use std::{env, path::PathBuf};
 use super::skip::{Tier, skip};
 
 /// The commit of the latest release. `scripts/lib/releases` lists all releases.
-pub const LATEST_RELEASE: &str = "ed7d29d";
+pub const LATEST_RELEASE: &str = "0ba8ba4";
 /// The newest feature level of the latest release.
-pub const LATEST_RELEASE_LEVEL: u32 = 12;
+pub const LATEST_RELEASE_LEVEL: u32 = 13;
 /// The commit of version 0.11.0, the last release without the protocols and fields that 0.12.0 added. Tests of the
 /// fallbacks for such nodes need this release, whichever release is the latest.
 pub const RELEASE_0_11: &str = "44643c4";
+/// The commit of version 0.12.0, the last release whose workflows have no step outcomes.
+pub const RELEASE_0_12: &str = "ed7d29d";
 
 /// Returns the cached binary of a release. If the binary is missing, reports the test as skipped and returns `None`.
 pub fn released_program(commit: &str) -> Option<PathBuf> {

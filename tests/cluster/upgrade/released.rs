@@ -129,6 +129,10 @@ fn open_data_of_each_release_preserves_state() {
             resume_workflow(&release, &world);
             finish_open_batch(&release, &world);
         }
+        if release.feature_level() >= 13 {
+            resume_entity(&release, &world);
+            finish_compensation(&release, &world);
+        }
         let next = world.submit(&json!({"shell": "echo 1"}));
         world.wait_status(next, "success");
         assert!(next > last_job(&release), "{next} was given before");
@@ -194,6 +198,39 @@ fn resume_workflow(release: &Release, world: &World) {
     world.wait_status(id, "success");
 }
 
+/// Resumes the workflow with stored signals, which must precede a new signal of the same name.
+fn resume_entity(release: &Release, world: &World) {
+    let id = release.job_named("cart");
+    for name in ["item", "checkout"] {
+        assert_eq!(world.post("/v1/signals", &json!({"unique": "cart", "name": name, "value": "new"})).ok()["id"], id);
+    }
+
+    let grant = claim_with_outcomes(world, "carts");
+    assert_eq!(grant["job"]["steps"]["children"][0]["result"], "x".repeat(2000));
+    for (number, signal) in ["item", "item", "item", "coupon"].into_iter().enumerate() {
+        let wait = json!({"name": format!("wait {number}"), "type": "signal", "signal": signal});
+        report(world, &grant, json!({"do": "record", "steps": [wait]}));
+    }
+
+    let history = world.get(&format!("/v1/jobs/{id}/steps")).ok();
+    let results: Value =
+        history["steps"].as_array().expect("a list").iter().map(|step| step["result"].clone()).collect();
+    assert_eq!(results, json!([null, null, "new", 0, 2, "new", 1]), "{}: {history}", release.name);
+    report(world, &grant, json!({"do": "finish", "outcome": "success"}));
+    world.wait_status(id, "success");
+}
+
+/// Performs the final run of the workflow that was canceled before the upgrade.
+fn finish_compensation(release: &Release, world: &World) {
+    let grant = claim_with_outcomes(world, "refunds");
+    assert_eq!(grant["job"]["final_run"]["reason"], "canceled", "{}: {grant}", release.name);
+
+    let failure = json!({"name": "ship", "type": "run", "error": "canceled", "reason": "canceled"});
+    report(world, &grant, json!({"do": "record", "steps": [failure, {"name": "refund", "type": "run"}]}));
+    report(world, &grant, json!({"do": "finish", "outcome": "success"}));
+    world.wait_status(release.job_named("refund"), "canceled");
+}
+
 /// Finishes the last member of the open batch. The batch must still fail, although its failed member was deleted.
 fn finish_open_batch(release: &Release, world: &World) {
     report(world, &claim(world, "members"), json!({"do": "finish", "outcome": "success"}));
@@ -205,7 +242,18 @@ fn finish_open_batch(release: &Release, world: &World) {
 /// Claims the next job of a queue, and returns its grant.
 #[track_caller]
 fn claim(world: &World, queue: &str) -> Value {
-    let request = json!({"worker": {"id": "tester"}, "queues": [queue], "max": 1, "start": true, "steps": true});
+    claim_with_feature(world, queue, "steps")
+}
+
+#[track_caller]
+fn claim_with_outcomes(world: &World, queue: &str) -> Value {
+    claim_with_feature(world, queue, "step_outcomes")
+}
+
+#[track_caller]
+fn claim_with_feature(world: &World, queue: &str, feature: &str) -> Value {
+    let mut request = json!({"worker": {"id": "tester"}, "queues": [queue], "max": 1, "start": true, "steps": true});
+    request[feature] = true.into();
     let grant = world.post("/v1/claim", &request).ok()["jobs"][0].clone();
     assert!(grant["lease"].is_u64(), "no job is ready in {queue}");
     grant
@@ -250,6 +298,10 @@ fn restore_backup_of_each_release_preserves_state() {
             assert_eq!(code, Some(0), "{stdout}");
             resume_workflow(&release, &world);
             finish_open_batch(&release, &world);
+        }
+        if release.feature_level() >= 13 {
+            resume_entity(&release, &world);
+            finish_compensation(&release, &world);
         }
     }
 }

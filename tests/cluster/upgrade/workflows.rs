@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Cluster, LATEST_RELEASE, SETTLE, World, eventually, released_program,
+    Cluster, RELEASE_0_12, SETTLE, World, eventually, released_program,
     upgrade::restart_with,
     workflows::{claim_with_outcomes, claim_workflow, suspend_workflow},
 };
@@ -17,8 +17,8 @@ fn outcomes(page: &Value) -> Value {
 }
 
 #[test]
-fn resume_workflows_that_the_release_suspended_works_with_both_kinds_of_claims() {
-    let Some(released) = released_program(LATEST_RELEASE) else { return };
+fn resume_workflows_that_0_12_suspended_works_with_both_kinds_of_claims() {
+    let Some(released) = released_program(RELEASE_0_12) else { return };
     let cluster = Cluster::builder().nodes(1).lay_out();
     let node = cluster.node(1);
     node.runs(Some(&released));

@@ -14,12 +14,13 @@ use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
 
 use crate::{Cli, parse::implicit_separator::insert_separator};
 
-const RELEASED: [&str; 5] = [
+const RELEASED: [&str; 6] = [
     include_str!("../../../../tests/fixtures/released/0ea4714/cli.txt"),
     include_str!("../../../../tests/fixtures/released/a4ce49b/cli.txt"),
     include_str!("../../../../tests/fixtures/released/cc49442/cli.txt"),
     include_str!("../../../../tests/fixtures/released/44643c4/cli.txt"),
     include_str!("../../../../tests/fixtures/released/ed7d29d/cli.txt"),
+    include_str!("../../../../tests/fixtures/released/0ba8ba4/cli.txt"),
 ];
 const REQUIRED: &str = "required";
 
