@@ -13,9 +13,9 @@
 //! [`Cli`] runs the command line. The public modules contain the helpers for one subject each. A test file imports only
 //! from the harness, so a helper moves here when a second file needs it.
 //!
-//! Except for [`supervisor`], the harness uses only public interfaces: the binary, its files, its HTTP API and its exit
-//! codes. Every wait polls with a deadline, and ports are checked before use. A child process is killed by PID when its
-//! owner is dropped. A failed test preserves its directory and prints the end of each log.
+//! Except for [`supervisor`] and [`log_replica`], the harness uses only public interfaces: the binary, its files, its HTTP
+//! API and its exit codes. Every wait polls with a deadline, and ports are checked before use. A child process is killed by
+//! PID when its owner is dropped. A failed test preserves its directory and prints the end of each log.
 
 mod cli;
 mod client;
@@ -40,6 +40,7 @@ pub mod devices;
 pub mod docs;
 pub mod jobs;
 pub mod joined;
+pub mod log_replica;
 pub mod logs;
 pub mod machines;
 pub mod metrics;
@@ -63,7 +64,9 @@ pub use node::Node;
 pub use oracle::Oracle;
 pub use power::Left;
 pub use process::Process;
-pub use releases::{LATEST_RELEASE, LATEST_RELEASE_LEVEL, RELEASE_0_11, RELEASE_0_12, cache_directory, released_program};
+pub use releases::{
+    LATEST_RELEASE, LATEST_RELEASE_LEVEL, RELEASE_0_11, RELEASE_0_12, cache_directory, released_program,
+};
 pub use skip::{Tier, skip, skip_unless_root};
 pub use small_disk::SmallDisk;
 pub use wait::{eventually, stays, within};

@@ -5,17 +5,16 @@
 //! The hash misses what only rows contain, such as steps and assigned GPUs, so a recording can also have views of jobs.
 //! `scripts/dev/record-logs` records the fixtures in `tests/fixtures/logs/`.
 
-use std::{
-    collections::BTreeMap,
-    fs::{self, File},
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{collections::BTreeMap, fs};
 
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::harness::{Cluster, LATEST_RELEASE_LEVEL, SETTLE, eventually, responses::compare_responses};
+use crate::harness::{
+    Cluster, LATEST_RELEASE_LEVEL, SETTLE, eventually,
+    log_replica::{recorded_log, unpack_log},
+    responses::compare_responses,
+};
 
 /// A node reports only its latest hash mark, and writes a new mark ten seconds after it starts. An overloaded machine can
 /// therefore miss the recorded mark, in which case the replay is repeated. A wrong hash is never retried.
@@ -41,7 +40,7 @@ struct HashMark {
 fn replay_of_each_recorded_level_reproduces_the_state_hash() {
     let mut mismatches = Vec::new();
     for level in 1..=LATEST_RELEASE_LEVEL {
-        let json = fs::read(fixture(level, "json")).expect("each level has a recording");
+        let json = fs::read(recorded_log(level, "json")).expect("each level has a recording");
         let Recording { release, mark: expected, views } =
             serde_json::from_slice(&json).expect("the recording is valid");
         let mut replays = (0..ATTEMPTS).map(|_| replay(level, expected.index));
@@ -63,13 +62,7 @@ fn replay_of_each_recorded_level_reproduces_the_state_hash() {
 fn replay(level: u32, index: u64) -> (Cluster, HashMark) {
     let cluster = Cluster::builder().nodes(1).lay_out();
     let node = cluster.node(1);
-    fs::create_dir_all(node.data_dir()).expect("the data directory can be created");
-    let unpacked =
-        Command::new("tar").arg("-xzf").arg(fixture(level, "tar.gz")).arg("-C").arg(node.data_dir()).status();
-    assert!(unpacked.expect("tar is installed").success(), "cannot unpack the log of level {level}");
-    // A node rejects a log without a state store, unless this marker says that its first start was interrupted. The node then
-    // creates an empty store and applies the log from the first entry.
-    File::create(node.data_dir().join("CREATING")).expect("the marker can be created");
+    unpack_log(&recorded_log(level, "tar.gz"), node);
     // The node must not run the recorded commands.
     node.start_with(&["--commands-kinds", "sleep"]);
     let mark = eventually(&format!("the log of level {level} is replayed"), SETTLE, || {
@@ -81,8 +74,4 @@ fn replay(level: u32, index: u64) -> (Cluster, HashMark) {
 
 fn hash_mark(status: &Value) -> Option<HashMark> {
     HashMark::deserialize(&status["mark"]).ok()
-}
-
-fn fixture(level: u32, extension: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/fixtures/logs/level-{level:02}.{extension}"))
 }

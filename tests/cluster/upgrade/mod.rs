@@ -5,5 +5,6 @@ mod log_replay;
 mod older_releases;
 mod released;
 mod rolling;
+mod row_comparison;
 mod unbootable_data;
 mod workflows;
