@@ -2,7 +2,7 @@
 
 import os
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -45,10 +45,26 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
 
 def applies(item: pytest.Function) -> bool:
     """Whether the scenario's markers select the client."""
+    if "client" not in item.fixturenames:
+        return True
     name = item.callspec.params["client"].name
     if only := item.get_closest_marker("only"):
         return name in only.args
     return name not in PARTIAL_CLIENTS or any(name in marker.args for marker in item.iter_markers("also"))
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    for reports in terminalreporter.stats.values():
+        for report in reports:
+            if isinstance(report, pytest.TestReport) and report.when == "teardown":
+                for _, text in report.user_properties:
+                    terminalreporter.write_line(text)
+
+
+@pytest.fixture
+def note(request: pytest.FixtureRequest) -> Callable[[str], None]:
+    """Adds a line to the summaries of pytest and of `scripts/test`, even if the test passes."""
+    return lambda text: request.node.user_properties.append(("note", f"{request.node.name}: {text}"))
 
 
 @pytest.fixture(scope="session")
@@ -71,9 +87,11 @@ def _restore_nodes(cluster: Cluster) -> Iterator[None]:
 
 
 @pytest.fixture
-def scenario(cluster: Cluster, client: Client, tmp_path: Path) -> Iterator[Scenario]:
+def scenario(cluster: Cluster, client: Client, tmp_path: Path, note: Callable[[str], None]) -> Iterator[Scenario]:
     scenario = Scenario(cluster, client, tmp_path)
     yield scenario
     scenario.close()
+    for reason in scenario.retries:
+        note(f"retried {reason}")
     # Pytest shows this output if the scenario failed.
     print(*scenario.proxy.requests()[-20:], sep="\n")

@@ -28,6 +28,8 @@ class TestCase:
     seconds: float
     outcome: Outcome
     failure: str = ""
+    #: What the summary shows even if the test passed, such as a retry.
+    notes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -77,9 +79,10 @@ def read_report(path: Path) -> list[TestCase]:
 def read_test(element: ElementTree.Element) -> TestCase:
     name = f"{element.get('classname', '')} {element.get('name', '')}"
     seconds = float(element.get("time", "0"))
+    notes = tuple(note.get("value", "") for note in element.findall("properties/property[@name='note']"))
     if failures := element.findall("failure") + element.findall("error"):
-        return TestCase(name, seconds, "failed", describe_failure(failures[0]))
-    return TestCase(name, seconds, "passed" if element.find("skipped") is None else "skipped")
+        return TestCase(name, seconds, "failed", describe_failure(failures[0]), notes)
+    return TestCase(name, seconds, "passed" if element.find("skipped") is None else "skipped", notes=notes)
 
 
 def describe_failure(failure: ElementTree.Element) -> str:
@@ -118,6 +121,8 @@ def print_stages(stages: list[Stage], total_seconds: int) -> None:
         for check in stage.skipped_checks:
             print(f"      {check}")
         for test in stage.tests:
+            for note in test.notes:
+                print(f"      {note[:FAILURE_LINE_WIDTH]}")
             if test.outcome == "failed":
                 print_failure(test)
 

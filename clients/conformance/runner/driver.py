@@ -9,7 +9,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import IO, Any, TypeVar
 
 from .messages import Json
 from .polling import PATIENCE_S, until
@@ -20,10 +20,19 @@ T = TypeVar("T")
 class Driver:
     """A running driver process."""
 
-    def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        command: Sequence[str],
+        environment: Mapping[str, str],
+        on_event: Callable[[Json], None] | None = None,
+        log: IO[bytes] | None = None,
+    ) -> None:
+        """With `on_event`, the driver passes its events on instead of storing them. `log` receives its standard error."""
         self._process = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, start_new_session=True
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, env=environment, start_new_session=True
         )
+        self.pid = self._process.pid
+        self._on_event = on_event or self._store_event
         self._ids = itertools.count(1)
         self._responses: dict[int, Json] = {}
         self._events: defaultdict[str, list[Json]] = defaultdict(list)
@@ -85,6 +94,9 @@ class Driver:
 
         return until(description, probe_while_running)
 
+    def _store_event(self, event: Json) -> None:
+        self._events[event["event"]].append(event)
+
     def _read(self) -> None:
         assert self._process.stdout
         with self._process.stdout as lines:
@@ -93,7 +105,7 @@ class Driver:
                     return  # The driver was killed in the middle of a message.
                 message = json.loads(line)
                 if "event" in message:
-                    self._events[message["event"]].append(message)
+                    self._on_event(message)
                 else:
                     self._responses[message["id"]] = message
 

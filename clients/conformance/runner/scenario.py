@@ -1,9 +1,9 @@
 """The resources of one scenario: a queue, a proxy and the drivers."""
 
 import functools
+import os
 import socket
 import uuid
-import warnings
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
@@ -16,6 +16,7 @@ from .driver import Driver
 from .messages import Json, is_offer
 from .polling import PATIENCE_S, until
 from .proxy import Proxy
+from .stalls import StallMeter
 
 T = TypeVar("T")
 
@@ -23,6 +24,8 @@ T = TypeVar("T")
 LONG_LEASE_MS = 3_600_000
 LONG_GRACE_S = 3600
 TIME_SCALES = (1, 3, 9, 27)
+#: A renewal has two thirds of its lease to pass through the client, the proxy and the nodes, and each of them can stall.
+STALL_SHARE = 1 / 3
 FINAL_STATUSES = ("success", "error", "canceled", "buried")
 
 
@@ -37,12 +40,15 @@ class Scenario:
         self.cluster = cluster
         self.client = client
         self.directory = directory
+        #: The reason for each repetition of the scenario.
+        self.retries: list[str] = []
         self._resources = ExitStack()
         self.reset(time_scale=1)
 
     def reset(self, time_scale: int) -> None:
         """Stops the drivers, and starts over with a new queue and a new proxy."""
         self._resources.close()
+        self._drivers: list[Driver] = []
         #: One second, or longer when a scenario is repeated for a slow machine.
         self.short_ms = 1000 * time_scale
         self.queue = f"q{uuid.uuid4().hex}"
@@ -57,6 +63,11 @@ class Scenario:
     def enter(self, resource: AbstractContextManager[T]) -> T:
         """Keeps a resource open until the scenario ends or starts over."""
         return self._resources.enter_context(resource)
+
+    def pids(self) -> list[int]:
+        """The processes of the runner, the nodes and the drivers."""
+        nodes = list(self.cluster.processes.values())
+        return [os.getpid(), *(node.pid for node in nodes), *(driver.pid for driver in self._drivers)]
 
     def address(self, node: int) -> str:
         """The proxy's address for a node."""
@@ -82,6 +93,7 @@ class Scenario:
         variables["CONFORMANCE_TIMEOUT_MS"] = str(timeout_ms)
         driver = Driver(driver_command(client or self.client), variables)
         self._resources.callback(driver.close)
+        self._drivers.append(driver)
         return driver
 
     def worker(self, slots: int = 1, *, grace_ms: int = LONG_LEASE_MS, driver: Driver | None = None, **options: int) -> Driver:
@@ -173,18 +185,25 @@ class Scenario:
 def timing_sensitive(test: Callable[..., None]) -> Callable[..., None]:
     """Marks a scenario in which a stalled process can make a correct client time out or lose a lease.
 
-    A failure is then inconclusive, so the scenario is repeated with a longer `short_ms`. An incorrect client fails every time.
-    Each repetition is a warning in the summary, because frequent repetitions point to a race in the scenario itself.
+    After a measured stall, a failure is inconclusive, so the scenario is repeated with a longer `short_ms`, and the summary
+    says so. Any other failure counts, because repeating it would hide a race.
     """
 
     @functools.wraps(test)
     def run(scenario: Scenario, **arguments: Any) -> None:
         for time_scale in TIME_SCALES[1:]:
+            short_s = scenario.short_ms / 1000
+            stalls = StallMeter(scenario.pids, window_s=short_s)
             try:
-                return test(scenario, **arguments)
+                with stalls:
+                    return test(scenario, **arguments)
             except AssertionError as failure:
-                warnings.warn(f"repeating with time scale {time_scale} after: {failure}", stacklevel=1)
-                scenario.reset(time_scale)
+                if stalls.longest_s < short_s * STALL_SHARE:
+                    print(f"not retried, because the longest stall was {stalls.longest_s:.2f} s")
+                    raise
+                cause = str(failure).partition("\n")[0]
+                scenario.retries.append(f"after a stall of {stalls.longest_s:.2f} s: {cause}")
+            scenario.reset(time_scale)
         return test(scenario, **arguments)
 
     return run
