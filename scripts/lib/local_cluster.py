@@ -159,11 +159,11 @@ class Cluster:
 
     def leader(self) -> int:
         """Waits for a leader and returns its ID."""
+        return self._until("a leader", lambda: next(filter(self.is_leader, self.processes), None))
 
-        def is_leader(node: int) -> bool:
-            return bool(self._send(node, "GET", "/v1/cluster")[1].get("role") == "leader")
-
-        return self._until("a leader", lambda: next(filter(is_leader, self.processes), None))
+    def is_leader(self, node: int) -> bool:
+        """Returns the node's own view, which a partition can make outdated."""
+        return bool(self._send(node, "GET", "/v1/cluster")[1].get("role") == "leader")
 
     def log(self, node: int) -> str:
         return (self.directory / f"node{node}.log").read_text()

@@ -11,7 +11,7 @@ import socket
 import ssl
 import threading
 from collections.abc import Callable, Iterable
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from io import BufferedReader
@@ -195,15 +195,18 @@ class Proxy:
             return call_node()
         return rule.action(request, partial(self._apply_rules, index + 1, request, call_node))
 
+    def _connect(self, node: str) -> AbstractContextManager[http.client.HTTPConnection]:
+        return closing(http.client.HTTPConnection(node))
+
     def _call_node(self, node: str, request: Request, client: socket.socket) -> Response | None:
         headers = {name: value for name, value in request.headers.items() if name not in HOP_HEADERS}
-        with suppress(OSError, http.client.HTTPException), closing(http.client.HTTPConnection(node)) as upstream:
+        with suppress(OSError, http.client.HTTPException), self._connect(node) as upstream:
             upstream.request(request.method, request.target, request.body or None, headers)
             # A disconnect must reach the node, because that is how a client cancels a long poll.
             readable, _, _ = select.select([upstream.sock, client], [], [])
             # A TLS socket can't peek, so this looks at the underlying socket.
             if client in readable and not socket.socket.recv(client, 1, socket.MSG_PEEK):
-                return None
+                raise ConnectionAbortedError
             response = upstream.getresponse()
             end_to_end = [(name.lower(), value) for name, value in response.getheaders() if name.lower() not in HOP_HEADERS]
             headers = {name: self._rewrite(value.encode()).decode() for name, value in end_to_end if name != MEMBERS_HEADER}

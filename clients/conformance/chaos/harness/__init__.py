@@ -1,0 +1,1 @@
+"""Runs the whole product, injects faults, and records what its users see."""

@@ -1,0 +1,47 @@
+"""Checks that the memory and the descriptors of long-lived processes level off."""
+
+import os
+from collections import defaultdict
+from pathlib import Path
+from statistics import median
+
+#: A leak grows by the same amount in each third of a run, whereas a cache slows down as it fills.
+SLOWDOWN = 0.5
+#: Growth up to these amounts is noise from allocators and connection pools.
+NOISE = {"MiB": 16, "descriptors": 16}
+#: A node's write buffers and caches fill steadily up to about this size, which takes hours under a light load.
+NODE_CACHES_MIB = 256
+
+
+class ResourceMonitor:
+    def __init__(self, node_pid: int, client_pids: dict[str, int]) -> None:
+        self._pids = {"node": node_pid, **client_pids}
+        self._samples: defaultdict[tuple[str, str], list[float]] = defaultdict(list)
+
+    def sample(self) -> None:
+        for name, pid in self._pids.items():
+            _, resident, shared, *_ = map(int, Path(f"/proc/{pid}/statm").read_text().split())
+            self._samples[name, "MiB"].append((resident - shared) * os.sysconf("SC_PAGESIZE") / 2**20)
+
+            # Only root can list the descriptors of a node, but since Linux 6.2, the directory's size is their number.
+            descriptors = Path(f"/proc/{pid}/fd")
+            self._samples[name, "descriptors"].append(descriptors.stat().st_size or len(os.listdir(descriptors)))
+
+    def trends(self) -> list[str]:
+        return [self._describe(*series) for series in self._samples]
+
+    def leaks(self) -> list[str]:
+        return [self._describe(*series) for series in self._samples if self._keeps_growing(*series)]
+
+    def _keeps_growing(self, name: str, unit: str) -> bool:
+        early, middle, late = self._thirds(name, unit)
+        if (name, unit) == ("node", "MiB") and late < NODE_CACHES_MIB:
+            return False
+        return late - middle > max(NOISE[unit], (middle - early) * SLOWDOWN)
+
+    def _describe(self, name: str, unit: str) -> str:
+        return f"{name}: {', '.join(f'{value:.0f}' for value in self._thirds(name, unit))} {unit}"
+
+    def _thirds(self, name: str, unit: str) -> list[float]:
+        values = self._samples[name, unit]
+        return [median(values[len(values) * third // 3 : len(values) * (third + 1) // 3]) for third in range(3)]

@@ -1,0 +1,74 @@
+"""What an application can rely on, and the one list of promises that do not hold yet."""
+
+from dataclasses import dataclass
+from enum import Enum
+
+
+class Promise(Enum):
+    """Each value is the name of a property in docs/about/guarantees.md."""
+
+    FINAL_CANCELLATION = "Final cancellation"
+    NO_LOST_JOBS = "No lost jobs"
+    DURABLE_STEPS = "Durable steps"
+    COMPLETE_CALLBACKS = "Complete callbacks"
+    SCHEDULED_ONCE = "One job per occurrence"
+    RESILIENT_WORKERS = "Resilient workers"
+    ORDERED_SIGNALS = "Ordered signals"
+    NO_LOST_SIGNALS = "No lost signals"
+    CONTINUATIONS = "Transparent continuations"
+    COMPLETE_STREAMS = "Complete streams"
+    COMPENSATION = "Reliable compensation"
+    STEP_BOUNDARY = "Prompt cancellation"
+    INDEPENDENT_BACKOFF = "Independent backoff"
+    TRANSPARENT_SUSPENSION = "Transparent suspension"
+    OWNED_FAILURES = "Owned failures"
+    ANY_SIZE = "Independence of size"
+    ANY_SPLIT = "Independence of splitting"
+    CONVERGENT_TABLES = "Convergent tables"
+    CONVERGENT_PIPELINES = "Convergent pipelines"
+    FUNCTION_ROUTING = "Function routing"
+
+
+#: A violation of these promises is reported, but fails no test. When one holds, move its sentence to the guarantees page.
+NOT_YET_KEPT = {
+    Promise.ORDERED_SIGNALS: "A workflow receives its signals in their order of arrival.",
+    Promise.NO_LOST_SIGNALS: "An acknowledged signal is received, handed over, or visibly unread.",
+    Promise.CONTINUATIONS: "Signals, waits and streams follow a workflow that continues as a new job.",
+    Promise.COMPLETE_STREAMS: "Every emitted value arrives at least once.",
+    Promise.COMPENSATION: "A workflow that compensates either succeeds or is told why not.",
+    Promise.STEP_BOUNDARY: "A cancellation reaches a workflow at its next step boundary.",
+    Promise.INDEPENDENT_BACKOFF: "A step's backoff delays only that step.",
+    Promise.TRANSPARENT_SUSPENSION: "Suspension never changes a workflow's outcome.",
+    Promise.OWNED_FAILURES: "A child's failure belongs to the parent that received it.",
+    Promise.ANY_SIZE: "The number of jobs that a change affects alters only its duration, and never which jobs start.",
+    Promise.ANY_SPLIT: "A callback sees the same batch, whether a list arrives in one request or in many.",
+    Promise.CONVERGENT_TABLES: "After any edits and repairs, a table has the results of its final form submitted once.",
+    Promise.CONVERGENT_PIPELINES: "After any edits and repairs, a pipeline has the results of its final form submitted once.",
+    Promise.FUNCTION_ROUTING: "Only a worker that has a function claims its calls, whatever the caller's token may read.",
+}
+
+
+@dataclass(frozen=True)
+class Violation:
+    promise: Promise
+    summary: str
+    history: str
+
+    def __str__(self) -> str:
+        return f"VIOLATION of '{self.promise.value}': {self.summary}\n{self.history}\n"
+
+
+class Verdict:
+    """Collects the violations of one test, so that the first does not hide the others."""
+
+    def __init__(self) -> None:
+        self.violations: list[Violation] = []
+
+    def add(self, promise: Promise, summary: str, history: str) -> None:
+        self.violations.append(Violation(promise, summary, history))
+
+    def compare(self, promise: Promise, outcomes: dict[str, object], history: str) -> None:
+        """Requires the same outcome from each way of doing the same thing."""
+        first, *others = outcomes.values()
+        if any(other != first for other in others):
+            self.add(promise, "; ".join(f"{way}: {outcome}" for way, outcome in outcomes.items()), history)

@@ -1,0 +1,36 @@
+"""The plots from which the chaos test generates its stories."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from ..harness.story import STREAM_LANGUAGES, Story
+from ..promises import Promise
+from . import commands, programs, sagas, signals
+
+LANGUAGES = ("python", "typescript", "go", "rust")
+
+
+class Plot(NamedTuple):
+    play: Callable[[Story], None]
+    #: The promise that is violated if the story gets stuck, or if one of its calls or assertions fails.
+    promise: Promise
+    #: The number of stories per language in each round.
+    weight: int = 1
+    languages: tuple[str, ...] = LANGUAGES
+
+
+PLOTS = [
+    Plot(sagas.canceled_saga, Promise.COMPENSATION, 6),
+    Plot(sagas.failing_saga, Promise.COMPENSATION, 3),
+    Plot(signals.cart, Promise.ORDERED_SIGNALS, 2),
+    Plot(signals.renamed_wait, Promise.ORDERED_SIGNALS),
+    Plot(signals.batcher, Promise.NO_LOST_SIGNALS),
+    Plot(signals.failed_recipient, Promise.NO_LOST_SIGNALS),
+    Plot(signals.entity, Promise.CONTINUATIONS, 2, STREAM_LANGUAGES),
+    Plot(programs.branches, Promise.TRANSPARENT_SUSPENSION, 4),
+    Plot(programs.deadline, Promise.INDEPENDENT_BACKOFF),
+    Plot(programs.failed_child, Promise.OWNED_FAILURES),
+    Plot(commands.batch, Promise.COMPLETE_CALLBACKS),
+    Plot(commands.canceled_command, Promise.FINAL_CANCELLATION),
+    Plot(commands.schedule, Promise.SCHEDULED_ONCE),
+]

@@ -1,0 +1,71 @@
+"""The options of the generated tests, and the rule by which a violation fails them."""
+
+from collections import Counter
+from contextlib import closing
+
+import pytest
+from joined_cluster import JoinedCluster
+
+from chaos.harness.terminal import Terminal
+from chaos.promises import NOT_YET_KEPT, Verdict
+
+HISTORIES_SHOWN = 5
+
+
+def pytest_addoption(parser):
+    parser.addoption("--seed", type=int, default=1, help="determines the workloads and the faults, but not their timing")
+    parser.addoption("--soak", type=float, default=0, metavar="MINUTES", help="inject faults for this long, and check for leaks")
+    parser.addoption("--story", default="", metavar="TEXT", help="play only the stories whose names contain this text")
+    parser.addoption("--all-promises", action="store_true", help="also fail for the promises that do not hold yet")
+
+
+@pytest.fixture(scope="session")
+def seed(request):
+    return request.config.getoption("--seed")
+
+
+@pytest.fixture(scope="session")
+def soak_s(request):
+    return request.config.getoption("--soak") * 60
+
+
+@pytest.fixture(scope="session")
+def repetitions(soak_s):
+    """Multiplies the number of cases of each equivalence test."""
+    return 1 + int(soak_s // 300)
+
+
+@pytest.fixture(scope="session")
+def node(tmp_path_factory):
+    """Without faults, replicas would only repeat the leader's work."""
+    with JoinedCluster(tmp_path_factory.mktemp("node"), size=1) as cluster:
+        cluster.start_pool(4)
+        yield cluster
+
+
+@pytest.fixture
+def terminal(node, tmp_path):
+    with closing(Terminal(node, tmp_path)) as terminal:
+        yield terminal
+
+
+@pytest.fixture
+def verdict(note, tmp_path):
+    verdict = Verdict()
+    yield verdict
+
+    (tmp_path / "violations.txt").write_text("\n".join(map(str, verdict.violations)))
+    for promise, count in Counter(violation.promise for violation in verdict.violations).items():
+        note(f"'{promise.value}' {'does not hold yet' if promise in NOT_YET_KEPT else 'is broken'} (violations: {count})")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item):
+    yield
+
+    tolerated = () if item.config.getoption("--all-promises") else NOT_YET_KEPT
+    violations = [found for found in item.funcargs.get("verdict", Verdict()).violations if found.promise not in tolerated]
+    if violations:
+        heading = f"violations with --seed {item.config.getoption('--seed')}, all kept in {item.funcargs['tmp_path']}:"
+        summaries = [violation.summary for violation in violations]
+        pytest.fail("\n".join([heading, *summaries, "", *map(str, violations[:HISTORIES_SHOWN])]), pytrace=False)

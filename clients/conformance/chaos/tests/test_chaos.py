@@ -1,0 +1,100 @@
+"""Plays generated stories on the whole product, without faults and with them."""
+
+import itertools
+import random
+import time
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
+from contextlib import ExitStack
+
+import pytest
+
+from chaos.harness.deployment import Deployment
+from chaos.harness.faults import Faults
+from chaos.harness.resources import ResourceMonitor
+from chaos.harness.story import Story
+from chaos.promises import Promise
+from chaos.stories import LANGUAGES, PLOTS, Plot, programs
+from runner.clients import driver_command, find_clients
+
+CONCURRENT_STORIES = 32
+FAULTS_S = 40
+SPARED_NODE = 1
+
+
+@pytest.fixture(scope="module")
+def deployment(request, tmp_path_factory, seed):
+    clients = [find_clients()[name] for name in request.config.getoption("--client") or LANGUAGES]
+    for client in clients:
+        driver_command(client)
+    with ExitStack() as resources:
+        yield Deployment(tmp_path_factory.mktemp("deployment"), clients, seed, resources)
+
+
+def generate_round(deployment, verdict, plots, label):
+    """Returns each plot in each language. A story's name is the seed of all its choices."""
+    stories = [
+        (Story(deployment, verdict, language, f"{plot.play.__name__}/{language}/{label}.{index}"), plot)
+        for plot in plots
+        for language in plot.languages
+        for index in range(plot.weight)
+        if language in deployment.callers
+    ]
+    return random.Random(label).sample(stories, len(stories))
+
+
+def test_workflow_at_any_pace_has_same_result(deployment, verdict, seed, repetitions):
+    plots = [Plot(programs.any_pace, Promise.TRANSPARENT_SUSPENSION, 3 * repetitions)]
+    with ThreadPoolExecutor(CONCURRENT_STORIES) as pool:
+        plays = [
+            pool.submit(story.play, plot.play, plot.promise) for story, plot in generate_round(deployment, verdict, plots, seed)
+        ]
+
+    assert all(play.result() for play in plays)
+
+
+def test_stories_under_faults_keep_promises(request, deployment, verdict, note, seed, soak_s):
+    def selected_round(number):
+        stories = generate_round(deployment, verdict, PLOTS, f"{seed}.{number}")
+        return [(story, plot) for story, plot in stories if request.config.getoption("--story") in story.name]
+
+    first_round = selected_round(0)
+    assert first_round, "--story matches no story of the first round"
+    stories = itertools.chain.from_iterable(itertools.takewhile(bool, map(selected_round, itertools.count())))
+    monitor = monitor_spared_processes(deployment) if soak_s else None
+    faults = Faults(deployment, verdict, seed, SPARED_NODE if soak_s else None)
+
+    plays = []
+    with ThreadPoolExecutor(CONCURRENT_STORIES) as pool:
+        with faults.injected():
+            end = time.monotonic() + (soak_s or FAULTS_S)
+            running = set()
+            while time.monotonic() < end:
+                for story, plot in itertools.islice(stories, CONCURRENT_STORIES - len(running)):
+                    plays.append(pool.submit(story.play, plot.play, plot.promise))
+                    running.add(plays[-1])
+                if not running:
+                    break
+                running = wait(running, timeout=1, return_when=FIRST_COMPLETED).not_done
+                if monitor:
+                    monitor.sample()
+
+        # A slow machine plays fewer stories, but still every plot in every language.
+        plays += [pool.submit(story.play, plot.play, plot.promise) for story, plot in first_round[len(plays) :]]
+
+    inconclusive = sum(not play.result() for play in plays)
+    note(
+        f"seed {seed}: {len(plays)} stories ({inconclusive} inconclusive), {len(deployment.history.faults)} faults, "
+        f"{deployment.client_network.faults.hits} delayed or dropped messages"
+    )
+    assert inconclusive < len(plays) / 4
+    if monitor:
+        for trend in monitor.trends():
+            note(trend)
+        assert not monitor.leaks()
+
+
+def monitor_spared_processes(deployment):
+    """A restart would hide a leak, so this adds workers that the faults never restart."""
+    workers = {f"{queue} worker": worker.process.pid for queue, worker in deployment.start_workers().items()}
+    callers = {f"{language} caller": caller.pid for language, caller in deployment.callers.items()}
+    return ResourceMonitor(deployment.cluster.processes[SPARED_NODE].pid, workers | callers)

@@ -1,0 +1,97 @@
+"""A table or a pipeline that went through edits, failures and repairs ends like its final form, submitted once."""
+
+import random
+
+from chaos.promises import Promise
+
+#: A command fails for this value, or while the file `outage` exists.
+BAD = "bad"
+CASES = 6
+ROW_SCRIPT = f'[ "$2" != {BAD} ] && [ ! -e outage ] && echo "\\"$1=$2\\"" | tee "$1" >"$RAFTQ_RESULT_FILE"'
+
+
+def run_table(terminal, rows, *options):
+    (terminal.directory / "row.sh").write_text(ROW_SCRIPT)
+    table = "sample,value\n" + "".join(f"{sample},{value}\n" for sample, value in rows.items())
+    terminal.run(
+        "submit", "--group", terminal.name, *options, "--table", "-", "--", "sh", "row.sh", "{sample}", "{value}", stdin=table
+    )
+
+
+def edit_table(choices, rows):
+    rows = dict(choices.sample(list(rows.items()), len(rows)))
+    if len(rows) > 2 and choices.random() < 0.3:
+        rows.popitem()
+    return rows | {choices.choice("abcde"): choices.choice(["1", "2", BAD])}
+
+
+def run_pipeline(terminal, versions, *options):
+    """Each step combines its own version with the files of the two steps before it."""
+    names = list(versions)
+    specs = []
+    for index, (name, version) in enumerate(versions.items()):
+        inputs = names[max(index - 2, 0) : index]
+        text = f"{name}{version}({''.join(f'$(cat {other})' for other in inputs)})"
+        script = f'[ {version} != {BAD} ] && [ ! -e outage ] && echo "{text}" >{name}'
+        depends = [[f"@{other}", ["success"]] for other in inputs]
+        specs.append({"as": name, "shell": script, "cwd": str(terminal.directory), "depends": depends})
+    terminal.submit_list(specs, *options)
+
+
+def edit_pipeline(choices, versions):
+    return versions | {choices.choice("abcd"): choices.choice(["1", "2", BAD])}
+
+
+def run_through_outage(terminal, run, form, repair):
+    outage = terminal.directory / "outage"
+    outage.touch()
+    # A failed job keeps its unique key, so `rerun` cannot copy a job that was submitted with `--once`.
+    run(terminal, form, *(["--once"] if repair == "retry" else []))
+    terminal.wait_until_idle()
+    outage.unlink()
+
+    if terminal.api.get("/v1/jobs", group=terminal.name, state="failed")["jobs"]:
+        terminal.run(repair, "--group", terminal.name, "--state", "failed", "--yes")
+
+
+def outcome_of(terminal, form):
+    terminal.wait_until_idle()
+    files = {name: path.read_text().strip() for name in sorted(form) if (path := terminal.directory / name).exists()}
+    return {"files": files, "results": terminal.results("--group", terminal.name)}
+
+
+def compare_histories(terminal, choices, run, edit):
+    forms = [dict.fromkeys("abc", "0")]
+    for _ in range(choices.randint(0, 3)):
+        forms.append(edit(choices, forms[-1]))
+    if BAD in forms[-1].values():
+        forms.append({name: "3" if value == BAD else value for name, value in forms[-1].items()})
+
+    terminal.start_over()
+    for form in forms:
+        if len(forms) == 1:
+            run_through_outage(terminal, run, form, choices.choice(["retry", "rerun"]))
+        elif choices.random() < 0.2:
+            run_through_outage(terminal, run, form, "retry")
+        else:
+            run(terminal, form, "--once")
+        terminal.wait_until_idle()
+    edited = outcome_of(terminal, forms[-1])
+
+    terminal.start_over()
+    run(terminal, forms[-1])
+    direct = outcome_of(terminal, forms[-1])
+    assert len(direct["files"]) == len(direct["results"]) == len(forms[-1]), terminal.take_transcript()
+    return {"submitted once": direct, "edited": edited}
+
+
+def test_table_after_edits_and_repairs_equals_final_table(terminal, verdict, seed, repetitions):
+    for case in range(CASES * repetitions):
+        outcomes = compare_histories(terminal, random.Random(f"{seed}.{case}"), run_table, edit_table)
+        verdict.compare(Promise.CONVERGENT_TABLES, outcomes, terminal.take_transcript())
+
+
+def test_pipeline_after_edits_and_repairs_equals_final_pipeline(terminal, verdict, seed, repetitions):
+    for case in range(CASES * repetitions):
+        outcomes = compare_histories(terminal, random.Random(f"{seed}.{case}"), run_pipeline, edit_pipeline)
+        verdict.compare(Promise.CONVERGENT_PIPELINES, outcomes, terminal.take_transcript())

@@ -1,0 +1,62 @@
+"""The faults and measurements on which other tests rely have their effect."""
+
+import subprocess
+import sys
+from contextlib import closing, nullcontext
+from types import SimpleNamespace
+
+import pytest
+from joined_cluster import JoinedCluster
+
+from chaos.harness.network import PeerNetwork
+from chaos.harness.resources import ResourceMonitor
+from runner.polling import until
+from runner.scenario import timing_sensitive
+
+LEAKING_PROGRAM = """
+import os, sys
+for line in sys.stdin:
+    print([os.dup(0) for _ in range(int(line))], flush=True)
+"""
+
+
+def test_partition_of_leader_elects_another_node(tmp_path):
+    with closing(JoinedCluster(tmp_path)) as cluster:
+        cluster.set_up()
+        with closing(PeerNetwork(cluster)) as network:
+            cluster.start()
+            network.isolated = cluster.leader()
+            others = set(cluster.addresses) - {network.isolated}
+
+            assert until("another leader", lambda: any(map(cluster.is_leader, others)))
+
+
+@pytest.mark.parametrize(("opened", "leaks"), [((50, 50, 50), 1), ((50, 50, 20), 0)])
+def test_monitor_reports_only_steady_growth(opened, leaks):
+    with subprocess.Popen(
+        [sys.executable, "-c", LEAKING_PROGRAM], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as process:
+        monitor = ResourceMonitor(process.pid, {})
+        for count in opened:
+            print(count, file=process.stdin, flush=True)
+            process.stdout.readline()
+            monitor.sample()
+
+    assert len(monitor.leaks()) == leaks
+
+
+@pytest.mark.parametrize(("stall_s", "retries"), [(0.1, 0), (0.5, 1), (100, 3)])
+def test_failed_scenario_is_retried_only_after_stall(monkeypatch, stall_s, retries):
+    meter = nullcontext()
+    meter.longest_s = stall_s
+    monkeypatch.setattr("runner.scenario.StallMeter", lambda *_, **__: meter)
+    scenario = SimpleNamespace(short_ms=1000, retries=[], pids=list)
+    scenario.reset = lambda time_scale: setattr(scenario, "short_ms", 1000 * time_scale)
+
+    @timing_sensitive
+    def fail(_scenario):
+        raise AssertionError("lost the lease")
+
+    with pytest.raises(AssertionError, match="lost the lease"):
+        fail(scenario)
+    assert len(scenario.retries) == retries
