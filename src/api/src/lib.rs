@@ -63,6 +63,8 @@ pub use messages::activity::*;
 #[doc(hidden)]
 pub use messages::applications::{DeclaredLimitSpec, DeployRequest, DeployResponse, OwnedSchedule};
 pub use messages::backfill::{BackfillRequest, BackfillResponse, BackfillRun};
+#[doc(hidden)]
+pub use messages::bulk::WorkflowCounts;
 pub use messages::bulk::{BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, decode_bulk};
 pub use messages::claim::{
     Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,

@@ -1,12 +1,15 @@
 //! Bulk operations, which apply one action to jobs selected by their properties. Each call handles a bounded chunk.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_types::{applied, command::Command, ids::JobId, refusal::Refusal};
+use raftq_types::{applied, command::Command, ids::JobId, limits, refusal::Refusal};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, value::RawValue};
 
-use super::job_actions::{BuryRequest, CancelRequest, JobAnswer, JobBrief, Nothing, PriorityRequest};
+use super::{
+    extended::extra_fields,
+    job_actions::{BuryRequest, CancelRequest, JobAnswer, JobBrief, Nothing, PriorityRequest, RetryRequest},
+};
 #[cfg(test)]
 use crate::openapi::{schema, untyped};
 use crate::{Patch, error::ErrorBody, json::decode::decode};
@@ -128,6 +131,23 @@ impl BulkDo {
         Patch::read_set(&set).map(Some)
     }
 
+    /// Removes and returns the `from_step` of a retry, which leaves the plain retry that selects the jobs.
+    #[doc(hidden)]
+    pub fn take_from_step(&mut self) -> Result<Option<Arc<str>>, Refusal> {
+        let is_retry = self.verb() == Some("retry");
+        let field = match self {
+            BulkDo::With(fields) | BulkDo::Beside(_, fields) if is_retry => fields.remove_entry("from_step"),
+            _ => return Ok(None),
+        };
+
+        let RetryRequest { from_step } =
+            decode(&serde_json::to_vec(&Map::from_iter(field)).expect("JSON values encode"))?;
+        if let Some(step) = &from_step {
+            limits::check_name("from_step", step)?;
+        }
+        Ok(from_step)
+    }
+
     /// The command that applies the verb to these jobs. `edit` has no such command.
     pub fn command(&self, ids: Vec<JobId>) -> Result<Command, Refusal> {
         match self {
@@ -208,6 +228,17 @@ impl BulkAnswer {
     }
 }
 
+extra_fields! {
+    pub struct WorkflowCounts {
+        /// For a dry run of `delete`: the number of workflows that have started and not finished, and that would be
+        /// deleted without their compensation. Omitted if 0.
+        pub started_workflows: Option<u64>,
+        /// For `retry`: the number of selected jobs that were skipped because a parent workflow has received
+        /// their failure. Omitted if 0.
+        pub skipped_children: Option<u64>,
+    }
+}
+
 /// Why one job was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Refusal"))]
@@ -248,6 +279,7 @@ impl BulkResult {
 /// This is the response to a request that lists job IDs. It includes a result for each job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BulkAnswer"))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<WorkflowCounts>))]
 pub struct NamedAnswer {
     #[serde(flatten)]
     pub counts: BulkAnswer,

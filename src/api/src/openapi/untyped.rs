@@ -171,6 +171,8 @@ pub struct ActionFields {
     reason: Option<Text>,
     /// For priority.
     priority: Option<Priority>,
+    /// For retry: restarts each workflow from this step. Without a state, a status or IDs, only failed jobs are selected.
+    from_step: Option<String>,
     /// For edit.
     set: Option<EditRequest>,
 }

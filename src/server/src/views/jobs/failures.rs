@@ -143,7 +143,9 @@ impl FailureGrouper<'_> {
 
     fn add(&mut self, rows: &dyn RowReader, mut parts: JobDetails) {
         let job = &parts.job;
-        if !self.is_in_time_range(job) || read::is_superseded(rows, job) || !self.added.insert(job.id) {
+        // A retry by selection skips these jobs, so a group must not count them.
+        let is_handled = job.failure_owner().is_some() || read::is_superseded(rows, job);
+        if !self.is_in_time_range(job) || is_handled || !self.added.insert(job.id) {
             return;
         }
         read::load_fields(rows, &mut parts, &[Field::ErrorLine]);

@@ -6,7 +6,10 @@
 
 use std::sync::Arc;
 
-use raftq_api::{BulkAnswer, BulkRefusal, BulkRequest, BulkResult, ErrorBody, NamedAnswer, Patch, decode_bulk};
+use raftq_api::{
+    BulkAnswer, BulkRefusal, BulkRequest, BulkResult, ErrorBody, Extended, NamedAnswer, Patch, WorkflowCounts,
+    decode_bulk,
+};
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::Command,
@@ -16,7 +19,7 @@ use raftq_types::{
 
 use super::{
     bulk_cursor::{BulkCursor, StoredCursorFormat},
-    bulk_edit, bulk_forecast,
+    bulk_edit, bulk_forecast, bulk_restart,
     bulk_selection::{BulkChunk, BulkSelection, Targets},
     cascade::Cascade,
 };
@@ -41,8 +44,7 @@ const END_BATCH_PART: u64 = ROUNDS_MAX;
 struct BulkCall<'a> {
     call: &'a ApiRequest,
     request: &'a BulkRequest,
-    /// The changes, if the action is `edit`.
-    patch: Option<Arc<Patch>>,
+    per_job: Option<PerJobAction>,
     selection: BulkSelection,
     cursor: BulkCursor,
     cursor_format: StoredCursorFormat,
@@ -50,29 +52,45 @@ struct BulkCall<'a> {
     proposals: u64,
 }
 
+/// An action that needs a separate command for each job.
+enum PerJobAction {
+    Edit(Arc<Patch>),
+    RetryFrom(Arc<str>),
+}
+
 #[derive(Default)]
 struct BulkOutcome {
     index: u64,
     answer: BulkAnswer,
+    workflows: WorkflowCounts,
     results: Vec<BulkResult>,
     /// Whether the entire selection had no job that the action applies to.
     was_exhausted: bool,
 }
 
 pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
-    let (request, patch) = call.decode_with(|body| Ok(decode_request(body)?)).await?;
+    let (request, per_job) = call.decode_with(|body| Ok(decode_request(body)?)).await?;
     // An invalid action is rejected even if no job is selected.
-    let verb = if patch.is_some() { bulk_edit::placeholder() } else { request.act.command(Vec::new())? };
+    let verb = match per_job {
+        Some(PerJobAction::Edit(_)) => bulk_edit::placeholder(),
+        _ => request.act.command(Vec::new())?,
+    };
     call.leader_only().await?;
     let cursor = BulkCursor::parse(&request, &verb)?;
-    let selection = BulkSelection::parse(&call, &request, &verb, cursor)?;
+    let mut selection = BulkSelection::parse(&call, &request, &verb, cursor)?;
+    if let Some(PerJobAction::RetryFrom(step)) = &per_job {
+        // Once the chunk is stored, a rejection of the whole request would look like an unknown outcome.
+        call.check_level(&Command::RetryFrom { id: JobId(0), step: Arc::clone(step) })?;
+        selection.default_to_failed_jobs();
+    }
+
     let is_named = selection.named.is_some();
     let cursor_format = match is_named {
         true => StoredCursorFormat::Opaque,
         false => StoredCursorFormat::for_selection(call.http.node.feature_level()),
     };
-    let bulk = BulkCall { call: &call, request: &request, patch, selection, cursor, cursor_format, proposals: 0 };
-    let BulkOutcome { index, answer, mut results, .. } = bulk.run().await?;
+    let bulk = BulkCall { call: &call, request: &request, per_job, selection, cursor, cursor_format, proposals: 0 };
+    let BulkOutcome { index, answer, workflows, mut results, .. } = bulk.run().await?;
     if let Some(group) = discarded_group(&request, &verb).filter(|_| answer.next.is_none()) {
         end_batch(&call, group).await?;
     }
@@ -80,13 +98,16 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
         results.sort_by_key(|result| result.id);
         return Ok(JsonResponse::json(&NamedAnswer { counts: answer, results }).at_index(index));
     }
-    Ok(JsonResponse::equivalent(&answer).at_index(index))
+    Ok(JsonResponse::equivalent(&Extended::new(answer, workflows)).at_index(index))
 }
 
-fn decode_request(body: &[u8]) -> Result<(BulkRequest, Option<Arc<Patch>>), Refusal> {
-    let request = decode_bulk(body)?;
-    let patch = request.act.patch(body)?;
-    Ok((request, patch.map(Arc::new)))
+fn decode_request(body: &[u8]) -> Result<(BulkRequest, Option<PerJobAction>), Refusal> {
+    let mut request = decode_bulk(body)?;
+    let per_job = match request.act.patch(body)? {
+        Some(patch) => Some(PerJobAction::Edit(Arc::new(patch))),
+        None => request.act.take_from_step()?.map(PerJobAction::RetryFrom),
+    };
+    Ok((request, per_job))
 }
 
 /// Returns the group that the request cancels or deletes as a whole.
@@ -135,23 +156,18 @@ impl BulkCall<'_> {
             ..BulkAnswer::default()
         };
         let mut outcome =
-            BulkOutcome { index: chunk.index, answer, results: Vec::new(), was_exhausted: chunk.is_exhausted() };
+            BulkOutcome { index: chunk.index, answer, was_exhausted: chunk.is_exhausted(), ..BulkOutcome::default() };
+        outcome.workflows.skipped_children = Some(chunk.skipped_children).filter(|count| *count > 0);
+
         if self.request.dry_run {
-            let ids: Vec<JobId> = chunk.chosen.iter().map(|(id, _)| *id).collect();
-            outcome.answer.would_change = Some(if let Some(patch) = &self.patch {
-                bulk_forecast::count_edits(self.call, Arc::clone(patch), ids).await?
-            } else {
-                let command = self.request.act.command(ids.clone())?;
-                outcome.answer.dependents = Cascade::predict(self.call, &command).await?.dependents;
-                bulk_forecast::count_changes(self.call, command, ids).await?
-            });
-            outcome.answer.matched = (chunk.chosen.len() + chunk.unchanged.len()) as u64;
+            self.forecast(&chunk, &mut outcome).await?;
             return Ok(outcome);
         }
-        if let Some(patch) = &self.patch {
-            self.edit(chunk, patch, &mut outcome).await?;
+        if let Some(action) = &self.per_job {
+            self.apply_per_job(chunk, action, &mut outcome).await?;
             return Ok(outcome);
         }
+
         let unchanged = std::mem::take(&mut chunk.unchanged);
         self.apply(chunk, &mut outcome).await?;
         outcome.add_unchanged(unchanged);
@@ -160,7 +176,34 @@ impl BulkCall<'_> {
         Ok(outcome)
     }
 
-    async fn edit(&self, chunk: BulkChunk, patch: &Arc<Patch>, outcome: &mut BulkOutcome) -> Result<(), ApiError> {
+    async fn forecast(&self, chunk: &BulkChunk, outcome: &mut BulkOutcome) -> Result<(), ApiError> {
+        let ids: Vec<JobId> = chunk.chosen.iter().map(|(id, _)| *id).collect();
+        outcome.answer.matched = (chunk.chosen.len() + chunk.unchanged.len()) as u64;
+
+        outcome.answer.would_change = Some(match &self.per_job {
+            Some(PerJobAction::Edit(patch)) => bulk_forecast::count_edits(self.call, Arc::clone(patch), ids).await?,
+            Some(PerJobAction::RetryFrom(step)) => {
+                bulk_forecast::count_restarts(self.call, Arc::clone(step), ids).await?
+            }
+            None => {
+                let command = self.request.act.command(ids.clone())?;
+                outcome.answer.dependents = Cascade::predict(self.call, &command).await?.dependents;
+                if matches!(command, Command::Delete { .. }) {
+                    let count = bulk_forecast::count_deleted_workflows(self.call, ids.clone()).await?;
+                    outcome.workflows.started_workflows = (count > 0).then_some(count);
+                }
+                bulk_forecast::count_changes(self.call, command, ids).await?
+            }
+        });
+        Ok(())
+    }
+
+    async fn apply_per_job(
+        &self,
+        chunk: BulkChunk,
+        action: &PerJobAction,
+        outcome: &mut BulkOutcome,
+    ) -> Result<(), ApiError> {
         // This proposal changes nothing, but returns the chunk of the first attempt if the request is a retry.
         let ids = chunk.chosen.iter().map(|(id, _)| *id).collect();
         let next = chunk.next.map(|last| self.cursor.advanced_to(last).to_stored(self.cursor_format));
@@ -169,13 +212,17 @@ impl BulkCall<'_> {
         let CommandResponse::Chunk { ids, next, .. } = committed.answer else {
             return Err(ApiError::unexpected_result());
         };
-        let edited = bulk_edit::edit_jobs(self.call, &self.selection.selection, patch, &ids).await;
-        // Some of the edits may have been applied.
-        let edited = edited.map_err(|_| ApiError::outcome_unknown())?;
-        outcome.index = committed.index.max(edited.index);
+
+        let applied = match action {
+            PerJobAction::Edit(patch) => bulk_edit::edit_jobs(self.call, &self.selection.selection, patch, &ids).await,
+            PerJobAction::RetryFrom(step) => bulk_restart::restart_jobs(self.call, step, &ids).await,
+        };
+        // Some of the commands may have been applied.
+        let applied = applied.map_err(|_| ApiError::outcome_unknown())?;
+        outcome.index = committed.index.max(applied.index);
         outcome.answer.next = next.map(|next| self.cursor.with_stored(next, self.cursor_format).to_string());
-        tally_results(&mut outcome.answer, &ids, &edited.results, false);
-        outcome.results.extend(ids.iter().zip(&edited.results).map(|(id, result)| BulkResult::new(*id, result)));
+        tally_results(&mut outcome.answer, &ids, &applied.results, false);
+        outcome.results.extend(ids.iter().zip(&applied.results).map(|(id, result)| BulkResult::new(*id, result)));
         Ok(())
     }
 

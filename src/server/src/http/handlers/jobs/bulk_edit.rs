@@ -32,8 +32,8 @@ use crate::{
 /// Bounds memory use: once the edited specs reach this size, they are proposed before more are built.
 const PROPOSED_BYTES_MAX: usize = 4 << 20;
 
-/// The result of each job, and the log index of the last edit.
-pub struct EditResults {
+/// The result of each job, and the log index of the last change.
+pub struct JobResults {
     pub index: u64,
     pub results: Vec<Result<JobBrief, Refusal>>,
 }
@@ -57,9 +57,9 @@ pub async fn edit_jobs(
     selection: &JobSelector,
     patch: &Arc<Patch>,
     ids: &[JobId],
-) -> Result<EditResults, ApiError> {
+) -> Result<JobResults, ApiError> {
     let mut outcome =
-        EditResults { index: 0, results: ids.iter().map(|id| Err(Refusal::Changed { id: *id })).collect() };
+        JobResults { index: 0, results: ids.iter().map(|id| Err(Refusal::Changed { id: *id })).collect() };
     let mut pending: VecDeque<PendingEdit> =
         ids.iter().enumerate().map(|(position, id)| PendingEdit { position, id: *id, round: 1 }).collect();
     let level = call.http.node.feature_level();
@@ -106,12 +106,22 @@ async fn propose(
     call: &ApiRequest,
     (edit, command): (PendingEdit, Command),
 ) -> Result<(PendingEdit, u64, Result<JobBrief, Refusal>), ApiError> {
-    let key = call.context.key_for_part(edit.position as u64 + 1, &call.body);
+    let (index, result) = propose_for_position(call, edit.position, command).await?;
+    Ok((edit, index, result))
+}
+
+/// Proposes the command for the job at this position of the chunk. Returns the log index and the job's result.
+pub async fn propose_for_position(
+    call: &ApiRequest,
+    position: usize,
+    command: Command,
+) -> Result<(u64, Result<JobBrief, Refusal>), ApiError> {
+    let key = call.context.key_for_part(position as u64 + 1, &call.body);
     let committed = call.propose_until(key, command, call.context.deadline).await?;
     let result = match committed.answer {
         CommandResponse::Jobs(mut results) => results.pop().ok_or_else(ApiError::unexpected_result)?,
         CommandResponse::Refused(refusal) => Err(refusal),
         _ => return Err(ApiError::unexpected_result()),
     };
-    Ok((edit, committed.index, result))
+    Ok((committed.index, result))
 }

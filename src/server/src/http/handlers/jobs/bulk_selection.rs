@@ -61,6 +61,8 @@ enum Treatment {
     Apply,
     ReportUnchanged,
     ReportOnHold,
+    /// A parent has received the failure and may have compensated, so the child must not run on its own.
+    ReportChild,
     Ignore,
 }
 
@@ -73,6 +75,7 @@ pub struct BulkChunk {
     /// Additional jobs that match but are left unchanged.
     pub unchanged: Vec<JobBrief>,
     pub skipped_on_hold: u64,
+    pub skipped_children: u64,
     pub next: Option<JobId>,
 }
 
@@ -82,6 +85,7 @@ impl Targets {
             Self::NotOnHold | Self::NotOnHoldOrPlanned if read::is_superseded(rows, job) => Treatment::Ignore,
             Self::NotFailed if job.awaits_retry() => Treatment::ReportUnchanged,
             Self::NotOnHold | Self::NotOnHoldOrPlanned if job.is_on_hold() => Treatment::ReportOnHold,
+            Self::NotOnHold | Self::NotOnHoldOrPlanned if job.failure_owner().is_some() => Treatment::ReportChild,
             Self::NotOnHoldOrPlanned if job.state() == JobState::Scheduled => Treatment::Ignore,
             Self::OnHold if !job.is_on_hold() => Treatment::Ignore,
             _ => Treatment::Apply,
@@ -112,6 +116,7 @@ impl BulkChunk {
                 self.unchanged.push(JobBrief { id, status: job.status(), version, changed: false });
             }
             Treatment::ReportOnHold => self.skipped_on_hold += 1,
+            Treatment::ReportChild => self.skipped_children += 1,
             Treatment::Ignore => {}
         }
     }
@@ -153,6 +158,13 @@ impl BulkSelection {
         }
         let can_fall_back_to_holds = is_kick && named.is_none() && request.after.is_none();
         Ok(Self { named, selection, targets, can_fall_back_to_holds })
+    }
+
+    /// Narrows a retry that names no states. A workflow that only awaits its next attempt must not lose its steps.
+    pub fn default_to_failed_jobs(&mut self) {
+        if self.targets == Targets::NotOnHoldOrPlanned {
+            self.selection.statuses.retain(|status| *status == Status::Buried);
+        }
     }
 
     /// Returns whether the action applies regardless of the jobs' versions, because only their IDs were considered.

@@ -6,6 +6,7 @@ pub mod bulk;
 mod bulk_cursor;
 mod bulk_edit;
 mod bulk_forecast;
+mod bulk_restart;
 mod bulk_selection;
 mod cascade;
 pub mod edit;

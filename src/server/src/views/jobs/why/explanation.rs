@@ -3,7 +3,10 @@
 use raftq_api::{
     JobDetails, WaitCause, attempt_error_line, attempt_signal, spec::exec_args::format_command_line, summary_line,
 };
-use raftq_core::rows::RowReader;
+use raftq_core::rows::{
+    RowReader,
+    workflow::{StepId, scan_steps},
+};
 use raftq_types::{
     fail_reason,
     job::{Attempt, CancelSignal, Job, LeasePhase, LossHistory, Status, StopRequest},
@@ -11,6 +14,8 @@ use raftq_types::{
 
 use super::history;
 use crate::views::jobs::{step_history::describe_final_run, workflow_summary::stored_failure};
+
+const STEPS_LISTED_MAX: usize = 20;
 
 /// Explains a job whose wait reasons, attempts and reasons are loaded.
 pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
@@ -54,6 +59,15 @@ fn describe_wait(parts: &JobDetails) -> Vec<String> {
 /// Says what a workflow needs in order to continue.
 fn describe_workflow(parts: &JobDetails) -> Vec<String> {
     let job = &parts.job;
+    if let Some(continuation) = job.continued_as() {
+        return vec![format!("the job has continued as job {continuation}; see `raftq why {continuation}`")];
+    }
+    if let Some(successor) = job.successor() {
+        return vec![format!("job {successor} has taken over the job's unread signals")];
+    }
+    if job.is_compensating() && job.has_failed() {
+        return vec!["the job was canceled, and its compensation has failed".to_owned()];
+    }
     if job.is_compensating() {
         let id = job.id;
         return vec![format!(
@@ -87,6 +101,9 @@ fn describe_stop_request(job: &Job) -> Vec<String> {
         }
         StopRequest::Canceled(CancelSignal::Kill) => "the job is canceled once its worker has killed it",
         StopRequest::Timeout => "the job has exceeded its time limit, and fails once its worker has stopped it",
+        StopRequest::Recall if lease.cancel_after && job.stops_between_steps() => {
+            "the job is canceled once its running steps have finished, unless they were its last"
+        }
         StopRequest::Recall if lease.cancel_after => "the job is canceled once its worker returns it",
         StopRequest::Recall => "the job is put on hold once its worker returns it",
     };
@@ -146,23 +163,51 @@ fn next_step(rows: &dyn RowReader, parts: &JobDetails) -> Option<String> {
         Some(successor) => format!("replaced by job {successor}"),
         None if job.is_on_hold() => format!("lift the hold with `raftq unhold {id}`"),
         None if job.is_unschedulable() => "the job resumes when a large enough worker registers".to_owned(),
-        None if job.has_failed() || job.status() == Status::Canceled => {
-            let first =
-                if history::has_failed_dependency(rows, job) { "retry the dependency first, and then " } else { "" };
-            match stored_failure(rows, job) {
-                Some(step) => format!(
-                    "a plain retry only replays the stored failure of step {step}; to run that step and the later ones \
-                     again, use `raftq retry {id} --from {}`. If a later step undid an earlier one, as a refund does, \
-                     retry from that earlier step",
-                    format_command_line([step.as_str()])
-                ),
-                None => format!("{first}retry the job with `raftq retry {id}`"),
-            }
-        }
+        None if job.has_failed() || job.status() == Status::Canceled => describe_retry(rows, job),
         None if history::was_interrupted(parts) => format!(
             "if the job runs longer than a worker's --max-time, set its run time with `raftq edit {id} --set \
              needs.time_s=SECONDS`"
         ),
         None => return None,
     })
+}
+
+fn describe_retry(rows: &dyn RowReader, job: &Job) -> String {
+    let id = job.id;
+    if job.is_compensating() {
+        return format!("continue the compensation with `raftq retry {id}`, or give it up with `raftq cancel {id}`");
+    }
+    if let Some(parent) = job.failure_owner() {
+        return format!(
+            "job {parent} has received this failure, and a retry of this job alone does not change that; see `raftq why \
+             {parent}`"
+        );
+    }
+
+    // Only the workflow's author knows which effects a later step has undone, so no step is recommended.
+    if let Some(step) = stored_failure(rows, job) {
+        return format!(
+            "a plain retry only replays the stored failure of step {step}; `raftq retry {id} --from STEP` discards a \
+             step and all later ones, without undoing them. The steps are {}",
+            list_steps(rows, job)
+        );
+    }
+
+    let first = if history::has_failed_dependency(rows, job) { "retry the dependency first, and then " } else { "" };
+    format!("{first}retry the job with `raftq retry {id}`")
+}
+
+/// Lists the steps of the current op, in the order in which they were first recorded.
+fn list_steps(rows: &dyn RowReader, job: &Job) -> String {
+    let positions = job.workflow().map_or(0..0, |workflow| workflow.first_step..workflow.steps);
+    let mut names = Vec::new();
+    scan_steps(rows, StepId { job: job.id, position: positions.start }, |_, step| {
+        names.push(format_command_line([&*step.name]));
+        names.len() < STEPS_LISTED_MAX
+    });
+
+    match positions.len().saturating_sub(names.len()) {
+        0 => names.join(", "),
+        more => format!("{} and {more} more; see `raftq show {} --steps`", names.join(", "), job.id),
+    }
 }
