@@ -89,7 +89,8 @@ pub enum Command {
     Watch(watch::WatchArgs),
     /// Cancel jobs
     #[command(
-        after_help = "Canceling a running job requires --kill or --after-op. Jobs that require a canceled job to \
+        after_help = "Canceling a running job requires --kill or --after-op, except for a workflow, which stops \
+                      before its next step. Jobs that require a canceled job to \
                       succeed are canceled too. The command lists these dependents, also with --dry-run.\n\n\
                       Examples:\n  \
                       raftq cancel 17\n  \
@@ -115,8 +116,9 @@ pub enum Command {
         after_help = "A job keeps its ID and gets all of its automatic retries back. Passing the ID of a delayed job \
                       or a job on hold starts that job, but a selection never lifts a hold. Without IDs, --since or \
                       a state, only unfinished jobs are selected, so add `--state failed,canceled` to include \
-                      finished jobs.\n\n\
+                      finished jobs. A selection skips child jobs whose failure a parent has received.\n\n\
                       Examples:\n  raftq retry 17\n  raftq retry 17 --from ship\n  \
+                      raftq retry --state failed --queue orders --from charge --dry-run\n  \
                       raftq retry --state failed --group nightly\n  \
                       raftq retry --state retrying --queue mail\n  \
                       raftq retry --since yesterday --queue etl"
@@ -159,7 +161,9 @@ pub enum Command {
     /// Delete jobs permanently
     #[command(
         aliases = ["rm", "remove"],
-        after_help = "Examples:\n  raftq delete 17\n  raftq delete --state canceled --queue etl --dry-run"
+        after_help = "A deleted workflow runs no compensation, so the prompt and --dry-run count the workflows that \
+                      have started and not finished.\n\n\
+                      Examples:\n  raftq delete 17\n  raftq delete --state canceled --queue etl --dry-run"
     )]
     Delete(modify::DeleteArgs),
     /// Change the priority of jobs

@@ -110,7 +110,7 @@ fn recover_workflow_with_signal_by_key_retry_from_step_and_forced_cancel() {
         let failure = json!({"outcome": "failure", "fail_reason": "step_failed", "retryable": false});
         world.lease_ok(claim_with_outcomes(&world).item("finish", failure));
     };
-    let advice = "raftq retry 1 --from ship";
+    let advice = "raftq retry 1 --from STEP";
     fail();
     assert_view(&cluster, "why 1", &[advice]);
     assert_view(&cluster, "show 1", &[advice]);

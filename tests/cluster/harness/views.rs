@@ -37,3 +37,11 @@ pub fn assert_view(cluster: &Cluster, arguments: &str, fragments: &[&str]) {
 pub fn piped(cluster: &Cluster, arguments: &str) -> String {
     bash_ok(cluster, &format!("raftq {arguments}"))
 }
+
+/// Runs `raftq ARGUMENTS` without a terminal, checks that it succeeds with this note, and returns its standard output.
+#[track_caller]
+pub fn piped_with_note(cluster: &Cluster, arguments: &str, note: &str) -> String {
+    let output = bash(cluster, &format!("raftq {arguments}"));
+    assert!(output.code == 0 && output.stderr.contains(note), "`raftq {arguments}` lacks `{note}`:\n{}", output.stderr);
+    output.stdout
+}

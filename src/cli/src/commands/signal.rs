@@ -1,7 +1,8 @@
 //! `raftq signal`: sends a signal to a workflow.
 
 use raftq_api::{
-    ApiFeature, Field, JobId, SignalRequest, UniqueSignalRequest, WaitCause,
+    ApiFeature, Extended, Field, JobAnswer, JobId, JobState, MaybeKnown, Recipient, SignalRequest, UniqueSignalRequest,
+    UniqueSignalResponse, WaitCause,
     endpoints::{SendSignal, SignalByKey},
     spec::exec_args::format_command_line,
 };
@@ -12,7 +13,7 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::{input, units},
-    requests::legacy,
+    requests::{decoded::Decoded, legacy},
 };
 
 #[derive(Debug, clap::Args)]
@@ -71,12 +72,12 @@ fn build_signal(
 }
 
 async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> CliResult {
-    let response = context.request(SignalByKey).body(request).send_decoded().await.map_err(|failure| match failure
-        .rejection()
-        .is_some_and(|error| error.details.contains_key("cause"))
-    {
-        true => failure,
-        false => legacy::explain_missing_route(failure, "signal by unique key", ApiFeature::StepOutcomes),
+    let response = context.request(SignalByKey).body(request).send_as().await;
+    let response: Decoded<Extended<UniqueSignalResponse, Recipient>> = response.map_err(|failure| {
+        match failure.rejection().is_some_and(|error| error.details.contains_key("cause")) {
+            true => failure,
+            false => legacy::explain_missing_route(failure, "signal by unique key", ApiFeature::StepOutcomes),
+        }
     })?;
     let id = response.id;
     let name = &request.name;
@@ -85,37 +86,60 @@ async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> Cli
     } else if context.output.is_terminal() {
         context.output.line(&match (response.created, response.changed) {
             (true, _) => format!("Submitted job {id}, and sent it signal {name}."),
-            (false, true) => format!("Sent signal {name} to job {id}."),
+            (false, true) => describe_delivery(name, id.0, &response.extra),
             (false, false) => format!("Job {id} has already received a signal with this key."),
         })?;
     } else {
         context.output.line(&id.to_string())?;
     }
+    warn_if_stopped(context, id.0, &response.extra);
     Ok(ExitKind::Ok)
 }
 
 async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> CliResult {
     let name = &request.name;
     let key = request.key.as_deref().unwrap_or_default();
-    let response = context.request(SendSignal(JobId(id))).body(&request).send_decoded().await;
-    let response =
+    let response = context.request(SendSignal(JobId(id))).body(&request).send_as().await;
+    let response: Decoded<Extended<JobAnswer, Recipient>> =
         response.map_err(|failure| legacy::explain_missing_route(failure, "send the signal", ApiFeature::Signals))?;
+
+    // If the job has a successor, that job receives the signal.
+    let id = response.job.id.0;
     let status = response.job.status.0;
     if context.output.is_json() {
         context.output.json(&response.raw)?;
     } else if context.output.is_terminal() {
         context.output.line(&match response.changed {
-            true => format!("Sent signal {name} to job {id}."),
+            true => describe_delivery(name, id, &response.extra),
             false => format!("Job {id} has already received a signal with the key {key}."),
         })?;
     } else {
         let unchanged = if response.changed { "" } else { " (unchanged)" };
         context.output.rows(&[], &[vec![id.to_string(), format!("{}{unchanged}", status.name())]])?;
     }
+
+    warn_if_stopped(context, id, &response.extra);
     if response.changed {
         warn_if_unexpected(context, id, status).await;
     }
     Ok(ExitKind::Ok)
+}
+
+fn describe_delivery(name: &str, id: u64, recipient: &Recipient) -> String {
+    match recipient.state.as_ref().and_then(MaybeKnown::known) {
+        Some(state) => format!("Sent signal {name} to job {id} ({}).", state.label()),
+        None => format!("Sent signal {name} to job {id}."),
+    }
+}
+
+/// Warns if nobody reads the signal until an operator intervenes.
+fn warn_if_stopped(context: &CliContext, id: u64, recipient: &Recipient) {
+    let problem = match recipient.state.as_ref().and_then(MaybeKnown::known) {
+        Some(JobState::Failed) => "has failed, and reads no signal until it is retried",
+        Some(JobState::OnHold) => "is on hold, and reads no signal until it runs again",
+        _ => return,
+    };
+    context.output.note(&format!("job {id} {problem}; see `raftq why {id}`"));
 }
 
 fn parse_spec(spec: &str) -> Result<Box<RawValue>, String> {

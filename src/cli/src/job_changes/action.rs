@@ -14,7 +14,7 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
-use raftq_api::{BulkAnswer, BulkRequest, BulkResult, JobId, JobState, JobStatus, NamedAnswer, endpoints::ChangeJobs};
+use raftq_api::{BulkRequest, BulkResult, JobId, JobRecord, JobStatus, NamedAnswer, endpoints::ChangeJobs};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -28,7 +28,10 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::{confirm, error_messages},
     parse::selector::SelectorArgs,
-    requests::legacy::bulk::{rejection_to_error, results_from_rejections},
+    requests::{
+        legacy::bulk::{rejection_to_error, results_from_rejections},
+        pagination::BulkCounts,
+    },
 };
 
 /// The maximum number of concurrent requests.
@@ -44,7 +47,7 @@ pub struct RequiredSelector {
     /// Count the jobs that would change, without changing them
     #[arg(long)]
     pub dry_run: bool,
-    /// Skip the confirmation prompt for multiple jobs. Scripts are never prompted
+    /// Skip the confirmation prompt for multiple jobs or started workflows. Scripts are never prompted
     #[arg(long, short = 'y')]
     pub yes: bool,
 }
@@ -160,10 +163,14 @@ async fn confirm_action(context: &CliContext, target: &RequiredSelector, action:
     if !target.may_prompt() {
         return Ok(true);
     }
-    if !target.selection.is_by_property() {
+    if !target.selection.is_by_property() && !matches!(action.operation, Operation::Delete) {
         return target.confirm(context, action, target.selection.ids().len() as u64);
     }
     let counts = count_matching(context, target, action).await?;
+    if counts.extra.started_workflows.is_some() {
+        report::note_started_workflows(context, &counts);
+        return confirm::confirm_jobs(context, action.prompt, counts.matched);
+    }
     if counts.matched > 1 {
         report::note_dependents_at_risk(context, &counts.dependents);
     }
@@ -175,9 +182,9 @@ pub async fn count_matching(
     context: &CliContext,
     target: &RequiredSelector,
     action: &JobAction,
-) -> Result<BulkAnswer, CliError> {
+) -> Result<BulkCounts, CliError> {
     let request = BulkRequest { dry_run: true, ..bulk_request(target, action) };
-    context.bulk(request).try_fold(BulkAnswer::default(), async |total, chunk| Ok(add_counts(total, chunk))).await
+    context.bulk(request).try_fold(BulkCounts::default(), async |total, chunk| Ok(add_counts(total, chunk))).await
 }
 
 /// Sends one request per job.
@@ -187,8 +194,8 @@ pub async fn apply_individually(context: &CliContext, ids: &[u64], action: &JobA
     let send = |id: u64| async move {
         let mut outcome = action.operation.send(context, JobId(id)).await;
         if let Ok(response) = &mut outcome {
-            let statuses = Vec::from_iter(response.status().map(|status| (id, status.clone())));
-            response.state = Box::pin(report::read_states(context, &statuses)).await.remove(&id);
+            let statuses = Vec::from_iter(response.job.as_ref().map(|job| (job.id(), job.status.clone())));
+            response.details = Box::pin(report::read_details(context, action, &statuses)).await.into_values().next();
         }
         (id, outcome)
     };
@@ -225,8 +232,8 @@ struct BatchOutcome {
     results: HashMap<u64, BulkResult>,
     /// The other jobs that a cancel affected.
     dependents: Vec<JobId>,
-    /// The states that the statuses in `results` leave open.
-    states: HashMap<u64, JobState>,
+    /// What the statuses in `results` leave open.
+    details: HashMap<u64, JobRecord>,
 }
 
 /// Changes the jobs together, in as few requests as the limit on IDs allows.
@@ -238,7 +245,7 @@ async fn apply_in_batch(context: &CliContext, ids: &[u64], action: &JobAction) -
     }
     let jobs = outcome.results.values().filter_map(|result| result.job.as_ref());
     let statuses: Vec<(u64, JobStatus)> = jobs.map(|job| (job.id.0, job.status.into())).collect();
-    outcome.states = Box::pin(report::read_states(context, &statuses)).await;
+    outcome.details = Box::pin(report::read_details(context, action, &statuses)).await;
     action.record_dependents(&outcome.dependents);
     report_batch(context, ids, action, outcome, stopped_by)
 }
@@ -248,7 +255,7 @@ fn report_batch(
     context: &CliContext,
     ids: &[u64],
     action: &JobAction,
-    BatchOutcome { mut results, dependents, states }: BatchOutcome,
+    BatchOutcome { mut results, dependents, details }: BatchOutcome,
     mut stopped_by: Option<CliError>,
 ) -> CliResult {
     let mut reported = Vec::new();
@@ -256,7 +263,8 @@ fn report_batch(
     for result in ids.iter().filter_map(|id| results.remove(id)) {
         let Some(error) = &result.error else {
             let accepted = OperationResult::deserialize(json!(result)).map_err(anyhow::Error::from)?;
-            let accepted = OperationResult { state: states.get(&result.id.0).copied(), ..accepted };
+            let details = accepted.job.as_ref().and_then(|job| details.get(&job.id())).cloned();
+            let accepted = OperationResult { details, ..accepted };
             reported.push(report_result(context, result.id.0, action, &accepted)?);
             continue;
         };
@@ -340,7 +348,7 @@ fn is_job_error(code: &str) -> bool {
 async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, action: &JobAction) -> CliResult {
     let progress = context.output.progress(None, action.prompt);
     let mut chunks = pin!(context.bulk(bulk_request(target, action)));
-    let mut total = BulkAnswer::default();
+    let mut total = BulkCounts::default();
     while let Some(chunk) = chunks.try_next().await? {
         progress.inc(chunk.matched);
         for refusal in &chunk.refusals {
@@ -364,18 +372,24 @@ fn bulk_request(target: &RequiredSelector, action: &JobAction) -> BulkRequest {
     BulkRequest { dry_run: target.dry_run, ..action.operation.bulk_request(select) }
 }
 
-fn add_counts(mut total: BulkAnswer, chunk: BulkAnswer) -> BulkAnswer {
-    total.matched += chunk.matched;
-    total.changed += chunk.changed;
-    total.unchanged += chunk.unchanged;
-    total.refused += chunk.refused;
-    if let Some(skipped) = chunk.skipped_on_hold {
-        *total.skipped_on_hold.get_or_insert(0) += skipped;
+fn add_counts(mut total: BulkCounts, chunk: BulkCounts) -> BulkCounts {
+    total.base.matched += chunk.matched;
+    total.base.changed += chunk.changed;
+    total.base.unchanged += chunk.unchanged;
+    total.base.refused += chunk.refused;
+
+    for (sum, count) in [
+        (&mut total.base.skipped_on_hold, chunk.skipped_on_hold),
+        (&mut total.base.would_change, chunk.would_change),
+        (&mut total.extra.started_workflows, chunk.extra.started_workflows),
+        (&mut total.extra.skipped_children, chunk.extra.skipped_children),
+    ] {
+        if let Some(count) = count {
+            *sum.get_or_insert(0) += count;
+        }
     }
-    if let Some(count) = chunk.would_change {
-        *total.would_change.get_or_insert(0) += count;
-    }
-    total.refusals.extend(chunk.refusals);
-    total.dependents.extend(chunk.dependents);
+
+    total.base.refusals.extend(chunk.base.refusals);
+    total.base.dependents.extend(chunk.base.dependents);
     total
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftq_api::{
-    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobState, JobStatus, PriorityRequest, RetryRequest,
+    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobRecord, JobStatus, PriorityRequest, RetryRequest,
     endpoints::{ArchiveJob, BuryJob, CancelJob, DeleteJob, EditJob, EditRequest, KickJob, RetryJob, SetPriority},
 };
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ pub enum Operation {
     Kick,
     Priority(PriorityRequest),
     Retry,
-    /// Only a job's own route has this operation.
+    #[serde(rename = "retry")]
     RetryFrom(RetryRequest),
     Unhold,
 }
@@ -36,9 +36,9 @@ pub enum Operation {
 #[serde(default)]
 pub struct OperationResult {
     pub job: Option<JobJson>,
-    /// The job's state, if it had to be read separately.
+    /// More of the job's fields, if its status did not suffice.
     #[serde(skip)]
-    pub state: Option<JobState>,
+    pub details: Option<JobRecord>,
     pub changed: Option<bool>,
     /// The other jobs that a cancel also ended.
     pub dependents: Vec<JobId>,

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use raftq_api::{
     BulkAnswer, BulkResult, ErrorBody, Field, JobId, JobRecord, JobState, JobStatus, endpoints::JobListQuery,
 };
-use raftq_types::job::Status;
+use raftq_types::job::{LeasePhase, Status};
 
 use serde_json::{Map, Value, json};
 
@@ -18,7 +18,12 @@ use crate::{
     error::CliError,
     output::{format::pluralize, summary::bulk_summary, vocabulary::state_label},
     parse::{selector::SelectorArgs, units::IdRange},
-    requests::{pagination::PAGE_MAX, resolve_selector, states},
+    requests::{
+        job_json::JobJson,
+        legacy,
+        pagination::{BulkCounts, PAGE_MAX},
+        resolve_selector, states,
+    },
 };
 
 /// Prints the new status of one job, and returns its result for `--json`.
@@ -40,28 +45,26 @@ pub fn report_result(
         context.output.note(&format!("job {id} has succeeded; `raftq rerun {id}` runs it again as a new job"));
     }
     if matches!(action.operation, Operation::RetryFrom(_)) && !changed {
-        context
-            .output
-            .note(&format!("job {id} has not failed, and is neither canceled nor on hold, so no step was reopened"));
-    }
-    let recall_outcome = response.status().and_then(|status| state_after_recall(&action.operation, status));
-    if recall_outcome.is_some() && !changed && matches!(action.operation, Operation::Cancel(_)) {
-        // The response does not tell a recall from a compensation.
-        context.output.note(&format!("job {id} is already being canceled; `raftq why {id}` explains what remains"));
-    } else if is_compensating(&action.operation, response.status()) {
         context.output.note(&format!(
-            "job {id} runs its compensation before it finishes as canceled; to skip that, use `raftq cancel --force {id}`"
-        ));
-    } else if let Some(outcome) = recall_outcome {
-        context.output.note(&format!(
-            "job {id} was prefetched by a worker and is being recalled; it will be {outcome} unless it has already \
-             started and finishes"
+            "job {id} has not failed, and is neither canceled nor on hold, or it is compensating, so no step was \
+             reopened"
         ));
     }
+    let target = response.job.as_ref().map_or(id, JobJson::id);
+    if target != id {
+        context.output.note(&format!("job {id} has continued as job {target}, so the command applies to that job"));
+    }
+    if let Some(note) = describe_pending_stop(target, &action.operation, response) {
+        context.output.note(&note);
+    }
+
     let (status, state) = match (&action.operation, response.status()) {
         (Operation::Delete, _) => ("deleted", "deleted"),
         (_, None) => ("changed", "changed"),
-        (operation, Some(status)) => (status.name(), state_after(operation, status, response.state)),
+        (Operation::Cancel(_), Some(status)) if is_running_workflow(response) => (status.name(), "being canceled"),
+        (operation, Some(status)) => {
+            (status.name(), state_after(operation, status, response.details.as_ref().and_then(states::of_job)))
+        }
     };
     let unchanged = if changed { "" } else { " (unchanged)" };
     if context.output.is_terminal() {
@@ -79,6 +82,41 @@ pub fn report_result(
     Ok(result.into())
 }
 
+/// Explains why a cancel or a hold has not taken effect yet.
+fn describe_pending_stop(id: u64, operation: &Operation, response: &OperationResult) -> Option<String> {
+    let recall_outcome = state_after_recall(operation, response.status()?);
+    let is_cancel = matches!(operation, Operation::Cancel(_));
+    let is_workflow = is_cancel && is_running_workflow(response);
+
+    if is_compensating(operation, response.status()) {
+        return Some(format!(
+            "job {id} runs its compensation before it finishes; to skip that, use `raftq cancel --force {id}`"
+        ));
+    }
+    if is_cancel && response.changed == Some(false) && (is_workflow || recall_outcome.is_some()) {
+        // The response does not tell a recall from a compensation.
+        return Some(format!("job {id} is already being canceled; `raftq why {id}` explains what remains"));
+    }
+    if is_workflow {
+        return Some(format!(
+            "job {id} finishes its running steps first, and can still succeed; to interrupt them, use `raftq cancel \
+             --kill {id}`"
+        ));
+    }
+    recall_outcome.map(|outcome| {
+        format!(
+            "job {id} was prefetched by a worker and is being recalled; it will be {outcome} unless it has already \
+             started and finishes"
+        )
+    })
+}
+
+fn is_running_workflow(response: &OperationResult) -> bool {
+    let Some(job) = &response.details else { return false };
+    let is_prefetched = job.known_lease_phase() == Some(LeasePhase::Prefetched);
+    response.status() == Some(&JobStatus::Running) && job.step_count > 0 && !is_prefetched
+}
+
 /// Returns whether a cancel has left a job waiting, or a kill has left it running. That happens only to a workflow that
 /// compensates.
 fn is_compensating(operation: &Operation, status: Option<&JobStatus>) -> bool {
@@ -91,7 +129,7 @@ fn is_compensating(operation: &Operation, status: Option<&JobStatus>) -> bool {
 }
 
 /// Returns the term for the state that a recalled job reaches when its worker returns it, or `None` if the action did
-/// not recall the job. Only a recall lets a hold or a plain cancel succeed for a running job.
+/// not recall the job. Except for a workflow, only a recall lets a hold or a plain cancel succeed for a running job.
 fn state_after_recall(operation: &Operation, status: &JobStatus) -> Option<&'static str> {
     match (operation, status) {
         (Operation::Bury(_), JobStatus::Running) => Some("put on hold"),
@@ -102,7 +140,7 @@ fn state_after_recall(operation: &Operation, status: &JobStatus) -> Option<&'sta
     }
 }
 
-/// Returns the term for a job's state after an action. `state` comes from [`read_states`].
+/// Returns the term for a job's state after an action. `state` comes from [`read_details`].
 fn state_after<'a>(operation: &Operation, status: &'a JobStatus, state: Option<JobState>) -> &'a str {
     match (status, state) {
         _ if state_after_recall(operation, status).is_some() => "being recalled",
@@ -113,18 +151,30 @@ fn state_after<'a>(operation: &Operation, status: &'a JobStatus, state: Option<J
     }
 }
 
-/// Reads the states that a terminal shows, because the response to an action has only statuses. Omits a job whose
-/// status determines its state or has changed again. Ignores errors, because the action has been applied.
-pub async fn read_states(context: &CliContext, jobs: &[(u64, JobStatus)]) -> HashMap<u64, JobState> {
-    let ambiguous = jobs.iter().filter(|(_, status)| context.output.is_terminal() && states::is_ambiguous(status));
-    let statuses: HashMap<u64, &JobStatus> = ambiguous.map(|(id, status)| (*id, status)).collect();
+/// Reads what the response to an action lacks: the state that a terminal shows, and whether a canceled job that still
+/// runs is a workflow. Ignores errors, because the action has been applied.
+pub async fn read_details(
+    context: &CliContext,
+    action: &JobAction,
+    jobs: &[(u64, JobStatus)],
+) -> HashMap<u64, JobRecord> {
+    let is_stopping =
+        |status: &JobStatus| matches!(action.operation, Operation::Cancel(_)) && *status == JobStatus::Running;
+    let unclear = jobs
+        .iter()
+        .filter(|(_, status)| is_stopping(status) || (context.output.is_terminal() && states::is_ambiguous(status)));
+    let statuses: HashMap<u64, &JobStatus> = unclear.map(|(id, status)| (*id, status)).collect();
     if statuses.is_empty() {
         return HashMap::new();
     }
+
     let selection = SelectorArgs { ids: statuses.keys().copied().map(IdRange::single).collect(), ..Default::default() };
-    let found = resolve_selector::read_jobs(context, &selection, &[Field::Id, Field::Status, Field::State]).await;
-    let unchanged = found.iter().flatten().filter(|job| statuses.get(&job.id.0) == Some(&&job.status));
-    unchanged.filter_map(|job| Some((job.id.0, states::of_job(job)?))).collect()
+    let fields = [Field::Id, Field::Status, Field::State, Field::StepCount, Field::LeasePhase];
+    let mut found = resolve_selector::read_jobs(context, &selection, &fields).await.unwrap_or_default();
+
+    // The state of a job that has changed again would contradict the response.
+    found.retain(|job| statuses.get(&job.id.0).is_some_and(|status| **status == job.status || is_stopping(status)));
+    found.into_iter().map(|job| (job.id.0, job)).collect()
 }
 
 /// Turns the result of an unhold that left a failed job unchanged into an error with a hint. A job whose hold was
@@ -157,7 +207,7 @@ pub fn print_counts(
     context: &CliContext,
     action: &JobAction,
     target: &RequiredSelector,
-    total: &BulkAnswer,
+    total: &BulkCounts,
 ) -> Result<(), CliError> {
     if context.output.is_json() {
         return Ok(context.output.json(&json!(total))?);
@@ -182,7 +232,24 @@ pub fn print_counts(
         let jobs = pluralize(skipped, "job");
         context.output.note(&format!("skipped {jobs} on hold; to lift a hold, use `raftq unhold`"));
     }
+    if let Some(skipped) = total.extra.skipped_children {
+        let jobs = pluralize(skipped, "child job");
+        context.output.note(&format!(
+            "skipped {jobs} whose failure a parent has received; retry the parent, or retry a child by its ID"
+        ));
+    }
+    note_started_workflows(context, total);
     Ok(())
+}
+
+/// Warns of the workflows that a deletion would end halfway.
+pub fn note_started_workflows(context: &CliContext, forecast: &BulkCounts) {
+    if let Some(count) = forecast.extra.started_workflows {
+        let workflows = pluralize(count, "started workflow");
+        context.output.note(&format!(
+            "this would delete {workflows} without running any compensation; to compensate, use `raftq cancel`"
+        ));
+    }
 }
 
 /// Lists the dependents that a cancel would affect.
@@ -225,8 +292,8 @@ pub async fn note_recalls(context: &CliContext, action: &JobAction, target: &Req
     }
 }
 
-/// Lists the children of canceled workflows that keep running, because only `--kill` stops a running job. `dependents`
-/// are the jobs that the cancel ended in addition to the selected jobs.
+/// Lists the children of canceled workflows that keep running, because only `--kill` stops a running job that has no
+/// steps. `dependents` are the jobs that the cancel ended in addition to the selected jobs.
 pub async fn note_running_children(context: &CliContext, selection: &SelectorArgs, dependents: BTreeSet<u64>) {
     // Ignore errors, because the cancel has been applied.
     let ids = running_children(context, selection, dependents).await.unwrap_or_default();
@@ -249,11 +316,16 @@ async fn running_children(
     let query = JobListQuery {
         status: Some(JobStatus::join(&JobStatus::LEASED)),
         filter: Some("parent != null".to_owned()),
-        fields: Some(Field::join(&[Field::Id, Field::Parent])),
+        fields: Some(Field::join(&[Field::Id, Field::Parent, Field::StepCount])),
         limit: Some(PAGE_MAX),
         ..JobListQuery::default()
     };
-    let children = context.read_job_page::<JobRecord>(&query).await?.jobs;
+    let mut children = context.read_job_page::<JobRecord>(&query).await?.jobs;
+    if !children.is_empty() && legacy::cluster_rules(context).await?.reliable_compensation {
+        // A workflow stops by itself before its next step.
+        children.retain(|child| child.step_count == 0);
+    }
+
     let mut parents: BTreeSet<u64> = children.iter().filter_map(|child| Some(child.parent?.0)).collect();
     if !selection.ids.is_empty() {
         parents = &parents & &selection.ids().into_iter().collect();

@@ -45,7 +45,17 @@ const BUSY_THRESHOLD_BYTES: u64 = 4 << 10;
 const LOG_LINES_MAX: usize = 1_000;
 
 /// Like `follow`, but for a selection of the output. Log lines are printed only if everything is selected.
-pub async fn follow_filtered(context: &CliContext, id: u64, selection: &OutputFilter) -> CliResult {
+pub async fn follow_filtered(context: &CliContext, mut id: u64, selection: &OutputFilter) -> CliResult {
+    loop {
+        let job = follow_until_settled(context, id, selection).await?;
+        // Any successor continues the job's stream, because it answers the signals that the job left unread.
+        let Some(successor) = job.links().successor else { return report_outcome(context, &job) };
+        waiting::note_continuation(context, id, successor);
+        id = successor.0;
+    }
+}
+
+async fn follow_until_settled(context: &CliContext, id: u64, selection: &OutputFilter) -> Result<JobJson, CliError> {
     let mut known = LastSeen { version: None, log_serial: Some(0) };
     let mut blockers = BlockerLookup::default();
     let mut follower = OutputFollower::new(selection);
@@ -72,7 +82,7 @@ pub async fn follow_filtered(context: &CliContext, id: u64, selection: &OutputFi
         match job {
             Some(job) if job.status.is_settled() && answer.log.len() < LOG_LINES_MAX => {
                 follower.report_omissions(context);
-                return report_outcome(context, &job);
+                return Ok(job);
             }
             job => blockers.warn(context, id, job.as_ref()).await?,
         }

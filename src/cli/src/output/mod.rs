@@ -17,6 +17,7 @@ pub mod humanize;
 pub mod job_settings;
 pub mod job_text;
 pub mod queue_table;
+pub mod restarts;
 pub mod security_warnings;
 pub mod summary;
 mod terminal_state;

@@ -1,9 +1,10 @@
 //! A job as the API returns it, with the facts that commands derive from its fields.
 
 use raftq_api::{
-    AttemptRecord, BlockerView, JobRecord, JobState, JobStatus, OpRecord, Suspension, WaitCause, last_line,
-    spec::exec_args::output_files,
+    AttemptRecord, BlockerView, Extended, JobLinks, JobRecord, JobState, JobStatus, OpRecord, Suspension, WaitCause,
+    last_line, spec::exec_args::output_files,
 };
+use serde::{Deserialize, de::IgnoredAny};
 
 use super::{decoded::Decoded, legacy::sentences, states};
 use crate::output::waits;
@@ -21,6 +22,10 @@ impl JobJson {
     /// Requires the field `state`.
     pub fn state(&self) -> Option<JobState> {
         states::of_job(self)
+    }
+
+    pub fn links(&self) -> JobLinks {
+        Extended::<IgnoredAny, JobLinks>::deserialize(&self.raw).map(|job| job.extra).unwrap_or_default()
     }
 
     pub fn succeeded(&self) -> bool {

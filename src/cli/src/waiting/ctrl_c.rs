@@ -20,6 +20,10 @@ impl PendingJobs {
         Self(RefCell::new(ids.iter().copied().collect()))
     }
 
+    pub fn add(&self, id: u64) {
+        self.0.borrow_mut().insert(id);
+    }
+
     /// Removes the job from the awaited set.
     pub fn mark_settled(&self, id: u64) {
         self.0.borrow_mut().remove(&id);

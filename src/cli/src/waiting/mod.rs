@@ -180,9 +180,20 @@ async fn until_all_settled(
                         continue;
                     }
                     // The response explains why the job is missing.
-                    None => wait_until_settled(context, *id).await,
+                    None => poll_until_settled(context, *id).await,
                 };
                 awaited.mark_settled(*id);
+
+                if let Some(continuation) = settled.as_ref().ok().and_then(|job| job.links().continued_as) {
+                    if let Some(print_output) = printer.filter(|_| !context.output.is_json()) {
+                        print_output(*id).await?;
+                    }
+                    progress.suspend(|| note_continuation(context, *id, continuation));
+                    awaited.add(continuation.0);
+                    live_ids.push(continuation.0);
+                    continue;
+                }
+
                 let succeeded = match (printer, settled) {
                     (Some(print_output), Ok(job)) => report_with_output(context, &job, print_output).await?,
                     (_, settled) => progress.suspend(|| report_outcome(context, *id, settled))?,
@@ -259,8 +270,22 @@ fn report_outcome(context: &CliContext, id: u64, settled: Result<JobJson, CliErr
     Ok(job.succeeded())
 }
 
-/// Waits until the job is final or buried.
-pub async fn wait_until_settled(context: &CliContext, id: u64) -> Result<JobJson, CliError> {
+/// Waits until the job, or its last continuation, is final or buried.
+pub async fn wait_until_settled(context: &CliContext, mut id: u64) -> Result<JobJson, CliError> {
+    loop {
+        let job = poll_until_settled(context, id).await?;
+        let Some(continuation) = job.links().continued_as else { return Ok(job) };
+        note_continuation(context, id, continuation);
+        id = continuation.0;
+    }
+}
+
+/// Explains why later lines have another ID.
+pub fn note_continuation(context: &CliContext, id: u64, continuation: JobId) {
+    context.output.note(&format!("job {id} continues as job {continuation}"));
+}
+
+async fn poll_until_settled(context: &CliContext, id: u64) -> Result<JobJson, CliError> {
     let mut known = LastSeen::default();
     let mut blockers = BlockerLookup::default();
     loop {

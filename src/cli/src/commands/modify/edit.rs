@@ -87,7 +87,7 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     };
     if target.dry_run || ids.is_empty() {
         let counts = BulkAnswer { matched: ids.len() as u64, ..BulkAnswer::default() };
-        report::print_counts(context, &action, &target, &counts)?;
+        report::print_counts(context, &action, &target, &counts.into())?;
         return Ok(ExitKind::Ok);
     }
     if !target.confirm(context, &action, ids.len() as u64)? {
@@ -118,7 +118,7 @@ async fn edit_rows(
     let action = JobAction::new(Operation::EditEach(patches), "edit", "edit --retries 3");
     if target.dry_run || ids.is_empty() {
         let counts = BulkAnswer { matched: ids.len() as u64, ..BulkAnswer::default() };
-        report::print_counts(context, &action, &target, &counts)?;
+        report::print_counts(context, &action, &target, &counts.into())?;
         return Ok(Some(ExitKind::Ok));
     }
     if !target.confirm(context, &action, ids.len() as u64)? {

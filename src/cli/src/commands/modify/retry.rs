@@ -1,21 +1,23 @@
 //! `raftq retry` and `raftq kick`. Both lift the hold of a job that is specified by ID. Only `kick` can also lift holds
 //! by selection, which it does if no other job matches.
 
-use raftq_api::{
-    BulkAnswer, JobId, JobStatus, RetryRequest, endpoints::SummarizeSteps, spec::exec_args::format_command_line,
-};
+use raftq_api::{JobId, JobStatus, Release, RetryRequest, WorkflowSummary, endpoints::SummarizeSteps};
 
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    job_changes::{JobAction, Operation, RequiredSelector, apply, apply_individually, report},
-    output::format::pluralize,
+    job_changes::{JobAction, Operation, RequiredSelector, apply, report},
+    output::{format::pluralize, restarts},
     parse::{
         selector::SelectorArgs,
         units::{self, IdRange},
     },
     requests::{
-        legacy::bulk::{self, KickScope},
+        legacy::{
+            self,
+            bulk::{self, KickScope},
+        },
+        pagination::BulkCounts,
         resolve_selector,
     },
 };
@@ -40,9 +42,9 @@ pub struct RetryArgs {
     /// Select jobs that failed before this time, in the same forms as --since [default: no limit]
     #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_until)]
     until: Option<u64>,
-    /// Run this step of one workflow again, and all steps that were recorded after it [default: continue where the
-    /// workflow failed]
-    #[arg(long, value_name = "STEP", value_parser = units::parse_name, conflicts_with = "dry_run")]
+    /// Discard this step of each workflow and all later steps, without undoing them, and run them again. Without IDs or a
+    /// state, selects only failed jobs [default: continue where the workflow failed]
+    #[arg(long, value_name = "STEP", value_parser = units::parse_name)]
     from: Option<String>,
 }
 
@@ -90,11 +92,22 @@ pub async fn retry(context: &CliContext, args: RetryArgs) -> CliResult {
 }
 
 async fn retry_from(context: &CliContext, select: &RequiredSelector, step: &str) -> CliResult {
-    let Some(id) = single_id(&select.selection) else {
-        return Err(CliError::usage("--from requires the ID of one job, as in `raftq retry 17 --from ship`"));
-    };
+    let workflow = summarize_single_job(context, &select.selection).await?;
+    if let Some(steps) = workflow.and_then(|(_, workflow)| restarts::describe_discarded(&workflow, step)) {
+        context.output.note(&format!("a restart from {step} discards these steps, without undoing them: {steps}"));
+    }
+
     let operation = Operation::RetryFrom(RetryRequest { from_step: Some(step.into()) });
-    apply_individually(context, &[id], &JobAction::new(operation, "retry", "retry 17 --from ship")).await
+    let action = JobAction::new(operation, "retry", "retry --from STEP --state failed");
+    let exit = match apply(context, select, &action).await {
+        Err(failure) if legacy::rejects_field(&failure, "do.from_step") || bulk::is_unknown_action(&failure) => {
+            let action = "use --from with several jobs or with --dry-run";
+            return Err(CliError::usage(legacy::upgrade_message(action, Release(14))));
+        }
+        outcome => outcome?,
+    };
+    note_finished_failures(context, &select.selection).await;
+    Ok(exit)
 }
 
 fn single_id(selection: &SelectorArgs) -> Option<u64> {
@@ -104,20 +117,26 @@ fn single_id(selection: &SelectorArgs) -> Option<u64> {
     }
 }
 
-/// Returns a warning if retrying the selected workflow only replays a failure. Leaves rejections for the retry to report.
-async fn find_stored_failure(context: &CliContext, selection: &SelectorArgs) -> Result<Option<String>, CliError> {
+/// Returns the ID and the steps of the only selected job. Leaves rejections for the retry to report.
+async fn summarize_single_job(
+    context: &CliContext,
+    selection: &SelectorArgs,
+) -> Result<Option<(u64, WorkflowSummary)>, CliError> {
     let Some(id) = single_id(selection) else { return Ok(None) };
-    let step = match context.request(SummarizeSteps(JobId(id))).send().await {
-        Ok(workflow) => workflow.stored_failure,
-        Err(failure) if failure.rejection().is_some() => None,
-        Err(failure) => return Err(failure),
-    };
-    Ok(step.map(|step| {
+    match context.request(SummarizeSteps(JobId(id))).send().await {
+        Ok(workflow) => Ok(Some((id, workflow))),
+        Err(failure) if failure.rejection().is_some() => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Returns a warning if retrying the selected workflow only replays a failure.
+async fn find_stored_failure(context: &CliContext, selection: &SelectorArgs) -> Result<Option<String>, CliError> {
+    let Some((id, workflow)) = summarize_single_job(context, selection).await? else { return Ok(None) };
+    Ok(workflow.stored_failure.filter(|_| !workflow.compensating).map(|step| {
         format!(
-            "this retry only replays the stored failure of step {step}; to run that step and the later ones again, use \
-             `raftq retry {id} --from {}` once the job has failed. If a later step undid an earlier one, as a \
-             refund does, retry from that earlier step",
-            format_command_line([step.as_str()])
+            "this retry only replays the stored failure of step {step}; once the job has failed, `raftq show {id}` lists \
+             what `raftq retry {id} --from STEP` discards for each step"
         )
     }))
 }
@@ -135,7 +154,7 @@ pub async fn apply_or_kick(
     }
     let ids: Vec<IdRange> = bulk::select_for_kick(context, &target.selection, scope).await?;
     if ids.is_empty() {
-        report::print_counts(context, action, target, &BulkAnswer::default())?;
+        report::print_counts(context, action, target, &BulkCounts::default())?;
         return Ok(ExitKind::Ok);
     }
     // `select_for_kick` has spared the holds. A filter for that purpose would be too new for this node.

@@ -5,7 +5,7 @@ mod steps;
 mod view;
 
 use raftq_api::{
-    Field, FieldDisplay, JobId, OpRecord,
+    Field, FieldDisplay, JobId, OpRecord, WorkflowSummary,
     endpoints::{ListSteps, PageQuery, ShowJob, SummarizeSteps},
 };
 
@@ -15,7 +15,7 @@ use crate::{
     job_output::{self, OutputFilter},
     output,
     parse::selector::SelectorArgs,
-    requests::{job_json::JobJson, resolve_selector},
+    requests::{decoded::Decoded, job_json::JobJson, resolve_selector},
 };
 
 /// Which fields of a job to show.
@@ -68,10 +68,7 @@ async fn print_job(context: &CliContext, id: u64, is_later_job: bool, args: &Sho
         return print_all_steps(context, id).await;
     }
     let job: &JobJson = &context.request(ShowJob(JobId(id))).send_decoded().await?;
-    let workflow = match job.step_count {
-        0 => None,
-        _ => Some(context.request(SummarizeSteps(JobId(id))).send_decoded().await?),
-    };
+    let workflow = read_workflow(context, job).await?;
     if context.output.is_json() {
         let mut document = job.raw.clone();
         if let Some(workflow) = workflow {
@@ -88,13 +85,27 @@ async fn print_job(context: &CliContext, id: u64, is_later_job: bool, args: &Sho
         record.extend(workflow.iter().flat_map(|workflow| steps::record(workflow)));
         return Ok(context.output.record(&record)?);
     }
-    let stored_failure = workflow.as_ref().and_then(|workflow| workflow.stored_failure.as_deref());
+    let stored_failure = workflow
+        .as_ref()
+        .filter(|workflow| !workflow.compensating)
+        .and_then(|workflow| workflow.stored_failure.as_deref());
     let render_context = context.output.render_context();
     context.output.details(&view::describe(job, stored_failure, mode, render_context.now))?;
     if let Some(workflow) = workflow {
-        context.output.raw(steps::render(id, &workflow, render_context).as_bytes())?;
+        context.output.raw(steps::render(job, &workflow, render_context).as_bytes())?;
     }
     Ok(())
+}
+
+/// Returns `None` if the job has neither steps nor unread signals.
+async fn read_workflow(context: &CliContext, job: &JobJson) -> Result<Option<Decoded<WorkflowSummary>>, CliError> {
+    let has_steps = job.step_count > 0;
+    match context.request(SummarizeSteps(JobId(job.id()))).send_decoded().await {
+        Ok(workflow) => Ok((has_steps || !workflow.signals.is_empty()).then_some(workflow)),
+        // Nodes without workflows lack the route.
+        Err(failure) if !has_steps && failure.rejection().is_some() => Ok(None),
+        Err(failure) => Err(failure),
+    }
 }
 
 async fn print_all_steps(context: &CliContext, id: u64) -> Result<(), CliError> {

@@ -2,7 +2,7 @@
 
 use raftq_api::{
     ChildSummary, GroupCountsView, JobState, JobStatus, MaybeKnown, RunningStepStatus, RunningStepSummary, StepStatus,
-    StepSummary, StepType, WorkflowSummary,
+    StepSummary, StepType, WorkflowSummary, spec::exec_args::format_command_line,
 };
 use serde_json::json;
 
@@ -10,10 +10,10 @@ use crate::{
     output::{
         self,
         format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns, sanitize},
-        humanize,
+        humanize, restarts,
         vocabulary::{describe_error, state_cell},
     },
-    requests::legacy,
+    requests::{job_json::JobJson, legacy},
 };
 
 const COLUMNS: [(&str, ColumnWidth); 5] = [
@@ -25,7 +25,8 @@ const COLUMNS: [(&str, ColumnWidth); 5] = [
 ];
 
 /// Renders one row for each step, followed by the step's children.
-pub fn render(id: u64, workflow: &WorkflowSummary, context: RenderContext) -> String {
+pub fn render(job: &JobJson, workflow: &WorkflowSummary, context: RenderContext) -> String {
+    let id = job.id();
     let has_several_ops = workflow.steps.iter().any(|step| step.op > 0);
     let mut rows = Vec::new();
     for step in &workflow.steps {
@@ -37,20 +38,26 @@ pub fn render(id: u64, workflow: &WorkflowSummary, context: RenderContext) -> St
         }
     }
     rows.extend(workflow.running.iter().map(|step| running_row(step, context.now)));
-    let mut text = format!("\n{}", render_columns(&COLUMNS, &rows, context));
+
+    let mut text = "\n".to_owned();
+    if !rows.is_empty() {
+        text += &render_columns(&COLUMNS, &rows, context);
+    }
     if workflow.omitted > 0 {
         let steps = pluralize(workflow.omitted.into(), "earlier step");
         text +=
             &format!("{steps} not shown. To see all steps and their full results, run `raftq show {id} --steps`.\n");
     }
+
+    let heading = if job.status.is_final() { "Never read" } else { "Unread" };
     for signal in &workflow.signals {
-        text += &format!(
-            "Stored for a later wait: {} {}.\n",
-            pluralize(signal.count.into(), "signal"),
-            sanitize(&signal.name)
-        );
+        text += &format!("{heading}: {} {}.\n", pluralize(signal.count.into(), "signal"), sanitize(&signal.name));
     }
-    if workflow.compensating {
+
+    let has_failed = job.state() == Some(JobState::Failed);
+    if workflow.compensating && has_failed {
+        text += "The job was canceled, and its compensation has failed. A retry continues the compensation.\n";
+    } else if workflow.compensating {
         text += "The job was canceled, and finishes when its compensation does.\n";
     } else if let Some(cause) = &workflow.final_run {
         text += &format!("Final run, in which the unfinished step fails: {}\n", sanitize(&cause.error));
@@ -58,7 +65,27 @@ pub fn render(id: u64, workflow: &WorkflowSummary, context: RenderContext) -> St
     if workflow.steps.iter().any(|step| count_unlisted(step) > 0) {
         text += &format!("To list all children, run `raftq list --filter 'parent = {id}'`.\n");
     }
+    if (has_failed || workflow.stored_failure.is_some()) && !workflow.compensating {
+        text += &render_restarts(job, workflow, context);
+    }
     text
+}
+
+/// Offers every step alike, because only the workflow's author knows which effects a later step has undone.
+fn render_restarts(job: &JobJson, workflow: &WorkflowSummary, context: RenderContext) -> String {
+    let current_op = job.ops.iter().find(|op| op.status != JobStatus::Success).map(|op| op.index);
+    let steps = restarts::restart_points(workflow);
+    if steps.is_empty() || workflow.steps.last().map(|step| step.op) != current_op {
+        return String::new();
+    }
+
+    let mut rows = Vec::new();
+    for step in steps {
+        let command = format!("raftq retry {} --from {}", job.id(), format_command_line([step]));
+        rows.push(vec![command.into(), restarts::describe_discarded(workflow, step).unwrap_or_default().into()]);
+    }
+    let columns = [("RESTART", ColumnWidth::Content), ("DISCARDS, WITHOUT UNDOING", ColumnWidth::Fill)];
+    format!("\n{}", render_columns(&columns, &rows, context))
 }
 
 /// Returns the fields for a pipe, which use the API's names: `step resize: children, error, 12 ms, 1 failed`.

@@ -1,8 +1,7 @@
 //! The terminal view of `raftq show`: the job's state and what to do about it, its settings, and then each op.
 
 use raftq_api::{
-    AttemptRecord, FieldDisplay, JobState, JobStatus, OpRecord, ReasonRecord, Suspension,
-    spec::exec_args::{format_command_line, output_files},
+    AttemptRecord, FieldDisplay, JobState, JobStatus, OpRecord, ReasonRecord, Suspension, spec::exec_args::output_files,
 };
 use raftq_types::job::is_command;
 use serde_json::Value;
@@ -56,7 +55,7 @@ pub fn describe(job: &JobJson, stored_failure: Option<&str>, mode: DetailMode, n
 }
 
 fn is_dedicated(name: &str) -> bool {
-    has_display(name, FieldDisplay::Dedicated)
+    has_display(name, FieldDisplay::Dedicated) || matches!(name, "continued_as" | "successor" | "failure_owner")
 }
 
 fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>, now: u64) {
@@ -78,14 +77,22 @@ fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>,
         details.add("Note", format!("{text} ({source})"));
     }
     details.add_optional("Progress", describe_progress(&job.progress.to_value()));
+
+    let links = job.links();
+    let handover = if links.continued_as.is_some() { "Continued as" } else { "Signals went to" };
+    details.add_optional(handover, links.successor.map(|successor| format!("job {successor}")));
+    details.add_optional("Failure went to", links.failure_owner.map(|parent| format!("job {parent}")));
+
     let next_step = match state {
-        Some(JobState::Failed) => Some(match stored_failure {
-            Some(step) => format!(
-                "raftq logs {id}, then raftq retry {id} --from {}\n(a plain retry only replays the stored failure)",
-                format_command_line([step])
+        Some(JobState::Failed) => Some(match (links.failure_owner, stored_failure) {
+            (Some(parent), _) => format!("raftq logs {id}, then raftq show {parent}"),
+            (None, Some(step)) => format!(
+                "raftq logs {id}, then raftq retry {id} --from STEP\n\
+                 (a plain retry only replays the stored failure of step {step})"
             ),
-            None => format!("raftq logs {id}, then raftq retry {id}"),
+            (None, None) => format!("raftq logs {id}, then raftq retry {id}"),
         }),
+        Some(JobState::Succeeded) => links.continued_as.map(|continuation| format!("raftq show {continuation}")),
         Some(JobState::Retrying) => Some(format!("raftq logs {id}")),
         Some(JobState::Scheduled) => Some(format!("raftq retry {id} starts it now")),
         Some(JobState::OnHold) if job_json::suspension(job) == Some(Suspension::OnHold) => {

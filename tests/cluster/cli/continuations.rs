@@ -1,0 +1,61 @@
+//! Tests of the commands for a workflow that continues as another job, or that leaves signals unread.
+
+use serde_json::json;
+
+use crate::harness::{
+    Cluster, World, bash,
+    views::{assert_view, piped, piped_with_note},
+    workflows::claim_with_outcomes,
+};
+
+/// Job 1 emits a value and continues as job 2, which does the same. Job 3 is ready to run.
+fn continue_twice(cluster: &Cluster) -> World<'_> {
+    let world = World::new(cluster, "q");
+    world.submit(&world.task_with(1, json!({"unique": "counter"})));
+    for value in ["first", "second"] {
+        let held = claim_with_outcomes(&world);
+        world.lease_ok(held.item("touch", json!({"log": [{"value": value}]})));
+        let spec = world.task_with(1, json!({"on_failure": "bury"}));
+        world.lease_ok(held.item("finish", json!({"outcome": "success", "continue_as": spec, "receipt": {}})));
+    }
+    world
+}
+
+#[test]
+fn wait_and_watch_continued_job_report_the_last_continuation() {
+    let cluster = Cluster::of_one();
+    let world = continue_twice(&cluster);
+    world.fail(&claim_with_outcomes(&world), "exception");
+    world.submit(&world.task(1));
+    world.succeed(&world.take(), json!(1));
+
+    for (ids, rows) in [("1", "3\tburied\t-\n"), ("1 4", "4\tsuccess\t-\n3\tburied\t-\n")] {
+        let waited = bash(&cluster, &format!("raftq wait {ids}"));
+        assert_eq!((waited.code, waited.stdout.as_str()), (1, rows));
+        assert!(waited.stderr.contains("job 2 continues as job 3"), "{}", waited.stderr);
+    }
+    assert_eq!(bash(&cluster, "raftq wait 1-3").code, 1);
+
+    let watched = bash(&cluster, "raftq watch 1");
+    let values: Vec<&str> = watched.stdout.lines().filter_map(|line| line.rsplit(' ').next()).collect();
+    assert_eq!((watched.code, values), (1, vec!["\"first\"", "\"second\""]));
+}
+
+#[test]
+fn signal_and_cancel_continued_job_name_the_recipient() {
+    let cluster = Cluster::of_one();
+    let world = continue_twice(&cluster);
+    assert_view(&cluster, "show 1", &["Continued as", "raftq show 2\n"]);
+    assert_view(&cluster, "why 1", &["continued as job 2"]);
+    assert!(piped(&cluster, "show 1").contains("continued_as\t2\n"));
+
+    assert_view(&cluster, "signal 1 add", &["Sent signal add to job 3 (waiting)."]);
+    world.fail(&claim_with_outcomes(&world), "exception");
+    assert_eq!(piped_with_note(&cluster, "signal 1 add", "job 3 has failed"), "3\tburied\n");
+    assert_eq!(piped_with_note(&cluster, "signal --unique counter add", "job 3 has failed"), "3\n");
+    assert_view(&cluster, "show 3", &["Unread: 3 signals add."]);
+
+    assert_eq!(piped_with_note(&cluster, "cancel 1", "job 1 has continued as job 3"), "1\tcanceled\n");
+    assert_view(&cluster, "show 3", &["Never read: 3 signals add."]);
+    assert!(piped(&cluster, "show 3").contains("stored_signal\tadd: 3\n"));
+}
