@@ -13,6 +13,8 @@ pub const LATEST_RELEASE_LEVEL: u32 = 13;
 pub const RELEASE_0_11: &str = "44643c4";
 /// The commit of version 0.12.0, the last release whose workflows have no step outcomes.
 pub const RELEASE_0_12: &str = "ed7d29d";
+/// The commit of version 0.13.0, the last release that stores signals by name instead of in one mailbox.
+pub const RELEASE_0_13: &str = "0ba8ba4";
 
 /// Returns the cached binary of a release. If the binary is missing, reports the test as skipped and returns `None`.
 pub fn released_program(commit: &str) -> Option<PathBuf> {

@@ -1,9 +1,9 @@
-//! Workflows that 0.12.0 has suspended must resume after an upgrade, with a worker of either version.
+//! Workflows that 0.12.0 or 0.13.0 has suspended must resume after an upgrade, with a worker of either version.
 
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Cluster, RELEASE_0_12, SETTLE, World, eventually, released_program,
+    Cluster, RELEASE_0_12, RELEASE_0_13, SETTLE, World, eventually, released_program,
     upgrade::restart_with,
     workflows::{claim_with_outcomes, claim_workflow, suspend_workflow},
 };
@@ -70,4 +70,58 @@ fn resume_workflows_that_0_12_suspended_works_with_both_kinds_of_claims() {
     newer.lease_ok(held.item("suspend", json!({"since": changes["version"], "resume": true})));
     let all = json!([["charge", 1], ["approval", "approval"], ["review", "review"], ["stored", "stored"]]);
     assert_eq!(outcomes(&claim_workflow(newer).raw["job"]["steps"]), all, "an older worker can take over");
+}
+
+#[test]
+fn resume_workflows_that_0_13_suspended_delivers_each_signal_once_and_in_order() {
+    let Some(released) = released_program(RELEASE_0_13) else { return };
+    let cluster = Cluster::builder().nodes(1).lay_out();
+    let node = cluster.node(1);
+    node.runs(Some(&released));
+    cluster.start_all();
+    cluster.settle();
+    cluster.wait_for_newest_level();
+
+    // The first signal ends the open wait, and the others are stored.
+    let worlds = ["older", "newer", "continued"].map(|queue| World::new(&cluster, queue));
+    let ids = worlds.each_ref().map(|world| {
+        let id = world.submit(&world.task(1));
+        suspend_workflow(world, &claim_with_outcomes(world), &json!([item_wait(0)]));
+        (0..3).for_each(|number| send_item(world, id, number));
+        id
+    });
+
+    restart_with(&cluster, node, None);
+    cluster.wait_for_newest_level();
+    for (world, id) in worlds.iter().zip(ids) {
+        // The job still knows the key of signal 2.
+        (2..4).for_each(|number| send_item(world, id, number));
+    }
+    let [older, newer, continued] = &worlds;
+    let all = [0, 1, 2, 3].map(|number| json!([format!("item {number}"), number]));
+
+    assert_eq!(read_items(older, json!({})), json!(all));
+    assert_eq!(read_items(newer, json!({"receipt": {"read": ["item 0"]}})), json!(all));
+
+    let finish = json!({"outcome": "success", "continue_as": continued.task(1), "receipt": {"read": ["item 0"]}});
+    continued.lease_ok(claim_with_outcomes(continued).item("finish", finish));
+    send_item(continued, ids[2], 2);
+    assert_eq!(read_items(continued, json!({"receipt": {}})), json!(all[1..]));
+}
+
+fn item_wait(number: u32) -> Value {
+    json!({"name": format!("item {number}"), "type": "signal", "signal": "item"})
+}
+
+fn send_item(world: &World, id: u64, number: u32) {
+    let signal = json!({"name": "item", "value": number, "key": number.to_string()});
+    world.post(&format!("/v1/jobs/{id}/signals"), &signal).ok();
+}
+
+/// Resumes a job, opens one wait more than it has signals with the fields of `call`, and returns all outcomes.
+fn read_items(world: &World, mut call: Value) -> Value {
+    let held = claim_with_outcomes(world);
+    call["steps"] = (1..5).map(item_wait).collect();
+    world.lease_ok(held.item("record", call));
+    outcomes(&world.get(&format!("/v1/jobs/{}/replay?lease={}", held.job, held.lease)).ok())
 }
