@@ -79,8 +79,6 @@ mod node_core;
 mod options;
 mod outputs;
 mod proposal;
-#[cfg(test)]
-mod reverted_fixes;
 mod rpc;
 mod snapshot;
 mod stall_meter;

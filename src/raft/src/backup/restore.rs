@@ -524,10 +524,6 @@ pub(crate) fn choose_initial_counters(
 }
 
 fn jump_past(last: u64, age_ms: u64, spread: u64) -> Option<u64> {
-    #[cfg(test)]
-    if crate::reverted_fixes::BugFix::NumbersOfRestores.is_disabled() {
-        return Some((last + age_ms * ID_JUMP_PER_MS + ID_JUMP_MIN).next_multiple_of(ID_JUMP_MIN));
-    }
     let given_since = age_ms.checked_mul(ID_JUMP_PER_MS)?;
     last.checked_add(given_since)?.checked_add(ID_JUMP_MIN + spread).filter(|beyond| *beyond < ID_JUMP_MAX)
 }

@@ -48,8 +48,6 @@ impl ClockConsensus {
         members.extend(answers);
         let clocks: Vec<i64> = voters.iter().filter_map(|id| members.get(id).copied()).collect();
         let majority = majority_median(&clocks, voters.len());
-        #[cfg(test)]
-        let majority = crate::reverted_fixes::median_clock(&members, &answered).or(majority);
         let agreed = majority.or(self.agreed);
         let time = agreed.unwrap_or_else(|| most_plausible_clock(&clocks, own, logged));
         let was_set =

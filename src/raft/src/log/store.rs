@@ -356,8 +356,6 @@ fn read_metadata<T: serde::de::DeserializeOwned>(
 }
 
 fn decode_entry(bytes: &[u8]) -> Result<LogEntry, codec::CodecError> {
-    #[cfg(test)]
-    crate::reverted_fixes::check_entry(bytes)?;
     codec::decode(Format::LOG, bytes)
 }
 

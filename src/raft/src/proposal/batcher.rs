@@ -134,11 +134,6 @@ impl Proposer {
         let (now_ms, since) = (clock.elapsed_ms(), |at_ms: u64| clock.elapsed_ms().saturating_sub(at_ms));
         let (last, uptime) = ((wall_ms, since(wall_at_ms)), self.core.opened.elapsed());
         let wall_ms = self.core.wall_clock.borrow().next_timestamp(clock.wall_ms(), last, uptime);
-        #[cfg(test)]
-        let wall_ms = match crate::reverted_fixes::BugFix::StampsOfWrongClocks.is_disabled() {
-            true => clock.local_wall_ms(),
-            false => wall_ms,
-        };
         self.term_clock = Some(TermClock { wall_ms, wall_at_ms: now_ms, ..term_clock });
         EntryClocks { cluster: ClusterMs(cluster_ms + since(elapsed_ms)), wall: WallMs(wall_ms) }
     }

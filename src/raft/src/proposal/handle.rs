@@ -205,8 +205,6 @@ fn reserve_memory(memory: &Arc<Semaphore>, encoded: &[u8]) -> Result<OwnedSemaph
 /// [`ProposeError::TooLarge`]
 pub async fn encode(request: CommandRequest) -> Result<(CommandRequest, Vec<u8>), ProposeError> {
     let most = REQUEST_BYTES_MAX;
-    #[cfg(test)]
-    let most = if crate::reverted_fixes::BugFix::LimitOfRequests.is_disabled() { usize::MAX } else { most };
     let encoding = tokio::task::spawn_blocking(move || {
         let encoded = codec::encode_part_within(&request, most);
         encoded.map(|encoded| (request, encoded)).ok_or(ProposeError::TooLarge)

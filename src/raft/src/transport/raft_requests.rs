@@ -63,8 +63,6 @@ impl NodeCore {
         let is_member = membership.membership().get_node(&from).is_some();
         let may_be_new = request.last_log_id >= *membership.log_id();
         let is_admitted = !is_formed || is_member || may_be_new;
-        #[cfg(test)]
-        let is_admitted = is_admitted && !crate::reverted_fixes::is_unknown_candidate(&self.membership(), from);
         if is_admitted {
             return Ok(());
         }

@@ -1,17 +1,15 @@
-//! Verifies that the randomized test detects known bugs. Each case disables one fix and expects the test to find the
-//! bug, because a test that misses known bugs would also miss unknown bugs.
+//! The scenarios of bugs that were fixed. They must pass today, and fail without their fixes, because a test that
+//! misses known bugs would also miss unknown bugs.
 //!
-//! The fix is disabled in a child process, so that other tests are unaffected.
-
-use std::process::{Child, Stdio};
+//! `tests/system/reverted-fixes/check` reverts each fix in a copy of the source, and runs this test there.
 
 use futures::future::join_all;
 
 use super::{super::*, RunConfig, action::NemesisAction, run};
-use crate::reverted_fixes::{self, BugFix};
 
 struct KnownBug {
-    without: BugFix,
+    /// The name of the patch that reverts the fix.
+    patch: &'static str,
     /// The initial number of nodes.
     size: u64,
     acts: &'static [NemesisAction],
@@ -24,28 +22,28 @@ const THREE_DAYS: i64 = 3 * 24 * HOUR;
 static KNOWN_BUGS: [KnownBug; 5] = [
     // A 70 MiB request was written, but no node could read it back, even after a restart.
     KnownBug {
-        without: BugFix::LimitOfRequests,
+        patch: "request-size-limit",
         size: 3,
         acts: &[NemesisAction::Large(70), NemesisAction::Restart(0)],
         signs: &["stopped", "does not start", "no write commits"],
     },
     // Node 4 joins while node 2 is down. Node 1 then crashes, and node 2 denies its vote to the unknown node.
     KnownBug {
-        without: BugFix::VotesForNewMembers,
+        patch: "votes-for-new-members",
         size: 3,
         acts: &[NemesisAction::Halt(1), NemesisAction::Replace(2), NemesisAction::Halt(0), NemesisAction::Start(1)],
         signs: &["no write commits"],
     },
     // Two restores of a backup issued the same job ID and lease ID.
     KnownBug {
-        without: BugFix::NumbersOfRestores,
+        patch: "unique-ids-after-restore",
         size: 3,
         acts: &[NemesisAction::Restore(0), NemesisAction::Restore(0)],
         signs: &["was given twice"],
     },
     // Of two clocks, the one that was ahead was trusted, so jobs ran early.
     KnownBug {
-        without: BugFix::ClocksOfSilentMembers,
+        patch: "clocks-of-silent-members",
         size: 3,
         acts: &[
             NemesisAction::Transfer(0),
@@ -57,7 +55,7 @@ static KNOWN_BUGS: [KnownBug; 5] = [
     },
     // Results stamped by a leader whose clock was behind were deleted by the next leader.
     KnownBug {
-        without: BugFix::StampsOfWrongClocks,
+        patch: "agreed-timestamps",
         size: 3,
         acts: &[
             NemesisAction::Transfer(0),
@@ -80,47 +78,32 @@ impl KnownBug {
         run(RunConfig { seed, size: self.size, level, ends_dark: false, insists: true }, self.acts).await
     }
 
-    fn spawn_without_fix(&self) -> Child {
-        crate::tests::rerun_test(module_path!(), "life_without_a_repair")
-            .env(reverted_fixes::VARIABLE, format!("{:?}", self.without))
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("starts")
-    }
-}
-
-/// The child process, which fails unless the bug is detected.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn life_without_a_repair() {
-    let Some(undone) = BugFix::disabled() else { return };
-    let known = KNOWN_BUGS.iter().find(|known| known.without == undone).expect("each repair has its acts");
-    for _ in 0..TRIES {
-        let outcome = known.reproduce(0x8000).await;
-        if outcome.as_ref().is_err_and(|fault| known.signs.iter().any(|sign| fault.contains(sign))) {
-            return;
+    async fn assert_detected(&self) {
+        for _ in 0..TRIES {
+            let outcome = self.reproduce(0x8000).await;
+            eprintln!("{outcome:?}");
+            if outcome.is_err_and(|fault| self.signs.iter().any(|sign| fault.contains(sign))) {
+                return;
+            }
         }
-        eprintln!("{outcome:?}");
+        panic!("{}: the scenario did not detect the bug", self.patch);
     }
-    panic!("{undone:?} is undone, and the search does not find it");
 }
 
-#[test]
-fn nemesis_detects_known_bugs_with_fixes_reverted() {
-    let lives: Vec<Child> = KNOWN_BUGS.iter().map(KnownBug::spawn_without_fix).collect();
-    for (known, life) in KNOWN_BUGS.iter().zip(lives) {
-        let ended = life.wait_with_output().expect("ends");
-        assert!(ended.status.success(), "{:?}: {}", known.without, String::from_utf8_lossy(&ended.stderr));
-    }
+/// The name of the patch that was applied to this build, if any.
+pub fn reverted_fix() -> Option<String> {
+    std::env::var("RAFTQ_REVERTED_FIX").ok()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nemesis_detects_no_known_bug_with_fixes_applied() {
-    if BugFix::disabled().is_some() {
-        return;
+async fn nemesis_detects_known_bug_only_if_its_fix_is_reverted() {
+    if let Some(patch) = reverted_fix() {
+        let bug = KNOWN_BUGS.iter().find(|bug| bug.patch == patch).expect("each patch has a scenario");
+        return bug.assert_detected().await;
     }
-    let found = join_all((0x4000..).zip(&KNOWN_BUGS).map(|(seed, known)| known.reproduce(seed))).await;
-    for (known, outcome) in KNOWN_BUGS.iter().zip(found) {
-        outcome.unwrap_or_else(|fault| panic!("{:?}: {fault}", known.without));
+
+    let outcomes = join_all((0x4000..).zip(&KNOWN_BUGS).map(|(seed, bug)| bug.reproduce(seed))).await;
+    for (bug, outcome) in KNOWN_BUGS.iter().zip(outcomes) {
+        outcome.unwrap_or_else(|fault| panic!("{}: {fault}", bug.patch));
     }
 }

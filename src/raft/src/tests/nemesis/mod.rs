@@ -55,7 +55,6 @@ use self::{
     world::NemesisCluster,
 };
 use super::*;
-use crate::reverted_fixes::BugFix;
 
 /// The default number of seeds, which is small enough for every test run.
 const SEEDS: u64 = 5;
@@ -150,7 +149,7 @@ async fn run(setting: RunConfig, acts: &[NemesisAction]) -> Result<usize, String
     // If a node hangs here, the failure is already known.
     within(RUN_MAX, world.halt_all()).await;
     let done = done.into_inner();
-    if BugFix::disabled().is_some() {
+    if known::reverted_fix().is_some() {
         // This output helps to explain why an expected failure was not found.
         eprintln!("{done}");
     }

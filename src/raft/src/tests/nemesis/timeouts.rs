@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::reverted_fixes::BugFix;
+use super::known::reverted_fix;
 
 /// An operation that takes this long is considered hung.
 pub const HANG_TIMEOUT: Duration = Duration::from_secs(20);
@@ -38,7 +38,7 @@ pub struct TimeBudget {
 impl TimeBudget {
     pub fn new() -> Self {
         // An expected failure also shows up with a shorter timeout.
-        Self::of(Duration::from_secs(if BugFix::disabled().is_some() { 8 } else { 30 }))
+        Self::of(Duration::from_secs(if reverted_fix().is_some() { 8 } else { 30 }))
     }
 
     pub fn of(whole: Duration) -> Self {
