@@ -14,7 +14,7 @@ use futures::future::{Either, FutureExt, ready};
 use openraft::{RaftMetrics, async_runtime::WatchReceiver};
 use raftq_common::os::disk::usable_disk_space;
 use raftq_core::{is_large_batch, rewrite_large_batch};
-use raftq_types::{applied::CommandResponse, command::CommandRequest, refusal::Refusal};
+use raftq_types::{applied::CommandResponse, command::CommandRequest, feature_level::FeatureLevel, refusal::Refusal};
 use tokio::{
     runtime::Handle,
     sync::{Notify, RwLock, watch},
@@ -57,6 +57,15 @@ use crate::{
 
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
+/// Why a request does not reach the proposer's queue.
+enum EarlyRejection {
+    NotLeader {
+        leader: Option<KnownLeader>,
+    },
+    /// The request needs a higher feature level. The caller receives this refusal as an ordinary response.
+    Level(Refusal),
+}
+
 /// The state that lives as long as the node. Fields are grouped by the role that needs them. Separate types for the
 /// groups would only lengthen the field paths.
 pub struct NodeCore {
@@ -72,39 +81,39 @@ pub struct NodeCore {
     pub data: DataDir,
     pub identity: Arc<Mutex<DiskIdentity>>,
     pub peers: PeerPool,
-    pub stop: FatalErrorSlot,
+    pub fatal_error: FatalErrorSlot,
     /// Blocking work that uses the stores. It outlives a canceled caller, so a shutdown waits for it here.
     pub blocking: TaskTracker,
     /// A random number chosen at process start. It is part of the leader term stamped on entries, and distinguishes
     /// this node from a copy of it.
     pub incarnation: u64,
     /// When this process started listening for peers.
-    pub opened: Instant,
+    pub opened_at: Instant,
     pub leadership: watch::Sender<Leadership>,
     /// The reason why this node is not serving requests, if known.
     pub problem: watch::Sender<Option<String>>,
     /// The latest comparison of the members' wall clocks.
     pub wall_clock: watch::Sender<ClockConsensus>,
-    pub introductions: PeerIdentities,
+    pub peer_identities: PeerIdentities,
     pub reachability: Reachability,
     /// The most recently requested slice of this node's rows.
-    pub rows: watch::Sender<Option<RangeHashStatus>>,
+    pub range_hash: watch::Sender<Option<RangeHashStatus>>,
     pub last_backup: LastBackup,
     /// Tells the compaction task to free the space of deleted jobs now, however little that is.
     pub compaction_requested: Notify,
     /// Held while the membership is being changed.
-    pub changing: tokio::sync::Mutex<()>,
+    pub membership_change: tokio::sync::Mutex<()>,
 
     // Leader state. Information about members comes from their latest responses.
     /// The proposer's queue. Set when the proposer is created.
     pub proposals: OnceLock<ProposalSender>,
     pub in_flight: EntryWindow,
     pub followers: Arc<FollowerLinks>,
-    pub proposed: ProposalStats,
+    pub proposal_stats: ProposalStats,
     pub lease: LeaderLeaseClock,
     /// Read-locked while the pool relies on an extended [`crate::CommandPermit`].
     pub permit_terms: Arc<RwLock<PermitConditions>>,
-    pub space: watch::Sender<DiskState>,
+    pub disk_state: watch::Sender<DiskState>,
     /// The free disk space of the members.
     pub disks: watch::Sender<BTreeMap<u64, FreeSpace>>,
     /// The highest feature level that each member supports and allows.
@@ -118,13 +127,13 @@ pub struct NodeCore {
     // Follower state.
     pub snapshot_receiver: SnapshotReceiver,
     /// The leader whose process this node is connected to (see [`crate::leadership::fast_failover`]).
-    pub line_to: watch::Sender<Option<u64>>,
+    pub watched_leader: watch::Sender<Option<u64>>,
     /// When this node last accepted a message from a leader, in milliseconds of the boot-time clock.
-    pub heard_leader_ms: AtomicU64,
+    pub leader_contact_ms: AtomicU64,
     /// The source address of that message.
-    pub leader_at: Mutex<Option<IpAddr>>,
+    pub leader_address: Mutex<Option<IpAddr>>,
     /// When this node last granted a pre-vote, on the same clock.
-    pub promised_ms: AtomicU64,
+    pub pre_vote_granted_ms: AtomicU64,
 
     // State of a node that does not belong to a cluster yet.
     /// The member that other nodes expect at this node's address.
@@ -164,14 +173,15 @@ impl NodeCore {
     /// elected, which never happens without a majority, so clients could otherwise be redirected to a dead leader
     /// forever.
     fn has_recent_leader_contact(&self) -> bool {
-        let silent_ms = self.options.clock.monotonic_ms().saturating_sub(self.heard_leader_ms.load(Ordering::Relaxed));
+        let silent_ms =
+            self.options.clock.monotonic_ms().saturating_sub(self.leader_contact_ms.load(Ordering::Relaxed));
         silent_ms <= self.options.raft.timers.election_max_ms * 2
     }
 
     /// Records that this node accepted a message from a leader.
     pub(crate) fn record_leader_contact(&self, from: IpAddr) {
-        *self.leader_at.lock().expect("no holder of this lock panics") = Some(from);
-        self.heard_leader_ms.store(self.options.clock.monotonic_ms(), Ordering::Relaxed);
+        *self.leader_address.lock().expect("no holder of this lock panics") = Some(from);
+        self.leader_contact_ms.store(self.options.clock.monotonic_ms(), Ordering::Relaxed);
     }
 
     /// This node's leader ID and Raft term, or `None` if it is not the leader.
@@ -208,11 +218,11 @@ impl NodeCore {
 
     pub fn prepare_companion(
         &self,
-        request: CommandRequest,
+        mut request: CommandRequest,
         deadline: Instant,
     ) -> Option<(Companion, impl Future<Output = Result<CommittedResponse, ProposeError>> + use<>)> {
-        let (proposals, mut request) = self.prepare_proposal(request).ok()?.ok()?;
-        if !admit(*self.space.borrow(), &mut request.command) {
+        let proposals = self.prepare_proposal(&mut request).ok()?;
+        if !admit(*self.disk_state.borrow(), &mut request.command) {
             return None;
         }
         proposals.prepare_companion(request, deadline)
@@ -221,21 +231,25 @@ impl NodeCore {
     /// Proposes a request. Every request enters the log through this method, regardless of its origin.
     pub fn propose_with(
         &self,
-        request: CommandRequest,
+        mut request: CommandRequest,
         companions: Vec<Companion>,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
-        let (proposals, mut request) = match self.prepare_proposal(request) {
-            Ok(Ok(prepared)) => prepared,
-            Ok(Err(refusal)) => {
+        let proposals = match self.prepare_proposal(&mut request) {
+            Ok(proposals) => proposals,
+            Err(EarlyRejection::Level(refusal)) => {
                 let index = self.replica.summary().index;
                 let answer = CommandResponse::Refused(refusal);
                 return Either::Right(ready(Ok(CommittedResponse { index, answer })));
             }
-            Err(error) => return Either::Right(ready(Err(error))),
+            Err(EarlyRejection::NotLeader { leader }) => {
+                return Either::Right(ready(Err(ProposeError::NotLeader { leader })));
+            }
         };
-        let space = *self.space.borrow();
-        Either::Left(if !admit(space, &mut request.command) {
+
+        // The rare cases are boxed, so that they do not enlarge the future of every request.
+        let disk_state = *self.disk_state.borrow();
+        Either::Left(if !admit(disk_state, &mut request.command) {
             Either::Left(reject_for_lack_of_space(proposals.clone(), request, deadline).boxed())
         } else if sets_pool_timeout(&request.command) {
             Either::Left(self.propose_pool_timeout(proposals.clone(), request, deadline).boxed())
@@ -244,67 +258,82 @@ impl NodeCore {
         })
     }
 
-    /// Returns the proposer's queue and the request. Fails if this node is not the leader, or if a member
-    /// could not decode it.
-    fn prepare_proposal(
-        &self,
-        mut request: CommandRequest,
-    ) -> Result<Result<(&ProposalSender, CommandRequest), Refusal>, ProposeError> {
-        let not_leader = || {
+    /// Adapts the request to the active feature level, and returns the proposer's queue.
+    fn prepare_proposal(&self, request: &mut CommandRequest) -> Result<&ProposalSender, EarlyRejection> {
+        let Some(proposals) = self.proposals.get().filter(|_| self.own_leadership().is_some()) else {
             let leader = self.leader().filter(|leader| leader.id != self.options.id);
-            ProposeError::NotLeader { leader }
+            return Err(EarlyRejection::NotLeader { leader });
         };
-        let proposals = self.proposals.get().filter(|_| self.own_leadership().is_some()).ok_or_else(not_leader)?;
+
+        // Below this node's own level, some members may run an older version, and they must decode the entry too.
         let level = self.replica.summary().feature_level;
-        if level < self.replica.knows {
-            request.command.downgrade(level.rules());
-            request.command.refuse_newer_with(level, &|refusal| self.explain_level_refusal(refusal));
+        if level < self.replica.supported_level {
+            self.downgrade_request(request, level);
             if !level.rules().bounded_job_texts && is_large_batch(&mut request.command) {
-                let reading = self.replica.read();
-                rewrite_large_batch(&mut request.command, reading.state(), &reading);
+                let guard = self.replica.read();
+                rewrite_large_batch(&mut request.command, guard.state(), &guard);
             }
             if let Err(refusal) = request.command.check_level(level) {
-                return Ok(Err(self.explain_level_refusal(refusal)));
+                return Err(EarlyRejection::Level(self.explain_level_refusal(refusal)));
             }
         }
-        Ok(Ok((proposals, request)))
+        Ok(proposals)
+    }
+
+    /// Expresses a request in the terms of an older level, and refuses the jobs that need a newer one.
+    fn downgrade_request(&self, request: &mut CommandRequest, level: FeatureLevel) {
+        request.command.downgrade(level.rules());
+        request.command.refuse_newer_with(level, &|refusal| self.explain_level_refusal(refusal));
     }
 
     /// Proposes locally if this node is the leader, and otherwise forwards the request to the leader.
     pub async fn propose_or_forward(
         &self,
-        mut request: CommandRequest,
+        request: CommandRequest,
         deadline: Instant,
     ) -> Result<CommittedResponse, ProposeError> {
         match self.propose(request.clone(), deadline).await {
+            // This error guarantees that nothing was proposed, so forwarding cannot apply the request twice.
             Err(ProposeError::NotLeader { leader: Some(leader) }) => {
-                // The leader may run an older version, which cannot decode newer jobs and so cannot reject them.
-                let level = self.replica.summary().feature_level;
-                if level < self.replica.knows {
-                    request.command.downgrade(level.rules());
-                    request.command.refuse_newer_with(level, &|refusal| self.explain_level_refusal(refusal));
-                }
-                // Check the size locally, because the leader could only report a generic failure.
-                let (request, _) = handle::encode(request).await?;
-                let within = deadline.saturating_duration_since(Instant::now());
-                let within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
-                let question = ForwardedProposal { request, within_ms };
-                let response = self.call_member((leader.id, &leader.member), RpcKind::Propose, &question, within).await;
-                response.map_err(|error| {
-                    tracing::debug!(leader = leader.id, %error, "the leader did not propose for this node");
-                    ProposeError::OutcomeUnknown
-                })
+                self.forward_proposal(&leader, request, deadline).await
             }
             outcome => outcome,
         }
     }
 
+    async fn forward_proposal(
+        &self,
+        leader: &KnownLeader,
+        mut request: CommandRequest,
+        deadline: Instant,
+    ) -> Result<CommittedResponse, ProposeError> {
+        // The leader may run an older version, which cannot decode newer jobs and so cannot reject them.
+        let level = self.replica.summary().feature_level;
+        if level < self.replica.supported_level {
+            self.downgrade_request(&mut request, level);
+        }
+
+        // Check the size locally, because the leader could only report a generic failure.
+        let (request, _) = handle::encode(request).await?;
+
+        let within = deadline.saturating_duration_since(Instant::now());
+        let within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
+        let proposal = ForwardedProposal { request, within_ms };
+        let response = self.call_member((leader.id, &leader.member), RpcKind::Propose, &proposal, within).await;
+
+        // The call can fail after the leader has proposed the request.
+        response.map_err(|error| {
+            tracing::debug!(leader = leader.id, %error, "the leader did not propose for this node");
+            ProposeError::OutcomeUnknown
+        })
+    }
+
     pub(crate) async fn handle_forwarded_proposal(
         &self,
-        question: ForwardedProposal,
+        proposal: ForwardedProposal,
     ) -> Result<CommittedResponse, PeerRejection> {
-        let deadline = Instant::now() + Duration::from_millis(question.within_ms);
-        self.propose(question.request, deadline).await.map_err(|error| match error {
+        let deadline = Instant::now() + Duration::from_millis(proposal.within_ms);
+        self.propose(proposal.request, deadline).await.map_err(|error| match error {
             ProposeError::NotLeader { leader } => PeerRejection::NotLeader { leader: leader.map(|leader| leader.id) },
             error => PeerRejection::Failed(error.to_string()),
         })
@@ -314,22 +343,22 @@ impl NodeCore {
     pub async fn call_member<Q: serde::Serialize, A: serde::de::DeserializeOwned>(
         &self,
         (id, member): (u64, &Member),
-        topic: RpcKind,
-        question: &Q,
+        kind: RpcKind,
+        request: &Q,
         within: Duration,
     ) -> Result<A, CallError> {
         let envelope = self.envelope(id, Some(member.disk));
-        let line = self.peers.link(&member.peer, ConnectionKind::Service);
-        let response: Result<A, CallError> = line.call(topic, envelope, question, within).await;
-        self.reachability.record(id, topic, response.as_ref().err());
+        let link = self.peers.link(&member.peer, ConnectionKind::Service);
+        let response: Result<A, CallError> = link.call(kind, envelope, request, within).await;
+        self.reachability.record(id, kind, response.as_ref().err());
         response
     }
 
     /// Queries the identity of the node at an address.
     pub async fn probe(&self, peer: &str, within: Duration) -> Result<ProbeReply, CallError> {
         let envelope = self.envelope(0, None);
-        let line = self.peers.link(peer, ConnectionKind::Service);
-        line.call(RpcKind::Probe, envelope, &crate::rpc::message::ProbeRequest, within).await
+        let link = self.peers.link(peer, ConnectionKind::Service);
+        link.call(RpcKind::Probe, envelope, &crate::rpc::message::ProbeRequest, within).await
     }
 
     pub(crate) fn envelope(&self, to: u64, disk: Option<DiskId>) -> Envelope {
@@ -339,7 +368,7 @@ impl NodeCore {
     /// Permanently records which cluster this disk belongs to.
     pub fn join_cluster(&self, cluster: ClusterId) -> Result<(), PeerRejection> {
         self.change_identity(|identity| match identity.cluster.replace(cluster) {
-            Some(own) if own != cluster => Err(PeerRejection::OtherCluster),
+            Some(current) if current != cluster => Err(PeerRejection::OtherCluster),
             _ => Ok(()),
         })
     }
@@ -349,7 +378,7 @@ impl NodeCore {
     /// continue.
     fn accept_invitation(&self, invitation: Invitation) -> Result<(), PeerRejection> {
         self.change_identity(|identity| match identity.cluster.replace(invitation.cluster) {
-            Some(own) if own != invitation.cluster => Err(PeerRejection::OtherCluster),
+            Some(current) if current != invitation.cluster => Err(PeerRejection::OtherCluster),
             _ if self.restoring.load(Ordering::SeqCst) => Err(PeerRejection::OtherCluster),
             _ if self.voters().contains(&self.options.id) => Err(PeerRejection::OtherCluster),
             _ => Ok(()),
@@ -366,12 +395,15 @@ impl NodeCore {
         if changed == *identity {
             return Ok(());
         }
+
         if identity.cluster.is_none() && changed.cluster.is_some() {
             self.last_backup.clear();
         }
+
+        // The disk changes first, so that this node never acts under an identity that a crash could undo.
         let state = self.replica.store();
         self.data.write_identity(&self.journal, &state, &changed).map_err(|error| {
-            self.stop.set(FatalError::from_storage_error(&error));
+            self.fatal_error.set(FatalError::from_storage_error(&error));
             PeerRejection::Failed(error.to_string())
         })?;
         *identity = changed;
@@ -382,7 +414,7 @@ impl NodeCore {
         let identity = self.identity();
         let same_cluster = envelope.cluster.is_none() || envelope.cluster == identity.cluster;
         let membership = self.membership();
-        let known = membership.membership().get_node(&envelope.from).filter(|_| same_cluster);
+        let sender = membership.membership().get_node(&envelope.from).filter(|_| same_cluster);
         ProbeReply {
             node: identity.node,
             disk: identity.disk,
@@ -390,7 +422,7 @@ impl NodeCore {
             formed: self.is_bootstrapped(),
             api: self.options.api.clone(),
             peer: self.options.peer.clone(),
-            your_disk: known.map(|member| member.disk),
+            your_disk: sender.map(|member| member.disk),
         }
     }
 
@@ -401,7 +433,7 @@ impl NodeCore {
     }
 
     pub(crate) fn handle_removed(&self, removed: RemovedNotification) -> Result<(), PeerRejection> {
-        if self.membership().log_id().is_none_or(|own| own.index <= removed.membership) {
+        if self.membership().log_id().is_none_or(|current| current.index <= removed.membership) {
             self.retire();
         }
         Ok(())
@@ -414,16 +446,17 @@ impl NodeCore {
             identity.removed = true;
             Ok(())
         }));
-        self.stop.set(FatalError::Removed);
+        self.fatal_error.set(FatalError::Removed);
     }
 
-    /// Stops the database's background threads, which ends any compaction, and waits until no blocking work uses a store. Once the last clone of
-    /// the node is dropped, the data directory can be opened again.
+    /// Stops the database's background threads, which ends any compaction, and waits until no blocking work uses a
+    /// store. Once the last clone of the node is dropped, the data directory can be opened again.
     pub(crate) async fn release_stores(&self) {
         let store = self.replica.store();
         if self.blocking.spawn_blocking(move || store.quiesce()).await.is_err() {
             tracing::error!("the state store did not close cleanly");
         }
+
         self.blocking.close();
         self.blocking.wait().await;
         self.log.wait_for_reads().await;
@@ -436,7 +469,7 @@ impl NodeCore {
     }
 
     pub(crate) fn local_level(&self) -> LevelReply {
-        LevelReply { knows: self.replica.knows, max: self.options.level_max.get() }
+        LevelReply { knows: self.replica.supported_level, max: self.options.level_max.get() }
     }
 
     pub(crate) fn local_status(&self) -> StatusReply {

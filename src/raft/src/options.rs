@@ -86,7 +86,8 @@ impl Timers {
     pub fn remaining_silence(&self, since_quorum: Duration) -> Option<Duration> {
         let overdue =
             since_quorum.checked_sub(Duration::from_millis(self.election_max_ms.max(HEARTBEAT_CUTOFF_MS_MIN)))?;
-        let (overdue, period) = (overdue.as_micros() as u64, (self.election_max_ms * 2 + 1) * 1_000);
+        let overdue = overdue.as_micros() as u64;
+        let period = (self.election_max_ms * 2 + 1) * 1_000;
         (overdue / period).is_multiple_of(2).then(|| Duration::from_micros(period - overdue % period))
     }
 

@@ -120,7 +120,8 @@ impl Resolver {
             return Ok((known.last.clone(), asking.clone()));
         }
         let (sender, answer) = watch::channel(None);
-        let (this, hostname) = (Arc::clone(self), name.to_owned());
+        let this = Arc::clone(self);
+        let hostname = name.to_owned();
         let run_lookup = move || {
             let answer = (this.lookup)(&hostname).map_err(Arc::new);
             this.finish_lookup(&hostname, &answer);

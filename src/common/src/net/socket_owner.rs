@@ -129,7 +129,9 @@ fn request(source: SocketAddr, target: SocketAddr) -> Vec<u8> {
         SocketAddr::V6(source) if source.scope_id() != 0 => source.scope_id(),
         SocketAddr::V4(_) | SocketAddr::V6(_) => LOOPBACK_INTERFACE,
     };
-    let (sequence_and_pid, all_states, no_cookie) = ([0; 8], [0xff; 4], [0xff; 8]);
+    let sequence_and_pid = [0; 8];
+    let all_states = [0xff; 4];
+    let no_cookie = [0xff; 8];
     let fields: [&[u8]; 12] = [
         &REQUEST_BYTES.to_ne_bytes(),
         &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),

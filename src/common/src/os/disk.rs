@@ -16,7 +16,8 @@ pub fn disk_space(path: &std::path::Path) -> std::io::Result<DiskSpace> {
 /// # Errors
 /// As [`disk_space`].
 pub fn usable_disk_space(path: &std::path::Path) -> std::io::Result<DiskSpace> {
-    let (bytes, stat) = (disk_space(path)?, nix::sys::statvfs::statvfs(path)?);
+    let bytes = disk_space(path)?;
+    let stat = nix::sys::statvfs::statvfs(path)?;
     Ok(bytes.limit_by_inodes(widen(stat.files_available()), widen(stat.files())))
 }
 

@@ -42,7 +42,8 @@ pub const CLIENTS_WARN_BELOW: usize = 4_096;
 impl DescriptorBudget {
     pub fn from_limit(limit: u64) -> Self {
         let reserved = RESERVED.min(limit / 2);
-        let (quarter, clients) = (reserved / 4, (limit - reserved).min(CLIENTS_MAX));
+        let quarter = reserved / 4;
+        let clients = (limit - reserved).min(CLIENTS_MAX);
         let forwards = (limit - reserved - clients + quarter).min(CLIENTS_MAX);
         let [clients, forwards, members] =
             [clients, forwards, quarter].map(|count| usize::try_from(count.max(1)).unwrap_or(usize::MAX));

@@ -50,7 +50,8 @@ pub fn set_status(sentence: &str) {
 
 /// Runs a startup step that may take longer than the unit's `TimeoutStartSec`.
 pub async fn with_extended_timeout<T>(part: impl Future<Output = T>) -> T {
-    let (mut part, mut ticks) = (pin!(part), interval(EXTEND_INTERVAL));
+    let mut part = pin!(part);
+    let mut ticks = interval(EXTEND_INTERVAL);
     loop {
         tokio::select! {
             done = &mut part => return done,

@@ -133,7 +133,8 @@ pub fn build_root_store(authorities: Vec<CertificateDer<'static>>) -> Arc<RootCe
 
 /// Why certificate and key can't be used together.
 fn key_mismatch_error(files: &PortFiles, error: &Error) -> TlsError {
-    let (certificate, key) = (files.certificate.clone(), files.key.clone());
+    let certificate = files.certificate.clone();
+    let key = files.key.clone();
     match error {
         Error::InconsistentKeys(_) => TlsError::KeyMismatch { certificate, key },
         Error::InvalidCertificate(_) => TlsError::Unusable { path: certificate, why: error.to_string() },

@@ -103,11 +103,13 @@ fn describe_certificate_error(error: &CertificateError) -> String {
             format!("its certificate is for {}, not for {}", names.join(", "), expected.to_str())
         }
         CertificateError::ExpiredContext { time, not_after } => {
-            let (ended, now) = (format_date(not_after.as_secs()), format_date(time.as_secs()));
+            let ended = format_date(not_after.as_secs());
+            let now = format_date(time.as_secs());
             format!("its certificate expired on {ended}; this machine's clock shows {now}")
         }
         CertificateError::NotValidYetContext { time, not_before } => {
-            let (begins, now) = (format_date(not_before.as_secs()), format_date(time.as_secs()));
+            let begins = format_date(not_before.as_secs());
+            let now = format_date(time.as_secs());
             format!("its certificate is not valid until {begins}; this machine's clock shows {now}")
         }
         other => format!("its certificate is invalid: {other}"),

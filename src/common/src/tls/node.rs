@@ -165,8 +165,11 @@ pub fn peer_port_config(
         return Err(TlsError::NodeIdMismatch { path: path(), found, own: id });
     }
     peer::check_client_use(&credentials, now).map_err(|why| TlsError::Unusable { path: path(), why })?;
-    let (server, client) = (peer::server_config(&credentials)?, peer::client_config(&credentials, &names)?);
-    let (server, client, names) = (Some(server), Some(client), Some(names));
+    let server = peer::server_config(&credentials)?;
+    let client = peer::client_config(&credentials, &names)?;
+    let server = Some(server);
+    let client = Some(client);
+    let names = Some(names);
     Ok(PortConfig {
         mode: settings.mode,
         server,

@@ -78,8 +78,8 @@ impl CertReloader {
 
     fn read(&self, now: u64) -> Result<(), TlsError> {
         let TlsSettings { api, peer, names, host } = &self.settings;
-        let (api, peer) =
-            (api_port_config(api, host.as_deref(), now)?, peer_port_config(peer, names.as_ref(), self.id, now)?);
+        let api = api_port_config(api, host.as_deref(), now)?;
+        let peer = peer_port_config(peer, names.as_ref(), self.id, now)?;
         self.ports.api.set_config(api);
         self.ports.peer.set_config(peer);
         Ok(())
@@ -88,7 +88,8 @@ impl CertReloader {
     fn finish(&mut self, stamps: FileStamps) {
         (self.done, self.check_count) = (stamps, 0);
         self.ports.reload_failed.store(false, Ordering::Relaxed);
-        let (api, peer) = (self.ports.api.mode().name(), self.ports.peer.mode().name());
+        let api = self.ports.api.mode().name();
+        let peer = self.ports.peer.mode().name();
         tracing::info!(api, peer, "certificates reloaded");
     }
 
@@ -99,7 +100,8 @@ impl CertReloader {
 
     fn warn_if_expiring(&mut self, now: u64) {
         for certificate in self.ports.certificates() {
-            let (purpose, left) = (certificate.purpose, certificate.ends.saturating_sub(now) / DAY_S);
+            let purpose = certificate.purpose;
+            let left = certificate.ends.saturating_sub(now) / DAY_S;
             let due = WARN_DAYS.into_iter().find(|days| left < *days);
             let Some(due) = due.filter(|_| certificate.expires_soon(now)) else {
                 self.warned.retain(|(known, _)| *known != purpose);

@@ -109,15 +109,16 @@ pub fn verify_backup_stream(input: impl Read, progress: &mut dyn FnMut(u64)) -> 
         let what = format!("feature level {level}; this version supports up to {}", FeatureLevel::NEWEST);
         return Err(SnapshotError::NewerFormat(what));
     }
-    let (mut held, mut counts) = (StateRows::default(), RowCounts::default());
+    let mut state_rows = StateRows::default();
+    let mut counts = RowCounts::default();
     let trailer = input.rows(&mut |family, key, value| {
         progress((key.len() + value.len()) as u64);
-        collect_row(&mut held, &mut counts, family, key, value)
+        collect_row(&mut state_rows, &mut counts, family, key, value)
     })?;
-    if AppliedPosition::decode(&held.applied).ok().as_ref() != Some(&header.applied) {
+    if AppliedPosition::decode(&state_rows.applied).ok().as_ref() != Some(&header.applied) {
         return Err(SnapshotError::Corrupt("its rows do not match the index in its header".to_owned()));
     }
-    let state = load_and_check_state(&held)?;
+    let state = load_and_check_state(&state_rows)?;
     if state.counters().ended != counts.ended + counts.archived {
         return Err(SnapshotError::Corrupt("its number of finished jobs does not match its counters".to_owned()));
     }
@@ -163,21 +164,21 @@ impl RowReader for StateRows {
 }
 
 fn collect_row(
-    held: &mut StateRows,
+    state_rows: &mut StateRows,
     counts: &mut RowCounts,
     family: ColumnFamilySpec,
     key: &[u8],
     value: &[u8],
 ) -> Result<(), SnapshotError> {
     if family == rows::META {
-        held.applied = value.to_vec();
+        state_rows.applied = value.to_vec();
         return Ok(());
     }
-    let unreadable = |why: String| SnapshotError::Corrupt(format!("cannot read a row: {why}"));
+    let unreadable = |reason: String| SnapshotError::Corrupt(format!("cannot read a row: {reason}"));
     let key = rows::decode_key(family, key).ok_or_else(|| unreadable("unknown key type".to_owned()))?;
     let row = codec::decode(Format::ROW, value).map_err(|error| unreadable(error.to_string()))?;
     if counts.count_row(&key, &row) {
-        held.rows.insert(key, row);
+        state_rows.rows.insert(key, row);
     }
     Ok(())
 }
@@ -225,15 +226,15 @@ impl RowCounts {
 
 /// Loads the state from these rows and checks it. The core panics if rows contradict each other; for a user's file that
 /// becomes an error.
-fn load_and_check_state(held: &StateRows) -> Result<State, SnapshotError> {
+fn load_and_check_state(state_rows: &StateRows) -> Result<State, SnapshotError> {
     let loading = AssertUnwindSafe(|| {
-        let state = State::load(held);
+        let state = State::load(state_rows);
         invariants::check(&state);
         state
     });
     catch_unwind(loading).map_err(|panic| {
-        let why = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
-        SnapshotError::Corrupt(format!("its rows are inconsistent: {}", why.unwrap_or("see the output above")))
+        let reason = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
+        SnapshotError::Corrupt(format!("its rows are inconsistent: {}", reason.unwrap_or("see the output above")))
     })
 }
 
@@ -267,8 +268,8 @@ impl NodeCore {
     /// Builds snapshots until one includes `index`. A snapshot that was already being built may end before it.
     pub async fn snapshot_through(&self, index: u64, deadline: Instant) -> Result<(), MembershipError> {
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let wait = self.raft.wait(Some(left.min(SNAPSHOT_RETRY_INTERVAL)));
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let wait = self.raft.wait(Some(remaining.min(SNAPSHOT_RETRY_INTERVAL)));
             let reached = wait.metrics(|metrics| metrics.snapshot.index() >= Some(index), "a snapshot");
             self.request_snapshot().await;
             match reached.await {

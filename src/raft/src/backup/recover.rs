@@ -106,7 +106,8 @@ impl NodeCore {
         let restoration = choose_initial_counters(marks, options, WallMs(self.options.clock.wall_ms()))?;
         let founding = self.replacement_plan(restoration, options);
         let snapshot = {
-            let (snapshots, founding) = (Arc::clone(&self.snapshots), founding.clone());
+            let snapshots = Arc::clone(&self.snapshots);
+            let founding = founding.clone();
             run_blocking(move || snapshots.write_bootstrap_snapshot(store, StateOrigin::Survivor, &founding)).await?
         };
         // Copying a large state takes minutes, during which the other members may have returned.
@@ -114,7 +115,9 @@ impl NodeCore {
         if self.replica.summary().index > marks.index {
             return Err(RestoreError::Interrupted.into());
         }
-        let (cluster, leases_ended, former_members) = (founding.cluster, snapshot.leases_ended, self.other_members());
+        let cluster = founding.cluster;
+        let leases_ended = snapshot.leases_ended;
+        let former_members = self.other_members();
         self.replace_own_cluster(&founding, snapshot).await?;
         tracing::warn!(
             %cluster,
@@ -150,14 +153,14 @@ impl NodeCore {
     /// does not respond. The applied index would not do: it omits entries that only the lost leader knew to be
     /// committed.
     async fn has_newer_log(&self, id: u64, member: &Member) -> Option<bool> {
-        let own = self.log.last_id();
+        let own_last_id = self.log.last_id();
         match self.call_member::<_, Option<LogId>>((id, member), RpcKind::LastLogId, &(), RESPONSE_TIMEOUT).await {
-            Ok(theirs) => Some(theirs > own),
+            Ok(theirs) => Some(theirs > own_last_id),
             // An older version reports only what it has applied.
             Err(CallError::Rejected { .. }) => {
                 let status: StatusReply =
                     self.call_member((id, member), RpcKind::Status, &StatusRequest, RESPONSE_TIMEOUT).await.ok()?;
-                Some(Some(status.applied) > own.index())
+                Some(Some(status.applied) > own_last_id.index())
             }
             Err(_) => None,
         }
@@ -181,14 +184,16 @@ impl NodeCore {
     /// Applies the log entries that `store` does not include yet. This node has not learned whether
     /// they are committed.
     async fn apply_remaining_log(&self, store: &Arc<Store>) -> Result<HighWaterMarks, RestoreError> {
-        let (store, knows) = (Arc::clone(store), self.replica.knows);
+        let store = Arc::clone(store);
+        let supported_level = self.replica.supported_level;
         // A failure of the copy must fail the recovery without stopping the node.
         let replica = Arc::new(
-            run_blocking(move || Replica::load(store, knows, FatalErrorSlot::new()).map_err(restore_failed)).await?,
+            run_blocking(move || Replica::load(store, supported_level, FatalErrorSlot::new()).map_err(restore_failed))
+                .await?,
         );
-        let program = self.options.raft.program.clone();
+        let recovery = self.options.raft.program.clone();
         let (applier, thread) =
-            Applier::start(Arc::clone(&replica), None, self.options.id, program, FatalErrorSlot::new())
+            Applier::start(Arc::clone(&replica), None, self.options.id, recovery, FatalErrorSlot::new())
                 .map_err(restore_failed)?;
         let next_index = replica.current().applied.log_id.next_index();
         let replayed = self.replay_log(&applier, next_index).await;

@@ -243,7 +243,7 @@ impl NodeCore {
         restoration: RestorePoint,
         options: RestoreOptions,
     ) -> Result<(ClusterId, u64), RestoreError> {
-        let (members, begun) = if self.options.founders.is_empty() {
+        let (members, pending_cluster) = if self.options.founders.is_empty() {
             self.ensure_secure()?;
             self.ensure_no_member_expected().await?;
             (self.sole_membership(), None)
@@ -251,7 +251,7 @@ impl NodeCore {
             self.pristine_initial_members(Replacements::Accept).await?
         };
         let refusing = self.reject_invitations()?;
-        let cluster = begun.unwrap_or_else(|| ClusterId(rand::random()));
+        let cluster = pending_cluster.unwrap_or_else(|| ClusterId(rand::random()));
         let founding = BootstrapPlan { cluster, restoration, members, term: 0, keeps_tokens: options.tokens };
         let snapshot = self.bootstrap_snapshot_from_backup(backup, &founding).await?;
         let leases_ended = snapshot.leases_ended;
@@ -306,7 +306,7 @@ impl NodeCore {
     }
 
     pub(crate) async fn lock_membership(&self) -> Result<MutexGuard<'_, ()>, RestoreError> {
-        timeout(BUSY_TIMEOUT, self.changing.lock()).await.map_err(|_| MembershipError::Busy.into())
+        timeout(BUSY_TIMEOUT, self.membership_change.lock()).await.map_err(|_| MembershipError::Busy.into())
     }
 
     /// Describes a new cluster that replaces this node's current one, and has this node as its only member.
@@ -321,7 +321,8 @@ impl NodeCore {
     }
 
     fn sole_membership(&self) -> BTreeMap<u64, Member> {
-        let (api, peer) = (self.options.api.clone(), self.options.peer.clone());
+        let api = self.options.api.clone();
+        let peer = self.options.peer.clone();
         BTreeMap::from([(self.options.id, Member { api, peer, disk: self.identity().disk })])
     }
 
@@ -330,7 +331,8 @@ impl NodeCore {
         backup: TempSnapshotFile,
         founding: &BootstrapPlan,
     ) -> Result<BootstrapSnapshot, RestoreError> {
-        let (snapshots, founding) = (Arc::clone(&self.snapshots), founding.clone());
+        let snapshots = Arc::clone(&self.snapshots);
+        let founding = founding.clone();
         run_blocking(move || {
             let store = snapshots.load_scratch_store(backup.path())?;
             drop(backup);
@@ -355,11 +357,13 @@ impl NodeCore {
             self.swap_cluster_in_memory(old_cluster);
             return Err(error);
         }
-        let this = Arc::clone(self);
+        let core = Arc::clone(self);
         run_blocking(move || {
-            this.last_backup.clear();
-            let written = this.data.write_identity(&this.journal, &this.replica.store(), &this.identity());
-            written.inspect_err(|error| this.stop.set(FatalError::from_storage_error(error))).map_err(restore_failed)
+            core.last_backup.clear();
+            let written = core.data.write_identity(&core.journal, &core.replica.store(), &core.identity());
+            written
+                .inspect_err(|error| core.fatal_error.set(FatalError::from_storage_error(error)))
+                .map_err(restore_failed)
         })
         .await
     }
@@ -397,7 +401,7 @@ impl NodeCore {
         let snapshot = Snapshot { meta: snapshot.header.meta(), snapshot: contents };
         let vote = Vote::new_committed(founding.term + BOOTSTRAP_TERM, NO_LEADER_ID);
         if let Err(error) = self.raft.install_full_snapshot(vote, snapshot).await {
-            self.stop.set(FatalError::Raft(error.to_string()));
+            self.fatal_error.set(FatalError::Raft(error.to_string()));
             return Err(restore_failed(error));
         }
         // Raft ignores the snapshot if it has seen a higher term in the meantime.
@@ -407,8 +411,8 @@ impl NodeCore {
 
     /// Records the new cluster's id in the log store and in this process. The new state store already has it.
     async fn record_cluster(self: &Arc<Self>, cluster: ClusterId) -> Result<(), RestoreError> {
-        let this = Arc::clone(self);
-        run_blocking(move || this.join_cluster(cluster).map_err(restore_failed)).await
+        let core = Arc::clone(self);
+        run_blocking(move || core.join_cluster(cluster).map_err(restore_failed)).await
     }
 
     pub(crate) async fn elect_first_leader(&self, index: u64) -> bool {
@@ -461,7 +465,8 @@ impl SnapshotManager {
         origin: StateOrigin,
         founding: &BootstrapPlan,
     ) -> Result<BootstrapSnapshot, RestoreError> {
-        let mut current = CurrentState::load(Arc::clone(&store), self.replica.knows).map_err(restore_failed)?;
+        let mut current =
+            CurrentState::load(Arc::clone(&store), self.replica.supported_level).map_err(restore_failed)?;
         let restored = with_rows(&store, |rows| match origin {
             StateOrigin::Backup => current.state.restore(rows, &founding.restoration),
             StateOrigin::Survivor => {

@@ -49,13 +49,14 @@ const PRE_VOTE_HOLDOFF_MS: u64 = 100;
 
 /// Watches the current leader until the task is dropped.
 pub async fn watch_leader(core: Arc<NodeCore>) {
-    let mut used = None;
+    // Each leader gets one campaign. If that elects nobody, the ordinary election timeouts take over.
+    let mut campaigned_against = None;
     loop {
         let vote = core.metrics().vote;
         match core.leader().filter(|leader| leader.id != core.options.id) {
-            Some(leader) if used != Some(vote) => {
+            Some(leader) if campaigned_against != Some(vote) => {
                 if wait_for_process_exit(&core, &leader, vote).await {
-                    used = Some(vote);
+                    campaigned_against = Some(vote);
                     campaign(&core, &leader, vote).await;
                 }
             }
@@ -67,39 +68,44 @@ pub async fn watch_leader(core: Arc<NodeCore>) {
 /// Returns true once the leader's process, which was alive at the start of the call, has exited. Returns false if the
 /// leader changes first or the initial connection fails.
 async fn wait_for_process_exit(core: &NodeCore, leader: &KnownLeader, vote: Vote) -> bool {
-    let Ok(line) = connect(&leader.member.peer).await else {
+    let Ok(connection) = connect(&leader.member.peer).await else {
         // This node has never seen the process alive, so a failed connection is not evidence of a crash.
         sleep(RETRY_DELAY).await;
         return false;
     };
-    core.line_to.send_replace(Some(leader.id));
-    let died = reconnect_until_refused(line, || core.metrics().vote == vote).await;
-    core.line_to.send_replace(None);
-    died
+
+    core.watched_leader.send_replace(Some(leader.id));
+    let has_exited = reconnect_until_refused(connection, || core.metrics().vote == vote).await;
+    core.watched_leader.send_replace(None);
+    has_exited
 }
 
 /// Keeps a connection open and reconnects whenever it closes. Returns true on `ECONNREFUSED`, and false once the other
 /// node is no longer the leader.
-async fn reconnect_until_refused(mut line: TcpStream, leads: impl Fn() -> bool) -> bool {
-    let Ok(address) = line.peer_addr() else { return false };
+async fn reconnect_until_refused(mut connection: TcpStream, is_still_leader: impl Fn() -> bool) -> bool {
+    let Ok(address) = connection.peer_addr() else { return false };
     let mut pause = INITIAL_BACKOFF;
     loop {
-        // `line` can be half-open if the listener closed during its handshake.
+        // `connection` can be half-open if the listener closed during its handshake.
         if connect_to(address, CONNECT_TIMEOUT).await.is_err_and(|error| is_refusal(&error)) {
             return true;
         }
-        let begun = Instant::now();
-        if !wait_for_close(&mut line, &leads).await {
+
+        let started_at = Instant::now();
+        if !wait_for_close(&mut connection, &is_still_leader).await {
             return false;
         }
-        if begun.elapsed() > RETRY_DELAY {
+        if started_at.elapsed() > RETRY_DELAY {
+            // The connection lasted, so this close is a new event and deserves a quick check.
             pause = INITIAL_BACKOFF;
         }
-        line = loop {
+
+        // A live leader can close a connection too. Only a refusal shows that its process is gone.
+        connection = loop {
             match connect_to(address, CONNECT_TIMEOUT).await {
-                Ok(line) => break line,
+                Ok(connection) => break connection,
                 Err(error) if is_refusal(&error) => return true,
-                Err(_) if !leads() => return false,
+                Err(_) if !is_still_leader() => return false,
                 Err(_) => back_off(&mut pause).await,
             }
         };
@@ -117,11 +123,11 @@ async fn back_off(pause: &mut Duration) {
 }
 
 /// Waits until the connection closes. Returns false if the leader changes first.
-async fn wait_for_close(line: &mut TcpStream, leads: impl Fn() -> bool) -> bool {
+async fn wait_for_close(connection: &mut TcpStream, is_still_leader: impl Fn() -> bool) -> bool {
     let mut byte = [0];
     loop {
-        match timeout(RETRY_DELAY, line.read(&mut byte)).await {
-            Err(_) if leads() => {}
+        match timeout(RETRY_DELAY, connection.read(&mut byte)).await {
+            Err(_) if is_still_leader() => {}
             Err(_) => return false,
             Ok(Ok(read)) if read > 0 => {}
             Ok(Ok(_) | Err(_)) => return true,
@@ -130,45 +136,53 @@ async fn wait_for_close(line: &mut TcpStream, leads: impl Fn() -> bool) -> bool 
 }
 
 async fn campaign(core: &NodeCore, leader: &KnownLeader, vote: Vote) {
-    let (own, voters) = (core.options.id, core.voters());
-    if !voters.contains(&own) {
+    let own_id = core.options.id;
+    let voters = core.voters();
+    if !voters.contains(&own_id) {
         return;
     }
+
     // This is not a warning: failover takes under a second, and a graceful shutdown of the leader looks the same.
     tracing::info!(leader = leader.id, term = vote.leader_id.term, "the leader's process has exited");
-    let begun = Instant::now();
+    let started_at = Instant::now();
+
     // Drop the lease immediately, so that this node can vote for the first candidate.
     drop_lease(core, leader, vote).await;
-    let timers = Duration::from_millis(core.options.raft.timers.election_max_ms);
-    for after in election_delays(own, leader.id, &voters).take_while(|after| *after < timers) {
-        sleep_until(begun + after).await;
+
+    let election_timeout = Duration::from_millis(core.options.raft.timers.election_max_ms);
+    for delay in election_delays(own_id, leader.id, &voters).take_while(|delay| *delay < election_timeout) {
+        sleep_until(started_at + delay).await;
         if core.metrics().vote != vote {
+            // An election is already under way, or over.
             return;
         }
         if has_granted_pre_vote(core) || is_behind(core) {
             continue;
         }
-        if let Err(error) = core.raft.trigger().elect(true).await {
+
+        let with_pre_vote = true;
+        if let Err(error) = core.raft.trigger().elect(with_pre_vote).await {
             tracing::debug!(%error, "cannot start an election");
         }
     }
 }
 
 fn has_granted_pre_vote(core: &NodeCore) -> bool {
-    let promised_ms = core.promised_ms.load(Ordering::Relaxed);
-    promised_ms > 0 && core.options.clock.monotonic_ms().saturating_sub(promised_ms) < PRE_VOTE_HOLDOFF_MS
+    let pre_vote_granted_ms = core.pre_vote_granted_ms.load(Ordering::Relaxed);
+    pre_vote_granted_ms > 0
+        && core.options.clock.monotonic_ms().saturating_sub(pre_vote_granted_ms) < PRE_VOTE_HOLDOFF_MS
 }
 
 fn is_behind(core: &NodeCore) -> bool {
-    let newest = core.metrics().last_log_index.unwrap_or(0);
-    newest.saturating_sub(*core.replica.watch_index().borrow()) > APPLY_LAG_MAX
+    let last_index = core.metrics().last_log_index.unwrap_or(0);
+    last_index.saturating_sub(*core.replica.watch_index().borrow()) > APPLY_LAG_MAX
 }
 
 /// Drops the lease that this node granted to the old leader. A leadership transfer that targets another node has
 /// exactly this effect on this node. A heartbeat that is still in flight does not renew the lease.
 async fn drop_lease(core: &NodeCore, leader: &KnownLeader, vote: Vote) {
-    let lift = TransferLeaderRequest::new(vote, leader.id, None);
-    if let Err(error) = core.raft.handle_transfer_leader(lift).await {
+    let transfer = TransferLeaderRequest::new(vote, leader.id, None);
+    if let Err(error) = core.raft.handle_transfer_leader(transfer).await {
         tracing::debug!(%error, "cannot revoke the leader lease");
     }
 }
@@ -176,10 +190,11 @@ async fn drop_lease(core: &NodeCore, leader: &KnownLeader, vote: Vote) {
 /// The delays after which a voter starts an election, measured from when it detected the crash. Even the first voter
 /// waits, so that the other voters can detect the crash too. Each voter retries in its next turn, because an earlier
 /// candidate may have had a shorter log or may have contacted a node that had not detected the crash yet.
-fn election_delays(own: u64, dead: u64, voters: &BTreeSet<u64>) -> impl Iterator<Item = Duration> + use<> {
-    let left: Vec<u64> = voters.iter().copied().filter(|id| *id != dead).collect();
-    let place = left.iter().filter(|id| **id < own).count();
-    (1..).map(move |round| ELECTION_STAGGER * u32::try_from(place + 1 + (round - 1) * left.len()).unwrap_or(u32::MAX))
+fn election_delays(own_id: u64, dead_leader: u64, voters: &BTreeSet<u64>) -> impl Iterator<Item = Duration> + use<> {
+    let survivors: Vec<u64> = voters.iter().copied().filter(|id| *id != dead_leader).collect();
+    let first_turn = 1 + survivors.iter().filter(|id| **id < own_id).count();
+    let turns = (0..).map(move |round| first_turn + round * survivors.len());
+    turns.map(|turn| ELECTION_STAGGER * u32::try_from(turn).unwrap_or(u32::MAX))
 }
 
 #[cfg(test)]
@@ -191,9 +206,9 @@ mod tests {
     /// A leader's listener, and the connection that a voter keeps to it.
     async fn held() -> (TcpListener, TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
-        let line = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+        let connection = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
         let (accepted, _) = listener.accept().await.expect("accepted");
-        (listener, accepted, line)
+        (listener, accepted, connection)
     }
 
     /// Accepts the connection with which the voter checks that the listener is still open.
@@ -207,7 +222,7 @@ mod tests {
 
     #[tokio::test]
     async fn crash_is_detected_when_sockets_close_in_sequence() {
-        let (listener, accepted, line) = held().await;
+        let (listener, accepted, connection) = held().await;
         let dying = async {
             accept_probe(&listener).await;
             drop(accepted);
@@ -217,21 +232,21 @@ mod tests {
             tokio::task::yield_now().await;
             drop(listener);
         };
-        let (died, ()) = soon(async { tokio::join!(reconnect_until_refused(line, || true), dying) }).await;
-        assert!(died);
+        let (has_exited, ()) = soon(async { tokio::join!(reconnect_until_refused(connection, || true), dying) }).await;
+        assert!(has_exited);
     }
 
     /// To the voter, a half-open connection looks like this one, which stays open and silent.
     #[tokio::test]
     async fn crash_during_handshake_is_detected() {
-        let (listener, _accepted, line) = held().await;
+        let (listener, _accepted, connection) = held().await;
         drop(listener);
-        assert!(soon(reconnect_until_refused(line, || true)).await);
+        assert!(soon(reconnect_until_refused(connection, || true)).await);
     }
 
     #[tokio::test]
     async fn disconnect_from_live_leader_reconnects() {
-        let (listener, accepted, line) = held().await;
+        let (listener, accepted, connection) = held().await;
         let (stays, changes) = tokio::sync::watch::channel(true);
         let living = async {
             accept_probe(&listener).await;
@@ -240,23 +255,24 @@ mod tests {
             stays.send_replace(false);
             next
         };
-        let (died, _next) =
-            soon(async { tokio::join!(reconnect_until_refused(line, || *changes.borrow()), living) }).await;
-        assert!(!died, "another leads, and the process listens still");
+        let (has_exited, _next) =
+            soon(async { tokio::join!(reconnect_until_refused(connection, || *changes.borrow()), living) }).await;
+        assert!(!has_exited, "another leads, and the process listens still");
     }
 
     #[test]
     fn election_delays_rotate_in_id_order() {
         let three = BTreeSet::from([1, 2, 3]);
-        for (own, dead, voters, expect) in [
+        for (own_id, dead_leader, voters, expect) in [
             (1, 3, three.clone(), [10, 30, 50]),
             (2, 3, three.clone(), [20, 40, 60]),
             (2, 1, three.clone(), [10, 30, 50]),
             (3, 1, three, [20, 40, 60]),
             (5, 2, BTreeSet::from([1, 2, 3, 4, 5]), [40, 80, 120]),
         ] {
-            let delays: Vec<u128> = election_delays(own, dead, &voters).take(3).map(|turn| turn.as_millis()).collect();
-            assert_eq!(delays, expect, "{own} after {dead}");
+            let delays: Vec<u128> =
+                election_delays(own_id, dead_leader, &voters).take(3).map(|turn| turn.as_millis()).collect();
+            assert_eq!(delays, expect, "{own_id} after {dead_leader}");
         }
     }
 }

@@ -15,29 +15,40 @@ const SAMPLES_MAX: usize = 64;
 /// Rounding makes the two clocks differ by up to this much.
 const ROUNDING_MS: u64 = 2;
 
-/// Pairs of readings: the monotonic clock, and the boot-time clock in milliseconds.
+/// The samples, oldest first.
 #[derive(Debug, Default)]
-pub struct LeaderLeaseClock(Mutex<VecDeque<(Instant, u64)>>);
+pub struct LeaderLeaseClock(Mutex<VecDeque<ClockSample>>);
+
+/// One moment on both clocks.
+#[derive(Debug)]
+struct ClockSample {
+    instant: Instant,
+    boot_ms: u64,
+}
 
 impl LeaderLeaseClock {
     pub fn sample(&self, clock: &Clock) {
         // In this order, a delay between the two readings can only shorten a lease.
-        let (boot_ms, now) = (clock.monotonic_ms(), Instant::now());
+        let boot_ms = clock.monotonic_ms();
+        let now = Instant::now();
+
+        // Without a suspend, the previous sample still predicts the boot-time clock.
         if self.to_boot_ms(now).is_some_and(|expected_ms| boot_ms <= expected_ms + ROUNDING_MS) {
             return;
         }
+
         let mut samples = self.0.lock().expect("no holder of this lock panics");
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
         }
-        samples.push_back((now, boot_ms));
+        samples.push_back(ClockSample { instant: now, boot_ms });
     }
 
     /// Converts a past instant to milliseconds of [`Clock::monotonic_ms`]. `None` if there is no sample from before it.
     pub fn to_boot_ms(&self, instant: Instant) -> Option<u64> {
         let samples = self.0.lock().expect("no holder of this lock panics");
-        let (at, boot_ms) = samples.iter().rev().find(|(at, _)| *at <= instant)?;
-        Some(boot_ms.saturating_add((instant - *at).as_millis() as u64))
+        let sample = samples.iter().rev().find(|sample| sample.instant <= instant)?;
+        Some(sample.boot_ms.saturating_add((instant - sample.instant).as_millis() as u64))
     }
 }
 

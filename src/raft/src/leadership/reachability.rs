@@ -29,9 +29,9 @@ struct Outage {
 
 impl Reachability {
     /// Records the outcome of a request to a member.
-    pub fn record(&self, id: u64, topic: RpcKind, error: Option<&CallError>) {
+    pub fn record(&self, id: u64, kind: RpcKind, error: Option<&CallError>) {
         match error {
-            Some(CallError::Timeout { .. }) if matches!(topic, RpcKind::Status | RpcKind::Output) => {
+            Some(CallError::Timeout { .. }) if matches!(kind, RpcKind::Status | RpcKind::Output) => {
                 self.record_timeout(id);
             }
             // Other requests can take long on a healthy member.

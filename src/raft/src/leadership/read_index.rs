@@ -61,34 +61,34 @@ pub struct ReadIndexClient(mpsc::Sender<ReadIndexResponder>);
 /// The task that requests the read index on behalf of all reads.
 pub struct ReadIndexTask {
     core: Arc<NodeCore>,
-    questions: mpsc::Receiver<ReadIndexResponder>,
+    waiting_reads: mpsc::Receiver<ReadIndexResponder>,
 }
 
 pub fn channel(core: Arc<NodeCore>) -> (ReadIndexClient, ReadIndexTask) {
-    let (sender, questions) = mpsc::channel(WAITING_MAX);
-    (ReadIndexClient(sender), ReadIndexTask { core, questions })
+    let (sender, waiting_reads) = mpsc::channel(WAITING_MAX);
+    (ReadIndexClient(sender), ReadIndexTask { core, waiting_reads })
 }
 
 impl ReadIndexClient {
     /// The index that a read beginning now must wait for.
     pub async fn get(&self, deadline: Instant) -> Result<u64, ReadError> {
-        let mut late = ReadError::NoResponse;
+        let mut timeout_error = ReadError::NoResponse;
         loop {
-            let (question, answer) = oneshot::channel();
-            self.0.try_send(question).map_err(|error| match error {
+            let (responder, response) = oneshot::channel();
+            self.0.try_send(responder).map_err(|error| match error {
                 mpsc::error::TrySendError::Full(_) => ReadError::Busy,
                 mpsc::error::TrySendError::Closed(_) => ReadError::Stopped,
             })?;
-            match timeout_at(deadline, answer).await {
-                Ok(Ok(Ok(index))) => return Ok(index),
-                Ok(Ok(Err(_)) | Err(_)) if Instant::now() + RETRY_DELAY < deadline => {
-                    late = ReadError::NoLeader;
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-                Ok(Ok(Err(error))) => return Err(error),
-                Ok(Err(_)) => return Err(ReadError::NoLeader),
-                Err(_) => return Err(late),
+
+            let Ok(received) = timeout_at(deadline, response).await else { return Err(timeout_error) };
+            let outcome = received.unwrap_or(Err(ReadError::NoLeader));
+            if outcome.is_ok() || Instant::now() + RETRY_DELAY >= deadline {
+                return outcome;
             }
+
+            // An election may be under way. If a retry times out, the missing leader is the more useful explanation.
+            timeout_error = ReadError::NoLeader;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -96,36 +96,40 @@ impl ReadIndexClient {
 impl ReadIndexTask {
     /// Runs until every [`ReadIndexClient`] is dropped.
     pub async fn run(mut self) {
-        let mut sharing = Vec::with_capacity(BATCH_READS_MAX);
-        while self.questions.recv_many(&mut sharing, BATCH_READS_MAX).await > 0 {
-            sharing.retain(|question| !question.is_closed());
-            if sharing.is_empty() {
+        let mut batch = Vec::with_capacity(BATCH_READS_MAX);
+        while self.waiting_reads.recv_many(&mut batch, BATCH_READS_MAX).await > 0 {
+            batch.retain(|responder| !responder.is_closed());
+            if batch.is_empty() {
                 continue;
             }
-            let answer = self.fetch_read_index().await;
-            for question in sharing.drain(..) {
-                drop(question.send(answer.clone()));
+
+            // The batch is closed before the request is sent. A read that joined later could miss a write that was
+            // acknowledged in between.
+            let response = self.fetch_read_index().await;
+            for responder in batch.drain(..) {
+                drop(responder.send(response.clone()));
             }
         }
     }
 
     async fn fetch_read_index(&self) -> Result<u64, ReadError> {
         let leader = self.core.leader().ok_or(ReadError::NoLeader)?;
-        let answer = if leader.id == self.core.options.id {
+        let response = if leader.id == self.core.options.id {
             self.core.local_read_index().await.map_err(|error| error.to_string())
         } else {
             self.fetch_from_leader(&leader).await
         };
-        answer.map_err(|error| {
+
+        response.map_err(|error| {
             tracing::debug!(leader = leader.id, %error, "read index not confirmed");
             ReadError::NoLeader
         })
     }
 
     async fn fetch_from_leader(&self, leader: &KnownLeader) -> Result<u64, String> {
-        let asking =
+        let call =
             self.core.call_member((leader.id, &leader.member), RpcKind::ReadIndex, &ReadIndexRequest, REQUEST_TIMEOUT);
-        asking.await.map_err(|error| error.to_string())
+        call.await.map_err(|error| error.to_string())
     }
 }
 

@@ -28,88 +28,99 @@ impl NodeCore {
     /// Transfers leadership to voter `to`, or to the voter with the least lag. Returns the ID of the resulting leader.
     pub async fn transfer_leadership(&self, to: Option<u64>, deadline: Instant) -> MembershipResult<u64> {
         self.ensure_leader()?;
+
         // Stop retrying once this node has stepped down, however long it takes to learn of the next leader.
         while self.own_leadership().is_some() && Instant::now() < deadline {
-            let next = self.wait_for_successor(to, deadline).await?;
-            if next == self.options.id {
-                return Ok(next);
+            let successor = self.wait_for_successor(to, deadline).await?;
+            if successor == self.options.id {
+                return Ok(successor);
             }
-            if let Some(leader) = self.trigger_election_on(next, self.metrics().vote).await? {
+            if let Some(leader) = self.trigger_election_on(successor, self.metrics().vote).await? {
                 return Ok(leader);
             }
         }
-        let left = deadline.saturating_duration_since(Instant::now());
-        self.wait_for_other_leader(left).await.ok_or(MembershipError::Deadline("no other node became the leader"))
+
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        self.wait_for_other_leader(remaining).await.ok_or(MembershipError::Deadline("no other node became the leader"))
     }
 
     /// Selects a reachable voter as the successor, and waits until it has nearly all entries.
     async fn wait_for_successor(&self, to: Option<u64>, deadline: Instant) -> MembershipResult<u64> {
+        self.check_transfer_target(to)?;
+        if to == Some(self.options.id) {
+            return Ok(self.options.id);
+        }
+
+        // A newly elected leader may not have heard from any voter yet.
+        let wait = self.raft.wait(Some(RESPONSE_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()))));
+        drop(wait.metrics(|_| self.best_successor(to).is_some(), "a voter that answers").await);
+        let successor = self.best_successor(to).ok_or(MembershipError::NoSuccessor { wanted: to })?;
+
+        // The transfer pauses writes, so most of the catching up must happen before it.
+        if self.match_index(successor).unwrap_or(0) + LAG_MAX < self.metrics().last_log_index.unwrap_or(0) {
+            self.wait_for_catch_up(successor, deadline).await?;
+        }
+        Ok(successor)
+    }
+
+    fn check_transfer_target(&self, to: Option<u64>) -> MembershipResult<()> {
         let voters = self.voters();
         match to {
             Some(id) => {
                 self.require_member(id)?;
-                if !voters.contains(&id) {
-                    return Err(MembershipError::Learner { id });
-                }
+                if voters.contains(&id) { Ok(()) } else { Err(MembershipError::Learner { id }) }
             }
-            None if voters.len() < 2 => return Err(MembershipError::LastVoter { id: self.options.id }),
-            None => {}
+            None if voters.len() < 2 => Err(MembershipError::LastVoter { id: self.options.id }),
+            None => Ok(()),
         }
-        if to == Some(self.options.id) {
-            return Ok(self.options.id);
-        }
-        // A newly elected leader may not have heard from any voter yet.
-        let answering = || self.best_successor(to).is_some();
-        let wait = self.raft.wait(Some(RESPONSE_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()))));
-        drop(wait.metrics(|_| answering(), "a voter that answers").await);
-        let next = self.best_successor(to).ok_or(MembershipError::NoSuccessor { wanted: to })?;
-        if self.match_index(next).unwrap_or(0) + LAG_MAX < self.metrics().last_log_index.unwrap_or(0) {
-            self.wait_for_catch_up(next, deadline).await?;
-        }
-        Ok(next)
     }
 
     /// The reachable voter with the least lag. If `wanted` is set, it is the only candidate. Otherwise, voters that are
     /// shutting down are excluded.
     pub(crate) fn best_successor(&self, wanted: Option<u64>) -> Option<u64> {
-        let there = self.recently_responsive()?;
+        let responsive = self.recently_responsive()?;
         let may_lead = |id: &u64| match wanted {
             Some(wanted) => *id == wanted,
             None => *id != self.options.id && !self.stop_requests.wants_to_stop(*id),
         };
-        let voters = self.voters().into_iter().filter(|id| there.contains(id) && may_lead(id));
+        let voters = self.voters().into_iter().filter(|id| responsive.contains(id) && may_lead(id));
         voters.min_by_key(|&id| Reverse(self.match_index(id)))
     }
 
-    /// Tells voter `next` to start an election if its leader has `vote`, and waits briefly. Returns the new leader, if
-    /// another node took over.
-    pub(crate) async fn trigger_election_on(&self, next: u64, vote: Vote) -> MembershipResult<Option<u64>> {
+    /// Tells `successor` to start an election if its leader has `vote`, and waits briefly. Returns the new leader,
+    /// if another node took over.
+    pub(crate) async fn trigger_election_on(&self, successor: u64, vote: Vote) -> MembershipResult<Option<u64>> {
         let lease = Duration::from_millis(self.options.raft.timers.election_max_ms);
+
+        // Proposals pause until this function returns, because voters reject a candidate whose log is behind theirs.
         // A timeout is harmless, because a stuck entry in flight also blocks further proposals.
         let _paused = timeout(lease, self.in_flight.reserve_all()).await;
         let Some(leader_id) = self.own_leadership() else { return Ok(None) };
-        let member = self.require_member(next)?;
+        let member = self.require_member(successor)?;
+
         // A leader starts its term by appending an entry, so the last entry always belongs to this leader.
         let last = self.metrics().last_log_index.map(|index| LogId { leader_id, index });
-        let request = TransferRequest { from_leader: vote, to: next, last_log_id: last };
+        let request = TransferRequest { from_leader: vote, to: successor, last_log_id: last };
         let response: Result<TransferResponse, _> =
-            self.call_member((next, &member), RpcKind::Transfer, &request, lease).await;
-        let refused = match response {
-            Ok(taken) => taken.err().map(|error| error.to_string()),
+            self.call_member((successor, &member), RpcKind::Transfer, &request, lease).await;
+
+        let failure = match response {
+            Ok(outcome) => outcome.err().map(|error| error.to_string()),
             Err(error) => Some(error.to_string()),
         };
-        if let Some(error) = refused {
-            tracing::info!(to = next, %error, "the leadership transfer failed");
+        if let Some(error) = failure {
+            tracing::info!(to = successor, %error, "the leadership transfer failed");
             tokio::time::sleep(RETRY_DELAY).await;
             return Ok(None);
         }
+
         Ok(self.wait_for_other_leader(lease * 2).await)
     }
 
     async fn wait_for_other_leader(&self, within: Duration) -> Option<u64> {
         let other = |leader: Option<u64>| leader.filter(|id| *id != self.options.id);
-        let led = self.raft.wait(Some(within));
-        let led = led.metrics(|metrics| other(metrics.current_leader).is_some(), "another leader").await;
-        led.ok().and_then(|metrics| other(metrics.current_leader))
+        let wait = self.raft.wait(Some(within));
+        let metrics = wait.metrics(|metrics| other(metrics.current_leader).is_some(), "another leader").await.ok()?;
+        other(metrics.current_leader)
     }
 }

@@ -30,7 +30,7 @@ pub struct ClockConsensus {
     /// Each member's most recent reading.
     members: BTreeMap<u64, i64>,
     /// The members that responded in the latest comparison.
-    answered: BTreeSet<u64>,
+    responders: BTreeSet<u64>,
     voters: BTreeSet<u64>,
     /// The time that a majority of the voters reports now, and the last time that a majority agreed on.
     majority: Option<i64>,
@@ -41,18 +41,29 @@ pub struct ClockConsensus {
     was_set: bool,
 }
 
+/// The wall time of the previous entry, and how long ago that entry was stamped.
+#[derive(Clone, Copy)]
+pub struct PreviousTimestamp {
+    pub wall_ms: u64,
+    pub age_ms: u64,
+}
+
 impl ClockConsensus {
     /// Merges the members' responses into the known readings. `logged` is the newest timestamp in the log.
-    pub fn compare(&self, answers: BTreeMap<u64, i64>, voters: BTreeSet<u64>, own: i64, logged: i64) -> Self {
-        let (mut members, answered) = (self.members.clone(), answers.keys().copied().collect());
-        members.extend(answers);
+    pub fn compare(&self, readings: BTreeMap<u64, i64>, voters: BTreeSet<u64>, own: i64, logged: i64) -> Self {
+        // A silent member keeps its last reading, so that a wrong clock gains no weight when that member goes down.
+        let responders = readings.keys().copied().collect();
+        let mut members = self.members.clone();
+        members.extend(readings);
+
         let clocks: Vec<i64> = voters.iter().filter_map(|id| members.get(id).copied()).collect();
         let majority = majority_median(&clocks, voters.len());
         let agreed = majority.or(self.agreed);
         let time = agreed.unwrap_or_else(|| most_plausible_clock(&clocks, own, logged));
+
         let was_set =
             self.was_set || majority.zip(self.agreed).is_some_and(|(now, before)| exceeds_skew_limit(now, before));
-        Self { members, answered, voters, majority, agreed, time, was_set }
+        Self { members, responders, voters, majority, agreed, time, was_set }
     }
 
     /// Whether a majority of the voters has reported a clock reading.
@@ -73,32 +84,33 @@ impl ClockConsensus {
 
     /// How far each responding member's clock is ahead of the agreed time, in milliseconds.
     pub fn member_skews_ms(&self) -> BTreeMap<u64, i64> {
-        let answered = self.members.iter().filter(|(id, _)| self.answered.contains(id));
-        answered.map(|(&id, clock)| (id, clock.saturating_sub(self.time))).collect()
+        let readings = self.members.iter().filter(|(id, _)| self.responders.contains(id));
+        readings.map(|(&id, clock)| (id, clock.saturating_sub(self.time))).collect()
     }
 
-    /// Returns the timestamp for an entry created at `now`. The previous entry was stamped `last`, `since_ms` ago.
-    /// `uptime` is this node's uptime.
-    pub fn next_timestamp(&self, now: u64, (last, since_ms): (u64, u64), uptime: Duration) -> u64 {
-        match last.saturating_sub(now) {
-            // This is the largest possible difference between two clocks that are both considered correct.
-            back if back <= 2 * SKEW_MS_MAX => now.max(last),
-            _ if self.was_set || uptime >= SETTLING_TIME => now,
-            _ => last + since_ms,
+    /// Returns the timestamp for an entry created at `now`. `uptime` is this node's uptime.
+    pub fn next_timestamp(&self, now: u64, previous: PreviousTimestamp, uptime: Duration) -> u64 {
+        // This is the largest possible difference between two clocks that are both considered correct.
+        if previous.wall_ms.saturating_sub(now) <= 2 * SKEW_MS_MAX {
+            return now.max(previous.wall_ms);
         }
+
+        // The log is far ahead of the clocks. It is trusted only while they may still be waiting for NTP.
+        let are_clocks_settled = self.was_set || uptime >= SETTLING_TIME;
+        if are_clocks_settled { now } else { previous.wall_ms + previous.age_ms }
     }
 }
 
-fn exceeds_skew_limit(one: i64, other: i64) -> bool {
-    one.abs_diff(other) > SKEW_MS_MAX
+fn exceeds_skew_limit(clock: i64, other: i64) -> bool {
+    clock.abs_diff(other) > SKEW_MS_MAX
 }
 
 /// The median of the clocks that agree with a majority of the voters.
 fn majority_median(clocks: &[i64], voters: usize) -> Option<i64> {
     let agreeing = |clock: i64| clocks.iter().filter(|other| !exceeds_skew_limit(**other, clock)).count();
-    let mut right: Vec<i64> = clocks.iter().copied().filter(|clock| agreeing(*clock) * 2 > voters).collect();
-    right.sort_unstable();
-    right.get(right.len() / 2).copied()
+    let mut trusted: Vec<i64> = clocks.iter().copied().filter(|clock| agreeing(*clock) * 2 > voters).collect();
+    trusted.sort_unstable();
+    trusted.get(trusted.len() / 2).copied()
 }
 
 /// Picks a clock if no majority has ever agreed. A clock that is behind the log is wrong. Of the remaining clocks, the
@@ -116,8 +128,8 @@ mod tests {
 
     /// Compares the clocks of voters 1, 2, and so on. `None` represents a voter that never responded.
     fn compared(known: &ClockConsensus, clocks: &[Option<i64>], logged: i64) -> ClockConsensus {
-        let answers = (1..).zip(clocks).filter_map(|(id, clock)| Some((id, (*clock)?))).collect();
-        known.compare(answers, (1..=clocks.len() as u64).collect(), clocks[0].expect("the own one"), logged)
+        let readings = (1..).zip(clocks).filter_map(|(id, clock)| Some((id, (*clock)?))).collect();
+        known.compare(readings, (1..=clocks.len() as u64).collect(), clocks[0].expect("the own one"), logged)
     }
 
     fn is_off(known: &ClockConsensus, own: i64) -> bool {
@@ -183,8 +195,15 @@ mod tests {
             (100_000, Duration::ZERO, 900_007),
             (100_000, settled, 100_000),
         ] {
-            assert_eq!(known.next_timestamp(now, (last, 7), uptime), expect, "{now} after {uptime:?}");
+            assert_eq!(
+                known.next_timestamp(now, PreviousTimestamp { wall_ms: last, age_ms: 7 }, uptime),
+                expect,
+                "{now} after {uptime:?}"
+            );
         }
-        assert_eq!(set.next_timestamp(100_000, (last, 7), Duration::ZERO), 100_000);
+        assert_eq!(
+            set.next_timestamp(100_000, PreviousTimestamp { wall_ms: last, age_ms: 7 }, Duration::ZERO),
+            100_000
+        );
     }
 }

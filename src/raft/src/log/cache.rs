@@ -34,9 +34,16 @@ pub struct LogCache {
     bytes: usize,
     /// Entries below this index are on disk.
     durable_below: u64,
-    /// Pairs of an index and the bytes that were appended before it, about one for each [`SIZE_MARK_INTERVAL_BYTES`].
-    marks: VecDeque<(u64, u64)>,
+    /// About one mark for each [`SIZE_MARK_INTERVAL_BYTES`], oldest first.
+    marks: VecDeque<SizeMark>,
+    /// The disk space of all entries that were loaded or appended. Purging does not reduce it.
     appended_bytes: u64,
+}
+
+/// How many bytes were appended before the entry at `index`.
+struct SizeMark {
+    index: u64,
+    bytes_before: u64,
 }
 
 impl LogCache {
@@ -98,6 +105,8 @@ impl LogCache {
     pub fn mark_durable(&mut self, index: u64) {
         // Exclude entries that were truncated during the write, because other entries will replace them.
         self.durable_below = index.min(self.next_index());
+
+        // An entry that is not durable exists nowhere else on this node, so it stays.
         while self.bytes > CACHE_BYTES_MAX
             && let Some(front) = self.entries.front()
             && front.log_id.index < self.durable_below
@@ -112,13 +121,15 @@ impl LogCache {
         if next >= self.next_index() {
             return;
         }
+
         while self.entries.back().is_some_and(|entry| entry.log_id.index >= next) {
             let entry = self.entries.pop_back().expect("the loop has seen it");
             self.bytes -= entry_bytes(&entry);
         }
-        while self.marks.back().is_some_and(|&(index, _)| index >= next) {
+        while self.marks.back().is_some_and(|mark| mark.index >= next) {
             self.marks.pop_back();
         }
+
         self.durable_below = self.durable_below.min(next);
         // Purged entries are not truncated, so `last` never falls below them.
         self.last = last.max(self.purged);
@@ -130,38 +141,41 @@ impl LogCache {
             let entry = self.entries.pop_front().expect("the loop has seen it");
             self.bytes -= entry_bytes(&entry);
         }
-        while self.marks.front().is_some_and(|&(index, _)| index <= upto.index) {
+        while self.marks.front().is_some_and(|mark| mark.index <= upto.index) {
             self.marks.pop_front();
         }
+
         self.purged = self.purged.max(Some(upto));
+        // An installed snapshot can be ahead of the whole log.
         self.last = self.last.max(Some(upto));
     }
 
     /// The approximate size of the entries on disk, in bytes.
     pub fn disk_bytes(&self) -> u64 {
-        self.marks.front().map_or(0, |&(_, before)| self.appended_bytes - before)
+        self.marks.front().map_or(0, |mark| self.appended_bytes - mark.bytes_before)
     }
 
     /// The last index that can be purged while retaining about `keep_bytes` of entries. `None` if there is nothing to
     /// purge.
     pub fn purge_point(&self, keep_bytes: u64) -> Option<u64> {
-        let target = self.appended_bytes.checked_sub(keep_bytes)?;
-        let at = self.marks.partition_point(|&(_, bytes)| bytes <= target);
-        let (index, _) = self.marks.get(at.checked_sub(1)?)?;
-        index.checked_sub(1)
+        let purgeable_bytes = self.appended_bytes.checked_sub(keep_bytes)?;
+        let purgeable_marks = self.marks.partition_point(|mark| mark.bytes_before <= purgeable_bytes);
+        let first_retained = self.marks.get(purgeable_marks.checked_sub(1)?)?;
+        first_retained.index.checked_sub(1)
     }
 
     fn push(&mut self, entry: LogEntry) {
         if self.last.is_none() {
             self.base = entry.log_id.index;
         }
-        let bytes = entry_bytes(&entry);
-        let marked = self.marks.back().map(|&(_, bytes)| bytes);
-        if marked.is_none_or(|marked| self.appended_bytes >= marked + SIZE_MARK_INTERVAL_BYTES) {
-            self.marks.push_back((entry.log_id.index, self.appended_bytes));
+
+        let last_mark = self.marks.back();
+        if last_mark.is_none_or(|mark| self.appended_bytes >= mark.bytes_before + SIZE_MARK_INTERVAL_BYTES) {
+            self.marks.push_back(SizeMark { index: entry.log_id.index, bytes_before: self.appended_bytes });
         }
+
         self.appended_bytes += entry_disk_bytes(&entry);
-        self.bytes += bytes;
+        self.bytes += entry_bytes(&entry);
         self.last = Some(entry.log_id);
         self.entries.push_back(entry);
     }

@@ -16,7 +16,7 @@
 use std::{
     fmt::Debug,
     io,
-    ops::{Bound, RangeBounds},
+    ops::{Bound, Range, RangeBounds},
     sync::{Arc, Mutex, MutexGuard},
 };
 
@@ -48,18 +48,18 @@ const COMMAND_QUEUE_CAPACITY: usize = 4096;
 #[derive(Clone)]
 pub struct LogStore {
     journal: Arc<Journal>,
-    tail: Arc<Mutex<LogCache>>,
-    orders: mpsc::Sender<WriterCommand>,
-    pace: Arc<SyncLatency>,
-    newest: watch::Sender<u64>,
-    durable: watch::Sender<u64>,
+    cache: Arc<Mutex<LogCache>>,
+    commands: mpsc::Sender<WriterCommand>,
+    latency: Arc<SyncLatency>,
+    last_index: watch::Sender<u64>,
+    durable_index: watch::Sender<u64>,
     reads: TaskTracker,
 }
 
 /// Owns the writer thread.
 pub struct LogWriter {
     thread: std::thread::JoinHandle<()>,
-    orders: mpsc::Sender<WriterCommand>,
+    commands: mpsc::Sender<WriterCommand>,
 }
 
 impl LogStore {
@@ -70,47 +70,49 @@ impl LogStore {
     pub fn open(
         journal: Arc<Journal>,
         applied: Option<LogId>,
-        stop: FatalErrorSlot,
+        fatal_error: FatalErrorSlot,
     ) -> Result<(Self, LogWriter), StorageError> {
-        let tail = load(&journal)?;
-        // A vote is written before any entry of its term.
-        let term = tail.vote.map_or(0, |vote| vote.leader_id.term);
-        if applied.is_some_and(|applied| applied.leader_id.term > term) {
-            let reason = format!("it is truncated: its last term is {term}, but the state has a later term");
-            return Err(StorageError::Corrupt { path: journal.path().to_path_buf(), reason });
-        }
-        let tail = Arc::new(Mutex::new(tail));
+        let cache = load(&journal)?;
+        check_vote_covers_state(&journal, cache.vote, applied)?;
+
         // This node will report these entries to its peers, so they must be durable.
         journal.sync_recovered()?;
-        let pace = Arc::new(SyncLatency::default());
-        let (orders, waiting) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
-        let durable = watch::Sender::new(0);
-        let writer =
-            writer::WriterTask::new(Arc::clone(&journal), Arc::clone(&tail), Arc::clone(&pace), durable.clone(), stop);
+
+        let cache = Arc::new(Mutex::new(cache));
+        let latency = Arc::new(SyncLatency::default());
+        let (commands, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
+        let durable_index = watch::Sender::new(0);
+        let writer = writer::WriterTask::new(
+            Arc::clone(&journal),
+            Arc::clone(&cache),
+            Arc::clone(&latency),
+            durable_index.clone(),
+            fatal_error,
+        );
         let thread = std::thread::Builder::new()
             .name("raft-log".to_owned())
-            .spawn(move || writer.run(waiting))
+            .spawn(move || writer.run(receiver))
             .map_err(|e| StorageError::Io { path: journal.path().to_path_buf(), reason: e.to_string() })?;
-        let writer = LogWriter { thread, orders: orders.clone() };
-        Ok((
-            Self { journal, tail, orders, pace, newest: watch::Sender::new(0), durable, reads: TaskTracker::new() },
-            writer,
-        ))
+        let writer = LogWriter { thread, commands: commands.clone() };
+
+        let last_index = watch::Sender::new(0);
+        let store = Self { journal, cache, commands, latency, last_index, durable_index, reads: TaskTracker::new() };
+        Ok((store, writer))
     }
 
     /// The disk's sync latency statistics.
     pub fn sync_latency(&self) -> &Arc<SyncLatency> {
-        &self.pace
+        &self.latency
     }
 
     /// Subscribes to the index of the last entry appended since startup, whether or not it is durable.
     pub fn watch_last_index(&self) -> watch::Receiver<u64> {
-        self.newest.subscribe()
+        self.last_index.subscribe()
     }
 
     /// Subscribes to the index of the last entry that was synced since startup.
     pub fn watch_durable_index(&self) -> watch::Receiver<u64> {
-        self.durable.subscribe()
+        self.durable_index.subscribe()
     }
 
     pub fn last_id(&self) -> Option<LogId> {
@@ -141,16 +143,16 @@ impl LogStore {
 
     /// Blocks until the recorded commit index, and every entry up to it, would survive a power failure.
     pub fn sync_commit(&self) -> Result<(), StorageError> {
-        let (done, waiting) = oneshot::channel();
+        let (ack, receiver) = oneshot::channel();
         // If the writer has stopped, the command is dropped, which ends the wait.
-        drop(self.orders.blocking_send(WriterCommand::SyncCommit { done }));
-        let synced = waiting.blocking_recv().unwrap_or_else(|_| Err(io::Error::other("the log writer has stopped")));
+        drop(self.commands.blocking_send(WriterCommand::SyncCommit { ack }));
+        let synced = receiver.blocking_recv().unwrap_or_else(|_| Err(writer_stopped_error()));
         synced.map_err(|error| StorageError::from_io(self.journal.path(), &error))
     }
 
     /// Like [`Self::sync_commit`], but does not wait. A full queue needs no request, because every write does the same.
     pub fn request_commit_sync(&self) {
-        drop(self.orders.try_send(WriterCommand::SyncCommit { done: oneshot::channel().0 }));
+        drop(self.commands.try_send(WriterCommand::SyncCommit { ack: oneshot::channel().0 }));
     }
 
     /// Waits for the reads whose callers were canceled, because they keep the journal open.
@@ -160,17 +162,17 @@ impl LogStore {
     }
 
     fn cache(&self) -> MutexGuard<'_, LogCache> {
-        self.tail.lock().expect("no holder of this lock panics")
+        self.cache.lock().expect("no holder of this lock panics")
     }
 
-    async fn send_command(&self, order: WriterCommand) -> Result<(), io::Error> {
-        self.orders.send(order).await.map_err(|_| io::Error::other("the log writer has stopped"))
+    async fn send_command(&self, command: WriterCommand) -> Result<(), io::Error> {
+        self.commands.send(command).await.map_err(|_| writer_stopped_error())
     }
 
-    async fn send_command_and_wait(&self, order: impl FnOnce(WriteAck) -> WriterCommand) -> Result<(), io::Error> {
-        let (done, waiting) = oneshot::channel();
-        self.send_command(order(done)).await?;
-        waiting.await.map_err(|_| io::Error::other("the log writer has stopped"))?
+    async fn send_command_and_wait(&self, command: impl FnOnce(WriteAck) -> WriterCommand) -> Result<(), io::Error> {
+        let (ack, receiver) = oneshot::channel();
+        self.send_command(command(ack)).await?;
+        receiver.await.map_err(|_| writer_stopped_error())?
     }
 
     /// Fails if entry `start` has been purged. The reader would otherwise mistake the first remaining entry for
@@ -196,11 +198,12 @@ impl LogStore {
         end: u64,
         budget: PayloadBudget,
     ) -> impl Stream<Item = Result<LogEntry, io::Error>> + Send + use<> {
-        let chunks = stream::try_unfold((self.clone(), start, budget), move |(log, at, mut budget)| async move {
-            if at >= end {
+        let chunks = stream::try_unfold((self.clone(), start, budget), move |(log, index, mut budget)| async move {
+            if index >= end {
                 return Ok::<_, io::Error>(None);
             }
-            let mut entries = log.read_chunk(at, end).await?;
+
+            let mut entries = log.read_chunk(index, end).await?;
             let Some(next) = entries.last().map(|last| last.log_id.index + 1) else { return Ok(None) };
             budget.apply(&mut entries);
             Ok(Some((stream::iter(entries.into_iter().map(Ok)), (log, next, budget))))
@@ -211,17 +214,22 @@ impl LogStore {
     /// Reads the entries in `start..end`, up to `bytes_max` bytes. The first entry is returned even if it exceeds the
     /// limit.
     async fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<LogEntry>, io::Error> {
+        // The cached entries are copied under the same lock as their bounds, because the writer can evict them at any
+        // time.
         let (start, end, cached_from, cached) = {
-            let tail = self.cache();
-            let (start, end) = tail.clamp(start, end);
-            (start, end, tail.cached_from(), tail.cached(start, end))
+            let cache = self.cache();
+            let (start, end) = cache.clamp(start, end);
+            (start, end, cache.cached_from(), cache.cached(start, end))
         };
         if start >= cached_from || start >= end {
             return Ok(truncate_to_bytes(cached, bytes_max));
         }
+
         let journal = Arc::clone(&self.journal);
         let reading = self.reads.spawn_blocking(move || read_range(&journal, start, end.min(cached_from), bytes_max));
         let mut entries = reading.await.map_err(io::Error::other)??;
+
+        // If the byte limit ended the read early, adding the cached entries would leave a gap.
         if entries.last().is_some_and(|last| last.log_id.index + 1 == cached_from) {
             entries.extend(cached);
         }
@@ -233,8 +241,8 @@ impl LogWriter {
     /// Stops the thread after it has written the queued operations.
     pub fn join(self) {
         // This blocks while the channel is full. The thread keeps draining the channel until it receives `Shutdown`.
-        drop(self.orders.blocking_send(WriterCommand::Shutdown));
-        drop(self.orders);
+        drop(self.commands.blocking_send(WriterCommand::Shutdown));
+        drop(self.commands);
         if self.thread.join().is_err() {
             tracing::error!("the log writer panicked");
         }
@@ -246,7 +254,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> Result<Vec<LogEntry>, io::Error> {
-        let (start, end) = bounds(&range);
+        let Range { start, end } = half_open(&range);
         let (start, end) = self.cache().clamp(start, end);
         self.read_within(start, end, PayloadBudget(READ_BYTES_MAX)).try_collect().await
     }
@@ -255,7 +263,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
-        let (start, end) = bounds(&range);
+        let Range { start, end } = half_open(&range);
         Box::pin(self.read_within(start, end, PayloadBudget(APPLY_RANGE_BYTES_MAX)))
     }
 
@@ -272,8 +280,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let tail = self.cache();
-        Ok(LogState { last_purged_log_id: tail.purged, last_log_id: tail.last })
+        let cache = self.cache();
+        Ok(LogState { last_purged_log_id: cache.purged, last_log_id: cache.last })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -283,7 +291,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let vote = *vote;
         self.cache().vote = Some(vote);
-        self.send_command_and_wait(|done| WriterCommand::Vote { vote, done }).await
+        // A node that forgot its vote in a crash could vote twice in one term, so this waits for the sync.
+        self.send_command_and_wait(|ack| WriterCommand::Vote { vote, ack }).await
     }
 
     /// Only remembers the commit. The apply thread writes it, because this thread must not wait for the file system.
@@ -305,53 +314,74 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = LogEntry> + Send,
         I::IntoIter: Send,
     {
+        // The entries are readable at once, so that replication runs in parallel with this node's sync.
         let entries: Vec<_> = entries.into_iter().collect();
         self.cache().append(&entries);
         if let Some(last) = entries.last() {
-            self.newest.send_replace(last.log_id.index);
+            self.last_index.send_replace(last.log_id.index);
         }
-        self.send_command(WriterCommand::Append { entries, done: callback }).await
+
+        // They count toward a majority only after the writer has invoked the callback.
+        self.send_command(WriterCommand::Append { entries, ack: callback }).await
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let from = last_log_id.map_or(0, |id| id.index + 1);
         self.cache().truncate_after(last_log_id);
-        self.send_command_and_wait(|done| WriterCommand::Truncate { from, done }).await
+        self.send_command_and_wait(|ack| WriterCommand::Truncate { from, ack }).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         self.cache().purge(log_id);
+        // Nothing waits for the disk, because a purge that is lost in a crash only leaves a longer log.
         self.send_command(WriterCommand::Purge { upto: log_id }).await
     }
 }
 
+fn writer_stopped_error() -> io::Error {
+    io::Error::other("the log writer has stopped")
+}
+
+/// A vote is written before any entry of its term, so a state from a later term proves that the log has lost writes.
+fn check_vote_covers_state(journal: &Journal, vote: Option<Vote>, applied: Option<LogId>) -> Result<(), StorageError> {
+    let term = vote.map_or(0, |vote| vote.leader_id.term);
+    if applied.is_some_and(|applied| applied.leader_id.term > term) {
+        let reason = format!("it is truncated: its last term is {term}, but the state has a later term");
+        return Err(StorageError::Corrupt { path: journal.path().to_path_buf(), reason });
+    }
+    Ok(())
+}
+
+/// Reads the whole journal, and checks that its entries are consecutive.
 fn load(journal: &Journal) -> Result<LogCache, StorageError> {
     let commit_record = read_metadata(journal, COMMITTED)?.unwrap_or_default();
-    let mut tail = LogCache::new(read_metadata(journal, VOTE)?, read_metadata(journal, PURGED)?, commit_record);
-    let mut wrong = None;
-    journal.read(tail.first_index(), u64::MAX, &mut |index, bytes| {
+    let mut cache = LogCache::new(read_metadata(journal, VOTE)?, read_metadata(journal, PURGED)?, commit_record);
+
+    let mut failure = None;
+    journal.read(cache.first_index(), u64::MAX, &mut |index, bytes| {
         match decode_entry(bytes) {
-            Ok(entry) if index == tail.next_index() && entry.log_id.index == index => tail.load(entry),
+            Ok(entry) if index == cache.next_index() && entry.log_id.index == index => cache.load(entry),
             Ok(entry) => {
                 let reason =
-                    format!("found entry {} where entry {} was expected", entry.log_id.index, tail.next_index());
-                wrong = Some(StorageError::Corrupt { path: journal.path().to_path_buf(), reason });
+                    format!("found entry {} where entry {} was expected", entry.log_id.index, cache.next_index());
+                failure = Some(StorageError::Corrupt { path: journal.path().to_path_buf(), reason });
             }
-            Err(error) => wrong = Some(StorageError::undecodable(journal.path(), &error)),
+            Err(error) => failure = Some(StorageError::undecodable(journal.path(), &error)),
         }
-        wrong.is_none()
+        failure.is_none()
     })?;
-    match wrong {
+
+    match failure {
         Some(error) => Err(error),
-        None => Ok(tail),
+        None => Ok(cache),
     }
 }
 
 fn read_metadata<T: serde::de::DeserializeOwned>(
     journal: &Journal,
-    note: MetadataKey,
+    key: MetadataKey,
 ) -> Result<Option<T>, StorageError> {
-    let decoded = journal.metadata(note).map(|bytes| codec::decode(Format::META, &bytes)).transpose();
+    let decoded = journal.metadata(key).map(|bytes| codec::decode(Format::META, &bytes)).transpose();
     decoded.map_err(|error| StorageError::undecodable(journal.path(), &error))
 }
 
@@ -362,7 +392,7 @@ fn decode_entry(bytes: &[u8]) -> Result<LogEntry, codec::CodecError> {
 fn read_range(journal: &Journal, start: u64, end: u64, bytes_max: usize) -> Result<Vec<LogEntry>, io::Error> {
     let mut entries: Vec<LogEntry> = Vec::new();
     let mut bytes = 0;
-    let mut wrong = None;
+    let mut failure = None;
     journal.read(start, end, &mut |_, encoded| {
         if bytes > bytes_max && !entries.is_empty() {
             return false;
@@ -372,17 +402,19 @@ fn read_range(journal: &Journal, start: u64, end: u64, bytes_max: usize) -> Resu
                 bytes += entry_bytes(&entry);
                 entries.push(entry);
             }
-            Ok(entry) => wrong = Some(format!("the log has a gap before entry {}", entry.log_id.index)),
-            Err(error) => wrong = Some(error.to_string()),
+            Ok(entry) => failure = Some(format!("the log has a gap before entry {}", entry.log_id.index)),
+            Err(error) => failure = Some(error.to_string()),
         }
-        wrong.is_none()
+        failure.is_none()
     })?;
-    match wrong {
+
+    match failure {
         Some(reason) => Err(io::Error::other(reason)),
         None => Ok(entries),
     }
 }
 
+/// Always keeps the first entry, so that an oversized entry cannot block replication.
 fn truncate_to_bytes(mut entries: Vec<LogEntry>, bytes_max: usize) -> Vec<LogEntry> {
     let mut bytes = 0;
     let fitting = entries.iter().take_while(|entry| {
@@ -394,16 +426,16 @@ fn truncate_to_bytes(mut entries: Vec<LogEntry>, bytes_max: usize) -> Vec<LogEnt
     entries
 }
 
-fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+fn half_open(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
-        Bound::Included(&at) => at,
-        Bound::Excluded(&at) => at.saturating_add(1),
+        Bound::Included(&index) => index,
+        Bound::Excluded(&index) => index.saturating_add(1),
         Bound::Unbounded => 0,
     };
     let end = match range.end_bound() {
-        Bound::Included(&at) => at.saturating_add(1),
-        Bound::Excluded(&at) => at,
+        Bound::Included(&index) => index.saturating_add(1),
+        Bound::Excluded(&index) => index,
         Bound::Unbounded => u64::MAX,
     };
-    (start, end)
+    start..end
 }

@@ -33,22 +33,22 @@ pub type WriteAck = oneshot::Sender<Result<(), io::Error>>;
 pub enum WriterCommand {
     Append {
         entries: Vec<LogEntry>,
-        done: IOFlushed<TypeConfig>,
+        ack: IOFlushed<TypeConfig>,
     },
     Vote {
         vote: Vote,
-        done: WriteAck,
+        ack: WriteAck,
     },
     Truncate {
         from: u64,
-        done: WriteAck,
+        ack: WriteAck,
     },
     Purge {
         upto: LogId,
     },
     /// Makes the recorded commit index durable, together with all earlier operations.
     SyncCommit {
-        done: WriteAck,
+        ack: WriteAck,
     },
     Shutdown,
 }
@@ -65,44 +65,50 @@ pub struct SyncLatency {
 
 pub struct WriterTask {
     journal: Arc<Journal>,
-    tail: Arc<Mutex<LogCache>>,
-    pace: Arc<SyncLatency>,
-    durable: watch::Sender<u64>,
-    stop: FatalErrorSlot,
+    cache: Arc<Mutex<LogCache>>,
+    latency: Arc<SyncLatency>,
+    durable_index: watch::Sender<u64>,
+    fatal_error: FatalErrorSlot,
 }
 
 impl WriterTask {
     pub fn new(
         journal: Arc<Journal>,
-        tail: Arc<Mutex<LogCache>>,
-        pace: Arc<SyncLatency>,
-        durable: watch::Sender<u64>,
-        stop: FatalErrorSlot,
+        cache: Arc<Mutex<LogCache>>,
+        latency: Arc<SyncLatency>,
+        durable_index: watch::Sender<u64>,
+        fatal_error: FatalErrorSlot,
     ) -> Self {
-        Self { journal, tail, pace, durable, stop }
+        Self { journal, cache, latency, durable_index, fatal_error }
     }
 
-    pub fn run(self, mut orders: mpsc::Receiver<WriterCommand>) {
+    /// Writes the commands in groups. A group consists of everything that arrived during the previous write.
+    pub fn run(self, mut commands: mpsc::Receiver<WriterCommand>) {
         let mut group = Vec::with_capacity(GROUP_MAX);
-        while orders.blocking_recv_many(&mut group, GROUP_MAX) > 0 {
-            let end = group.iter().position(|order| matches!(order, WriterCommand::Shutdown));
-            group.truncate(end.unwrap_or(group.len()));
+        while commands.blocking_recv_many(&mut group, GROUP_MAX) > 0 {
+            let shutdown_at = group.iter().position(|command| matches!(command, WriterCommand::Shutdown));
+            group.truncate(shutdown_at.unwrap_or(group.len()));
+
+            // Raft treats an acknowledgment as a promise of durability, so none is sent before the sync.
             let result = self.write(&group);
             self.acknowledge(group.drain(..), &result);
-            if end.is_some() {
+
+            if shutdown_at.is_some() {
                 return self.close();
             }
         }
     }
 
+    /// Writes and syncs a group. A failure stops the node, because the contents of the disk are then unknown.
     fn write(&self, group: &[WriterCommand]) -> Result<(), String> {
         if group.is_empty() {
             return Ok(());
         }
-        let _writing = WriteTimer::begin(&self.pace);
+
+        let _timer = WriteTimer::begin(&self.latency);
         self.write_frames(group).map_err(|error| {
             let reason = error.to_string();
-            self.stop.set(FatalError::Disk(reason.clone()));
+            self.fatal_error.set(FatalError::Disk(reason.clone()));
             reason
         })
     }
@@ -115,14 +121,16 @@ impl WriterTask {
 
     fn write_frames(&self, group: &[WriterCommand]) -> Result<(), StorageError> {
         let mut frame = Frame::default();
-        for order in group {
-            encode_command(&mut frame, order);
+        for command in group {
+            encode_command(&mut frame, command);
             if frame.len() >= FRAME_BYTES {
                 self.journal.write(std::mem::take(&mut frame))?;
             }
         }
         self.journal.write(frame)?;
-        if group.iter().any(|order| matches!(order, WriterCommand::SyncCommit { .. })) {
+
+        // Every frame carries the commit index, so this costs another sync only if no frame has its newest value.
+        if group.iter().any(|command| matches!(command, WriterCommand::SyncCommit { .. })) {
             self.journal.sync_metadata()?;
         }
         Ok(())
@@ -130,27 +138,27 @@ impl WriterTask {
 
     fn acknowledge(&self, group: impl Iterator<Item = WriterCommand>, result: &Result<(), String>) {
         let outcome = || result.clone().map_err(io::Error::other);
-        for order in group {
-            match order {
-                WriterCommand::Append { entries, done } => {
+        for command in group {
+            match command {
+                WriterCommand::Append { entries, ack } => {
                     if let (Ok(()), Some(last)) = (result, entries.last()) {
-                        self.tail.lock().expect("no holder of this lock panics").mark_durable(last.log_id.index + 1);
-                        self.durable.send_replace(last.log_id.index);
+                        self.cache.lock().expect("no holder of this lock panics").mark_durable(last.log_id.index + 1);
+                        self.durable_index.send_replace(last.log_id.index);
                     }
-                    done.io_completed(outcome());
+                    ack.io_completed(outcome());
                 }
                 // The operation is executed even if its caller is no longer waiting.
-                WriterCommand::Vote { done, .. }
-                | WriterCommand::Truncate { done, .. }
-                | WriterCommand::SyncCommit { done } => drop(done.send(outcome())),
+                WriterCommand::Vote { ack, .. }
+                | WriterCommand::Truncate { ack, .. }
+                | WriterCommand::SyncCommit { ack } => drop(ack.send(outcome())),
                 WriterCommand::Purge { .. } | WriterCommand::Shutdown => {}
             }
         }
     }
 }
 
-fn encode_command(frame: &mut Frame, order: &WriterCommand) {
-    match order {
+fn encode_command(frame: &mut Frame, command: &WriterCommand) {
+    match command {
         WriterCommand::Append { entries, .. } => {
             for entry in entries {
                 frame.record(entry.log_id.index, |bytes| codec::encode_into(Format::LOG, entry, bytes));
@@ -159,6 +167,7 @@ fn encode_command(frame: &mut Frame, order: &WriterCommand) {
         WriterCommand::Vote { vote, .. } => frame.set_metadata(VOTE, &codec::encode(Format::META, vote)),
         WriterCommand::Truncate { from, .. } => frame.truncate(*from),
         WriterCommand::Purge { upto } => {
+            // Both changes are in one frame, so a restart never looks for entries that were released.
             frame.release(upto.index + 1);
             frame.set_metadata(PURGED, &codec::encode(Format::META, upto));
         }
@@ -170,22 +179,23 @@ fn encode_command(frame: &mut Frame, order: &WriterCommand) {
 struct WriteTimer<'a>(&'a SyncLatency);
 
 impl<'a> WriteTimer<'a> {
-    fn begin(pace: &'a SyncLatency) -> Self {
-        pace.writes.begin();
-        Self(pace)
+    fn begin(latency: &'a SyncLatency) -> Self {
+        latency.writes.begin();
+        Self(latency)
     }
 }
 
 impl Drop for WriteTimer<'_> {
     fn drop(&mut self) {
-        let took = self.0.writes.end();
-        self.0.last_sync_micros.store(took, Ordering::Relaxed);
+        let micros = self.0.writes.end();
+        self.0.last_sync_micros.store(micros, Ordering::Relaxed);
         self.0.syncs.fetch_add(1, Ordering::Relaxed);
-        self.0.sync_micros.fetch_add(took, Ordering::Relaxed);
-        self.0.sync_micros_max.fetch_max(took, Ordering::Relaxed);
-        if took > SLOW_WRITE_MICROS {
+        self.0.sync_micros.fetch_add(micros, Ordering::Relaxed);
+        self.0.sync_micros_max.fetch_max(micros, Ordering::Relaxed);
+
+        if micros > SLOW_WRITE_MICROS {
             tracing::warn!(
-                took_ms = took / 1000,
+                took_ms = micros / 1000,
                 "the log's disk is slow; acknowledgments are delayed until each write completes"
             );
         }

@@ -50,7 +50,7 @@ impl CompactionTask {
             self.is_requested |= timeout(pause, self.core.compaction_requested.notified()).await.is_ok();
             match self.check().await {
                 Ok(work) => pause = CHECK_INTERVAL.max(work * PAUSE_FACTOR),
-                Err(error) => return self.core.stop.set(FatalError::from_storage_error(&error)),
+                Err(error) => return self.core.fatal_error.set(FatalError::from_storage_error(&error)),
             }
         }
     }
@@ -75,7 +75,7 @@ impl CompactionTask {
         let core = Arc::clone(&self.core);
         let mut garbage = std::mem::take(&mut self.garbage);
         let working = self.core.blocking.spawn_blocking(move || {
-            let began = Instant::now();
+            let started_at = Instant::now();
             garbage.add(&deleted, &store);
             let disk = core.free_space();
             let is_large = garbage.bytes() >= store.stored_bytes() / GARBAGE_SHARE_DIVISOR;
@@ -84,7 +84,7 @@ impl CompactionTask {
                 let free_bytes = if disk.full == 0 { u64::MAX } else { disk.free };
                 garbage.compact(&store, free_bytes)?;
             }
-            Ok::<_, StorageError>((garbage, began.elapsed()))
+            Ok::<_, StorageError>((garbage, started_at.elapsed()))
         });
         // The task fails to return a result only if the node is stopping.
         let (garbage, work) = working.await.unwrap_or_else(|_| Ok(Default::default()))?;

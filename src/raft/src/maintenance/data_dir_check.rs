@@ -12,13 +12,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks the data directory until the node stops.
 pub async fn watch_data_dir(core: Arc<NodeCore>) {
-    while !core.stop.is_set() {
+    while !core.fatal_error.is_set() {
         sleep(CHECK_INTERVAL).await;
         let node = Arc::clone(&core);
         let checked =
             core.blocking.spawn_blocking(move || node.data.verify_files(&node.journal, &node.replica.store()));
         if let Ok(Err(error)) = checked.await {
-            core.stop.set(FatalError::from_storage_error(&error));
+            core.fatal_error.set(FatalError::from_storage_error(&error));
         }
     }
 }

@@ -101,7 +101,7 @@ impl MaintenanceTask {
     pub async fn run(mut self) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while !self.core.stop.is_set() {
+        while !self.core.fatal_error.is_set() {
             ticks.tick().await;
             self.core.publish_leadership();
             self.core.log_local_pin(&mut self.logged_pin_effect);
@@ -121,14 +121,14 @@ impl MaintenanceTask {
     async fn check_raft(&mut self) {
         let metrics = self.core.metrics();
         if let Err(error) = &metrics.running_state {
-            self.core.stop.record_raft_exit(FatalError::from_raft(error));
+            self.core.fatal_error.record_raft_exit(FatalError::from_raft(error));
         }
         let member = metrics.committed_membership_config.membership().get_node(&self.core.options.id).is_some();
         if self.was_member && !member {
             let core = Arc::clone(&self.core);
             // The node stops even if this task fails, because there is no other remedy.
             drop(self.core.blocking.spawn_blocking(move || core.retire()).await);
-            self.core.stop.set(FatalError::Removed);
+            self.core.fatal_error.set(FatalError::Removed);
         }
         self.was_member |= member;
     }
@@ -152,11 +152,11 @@ impl MaintenanceTask {
                 && bytes < disk.free / 4
         };
         // A later version must not replay an entry of which a part was skipped. A snapshot allows purging that entry.
-        let left_out_at = core.replica.left_out_at.load(Ordering::Relaxed);
-        let covers_left_out = core.snapshots.last_flushed().is_some_and(|flushed| flushed.index >= left_out_at);
+        let last_skipped_index = core.replica.last_skipped_index.load(Ordering::Relaxed);
+        let covers_left_out = core.snapshots.last_flushed().is_some_and(|flushed| flushed.index >= last_skipped_index);
         if bytes >= options.snapshot_bytes
             || apply_time >= options.snapshot_apply_time
-            || left_out_at > 0 && !covers_left_out
+            || last_skipped_index > 0 && !covers_left_out
             || many_deleted
             || bytes > 0 && (is_old || is_low_on_space())
         {
@@ -229,8 +229,8 @@ impl MaintenanceTask {
 
     /// Logs the members' hashes at the last mark, once every responding member has applied that mark.
     async fn compare_hashes(&mut self, replies: &BTreeMap<u64, StatusReply>) {
-        let own = replies.get(&self.core.options.id).and_then(|reply| reply.mark);
-        let Some((mark, _)) = own.filter(|&(mark, _)| mark > self.compared_mark) else { return };
+        let own_mark = replies.get(&self.core.options.id).and_then(|reply| reply.mark);
+        let Some((mark, _)) = own_mark.filter(|&(mark, _)| mark > self.compared_mark) else { return };
         let at_mark = |reply: &StatusReply| reply.mark.filter(|&(index, _)| index == mark).map(|(_, hash)| hash);
         let hashes: Option<Vec<_>> = replies.iter().map(|(&id, reply)| Some((id, at_mark(reply)?))).collect();
         let Some(hashes) = hashes.filter(|hashes| hashes.len() > 1) else { return };
@@ -290,9 +290,9 @@ impl NodeCore {
         let metrics = self.metrics();
         let covered = metrics.snapshot.index()?.min(self.snapshots.last_flushed()?.index);
         let keep_bytes = self.log_keep_bytes();
-        let left_out_at =
-            Some(self.replica.left_out_at.load(Ordering::Relaxed)).filter(|&at| at >= metrics.purged.next_index());
-        let wanted = self.log.purge_point(keep_bytes).max(left_out_at)?.min(covered);
+        let last_skipped_index = Some(self.replica.last_skipped_index.load(Ordering::Relaxed))
+            .filter(|&at| at >= metrics.purged.next_index());
+        let wanted = self.log.purge_point(keep_bytes).max(last_skipped_index)?.min(covered);
         match self.lowest_needed_index(metrics.purged.next_index()) {
             Some(needed) if needed < wanted => {
                 Some(self.log.purge_point(keep_bytes * CATCH_UP_FACTOR)?.max(needed).min(wanted))
@@ -314,10 +314,10 @@ impl NodeCore {
     /// The lowest index after which lagging followers and snapshot receivers still need entries.
     fn lowest_needed_index(&self, first: u64) -> Option<u64> {
         let metrics = self.metrics();
-        let heard = metrics.heartbeat.iter().flatten().filter_map(|(id, at)| Some((id, at.as_ref()?.elapsed())));
+        let silences = metrics.heartbeat.iter().flatten().filter_map(|(id, at)| Some((id, at.as_ref()?.elapsed())));
         let reached = |id| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index);
-        let lagging = lowest_reachable(heard.filter_map(|(id, silent)| Some((silent, reached(id)?))), first);
-        lagging.into_iter().chain(self.snapshots.taken.lowest(Instant::now())).min()
+        let lagging = lowest_reachable(silences.filter_map(|(id, silent)| Some((silent, reached(id)?))), first);
+        lagging.into_iter().chain(self.snapshots.log_retention.lowest(Instant::now())).min()
     }
 
     /// Determines the disk state of a majority of the voters: of three, the second-best disk counts.
@@ -335,11 +335,11 @@ impl NodeCore {
         spaces.sort_unstable();
         self.disks.send_replace(disks);
         let Some(&space) = spaces.get(voters.len() / 2) else { return };
-        let answering = voters.iter().filter(|id| replies.contains_key(id)).count();
-        if answering <= voters.len() / 2 {
+        let responsive = voters.iter().filter(|id| replies.contains_key(id)).count();
+        if responsive <= voters.len() / 2 {
             return;
         }
-        let changed = self.space.send_if_modified(|known| std::mem::replace(known, space) != space);
+        let changed = self.disk_state.send_if_modified(|known| std::mem::replace(known, space) != space);
         if changed {
             let free: BTreeMap<u64, u64> =
                 self.disks.borrow().iter().map(|(&id, disk)| (id, disk.free >> 20)).collect();
@@ -353,15 +353,16 @@ impl NodeCore {
         let clock = &self.options.clock;
         let ahead_ms =
             |wall_ms: u64| i64::try_from(i128::from(wall_ms) - i128::from(clock.monotonic_ms())).unwrap_or(i64::MAX);
-        let answers = replies.iter().map(|(&id, reply)| (id, ahead_ms(reply.wall_ms))).collect();
+        let readings = replies.iter().map(|(&id, reply)| (id, ahead_ms(reply.wall_ms))).collect();
         let logged = ahead_ms(self.replica.summary().clocks.wall.0);
         let before = self.wall_clock.borrow().clone();
-        let now = before.compare(answers, self.voters(), clock.local_offset_ms(), logged);
+        let now = before.compare(readings, self.voters(), clock.local_offset_ms(), logged);
         clock.set_agreed_offset(now.agreed_offset());
         let is_wrong = |known: &ClockConsensus| known.is_known() && known.is_skewed(clock);
-        let (was_off, is_off) = (is_wrong(&before), is_wrong(&now));
+        let was_skewed = is_wrong(&before);
+        let is_skewed_now = is_wrong(&now);
         self.wall_clock.send_replace(now);
-        match (was_off, is_off) {
+        match (was_skewed, is_skewed_now) {
             (false, true) => tracing::error!(
                 members = ?replies.iter().map(|(id, reply)| (id, reply.wall_ms)).collect::<BTreeMap<_, _>>(),
                 "this node's wall clock differs from the other members' by more than 10 s; while this node is the \

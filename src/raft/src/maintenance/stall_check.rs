@@ -35,8 +35,9 @@ struct LagTimer(Option<Instant>);
 impl StallCheck {
     /// Records whether another voter has applied more entries than this leader.
     pub fn compare_applied(&mut self, core: &NodeCore, replies: &BTreeMap<u64, StatusReply>) {
-        let own = core.replica.summary().index;
-        self.apply.record(core.voters().iter().any(|id| replies.get(id).is_some_and(|reply| reply.applied > own)));
+        let own_index = core.replica.summary().index;
+        self.apply
+            .record(core.voters().iter().any(|id| replies.get(id).is_some_and(|reply| reply.applied > own_index)));
     }
 
     /// Transfers leadership if this leader is stuck, and stops the node if the transfer fails.
@@ -60,14 +61,15 @@ impl StallCheck {
         } else if core.own_leadership().is_some()
             && let Some(stalled_ms) = self.stuck_for_ms(core)
         {
-            core.stop.set(FatalError::Stalled { stalled_ms });
+            core.fatal_error.set(FatalError::Stalled { stalled_ms });
         }
     }
 
     /// How long the current log write or chunk of entries has taken, if that is too long.
     fn stuck_for_ms(&self, core: &NodeCore) -> Option<u64> {
         let limit_ms = core.options.raft.stall_ms;
-        let (log_ms, apply_ms) = (core.log.sync_latency().writes.stalled_ms(), core.applier.stall_meter().stalled_ms());
+        let log_ms = core.log.sync_latency().writes.stalled_ms();
+        let apply_ms = core.applier.stall_meter().stalled_ms();
         let is_stuck = log_ms.min(self.log.elapsed_ms()) >= limit_ms
             || apply_ms.min(self.apply.elapsed_ms()) >= limit_ms * APPLY_FACTOR
             || log_ms.max(apply_ms) >= COMMON_STALL_MS;

@@ -50,7 +50,7 @@ impl NodeCore {
             let wall_clock = self.wall_clock.borrow();
             (wall_clock.member_skews_ms(), wall_clock.is_skewed(&self.options.clock))
         };
-        let rows = *self.rows.borrow();
+        let rows = *self.range_hash.borrow();
         RaftStatus {
             id: self.options.id,
             cluster: self.identity().cluster,
@@ -72,13 +72,13 @@ impl NodeCore {
             mark: summary.mark,
             rows,
             feature_level: summary.feature_level,
-            knows: self.replica.knows,
+            knows: self.replica.supported_level,
             level_hold: self.level_pin(),
             disk: self.free_space(),
-            space: self.own_leadership().map(|_| *self.space.borrow()),
+            space: self.own_leadership().map(|_| *self.disk_state.borrow()),
             sync: self.sync_status(),
-            proposed_entries: self.proposed.entries.load(Ordering::Relaxed),
-            proposed_requests: self.proposed.requests.load(Ordering::Relaxed),
+            proposed_entries: self.proposal_stats.entries.load(Ordering::Relaxed),
+            proposed_requests: self.proposal_stats.requests.load(Ordering::Relaxed),
             last_log: metrics.last_log_index.unwrap_or(0),
             purged: metrics.purged.index(),
             snapshot: metrics.snapshot.index(),
@@ -103,38 +103,38 @@ impl NodeCore {
         let membership = metrics.membership_config.membership();
         let voters: std::collections::BTreeSet<u64> = membership.voter_ids().collect();
         let last = metrics.last_log_index.unwrap_or(0);
-        let heard = self.recently_responsive();
+        let responsive = self.recently_responsive();
         let disks = self.disks.borrow().clone();
         let clocks = self.own_leadership().map(|_| self.wall_clock.borrow().member_skews_ms());
-        let of = |(&id, member): (&u64, &crate::types::Member)| {
-            let own = id == self.options.id;
+        let member_status = |(&id, member): (&u64, &crate::types::Member)| {
+            let is_self = id == self.options.id;
             // A new leader does not know yet which entries the other members have.
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.index());
-            let applied = if own && metrics.replication.is_some() { Some(last) } else { matched };
-            let recent = heard.as_ref().map(|heard| heard.contains(&id));
+            let applied = if is_self && metrics.replication.is_some() { Some(last) } else { matched };
+            let recent = responsive.as_ref().map(|responsive| responsive.contains(&id));
             MemberStatus {
                 id,
                 api: member.api.clone(),
                 peer: member.peer.clone(),
                 voter: voters.contains(&id),
-                reachable: if own { Some(true) } else { recent },
+                reachable: if is_self { Some(true) } else { recent },
                 applied,
                 lag: applied.map(|applied| last.saturating_sub(applied)),
-                disk: if own { Some(self.free_space()) } else { matched.and(disks.get(&id).copied()) },
+                disk: if is_self { Some(self.free_space()) } else { matched.and(disks.get(&id).copied()) },
                 clock_ahead_ms: clocks.as_ref().and_then(|clocks| clocks.get(&id).copied()),
             }
         };
-        membership.nodes().map(of).collect()
+        membership.nodes().map(member_status).collect()
     }
 
     fn sync_status(&self) -> SyncStatus {
         use Ordering::Relaxed;
-        let pace = self.log.sync_latency();
+        let latency = self.log.sync_latency();
         SyncStatus {
-            count: pace.syncs.load(Relaxed),
-            total_micros: pace.sync_micros.load(Relaxed),
-            max_micros: pace.sync_micros_max.load(Relaxed),
-            last_micros: pace.last_sync_micros.load(Relaxed),
+            count: latency.syncs.load(Relaxed),
+            total_micros: latency.sync_micros.load(Relaxed),
+            max_micros: latency.sync_micros_max.load(Relaxed),
+            last_micros: latency.last_sync_micros.load(Relaxed),
         }
     }
 }

@@ -26,11 +26,11 @@ impl NodeCore {
 
     /// Returns the reports of this node and of those nodes in `others` that respond.
     pub(crate) async fn certificate_reports(&self, others: &[u64]) -> BTreeMap<u64, CertificateReport> {
-        let asking = others.iter().filter(|id| **id != self.options.id).map(|&id| async move {
+        let calls = others.iter().filter(|id| **id != self.options.id).map(|&id| async move {
             let report: CertificateReport = self.call_for_certificates(id, RpcKind::Certificates, &()).await?;
             Some((id, report))
         });
-        let mut reports: BTreeMap<_, _> = join_all(asking).await.into_iter().flatten().collect();
+        let mut reports: BTreeMap<_, _> = join_all(calls).await.into_iter().flatten().collect();
         reports.insert(self.options.id, self.local_certificates());
         reports
     }
@@ -65,14 +65,14 @@ impl NodeCore {
     async fn call_for_certificates<Q: serde::Serialize, A: serde::de::DeserializeOwned>(
         &self,
         id: u64,
-        topic: RpcKind,
+        kind: RpcKind,
         request: &Q,
     ) -> Option<A> {
         let member = self.membership().membership().get_node(&id).cloned()?;
         let link = self.peers.link(&member.peer, ConnectionKind::Service);
         let response: Result<A, CallError> =
-            link.call(topic, self.envelope(id, Some(member.disk)), request, REQUEST_TIMEOUT).await;
-        response.inspect_err(|error| tracing::debug!(node = id, ?topic, %error, "a peer request failed")).ok()
+            link.call(kind, self.envelope(id, Some(member.disk)), request, REQUEST_TIMEOUT).await;
+        response.inspect_err(|error| tracing::debug!(node = id, topic = ?kind, %error, "a peer request failed")).ok()
     }
 
     /// The highest node ID that this cluster has used.

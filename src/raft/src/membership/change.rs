@@ -55,19 +55,19 @@ pub(crate) enum Replacements {
 impl NodeCore {
     /// Bootstraps the cluster from the initial members, all of which must be reachable and pristine.
     pub async fn bootstrap(self: &Arc<Self>, if_open: InsecurePolicy) -> MembershipResult<ClusterId> {
-        let _changing = self.changing.try_lock().map_err(|_| MembershipError::Busy)?;
+        let _changing = self.membership_change.try_lock().map_err(|_| MembershipError::Busy)?;
         if self.is_bootstrapped() {
             return Err(MembershipError::AlreadyFormed);
         }
         if self.restore_was_interrupted() {
             return Err(MembershipError::RestoreInProgress);
         }
-        let (members, begun) = self.pristine_initial_members(Replacements::Reject).await?;
-        if begun.is_none() && if_open == InsecurePolicy::Reject {
+        let (members, pending_cluster) = self.pristine_initial_members(Replacements::Reject).await?;
+        if pending_cluster.is_none() && if_open == InsecurePolicy::Reject {
             self.ensure_secure()?;
         }
         // An interrupted bootstrap resumes with the cluster ID that it chose.
-        let cluster = begun.unwrap_or_else(|| ClusterId(rand::random()));
+        let cluster = pending_cluster.unwrap_or_else(|| ClusterId(rand::random()));
         // Every node invites the member with the lowest ID first. If two nodes bootstrap concurrently, one is therefore
         // rejected before it has changed anything.
         for (&id, member) in &members {
@@ -83,7 +83,7 @@ impl NodeCore {
     pub async fn wait_for_cluster(self: Arc<Self>, form_if_new: bool) {
         let lowest = self.options.founders.iter().map(|founder| founder.id).min();
         let forms = form_if_new && lowest == Some(self.options.id);
-        while !self.is_bootstrapped() && !self.stop.is_set() {
+        while !self.is_bootstrapped() && !self.fatal_error.is_set() {
             self.check_for_wiped_disk().await;
             self.stop_if_wiped();
             let problem = match self.expected_member_error() {
@@ -102,7 +102,7 @@ impl NodeCore {
     /// Adds a new node as a learner, which gets the log but does not vote. If `id` is given, the node must have that
     /// id.
     pub async fn add_member(self: &Arc<Self>, id: Option<u64>, peer: &str) -> MembershipResult<u64> {
-        let _changing = self.changing.try_lock().map_err(|_| MembershipError::Busy)?;
+        let _changing = self.membership_change.try_lock().map_err(|_| MembershipError::Busy)?;
         self.ensure_leader()?;
         self.finish_previous_change().await?;
         self.add_learner(id, peer).await
@@ -110,7 +110,7 @@ impl NodeCore {
 
     /// Makes a learner a voter once it has caught up.
     pub async fn promote_learner(self: &Arc<Self>, id: u64, deadline: Instant) -> MembershipResult<()> {
-        let _changing = self.changing.try_lock().map_err(|_| MembershipError::Busy)?;
+        let _changing = self.membership_change.try_lock().map_err(|_| MembershipError::Busy)?;
         self.require_member(id)?;
         self.finish_previous_change().await?;
         let mut voters = self.voters();
@@ -138,7 +138,7 @@ impl NodeCore {
     /// Removes a member and notifies it. To remove itself, the leader transfers leadership and leaves the removal to
     /// the new leader. Returns a warning for the operator if output is left behind on the member.
     pub async fn remove_member(self: &Arc<Self>, id: u64, deadline: Instant) -> MembershipResult<Option<String>> {
-        let _changing = self.changing.try_lock().map_err(|_| MembershipError::Busy)?;
+        let _changing = self.membership_change.try_lock().map_err(|_| MembershipError::Busy)?;
         let member = self.require_member(id)?;
         self.finish_previous_change().await?;
         self.check_removable(id).await?;
@@ -167,7 +167,7 @@ impl NodeCore {
         peer: &str,
         deadline: Instant,
     ) -> MembershipResult<(u64, Option<String>)> {
-        let _changing = self.changing.try_lock().map_err(|_| MembershipError::Busy)?;
+        let _changing = self.membership_change.try_lock().map_err(|_| MembershipError::Busy)?;
         self.ensure_leader()?;
         self.finish_previous_change().await?;
         if id.is_some_and(|id| self.is_id_retired(old) && self.voters().contains(&id)) {
@@ -229,8 +229,9 @@ impl NodeCore {
         &self,
         replacements: Replacements,
     ) -> MembershipResult<(BTreeMap<u64, Member>, Option<ClusterId>)> {
-        let own = self.identity();
-        let (mut members, mut begun) = (BTreeMap::new(), own.cluster);
+        let identity = self.identity();
+        let mut members = BTreeMap::new();
+        let mut pending_cluster = identity.cluster;
         for founder in &self.options.founders {
             let reply = self.probe_peer(&founder.peer).await?;
             let peer = founder.peer.clone();
@@ -240,16 +241,18 @@ impl NodeCore {
             if reply.node != founder.id && !is_replacement {
                 return Err(MembershipError::NodeIdMismatch { peer, found: reply.node, wanted: founder.id });
             }
-            if reply.formed || begun.is_some_and(|begun| reply.cluster.is_some_and(|cluster| cluster != begun)) {
+            if reply.formed
+                || pending_cluster.is_some_and(|pending| reply.cluster.is_some_and(|cluster| cluster != pending))
+            {
                 return Err(MembershipError::NotPristine { id: reply.node, peer });
             }
-            begun = begun.or(reply.cluster);
+            pending_cluster = pending_cluster.or(reply.cluster);
             let api = if is_replacement { reply.api } else { founder.api.clone() };
             members.insert(reply.node, Member { api, peer, disk: reply.disk });
         }
         self.ensure_no_member_expected().await?;
         match members.get(&self.options.id) {
-            Some(member) if member.disk == own.disk => Ok((members, begun)),
+            Some(member) if member.disk == identity.disk => Ok((members, pending_cluster)),
             Some(_) => Err(MembershipError::NodeIdMismatch {
                 peer: self.options.peer.clone(),
                 found: self.options.id,
@@ -274,9 +277,10 @@ impl NodeCore {
         member: &Member,
         invitation: Invitation,
     ) -> MembershipResult<()> {
-        let (id, line) = (envelope.to, self.peers.link(&member.peer, ConnectionKind::Service));
+        let id = envelope.to;
+        let link = self.peers.link(&member.peer, ConnectionKind::Service);
         let invited: Result<(), CallError> =
-            line.call(RpcKind::Invite, envelope.clone(), &invitation, PROBE_TIMEOUT).await;
+            link.call(RpcKind::Invite, envelope.clone(), &invitation, PROBE_TIMEOUT).await;
         let peer = member.peer.clone();
         invited.map_err(|error| match error {
             CallError::Rejected { refusal: PeerRejection::OtherCluster, .. } => {
@@ -289,11 +293,14 @@ impl NodeCore {
     /// Checks whether the initial members know this node's ID with another disk, which means that the disk was wiped or
     /// swapped.
     async fn check_for_wiped_disk(&self) {
-        let own = self.identity();
-        for founder in self.options.founders.iter().filter(|founder| founder.id != own.node) {
+        let identity = self.identity();
+        for founder in self.options.founders.iter().filter(|founder| founder.id != identity.node) {
             let Ok(reply) = self.probe(&founder.peer, PROBE_TIMEOUT).await else { continue };
             let (Some(cluster), Some(disk)) = (reply.cluster, reply.your_disk) else { continue };
-            self.record_expected_member(&own, ExpectedMember { cluster, node: own.node, disk, at: Instant::now() });
+            self.record_expected_member(
+                &identity,
+                ExpectedMember { cluster, node: identity.node, disk, at: Instant::now() },
+            );
         }
     }
 
@@ -302,7 +309,8 @@ impl NodeCore {
         if let Some(wanted) = wanted.filter(|wanted| *wanted != reply.node) {
             return Err(MembershipError::NodeIdMismatch { peer: peer.to_owned(), found: reply.node, wanted });
         }
-        let (id, own) = (reply.node, self.identity());
+        let id = reply.node;
+        let identity = self.identity();
         let member = Member { api: reply.api, peer: reply.peer, disk: reply.disk };
         match self.membership().membership().get_node(&id) {
             // The caller is retrying a request whose response was lost.
@@ -314,12 +322,13 @@ impl NodeCore {
         if self.is_id_retired(id) {
             return Err(MembershipError::IdRetired { id });
         }
-        if reply.cluster.is_some() && reply.cluster != own.cluster {
+        if reply.cluster.is_some() && reply.cluster != identity.cluster {
             return Err(MembershipError::NotPristine { id, peer: peer.to_owned() });
         }
         self.ensure_reachable_from(peer).await?;
         self.ensure_secure_with_member(&member)?;
-        let cluster = own.cluster.ok_or_else(|| MembershipError::Failed("cannot initialize the cluster".to_owned()))?;
+        let cluster =
+            identity.cluster.ok_or_else(|| MembershipError::Failed("cannot initialize the cluster".to_owned()))?;
         self.invite(id, &member, Invitation { cluster }).await?;
         let space = self.ensure_snapshot_fits(id, &member).await;
         // A learner that needs a snapshot can wait for space. One that receives the whole log would fill its disk.
@@ -336,7 +345,7 @@ impl NodeCore {
     async fn ensure_reachable_from(&self, peer: &str) -> MembershipResult<()> {
         let own = &self.options.peer;
         let probe = self.send_hello(peer, ProbeTarget::At(own.clone())).await;
-        let reason = match probe.ok().and_then(|answer| answer.found).map(|found| found.who) {
+        let reason = match probe.ok().and_then(|response| response.found).map(|found| found.who) {
             Some(Err(error)) => error,
             Some(Ok(who)) if who.process != self.incarnation => format!("it reaches node {} at that address", who.node),
             Some(Ok(_)) | None => return Ok(()),
@@ -365,12 +374,13 @@ impl NodeCore {
     /// entries would be a poor measure, because entries vary in size and a snapshot may be needed first.
     pub(crate) async fn wait_for_catch_up(&self, id: u64, deadline: Instant) -> MembershipResult<()> {
         loop {
-            let (begun, last) = (Instant::now(), self.metrics().last_log_index);
+            let started_at = Instant::now();
+            let last = self.metrics().last_log_index;
             while self.match_index(id) < last {
                 self.pause_catch_up(id, deadline).await?;
             }
             // A node that caught up may have died since.
-            if begun.elapsed() <= CATCH_UP_ROUND_MAX && self.is_responsive(id).await {
+            if started_at.elapsed() <= CATCH_UP_ROUND_MAX && self.is_responsive(id).await {
                 return Ok(());
             }
             self.pause_catch_up(id, deadline).await?;

@@ -61,7 +61,7 @@ impl NodeCore {
             return;
         }
         let mut leadership = self.leadership.subscribe();
-        while !self.stop.is_set() {
+        while !self.fatal_error.is_set() {
             if self.is_bootstrapped() {
                 self.run_hello_round().await;
             }
@@ -79,7 +79,7 @@ impl NodeCore {
 
     /// How long this node can assume that it is the leader after an acknowledgment from a majority.
     pub(crate) fn leader_lease_ms(&self) -> u64 {
-        self.introductions.lock().leader_lease_ms(self.options.raft.timers, &self.voters())
+        self.peer_identities.lock().leader_lease_ms(self.options.raft.timers, &self.voters())
     }
 
     /// Whether some members expect more frequent heartbeats than this node is configured to send.
@@ -89,12 +89,12 @@ impl NodeCore {
 
     /// Warnings for the operator about the nodes' configuration. Only a leader regularly queries all members.
     pub(crate) fn config_warnings(&self) -> Vec<String> {
-        self.introductions.lock().remarks.clone()
+        self.peer_identities.lock().remarks.clone()
     }
 
     /// Explains why this node has no leader, if the members follow another process that has this node's disk.
     pub(crate) fn cloned_leader_problem(&self) -> Option<String> {
-        let elsewhere = self.introductions.lock().leads_elsewhere.clone();
+        let elsewhere = self.peer_identities.lock().leads_elsewhere.clone();
         let (_, from) = elsewhere.filter(|(since, _)| since.elapsed() >= CLONED_LEADER_GRACE)?;
         let id = self.options.id;
         Some(format!(
@@ -110,19 +110,21 @@ impl NodeCore {
             ProbeTarget::At(address) => Some(self.probe_address(address, None).await),
             ProbeTarget::ForSender => {
                 self.record_peer_identity(&sender).await;
-                let (member, membership) = (self.other_member(&sender), self.membership().log_id().index());
+                let member = self.other_member(&sender);
+                let membership = self.membership().log_id().index();
                 futures::future::OptionFuture::from(member.map(|member| self.probe_address(member.peer, membership)))
                     .await
             }
         };
-        let leader_at = self.leader_at.lock().expect("no holder of this lock panics").map(|at| at.to_string());
-        let leader = self.leader().map(|leader| leader.id).filter(|id| *id != self.options.id).zip(leader_at);
+        let leader_address =
+            self.leader_address.lock().expect("no holder of this lock panics").map(|at| at.to_string());
+        let leader = self.leader().map(|leader| leader.id).filter(|id| *id != self.options.id).zip(leader_address);
         HelloReply { receiver: self.process_identity(), found, leader }
     }
 
     async fn probe_address(&self, address: String, membership: Option<u64>) -> ProbeResult {
         let who = match timeout(PROBE_TIMEOUT, self.send_hello(&address, ProbeTarget::Nowhere)).await {
-            Ok(Ok(answer)) => Ok(answer.receiver),
+            Ok(Ok(reply)) => Ok(reply.receiver),
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err(format!("{address} did not respond")),
         };
@@ -131,9 +133,9 @@ impl NodeCore {
 
     /// Introduces this node to `peer`, which reports the process that it finds at the address that `target` selects.
     pub(crate) async fn send_hello(&self, peer: &str, target: ProbeTarget) -> Result<HelloReply, CallError> {
-        let question = HelloRequest { sender: self.process_identity(), target };
-        let line = self.peers.link(peer, ConnectionKind::Service);
-        line.call(RpcKind::Introduce, self.envelope(0, None), &question, RESPONSE_TIMEOUT).await
+        let request = HelloRequest { sender: self.process_identity(), target };
+        let link = self.peers.link(peer, ConnectionKind::Service);
+        link.call(RpcKind::Introduce, self.envelope(0, None), &request, RESPONSE_TIMEOUT).await
     }
 
     fn process_identity(&self) -> ProcessIdentity {
@@ -150,32 +152,36 @@ impl NodeCore {
         }
     }
 
-    /// The membership record of `who`, if `who` is another member of this cluster.
-    fn other_member(&self, who: &ProcessIdentity) -> Option<Member> {
+    /// The membership record of `identity`, if `identity` is another member of this cluster.
+    fn other_member(&self, identity: &ProcessIdentity) -> Option<Member> {
         let membership = self.membership();
-        let member = membership.membership().get_node(&who.node)?;
-        let is_it = who.node != self.options.id && member.disk == who.disk && who.cluster == self.identity().cluster;
-        is_it.then(|| member.clone())
+        let member = membership.membership().get_node(&identity.node)?;
+        let is_other_member = identity.node != self.options.id
+            && member.disk == identity.disk
+            && identity.cluster == self.identity().cluster;
+        is_other_member.then(|| member.clone())
     }
 
     /// Records a member's process, and switches to its new address if it has moved.
-    async fn record_peer_identity(&self, who: &ProcessIdentity) {
-        let Some(member) = self.other_member(who) else { return };
-        self.introductions.lock().members.insert(who.node, who.clone());
-        let is_followed = self.peers.address_override(member.disk).as_ref() == Some(&who.peer);
-        if member.peer != who.peer && !is_followed && self.has_moved(&member, who).await {
-            tracing::info!(node = who.node, from = %member.peer, to = %who.peer, "a member's address changed");
-            self.peers.override_address(member.disk, &who.peer);
+    async fn record_peer_identity(&self, identity: &ProcessIdentity) {
+        let Some(member) = self.other_member(identity) else { return };
+        self.peer_identities.lock().members.insert(identity.node, identity.clone());
+        let is_followed = self.peers.address_override(member.disk).as_ref() == Some(&identity.peer);
+        if member.peer != identity.peer && !is_followed && self.has_moved(&member, identity).await {
+            tracing::info!(node = identity.node, from = %member.peer, to = %identity.peer, "a member's address changed");
+            self.peers.override_address(member.disk, &identity.peer);
         }
     }
 
     /// Whether the process responds at its new address, and no other process with the same disk responds at the old
     /// address.
-    async fn has_moved(&self, member: &Member, who: &ProcessIdentity) -> bool {
-        let (old, new) =
-            tokio::join!(self.probe_address(member.peer.clone(), None), self.probe_address(who.peer.clone(), None));
-        let stays = old.who.is_ok_and(|old| old.disk == who.disk && old.process != who.process);
-        !stays && new.who.is_ok_and(|new| new.process == who.process)
+    async fn has_moved(&self, member: &Member, identity: &ProcessIdentity) -> bool {
+        let (old, new) = tokio::join!(
+            self.probe_address(member.peer.clone(), None),
+            self.probe_address(identity.peer.clone(), None)
+        );
+        let stays = old.who.is_ok_and(|old| old.disk == identity.disk && old.process != identity.process);
+        !stays && new.who.is_ok_and(|new| new.process == identity.process)
     }
 
     async fn run_hello_round(self: &Arc<Self>) {
@@ -200,7 +206,7 @@ impl NodeCore {
                     .chain(self.low_inode_warnings()),
             );
         }
-        let known = std::mem::replace(&mut self.introductions.lock().remarks, remarks.clone());
+        let known = std::mem::replace(&mut self.peer_identities.lock().remarks, remarks.clone());
         for remark in remarks.iter().filter(|remark| leads && !known.contains(remark)) {
             tracing::warn!("{remark}");
         }
@@ -210,20 +216,20 @@ impl NodeCore {
     async fn send_hello_to_members(&self) -> Result<Vec<String>, String> {
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
-        let asking = others.map(|(&id, member)| async move {
+        let calls = others.map(|(&id, member)| async move {
             let peer = self.peers.address_override(member.disk).unwrap_or_else(|| member.peer.clone());
-            let answer = self.send_hello(&peer, ProbeTarget::ForSender).await.ok()?;
+            let reply = self.send_hello(&peer, ProbeTarget::ForSender).await.ok()?;
             // Do not wait for slower members: the old majority could elect a leader during that time.
-            self.stop_if_superseded(&answer.receiver).await;
-            Some((id, answer))
+            self.stop_if_superseded(&reply.receiver).await;
+            Some((id, reply))
         });
-        let answers: Vec<(u64, HelloReply)> = join_all(asking).await.into_iter().flatten().collect();
-        let mut leaders = answers.iter().filter_map(|(_, answer)| answer.leader.as_ref());
+        let replies: Vec<(u64, HelloReply)> = join_all(calls).await.into_iter().flatten().collect();
+        let mut leaders = replies.iter().filter_map(|(_, reply)| reply.leader.as_ref());
         self.record_cloned_leader(leaders.find(|(id, _)| *id == self.options.id).map(|(_, at)| at.clone()));
         let mut remarks = Vec::new();
-        for (id, answer) in answers {
-            self.record_peer_identity(&answer.receiver).await;
-            remarks.extend(self.evaluate_probe(id, answer.found)?);
+        for (id, reply) in replies {
+            self.record_peer_identity(&reply.receiver).await;
+            remarks.extend(self.evaluate_probe(id, reply.found)?);
         }
         Ok(remarks)
     }
@@ -236,17 +242,17 @@ impl NodeCore {
             |id: u64, peer: &str| membership.membership().get_node(&id).is_some_and(|member| member.peer == peer);
         let founders = self.options.founders.iter();
         let moved = founders.filter(|founder| founder.id != self.options.id && !is_recorded(founder.id, &founder.peer));
-        let asking = moved.map(|founder| async move {
-            if let Ok(answer) = self.send_hello(&founder.peer, ProbeTarget::Nowhere).await {
-                self.record_peer_identity(&answer.receiver).await;
+        let calls = moved.map(|founder| async move {
+            if let Ok(reply) = self.send_hello(&founder.peer, ProbeTarget::Nowhere).await {
+                self.record_peer_identity(&reply.receiver).await;
             }
         });
-        join_all(asking).await;
+        join_all(calls).await;
     }
 
     fn record_cloned_leader(&self, at: Option<String>) {
         let at = at.filter(|_| self.own_leadership().is_none());
-        let known = &mut self.introductions.lock().leads_elsewhere;
+        let known = &mut self.peer_identities.lock().leads_elsewhere;
         *known = at.map(|at| (known.as_ref().map_or_else(Instant::now, |(since, _)| *since), at));
     }
 
@@ -256,11 +262,11 @@ impl NodeCore {
         let addresses: BTreeSet<String> = listed.into_iter().chain([self.options.peer.clone()]).collect();
         for address in addresses {
             let is_double = match timeout(PROBE_TIMEOUT, self.send_hello(&address, ProbeTarget::Nowhere)).await {
-                Ok(Ok(answer)) => self.is_clone(&answer.receiver),
+                Ok(Ok(reply)) => self.is_clone(&reply.receiver),
                 // This process supports the request, so a rejection comes from another process with an older version.
                 Ok(Err(CallError::Rejected { .. })) => {
-                    let there = self.probe(&address, PROBE_TIMEOUT).await;
-                    there.is_ok_and(|there| there.disk == self.identity().disk)
+                    let occupant = self.probe(&address, PROBE_TIMEOUT).await;
+                    occupant.is_ok_and(|occupant| occupant.disk == self.identity().disk)
                 }
                 // A node cannot always reach its own external address.
                 Ok(Err(_)) | Err(_) => false,
@@ -281,20 +287,20 @@ impl NodeCore {
         let own = self.options.id;
         match &found.who {
             _ if !is_current => Ok(None),
-            Ok(who) if self.is_clone(who) => Err(found.address),
-            Ok(who) if who.disk == self.identity().disk => Ok(None),
-            Ok(who) => Ok(Some(format!(
+            Ok(identity) if self.is_clone(identity) => Err(found.address),
+            Ok(identity) if identity.disk == self.identity().disk => Ok(None),
+            Ok(identity) => Ok(Some(format!(
                 "node {id} expects node {own} at {}, but reaches node {} there",
-                found.address, who.node
+                found.address, identity.node
             ))),
             Err(error) => Ok(Some(format!("node {id} cannot reach node {own} at {}: {error}", found.address))),
         }
     }
 
     /// Whether this is another process that has the disk of this node.
-    fn is_clone(&self, who: &ProcessIdentity) -> bool {
+    fn is_clone(&self, identity: &ProcessIdentity) -> bool {
         let own = self.identity();
-        who.disk == own.disk && who.cluster == own.cluster && who.process != self.incarnation
+        identity.disk == own.disk && identity.cluster == own.cluster && identity.process != self.incarnation
     }
 
     /// Stops this node because the members reach another process with its disk. A leader transfers leadership first, so
@@ -307,7 +313,7 @@ impl NodeCore {
                 tracing::warn!(%error, "cannot transfer leadership");
             }
         }
-        self.stop.set(FatalError::Cloned {
+        self.fatal_error.set(FatalError::Cloned {
             node: self.options.id,
             at,
             path: self.options.data_dir.clone(),
@@ -319,16 +325,19 @@ impl NodeCore {
     /// Records the new addresses of members that have moved, including this leader.
     async fn update_moved_addresses(self: &Arc<Self>) {
         let membership = self.membership();
-        let known = self.introductions.lock().members.clone();
+        let known = self.peer_identities.lock().members.clone();
         for (&id, member) in membership.membership().nodes() {
             let own = self.process_identity();
-            let who = if id == self.options.id { Some(&own) } else { known.get(&id) };
-            let Some(who) = who.filter(|who| who.disk == member.disk) else { continue };
-            let is_recorded = (&who.api, &who.peer) == (&member.api, &member.peer);
-            if is_recorded || !self.has_moved(member, who).await || !self.is_reachable_by_all(id, &who.peer).await {
+            let identity = if id == self.options.id { Some(&own) } else { known.get(&id) };
+            let Some(identity) = identity.filter(|identity| identity.disk == member.disk) else { continue };
+            let is_recorded = (&identity.api, &identity.peer) == (&member.api, &member.peer);
+            if is_recorded
+                || !self.has_moved(member, identity).await
+                || !self.is_reachable_by_all(id, &identity.peer).await
+            {
                 continue;
             }
-            if let Err(error) = self.add_member(Some(id), &who.peer).await {
+            if let Err(error) = self.add_member(Some(id), &identity.peer).await {
                 tracing::info!(node = id, %error, "cannot record a member's new address yet");
             }
         }
@@ -338,16 +347,16 @@ impl NodeCore {
     async fn is_reachable_by_all(&self, id: u64, peer: &str) -> bool {
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(other, _)| **other != id && **other != self.options.id);
-        let asking = others.map(|(_, member)| async move {
+        let calls = others.map(|(_, member)| async move {
             let found = self.send_hello(&member.peer, ProbeTarget::At(peer.to_owned())).await.ok()?.found?;
-            Some(found.who.is_ok_and(|who| who.node == id))
+            Some(found.who.is_ok_and(|identity| identity.node == id))
         });
-        join_all(asking).await.into_iter().flatten().all(|is_reached| is_reached)
+        join_all(calls).await.into_iter().flatten().all(|is_reached| is_reached)
     }
 
     fn timer_mismatch_warning(&self) -> Option<String> {
         let own = self.options.raft.timers;
-        let (other, theirs) = self.introductions.lock().find_timer_mismatch(own, &self.voters())?;
+        let (other, other_timers) = self.peer_identities.lock().find_timer_mismatch(own, &self.voters())?;
         let text = |Timers { heartbeat_ms, election_min_ms, election_max_ms }| {
             format!("heartbeat_ms {heartbeat_ms}, election_min_ms {election_min_ms}, election_max_ms {election_max_ms}")
         };
@@ -356,7 +365,7 @@ impl NodeCore {
              has {}; use the same [raft] settings on all nodes",
             self.options.id,
             text(own),
-            text(theirs)
+            text(other_timers)
         ))
     }
 
@@ -367,26 +376,26 @@ impl NodeCore {
         if members().all(|(_, member)| is_loopback(&member.peer)) {
             return Vec::new();
         }
-        let of = |(id, member): (&u64, &Member)| {
+        let warning_for = |(id, member): (&u64, &Member)| {
             let address = [&member.peer, &member.api].into_iter().find(|address| is_loopback(address))?;
             Some(format!(
                 "node {id} advertises the loopback address {address}; set api and peer of that node to an address \
                  that the other nodes can reach, and restart it"
             ))
         };
-        members().filter_map(of).collect()
+        members().filter_map(warning_for).collect()
     }
 
     /// Warnings about members that are running out of inodes, regardless of how many bytes are free.
     fn low_inode_warnings(&self) -> Vec<String> {
-        let members = self.introductions.lock().members.clone();
+        let members = self.peer_identities.lock().members.clone();
         let disks = self.disks.borrow().clone();
         let is_low = |id: u64| disks.get(&id).is_some_and(|disk| disk.state() != DiskState::Sufficient);
-        let all = members.into_values().chain([self.process_identity()]).filter(|who| is_low(who.node));
-        let short = all.filter_map(|who| Some((who.node, who.files_left?)));
-        short
-            .map(|(node, left)| {
-                format!("the disk of node {node} has only {left} free inodes (`df -i`); delete some files")
+        let all = members.into_values().chain([self.process_identity()]).filter(|identity| is_low(identity.node));
+        let file_budgets = all.filter_map(|identity| Some((identity.node, identity.files_left?)));
+        file_budgets
+            .map(|(node, files_left)| {
+                format!("the disk of node {node} has only {files_left} free inodes (`df -i`); delete some files")
             })
             .collect()
     }

@@ -49,19 +49,20 @@ impl NodeCore {
         let Some(cluster) = self.superseding_cluster(peer) else { return };
         let reason = FatalError::Superseded { survivor: peer.node, cluster, path: self.options.data_dir.clone() };
         self.raft.runtime_config().elect(false);
-        let (data, note) = (self.data.clone(), format!("node {} recovered as cluster {cluster}\n", peer.node));
+        let data = self.data.clone();
+        let note = format!("node {} recovered as cluster {cluster}\n", peer.node);
         let writing = tokio::task::spawn_blocking(move || write_marker(&data, &note));
         let written = async { timeout(WRITE_TIMEOUT, writing).await?? };
         if let Err(error) = written.await {
             tracing::error!(%error, "cannot record that this node's cluster was replaced; do not restart this node");
         }
-        self.stop.set(reason);
+        self.fatal_error.set(reason);
     }
 
     /// The cluster of `peer`, if it is a member with another cluster ID. Only a recovery gives a disk another ID.
     fn superseding_cluster(&self, peer: &ProcessIdentity) -> Option<ClusterId> {
         // During its own recovery, this node has the new ID before it has the new membership.
-        let _changing = self.changing.try_lock().ok()?;
+        let _changing = self.membership_change.try_lock().ok()?;
         let membership = self.membership();
         membership.membership().get_node(&peer.node).filter(|member| member.disk == peer.disk)?;
         peer.cluster.filter(|cluster| Some(*cluster) != self.identity().cluster)

@@ -49,9 +49,9 @@ type PeerClusters = BTreeMap<String, ClusterId>;
 
 impl NodeCore {
     /// Records the intended recipient of a request, if this node belongs to no cluster and has a different disk.
-    pub(crate) fn record_intended_recipient(&self, own: &DiskIdentity, envelope: &Envelope, topic: RpcKind) {
+    pub(crate) fn record_intended_recipient(&self, own: &DiskIdentity, envelope: &Envelope, kind: RpcKind) {
         // An invitation can refer to a disk that has since been wiped, and its cluster may not exist yet.
-        if topic == RpcKind::Invite {
+        if kind == RpcKind::Invite {
             return;
         }
         if let (Some(cluster), Some(disk)) = (envelope.cluster, envelope.disk) {
@@ -69,7 +69,7 @@ impl NodeCore {
     pub(crate) fn stop_if_wiped(&self) {
         let is_missed = self.expected_member.borrow().as_ref().is_some_and(|member| member.node == self.options.id);
         if let Some(error) = self.expected_member_error().filter(|_| is_missed) {
-            self.stop.set(FatalError::Wiped(error.to_string()));
+            self.fatal_error.set(FatalError::Wiped(error.to_string()));
         }
     }
 
@@ -77,7 +77,9 @@ impl NodeCore {
     pub(crate) fn expected_member_error(&self) -> Option<MembershipError> {
         let member = self.expected_member.borrow().clone().filter(|member| member.at.elapsed() < EXPECTATION_LIFETIME);
         let ExpectedMember { cluster, node, disk, .. } = member?;
-        let (id, peer, api) = (self.options.id, &self.options.peer, &self.options.api);
+        let id = self.options.id;
+        let peer = &self.options.peer;
+        let api = &self.options.api;
         let (then, new) = match id == node {
             true => (
                 "If that disk is lost, give this node an unused ID, remove the [[member]] entries from its \
@@ -99,15 +101,16 @@ impl NodeCore {
         if self.options.founders.len() == 1 && !self.options.raft.is_alone && !is_unknown {
             let mut calls = self.expected_member.subscribe();
             // A timeout means that no request arrived.
-            drop(timeout_at(self.opened + self.options.raft.listen_time, calls.wait_for(Option::is_some)).await);
+            drop(timeout_at(self.opened_at + self.options.raft.listen_time, calls.wait_for(Option::is_some)).await);
         }
         self.expected_member_error().map_or(Ok(()), Err)
     }
 
     /// Repeats the check until the node stops or the task is dropped.
     pub async fn watch_identity(self: Arc<Self>) {
-        let (mut had_leader, mut elections_without_leader) = (false, 0);
-        while !self.stop.is_set() {
+        let mut had_leader = false;
+        let mut elections_without_leader = 0;
+        while !self.fatal_error.is_set() {
             sleep(Duration::from_millis(self.options.raft.timers.election_max_ms)).await;
             if self.leader().is_some() && !self.has_lost_quorum() {
                 (had_leader, elections_without_leader) = (true, 0);
@@ -137,12 +140,13 @@ impl NodeCore {
 
     async fn check_identity(&self, had_leader: bool) {
         let Some(own) = self.identity().cluster else { return };
-        let (founders, members) = (self.initial_member_peers(), self.member_peers());
-        let answers = self.probe_clusters(founders.union(&members)).await;
-        let foreign: PeerClusters = answers.into_iter().filter(|(_, cluster)| *cluster != own).collect();
+        let founders = self.initial_member_peers();
+        let members = self.member_peers();
+        let peer_clusters = self.probe_clusters(founders.union(&members)).await;
+        let foreign: PeerClusters = peer_clusters.into_iter().filter(|(_, cluster)| *cluster != own).collect();
         let other = majority_cluster(&founders, &foreign).or_else(|| majority_cluster(&members, &foreign));
         match other.filter(|_| !had_leader) {
-            Some(other) => self.stop.set(FatalError::ClusterMismatch {
+            Some(other) => self.fatal_error.set(FatalError::ClusterMismatch {
                 path: self.options.data_dir.clone(),
                 own,
                 other,
@@ -165,11 +169,11 @@ impl NodeCore {
     }
 
     async fn probe_clusters(&self, peers: impl Iterator<Item = &String>) -> PeerClusters {
-        let asking = peers.map(|peer| async move {
+        let probes = peers.map(|peer| async move {
             let reply = self.probe(peer, PROBE_TIMEOUT).await.ok()?;
             reply.cluster.filter(|_| reply.formed).map(|cluster| (peer.clone(), cluster))
         });
-        join_all(asking).await.into_iter().flatten().collect()
+        join_all(probes).await.into_iter().flatten().collect()
     }
 
     fn initial_member_peers(&self) -> BTreeSet<String> {
@@ -182,17 +186,17 @@ impl NodeCore {
 }
 
 /// The one cluster to which more than half of `peers` belong, if there is one.
-fn majority_cluster(peers: &BTreeSet<String>, answers: &PeerClusters) -> Option<ClusterId> {
+fn majority_cluster(peers: &BTreeSet<String>, peer_clusters: &PeerClusters) -> Option<ClusterId> {
     let mut counts = BTreeMap::<ClusterId, usize>::new();
-    for cluster in peers.iter().filter_map(|peer| answers.get(peer)) {
+    for cluster in peers.iter().filter_map(|peer| peer_clusters.get(peer)) {
         *counts.entry(*cluster).or_default() += 1;
     }
     counts.into_iter().find(|(_, count)| *count > peers.len() / 2).map(|(cluster, _)| cluster)
 }
 
-fn addresses(answers: &PeerClusters, of: ClusterId) -> String {
-    let there = answers.iter().filter(|(_, cluster)| **cluster == of).map(|(peer, _)| peer.as_str());
-    there.collect::<Vec<_>>().join(", ")
+fn addresses(peer_clusters: &PeerClusters, wanted: ClusterId) -> String {
+    let peers = peer_clusters.iter().filter(|(_, cluster)| **cluster == wanted).map(|(peer, _)| peer.as_str());
+    peers.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -202,10 +206,10 @@ mod tests {
     const X: ClusterId = ClusterId(7);
     const Y: ClusterId = ClusterId(8);
 
-    fn check(peers: &[&str], answers: &[(&str, ClusterId)], expect: Option<ClusterId>) {
+    fn check(peers: &[&str], peer_clusters: &[(&str, ClusterId)], expect: Option<ClusterId>) {
         let peers = peers.iter().map(ToString::to_string).collect();
-        let answers = answers.iter().map(|(peer, cluster)| (peer.to_string(), *cluster)).collect();
-        assert_eq!(majority_cluster(&peers, &answers), expect);
+        let peer_clusters = peer_clusters.iter().map(|(peer, cluster)| (peer.to_string(), *cluster)).collect();
+        assert_eq!(majority_cluster(&peers, &peer_clusters), expect);
     }
 
     #[test]

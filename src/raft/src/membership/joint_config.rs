@@ -13,7 +13,8 @@ pub struct JointConfig {
 
 impl fmt::Display for JointConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (from, to) = (NodeList(&self.from), NodeList(&self.to));
+        let from = NodeList(&self.from);
+        let to = NodeList(&self.to);
         write!(
             f,
             "the membership change from {from} to {to} is incomplete: it needs a majority of both sets of voters"
@@ -60,7 +61,8 @@ pub struct QuorumShortfall {
 impl fmt::Display for QuorumShortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = spell_number(self.answering.len() + self.silent.len());
-        let (answering, silent) = (NodeList(&self.answering), NodeList(&self.silent));
+        let answering = NodeList(&self.answering);
+        let silent = NodeList(&self.silent);
         let verb = if self.answering.len() > 1 { "respond" } else { "responds" };
         match self.without {
             Some(id) if self.answering.is_empty() => write!(f, "without node {id}, no voter responds")?,

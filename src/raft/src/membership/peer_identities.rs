@@ -30,15 +30,15 @@ impl PeerIdentities {
 }
 
 impl PeerIdentityState {
-    /// How long a leader with timeouts `own` can assume that it is still the leader after a majority has responded.
+    /// How long a leader with `own_timers` can assume that it is still the leader after a majority has responded.
     /// After that, the voter with the shortest timeouts may have elected a new leader.
-    pub fn leader_lease_ms(&self, own: Timers, voters: &BTreeSet<u64>) -> u64 {
-        self.timers(voters).map(|(_, timers)| timers.election_max_ms).fold(own.election_max_ms, u64::min)
+    pub fn leader_lease_ms(&self, own_timers: Timers, voters: &BTreeSet<u64>) -> u64 {
+        self.timers(voters).map(|(_, timers)| timers.election_max_ms).fold(own_timers.election_max_ms, u64::min)
     }
 
-    /// Finds a voter whose timeouts differ from `own`.
-    pub fn find_timer_mismatch(&self, own: Timers, voters: &BTreeSet<u64>) -> Option<(u64, Timers)> {
-        self.timers(voters).find(|(_, timers)| *timers != own)
+    /// Finds a voter whose timeouts differ from `own_timers`.
+    pub fn find_timer_mismatch(&self, own_timers: Timers, voters: &BTreeSet<u64>) -> Option<(u64, Timers)> {
+        self.timers(voters).find(|(_, timers)| *timers != own_timers)
     }
 
     fn timers(&self, voters: &BTreeSet<u64>) -> impl Iterator<Item = (u64, Timers)> {
@@ -63,7 +63,7 @@ mod tests {
             members: BTreeMap::from([member(2, Timers::WAN), member(3, Timers::TEST), member(4, Timers::LAN)]),
             ..PeerIdentityState::default()
         };
-        for (own, voters, lease_ms, other) in [
+        for (own_timers, voters, lease_ms, other) in [
             (Timers::WAN, &[1][..], 2_000, None),
             (Timers::WAN, &[1, 2], 2_000, None),
             (Timers::WAN, &[1, 2, 3], 1_000, Some(3)),
@@ -71,8 +71,12 @@ mod tests {
             (Timers::LAN, &[1, 2, 3], 320, Some(2)),
         ] {
             let voters = voters.iter().copied().collect();
-            assert_eq!(known.leader_lease_ms(own, &voters), lease_ms, "{own:?} {voters:?}");
-            assert_eq!(known.find_timer_mismatch(own, &voters).map(|(id, _)| id), other, "{own:?} {voters:?}");
+            assert_eq!(known.leader_lease_ms(own_timers, &voters), lease_ms, "{own_timers:?} {voters:?}");
+            assert_eq!(
+                known.find_timer_mismatch(own_timers, &voters).map(|(id, _)| id),
+                other,
+                "{own_timers:?} {voters:?}"
+            );
         }
     }
 }

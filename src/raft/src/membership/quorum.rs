@@ -64,8 +64,8 @@ impl NodeCore {
 
     /// Rejects a voter set unless a majority of it responds.
     pub(crate) async fn ensure_quorum(&self, voters: BTreeSet<u64>, without: Option<u64>) -> MembershipResult<()> {
-        let asking = voters.iter().map(|&id| async move { self.is_responsive(id).await.then_some(id) });
-        let answering: BTreeSet<u64> = join_all(asking).await.into_iter().flatten().collect();
+        let probes = voters.iter().map(|&id| async move { self.is_responsive(id).await.then_some(id) });
+        let answering: BTreeSet<u64> = join_all(probes).await.into_iter().flatten().collect();
         if is_majority(&voters, &answering) {
             return Ok(());
         }
@@ -113,7 +113,7 @@ impl NodeCore {
         if self.voter_change().is_none() {
             return;
         }
-        if let Ok(_changing) = self.changing.try_lock() {
+        if let Ok(_changing) = self.membership_change.try_lock() {
             self.finish_voter_change().await;
         }
     }
@@ -143,8 +143,8 @@ impl NodeCore {
 
     fn removed_voters(&self, to: &BTreeSet<u64>) -> Vec<(u64, Member)> {
         let membership = self.membership();
-        let gone = membership.membership().voter_ids().filter(|id| !to.contains(id) && *id != self.options.id);
-        gone.filter_map(|id| Some((id, membership.membership().get_node(&id)?.clone()))).collect()
+        let removed = membership.membership().voter_ids().filter(|id| !to.contains(id) && *id != self.options.id);
+        removed.filter_map(|id| Some((id, membership.membership().get_node(&id)?.clone()))).collect()
     }
 }
 

@@ -41,13 +41,13 @@ impl NodeCore {
 
     /// Decides whether member `id` can stop now.
     pub(crate) fn permits_stop(&self, id: u64) -> bool {
-        let Some(mut heard) = self.time_since_contact().filter(|_| self.own_leadership().is_some()) else {
+        let Some(mut silences) = self.time_since_contact().filter(|_| self.own_leadership().is_some()) else {
             return true;
         };
-        heard.retain(|_, silent| *silent <= self.contact_timeout());
+        silences.retain(|_, silent| *silent <= self.contact_timeout());
         let membership = self.membership();
         let lists = membership.membership().get_joint_config();
-        self.stop_requests.decide(id, &heard, |staying| lists.iter().all(|voters| is_majority(voters, staying)))
+        self.stop_requests.decide(id, &silences, |staying| lists.iter().all(|voters| is_majority(voters, staying)))
     }
 
     /// Whether another reachable voter that is not shutting down could become the leader.
@@ -65,8 +65,8 @@ impl NodeCore {
 
     /// The members that have responded to this leader recently.
     pub(crate) fn recently_responsive(&self) -> Option<BTreeSet<u64>> {
-        let heard = self.time_since_contact()?;
-        Some(heard.into_iter().filter(|(_, silent)| *silent <= self.contact_timeout()).map(|(id, _)| id).collect())
+        let silences = self.time_since_contact()?;
+        Some(silences.into_iter().filter(|(_, silent)| *silent <= self.contact_timeout()).map(|(id, _)| id).collect())
     }
 
     fn contact_timeout(&self) -> Duration {

@@ -167,7 +167,7 @@ impl NodeCore {
 
     /// Updates the leader's warnings until the node stops or the task is dropped.
     pub(crate) async fn watch_snapshot_space(self: Arc<Self>) {
-        while !self.stop.is_set() {
+        while !self.fatal_error.is_set() {
             sleep(CHECK_INTERVAL).await;
             let warnings = self.check_snapshot_space().await;
             let known = std::mem::replace(&mut *lock(&self.snapshot_transfers.warnings), warnings.clone());

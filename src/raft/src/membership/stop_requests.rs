@@ -37,17 +37,17 @@ impl Default for StopRequests {
 }
 
 impl StopRequests {
-    /// Returns whether member `id` can stop. `heard` has the time since each reachable member last responded.
+    /// Returns whether member `id` can stop. `silences` has the time since each reachable member last responded.
     pub fn decide(
         &self,
         id: u64,
-        heard: &BTreeMap<u64, Duration>,
+        silences: &BTreeMap<u64, Duration>,
         is_quorum: impl FnOnce(&BTreeSet<u64>) -> bool,
     ) -> bool {
         // The lock is held until the decision is recorded. Otherwise, two members could each rely on the other to stay.
         let mut requested_at = self.requested_at.lock().expect("no holder of this lock panics");
         requested_at.insert(id, Instant::now());
-        let staying = heard.iter().filter(|&(&other, &silent)| other != id && !self.has_stopped(other, silent));
+        let staying = silences.iter().filter(|&(&other, &silent)| other != id && !self.has_stopped(other, silent));
         let staying = staying.map(|(&other, _)| other).collect();
         let is_permitted = *self.permit_all.borrow() || is_quorum(&staying);
         if is_permitted {
@@ -94,13 +94,13 @@ mod tests {
     #[test]
     fn decide_for_two_followers_at_once_permits_only_one() {
         // After this much silence, a stalled test cannot make a permitted member look restarted.
-        let heard = BTreeMap::from([1, 2, 3].map(|id| (id, Duration::from_secs(3600))));
+        let silences = BTreeMap::from([1, 2, 3].map(|id| (id, Duration::from_secs(3600))));
         for _ in 0..200 {
             let requests = StopRequests::default();
             let start = Barrier::new(2);
             let ask = |id| {
                 start.wait();
-                requests.decide(id, &heard, |staying| {
+                requests.decide(id, &silences, |staying| {
                     thread::yield_now();
                     staying.len() >= 2
                 })

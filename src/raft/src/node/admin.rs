@@ -128,7 +128,8 @@ impl Node {
 
     /// Records that a client has received a complete backup. Returns the recorded time.
     pub async fn confirm_backup(&self) -> u64 {
-        let (core, at) = (Arc::clone(&self.core), self.core.options.clock.wall_ms());
+        let core = Arc::clone(&self.core);
+        let at = self.core.options.clock.wall_ms();
         // A failure has already been logged and does not affect the client.
         drop(self.core.blocking.spawn_blocking(move || core.last_backup.confirm(at)).await);
         at

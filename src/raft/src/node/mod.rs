@@ -17,7 +17,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
-use raftq_common::{clock::Clock, net::Listener, os::runtime_thread::RuntimeThread};
+use raftq_common::{clock::Clock, net::Listener, os::runtime_thread::RuntimeThread, task::boxed};
 use raftq_types::{command::CommandRequest, feature_level::FeatureLevel};
 use tokio::{
     runtime::Handle,
@@ -114,9 +114,9 @@ struct NodeThreads {
 
 impl NodeThreads {
     /// Stops the threads after Raft has failed to start. The apply thread knows the cause if the replay failed.
-    async fn abandon(self, stop: &FatalErrorSlot, error: String) -> OpenError {
+    async fn abandon(self, fatal_error: &FatalErrorSlot, error: String) -> OpenError {
         self.join().await;
-        let reason = stop.watch().borrow().clone();
+        let reason = fatal_error.watch().borrow().clone();
         reason.map_or(OpenError::Raft(error), |reason| OpenError::Replay(reason.into()))
     }
 
@@ -145,29 +145,31 @@ impl Node {
 
     async fn open_components(options: NodeOptions) -> Result<Self, OpenError> {
         let data = DataDir::new(&options.data_dir);
-        let stop = FatalErrorSlot::new();
-        let opened = OpenedStorage::open_on_blocking_thread(data.clone(), &options, stop.clone()).await?;
+        let fatal_error = FatalErrorSlot::new();
+        let storage = OpenedStorage::open_on_blocking_thread(data.clone(), &options, fatal_error.clone()).await?;
         let threads = NodeThreads {
             consensus: RuntimeThread::start("raft-consensus")?,
-            log: opened.writer,
-            apply: opened.apply_thread,
+            log: storage.writer,
+            apply: storage.apply_thread,
         };
         let consensus = threads.consensus.handle().clone();
-        let identity = Arc::new(Mutex::new(opened.stores.identity));
+
+        let identity = Arc::new(Mutex::new(storage.stores.identity));
         let snapshots = Arc::new(SnapshotManager::new(
             data.clone(),
             Arc::clone(&identity),
-            Arc::clone(&opened.replica),
-            opened.applier.clone(),
-            opened.stores.state_name,
+            Arc::clone(&storage.replica),
+            storage.applier.clone(),
+            storage.stores.generation,
         ));
         snapshots.remove_unfinished();
-        let machine = StateMachine::new(
-            Arc::clone(&opened.replica),
-            opened.applier.clone(),
+        let state_machine = StateMachine::new(
+            Arc::clone(&storage.replica),
+            storage.applier.clone(),
             Arc::clone(&snapshots),
-            opened.log.clone(),
+            storage.log.clone(),
         );
+
         let peers = PeerPool::new(options.raft.round_trip_max(), Arc::clone(&options.tls.peer));
         let config = Arc::new(options.raft.openraft_config().validate()?);
         let metrics = Metrics::default();
@@ -180,63 +182,65 @@ impl Node {
             cluster: Arc::new(read_cluster_id(Arc::clone(&identity))),
             stall_timeout: options.raft.replication_stall_timeout(),
             followers: Arc::clone(&followers),
-            newest: opened.log.watch_last_index(),
-            stop: stop.clone(),
+            last_index: storage.log.watch_last_index(),
+            fatal_error: fatal_error.clone(),
             timers: options.raft.timers,
             metrics: Arc::clone(&metrics),
             transfers: Arc::clone(&snapshot_transfers),
         };
+
         // openraft spawns its tasks on the runtime that creates it.
-        let raft = consensus.spawn(Raft::new(options.id, config, network, opened.log.clone(), machine)).await;
+        let raft = consensus.spawn(Raft::new(options.id, config, network, storage.log.clone(), state_machine)).await;
         let raft = match raft.map_err(|e| OpenError::Raft(e.to_string()))? {
             Ok(raft) => raft,
-            Err(error) => return Err(threads.abandon(&stop, error.to_string()).await),
+            Err(error) => return Err(threads.abandon(&fatal_error, error.to_string()).await),
         };
         // openraft's metrics reflect the state on disk only after it has responded to a first call.
         raft.is_initialized().await.map_err(|e| OpenError::Raft(e.to_string()))?;
         drop(metrics.set(raft.metrics()));
+
         let core = Arc::new(NodeCore {
             last_backup: LastBackup::open(&options.data_dir),
             options,
             raft,
             consensus,
-            replica: opened.replica,
+            replica: storage.replica,
             snapshots,
             snapshot_transfers,
             snapshot_receiver,
-            applier: opened.applier,
-            log: opened.log,
-            journal: opened.stores.log,
+            applier: storage.applier,
+            log: storage.log,
+            journal: storage.stores.log,
             data,
             identity,
             peers,
-            stop,
+            fatal_error,
             blocking: TaskTracker::new(),
             compaction_requested: tokio::sync::Notify::new(),
-            changing: tokio::sync::Mutex::new(()),
+            membership_change: tokio::sync::Mutex::new(()),
             restoring: AtomicBool::new(false),
             leadership: watch::Sender::new(Leadership { role: RaftRole::Pristine, term: 0, leader: None }),
-            space: watch::Sender::new(DiskState::Sufficient),
+            disk_state: watch::Sender::new(DiskState::Sufficient),
             disks: watch::Sender::default(),
             levels: watch::Sender::default(),
             wall_clock: watch::Sender::default(),
             problem: watch::Sender::new(None),
             lease: LeaderLeaseClock::default(),
             permit_terms: Arc::default(),
-            rows: watch::Sender::default(),
-            line_to: watch::Sender::new(None),
-            heard_leader_ms: AtomicU64::new(0),
-            leader_at: Mutex::default(),
-            promised_ms: AtomicU64::new(0),
+            range_hash: watch::Sender::default(),
+            watched_leader: watch::Sender::new(None),
+            leader_contact_ms: AtomicU64::new(0),
+            leader_address: Mutex::default(),
+            pre_vote_granted_ms: AtomicU64::new(0),
             deposed_term: AtomicU64::new(0),
             proposals: OnceLock::new(),
-            proposed: handle::ProposalStats::default(),
+            proposal_stats: handle::ProposalStats::default(),
             in_flight: EntryWindow::default(),
             followers,
             stop_requests: StopRequests::default(),
             expected_member: watch::Sender::new(None),
-            opened: Instant::now(),
-            introductions: PeerIdentities::default(),
+            opened_at: Instant::now(),
+            peer_identities: PeerIdentities::default(),
             reachability: super::leadership::reachability::Reachability::default(),
             incarnation: rand::random(),
         });
@@ -247,12 +251,14 @@ impl Node {
     fn start(core: Arc<NodeCore>, threads: NodeThreads) -> Self {
         let proposals = handle::ProposalSender::default();
         let proposer = Proposer::new(Arc::clone(&core), Arc::clone(&proposals.queue));
-        let (read_indexes, asker) = read_index::channel(Arc::clone(&core));
-        let (tasks, cancel) = (TaskTracker::new(), CancellationToken::new());
+        let (read_indexes, read_index_task) = read_index::channel(Arc::clone(&core));
+        let tasks = TaskTracker::new();
+        let cancel = CancellationToken::new();
         drop(core.proposals.set(proposals));
         let node = Self { core, read_indexes, tasks, cancel, threads: Arc::new(Mutex::new(Some(threads))) };
+
         node.spawn("the task that proposes requests", proposer.run());
-        node.spawn("the task that serves reads", asker.run());
+        node.spawn("the task that serves reads", read_index_task.run());
         node.spawn("the maintenance task", MaintenanceTask::new(Arc::clone(&node.core)).run());
         node.spawn("the compaction task", CompactionTask::new(Arc::clone(&node.core)).run());
         node.spawn("the snapshot space check", Arc::clone(&node.core).watch_snapshot_space());
@@ -271,8 +277,9 @@ impl Node {
 
     /// Spawns a component that runs until it finishes or the node stops.
     fn spawn(&self, part: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let (cancel, watched) = (self.cancel.clone(), self.supervise(part, task));
-        self.tasks.spawn(async move { cancel.run_until_cancelled(watched).await });
+        let cancel = self.cancel.clone();
+        let supervised = self.supervise(part, boxed(task));
+        self.tasks.spawn(boxed(async move { _ = cancel.run_until_cancelled(supervised).await }));
     }
 
     /// Like [`Self::spawn`], but on the consensus thread. The task must never block.
@@ -283,7 +290,7 @@ impl Node {
 
     /// Wraps a task that the node cannot work without. If the task panics, the node stops.
     pub fn supervise<T: Future<Output = ()>>(&self, part: &'static str, task: T) -> impl Future<Output = ()> + use<T> {
-        self.core.stop.clone().supervise(part, task)
+        self.core.fatal_error.clone().supervise(part, task)
     }
 
     /// The node's data directory.
@@ -295,7 +302,7 @@ impl Node {
     /// the caller's runtime.
     pub fn serve_peers(&self, listener: impl Into<Listener>) {
         let serving = server::serve(listener.into(), Arc::clone(&self.core), Handle::current(), self.cancel.clone());
-        self.tasks.spawn_on(self.supervise("the peer listener", serving), &self.core.consensus);
+        self.tasks.spawn_on(boxed(self.supervise("the peer listener", serving)), &self.core.consensus);
     }
 
     /// Starts the tasks that find and verify this node's cluster. A node without a cluster determines whether its disk
@@ -372,11 +379,12 @@ impl Node {
         min_index: u64,
         deadline: Instant,
     ) -> Result<StateView, ReadError> {
-        let read = match consistency {
+        let read_index = match consistency {
             Consistency::Linearizable => self.read_indexes.get(deadline).await?,
             Consistency::Local => 0,
         };
-        let at_least = read.max(min_index);
+
+        let at_least = read_index.max(min_index);
         self.core.wait_until_applied(at_least, deadline).await?;
         Ok(StateView::open(Arc::clone(&self.core.replica), at_least).await)
     }
@@ -496,7 +504,7 @@ impl Node {
 
     /// Subscribes to the reason why this node must stop. Once a reason is set, the process should exit and report it.
     pub fn watch_fatal_error(&self) -> watch::Receiver<Option<FatalError>> {
-        self.core.stop.watch()
+        self.core.fatal_error.watch()
     }
 
     /// Provides access to command output on this node and on the other members.
@@ -522,16 +530,19 @@ impl Node {
 
     /// Stops without transferring leadership.
     pub async fn halt(self) {
-        self.core.stop.mark_raft_shutdown();
+        self.core.fatal_error.mark_raft_shutdown();
         if let Err(error) = self.core.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         // Raft must stop first, because it would treat an aborted snapshot as a storage failure.
         self.core.snapshots.shutdown().await;
+
         self.cancel.cancel();
         self.tasks.close();
         self.tasks.wait().await;
         self.core.peers.close();
+
+        // The threads outlive the tasks, some of which run on them. Only the first clone that halts finds them here.
         let threads = self.threads.lock().expect("no holder of this lock panics").take();
         let Some(threads) = threads else { return };
         threads.join().await;
@@ -550,7 +561,7 @@ async fn watch_raft(core: Arc<NodeCore>) {
     while metrics.changed().await.is_ok() {
         core.publish_leadership();
     }
-    core.stop.record_raft_exit(match core.metrics().running_state {
+    core.fatal_error.record_raft_exit(match core.metrics().running_state {
         Err(error) => FatalError::from_raft(&error),
         Ok(()) => FatalError::RaftPanicked,
     });

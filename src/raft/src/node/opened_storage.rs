@@ -33,21 +33,22 @@ impl OpenedStorage {
     pub async fn open_on_blocking_thread(
         data: DataDir,
         options: &NodeOptions,
-        stop: FatalErrorSlot,
+        fatal_error: FatalErrorSlot,
     ) -> Result<Self, OpenError> {
         let node = options.id;
-        let knows = options.raft.feature_level;
-        let program = options.raft.program.clone();
-        let opening = tokio::task::spawn_blocking(move || Self::open(&data, node, knows, program, stop));
+        let supported_level = options.raft.feature_level;
+        let recovery = options.raft.program.clone();
+        let opening =
+            tokio::task::spawn_blocking(move || Self::open(&data, node, supported_level, recovery, fatal_error));
         opening.await.map_err(|error| OpenError::Raft(error.to_string()))?
     }
 
     fn open(
         data: &DataDir,
         node: u64,
-        knows: FeatureLevel,
-        program: RecoveryPolicy,
-        stop: FatalErrorSlot,
+        supported_level: FeatureLevel,
+        recovery: RecoveryPolicy,
+        fatal_error: FatalErrorSlot,
     ) -> Result<Self, OpenError> {
         let stores = data.open(node, rows::FAMILIES, AppliedPosition::stored_index)?;
         if stores.identity.removed {
@@ -56,11 +57,16 @@ impl OpenedStorage {
         if fence::is_fenced(data, &stores.identity)? {
             return Err(OpenError::Superseded { data_dir: data.path().to_path_buf(), marker: fence::marker(data) });
         }
-        let replica = Arc::new(Replica::load(Arc::clone(&stores.state), knows, stop.clone())?);
-        let (log, writer) = LogStore::open(Arc::clone(&stores.log), replica.current().applied.log_id, stop.clone())?;
+
+        // The state is loaded first, because the log checks itself against the state's position.
+        let replica = Arc::new(Replica::load(Arc::clone(&stores.state), supported_level, fatal_error.clone())?);
+        let (log, writer) =
+            LogStore::open(Arc::clone(&stores.log), replica.current().applied.log_id, fatal_error.clone())?;
         // Nothing that remains in the log has been purged, so all of it counts toward the next snapshot.
         replica.bytes_since_snapshot.store(log.bytes(), Ordering::Relaxed);
-        let (applier, apply_thread) = Applier::start(Arc::clone(&replica), Some(log.clone()), node, program, stop)?;
+
+        let (applier, apply_thread) =
+            Applier::start(Arc::clone(&replica), Some(log.clone()), node, recovery, fatal_error)?;
         Ok(Self { stores, log, writer, replica, applier, apply_thread })
     }
 }

@@ -40,7 +40,7 @@ impl NodeCore {
         let within = deadline.saturating_duration_since(Instant::now()) / 2;
         let departure = RemovalNotice { leaving, within_ms: within.as_millis() as u64 };
         let membership = self.membership();
-        let asking = membership.membership().nodes().map(|(&id, member)| async move {
+        let calls = membership.membership().nodes().map(|(&id, member)| async move {
             // Skip a frozen member, which would only delay the removal.
             if !self.is_responsive(id).await {
                 return (id, None);
@@ -53,14 +53,14 @@ impl NodeCore {
             };
             (id, Some(copied))
         });
-        let mut answers: FuturesUnordered<_> = asking.collect();
+        let mut responses: FuturesUnordered<_> = calls.collect();
         let copied = loop {
-            match answers.next().await {
+            match responses.next().await {
                 Some((id, _)) if id != leaving => {}
                 answer => break answer.and_then(|(_, copied)| copied),
             }
         };
-        let why = match copied {
+        let reason = match copied {
             Some(Ok(UnreplicatedOutputs { bytes: 0, .. })) => return Ok(None),
             Some(Ok(UnreplicatedOutputs { bytes, is_refused: false })) => {
                 return Err(MembershipError::UnreplicatedOutputs { id: leaving, mb: bytes.div_ceil(1 << 20) });
@@ -72,7 +72,7 @@ impl NodeCore {
             Some(Err(CallError::Rejected { .. })) => "runs a version that cannot copy output",
             Some(Err(_)) | None => "is not responding",
         };
-        Ok(Some(unreplicated_output_warning(leaving, why)))
+        Ok(Some(unreplicated_output_warning(leaving, reason)))
     }
 
     /// Verifies that every output here also has a copy on a member other than `leaving`, and creates the missing
@@ -81,7 +81,8 @@ impl NodeCore {
         &self,
         RemovalNotice { leaving, within_ms }: RemovalNotice,
     ) -> UnreplicatedOutputs {
-        let (outputs, deadline) = (&self.options.outputs, Instant::now() + Duration::from_millis(within_ms));
+        let outputs = &self.options.outputs;
+        let deadline = Instant::now() + Duration::from_millis(within_ms);
         if self.copy_targets(Some(leaving)).is_empty() {
             return UnreplicatedOutputs::default();
         }
@@ -108,7 +109,8 @@ impl NodeCore {
 
     /// Returns how many bytes no member accepts, or `None` if the time ran out while copying.
     async fn copy_until_deadline(&self, leaving: u64, deadline: Instant) -> Option<u64> {
-        let (outputs, mut rejected) = (&self.options.outputs, 0);
+        let outputs = &self.options.outputs;
+        let mut rejected = 0;
         loop {
             outputs.recheck_unreplicated(&self.copy_targets(Some(leaving)));
             match timeout_at(deadline, self.copy_due_runs(leaving)).await {
@@ -137,9 +139,9 @@ impl NodeCore {
     }
 }
 
-fn unreplicated_output_warning(id: u64, why: &str) -> String {
+fn unreplicated_output_warning(id: u64, reason: &str) -> String {
     format!(
-        "job output that only node {id} has was not copied, because the node {why}; to preserve the output, copy \
+        "job output that only node {id} has was not copied, because the node {reason}; to preserve the output, copy \
          `output` from its data directory into the data directory of another node"
     )
 }

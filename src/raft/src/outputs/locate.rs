@@ -94,11 +94,8 @@ impl OutputLocation {
 }
 
 impl NodeCore {
-    pub(crate) async fn read_local_output(
-        &self,
-        question: OutputRequest,
-    ) -> Result<Option<OutputChunk>, PeerRejection> {
-        let OutputRequest { run, stream, from, most } = question;
+    pub(crate) async fn read_local_output(&self, request: OutputRequest) -> Result<Option<OutputChunk>, PeerRejection> {
+        let OutputRequest { run, stream, from, most } = request;
         let most = (most as usize).min(CHUNK_BYTES_MAX);
         let reading =
             self.options.outputs.run_blocking(IoClass::Read, move |store| store.read(run, stream, from, most));
@@ -106,46 +103,47 @@ impl NodeCore {
     }
 
     async fn find_output(&self, run: AttemptId, stream: Stream, from: u64, total: Option<u64>) -> OutputLocation {
-        let (outputs, question) = (&self.options.outputs, OutputRequest { run, stream, from, most: 0 });
-        let mut place = OutputLocation::default();
-        let (own_id, own) = self.query_output(self.options.id, question).await;
-        place.consider(own_id, own, from);
-        let is_upload_current = total.is_none() && place.best_chunk.is_some() && outputs.was_recently_compared(run);
-        if place.is_sufficient(from, total) || outputs.is_local(run) || is_upload_current {
-            return place;
+        let outputs = &self.options.outputs;
+        let request = OutputRequest { run, stream, from, most: 0 };
+        let mut location = OutputLocation::default();
+        let (own_id, own_response) = self.query_output(self.options.id, request).await;
+        location.consider(own_id, own_response, from);
+        let is_upload_current = total.is_none() && location.best_chunk.is_some() && outputs.was_recently_compared(run);
+        if location.is_sufficient(from, total) || outputs.is_local(run) || is_upload_current {
+            return location;
         }
         let mut lookups = FuturesUnordered::new();
         for id in self.copy_targets(None) {
-            lookups.push(self.query_output(id, question));
+            lookups.push(self.query_output(id, request));
         }
         while let Some((id, response)) = lookups.next().await {
-            place.consider(id, response, from);
-            if place.is_sufficient(from, total) {
-                return place;
+            location.consider(id, response, from);
+            if location.is_sufficient(from, total) {
+                return location;
             }
         }
-        if place.node == Some(own_id) {
+        if location.node == Some(own_id) {
             outputs.mark_compared(run);
         }
         let reaches_end =
-            place.best_chunk.as_ref().zip(total).is_some_and(|(best_chunk, total)| best_chunk.end >= total);
-        if let Some(holder) = place.node
+            location.best_chunk.as_ref().zip(total).is_some_and(|(best_chunk, total)| best_chunk.end >= total);
+        if let Some(holder) = location.node
             && reaches_end
-            && !place.unasked.is_empty()
+            && !location.unasked.is_empty()
             && self.has_only_trim_gap(holder, run, stream).await
         {
             // The stream limit dropped the missing part, so the unreachable members do not have it either.
-            place.unasked.clear();
+            location.unasked.clear();
         }
-        place
+        location
     }
 
     /// Queries a member for its range, unless it is known to be unreachable. This node is treated as unreachable while
     /// its disk hangs.
-    async fn query_output(&self, id: u64, question: OutputRequest) -> (u64, Result<Option<OutputChunk>, NoResponse>) {
+    async fn query_output(&self, id: u64, request: OutputRequest) -> (u64, Result<Option<OutputChunk>, NoResponse>) {
         let normal = if id == self.options.id { READ_TIMEOUT } else { LOOKUP_TIMEOUT };
         match self.reachability.timeout(id, normal) {
-            Some(within) => (id, self.fetch_output(id, question, within).await),
+            Some(within) => (id, self.fetch_output(id, request, within).await),
             None => (id, Err(NoResponse)),
         }
     }
@@ -153,11 +151,11 @@ impl NodeCore {
     async fn fetch_output(
         &self,
         id: u64,
-        question: OutputRequest,
+        request: OutputRequest,
         within: Duration,
     ) -> Result<Option<OutputChunk>, NoResponse> {
         let response = if id == self.options.id {
-            let Ok(response) = timeout(within, self.read_local_output(question)).await else {
+            let Ok(response) = timeout(within, self.read_local_output(request)).await else {
                 self.reachability.record_timeout(id);
                 return Err(NoResponse);
             };
@@ -166,7 +164,7 @@ impl NodeCore {
         } else {
             let membership = self.membership();
             let member = membership.membership().get_node(&id).ok_or(NoResponse)?;
-            self.call_member((id, member), RpcKind::Output, &question, within).await.map_err(|error| error.to_string())
+            self.call_member((id, member), RpcKind::Output, &request, within).await.map_err(|error| error.to_string())
         };
         response.map_err(|error| {
             tracing::debug!(member = id, %error, "cannot read output from a member");

@@ -18,14 +18,15 @@ impl NodeCore {
         if paths.is_empty() || !self.replica.summary().feature_level.rules().start_failures_try_other_workers {
             return false;
         }
-        let (membership, question) = (self.membership(), FileExistsRequest { paths });
+        let membership = self.membership();
+        let request = FileExistsRequest { paths };
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
-        let asking = others.map(|(id, member)| {
-            self.call_member::<_, bool>((*id, member), RpcKind::HasFile, &question, REQUEST_TIMEOUT)
+        let calls = others.map(|(id, member)| {
+            self.call_member::<_, bool>((*id, member), RpcKind::HasFile, &request, REQUEST_TIMEOUT)
         });
-        let mut answers: FuturesUnordered<_> = asking.collect();
-        while let Some(answer) = answers.next().await {
-            if let Ok(true) = answer {
+        let mut responses: FuturesUnordered<_> = calls.collect();
+        while let Some(response) = responses.next().await {
+            if let Ok(true) = response {
                 return true;
             }
         }

@@ -72,35 +72,36 @@ impl NodeCore {
     /// Verifies or creates the second copies of one batch of due runs. Copies on member `leaving` do not count. The
     /// caller holds the replication lock.
     pub(crate) async fn replicate_batch(&self, leaving: Option<u64>) -> BatchOutcome {
-        let (outputs, members) = (&self.options.outputs, self.copy_targets(leaving));
+        let outputs = &self.options.outputs;
+        let members = self.copy_targets(leaving);
         let batch = if members.is_empty() { Vec::new() } else { outputs.due_attempts(BATCH_ATTEMPTS_MAX) };
         if batch.is_empty() {
             return BatchOutcome::default();
         }
         let mut runs: Vec<AttemptId> = batch.iter().map(|due| due.run).collect();
-        let Ok(own) = self.local_inventory(runs.clone()).await else {
+        let Ok(local) = self.local_inventory(runs.clone()).await else {
             return BatchOutcome { has_more: false, rejected_bytes: outputs.due_bytes() };
         };
-        runs.truncate(own.holdings.len());
+        runs.truncate(local.holdings.len());
         let mut targets = self.query_targets(&members, &runs).await;
         let count = targets.iter().map(|target| target.inventory.holdings.len()).fold(runs.len(), usize::min);
 
         let mut outcome =
             BatchOutcome { has_more: count < batch.len() || count == BATCH_ATTEMPTS_MAX, rejected_bytes: 0 };
         let deadline = Instant::now() + BATCH_TIME;
-        for (position, (due, own)) in batch.into_iter().zip(own.holdings).take(count).enumerate() {
+        for (position, (due, local)) in batch.into_iter().zip(local.holdings).take(count).enumerate() {
             if Instant::now() > deadline {
                 outcome.has_more = true;
                 break;
             }
-            if own.has_corrupt_segments && self.repair_output(due.run, &targets).await {
+            if local.has_corrupt_segments && self.repair_output(due.run, &targets).await {
                 // The run stays due, and the next batch compares its repaired files.
                 outcome.has_more = true;
                 continue;
             }
             let mut holder = None;
-            if !own.is_empty() {
-                let verified = targets.iter().find(|target| target.inventory.holdings[position].covers(&own));
+            if !local.is_empty() {
+                let verified = targets.iter().find(|target| target.inventory.holdings[position].covers(&local));
                 if leaving.is_some() && verified.is_some_and(|target| target.has_evicted) {
                     // A removal has no later sweep to correct a stale result, so the next batch checks this run again.
                     outcome.has_more = true;
@@ -111,7 +112,7 @@ impl NodeCore {
                     holder = due.holder.filter(|id| members.contains(id) && self.is_briefly_down(*id));
                 }
                 if holder.is_none() {
-                    holder = self.place_copy(&due, &own, position, &mut targets).await;
+                    holder = self.place_copy(&due, &local, position, &mut targets).await;
                 }
                 if holder.is_none() {
                     outcome.rejected_bytes += due.usage.length;
@@ -244,11 +245,11 @@ impl NodeCore {
         run: AttemptId,
         stream: Stream,
     ) -> Result<StreamInventory, CallError> {
-        let (mut holding, mut from) = (StreamInventory::default(), 0);
+        let mut holding = StreamInventory::default();
+        let mut from = 0;
         loop {
-            let question = OutputRequest { run, stream, from, most: 0 };
-            let chunk: Option<OutputChunk> =
-                self.call_member(peer, RpcKind::Output, &question, REQUEST_TIMEOUT).await?;
+            let request = OutputRequest { run, stream, from, most: 0 };
+            let chunk: Option<OutputChunk> = self.call_member(peer, RpcKind::Output, &request, REQUEST_TIMEOUT).await?;
             let Some(chunk) = chunk.filter(|chunk| chunk.whole_to > from) else { return Ok(holding) };
             holding.ranges.push((chunk.begins, chunk.whole_to));
             if chunk.whole_to >= chunk.end {
@@ -262,7 +263,7 @@ impl NodeCore {
     async fn place_copy(
         &self,
         due: &DueAttempt,
-        own: &AttemptInventory,
+        local: &AttemptInventory,
         position: usize,
         targets: &mut [CopyTarget],
     ) -> Option<u64> {
@@ -279,7 +280,7 @@ impl NodeCore {
             if target.rejections >= REJECTIONS_MAX {
                 continue;
             }
-            match self.copy_and_verify(due, own, target).await {
+            match self.copy_and_verify(due, local, target).await {
                 Ok(true) => return Some(target.id),
                 // The member has no space, or its copy has a gap that appending cannot fill.
                 Ok(false) => {}
@@ -297,10 +298,11 @@ impl NodeCore {
     async fn copy_and_verify(
         &self,
         due: &DueAttempt,
-        own: &AttemptInventory,
+        local: &AttemptInventory,
         target: &mut CopyTarget,
     ) -> Result<bool, CallError> {
-        let (peer, capacity) = ((target.id, &target.member), target.inventory.capacity);
+        let peer = (target.id, &target.member);
+        let capacity = target.inventory.capacity;
         if !capacity.fits(due.usage) {
             let request = CopySpaceRequest { run: due.run, usage: due.usage };
             let has_space = capacity.has_older_than(due.usage)
@@ -317,7 +319,7 @@ impl NodeCore {
         }
         let inventory = self.fetch_inventory(peer, &[due.run], REQUEST_TIMEOUT).await?;
         target.inventory.capacity = inventory.capacity;
-        Ok(inventory.holdings.first().is_some_and(|copy| copy.covers(own)))
+        Ok(inventory.holdings.first().is_some_and(|copy| copy.covers(local)))
     }
 
     async fn send_copy(&self, run: AttemptId, peer: (u64, &Member)) -> Result<(), CallError> {
@@ -350,15 +352,17 @@ impl NodeCore {
 
     /// Returns whether the segment is intact now, or `None` if its bytes could not be fetched or written.
     async fn repair_segment(&self, run: AttemptId, corrupt: &CorruptSegment, peer: (u64, &Member)) -> Option<bool> {
-        let (outputs, range) = (&self.options.outputs, corrupt.range());
+        let outputs = &self.options.outputs;
+        let range = corrupt.range();
         let mut from = range.start;
         while from < range.end {
             let most = REPAIR_CHUNK_BYTES.min(range.end - from) as u32;
-            let question = OutputRequest { run, stream: corrupt.stream(), from, most };
+            let request = OutputRequest { run, stream: corrupt.stream(), from, most };
             let chunk: Option<OutputChunk> =
-                self.call_member(peer, RpcKind::Output, &question, REQUEST_TIMEOUT).await.ok()?;
+                self.call_member(peer, RpcKind::Output, &request, REQUEST_TIMEOUT).await.ok()?;
             let chunk = chunk.filter(|chunk| chunk.begins == from && chunk.whole_to >= range.end)?;
-            let (segment, length) = (corrupt.clone(), chunk.bytes.len());
+            let segment = corrupt.clone();
+            let length = chunk.bytes.len();
             if length == 0 {
                 return None;
             }

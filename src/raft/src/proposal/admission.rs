@@ -39,12 +39,16 @@ pub struct FreeSpace {
 
 impl FreeSpace {
     pub fn from_disk(disk: DiskSpace, options: &RaftOptions) -> Self {
-        let share = |watermark: u64, files: u64| match disk.total {
+        let scaled_limit = |watermark: u64, files: u64| match disk.total {
             // The size is unknown.
             0 => 0,
             total => (watermark / FULL_SIZE_MB * (total >> 20).min(FULL_SIZE_MB)).max(files * LOG_FILE_BYTES),
         };
-        Self { free: disk.free, low: share(options.space_low_bytes, 3), full: share(options.space_full_bytes, 2) }
+        Self {
+            free: disk.free,
+            low: scaled_limit(options.space_low_bytes, 3),
+            full: scaled_limit(options.space_full_bytes, 2),
+        }
     }
 
     pub fn state(self) -> DiskState {
@@ -68,7 +72,7 @@ pub enum Lane {
 impl Lane {
     pub fn of(command: &Command) -> Self {
         let disk = command.facts().disk;
-        match unwrap(command) {
+        match inner_command(command) {
             Command::Leases { items, .. }
                 if disk == DiskClass::Negligible && items.iter().all(|item| item.action.renews_lease()) =>
             {
@@ -112,9 +116,9 @@ fn admit_to_full_disk(command: &mut Command) -> bool {
 /// outcomes are therefore accepted if they share a request with the renewal of a job that is still running. They are
 /// limited in number, because no further job starts.
 fn fit_on_full_disk(items: &[LeaseItem]) -> bool {
-    let ending = items.iter().filter(|item| item.action.ends_lease().is_some());
-    let ending: BTreeSet<_> = ending.map(|item| item.lease).collect();
-    let keeps_job_running = items.iter().any(|item| item.action.renews_lease() && !ending.contains(&item.lease));
+    let final_calls = items.iter().filter(|item| item.action.ends_lease().is_some());
+    let ending_leases: BTreeSet<_> = final_calls.map(|item| item.lease).collect();
+    let keeps_job_running = items.iter().any(|item| item.action.renews_lease() && !ending_leases.contains(&item.lease));
     items.iter().all(|item| match item.action.disk_class() {
         DiskClass::Negligible => true,
         // A large touch can be repeated without end.
@@ -124,12 +128,12 @@ fn fit_on_full_disk(items: &[LeaseItem]) -> bool {
 }
 
 /// Returns the command without its token and conditions.
-fn unwrap(command: &Command) -> &Command {
+fn inner_command(command: &Command) -> &Command {
     match command {
         Command::Chunk { command, .. }
         | Command::IfVersion { command, .. }
         | Command::As(_, command)
-        | Command::Anonymous(command) => unwrap(command),
+        | Command::Anonymous(command) => inner_command(command),
         command => command,
     }
 }

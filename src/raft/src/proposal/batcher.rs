@@ -17,11 +17,11 @@ use raftq_types::{
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
-    leadership::wall_clock::ClockConsensus,
+    leadership::wall_clock::{ClockConsensus, PreviousTimestamp},
     node_core::NodeCore,
     proposal::{
         caller::Caller,
-        handle::Proposal,
+        handle::{Proposal, ProposalParts},
         queue::{Postponed, ProposalQueue},
         window::WindowSlots,
     },
@@ -50,11 +50,14 @@ impl Drop for Proposer {
 #[derive(Clone, Copy)]
 struct TermClock {
     leader: LeaderId,
-    cluster_ms: u64,
-    elapsed_ms: u64,
-    /// The wall time of the last entry, and when it was stamped.
-    wall_ms: u64,
-    wall_at_ms: u64,
+    /// The cluster clock at the end of the inherited log.
+    start_cluster_ms: u64,
+    /// This node's elapsed time when it took over the cluster clock.
+    start_elapsed_ms: u64,
+    /// The wall time of the last entry.
+    last_wall_ms: u64,
+    /// This node's elapsed time when that entry was stamped.
+    last_elapsed_ms: u64,
 }
 
 impl Proposer {
@@ -64,9 +67,12 @@ impl Proposer {
 
     /// Runs until it is canceled.
     pub async fn run(mut self) {
-        let (newest, mut durable) = (self.core.log.watch_last_index(), self.core.log.watch_durable_index());
+        let last_index = self.core.log.watch_last_index();
+        let mut durable_index = self.core.log.watch_durable_index();
         loop {
             self.queue.wait_for_request().await;
+
+            // The requests stay queued until the window has room, so that later arrivals can join the same entry.
             let overlaps = self.core.followers.favor_pipelining(self.core.membership().membership().voter_ids());
             let window = &self.core.in_flight;
             let slots = if overlaps { window.reserve_one().await } else { window.reserve_all().await };
@@ -74,16 +80,22 @@ impl Proposer {
                 self.reject_all();
                 continue;
             };
-            let group = self.queue.take_entry();
-            if group.is_empty() {
+
+            let proposals = self.queue.take_entry();
+            if proposals.is_empty() {
+                // Every caller has given up in the meantime.
                 continue;
             }
-            let (clocks, previous) = (self.next_clocks(term_clock), *newest.borrow());
-            let decided = self.propose(group, (term_clock.leader, clocks), slots).await;
+
+            let clocks = self.next_clocks(term_clock);
+            let previous_index = *last_index.borrow();
+            let decided = self.propose(proposals, term_clock.leader, clocks, slots).await;
+
+            // The next entry gathers requests until this one is synced. The outcome also ends the wait, because the
+            // followers can commit an entry without the leader's disk, and a rejected entry is never written.
             if overlaps {
-                // The followers can commit an entry without the leader's disk, and a rejected entry is never written.
                 tokio::select! {
-                    _ = durable.wait_for(|&durable| durable > previous) => {}
+                    _ = durable_index.wait_for(|&index| index > previous_index) => {}
                     _ = decided => {}
                 }
             }
@@ -93,25 +105,31 @@ impl Proposer {
     fn reject_all(&self) {
         let leader = self.core.leader().filter(|leader| leader.id != self.core.options.id);
         for proposal in self.queue.take_all() {
-            let (_, _, caller) = proposal.into_parts();
-            caller.reject(leader.clone());
+            proposal.into_parts().caller.reject(leader.clone());
         }
     }
 
     /// Passes an entry to Raft. The returned channel closes when the entry's callers have their responses.
     async fn propose(
         &self,
-        group: Vec<Proposal>,
-        (leader, clocks): (LeaderId, EntryClocks),
+        proposals: Vec<Proposal>,
+        leader: LeaderId,
+        clocks: EntryClocks,
         mut slots: WindowSlots,
     ) -> oneshot::Receiver<()> {
-        slots.grow_for(group.iter().map(|proposal| proposal.encoded.len()).sum());
-        self.core.proposed.entries.fetch_add(1, Ordering::Relaxed);
-        self.core.proposed.requests.fetch_add(group.len() as u64, Ordering::Relaxed);
-        let (requests, encoded, callers): (Vec<_>, Vec<_>, Vec<_>) =
-            group.into_iter().map(Proposal::into_parts).collect();
+        slots.grow_for(proposals.iter().map(|proposal| proposal.encoded.len()).sum());
+        self.core.proposal_stats.entries.fetch_add(1, Ordering::Relaxed);
+        self.core.proposal_stats.requests.fetch_add(proposals.len() as u64, Ordering::Relaxed);
+
+        // The three lists keep the same order, because responses are matched to callers by position.
+        let (requests, encoded, callers): (Vec<_>, Vec<_>, Vec<_>) = proposals
+            .into_iter()
+            .map(Proposal::into_parts)
+            .map(|ProposalParts { request, encoded, caller }| (request, encoded, caller))
+            .collect();
         let entry = QueueEntry { clocks, leader_term: self.leader_term(leader), requests };
         let payload = Payload::from_requests(entry, &encoded);
+
         let core = Arc::clone(&self.core);
         let queue = Arc::clone(&self.queue);
         let (undecided, decided) = oneshot::channel();
@@ -120,6 +138,8 @@ impl Proposer {
             queue.resume(send_responses(callers, encoded, result, &core));
             drop((slots, undecided));
         });
+
+        // The clocks are valid only in this term, so `with_leader` makes Raft reject the entry in any other.
         if let Err(error) = self.core.raft.write(payload).responder(callback).with_leader(leader).await {
             // The callback is dropped with the entry, so its callers learn that the outcome is unknown.
             tracing::warn!(%error, "proposal lost");
@@ -129,13 +149,20 @@ impl Proposer {
 
     /// The clocks of the next entry.
     fn next_clocks(&mut self, term_clock: TermClock) -> EntryClocks {
-        let TermClock { cluster_ms, elapsed_ms, wall_ms, wall_at_ms, .. } = term_clock;
         let clock = &self.core.options.clock;
-        let (now_ms, since) = (clock.elapsed_ms(), |at_ms: u64| clock.elapsed_ms().saturating_sub(at_ms));
-        let (last, uptime) = ((wall_ms, since(wall_at_ms)), self.core.opened.elapsed());
-        let wall_ms = self.core.wall_clock.borrow().next_timestamp(clock.wall_ms(), last, uptime);
-        self.term_clock = Some(TermClock { wall_ms, wall_at_ms: now_ms, ..term_clock });
-        EntryClocks { cluster: ClusterMs(cluster_ms + since(elapsed_ms)), wall: WallMs(wall_ms) }
+        let now_ms = clock.elapsed_ms();
+
+        let previous = PreviousTimestamp {
+            wall_ms: term_clock.last_wall_ms,
+            age_ms: clock.elapsed_ms().saturating_sub(term_clock.last_elapsed_ms),
+        };
+        let uptime = self.core.opened_at.elapsed();
+        let wall_ms = self.core.wall_clock.borrow().next_timestamp(clock.wall_ms(), previous, uptime);
+        self.term_clock = Some(TermClock { last_wall_ms: wall_ms, last_elapsed_ms: now_ms, ..term_clock });
+
+        // The cluster clock advances only while there is a leader, so an election uses up no time of a lease.
+        let term_age_ms = clock.elapsed_ms().saturating_sub(term_clock.start_elapsed_ms);
+        EntryClocks { cluster: ClusterMs(term_clock.start_cluster_ms + term_age_ms), wall: WallMs(wall_ms) }
     }
 
     fn leader_term(&self, leader: LeaderId) -> LeaderTerm {
@@ -148,12 +175,20 @@ impl Proposer {
         if let Some(term_clock) = self.term_clock.filter(|term_clock| term_clock.leader == leader) {
             return Some(term_clock);
         }
+
+        // A new term continues from its predecessor's last entry, so that the cluster clock never goes backward.
         let elapsed_ms = self.core.options.clock.elapsed_ms();
         let EntryClocks { cluster, wall } = self.last_logged_clocks(leader).await?;
         self.core.choose_initial_level(leader).await?;
         self.wait_for_clock_comparison().await;
-        let (cluster_ms, wall_ms) = (cluster.0, wall.0);
-        self.term_clock = Some(TermClock { leader, cluster_ms, elapsed_ms, wall_ms, wall_at_ms: elapsed_ms });
+
+        self.term_clock = Some(TermClock {
+            leader,
+            start_cluster_ms: cluster.0,
+            start_elapsed_ms: elapsed_ms,
+            last_wall_ms: wall.0,
+            last_elapsed_ms: elapsed_ms,
+        });
         self.term_clock
     }
 
@@ -167,6 +202,7 @@ impl Proposer {
     /// Waits for the last clock reading in the log. A new leader starts with an empty entry. Once that entry is
     /// applied, all earlier entries have been applied too.
     async fn last_logged_clocks(&self, leader: LeaderId) -> Option<EntryClocks> {
+        // Subscribing before the first check ensures that no change is missed.
         let mut index = self.core.replica.watch_index();
         let mut metrics = self.core.raft.server_metrics();
         loop {
@@ -177,6 +213,7 @@ impl Proposer {
             if self.core.own_leadership() != Some(leader) {
                 return None;
             }
+
             tokio::select! {
                 changed = index.changed() => changed.ok()?,
                 changed = openraft::async_runtime::WatchReceiver::changed(&mut metrics) => changed.ok()?,
@@ -185,7 +222,7 @@ impl Proposer {
     }
 }
 
-/// Returns the requests that the entry has postponed.
+/// Passes the outcome of an entry to its callers, and returns the requests that the entry has postponed.
 fn send_responses(
     callers: Vec<Caller>,
     encoded: Vec<Vec<u8>>,
@@ -194,10 +231,10 @@ fn send_responses(
 ) -> Vec<Postponed> {
     let mut postponed = Vec::new();
     match result {
-        Ok(response) => {
-            let index = response.log_id.index;
-            for ((caller, answer), encoded) in callers.into_iter().zip(response.data.0).zip(encoded) {
-                postponed.extend(caller.respond(index, answer, encoded));
+        Ok(applied) => {
+            let index = applied.log_id.index;
+            for ((caller, response), encoded) in callers.into_iter().zip(applied.data.0).zip(encoded) {
+                postponed.extend(caller.respond(index, response, encoded));
             }
         }
         Err(ClientWriteError::ForwardToLeader(forward)) => {

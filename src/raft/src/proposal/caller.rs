@@ -1,7 +1,7 @@
 //! Responds to the caller of a request that has been proposed, or continues the request if its entry ran out of budget
 //! ([`raftq_types::remainder`]). A caller therefore never sees a partial response.
 
-use std::sync::{Arc, atomic::AtomicU8};
+use std::sync::Arc;
 
 use raftq_types::{applied::CommandResponse, codec, command::CommandRequest};
 
@@ -9,14 +9,18 @@ use crate::{
     proposal::{
         handle::{CommittedResponse, Proposal, ProposalResponder, ProposeError},
         queue::Postponed,
+        stage::ProposalStage,
     },
     status::KnownLeader,
 };
 
+/// The part of a [`Proposal`] that stays behind while its request is in the log.
 pub struct Caller {
-    pub(super) fate: Arc<AtomicU8>,
-    pub(super) reply: ProposalResponder,
+    pub(super) stage: Arc<ProposalStage>,
+    pub(super) responder: ProposalResponder,
+    /// The response so far, if an earlier entry has postponed the request or a part of it.
     pub(super) partial: Option<CommandResponse>,
+    /// Whether the request has an idempotency key.
     pub(super) has_key: bool,
 }
 
@@ -24,19 +28,22 @@ impl Caller {
     /// Sends the response, or returns the proposal that continues the request. `encoded` is what was proposed.
     pub fn respond(self, index: u64, response: CommandResponse, encoded: Vec<u8>) -> Option<Postponed> {
         let has_begun = !response.has_not_begun();
-        let next = response.is_partial().then(|| self.next_request(&response, encoded));
+        let continuation = response.is_partial().then(|| self.next_request(&response, encoded));
+
         // The state machine stores the partial response of a request with a key, and completes that response itself.
-        let answer = match self.partial {
+        let response = match self.partial {
             Some(partial) if !self.has_key => partial.completed_by(response),
             _ => response,
         };
-        let Some((request, encoded)) = next else {
+
+        let Some((request, encoded)) = continuation else {
             // Sending fails only if the caller is no longer waiting.
-            drop(self.reply.send(Ok(CommittedResponse { index, answer })));
+            drop(self.responder.send(Ok(CommittedResponse { index, answer: response })));
             return None;
         };
-        let Self { fate, reply, .. } = self;
-        let proposal = Proposal { request, encoded, fate, reply, companions: Vec::new(), partial: Some(answer) };
+
+        let Self { stage, responder, .. } = self;
+        let proposal = Proposal { request, encoded, stage, responder, companions: Vec::new(), partial: Some(response) };
         Some(Postponed { proposal, has_begun })
     }
 
@@ -44,8 +51,10 @@ impl Caller {
     fn next_request(&self, response: &CommandResponse, encoded: Vec<u8>) -> (CommandRequest, Vec<u8>) {
         let mut request: CommandRequest = codec::decode_part(&encoded).expect("this process has encoded the request");
         if self.has_key {
+            // The state machine finds the request's progress under its key.
             return (request, encoded);
         }
+
         request.command = request.command.remainder(response);
         let encoded = codec::encode_part(&request);
         (request, encoded)
@@ -57,10 +66,10 @@ impl Caller {
             Some(_) => ProposeError::OutcomeUnknown,
             None => ProposeError::NotLeader { leader },
         };
-        drop(self.reply.send(Err(error)));
+        drop(self.responder.send(Err(error)));
     }
 
     pub fn report_unknown_outcome(self) {
-        drop(self.reply.send(Err(ProposeError::OutcomeUnknown)));
+        drop(self.responder.send(Err(ProposeError::OutcomeUnknown)));
     }
 }

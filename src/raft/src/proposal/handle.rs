@@ -13,10 +13,7 @@
 //! A request without a response either was never proposed or has an unknown outcome. An
 //! unknown outcome is never reported as a failure.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU8, AtomicU64, Ordering},
-};
+use std::sync::{Arc, atomic::AtomicU64};
 
 use futures::{
     FutureExt,
@@ -30,7 +27,7 @@ use tokio::{
 };
 
 use crate::{
-    proposal::{admission::Lane, caller::Caller, queue::ProposalQueue, renewal::renewal_for},
+    proposal::{admission::Lane, caller::Caller, queue::ProposalQueue, renewal::renewal_for, stage::ProposalStage},
     status::KnownLeader,
 };
 
@@ -83,20 +80,24 @@ pub struct ProposalStats {
     pub requests: AtomicU64,
 }
 
-const WAITING: u8 = 0;
-const PROPOSED: u8 = 1;
-const ABANDONED: u8 = 2;
-
+/// A request that waits for a log entry.
 pub struct Proposal {
     pub request: CommandRequest,
     /// The encoded request. The caller encodes it, because there are many callers but only one proposer.
     pub encoded: Vec<u8>,
-    pub(super) fate: Arc<AtomicU8>,
-    pub reply: ProposalResponder,
+    pub(super) stage: Arc<ProposalStage>,
+    pub responder: ProposalResponder,
     /// The requests that follow this request in the same entry.
     pub companions: Vec<Companion>,
     /// The response so far, if an earlier entry has postponed the request or a part of it.
     pub partial: Option<CommandResponse>,
+}
+
+/// A [`Proposal`], split into what enters the log and what is needed to respond.
+pub struct ProposalParts {
+    pub request: CommandRequest,
+    pub encoded: Vec<u8>,
+    pub caller: Caller,
 }
 
 /// A request that enters the log only together with another request, and after it in the same entry. If the other request
@@ -107,8 +108,8 @@ pub type ProposalResponder = oneshot::Sender<Result<CommittedResponse, ProposeEr
 
 /// The caller's side of a [`Proposal`].
 pub struct PendingResponse {
-    answer: oneshot::Receiver<Result<CommittedResponse, ProposeError>>,
-    fate: Arc<AtomicU8>,
+    receiver: oneshot::Receiver<Result<CommittedResponse, ProposeError>>,
+    stage: Arc<ProposalStage>,
 }
 
 /// A request in the queue or in flight.
@@ -143,12 +144,12 @@ impl ProposalSender {
         companions: Vec<Companion>,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
-        let encoded_request = match codec::encode_part_within(&request, INLINE_ENCODE_BYTES_MAX) {
-            Some(encoded) => self.enqueue(request, encoded, companions),
-            None => return Either::Right(self.clone().propose_large(request, deadline).boxed()),
+        let Some(encoded) = codec::encode_part_within(&request, INLINE_ENCODE_BYTES_MAX) else {
+            return Either::Right(self.clone().propose_large(request, deadline).boxed());
         };
-        Either::Left(match encoded_request {
-            Ok(encoded_request) => Either::Left(encoded_request.wait_until(deadline)),
+
+        Either::Left(match self.enqueue(request, encoded, companions) {
+            Ok(pending) => Either::Left(pending.wait_until(deadline)),
             Err(error) => Either::Right(ready(Err(error))),
         })
     }
@@ -162,6 +163,7 @@ impl ProposalSender {
     ) -> Option<(Companion, impl Future<Output = Result<CommittedResponse, ProposeError>> + use<>)> {
         let encoded = codec::encode_part_within(&request, COMPANION_BYTES_MAX).filter(|_| !self.queue.has_backlog())?;
         let memory = reserve_memory(&self.control_memory, &encoded).ok()?;
+
         let (proposal, response) = Proposal::new(request, encoded);
         Some((Companion(proposal), PendingProposal { response, memory }.wait_until(deadline)))
     }
@@ -181,6 +183,7 @@ impl ProposalSender {
         encoded: Vec<u8>,
         companions: Vec<Companion>,
     ) -> Result<PendingProposal, ProposeError> {
+        // Each lane has its own memory, so that a flood of submissions cannot crowd out results or renewals.
         let lane = Lane::of(&request.command);
         let memory = match lane {
             Lane::Control => &self.control_memory,
@@ -188,6 +191,7 @@ impl ProposalSender {
             Lane::Submission => &self.submission_memory,
         };
         let memory = reserve_memory(memory, &encoded).inspect_err(|_| self.queue.push_renewal_for(&request))?;
+
         let (proposal, response) = Proposal::new(request, encoded);
         self.queue.push(lane, Proposal { companions, ..proposal })?;
         Ok(PendingProposal { response, memory })
@@ -204,9 +208,8 @@ fn reserve_memory(memory: &Arc<Semaphore>, encoded: &[u8]) -> Result<OwnedSemaph
 /// # Errors
 /// [`ProposeError::TooLarge`]
 pub async fn encode(request: CommandRequest) -> Result<(CommandRequest, Vec<u8>), ProposeError> {
-    let most = REQUEST_BYTES_MAX;
     let encoding = tokio::task::spawn_blocking(move || {
-        let encoded = codec::encode_part_within(&request, most);
+        let encoded = codec::encode_part_within(&request, REQUEST_BYTES_MAX);
         encoded.map(|encoded| (request, encoded)).ok_or(ProposeError::TooLarge)
     });
     // The task fails to return a result only if the node is stopping.
@@ -216,31 +219,26 @@ pub async fn encode(request: CommandRequest) -> Result<(CommandRequest, Vec<u8>)
 impl PendingProposal {
     /// Waits until the request is applied, or until `deadline`.
     fn wait_until(self, deadline: Instant) -> impl Future<Output = Result<CommittedResponse, ProposeError>> {
-        let Self { response: PendingResponse { answer, fate }, memory } = self;
-        timeout_at(deadline, answer).map(move |answered| {
+        let Self { response: PendingResponse { receiver, stage }, memory } = self;
+        timeout_at(deadline, receiver).map(move |received| {
             drop(memory);
-            answered.ok().and_then(Result::ok).unwrap_or_else(|| Err(missing_response_error(&fate)))
-        })
-    }
-}
+            if let Ok(Ok(outcome)) = received {
+                return outcome;
+            }
 
-/// Returns the error for a request without a response. A request that has not been proposed yet is abandoned, so it
-/// never will be.
-fn missing_response_error(fate: &AtomicU8) -> ProposeError {
-    match fate.compare_exchange(WAITING, ABANDONED, Ordering::AcqRel, Ordering::Acquire) {
-        Ok(_) | Err(ABANDONED) => ProposeError::Deadline,
-        Err(_) => ProposeError::OutcomeUnknown,
+            // The deadline has passed, or the proposal was dropped. That is a definite failure only if the request can
+            // still be kept out of the log.
+            Err(if stage.try_abandon() { ProposeError::Deadline } else { ProposeError::OutcomeUnknown })
+        })
     }
 }
 
 impl Proposal {
     pub fn new(request: CommandRequest, encoded: Vec<u8>) -> (Self, PendingResponse) {
-        let fate = Arc::new(AtomicU8::new(WAITING));
-        let (reply, answer) = oneshot::channel();
-        (
-            Self { request, encoded, fate: Arc::clone(&fate), reply, companions: Vec::new(), partial: None },
-            PendingResponse { answer, fate },
-        )
+        let stage = Arc::new(ProposalStage::waiting());
+        let (responder, receiver) = oneshot::channel();
+        let response = PendingResponse { receiver, stage: Arc::clone(&stage) };
+        (Self { request, encoded, stage, responder, companions: Vec::new(), partial: None }, response)
     }
 
     /// Returns a proposal that renews the leases of a rejected request, and for which nobody waits.
@@ -257,14 +255,13 @@ impl Proposal {
 
     /// Marks the request as proposed. Returns false if the caller is gone or its deadline has already passed.
     pub fn try_mark_proposed(&self) -> bool {
-        let mark = || self.fate.compare_exchange(WAITING, PROPOSED, Ordering::AcqRel, Ordering::Acquire).is_ok();
-        !self.reply.is_closed() && (self.partial.is_some() || mark())
+        // A postponed request was already marked for its first entry.
+        !self.responder.is_closed() && (self.partial.is_some() || self.stage.try_propose())
     }
 
-    /// Separates the request, which becomes part of an entry, from what is needed to respond to the caller.
-    pub fn into_parts(self) -> (CommandRequest, Vec<u8>, Caller) {
-        let Self { request, encoded, fate, reply, partial, .. } = self;
+    pub fn into_parts(self) -> ProposalParts {
+        let Self { request, encoded, stage, responder, partial, .. } = self;
         let has_key = request.key.is_some();
-        (request, encoded, Caller { fate, reply, partial, has_key })
+        ProposalParts { request, encoded, caller: Caller { stage, responder, partial, has_key } }
     }
 }

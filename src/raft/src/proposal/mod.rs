@@ -6,4 +6,5 @@ mod caller;
 pub mod handle;
 pub mod queue;
 pub mod renewal;
+mod stage;
 pub mod window;

@@ -12,12 +12,21 @@ const PIPELINING_ROUND_TRIP_MIN: Duration = Duration::from_millis(1);
 #[derive(Debug, Default)]
 pub struct FollowerLinks(Mutex<BTreeMap<u64, FollowerLink>>);
 
+/// How a follower reads the requests on a replication connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ReplicationMode {
+    /// It reads further requests while earlier ones wait for its disk.
+    #[default]
+    Pipelined,
+    /// It reads a request only after it has answered the previous one, as older versions do.
+    Sequential,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct FollowerLink {
     /// The fastest heartbeat of this term. A slower heartbeat shows load, not distance.
     round_trip: Option<Duration>,
-    /// Whether the follower reads a request only after it has answered the previous one.
-    is_sequential: bool,
+    mode: ReplicationMode,
 }
 
 impl FollowerLinks {
@@ -25,8 +34,8 @@ impl FollowerLinks {
         self.lock().entry(follower).or_default().round_trip = Some(round_trip);
     }
 
-    pub fn set_pipelining(&self, follower: u64, pipelines: bool) {
-        self.lock().entry(follower).or_default().is_sequential = !pipelines;
+    pub fn set_mode(&self, follower: u64, mode: ReplicationMode) {
+        self.lock().entry(follower).or_default().mode = mode;
     }
 
     /// Whether several entries in flight commit sooner than one at a time. With a sequential follower they commit
@@ -35,7 +44,7 @@ impl FollowerLinks {
         let links = self.lock();
         let mut is_far = false;
         for link in voters.filter_map(|voter| links.get(&voter)) {
-            if link.is_sequential {
+            if link.mode == ReplicationMode::Sequential {
                 return false;
             }
             is_far |= link.round_trip >= Some(PIPELINING_ROUND_TRIP_MIN);
@@ -57,7 +66,7 @@ mod tests {
         let links = FollowerLinks::default();
         links.set_round_trip(2, Duration::from_micros(200));
         links.set_round_trip(3, Duration::from_millis(30));
-        links.set_pipelining(4, false);
+        links.set_mode(4, ReplicationMode::Sequential);
         let favors = |voters: &[u64]| links.favor_pipelining(voters.iter().copied());
         assert_eq!(
             [favors(&[1]), favors(&[1, 2]), favors(&[1, 2, 3]), favors(&[1, 3, 4])],

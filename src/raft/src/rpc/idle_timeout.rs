@@ -17,8 +17,8 @@ pub struct TransferTimeouts {
     pub chunk: Duration,
     /// The time allowed to respond after the last chunk. This includes verifying the data, loading it into a store and
     /// syncing it.
-    pub answer: Duration,
-    /// Added to `answer` for each MiB.
+    pub response: Duration,
+    /// Added to `response` for each MiB.
     pub answer_per_mib: Duration,
 }
 
@@ -26,12 +26,12 @@ impl TransferTimeouts {
     /// Allows for a disk that writes at least 10 MB per second.
     pub const SNAPSHOT: Self = Self {
         chunk: Duration::from_secs(60),
-        answer: Duration::from_secs(600),
+        response: Duration::from_secs(600),
         answer_per_mib: Duration::from_millis(100),
     };
 
     fn response_timeout(self, bytes: usize) -> Duration {
-        self.answer + self.answer_per_mib * u32::try_from(bytes >> 20).unwrap_or(u32::MAX)
+        self.response + self.answer_per_mib * u32::try_from(bytes >> 20).unwrap_or(u32::MAX)
     }
 }
 
@@ -44,8 +44,8 @@ pub fn with_idle_timeout(
     let mut bytes = 0;
     let chunks = chunks.map(Some).chain(stream::iter([None])).filter_map(move |chunk| {
         bytes += chunk.as_ref().and_then(|chunk| chunk.as_ref().ok()).map_or(0, Bytes::len);
-        let left = if chunk.is_some() { limits.chunk } else { limits.response_timeout(bytes) };
-        due.send_replace(Instant::now() + left);
+        let allowance = if chunk.is_some() { limits.chunk } else { limits.response_timeout(bytes) };
+        due.send_replace(Instant::now() + allowance);
         ready(chunk)
     });
     (chunks, wait_until_overdue(until))
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     const SOME: Duration = Duration::from_millis(200);
-    const LIMITS: TransferTimeouts = TransferTimeouts { chunk: SOME, answer: SOME, answer_per_mib: SOME };
+    const LIMITS: TransferTimeouts = TransferTimeouts { chunk: SOME, response: SOME, answer_per_mib: SOME };
 
     /// Consumes the chunks and responds after `answered_after`. Returns false if the transfer times out.
     async fn arrives(chunks: impl Stream<Item = io::Result<Bytes>>, answered_after: Duration) -> bool {

@@ -38,13 +38,21 @@ pub struct PipelinedConnection {
 
 impl PipelinedConnection {
     pub(super) fn new(frames: FrameStream, peer: PeerIdentity) -> Self {
-        let (chunks, small_frames) = (VecDeque::new(), BytesMut::new());
-        Self { frames, peer, chunks, small_frames, needs_flush: false, written_bytes: 0, has_large_buffer: false }
+        Self {
+            frames,
+            peer,
+            chunks: VecDeque::new(),
+            small_frames: BytesMut::new(),
+            needs_flush: false,
+            written_bytes: 0,
+            has_large_buffer: false,
+        }
     }
 
     pub fn queue_request(&mut self, head: Bytes, body: Bytes) {
         self.queue_frame(head);
         framing::frames(body).for_each(|frame| self.queue_frame(frame));
+        // An empty frame ends the request.
         self.queue_frame(Bytes::new());
     }
 
@@ -53,17 +61,21 @@ impl PipelinedConnection {
         if frame.len() <= COPIED_BYTES_MAX {
             self.small_frames.extend_from_slice(&frame);
         } else {
+            // The small frames go first, because they end with this frame's length.
             self.chunks.extend([self.small_frames.split().freeze(), frame]);
         }
     }
 
     /// The next frame, or `None` once the other side has closed the connection. Cancel-safe.
     pub async fn next_frame(&mut self) -> io::Result<Option<Bytes>> {
+        // Reading continues while a write is blocked. Otherwise, two nodes with full buffers would wait for each other.
         let frame = poll_fn(|context| match self.poll_write_queue(context) {
             Poll::Ready(Err(error)) => Poll::Ready(Some(Err(error))),
             Poll::Ready(Ok(())) | Poll::Pending => self.frames.poll_next_unpin(context),
         });
         let frame = frame.await.transpose()?;
+
+        // One large entry would otherwise occupy its memory for as long as the connection lasts.
         self.has_large_buffer |= frame.as_ref().is_some_and(|frame| frame.len() > IDLE_BUFFER_BYTES_MAX);
         if self.has_large_buffer && self.frames.read_buffer().is_empty() {
             *self.frames.read_buffer_mut() = BytesMut::new();
@@ -91,6 +103,7 @@ impl PipelinedConnection {
         if !self.small_frames.is_empty() {
             self.chunks.push_back(self.small_frames.split().freeze());
         }
+
         let mut stream: Pin<&mut MaybeTlsStream> = Pin::new(self.frames.get_mut());
         while let Some(chunk) = self.chunks.front_mut() {
             let written = ready!(stream.as_mut().poll_write(context, chunk))?;
@@ -104,6 +117,8 @@ impl PipelinedConnection {
                 self.chunks.pop_front();
             }
         }
+
+        // TLS can hold back written bytes until it is flushed.
         if self.needs_flush {
             ready!(stream.poll_flush(context))?;
             self.needs_flush = false;

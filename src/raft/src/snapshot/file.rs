@@ -101,8 +101,8 @@ impl<R: Read> SnapshotDecoder<R> {
     }
 
     /// Reads all rows that follow the header. The rows are fully verified only when this returns successfully.
-    pub fn rows(&mut self, each: RowVisitor<'_>) -> Result<SnapshotTrailer, SnapshotError> {
-        rows(&mut self.0, each)
+    pub fn rows(&mut self, visit: RowVisitor<'_>) -> Result<SnapshotTrailer, SnapshotError> {
+        rows(&mut self.0, visit)
     }
 
     /// The number of bytes read so far; at the end, the size of the snapshot.
@@ -124,14 +124,15 @@ impl<R: Read> Read for CountingReader<R> {
     }
 }
 
-fn rows(input: &mut impl Read, each: RowVisitor<'_>) -> Result<SnapshotTrailer, SnapshotError> {
-    let (mut hasher, mut rows) = (Xxh3::new(), 0);
+fn rows(input: &mut impl Read, visit: RowVisitor<'_>) -> Result<SnapshotTrailer, SnapshotError> {
+    let mut hasher = Xxh3::new();
+    let mut rows = 0;
     loop {
         let frame = read_frame(input)?;
         if frame.is_empty() {
             break;
         }
-        rows += read_rows(&frame, &mut hasher, each)?;
+        rows += read_rows(&frame, &mut hasher, visit)?;
     }
     let trailer: SnapshotTrailer = codec::decode(Format::TRAILER, &read_frame(input)?).map_err(decode_error)?;
     let found = SnapshotTrailer { rows, hash: hasher.digest128() };
@@ -156,7 +157,9 @@ fn is_replicated_row(family: ColumnFamilySpec, key: &[u8]) -> bool {
 }
 
 fn write_rows(out: &mut impl Write, pinned: &StoreSnapshot) -> Result<SnapshotTrailer, SnapshotError> {
-    let (mut frame, mut hasher, mut rows) = (Vec::with_capacity(FRAME_BYTES * 2), Xxh3::new(), 0);
+    let mut frame = Vec::with_capacity(FRAME_BYTES * 2);
+    let mut hasher = Xxh3::new();
+    let mut rows = 0;
     for (number, &family) in FAMILIES.iter().enumerate() {
         let number = u8::try_from(number).expect("there are fewer than 256 families");
         let mut failed = None;
@@ -193,14 +196,14 @@ fn put_row(frame: &mut Vec<u8>, family: u8, key: &[u8], value: &[u8]) {
     frame.extend_from_slice(value);
 }
 
-fn read_rows(mut frame: &[u8], hasher: &mut Xxh3, each: RowVisitor<'_>) -> Result<u64, SnapshotError> {
+fn read_rows(mut frame: &[u8], hasher: &mut Xxh3, visit: RowVisitor<'_>) -> Result<u64, SnapshotError> {
     hasher.update(frame);
     let mut rows = 0;
     while !frame.is_empty() {
         let ((family, key, value), rest) = take_row(frame).ok_or_else(|| corrupt_error("a row is truncated"))?;
         let family =
             FAMILIES.get(usize::from(family)).ok_or_else(|| corrupt_error("a row has an unknown column family"))?;
-        each(*family, key, value)?;
+        visit(*family, key, value)?;
         rows += 1;
         frame = rest;
     }
@@ -264,6 +267,6 @@ fn decode_error(error: CodecError) -> SnapshotError {
     }
 }
 
-fn corrupt_error(why: impl Into<String>) -> SnapshotError {
-    SnapshotError::Corrupt(why.into())
+fn corrupt_error(reason: impl Into<String>) -> SnapshotError {
+    SnapshotError::Corrupt(reason.into())
 }

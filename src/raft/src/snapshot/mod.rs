@@ -62,7 +62,7 @@ const BACKUPS_MAX: usize = 8;
 pub struct SnapshotFile {
     file: Arc<File>,
     pub bytes: u64,
-    incoming: Arc<TempSnapshotFile>,
+    temp_file: Arc<TempSnapshotFile>,
 }
 
 /// Where the content of a snapshot comes from.
@@ -79,7 +79,7 @@ pub enum SnapshotSource {
 #[derive(Clone)]
 pub struct PinnedSnapshot {
     snapshots: Arc<SnapshotManager>,
-    pinned: Arc<StoreSnapshot>,
+    rows: Arc<StoreSnapshot>,
     /// Counts a backup toward [`BACKUPS_MAX`] for as long as its rows are pinned.
     _backup_slot: Option<Arc<OwnedSemaphorePermit>>,
 }
@@ -97,11 +97,11 @@ pub struct SnapshotManager {
     measurement: tokio::sync::Mutex<Option<Measurement>>,
     /// The last entry whose effects are known to be durable. The log can be purged up to this entry.
     flushed: Mutex<Option<LogId>>,
-    pub(crate) taken: LogRetention,
-    incoming: AtomicU64,
+    pub(crate) log_retention: LogRetention,
+    next_temp_file: AtomicU64,
     backup_slots: Arc<Semaphore>,
     /// The builds and installations that are running, and the signal that stops them with the node.
-    work: TaskTracker,
+    tasks: TaskTracker,
     stopping: CancellationToken,
 }
 
@@ -111,35 +111,37 @@ pub struct TempSnapshotFile(PathBuf);
 
 pub struct SnapshotBuildTask {
     snapshot: Option<(SnapshotMeta, PinnedSnapshot)>,
+    /// The bytes of entries that this snapshot covers. Entries applied during the flush count toward the next one.
     bytes_before: u64,
 }
 
 impl SnapshotFile {
     /// Streams the file's content. Reads run on blocking threads.
     pub fn chunks(self) -> impl Stream<Item = io::Result<Bytes>> + use<> {
-        stream::try_unfold(0, move |at| {
+        stream::try_unfold(0, move |offset| {
             let file = self.clone();
             async move {
-                if at >= file.bytes {
+                if offset >= file.bytes {
                     return Ok(None);
                 }
-                let chunk = tokio::task::spawn_blocking(move || file.chunk(at)).await.map_err(io::Error::other)??;
-                let next = at + chunk.len() as u64;
+                let chunk =
+                    tokio::task::spawn_blocking(move || file.chunk(offset)).await.map_err(io::Error::other)??;
+                let next = offset + chunk.len() as u64;
                 Ok::<_, io::Error>(Some((chunk, next)))
             }
         })
     }
 
-    fn chunk(&self, at: u64) -> io::Result<Bytes> {
+    fn chunk(&self, offset: u64) -> io::Result<Bytes> {
         use std::os::unix::fs::FileExt;
-        let left = usize::try_from(self.bytes - at).unwrap_or(usize::MAX);
-        let mut chunk = vec![0; left.min(CHUNK_BYTES)];
-        self.file.read_exact_at(&mut chunk, at)?;
+        let remaining = usize::try_from(self.bytes - offset).unwrap_or(usize::MAX);
+        let mut chunk = vec![0; remaining.min(CHUNK_BYTES)];
+        self.file.read_exact_at(&mut chunk, offset)?;
         Ok(Bytes::from(chunk))
     }
 
     pub(crate) fn path(&self) -> &Path {
-        self.incoming.path()
+        self.temp_file.path()
     }
 }
 
@@ -149,7 +151,7 @@ impl SnapshotSource {
     pub fn retain_log(&self, meta: &SnapshotMeta) -> Option<LogRetentionGuard> {
         match self {
             SnapshotSource::File(_) | SnapshotSource::Staged(_) => None,
-            SnapshotSource::Pinned(frozen) => Some(frozen.snapshots.taken.add(meta.last_log_id?.index)),
+            SnapshotSource::Pinned(pinned) => Some(pinned.snapshots.log_retention.add(meta.last_log_id?.index)),
         }
     }
 
@@ -157,7 +159,7 @@ impl SnapshotSource {
     pub fn chunks(self) -> BoxStream<'static, io::Result<Bytes>> {
         match self {
             SnapshotSource::File(file) => file.chunks().boxed(),
-            SnapshotSource::Pinned(frozen) => frozen.chunks().boxed(),
+            SnapshotSource::Pinned(pinned) => pinned.chunks().boxed(),
             SnapshotSource::Staged(_) => stream::iter([Err(staged_error())]).boxed(),
         }
     }
@@ -166,7 +168,7 @@ impl SnapshotSource {
     pub async fn into_file(self) -> io::Result<SnapshotFile> {
         match self {
             SnapshotSource::File(file) => Ok(file),
-            SnapshotSource::Pinned(frozen) => frozen.into_file().await,
+            SnapshotSource::Pinned(pinned) => pinned.into_file().await,
             SnapshotSource::Staged(_) => Err(staged_error()),
         }
     }
@@ -175,7 +177,8 @@ impl SnapshotSource {
 impl PinnedSnapshot {
     /// Encodes the snapshot while the stream is read.
     pub fn chunks(self) -> impl Stream<Item = io::Result<Bytes>> {
-        let (tasks, stopping) = (self.snapshots.work.clone(), self.snapshots.stopping.clone());
+        let tasks = self.snapshots.tasks.clone();
+        let stopping = self.snapshots.stopping.clone();
         sender::chunks(tasks, stopping, STALL_TIMEOUT, move |out| self.write(out))
     }
 
@@ -186,18 +189,19 @@ impl PinnedSnapshot {
 
     /// Writes the snapshot to a file. Dropping the future stops the write.
     pub async fn into_file(self) -> io::Result<SnapshotFile> {
-        let incoming = self.snapshots.new_temp_file();
-        let mut file = self.snapshots.open_for_receive(&incoming)?;
+        let temp_file = self.snapshots.new_temp_file();
+        let mut file = self.snapshots.open_for_receive(&temp_file)?;
+
         let mut chunks = std::pin::pin!(self.chunks());
         while let Some(chunk) = chunks.next().await {
             file = file.write_chunk(chunk?).await?;
         }
-        incoming.open()
+        temp_file.open()
     }
 
     /// Stops the node if its own rows are unreadable, as every other read of the state does.
     fn write(&self, out: impl Write) -> io::Result<()> {
-        let Err(error) = file::write(out, self.snapshots.cluster(), &self.pinned) else { return Ok(()) };
+        let Err(error) = file::write(out, self.snapshots.cluster(), &self.rows) else { return Ok(()) };
         if let SnapshotError::Io(error) = &error
             && let Some(error) = error.get_ref().and_then(|source| source.downcast_ref::<StorageError>())
         {
@@ -213,7 +217,7 @@ impl SnapshotManager {
         identity: Arc<Mutex<DiskIdentity>>,
         replica: Arc<Replica>,
         applier: Applier,
-        state_name: StoreGeneration,
+        generation: StoreGeneration,
     ) -> Self {
         let flushed = replica.current().applied.log_id;
         Self {
@@ -221,14 +225,14 @@ impl SnapshotManager {
             identity,
             replica,
             applier,
-            last_generation: AtomicU64::new(state_name.0),
+            last_generation: AtomicU64::new(generation.0),
             measurement: tokio::sync::Mutex::default(),
             // The state that was loaded at startup is already durable.
             flushed: Mutex::new(flushed),
-            taken: LogRetention::default(),
-            incoming: AtomicU64::new(0),
+            log_retention: LogRetention::default(),
+            next_temp_file: AtomicU64::new(0),
             backup_slots: Arc::new(Semaphore::new(BACKUPS_MAX)),
-            work: TaskTracker::new(),
+            tasks: TaskTracker::new(),
             stopping: CancellationToken::new(),
         }
     }
@@ -236,8 +240,8 @@ impl SnapshotManager {
     /// Stops builds and installations, and returns once none of them uses a store any longer.
     pub async fn shutdown(&self) {
         self.stopping.cancel();
-        self.work.close();
-        self.work.wait().await;
+        self.tasks.close();
+        self.tasks.wait().await;
     }
 
     /// Pins the current state. openraft calls this between two chunks of apply.
@@ -249,23 +253,24 @@ impl SnapshotManager {
 
     /// The current state, to be sent or written to a file. `None` if nothing was applied yet.
     pub fn current(self: &Arc<Self>) -> Option<Snapshot> {
-        let (meta, frozen) = self.pin_state();
+        let (meta, pinned) = self.pin_state();
         meta.last_log_id?;
-        Some(Snapshot { meta, snapshot: SnapshotSource::Pinned(frozen) })
+        Some(Snapshot { meta, snapshot: SnapshotSource::Pinned(pinned) })
     }
 
     /// Pins the current state for a backup. Returns `None` if too many backups are in progress.
     pub fn pin_for_backup(self: &Arc<Self>) -> Option<(SnapshotMeta, PinnedSnapshot)> {
         let slot = Arc::clone(&self.backup_slots).try_acquire_owned().ok()?;
-        let (meta, frozen) = self.pin_state();
-        Some((meta, PinnedSnapshot { _backup_slot: Some(Arc::new(slot)), ..frozen }))
+        let (meta, pinned) = self.pin_state();
+        Some((meta, PinnedSnapshot { _backup_slot: Some(Arc::new(slot)), ..pinned }))
     }
 
     /// Pins the current state, even if it is empty.
     pub fn pin_state(self: &Arc<Self>) -> (SnapshotMeta, PinnedSnapshot) {
+        // One read lock covers the rows and the position, so that both describe the same entry.
         let current = self.replica.current();
-        let pinned = Arc::new(current.store.pin());
-        (current.applied.meta(), PinnedSnapshot { snapshots: Arc::clone(self), pinned, _backup_slot: None })
+        let rows = Arc::new(current.store.pin());
+        (current.applied.meta(), PinnedSnapshot { snapshots: Arc::clone(self), rows, _backup_slot: None })
     }
 
     /// The last entry whose effects are known to be durable. The log is never purged beyond it, which is why the state
@@ -280,19 +285,19 @@ impl SnapshotManager {
 
     /// A new file for a backup that is received, or a snapshot that is written.
     pub fn new_temp_file(&self) -> TempSnapshotFile {
-        let number = self.incoming.fetch_add(1, Ordering::Relaxed);
+        let number = self.next_temp_file.fetch_add(1, Ordering::Relaxed);
         TempSnapshotFile(self.data.snapshots().join(format!("incoming-{}-{number}", std::process::id())))
     }
 
     /// Opens a temporary file for writing.
-    pub fn open_for_receive(&self, incoming: &TempSnapshotFile) -> io::Result<ThrottledFile> {
-        Ok(ThrottledFile::new(File::create(incoming.path())?, self.stopping.clone()))
+    pub fn open_for_receive(&self, temp_file: &TempSnapshotFile) -> io::Result<ThrottledFile> {
+        Ok(ThrottledFile::new(File::create(temp_file.path())?, self.stopping.clone()))
     }
 
-    fn set_flushed(&self, reach: Option<LogId>) {
+    fn set_flushed(&self, log_id: Option<LogId>) {
         let mut flushed = self.lock_flushed();
         // A newer state may have been installed during the flush.
-        *flushed = (*flushed).max(reach);
+        *flushed = (*flushed).max(log_id);
     }
 
     /// Loads the rows that follow a snapshot's header into an empty store. Calls `before_row` with the size of each row.
@@ -343,7 +348,7 @@ impl TempSnapshotFile {
     pub fn open(self) -> io::Result<SnapshotFile> {
         let file = File::open(&self.0)?;
         let bytes = file.metadata()?.len();
-        Ok(SnapshotFile { file: Arc::new(file), bytes, incoming: Arc::new(self) })
+        Ok(SnapshotFile { file: Arc::new(file), bytes, temp_file: Arc::new(self) })
     }
 }
 
@@ -375,16 +380,19 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuildTask {
 
     /// Flushes the state store, so that everything that was pinned is in its files.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let (meta, frozen) = self.snapshot.take().ok_or_else(|| io::Error::other("a builder builds once"))?;
-        let snapshots = Arc::clone(&frozen.snapshots);
-        let flushing = snapshots.work.spawn_blocking(move || frozen.pinned.store().flush().map(|()| frozen));
-        let frozen = flushing.await.map_err(io::Error::other)?.inspect_err(|error| {
+        let (meta, pinned) = self.snapshot.take().ok_or_else(|| io::Error::other("a builder builds once"))?;
+        let snapshots = Arc::clone(&pinned.snapshots);
+
+        let flushing = snapshots.tasks.spawn_blocking(move || pinned.rows.store().flush().map(|()| pinned));
+        let pinned = flushing.await.map_err(io::Error::other)?.inspect_err(|error| {
             tracing::error!(%error, "cannot flush the state");
         })?;
+
+        // This allows purging the log, so it must follow the flush. Until then, only the log had these entries on disk.
         snapshots.set_flushed(meta.last_log_id);
         snapshots.replica.record_snapshot_bytes(self.bytes_before);
         tracing::debug!(%meta, "state flushed");
-        Ok(Snapshot { meta, snapshot: SnapshotSource::Pinned(frozen) })
+        Ok(Snapshot { meta, snapshot: SnapshotSource::Pinned(pinned) })
     }
 }
 

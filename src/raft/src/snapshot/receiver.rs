@@ -97,26 +97,33 @@ impl SnapshotReceiver {
     ) -> io::Result<ReceivedSnapshot<'_>> {
         let slot = self.slot.acquire().await.map_err(io::Error::other)?;
         let disk = Arc::clone(&self.disk);
-        let available = self.snapshots.work.spawn_blocking(move || disk.available_bytes()).await?;
+        let available = self.snapshots.tasks.spawn_blocking(move || disk.available_bytes()).await?;
+
         let previous = self.lock_failure().clone();
         if let Some(failure) = previous.as_ref().filter(|failure| failure.blocks_retry(available)) {
+            // The delay must not hold up another transfer.
             drop(slot);
             sleep(REJECTION_DELAY).await;
             return Err(io::Error::other(failure.cause.clone()));
         }
+
         match self.load(meta, chunks).await? {
             Ok(staged) => {
                 *self.lock_failure() = None;
                 Ok(ReceivedSnapshot { staged: Arc::new(staged), _slot: slot })
             }
-            Err(error) => {
-                let cause = describe(&error, available);
-                let pause = previous.map_or(PAUSE_MIN, |previous| (previous.pause * 2).min(PAUSE_MAX));
-                tracing::warn!(%cause, retry_in = ?pause, "cannot catch up");
-                *self.lock_failure() = Some(LoadFailure { cause: cause.clone(), available, at: Instant::now(), pause });
-                Err(io::Error::other(cause))
-            }
+            Err(error) => Err(self.record_failure(&error, available, previous)),
         }
+    }
+
+    /// Starts a pause, and returns the error for the sender.
+    fn record_failure(&self, error: &SnapshotError, available: u64, previous: Option<LoadFailure>) -> io::Error {
+        let cause = describe(error, available);
+        let pause = previous.map_or(PAUSE_MIN, |previous| (previous.pause * 2).min(PAUSE_MAX));
+        tracing::warn!(%cause, retry_in = ?pause, "cannot catch up");
+
+        *self.lock_failure() = Some(LoadFailure { cause: cause.clone(), available, at: Instant::now(), pause });
+        io::Error::other(cause)
     }
 
     /// The outer error means that the transfer was interrupted, which is not a failure of this node.
@@ -128,13 +135,17 @@ impl SnapshotReceiver {
         let (sender, receiver) = mpsc::channel(1);
         let disk = Arc::clone(&self.disk);
         let input = ChunkReader { chunks: receiver, chunk: Bytes::new() };
-        let loading = self.snapshots.work.spawn_blocking(move || disk.stage(&meta, input));
+        let loading = self.snapshots.tasks.spawn_blocking(move || disk.stage(&meta, input));
+
+        // However forwarding ends, it drops the sender. The loader then sees the end of its input, and returns.
         let forwarded = self.snapshots.stopping.run_until_cancelled(forward(chunks, sender)).await;
         let staged = loading.await?;
+
         match forwarded.unwrap_or_else(|| Err(shutdown_error())) {
             Ok(()) => Ok(staged),
             Err(error) => {
-                self.snapshots.work.spawn_blocking(move || drop(staged)).await?;
+                // Dropping a staged state removes its store, which must not happen on the consensus thread.
+                self.snapshots.tasks.spawn_blocking(move || drop(staged)).await?;
                 Err(error)
             }
         }
@@ -167,23 +178,26 @@ impl LoadFailure {
 
 impl ReceiverDisk {
     fn stage(&self, meta: &SnapshotMeta, input: ChunkReader) -> Result<StagedState, SnapshotError> {
-        let (mut loaded, mut checked) = (0, 0);
-        self.ensure_disk_space(loaded)?;
+        let mut loaded_bytes = 0;
+        let mut checked_bytes = 0;
+        self.ensure_disk_space(loaded_bytes)?;
+
         let staged = self.snapshots.stage(meta, input, &mut |row_bytes| {
-            loaded += row_bytes;
-            if loaded >= checked + CHECK_BYTES {
-                checked = loaded;
-                self.ensure_disk_space(loaded)?;
+            loaded_bytes += row_bytes;
+            if loaded_bytes >= checked_bytes + CHECK_BYTES {
+                checked_bytes = loaded_bytes;
+                self.ensure_disk_space(loaded_bytes)?;
             }
             Ok(())
         })?;
-        tracing::info!(%meta, bytes = loaded, "snapshot received");
+
+        tracing::info!(%meta, bytes = loaded_bytes, "snapshot received");
         Ok(staged)
     }
 
     /// Checks that half of the margin is still free. The rest of the margin absorbs errors in the leader's estimate.
-    fn ensure_disk_space(&self, loaded: u64) -> io::Result<()> {
-        let missing = (margin(loaded) / 2).saturating_sub(self.free_bytes());
+    fn ensure_disk_space(&self, loaded_bytes: u64) -> io::Result<()> {
+        let missing = (margin(loaded_bytes) / 2).saturating_sub(self.free_bytes());
         if missing > 0 && self.outputs.evict_bytes(self.snapshots.data.path(), missing) < missing {
             return Err(io::ErrorKind::StorageFull.into());
         }

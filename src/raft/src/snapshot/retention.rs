@@ -21,7 +21,7 @@ pub struct LogRetention(Arc<Mutex<RetainedIndexes>>);
 #[derive(Debug, Default)]
 struct RetainedIndexes {
     /// Maps each transfer number to the snapshot's index and, once the transfer has finished, an expiration time.
-    taken: BTreeMap<u64, (u64, Option<Instant>)>,
+    retained: BTreeMap<u64, (u64, Option<Instant>)>,
     last: u64,
 }
 
@@ -37,22 +37,22 @@ impl LogRetention {
         let mut indices = self.0.lock().expect("no holder of this lock panics");
         indices.last += 1;
         let number = indices.last;
-        indices.taken.insert(number, (index, None));
+        indices.retained.insert(number, (index, None));
         LogRetentionGuard { number, all: self.clone() }
     }
 
     /// The lowest snapshot index whose subsequent entries must be retained.
     pub fn lowest(&self, now: Instant) -> Option<u64> {
         let mut indices = self.0.lock().expect("no holder of this lock panics");
-        indices.taken.retain(|_, (_, until)| until.is_none_or(|until| now < until));
-        indices.taken.values().map(|(index, _)| *index).min()
+        indices.retained.retain(|_, (_, until)| until.is_none_or(|until| now < until));
+        indices.retained.values().map(|(index, _)| *index).min()
     }
 }
 
 impl Drop for LogRetentionGuard {
     fn drop(&mut self) {
         let mut indices = self.all.0.lock().expect("no holder of this lock panics");
-        let (_, until) = indices.taken.get_mut(&self.number).expect("an entry stays until its reader has dropped");
+        let (_, until) = indices.retained.get_mut(&self.number).expect("an entry stays until its reader has dropped");
         *until = Some(Instant::now() + LINGER);
     }
 }

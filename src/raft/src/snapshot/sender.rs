@@ -31,7 +31,7 @@ const SLEEP_MAX: Duration = Duration::from_millis(100);
 pub struct ChunkWriter {
     chunks: mpsc::Sender<Bytes>,
     chunk: Vec<u8>,
-    since: Instant,
+    chunk_started_at: Instant,
     stopping: CancellationToken,
     stall_timeout: Duration,
     runtime: Handle,
@@ -45,16 +45,25 @@ pub fn chunks(
     stall_timeout: Duration,
     write: impl FnOnce(&mut ChunkWriter) -> io::Result<()> + Send + 'static,
 ) -> impl Stream<Item = io::Result<Bytes>> {
-    let begun = async move {
-        let (chunks, mut taken) = mpsc::channel(BUFFERED_CHUNKS);
+    let start = async move {
+        let (chunks, mut receiver) = mpsc::channel(BUFFERED_CHUNKS);
         let runtime = Handle::current();
-        let mut out =
-            ChunkWriter { chunks, chunk: Vec::new(), since: Instant::now(), stopping, stall_timeout, runtime };
-        let writing = tasks.spawn_blocking(move || write(&mut out).and_then(|()| out.send()));
-        let end = async move { writing.await.map_err(io::Error::other).flatten().err().map(Err) };
-        stream::poll_fn(move |context| taken.poll_recv(context)).map(Ok).chain(stream::once(end).filter_map(ready))
+        let mut writer = ChunkWriter {
+            chunks,
+            chunk: Vec::new(),
+            chunk_started_at: Instant::now(),
+            stopping,
+            stall_timeout,
+            runtime,
+        };
+        let writing = tasks.spawn_blocking(move || write(&mut writer).and_then(|()| writer.send()));
+
+        // The channel also closes after a failure. Without the final error, a partial snapshot would look complete.
+        let output = stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok);
+        let failure = async move { writing.await.map_err(io::Error::other).flatten().err().map(Err) };
+        output.chain(stream::once(failure).filter_map(ready))
     };
-    stream::once(begun).flatten()
+    stream::once(start).flatten()
 }
 
 impl ChunkWriter {
@@ -63,8 +72,19 @@ impl ChunkWriter {
         if self.chunk.is_empty() {
             return Ok(());
         }
-        let worked = self.since.elapsed();
+
+        // Waiting for the receiver uses no CPU, so it does not lengthen the sleep.
+        let encoding_time = self.chunk_started_at.elapsed();
         let chunk = std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK_BYTES)).into();
+        self.deliver(chunk)?;
+
+        std::thread::sleep((encoding_time * SLEEP_RATIO).min(SLEEP_MAX));
+        self.chunk_started_at = Instant::now();
+        Ok(())
+    }
+
+    /// Blocks until the channel has room for the chunk.
+    fn deliver(&self, chunk: Bytes) -> io::Result<()> {
         self.runtime.block_on(async {
             tokio::select! {
                 biased;
@@ -78,10 +98,7 @@ impl ChunkWriter {
                     }
                 },
             }
-        })?;
-        std::thread::sleep((worked * SLEEP_RATIO).min(SLEEP_MAX));
-        self.since = Instant::now();
-        Ok(())
+        })
     }
 }
 

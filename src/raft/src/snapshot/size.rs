@@ -28,7 +28,7 @@ pub struct Measurement {
     /// The size of the store at the time.
     stored_bytes: u64,
     at: Instant,
-    took: Duration,
+    duration: Duration,
 }
 
 /// The space that a receiver needs in addition to a snapshot of `bytes`, for the store's metadata and for its log.
@@ -59,21 +59,21 @@ impl SnapshotManager {
         let mut last = self.measurement.lock().await;
         // A store that has grown by more than the margin allows is measured again at once.
         let is_current = |last: &Measurement| {
-            let lifetime = (last.took * urgency as u32).clamp(REUSE_MIN, REUSE_MAX);
+            let lifetime = (last.duration * urgency as u32).clamp(REUSE_MIN, REUSE_MAX);
             last.at.elapsed() < lifetime && stored_bytes < last.stored_bytes + margin(last.bytes) / 2
         };
         if let Some(last) = last.filter(is_current) {
             return Ok(last.bytes);
         }
-        let began = Instant::now();
+        let started_at = Instant::now();
         let bytes = self.pin_rows().encoded_size().await?;
-        *last = Some(Measurement { bytes, stored_bytes, at: Instant::now(), took: began.elapsed() });
+        *last = Some(Measurement { bytes, stored_bytes, at: Instant::now(), duration: started_at.elapsed() });
         Ok(bytes)
     }
 
     /// Pins the rows without the state lock, for which the consensus thread must not wait.
     fn pin_rows(self: &Arc<Self>) -> super::PinnedSnapshot {
-        let pinned = Arc::new(self.replica.store().pin());
-        super::PinnedSnapshot { snapshots: Arc::clone(self), pinned, _backup_slot: None }
+        let rows = Arc::new(self.replica.store().pin());
+        super::PinnedSnapshot { snapshots: Arc::clone(self), rows, _backup_slot: None }
     }
 }

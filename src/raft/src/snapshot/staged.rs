@@ -9,6 +9,8 @@ use std::{
     sync::{Arc, Mutex, atomic::Ordering},
 };
 
+use raftq_types::feature_level::FeatureLevel;
+
 use super::{
     SnapshotManager, SnapshotSource,
     file::{SnapshotDecoder, SnapshotError},
@@ -50,17 +52,21 @@ impl SnapshotManager {
             other => Arc::new(self.stage_file(meta.clone(), other).await?),
         };
         let current = staged.take().ok_or_else(|| io::Error::other("the snapshot is already installed"))?;
-        let (data, generation) = (self.data.clone(), staged.generation);
-        self.work.spawn_blocking(move || data.activate_state(generation)).await??;
+
+        // The pointer on disk switches first, so that a restart never returns to an older state than readers have seen.
+        let data = self.data.clone();
+        let generation = staged.generation;
+        self.tasks.spawn_blocking(move || data.activate_state(generation)).await??;
         self.applier.replace(current).await?;
         self.set_flushed(meta.last_log_id);
         Ok(())
     }
 
     async fn stage_file(self: &Arc<Self>, meta: SnapshotMeta, snapshot: SnapshotSource) -> io::Result<StagedState> {
-        let (this, file) = (Arc::clone(self), snapshot.into_file().await?);
-        let staging = move || this.stage(&meta, File::open(file.path())?, &mut |_| Ok(()));
-        self.work.spawn_blocking(staging).await?.map_err(io::Error::other)
+        let snapshots = Arc::clone(self);
+        let file = snapshot.into_file().await?;
+        let staging = move || snapshots.stage(&meta, File::open(file.path())?, &mut |_| Ok(()));
+        self.tasks.spawn_blocking(staging).await?.map_err(io::Error::other)
     }
 
     /// Loads a snapshot into a new store next to the current one. Calls `before_row` with the size of each row. A
@@ -77,27 +83,38 @@ impl SnapshotManager {
         if header.meta() != *meta {
             return Err(SnapshotError::Corrupt("it does not match its announcement".to_owned()));
         }
-        let (level, knows) = (header.applied.feature_level, self.replica.knows);
-        if level > knows {
-            self.replica.fatal_error_slot().set(FatalError::NewerLevel { level, knows });
-            return Err(SnapshotError::NewerFormat(format!("feature level {level}")));
-        }
+        self.check_level(header.applied.feature_level)?;
+
         let mut identity = self.identity.lock().expect("no holder of this lock panics").clone();
         // A pristine node that installs a snapshot restores a backup. It belongs to the new cluster as soon as this
         // store is in use.
         identity.cluster = Some(header.cluster);
         let generation = StoreGeneration(self.last_generation.fetch_add(1, Ordering::Relaxed) + 1);
         let store = Arc::new(self.data.create_state(generation, &identity, FAMILIES).map_err(io_error)?);
-        let filled = self.load_rows(&store, &mut input, before_row).and_then(|()| self.load_state(&store));
-        let current = filled.inspect_err(|_| store.supersede())?;
+
+        let loaded = self.load_rows(&store, &mut input, before_row).and_then(|()| self.load_state(&store));
+        let current = loaded.inspect_err(|_| store.supersede())?;
         let staged = StagedState { generation, current: Mutex::new(Some(current)) };
-        // This node may have been recovered during the transfer.
+
+        // This node may have been recovered during the transfer. Dropping `staged` then removes the store.
         self.check_cluster(header.cluster)?;
         Ok(staged)
     }
 
+    /// Stops the node if it cannot interpret the snapshot, because it has no other way to catch up.
+    fn check_level(&self, level: FeatureLevel) -> Result<(), SnapshotError> {
+        let supported_level = self.replica.supported_level;
+        if level > supported_level {
+            self.replica.fatal_error_slot().set(FatalError::NewerLevel { level, knows: supported_level });
+            return Err(SnapshotError::NewerFormat(format!("feature level {level}")));
+        }
+        Ok(())
+    }
     fn load_state(&self, store: &Arc<Store>) -> Result<CurrentState, SnapshotError> {
-        store.flush().and_then(|()| CurrentState::load(Arc::clone(store), self.replica.knows)).map_err(io_error)
+        store
+            .flush()
+            .and_then(|()| CurrentState::load(Arc::clone(store), self.replica.supported_level))
+            .map_err(io_error)
     }
 
     fn check_cluster(&self, found: ClusterId) -> Result<(), SnapshotError> {

@@ -39,6 +39,8 @@ impl StateMachine {
         let mut chunk = Vec::new();
         let mut bytes = 0;
         let mut loaded = VecDeque::new();
+
+        // One read also loads the entries of the following items. The chunk takes them all, so that none is read twice.
         while (bytes < CHUNK_BYTES_MAX || !loaded.is_empty())
             && let Some((mut entry, responder)) = items.pop_front()
         {
@@ -50,6 +52,7 @@ impl StateMachine {
             if is_placeholder(&entry) {
                 return Err(io::Error::other(format!("the committed entry {} is not in the log", entry.log_id)));
             }
+
             bytes += entry_bytes(&entry);
             chunk.push((entry, responder));
         }

@@ -54,7 +54,8 @@ impl ThrottledFile {
     /// is unnecessary, because the file is read immediately and is discarded after a crash.
     fn wait_for_writeback(&self) {
         let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-        let (from, bytes) = ((self.written - self.stretch).cast_signed(), self.stretch.cast_signed());
+        let from = (self.written - self.stretch).cast_signed();
+        let bytes = self.stretch.cast_signed();
         // SAFETY: the descriptor stays open as long as `self.file` does, and the call does not access memory. A failure
         // can be ignored, because the file's reader would hit the same disk error.
         unsafe { libc::sync_file_range(self.file.as_raw_fd(), from, bytes, flags) };

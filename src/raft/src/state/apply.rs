@@ -36,7 +36,7 @@ use crate::{
     stall_meter::StallMeter,
     state::{
         panic_recovery::{RecoveryPolicy, RetryableApply, SkippedUnits},
-        replica::{AppliedBatch, AppliedEntry, AppliedPosition, CurrentState, Replica, StateSummary},
+        replica::{AppliedBatch, AppliedEntry, AppliedPosition, CurrentState, MarkedRows, Replica, StateSummary},
         rows::{ARCHIVED, ENDED, put_changes, with_rows},
     },
     storage::{Batch, StorageError},
@@ -45,7 +45,9 @@ use crate::{
 
 /// The capacity of the task queue. openraft submits one chunk at a time.
 const TASKS_MAX: usize = 4;
+const ABORT_MESSAGE: &str = "cannot apply the log; exiting with the data preserved";
 
+/// An entry as openraft passes it. Only an entry that this node has proposed has a responder.
 pub type ApplyItem = (LogEntry, Option<ApplyResponder<TypeConfig>>);
 
 /// A task for the apply thread. Nothing else changes the state while a task runs.
@@ -53,12 +55,12 @@ enum ApplyTask {
     /// Applies a chunk of entries.
     Apply {
         items: Vec<ApplyItem>,
-        done: oneshot::Sender<Result<(), io::Error>>,
+        ack: oneshot::Sender<Result<(), io::Error>>,
     },
     /// Replaces the whole state.
     Replace {
         current: Box<CurrentState>,
-        done: oneshot::Sender<()>,
+        ack: oneshot::Sender<()>,
     },
     Shutdown,
 }
@@ -67,7 +69,7 @@ enum ApplyTask {
 #[derive(Clone)]
 pub struct Applier {
     tasks: mpsc::Sender<ApplyTask>,
-    work: Arc<ApplyWorker>,
+    worker: Arc<ApplyWorker>,
 }
 
 /// Owns the thread.
@@ -80,24 +82,27 @@ struct ApplyWorker {
     replica: Arc<Replica>,
     log: Option<LogStore>,
     node: u64,
-    program: RecoveryPolicy,
-    stop: FatalErrorSlot,
-    pace: StallMeter,
+    recovery: RecoveryPolicy,
+    fatal_error: FatalErrorSlot,
+    stall_meter: StallMeter,
 }
 
 /// Entries that are to be applied.
-struct EntryBatch<'a> {
-    work: &'a ApplyWorker,
+struct EntryChunk<'a> {
+    worker: &'a ApplyWorker,
     items: &'a [ApplyItem],
 }
 
 /// The results of applying entries.
 #[derive(Default)]
 struct ApplyResults {
+    /// The number of applied entries of any kind.
     count: usize,
     /// The responses for entries that have waiting callers.
-    answers: Vec<EntryResponses>,
+    responses: Vec<EntryResponses>,
+    /// The effects of the entries that contained requests.
     entries: Vec<AppliedEntry>,
+    /// The space that the entries take in the log.
     bytes: u64,
 }
 
@@ -107,34 +112,34 @@ impl Applier {
         replica: Arc<Replica>,
         log: Option<LogStore>,
         node: u64,
-        program: RecoveryPolicy,
-        stop: FatalErrorSlot,
+        recovery: RecoveryPolicy,
+        fatal_error: FatalErrorSlot,
     ) -> io::Result<(Self, ApplyThread)> {
-        let (tasks, waiting) = mpsc::channel(TASKS_MAX);
-        let work = Arc::new(ApplyWorker { replica, log, node, program, stop, pace: StallMeter::default() });
-        let (here, there) = (Arc::clone(&work), work);
-        let thread = std::thread::Builder::new().name("raft-apply".to_owned()).spawn(move || there.run(waiting))?;
-        Ok((Self { tasks: tasks.clone(), work: here }, ApplyThread { thread, tasks }))
+        let (tasks, receiver) = mpsc::channel(TASKS_MAX);
+        let worker =
+            Arc::new(ApplyWorker { replica, log, node, recovery, fatal_error, stall_meter: StallMeter::default() });
+        let applier = Self { tasks: tasks.clone(), worker: Arc::clone(&worker) };
+
+        let thread = std::thread::Builder::new().name("raft-apply".to_owned()).spawn(move || worker.run(receiver))?;
+        Ok((applier, ApplyThread { thread, tasks }))
     }
 
     pub async fn apply(&self, items: Vec<ApplyItem>) -> Result<(), io::Error> {
-        let (done, waiting) = oneshot::channel();
-        self.tasks.send(ApplyTask::Apply { items, done }).await.map_err(|_| thread_stopped_error())?;
-        waiting.await.map_err(|_| thread_stopped_error())?
+        let (ack, receiver) = oneshot::channel();
+        self.tasks.send(ApplyTask::Apply { items, ack }).await.map_err(|_| thread_stopped_error())?;
+        receiver.await.map_err(|_| thread_stopped_error())?
     }
 
     pub async fn replace(&self, current: CurrentState) -> Result<(), io::Error> {
-        let (done, waiting) = oneshot::channel();
-        self.tasks
-            .send(ApplyTask::Replace { current: Box::new(current), done })
-            .await
-            .map_err(|_| thread_stopped_error())?;
-        waiting.await.map_err(|_| thread_stopped_error())
+        let (ack, receiver) = oneshot::channel();
+        let task = ApplyTask::Replace { current: Box::new(current), ack };
+        self.tasks.send(task).await.map_err(|_| thread_stopped_error())?;
+        receiver.await.map_err(|_| thread_stopped_error())
     }
 
     /// Measures whether apply is stalled. A leader that takes seconds to apply a chunk should transfer leadership.
     pub fn stall_meter(&self) -> &StallMeter {
-        &self.work.pace
+        &self.worker.stall_meter
     }
 }
 
@@ -162,23 +167,21 @@ fn exit_process(reason: &FatalError) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-const FAILED: &str = "cannot apply the log; exiting with the data preserved";
-
 impl ApplyWorker {
     fn run(&self, mut tasks: mpsc::Receiver<ApplyTask>) {
-        let _guard = AbortOnPanic(FAILED);
+        let _guard = AbortOnPanic(ABORT_MESSAGE);
         while let Some(task) = tasks.blocking_recv() {
-            self.pace.begin();
+            self.stall_meter.begin();
             // The state changes even if the caller no longer waits for the result.
             match task {
-                ApplyTask::Apply { items, done } => drop(done.send(self.apply(items).map_err(io::Error::from))),
-                ApplyTask::Replace { current, done } => {
+                ApplyTask::Apply { items, ack } => drop(ack.send(self.apply(items).map_err(io::Error::from))),
+                ApplyTask::Replace { current, ack } => {
                     self.replace(*current);
-                    _ = done.send(());
+                    _ = ack.send(());
                 }
                 ApplyTask::Shutdown => tasks.close(),
             }
-            self.pace.end();
+            self.stall_meter.end();
         }
     }
 
@@ -186,82 +189,107 @@ impl ApplyWorker {
         let summary = current.summary();
         self.replica.replace(current).store.supersede();
         self.replica.bytes_since_snapshot.store(0, Ordering::Relaxed);
+
         let index = summary.index;
         self.replica.set_summary(summary);
         self.replica.publish_batch(AppliedBatch { index, entries: Vec::new(), skipped: true });
     }
 
     fn apply(&self, items: Vec<ApplyItem>) -> Result<(), StorageError> {
+        // The commit is recorded first, so that a restart replays everything that a reader may have seen.
         self.with_log(LogStore::record_commit)?;
-        let mut done = ApplyResults::default();
-        let summary = {
-            let mut current = self.replica.current_mut();
-            // Abort before unwinding releases the lock, so that no reader sees a partly applied entry or a poisoned
-            // lock.
-            let _guard = AbortOnPanic(FAILED);
-            let began = Instant::now();
-            while done.count < items.len() {
-                let entries = EntryBatch { work: self, items: &items[done.count..] };
-                done.append(self.apply_to_mark(&mut current, &entries)?);
-            }
-            self.replica.apply_micros_since_snapshot.fetch_add(began.elapsed().as_micros() as u64, Ordering::Relaxed);
-            current.summary()
-        };
-        self.publish(items, done, summary);
+        let (results, summary) = self.apply_under_lock(&items)?;
+
+        // The lock is free again, so the tasks that this wakes can read the state at once.
+        self.publish(items, results, summary);
         Ok(())
     }
 
+    /// Applies and stores a chunk. Readers see either all of it or none of it.
+    fn apply_under_lock(&self, items: &[ApplyItem]) -> Result<(ApplyResults, StateSummary), StorageError> {
+        // The guard is declared after the lock, so a panic aborts before unwinding releases the lock. No reader sees a
+        // partly applied entry or a poisoned lock.
+        let mut current = self.replica.current_mut();
+        let _guard = AbortOnPanic(ABORT_MESSAGE);
+
+        let started_at = Instant::now();
+        let mut results = ApplyResults::default();
+        while results.count < items.len() {
+            let remaining = EntryChunk { worker: self, items: &items[results.count..] };
+            results.append(self.apply_to_mark(&mut current, &remaining)?);
+        }
+
+        self.replica.apply_micros_since_snapshot.fetch_add(started_at.elapsed().as_micros() as u64, Ordering::Relaxed);
+        Ok((results, current.summary()))
+    }
+
     /// Responds to the callers and notifies the listeners.
-    fn publish(&self, items: Vec<ApplyItem>, done: ApplyResults, summary: StateSummary) {
-        self.replica.bytes_since_snapshot.fetch_add(done.bytes, Ordering::Relaxed);
+    fn publish(&self, items: Vec<ApplyItem>, results: ApplyResults, summary: StateSummary) {
+        self.replica.bytes_since_snapshot.fetch_add(results.bytes, Ordering::Relaxed);
+
+        // The applied index advances first, so that a caller who has a response also finds its index applied.
         self.replica.set_summary(summary);
         let responders = items.into_iter().filter_map(|(_, responder)| responder);
-        responders.zip(done.answers).for_each(|(responder, answers)| responder.send(answers));
-        self.replica.publish_batch(AppliedBatch { index: summary.index, entries: done.entries, skipped: false });
+        responders.zip(results.responses).for_each(|(responder, responses)| responder.send(responses));
+
+        self.replica.publish_batch(AppliedBatch { index: summary.index, entries: results.entries, skipped: false });
     }
 
     /// Applies and stores the entries up to the next hash mark.
     fn apply_to_mark(
         &self,
         current: &mut CurrentState,
-        entries: &EntryBatch<'_>,
+        entries: &EntryChunk<'_>,
     ) -> Result<ApplyResults, StorageError> {
-        let level = current.applied.feature_level;
-        let applied = self.program.apply(current, self.replica.knows, entries);
+        let old_level = current.applied.feature_level;
+        let applied = self.recovery.apply(current, self.replica.supported_level, entries);
         // If the state cannot be reloaded, readers would wait for it forever and prevent a graceful shutdown.
-        let (done, left_out) = applied.unwrap_or_else(|error| exit_process(&FatalError::from_storage_error(&error)));
-        let done = done?;
-        if done.changes_access() {
+        let (results, skipped) = applied.unwrap_or_else(|error| exit_process(&FatalError::from_storage_error(&error)));
+        let results = results?;
+
+        // A power failure must not bring back a token whose revocation a reader has already seen.
+        if results.changes_access() {
             self.with_log(LogStore::sync_commit)?;
         }
-        self.write_changes(current, &done)?;
-        if current.applied.feature_level > level {
+        self.write_changes(current, &results)?;
+
+        if current.applied.feature_level > old_level {
             // From now on, an older version must reject this data directory as soon as it opens the state.
             self.stop_on_error(current.store.flush())?;
         }
-        if let Some(last) = left_out.last() {
+        if let Some(last) = skipped.last() {
+            // A restart must not replay this entry, because a later version might apply the piece that was skipped.
             self.stop_on_error(current.store.flush())?;
-            self.replica.left_out_at.store(last, Ordering::Relaxed);
+            self.replica.last_skipped_index.store(last, Ordering::Relaxed);
         }
+
         self.pin_at_mark(current);
-        Ok(done)
+        Ok(results)
     }
 
     /// Pins the rows at a hash mark, so that the members can compare them.
     fn pin_at_mark(&self, current: &CurrentState) {
         if current.applied.is_hash_mark() {
-            self.replica.set_rows_at_mark(Some((current.applied.index(), Arc::new(current.store.pin()))));
+            let rows = Arc::new(current.store.pin());
+            self.replica.set_rows_at_mark(Some(MarkedRows { index: current.applied.index(), rows }));
         }
     }
 
     /// Writes the rows that the entries have changed, in one batch.
-    fn write_changes(&self, current: &mut CurrentState, done: &ApplyResults) -> Result<(), StorageError> {
+    fn write_changes(&self, current: &mut CurrentState, results: &ApplyResults) -> Result<(), StorageError> {
         let changes = current.state.take_changes();
         // Only a leader has callers that are waiting for responses.
-        current.recent.update(&changes, !done.answers.is_empty());
+        if results.responses.is_empty() {
+            current.spec_cache.clear();
+        } else {
+            current.spec_cache.update(&changes);
+        }
+
         let mut batch = Batch::new();
         self.stop_on_error(put_changes(&changes, &current.store, &mut batch))?;
         self.replica.deleted_since_snapshot.fetch_add(batch.count_deleted_keys(&[ENDED, ARCHIVED]), Ordering::Relaxed);
+
+        // The position is in the same batch as the rows, so a restart resumes exactly where the stored rows end.
         current.applied.write_to(&mut batch);
         self.stop_on_error(current.store.write(batch))?;
         self.replica.record_deleted_jobs(changes.dropped_jobs.iter().copied());
@@ -274,18 +302,20 @@ impl ApplyWorker {
 
     /// Stops the node if the disk has failed.
     fn stop_on_error<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
-        result.inspect_err(|error| self.stop.set(FatalError::from_storage_error(error)))
+        result.inspect_err(|error| self.fatal_error.set(FatalError::from_storage_error(error)))
     }
 
     fn apply_entry(
         &self,
         current: &mut CurrentState,
         entry: &LogEntry,
-        left_out: &SkippedUnits,
-        done: &mut ApplyResults,
+        skipped: &SkippedUnits,
+        results: &mut ApplyResults,
     ) -> Result<EntryResponses, StorageError> {
         let index = entry.log_id.index;
+        // The position advances first, because panic recovery reads it to find the entry that failed.
         current.applied.log_id = Some(entry.log_id);
+
         match &entry.payload {
             EntryPayload::Blank => Ok(EntryResponses::default()),
             EntryPayload::Membership(membership) => {
@@ -295,47 +325,54 @@ impl ApplyWorker {
             EntryPayload::Normal(payload) => {
                 let body =
                     payload.take_body().map_err(|error| StorageError::undecodable(current.store.path(), &error))?;
-                let answers = match body {
-                    EntryBody::Queue(work) => {
-                        self.program.delay_for_tests(&work);
-                        apply_queue_entry(current, index, &work, self.program.units_for_entry(left_out, index), done)
-                    }
-                    EntryBody::HashMark => {
-                        current.applied.mark = Some((index, current.applied.hash));
-                        EntryResponses::default()
-                    }
-                    EntryBody::HashVerdict { mark, hashes } => {
-                        self.check_hash(&current.applied, mark, &hashes);
-                        EntryResponses::default()
-                    }
-                    EntryBody::FeatureLevel(level) => {
-                        self.raise_feature_level(current, level)?;
-                        EntryResponses::default()
-                    }
-                    EntryBody::Version(version) => {
-                        match &version {
-                            Some(version) => tracing::info!(version, "all members run the same version"),
-                            None => tracing::info!("the members run different versions"),
-                        }
-                        self.replica.set_common_version(version.clone());
-                        current.state.set_version(version);
-                        EntryResponses::default()
-                    }
-                };
-                current.applied.hash = next_hash(current.applied.hash, index, payload.bytes(), &answers);
-                Ok(answers)
+                let responses = self.apply_body(current, index, body, skipped, results)?;
+                current.applied.hash = next_hash(current.applied.hash, index, payload.bytes(), &responses);
+                Ok(responses)
             }
         }
     }
 
+    /// Applies one of raftq's own entries. Only a queue entry has responses.
+    fn apply_body(
+        &self,
+        current: &mut CurrentState,
+        index: u64,
+        body: EntryBody,
+        skipped: &SkippedUnits,
+        results: &mut ApplyResults,
+    ) -> Result<EntryResponses, StorageError> {
+        match body {
+            EntryBody::Queue(entry) => {
+                self.recovery.delay_for_tests(&entry);
+                let units = self.recovery.units_for_entry(skipped, index);
+                return Ok(apply_queue_entry(current, index, &entry, units, results));
+            }
+            EntryBody::HashMark => current.applied.mark = Some((index, current.applied.hash)),
+            EntryBody::HashVerdict { mark, hashes } => self.check_hash(&current.applied, mark, &hashes),
+            EntryBody::FeatureLevel(level) => self.raise_feature_level(current, level)?,
+            EntryBody::Version(version) => self.set_common_version(current, version),
+        }
+        Ok(EntryResponses::default())
+    }
+
+    fn set_common_version(&self, current: &mut CurrentState, version: Option<Box<str>>) {
+        match &version {
+            Some(version) => tracing::info!(version, "all members run the same version"),
+            None => tracing::info!("the members run different versions"),
+        }
+        self.replica.set_common_version(version.clone());
+        current.state.set_version(version);
+    }
+
     /// Activates a feature level. A node that does not support the level cannot interpret later entries, so it stops.
     fn raise_feature_level(&self, current: &mut CurrentState, level: FeatureLevel) -> Result<(), StorageError> {
-        let knows = self.replica.knows;
-        if level > knows {
-            self.stop.set(FatalError::NewerLevel { level, knows });
-            let what = format!("feature level {level}; this version supports up to {knows}");
+        let supported_level = self.replica.supported_level;
+        if level > supported_level {
+            self.fatal_error.set(FatalError::NewerLevel { level, knows: supported_level });
+            let what = format!("feature level {level}; this version supports up to {supported_level}");
             return Err(StorageError::NewerFormat { path: current.store.path().to_path_buf(), what });
         }
+
         current.applied.feature_level = current.applied.feature_level.max(level);
         current.state.set_level(current.applied.feature_level);
         tracing::info!(%level, "feature level raised");
@@ -344,17 +381,17 @@ impl ApplyWorker {
 
     /// Stops this node if most members agree on a state hash that is not its own (docs/about/guarantees.md, P9).
     fn check_hash(&self, applied: &AppliedPosition, mark: u64, hashes: &[(u64, u128)]) {
-        let Some((_, own)) = applied.mark.filter(|&(index, _)| index == mark) else { return };
-        let agreeing = |hash: u128| hashes.iter().filter(|&&(_, other)| other == hash).count();
-        let most = hashes.iter().map(|&(_, hash)| (agreeing(hash), hash)).max();
-        match most {
-            Some((count, hash)) if count * 2 > hashes.len() && hash != own => {
-                self.stop.set(FatalError::Diverged { index: mark });
-            }
-            Some((count, _)) if count * 2 <= hashes.len() => {
-                tracing::error!(index = mark, node = self.node, "the members' states differ and no majority agrees");
-            }
-            _ => {}
+        let Some((_, own_hash)) = applied.mark.filter(|&(index, _)| index == mark) else { return };
+        let count_of = |hash: u128| hashes.iter().filter(|&&(_, other)| other == hash).count();
+        let Some((count, most_common_hash)) = hashes.iter().map(|&(_, hash)| (count_of(hash), hash)).max() else {
+            return;
+        };
+
+        if count * 2 <= hashes.len() {
+            // Nothing shows which members are wrong, so none of them stops.
+            tracing::error!(index = mark, node = self.node, "the members' states differ and no majority agrees");
+        } else if most_common_hash != own_hash {
+            self.fatal_error.set(FatalError::Diverged { index: mark });
         }
     }
 }
@@ -367,35 +404,40 @@ impl ApplyResults {
     fn append(&mut self, next: Self) {
         self.count += next.count;
         self.bytes += next.bytes;
-        self.answers.extend(next.answers);
+        self.responses.extend(next.responses);
         self.entries.extend(next.entries);
     }
 }
 
-impl RetryableApply for EntryBatch<'_> {
-    type Done = Result<ApplyResults, StorageError>;
+impl RetryableApply for EntryChunk<'_> {
+    type Output = Result<ApplyResults, StorageError>;
 
-    fn apply(&self, current: &mut CurrentState, left_out: &SkippedUnits) -> Self::Done {
-        self.work.pace.begin();
-        let mut done = ApplyResults::default();
+    fn apply(&self, current: &mut CurrentState, skipped: &SkippedUnits) -> Self::Output {
+        // This restarts the meter if `on_panic` has stopped it.
+        self.worker.stall_meter.begin();
+
+        let mut results = ApplyResults::default();
         for (entry, responder) in self.items {
-            let answers = self.work.apply_entry(current, entry, left_out, &mut done)?;
-            done.bytes += entry_disk_bytes(entry);
-            done.count += 1;
+            let responses = self.worker.apply_entry(current, entry, skipped, &mut results)?;
+            results.bytes += entry_disk_bytes(entry);
+            results.count += 1;
             if responder.is_some() {
-                done.answers.push(answers);
+                results.responses.push(responses);
             }
+
+            // Members divide the log into different chunks, but must all pin their rows at exactly this entry.
             if current.applied.is_hash_mark() {
                 break;
             }
         }
-        Ok(done)
+        Ok(results)
     }
 
-    fn on_panic(&self, entry: u64) -> Option<QueueEntry> {
+    fn on_panic(&self, index: u64) -> Option<QueueEntry> {
         // Reloading the state is slow on every member, so it must not be measured as a stall.
-        self.work.pace.end();
-        let (entry, _) = self.items.iter().find(|(item, _)| item.log_id.index == entry)?;
+        self.worker.stall_meter.end();
+
+        let (entry, _) = self.items.iter().find(|(entry, _)| entry.log_id.index == index)?;
         let EntryPayload::Normal(payload) = &entry.payload else { return None };
         match payload.take_body() {
             Ok(EntryBody::Queue(requests)) => Some(requests),
@@ -407,17 +449,18 @@ impl RetryableApply for EntryBatch<'_> {
 fn apply_queue_entry(
     current: &mut CurrentState,
     index: u64,
-    work: &QueueEntry,
+    entry: &QueueEntry,
     units: ApplyUnits,
-    done: &mut ApplyResults,
+    results: &mut ApplyResults,
 ) -> EntryResponses {
-    let applied = with_rows(&current.store, |rows| current.state.apply_units(rows, Index(index), work, units));
+    let applied = with_rows(&current.store, |rows| current.state.apply_units(rows, Index(index), entry, units));
     let applied = applied.unwrap_or_else(|error| exit_process(&FatalError::from_storage_error(&error)));
-    assert_eq!(applied.answers.len(), work.requests.len(), "apply answers every request once");
-    current.applied.clocks = work.clocks;
-    done.entries.push(AppliedEntry {
+    assert_eq!(applied.answers.len(), entry.requests.len(), "apply answers every request once");
+
+    current.applied.clocks = entry.clocks;
+    results.entries.push(AppliedEntry {
         index,
-        clocks: work.clocks,
+        clocks: entry.clocks,
         effects: applied.effects,
         activity: applied.activity,
     });
@@ -425,11 +468,11 @@ fn apply_queue_entry(
 }
 
 /// Computes the state hash after an entry, from the previous hash, the entry and its responses.
-pub(crate) fn next_hash(hash: u128, index: u64, payload: &[u8], answers: &EntryResponses) -> u128 {
+pub(crate) fn next_hash(hash: u128, index: u64, payload: &[u8], responses: &EntryResponses) -> u128 {
     let mut hasher = Xxh3::new();
     hasher.update(&hash.to_le_bytes());
     hasher.update(&index.to_le_bytes());
     hasher.update(payload);
-    hasher.update(&codec::encode(Format::ANSWERS, answers));
+    hasher.update(&codec::encode(Format::ANSWERS, responses));
     hasher.digest128()
 }

@@ -106,8 +106,8 @@ fn keys(kind: u8, ids: &Range<u64>) -> KeyRange {
     prefix(kind, JobId(ids.start))..prefix(kind, JobId(ids.end))
 }
 
-fn union(one: &Range<u64>, other: &Range<u64>) -> Range<u64> {
-    one.start.min(other.start)..one.end.max(other.end)
+fn union(range: &Range<u64>, other: &Range<u64>) -> Range<u64> {
+    range.start.min(other.start)..range.end.max(other.end)
 }
 
 #[cfg(test)]

@@ -17,20 +17,21 @@ const RANGE_JOBS_MIN: usize = 128;
 /// Deletes all rows that belong to the jobs, which must be sorted.
 pub(super) fn delete_job_rows(jobs: &[JobId], store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
     let mut remaining = Vec::new();
-    for run in jobs.chunk_by(|one, next| next.0 - one.0 == 1) {
+    for run in jobs.chunk_by(|job, next| next.0 - job.0 == 1) {
         match run.len() >= RANGE_JOBS_MIN {
             true => delete_range(run[0], JobId(run[0].0 + run.len() as u64), store, batch)?,
             false => remaining.extend_from_slice(run),
         }
     }
-    let mut neighbors = remaining.chunk_by(|one, next| next.0 - one.0 <= SCAN_ID_GAP_MAX);
+    let mut neighbors = remaining.chunk_by(|job, next| next.0 - job.0 <= SCAN_ID_GAP_MAX);
     neighbors.try_for_each(|jobs| delete_individually(jobs, store, batch))
 }
 
 /// Deletes the rows of the jobs from `first` up to, but not including, `end`.
 fn delete_range(first: JobId, end: JobId, store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
     for &(family, kind, ownership) in KINDS {
-        let (start, end) = (prefix(kind, first), prefix(kind, end));
+        let start = prefix(kind, first);
+        let end = prefix(kind, end);
         if !matches!(ownership, RowOwnership::Independent) && store.has_keys(family, &start, &end)? {
             batch.delete_range(family, &start, &end);
         }

@@ -26,7 +26,7 @@ use raftq_types::{
 
 use crate::{state::replica::CurrentState, storage::StorageError};
 
-/// The program that applies the log.
+/// Decides whether this node may skip a piece of an entry on which the core panics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryPolicy {
     /// Tests override the version with `RAFTQ_TEST_VERSION`. With the suffix `+panics`, debug builds panic on some jobs
@@ -42,9 +42,9 @@ pub struct SkippedUnits(BTreeMap<u64, BTreeSet<u32>>);
 
 /// A chunk of entries that can be applied repeatedly.
 pub trait RetryableApply {
-    type Done;
+    type Output;
 
-    fn apply(&self, current: &mut CurrentState, left_out: &SkippedUnits) -> Self::Done;
+    fn apply(&self, current: &mut CurrentState, skipped: &SkippedUnits) -> Self::Output;
 
     /// Called after the core has panicked on this entry. Returns the entry's requests.
     fn on_panic(&self, entry: u64) -> Option<QueueEntry>;
@@ -66,8 +66,8 @@ impl SkippedUnits {
 
 impl RecoveryPolicy {
     /// Returns which pieces to skip when applying an entry.
-    pub fn units_for_entry(&self, left_out: &SkippedUnits, entry: u64) -> ApplyUnits {
-        ApplyUnits::skipping(left_out.0.get(&entry).cloned().unwrap_or_default(), self.version.ends_with("+panics"))
+    pub fn units_for_entry(&self, skipped: &SkippedUnits, entry: u64) -> ApplyUnits {
+        ApplyUnits::skipping(skipped.0.get(&entry).cloned().unwrap_or_default(), self.version.ends_with("+panics"))
     }
 
     /// In a debug build whose version has the suffix `+slow`, delays an entry by three seconds if it contains a request
@@ -86,40 +86,43 @@ impl RecoveryPolicy {
     pub fn apply<A: RetryableApply>(
         &self,
         current: &mut CurrentState,
-        knows: FeatureLevel,
+        supported_level: FeatureLevel,
         chunk: &A,
-    ) -> Result<(A::Done, SkippedUnits), StorageError> {
-        let (mut left_out, mut is_loaded_again) = (SkippedUnits::default(), false);
+    ) -> Result<(A::Output, SkippedUnits), StorageError> {
+        let mut skipped = SkippedUnits::default();
+        let mut has_reloaded = false;
         loop {
-            let panic = match catch_unwind(AssertUnwindSafe(|| chunk.apply(current, &left_out))) {
-                Ok(done) => return Ok((done, left_out)),
+            let panic = match catch_unwind(AssertUnwindSafe(|| chunk.apply(current, &skipped))) {
+                Ok(output) => return Ok((output, skipped)),
                 Err(panic) => panic,
             };
-            let (entry, what) = failed_on(current, chunk);
-            if is_loaded_again {
-                let is_known =
-                    self.leave_out_of == Some(entry) || current.state.faults().version.as_ref() == Some(&self.version);
-                if !is_known {
-                    tracing::error!(entry, what, "{VERSION_MISMATCH_MESSAGE}");
+            let entry = current.applied.index();
+            let unit = chunk.on_panic(entry).map(|requests| current.state.describe_current_unit(&requests));
+            let unit = unit.unwrap_or_default();
+
+            // The first panic skips nothing, because the other members do not share a fault in this node's memory.
+            if has_reloaded {
+                if !self.may_skip(current, entry) {
+                    tracing::error!(entry, what = unit, "{VERSION_MISMATCH_MESSAGE}");
                     resume_unwind(panic);
                 }
-                if !current.state.skip_panicked_unit(left_out.0.entry(entry).or_default()) {
+                if !current.state.skip_panicked_unit(skipped.0.entry(entry).or_default()) {
                     resume_unwind(panic);
                 }
-                tracing::error!(entry, what, "{SKIPPED_MESSAGE}");
+                tracing::error!(entry, what = unit, "{SKIPPED_MESSAGE}");
             } else {
-                tracing::error!(entry, what, "{RETRY_MESSAGE}");
+                tracing::error!(entry, what = unit, "{RETRY_MESSAGE}");
             }
-            current.reload(knows)?;
-            is_loaded_again = true;
+
+            current.reload(supported_level)?;
+            has_reloaded = true;
         }
     }
-}
 
-/// The entry on which the core has panicked, and what it was doing.
-fn failed_on(current: &CurrentState, chunk: &impl RetryableApply) -> (u64, String) {
-    let entry = current.applied.index();
-    (entry, chunk.on_panic(entry).map(|requests| current.state.describe_current_unit(&requests)).unwrap_or_default())
+    /// Whether an operator has allowed skipping in this entry, or all members run this version and so panic alike.
+    fn may_skip(&self, current: &CurrentState, entry: u64) -> bool {
+        self.leave_out_of == Some(entry) || current.state.faults().version.as_ref() == Some(&self.version)
+    }
 }
 
 const RETRY_MESSAGE: &str =

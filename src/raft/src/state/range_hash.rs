@@ -37,7 +37,9 @@ impl RangeStart {
 /// Returns the hash of the slice that starts at `from`, and the start of the next slice. The last slice wraps around to
 /// the first.
 pub fn hash_range(pinned: &StoreSnapshot, from: &RangeStart) -> Result<(u128, RangeStart), StorageError> {
-    let (mut hasher, mut rows, mut bytes) = (Xxh3::new(), 0, 0);
+    let mut hasher = Xxh3::new();
+    let mut rows = 0;
+    let mut bytes = 0;
     let mut start = from.key.as_slice();
     for (number, family) in FAMILY_ORDER.iter().enumerate().skip(from.family as usize) {
         let mut next = None;

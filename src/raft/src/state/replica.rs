@@ -88,8 +88,8 @@ impl From<AppliedPositionV1> for AppliedPosition {
 impl AppliedPosition {
     /// Applies a new membership, and records the IDs of removed members as spent.
     pub fn change_members(&mut self, log_id: LogId, membership: Membership) {
-        let gone = self.membership.membership().nodes().map(|(&id, _)| id);
-        self.spent.extend(gone.filter(|id| membership.get_node(id).is_none()));
+        let old_members = self.membership.membership().nodes().map(|(&id, _)| id);
+        self.spent.extend(old_members.filter(|id| membership.get_node(id).is_none()));
         self.membership = StoredMembership::new(Some(log_id), membership);
     }
 
@@ -150,7 +150,7 @@ pub struct CurrentState {
     pub state: State,
     pub store: Arc<Store>,
     pub applied: AppliedPosition,
-    pub recent: SpecCache,
+    pub spec_cache: SpecCache,
 }
 
 /// The facts about the state that can be read without the state lock.
@@ -167,21 +167,28 @@ pub struct StateSummary {
     pub pool_timeout_ms: u64,
 }
 
+/// The rows as they were at a hash mark.
+#[derive(Clone)]
+pub struct MarkedRows {
+    pub index: u64,
+    pub rows: Arc<StoreSnapshot>,
+}
+
 /// A log index, and a subscription to all batches after it.
 pub type BatchSubscription = (u64, broadcast::Receiver<Arc<AppliedBatch>>);
 
 pub struct Replica {
     /// The newest feature level that this node supports.
-    pub knows: FeatureLevel,
+    pub supported_level: FeatureLevel,
     current: StateLock<CurrentState>,
     /// The store of `current`, for readers that must not wait for apply.
     store: Mutex<Arc<Store>>,
-    marked: Mutex<Option<(u64, Arc<StoreSnapshot>)>>,
+    marked_rows: Mutex<Option<MarkedRows>>,
     summary: watch::Sender<StateSummary>,
     index: watch::Sender<u64>,
     batches: broadcast::Sender<Arc<AppliedBatch>>,
     startup_batches: Mutex<Option<BatchSubscription>>,
-    stop: FatalErrorSlot,
+    fatal_error: FatalErrorSlot,
     /// Bytes of entries that were applied since the last snapshot.
     pub bytes_since_snapshot: AtomicU64,
     /// How long applying has taken since the last snapshot started, in microseconds. A restart would repeat that work.
@@ -191,7 +198,7 @@ pub struct Replica {
     /// The jobs that were deleted since the compaction task last looked.
     deleted_jobs: Mutex<DeletedJobs>,
     /// The last entry with a skipped piece ([`crate::state::panic_recovery`]).
-    pub left_out_at: AtomicU64,
+    pub last_skipped_index: AtomicU64,
     /// A copy of the version in the state, for readers that must not wait for apply.
     common_version: Mutex<Option<Box<str>>>,
 }
@@ -200,43 +207,51 @@ pub struct Replica {
 /// can be retained.
 pub struct ReadGuard<'a> {
     current: RwLockReadGuard<'a, CurrentState>,
-    stop: &'a FatalErrorSlot,
+    fatal_error: &'a FatalErrorSlot,
     /// Pinned on first use, because most readers need only the state.
     rows: OnceCell<Arc<PinnedRows>>,
 }
 
 impl Replica {
-    pub fn load(store: Arc<Store>, knows: FeatureLevel, stop: FatalErrorSlot) -> Result<Self, StorageError> {
-        let current = CurrentState::load(Arc::clone(&store), knows)?;
+    pub fn load(
+        store: Arc<Store>,
+        supported_level: FeatureLevel,
+        fatal_error: FatalErrorSlot,
+    ) -> Result<Self, StorageError> {
+        let current = CurrentState::load(Arc::clone(&store), supported_level)?;
         let index = watch::Sender::new(current.applied.index());
         let summary = watch::Sender::new(current.summary());
+
+        // The log is replayed before the server can subscribe, so this subscription keeps those batches for it.
         let batches = broadcast::Sender::new(BATCHES_MAX);
         let startup_batches = Mutex::new(Some((current.applied.index(), batches.subscribe())));
+
         let faults = current.state.faults();
-        let (left_out_at, common_version) = (AtomicU64::new(faults.last.0), Mutex::new(faults.version.clone()));
-        let (current, store) = (StateLock::new(current), Mutex::new(store));
+        let last_skipped_index = AtomicU64::new(faults.last.0);
+        let common_version = Mutex::new(faults.version.clone());
+
         Ok(Self {
-            knows,
-            current,
-            store,
-            marked: Mutex::default(),
+            supported_level,
+            current: StateLock::new(current),
+            store: Mutex::new(store),
+            marked_rows: Mutex::default(),
             summary,
             index,
             batches,
             startup_batches,
-            stop,
+            fatal_error,
             bytes_since_snapshot: AtomicU64::new(0),
             apply_micros_since_snapshot: AtomicU64::new(0),
             deleted_since_snapshot: AtomicU64::new(0),
             deleted_jobs: Mutex::default(),
-            left_out_at,
+            last_skipped_index,
             common_version,
         })
     }
 
     /// The current state, under the read lock.
     pub fn read(&self) -> ReadGuard<'_> {
-        ReadGuard { current: self.current(), stop: &self.stop, rows: OnceCell::new() }
+        ReadGuard { current: self.current(), fatal_error: &self.fatal_error, rows: OnceCell::new() }
     }
 
     /// Subscribes to changes of the last applied index.
@@ -252,6 +267,7 @@ impl Replica {
     pub fn take_startup_batches(&self) -> BatchSubscription {
         let startup = self.startup_batches.lock().expect("no holder of this lock panics").take();
         startup.unwrap_or_else(|| {
+            // In this order, a concurrent batch can be reported twice, but cannot be missed.
             let batches = self.subscribe_batches();
             (*self.index.borrow(), batches)
         })
@@ -269,13 +285,13 @@ impl Replica {
         &self.current
     }
 
-    /// The index of the last hash mark and the rows at that index. Never waits for apply.
-    pub fn rows_at_mark(&self) -> Option<(u64, Arc<StoreSnapshot>)> {
-        self.marked.lock().expect("no holder of this lock panics").clone()
+    /// The rows at the last hash mark. Never waits for apply.
+    pub fn rows_at_mark(&self) -> Option<MarkedRows> {
+        self.marked_rows.lock().expect("no holder of this lock panics").clone()
     }
 
-    pub(crate) fn set_rows_at_mark(&self, marked: Option<(u64, Arc<StoreSnapshot>)>) {
-        *self.marked.lock().expect("no holder of this lock panics") = marked;
+    pub(crate) fn set_rows_at_mark(&self, marked_rows: Option<MarkedRows>) {
+        *self.marked_rows.lock().expect("no holder of this lock panics") = marked_rows;
     }
 
     /// Records jobs whose deletion has been written to the store.
@@ -301,7 +317,7 @@ impl Replica {
 
     /// Lets readers of pinned rows stop the node when a read fails.
     pub(crate) fn fatal_error_slot(&self) -> &FatalErrorSlot {
-        &self.stop
+        &self.fatal_error
     }
 
     /// The version that all members run.
@@ -316,22 +332,25 @@ impl Replica {
     /// Replaces the state and returns the old one.
     pub(crate) fn replace(&self, current: CurrentState) -> CurrentState {
         *self.store.lock().expect("no holder of this lock panics") = Arc::clone(&current.store);
+        // Pinned rows would keep the old store on disk.
         self.set_rows_at_mark(None);
-        self.left_out_at.store(current.state.faults().last.0, Ordering::Relaxed);
+        self.last_skipped_index.store(current.state.faults().last.0, Ordering::Relaxed);
         self.set_common_version(current.state.faults().version.clone());
+
         std::mem::replace(&mut *self.current_mut(), current)
     }
 
     pub(crate) fn set_summary(&self, summary: StateSummary) {
+        // A task that the index wakes may read the summary next, so the summary changes first.
         self.summary.send_replace(summary);
         self.index.send_replace(summary.index);
     }
 
     /// Records that a snapshot now covers this many bytes of entries.
     pub(crate) fn record_snapshot_bytes(&self, bytes: u64) {
-        let less = |since: u64| Some(since.saturating_sub(bytes));
+        let subtract = |total: u64| Some(total.saturating_sub(bytes));
         // The closure always returns a value, so the update cannot fail.
-        _ = self.bytes_since_snapshot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        _ = self.bytes_since_snapshot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
     }
 
     pub(crate) fn publish_batch(&self, batch: AppliedBatch) {
@@ -341,15 +360,17 @@ impl Replica {
 }
 
 impl CurrentState {
-    pub fn load(store: Arc<Store>, knows: FeatureLevel) -> Result<Self, StorageError> {
+    pub fn load(store: Arc<Store>, supported_level: FeatureLevel) -> Result<Self, StorageError> {
         let applied = AppliedPosition::load(&store)?;
-        if applied.feature_level > knows {
-            let what = format!("feature level {}; this version supports up to {knows}", applied.feature_level);
+        if applied.feature_level > supported_level {
+            let what =
+                format!("feature level {}; this version supports up to {supported_level}", applied.feature_level);
             return Err(StorageError::NewerFormat { path: store.path().to_path_buf(), what });
         }
+
         let mut state = with_rows(&store, |rows| State::load(rows))?;
         state.set_level(applied.feature_level);
-        Ok(Self { state, store, applied, recent: SpecCache::default() })
+        Ok(Self { state, store, applied, spec_cache: SpecCache::default() })
     }
 
     pub fn summary(&self) -> StateSummary {
@@ -359,10 +380,10 @@ impl CurrentState {
     }
 
     /// Reloads the state from its rows.
-    pub fn reload(&mut self, knows: FeatureLevel) -> Result<(), StorageError> {
+    pub fn reload(&mut self, supported_level: FeatureLevel) -> Result<(), StorageError> {
         // Drop the old state first, because there may not be enough memory for both.
         self.state = State::default();
-        *self = Self::load(Arc::clone(&self.store), knows)?;
+        *self = Self::load(Arc::clone(&self.store), supported_level)?;
         Ok(())
     }
 }
@@ -383,12 +404,12 @@ impl ReadGuard<'_> {
 
     /// The spec of a live job, if it is cached. Otherwise the caller must read it from the rows.
     pub fn recent_spec(&self, id: JobId) -> Option<Arc<Spec>> {
-        self.current.recent.get(id).cloned()
+        self.current.spec_cache.get(id).cloned()
     }
 
     /// The rows at the same index. They can outlive this `ReadGuard`.
     pub fn rows(&self) -> &Arc<PinnedRows> {
-        self.rows.get_or_init(|| Arc::new(PinnedRows::new(self.current.store.pin(), self.stop.clone())))
+        self.rows.get_or_init(|| Arc::new(PinnedRows::new(self.current.store.pin(), self.fatal_error.clone())))
     }
 }
 

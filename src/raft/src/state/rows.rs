@@ -61,7 +61,7 @@ pub struct StoredRows(Arc<Store>);
 /// A point-in-time view of the rows, for readers.
 pub struct PinnedRows {
     pinned: StoreSnapshot,
-    stop: FatalErrorSlot,
+    fatal_error: FatalErrorSlot,
 }
 
 /// Runs `work` on the store's current rows.
@@ -71,8 +71,8 @@ pub struct PinnedRows {
 pub fn with_rows<T>(store: &Arc<Store>, work: impl FnOnce(&StoredRows) -> T) -> Result<T, StorageError> {
     let rows = StoredRows(Arc::clone(store));
     // The core treats row access as infallible, so unwinding is the only way to abort it.
-    let worked = catch_unwind(AssertUnwindSafe(|| work(&rows)));
-    worked.map_err(|panic| panic.downcast::<StorageError>().map_or_else(|other| resume_unwind(other), |error| *error))
+    let outcome = catch_unwind(AssertUnwindSafe(|| work(&rows)));
+    outcome.map_err(|panic| panic.downcast::<StorageError>().map_or_else(|other| resume_unwind(other), |error| *error))
 }
 
 /// Unwinds to [`with_rows`] if a row is unreadable.
@@ -81,8 +81,8 @@ fn read<T>(result: Result<T, StorageError>) -> T {
 }
 
 impl PinnedRows {
-    pub fn new(pinned: StoreSnapshot, stop: FatalErrorSlot) -> Self {
-        Self { pinned, stop }
+    pub fn new(pinned: StoreSnapshot, fatal_error: FatalErrorSlot) -> Self {
+        Self { pinned, fatal_error }
     }
 
     pub fn pinned(&self) -> &StoreSnapshot {
@@ -107,7 +107,7 @@ impl PinnedRows {
 
     /// Stops the node if a read failed, because a reader's panic would terminate only its own task.
     fn stop_on_error<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
-        result.inspect_err(|error| self.stop.set(FatalError::from_storage_error(error)))
+        result.inspect_err(|error| self.fatal_error.set(FatalError::from_storage_error(error)))
     }
 }
 
@@ -141,14 +141,17 @@ impl RowReader for PinnedRows {
 /// # Errors
 /// The rows of a deleted job cannot be listed.
 pub fn put_changes(changes: &RowChanges, store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
+    // Bulk deletions come first, so that they do not remove rows that were written again afterward.
     let dropped: Vec<JobId> = changes.dropped_jobs.iter().copied().collect();
     delete_job_rows(&dropped, store, batch)?;
     for (principal, name) in &changes.dropped_names {
+        // Without its slot number, the key is a prefix of all slots with this name.
         let (family, mut slots) = encode_key(&RowKey::KeySlot(Arc::clone(principal), Arc::clone(name), 0));
         slots.truncate(slots.len() - size_of::<u32>());
         delete_prefixes(family, &[slots], store, batch)?;
         batch.delete(KEYS, encode_key(&RowKey::KeyName(Arc::clone(principal), Arc::clone(name))).1);
     }
+
     for (key, row) in &changes.rows {
         let (family, key) = encode_key(key);
         match row {

@@ -15,13 +15,14 @@ const SPEC_BYTES_MAX: usize = 2048;
 pub struct SpecCache(Vec<Option<(JobId, Arc<Spec>)>>);
 
 impl SpecCache {
-    /// Caches the specs that a chunk of entries wrote. A follower clears the cache, because it would miss edits and
-    /// return stale specs after becoming the leader again.
-    pub fn update(&mut self, changes: &RowChanges, leads: bool) {
-        if !leads {
-            self.0 = Vec::new();
-            return;
-        }
+    /// Empties the cache. A follower does this instead of updating it, because it would otherwise miss edits and return
+    /// stale specs after becoming the leader again.
+    pub fn clear(&mut self) {
+        self.0 = Vec::new();
+    }
+
+    /// Caches the specs that a chunk of entries wrote.
+    pub fn update(&mut self, changes: &RowChanges) {
         self.0.resize(SLOTS, None);
         let specs = RowKey::Spec(JobId(0))..=RowKey::Spec(JobId(u64::MAX));
         for (key, row) in changes.rows.range(specs) {
@@ -34,8 +35,8 @@ impl SpecCache {
     }
 
     pub fn get(&self, id: JobId) -> Option<&Arc<Spec>> {
-        let (of, spec) = self.0.get(slot(id))?.as_ref()?;
-        (*of == id).then_some(spec)
+        let (cached_id, spec) = self.0.get(slot(id))?.as_ref()?;
+        (*cached_id == id).then_some(spec)
     }
 }
 
@@ -68,37 +69,37 @@ mod tests {
     fn cache_returns_latest_specs() {
         let mut recent = SpecCache::default();
         assert_eq!(comment(&recent, 1), None);
-        recent.update(&born(1, "first"), true);
-        recent.update(&born(2, "second"), true);
-        recent.update(&born(1, "edited"), true);
+        recent.update(&born(1, "first"));
+        recent.update(&born(2, "second"));
+        recent.update(&born(1, "edited"));
         assert_eq!(
             (comment(&recent, 1), comment(&recent, 2), comment(&recent, 3)),
             (Some("edited"), Some("second"), None)
         );
         // This job has the same slot as job 2.
-        recent.update(&born(2 + SLOTS as u64, "later"), true);
+        recent.update(&born(2 + SLOTS as u64, "later"));
         assert_eq!((comment(&recent, 2), comment(&recent, 2 + SLOTS as u64)), (None, Some("later")));
     }
 
     #[test]
     fn large_or_deleted_specs_are_invalidated() {
         let mut recent = SpecCache::default();
-        recent.update(&born(1, "small"), true);
-        recent.update(&born(1, &"x".repeat(SPEC_BYTES_MAX)), true);
+        recent.update(&born(1, "small"));
+        recent.update(&born(1, &"x".repeat(SPEC_BYTES_MAX)));
         assert_eq!(comment(&recent, 1), None);
-        recent.update(&born(2, "there"), true);
+        recent.update(&born(2, "there"));
         let mut gone = RowChanges::default();
         gone.delete(RowKey::Spec(JobId(2)));
-        recent.update(&gone, true);
+        recent.update(&gone);
         assert_eq!(comment(&recent, 2), None);
     }
 
     #[test]
-    fn follower_caches_nothing() {
+    fn clear_forgets_cached_specs() {
         let mut recent = SpecCache::default();
-        recent.update(&born(1, "old"), true);
-        recent.update(&born(1, "edited meanwhile"), false);
-        recent.update(&RowChanges::default(), true);
+        recent.update(&born(1, "old"));
+        recent.clear();
+        recent.update(&RowChanges::default());
         assert_eq!(comment(&recent, 1), None);
     }
 }

@@ -34,7 +34,7 @@ pub type AppliedIndexReader = fn(&Store) -> Result<Option<u64>, StorageError>;
 pub struct Stores {
     pub log: Arc<Journal>,
     pub state: Arc<Store>,
-    pub state_name: StoreGeneration,
+    pub generation: StoreGeneration,
     pub identity: DiskIdentity,
 }
 
@@ -67,7 +67,7 @@ impl DataDir {
         &self,
         node: u64,
         families: &'static [ColumnFamilySpec],
-        reach: AppliedIndexReader,
+        read_applied_index: AppliedIndexReader,
     ) -> Result<Stores, StorageError> {
         self.create_dir(&self.0)?;
         self.make_private();
@@ -75,19 +75,19 @@ impl DataDir {
         let current = self.current_state()?;
         // The caller keeps other nodes out of the directory, so this log has no other writer.
         let log = Journal::open(&self.log())?;
-        let identity = self.resolve_identity(&log, current, node, reach)?;
+        let identity = self.resolve_identity(&log, current, node, read_applied_index)?;
         self.create_dir(&self.states_dir())?;
-        let state_name = current.unwrap_or(StoreGeneration(1));
-        let state = Store::open(&self.state(state_name), families)?;
+        let generation = current.unwrap_or(StoreGeneration(1));
+        let state = Store::open(&self.state(generation), families)?;
         if DiskIdentity::read_from_state(&state)?.as_ref() != Some(&identity)
             || DiskIdentity::read_from_log(&log)?.as_ref() != Some(&identity)
         {
             self.write_identity(&log, &state, &identity)?;
         }
         self.create_dir(&self.snapshots())?;
-        self.finish_creation(state_name)?;
-        self.remove_superseded(state_name);
-        Ok(Stores { log: Arc::new(log), state: Arc::new(state), state_name, identity })
+        self.finish_creation(generation)?;
+        self.remove_superseded(generation);
+        Ok(Stores { log: Arc::new(log), state: Arc::new(state), generation, identity })
     }
 
     /// Checks that a restart would find both open stores.
@@ -147,7 +147,8 @@ impl DataDir {
     /// start is not mistaken for the loss of a store.
     fn prepare_creation(&self) -> Result<(), StorageError> {
         let marker = self.0.join(CREATING);
-        let (log, state) = (self.log().exists(), self.states_dir().join(CURRENT).exists());
+        let log = self.log().exists();
+        let state = self.states_dir().join(CURRENT).exists();
         if log && state || marker.exists() {
             return Ok(());
         }
@@ -176,7 +177,7 @@ impl DataDir {
         log: &Journal,
         state: Option<StoreGeneration>,
         node: u64,
-        reach: AppliedIndexReader,
+        read_applied_index: AppliedIndexReader,
     ) -> Result<DiskIdentity, StorageError> {
         let of_log = DiskIdentity::read_from_log(log)?;
         let Some(name) = state else { return self.check_identities(of_log, None, node) };
@@ -184,7 +185,7 @@ impl DataDir {
         let of_state = DiskIdentity::read_from_state(&state)?
             .ok_or_else(|| truncated_manifest_error(&state, "it has no node identity"))?;
         let identity = self.check_identities(of_log, Some(of_state), node)?;
-        check_state_reaches_log(log, &state, reach)?;
+        check_state_reaches_log(log, &state, read_applied_index)?;
         Ok(identity)
     }
 
@@ -262,9 +263,9 @@ impl DataDir {
     /// some file systems do not allow the change.
     fn make_private(&self) {
         let stores = [self.log(), self.states_dir(), self.snapshots()];
-        let made = make_entry_private(&self.0)
+        let outcome = make_entry_private(&self.0)
             .and_then(|()| stores.iter().filter(|path| path.exists()).try_for_each(|path| make_private(path)));
-        if let Err(error) = made {
+        if let Err(error) = outcome {
             tracing::warn!(path = %self.0.display(), %error, "other users of this machine may be able to read the data");
         }
     }
@@ -280,8 +281,13 @@ impl StoreGeneration {
 }
 
 /// Rejects a state that is older than the start of the log, because the entries in between are gone.
-fn check_state_reaches_log(log: &Journal, state: &Store, reach: AppliedIndexReader) -> Result<(), StorageError> {
-    let (next, first) = (reach(state)?.map_or(0, |last| last + 1), log.first());
+fn check_state_reaches_log(
+    log: &Journal,
+    state: &Store,
+    read_applied_index: AppliedIndexReader,
+) -> Result<(), StorageError> {
+    let next = read_applied_index(state)?.map_or(0, |last| last + 1);
+    let first = log.first();
     if next >= first {
         return Ok(());
     }

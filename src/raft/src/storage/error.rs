@@ -64,7 +64,7 @@ impl StorageError {
         if message.contains("Column families not opened") {
             return Self::NewerFormat { path, what: reason };
         }
-        if ["No space left", "Disk quota exceeded"].iter().any(|words| message.contains(words)) {
+        if ["No space left", "Disk quota exceeded"].iter().any(|phrase| message.contains(phrase)) {
             return Self::NoSpace { path, reason };
         }
         if message.contains("No such file or directory") {
@@ -80,7 +80,8 @@ impl StorageError {
 
     /// The record at `path` was read completely, but cannot be decoded.
     pub fn undecodable(path: &Path, error: &CodecError) -> Self {
-        let (path, reason) = (path.to_path_buf(), error.to_string());
+        let path = path.to_path_buf();
+        let reason = error.to_string();
         match error {
             CodecError::Newer { .. } => Self::NewerFormat { path, what: reason },
             CodecError::Empty { .. } | CodecError::Malformed { .. } => Self::Corrupt { path, reason },
@@ -92,7 +93,8 @@ impl StorageError {
     }
 
     pub(crate) fn from_io(path: &Path, error: &std::io::Error) -> Self {
-        let (path, reason) = (path.to_path_buf(), error.to_string());
+        let path = path.to_path_buf();
+        let reason = error.to_string();
         match error.kind() {
             std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => Self::NoSpace { path, reason },
             _ => Self::Io { path, reason },

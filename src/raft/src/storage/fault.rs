@@ -26,11 +26,11 @@ pub fn abort_at_write(number: u64) {
 }
 
 pub(super) fn count_write() {
-    let left = WRITES_UNTIL_ABORT.load(Ordering::SeqCst);
-    if left == 2 {
+    let remaining = WRITES_UNTIL_ABORT.load(Ordering::SeqCst);
+    if remaining == 2 {
         std::process::abort();
     }
-    if left > 2 {
+    if remaining > 2 {
         WRITES_UNTIL_ABORT.fetch_sub(1, Ordering::SeqCst);
     }
 }

@@ -38,14 +38,14 @@ impl StoreSnapshot {
         self.snapshot.get_cf(self.store.handle(family), key).map_err(|e| self.store.error(&e))
     }
 
-    /// Passes all entries of `family` to `each`, in order, until `each` returns false. The scan does not fill the
+    /// Passes all entries of `family` to `visit`, in order, until `visit` returns false. The scan does not fill the
     /// cache, so it does not evict blocks that are in use.
     pub fn scan_all(
         &self,
         family: ColumnFamilySpec,
-        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        self.walk(family, uncached_read_options(), &[], each)
+        self.walk(family, uncached_read_options(), &[], visit)
     }
 
     /// Like [`StoreSnapshot::scan_all`], but starts at `from`.
@@ -53,25 +53,25 @@ impl StoreSnapshot {
         &self,
         family: ColumnFamilySpec,
         from: &[u8],
-        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
-        self.walk(family, options, from, each)
+        self.walk(family, options, from, visit)
     }
 
-    /// Passes the entries of `family` in `from..to` to `each`, in order, until `each` returns false. Tombstones at or
+    /// Passes the entries of `family` in `from..to` to `visit`, in order, until `visit` returns false. Tombstones at or
     /// after `to` are not read.
     pub fn scan_to(
         &self,
         family: ColumnFamilySpec,
         from: &[u8],
         to: &[u8],
-        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(to);
-        self.walk(family, options, from, each)
+        self.walk(family, options, from, visit)
     }
 
     /// Like [`StoreSnapshot::scan_to`], but in descending order.
@@ -80,7 +80,7 @@ impl StoreSnapshot {
         family: ColumnFamilySpec,
         from: &[u8],
         to: &[u8],
-        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(from);
@@ -88,7 +88,7 @@ impl StoreSnapshot {
         let mut entries = self.snapshot.raw_iterator_cf_opt(self.store.handle(family), options);
         entries.seek_to_last();
         while let Some((key, value)) = entries.item() {
-            if !each(key, value) {
+            if !visit(key, value) {
                 return Ok(());
             }
             entries.prev();
@@ -96,16 +96,16 @@ impl StoreSnapshot {
         entries.status().map_err(|e| self.store.error(&e))
     }
 
-    /// Passes the entries of `family` whose key starts with `prefix` to `each`, in order and starting at `from`, until
-    /// `each` returns false.
+    /// Passes the entries of `family` whose key starts with `prefix` to `visit`, in order and starting at `from`, until
+    /// `visit` returns false.
     pub fn scan(
         &self,
         family: ColumnFamilySpec,
         prefix: &[u8],
         from: &[u8],
-        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        self.walk(family, prefix_read_options(prefix), from, each)
+        self.walk(family, prefix_read_options(prefix), from, visit)
     }
 
     fn walk(
@@ -113,10 +113,10 @@ impl StoreSnapshot {
         family: ColumnFamilySpec,
         options: ReadOptions,
         from: &[u8],
-        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
         let entries = self.snapshot.raw_iterator_cf_opt(self.store.handle(family), options);
-        walk(entries, from, each).map_err(|e| self.store.error(&e))
+        walk(entries, from, visit).map_err(|e| self.store.error(&e))
     }
 }
 
@@ -148,11 +148,11 @@ pub(super) fn range_read_options(first: &[u8], last: &[u8]) -> ReadOptions {
 pub(super) fn walk(
     mut entries: DBRawIteratorWithThreadMode<'_, DB>,
     from: &[u8],
-    each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
 ) -> Result<(), rocksdb::Error> {
     entries.seek(from);
     while let Some((key, value)) = entries.item() {
-        if !each(key, value) {
+        if !visit(key, value) {
             return Ok(());
         }
         entries.next();
@@ -160,12 +160,12 @@ pub(super) fn walk(
     entries.status()
 }
 
-/// Passes the keys that start with any of the sorted `prefixes` to `each`. The iterator seeks only if it has not
+/// Passes the keys that start with any of the sorted `prefixes` to `visit`. The iterator seeks only if it has not
 /// reached the next prefix yet.
 pub(super) fn walk_prefixes(
     mut entries: DBRawIteratorWithThreadMode<'_, DB>,
     prefixes: &[Vec<u8>],
-    each: &mut dyn FnMut(&[u8]),
+    visit: &mut dyn FnMut(&[u8]),
 ) -> Result<(), rocksdb::Error> {
     entries.seek_to_first();
     for prefix in prefixes {
@@ -173,7 +173,7 @@ pub(super) fn walk_prefixes(
             entries.seek(prefix);
         }
         while let Some(key) = entries.key().filter(|key| key.starts_with(prefix)) {
-            each(key);
+            visit(key);
             entries.next();
         }
     }
@@ -209,10 +209,10 @@ mod tests {
         store.write(batch).expect("writes");
 
         let pinned = store.pin();
-        assert_eq!(skipped(|each| pinned.scan(ROWS, b"a", b"a", each)), (1, 0));
-        assert_eq!(skipped(|each| store.scan(ROWS, b"a", b"a1", each)), (1, 0));
-        assert_eq!(skipped(|each| pinned.scan_to(ROWS, b"a", b"b", each)), (1, 0));
-        let (rows, read) = skipped(|each| store.scan(ROWS, b"", b"a", each));
+        assert_eq!(skipped(|visit| pinned.scan(ROWS, b"a", b"a", visit)), (1, 0));
+        assert_eq!(skipped(|visit| store.scan(ROWS, b"a", b"a1", visit)), (1, 0));
+        assert_eq!(skipped(|visit| pinned.scan_to(ROWS, b"a", b"b", visit)), (1, 0));
+        let (rows, read) = skipped(|visit| store.scan(ROWS, b"", b"a", visit));
         assert!(rows == 1 && read >= u64::from(DELETED), "nothing was there to wade through: {read}");
     }
 

@@ -194,7 +194,7 @@ impl Store {
     pub fn write(&self, batch: Batch) -> Result<(), StorageError> {
         let mut write = WriteBatch::with_capacity_bytes(batch.encoded_bytes_max());
         // Adjacent changes usually belong to the same family, so its handle is looked up once per group.
-        for run in batch.changes.chunk_by(|one, next| one.family == next.family) {
+        for run in batch.changes.chunk_by(|change, next| change.family == next.family) {
             self.append(&mut write, run, &batch.bytes);
         }
         #[cfg(test)]
@@ -209,7 +209,8 @@ impl Store {
         let Some(first) = changes.first() else { return };
         let handle = self.handle(first.family);
         for BatchChange { kind, key, value, .. } in changes {
-            let (key, value) = (&bytes[key.clone()], &bytes[value.clone()]);
+            let key = &bytes[key.clone()];
+            let value = &bytes[value.clone()];
             match kind {
                 ChangeKind::Put => write.put_cf(handle, key, value),
                 ChangeKind::Delete => write.delete_cf(handle, key),
@@ -218,34 +219,34 @@ impl Store {
         }
     }
 
-    /// Passes the entries of `family` whose key starts with `prefix` to `each`, in order and starting at `from`, until
-    /// `each` returns false.
+    /// Passes the entries of `family` whose key starts with `prefix` to `visit`, in order and starting at `from`, until
+    /// `visit` returns false.
     pub fn scan(
         &self,
         family: ColumnFamilySpec,
         prefix: &[u8],
         from: &[u8],
-        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
         snapshot::walk(
             self.db.raw_iterator_cf_opt(self.handle(family), snapshot::prefix_read_options(prefix)),
             from,
-            each,
+            visit,
         )
         .map_err(|e| self.error(&e))
     }
 
-    /// Passes the keys of `family` that start with any of `prefixes` to `each`. The prefixes must be sorted and should
+    /// Passes the keys of `family` that start with any of `prefixes` to `visit`. The prefixes must be sorted and should
     /// be close together, because tombstones between the first and the last may be read too.
     pub fn scan_prefix_keys(
         &self,
         family: ColumnFamilySpec,
         prefixes: &[Vec<u8>],
-        each: &mut dyn FnMut(&[u8]),
+        visit: &mut dyn FnMut(&[u8]),
     ) -> Result<(), StorageError> {
         let (Some(first), Some(last)) = (prefixes.first(), prefixes.last()) else { return Ok(()) };
         let entries = self.db.raw_iterator_cf_opt(self.handle(family), snapshot::range_read_options(first, last));
-        snapshot::walk_prefixes(entries, prefixes, each).map_err(|e| self.error(&e))
+        snapshot::walk_prefixes(entries, prefixes, visit).map_err(|e| self.error(&e))
     }
 
     /// Returns whether `family` has a key from `start` up to, but not including, `end`.
@@ -263,9 +264,9 @@ impl Store {
         &self,
         family: ColumnFamilySpec,
         from: &[u8],
-        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        snapshot::walk(self.db.raw_iterator_cf_opt(self.handle(family), snapshot::uncached_read_options()), from, each)
+        snapshot::walk(self.db.raw_iterator_cf_opt(self.handle(family), snapshot::uncached_read_options()), from, visit)
             .map_err(|e| self.error(&e))
     }
 
@@ -318,8 +319,8 @@ impl Store {
 
     /// Makes writes wait as if compactions were behind, until it is called with false.
     #[cfg(test)]
-    pub fn stall_writes(&self, held: bool) {
-        let level_0_files = if held { "0" } else { "36" };
+    pub fn stall_writes(&self, is_stalled: bool) {
+        let level_0_files = if is_stalled { "0" } else { "36" };
         let options = [("level0_stop_writes_trigger", level_0_files)];
         self.db.set_options_cf(self.handle(self.families[0]), &options).expect("RocksDB knows its own option");
     }
@@ -394,7 +395,8 @@ impl Batch {
 
     /// Deletes the keys from `start` up to, but not including, `end`.
     pub(crate) fn delete_range(&mut self, family: ColumnFamilySpec, start: &[u8], end: &[u8]) {
-        let (key, value) = (self.append_bytes(start), self.append_bytes(end));
+        let key = self.append_bytes(start);
+        let value = self.append_bytes(end);
         self.changes.push(BatchChange { family, kind: ChangeKind::DeleteRange, key, value });
     }
 

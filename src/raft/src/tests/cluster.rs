@@ -305,7 +305,7 @@ async fn cluster_without_election_timeouts() -> TestCluster {
     .await;
     wait_until("every follower watches the leader's process", async || {
         let mut followers = cluster.running().filter(|node| node.id() != leader);
-        followers.all(|node| *node.core().line_to.borrow() == Some(leader))
+        followers.all(|node| *node.core().watched_leader.borrow() == Some(leader))
     })
     .await;
     cluster

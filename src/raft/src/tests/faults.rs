@@ -105,13 +105,13 @@ struct SingleEntry {
 const INDEX: u64 = 7;
 
 impl RetryableApply for SingleEntry {
-    type Done = Vec<CommandResponse>;
+    type Output = Vec<CommandResponse>;
 
-    fn apply(&self, current: &mut CurrentState, left_out: &SkippedUnits) -> Vec<CommandResponse> {
+    fn apply(&self, current: &mut CurrentState, skipped: &SkippedUnits) -> Vec<CommandResponse> {
         current.applied.log_id = Some(LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index: INDEX });
         assert!(!self.is_unwell.take(), "a bit has flipped");
         let (entry, store) = (self.on_panic(INDEX).expect("there is one"), Arc::clone(&current.store));
-        let units = self.program.units_for_entry(left_out, INDEX);
+        let units = self.program.units_for_entry(skipped, INDEX);
         let applied = with_rows(&store, |rows| current.state.apply_units(rows, Index(INDEX), &entry, units));
         applied.expect("rows can be read").answers
     }

@@ -57,7 +57,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TestStoreGuard> for TestSt
                 .expect("apply thread starts");
         let identity = Arc::new(Mutex::new(stores.identity));
         let snapshots =
-            Arc::new(SnapshotManager::new(data, identity, Arc::clone(&replica), applier.clone(), stores.state_name));
+            Arc::new(SnapshotManager::new(data, identity, Arc::clone(&replica), applier.clone(), stores.generation));
         let machine = StateMachine::new(replica, applier, snapshots, log.clone());
         Ok((TestStoreGuard { threads: Some((writer, apply)), _directory: directory }, log, machine))
     }

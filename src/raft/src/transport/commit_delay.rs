@@ -34,31 +34,39 @@ type Request = AppendEntriesRequest<TypeConfig>;
 struct DelayedCommitStream<S> {
     requests: S,
     /// The index of the last entry in the leader's log.
-    newest: watch::Receiver<u64>,
-    sent: u64,
+    last_index: watch::Receiver<u64>,
+    /// The last entry that was sent to the follower.
+    sent_index: u64,
     sent_at: Option<Instant>,
+    /// Whether the last request had entries, and closely followed another request with entries.
     is_busy: bool,
-    /// The newest commit that was sent to the follower, and when it was sent.
-    last_sent: Option<(LogId, Instant)>,
-    hold: Duration,
+    /// The newest commit that was sent to the follower.
+    sent_commit: Option<SentCommit>,
+    delay_max: Duration,
+}
+
+#[derive(Clone, Copy)]
+struct SentCommit {
+    log_id: LogId,
+    sent_at: Instant,
 }
 
 /// Wraps `requests` to delay commit notifications. Each request is created when the stream is polled.
 pub fn delay_commits<S>(
     requests: S,
-    newest: watch::Receiver<u64>,
+    last_index: watch::Receiver<u64>,
 ) -> impl Stream<Item = Request> + Send + Unpin + 'static
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
     DelayedCommitStream {
         requests,
-        newest,
-        sent: 0,
+        last_index,
+        sent_index: 0,
         sent_at: None,
         is_busy: false,
-        last_sent: None,
-        hold: COMMIT_DELAY_MAX,
+        sent_commit: None,
+        delay_max: COMMIT_DELAY_MAX,
     }
     .stream()
 }
@@ -68,29 +76,33 @@ where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
     fn stream(self) -> impl Stream<Item = Request> + Send + Unpin + 'static {
-        Box::pin(stream::unfold(self, |mut held| async move {
-            held.next_entry().await;
-            let mut request = held.requests.next().await?;
-            held.record_request(&request);
-            held.withhold_recent_commit(&mut request);
-            Some((request, held))
+        Box::pin(stream::unfold(self, |mut delayed| async move {
+            // openraft builds the request when it is polled, so waiting first lets it include the next entry.
+            delayed.wait_for_entry_if_busy().await;
+            let mut request = delayed.requests.next().await?;
+
+            delayed.record_request(&request);
+            delayed.withhold_recent_commit(&mut request);
+            Some((request, delayed))
         }))
     }
 
-    async fn next_entry(&mut self) {
+    async fn wait_for_entry_if_busy(&mut self) {
         if self.is_busy {
-            let sent = self.sent;
+            let sent_index = self.sent_index;
             // After any outcome (a new entry, a timeout or a closed log), openraft creates the appropriate request.
-            drop(timeout(self.hold, self.newest.wait_for(|&newest| newest > sent)).await);
+            drop(timeout(self.delay_max, self.last_index.wait_for(|&last_index| last_index > sent_index)).await);
         }
     }
 
     fn record_request(&mut self, request: &Request) {
         let now = Instant::now();
-        let came_soon = self.sent_at.is_some_and(|before| now - before <= self.hold);
-        self.is_busy = !request.entries.is_empty() && came_soon;
+        let follows_closely = self.sent_at.is_some_and(|before| now - before <= self.delay_max);
+        self.is_busy = !request.entries.is_empty() && follows_closely;
+
         if let Some(last) = request.entries.last() {
-            (self.sent, self.sent_at) = (last.log_id.index, Some(now));
+            self.sent_index = last.log_id.index;
+            self.sent_at = Some(now);
         }
     }
 
@@ -99,16 +111,19 @@ where
     /// follow, which is the case if the request's last entry is still uncommitted.
     fn withhold_recent_commit(&mut self, request: &mut Request) {
         let now = Instant::now();
-        let last = request.entries.last().map(|entry| entry.log_id);
-        match self.last_sent {
-            Some((last_sent, at)) if last > request.leader_commit && now - at < self.hold => {
-                request.leader_commit = Some(last_sent);
-            }
-            last_sent => {
-                let newer =
-                    request.leader_commit.filter(|commit| last_sent.is_none_or(|(last_sent, _)| *commit > last_sent));
-                self.last_sent = newer.map(|commit| (commit, now)).or(last_sent);
-            }
+        let has_uncommitted_entry = request.entries.last().map(|entry| entry.log_id) > request.leader_commit;
+        if let Some(previous) = self.sent_commit
+            && has_uncommitted_entry
+            && now - previous.sent_at < self.delay_max
+        {
+            request.leader_commit = Some(previous.log_id);
+            return;
+        }
+
+        if let Some(log_id) = request.leader_commit
+            && self.sent_commit.is_none_or(|previous| log_id > previous.log_id)
+        {
+            self.sent_commit = Some(SentCommit { log_id, sent_at: now });
         }
     }
 }
@@ -132,48 +147,57 @@ mod tests {
         Request { vote: Vote::new_committed(1, 1), prev_log_id: None, entries, leader_commit: None }
     }
 
-    fn held_for(
-        hold: Duration,
+    fn delayed_by(
+        delay_max: Duration,
         requests: Vec<Request>,
-        newest: &watch::Sender<u64>,
+        last_index: &watch::Sender<u64>,
     ) -> impl Stream<Item = Request> + Send + Unpin + use<> {
-        let (requests, newest) = (stream::iter(requests), newest.subscribe());
-        DelayedCommitStream { requests, newest, sent: 0, sent_at: None, is_busy: false, last_sent: None, hold }.stream()
+        let (requests, last_index) = (stream::iter(requests), last_index.subscribe());
+        DelayedCommitStream {
+            requests,
+            last_index,
+            sent_index: 0,
+            sent_at: None,
+            is_busy: false,
+            sent_commit: None,
+            delay_max,
+        }
+        .stream()
     }
 
     /// Returns the commit indexes that a follower receives, given each request's last entry and commit index.
-    async fn last_sent(hold: Duration, requests: &[(u64, u64)]) -> Vec<u64> {
+    async fn sent_commit(delay_max: Duration, requests: &[(u64, u64)]) -> Vec<u64> {
         let named = |&(last, commit): &(u64, u64)| Request { leader_commit: Some(log_id(commit)), ..request(last) };
-        let held = held_for(hold, requests.iter().map(named).collect(), &watch::Sender::new(u64::MAX));
-        held.map(|request| request.leader_commit.expect("each names one").index).collect().await
+        let delayed = delayed_by(delay_max, requests.iter().map(named).collect(), &watch::Sender::new(u64::MAX));
+        delayed.map(|request| request.leader_commit.expect("each names one").index).collect().await
     }
 
     #[tokio::test]
     async fn commit_waits_for_next_entry_only_under_frequent_writes() {
         const AGES: Duration = Duration::from_secs(3600);
-        let newest = watch::Sender::new(1);
-        let mut requests = held_for(AGES, [1, 0, 2, 0, 3].map(request).into(), &newest);
+        let last_index = watch::Sender::new(1);
+        let mut requests = delayed_by(AGES, [1, 0, 2, 0, 3].map(request).into(), &last_index);
         requests.next().now_or_never().flatten().expect("the first entry");
         requests.next().now_or_never().flatten().expect("its commit, as no entry came before it");
         requests.next().now_or_never().flatten().expect("after a request without entries nothing is held");
         let mut commit = requests.next();
         assert!(poll!(&mut commit).is_pending(), "the second came soon after the first");
-        newest.send_replace(3);
+        last_index.send_replace(3);
         commit.now_or_never().flatten().expect("there is a third entry to go with it");
     }
 
     #[tokio::test]
     async fn commit_soon_after_another_is_deferred() {
         const AGES: Duration = Duration::from_secs(3600);
-        assert_eq!(last_sent(AGES, &[(2, 1), (3, 2), (5, 3), (0, 5)]).await, [1, 1, 1, 5]);
-        assert_eq!(last_sent(AGES, &[(2, 1), (3, 3), (4, 3)]).await, [1, 3, 3], "no other commit may come after 3");
-        assert_eq!(last_sent(Duration::ZERO, &[(2, 1), (3, 2), (0, 3)]).await, [1, 2, 3]);
+        assert_eq!(sent_commit(AGES, &[(2, 1), (3, 2), (5, 3), (0, 5)]).await, [1, 1, 1, 5]);
+        assert_eq!(sent_commit(AGES, &[(2, 1), (3, 3), (4, 3)]).await, [1, 3, 3], "no other commit may come after 3");
+        assert_eq!(sent_commit(Duration::ZERO, &[(2, 1), (3, 2), (0, 3)]).await, [1, 2, 3]);
     }
 
     #[tokio::test]
     async fn commit_is_sent_without_next_entry() {
-        let newest = watch::Sender::new(2);
-        let requests = held_for(Duration::from_millis(1), [1, 2, 0].map(request).into(), &newest);
+        let last_index = watch::Sender::new(2);
+        let requests = delayed_by(Duration::from_millis(1), [1, 2, 0].map(request).into(), &last_index);
         assert_eq!(requests.count().await, 3);
     }
 }

@@ -36,24 +36,24 @@ fn drop_rules() -> MutexGuard<'static, BTreeSet<(DiskId, u64, DropKind)>> {
 pub fn set_drop_rules(receiver: DiskId, losses: impl IntoIterator<Item = (u64, DropKind)>) {
     let mut lost = drop_rules();
     lost.retain(|(disk, ..)| *disk != receiver);
-    lost.extend(losses.into_iter().map(|(sender, what)| (receiver, sender, what)));
+    lost.extend(losses.into_iter().map(|(sender, kind)| (receiver, sender, kind)));
 }
 
-pub fn should_drop(head: &[u8], core: &NodeCore, what: DropKind) -> bool {
+pub fn should_drop(head: &[u8], core: &NodeCore, kind: DropKind) -> bool {
     let head: Result<RpcHeader, _> = codec::decode(Format::PEER, head);
-    head.is_ok_and(|head| drop_rules().contains(&(core.identity().disk, head.envelope.from, what)))
+    head.is_ok_and(|head| drop_rules().contains(&(core.identity().disk, head.envelope.from, kind)))
 }
 
 /// Waits until the sender gives up or the link is restored. At that point, real TCP would deliver the buffered data or
 /// close the connection. It would never leave a sender waiting for the minutes that a snapshot response can take.
-pub async fn stay_silent(wire: &FramedConnection, head: &[u8], core: &NodeCore, what: DropKind) {
-    while should_drop(head, core, what) && timeout(POLL_INTERVAL, wire.wait_for_hangup()).await.is_err() {}
+pub async fn stay_silent(connection: &FramedConnection, head: &[u8], core: &NodeCore, kind: DropKind) {
+    while should_drop(head, core, kind) && timeout(POLL_INTERVAL, connection.wait_for_hangup()).await.is_err() {}
 }
 
 /// Like [`stay_silent`], for a pipelined connection. Returns whether a message was dropped, which ends the connection.
-pub async fn drop_stream(head: &[u8], core: &NodeCore, what: DropKind, connection: &mut PipelinedConnection) -> bool {
-    let is_dropped = should_drop(head, core, what);
-    while is_dropped && should_drop(head, core, what) {
+pub async fn drop_stream(head: &[u8], core: &NodeCore, kind: DropKind, connection: &mut PipelinedConnection) -> bool {
+    let is_dropped = should_drop(head, core, kind);
+    while is_dropped && should_drop(head, core, kind) {
         if let Ok(Ok(None) | Err(_)) = timeout(POLL_INTERVAL, connection.next_frame()).await {
             break;
         }

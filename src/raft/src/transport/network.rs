@@ -58,8 +58,8 @@ pub struct RaftClientFactory {
     /// How long replication may make no progress before its connection is replaced.
     pub stall_timeout: Duration,
     /// The index of the last entry in this node's log.
-    pub newest: watch::Receiver<u64>,
-    pub stop: FatalErrorSlot,
+    pub last_index: watch::Receiver<u64>,
+    pub fatal_error: FatalErrorSlot,
     pub timers: Timers,
     pub metrics: Metrics,
     pub transfers: Arc<SnapshotTransfers>,
@@ -72,34 +72,48 @@ pub type Metrics = Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConf
 /// The outcome of one request in a stream of appends.
 type AppendOutcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
+/// An outcome in a replication session.
+struct SessionStep {
+    outcome: AppendOutcome,
+    /// The requests in flight assume that this one succeeded in full, so any other outcome ends the session.
+    continues: bool,
+}
+
+/// An entry's index, and the term of the leader that sent it. A later term sorts after every index of an earlier one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ReplicationPosition {
+    term: u64,
+    index: u64,
+}
+
 /// openraft's client for one node and purpose.
 pub struct RaftClient {
     envelope: Envelope,
     cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
-    line: Arc<PeerLink>,
-    votes: Arc<PeerLink>,
+    link: Arc<PeerLink>,
+    vote_link: Arc<PeerLink>,
     appends: AppendStream,
     followers: Arc<FollowerLinks>,
     fastest_heartbeat: Duration,
-    newest: watch::Receiver<u64>,
-    stop: FatalErrorSlot,
+    last_index: watch::Receiver<u64>,
+    fatal_error: FatalErrorSlot,
     timers: Timers,
     metrics: Metrics,
     transfers: Arc<SnapshotTransfers>,
     /// For asking the node whether it has space for a snapshot.
-    service: Arc<PeerLink>,
+    service_link: Arc<PeerLink>,
     snapshot_backoff: SnapshotBackoff,
-    /// The last entry that the node has acknowledged, and the term of the leader who sent it.
-    acknowledged: Option<(u64, u64)>,
+    /// The last entry that the node has acknowledged.
+    acknowledged: Option<ReplicationPosition>,
     purpose: ConnectionKind,
     /// A leader creates its clients when its term begins or the membership changes.
-    created: Instant,
+    created_at: Instant,
 }
 
 impl RaftClientFactory {
     fn client(&self, target: u64, member: &Member, purpose: ConnectionKind) -> RaftClient {
         let cluster = (self.cluster)();
-        let line = self.peers.link(&member.peer, purpose);
+        let link = self.peers.link(&member.peer, purpose);
         RaftClient {
             envelope: Envelope {
                 protocol: PROTOCOL_VERSION,
@@ -109,21 +123,21 @@ impl RaftClientFactory {
                 disk: Some(member.disk),
             },
             cluster: Arc::clone(&self.cluster),
-            line: Arc::clone(&line),
-            votes: self.peers.link(&member.peer, ConnectionKind::Vote),
-            appends: AppendStream::new(line, self.newest.clone(), self.stall_timeout, Arc::clone(&self.followers)),
+            link: Arc::clone(&link),
+            vote_link: self.peers.link(&member.peer, ConnectionKind::Vote),
+            appends: AppendStream::new(link, self.last_index.clone(), self.stall_timeout, Arc::clone(&self.followers)),
             followers: Arc::clone(&self.followers),
             fastest_heartbeat: Duration::MAX,
-            newest: self.newest.clone(),
-            stop: self.stop.clone(),
+            last_index: self.last_index.clone(),
+            fatal_error: self.fatal_error.clone(),
             timers: self.timers,
             metrics: Arc::clone(&self.metrics),
             transfers: Arc::clone(&self.transfers),
-            service: self.peers.link(&member.peer, ConnectionKind::Service),
+            service_link: self.peers.link(&member.peer, ConnectionKind::Service),
             snapshot_backoff: SnapshotBackoff::default(),
             acknowledged: None,
             purpose,
-            created: Instant::now(),
+            created_at: Instant::now(),
         }
     }
 }
@@ -147,30 +161,30 @@ impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
 impl RaftClient {
     async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
-        line: &Arc<PeerLink>,
-        topic: RpcKind,
-        question: &Q,
+        link: &Arc<PeerLink>,
+        kind: RpcKind,
+        request: &Q,
         within: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
-        let outcome = line.call(topic, self.envelope(), question, within).await;
-        outcome.map_err(|error| self.rpc_error(error, topic))
+        let outcome = link.call(kind, self.envelope(), request, within).await;
+        outcome.map_err(|error| self.rpc_error(error, kind))
     }
 
     fn envelope(&self) -> Envelope {
         Envelope { cluster: (self.cluster)(), ..self.envelope.clone() }
     }
 
-    /// Returns the next outcome of a replication session, and whether the session can continue.
+    /// Returns the next outcome of a replication session, or `None` once all of its requests have been answered.
     async fn next_append_outcome(
         &mut self,
         requests: &mut Option<impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin>,
-    ) -> Option<(AppendOutcome, bool)> {
+    ) -> Option<SessionStep> {
         let envelope = || Envelope { cluster: (self.cluster)(), ..self.envelope.clone() };
         match self.appends.next_response(requests, envelope).await.transpose()? {
             Ok((sent, response)) => {
                 self.check_for_lost_entries(sent, &response);
                 let continues = response == wire::AppendResponse::Success;
-                Some((Ok(response.into_result(sent.previous, sent.last)), continues))
+                Some(SessionStep { outcome: Ok(response.into_result(sent.previous, sent.last)), continues })
             }
             Err(error) => {
                 let error = self.rpc_error(error, RpcKind::Append);
@@ -179,15 +193,15 @@ impl RaftClient {
                     // The requests may have arrived, and kept this member from electing another leader.
                     tokio::time::sleep(silence).await;
                 }
-                Some((Err(error), false))
+                Some(SessionStep { outcome: Err(error), continues: false })
             }
         }
     }
 
-    fn rpc_error(&self, error: CallError, topic: RpcKind) -> RPCError<TypeConfig> {
-        tracing::debug!(to = self.envelope.to, ?topic, %error, "peer call failed");
+    fn rpc_error(&self, error: CallError, kind: RpcKind) -> RPCError<TypeConfig> {
+        tracing::debug!(to = self.envelope.to, topic = ?kind, %error, "peer call failed");
         match &error {
-            CallError::Timeout { within, .. } => RPCError::Timeout(self.timed_out(topic, *within)),
+            CallError::Timeout { within, .. } => RPCError::Timeout(self.timed_out(kind, *within)),
             // The node was there a moment ago, so openraft should reconnect without backing off.
             CallError::Disconnected { .. } => RPCError::Network(NetworkError::new(&error)),
             CallError::Rejected { refusal, .. } => {
@@ -200,8 +214,8 @@ impl RaftClient {
         }
     }
 
-    fn timed_out(&self, topic: RpcKind, timeout: Duration) -> Timeout<TypeConfig> {
-        let action = if topic == RpcKind::Append { RPCTypes::AppendEntries } else { RPCTypes::Vote };
+    fn timed_out(&self, kind: RpcKind, timeout: Duration) -> Timeout<TypeConfig> {
+        let action = if kind == RpcKind::Append { RPCTypes::AppendEntries } else { RPCTypes::Vote };
         Timeout { action, id: self.envelope.from, target: self.envelope.to, timeout }
     }
 
@@ -215,34 +229,36 @@ impl RaftClient {
     fn remaining_silence(&self) -> Option<Duration> {
         let metrics = self.metrics.get()?.borrow_watched();
         if metrics.membership_config.membership().voter_ids().eq([self.envelope.from]) {
+            // A sole voter is its own majority.
             return None;
         }
-        self.timers
-            .remaining_silence(metrics.last_quorum_acked.map_or_else(|| self.created.elapsed(), |at| at.elapsed()))
+
+        let since_quorum = metrics.last_quorum_acked.map_or_else(|| self.created_at.elapsed(), |at| at.elapsed());
+        self.timers.remaining_silence(since_quorum)
     }
 
     /// Stops this node if a peer with a newer membership does not list it, which means that it was removed while
     /// offline.
     fn stop_if_removed(&self, refusal: &PeerRejection) {
-        if let PeerRejection::NotMember { membership: Some(theirs) } = refusal
-            && self.membership_index().is_none_or(|ours| ours < *theirs)
+        if let PeerRejection::NotMember { membership: Some(peer_index) } = refusal
+            && self.membership_index().is_none_or(|own_index| own_index < *peer_index)
         {
-            self.stop.set(FatalError::Removed);
+            self.fatal_error.set(FatalError::Removed);
         }
     }
 
     /// Logs an error if the peer has lost an entry that it acknowledged to the same leader.
-    fn check_for_lost_entries(&mut self, sent: SentAppend, answer: &wire::AppendResponse) {
-        let term = sent.term;
-        let before = sent.previous.map_or(0, |id| id.index);
-        let last = sent.last.map_or(0, |id| id.index);
-        match answer {
-            wire::AppendResponse::Success => self.acknowledged = self.acknowledged.max(Some((term, last))),
-            wire::AppendResponse::Conflict if self.acknowledged >= Some((term, before)) => {
+    fn check_for_lost_entries(&mut self, sent: SentAppend, response: &wire::AppendResponse) {
+        let previous = ReplicationPosition { term: sent.term, index: sent.previous.map_or(0, |id| id.index) };
+        let last = ReplicationPosition { term: sent.term, index: sent.last.map_or(0, |id| id.index) };
+
+        match response {
+            wire::AppendResponse::Success => self.acknowledged = self.acknowledged.max(Some(last)),
+            wire::AppendResponse::Conflict if self.acknowledged >= Some(previous) => {
                 self.acknowledged = None;
                 tracing::error!(
                     member = self.envelope.to,
-                    entry = before,
+                    entry = previous.index,
                     "this member has lost entries that it had acknowledged: it uses an old copy of its data, or its \
                      disk loses synced writes. It can also have lost its votes; replace it (docs/operations/membership.md, \
                      `Replace a node`)"
@@ -262,12 +278,13 @@ impl RaftClient {
     ) -> Result<SnapshotResponse<TypeConfig>, Unreachable<TypeConfig>> {
         let to = self.envelope.to;
         // These errors recur until the node is back or has space, so they do not merit a warning.
-        let obstacle = self.transfers.find_obstacle(&self.service, self.envelope()).await;
+        let obstacle = self.transfers.find_obstacle(&self.service_link, self.envelope()).await;
         if let Some(obstacle) = obstacle.map_err(|error| Unreachable::new(&error))? {
             self.transfers.mark_blocked(to);
             return Err(Unreachable::new(&obstacle));
         }
         self.snapshot_backoff.check(Instant::now()).map_err(|error| Unreachable::new(&error))?;
+
         let mut sent_bytes = 0;
         let outcome = self.send_snapshot(vote, snapshot, &mut sent_bytes).await;
         outcome.map_err(|error| {
@@ -284,15 +301,19 @@ impl RaftClient {
         sent_bytes: &mut u64,
     ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
         let _sending = self.transfers.mark_sending(self.envelope.to);
+        // If the entries after the snapshot were purged during the transfer, the node would need another snapshot.
         let _log_retention = snapshot.snapshot.retain_log(&snapshot.meta);
+
         let prologue = SnapshotPrologue { vote, meta: snapshot.meta };
         let prologue = Bytes::from(codec::encode(Format::PEER, &prologue));
         let rows = snapshot.snapshot.chunks().inspect_ok(|chunk| *sent_bytes += chunk.len() as u64);
         let chunks = stream::iter([Ok(prologue)]).chain(rows);
+
+        // A snapshot can have any size, so the timeout applies to each chunk instead of the whole transfer.
         let (chunks, overdue) = idle_timeout::with_idle_timeout(chunks, TransferTimeouts::SNAPSHOT);
         tokio::select! {
-            sent = self.line.send(RpcKind::Snapshot, self.envelope(), chunks) => sent.map(|response: wire::SnapshotResponse| response.into()),
-            () = overdue => Err(self.line.stalled_error()),
+            sent = self.link.send(RpcKind::Snapshot, self.envelope(), chunks) => sent.map(|response: wire::SnapshotResponse| response.into()),
+            () = overdue => Err(self.link.stalled_error()),
         }
     }
 }
@@ -304,16 +325,22 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
     ///
     /// openraft sends no other heartbeat to the node until this call returns, so the call must have a timeout.
     async fn append_entries(&mut self, rpc: AppendEntriesRequest<TypeConfig>, option: RPCOption) -> AppendOutcome {
+        // Heartbeats from a leader that hears no majority would keep the followers from electing one that does.
         if self.remaining_silence().is_some() {
             return Err(RPCError::Timeout(self.timed_out(RpcKind::Append, option.hard_ttl())));
         }
-        let (request, sent_at) = (wire::AppendRequest::from(rpc), Instant::now());
+
+        let request = wire::AppendRequest::from(rpc);
+        let sent_at = Instant::now();
         let response: wire::AppendResponse =
-            self.call(&self.line, RpcKind::Append, &request, option.hard_ttl()).await?;
+            self.call(&self.link, RpcKind::Append, &request, option.hard_ttl()).await?;
+
+        // Load can only slow a heartbeat down, so the fastest one is the best estimate of the network's latency.
         if sent_at.elapsed() < self.fastest_heartbeat {
             self.fastest_heartbeat = sent_at.elapsed();
             self.followers.set_round_trip(self.envelope.to, self.fastest_heartbeat);
         }
+
         self.check_for_lost_entries((&request).into(), &response);
         Ok(response.into_result(request.prev_log_id, request.last_log_id()))
     }
@@ -329,11 +356,12 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         if self.purpose == ConnectionKind::Heartbeat {
             return stream_append_sequential(self, requests, option);
         }
+
         self.appends.start_session();
-        let requests = Some(delay_commits(requests, self.newest.clone()));
+        let requests = Some(delay_commits(requests, self.last_index.clone()));
         let outcomes = stream::unfold(Some((self, requests)), |session| async move {
             let (client, mut requests) = session?;
-            let (outcome, continues) = client.next_append_outcome(&mut requests).await?;
+            let SessionStep { outcome, continues } = client.next_append_outcome(&mut requests).await?;
             Some((outcome, continues.then_some((client, requests))))
         });
         Box::pin(std::future::ready(Ok(outcomes.boxed())))
@@ -345,7 +373,8 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::VoteRequest::from(rpc);
-        let response: wire::VoteResponse = self.call(&self.votes, RpcKind::Vote, &request, option.hard_ttl()).await?;
+        let response: wire::VoteResponse =
+            self.call(&self.vote_link, RpcKind::Vote, &request, option.hard_ttl()).await?;
         Ok(response.into())
     }
 
@@ -356,7 +385,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::VoteRequest::from(rpc);
         let response: wire::VoteResponse =
-            self.call(&self.votes, RpcKind::PreVote, &request, option.hard_ttl()).await?;
+            self.call(&self.vote_link, RpcKind::PreVote, &request, option.hard_ttl()).await?;
         Ok(response.into())
     }
 
@@ -380,7 +409,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::TransferRequest::from(rpc);
         let response: wire::TransferResponse =
-            self.call(&self.votes, RpcKind::Transfer, &request, option.hard_ttl()).await?;
+            self.call(&self.vote_link, RpcKind::Transfer, &request, option.hard_ttl()).await?;
         Ok(response.map_err(Into::into))
     }
 

@@ -13,7 +13,7 @@ use crate::transport::drop_injection::{self, DropKind};
 use crate::{
     node_core::NodeCore,
     rpc::{
-        message::{RpcHeader, RpcKind},
+        message::{PeerRejection, RpcHeader, RpcKind},
         pipeline::PipelinedConnection,
     },
     transport::{
@@ -30,9 +30,11 @@ pub(super) async fn serve(
     core: &NodeCore,
     mut tls_changes: PortConfigWatch,
 ) -> io::Result<()> {
-    let (mut request, mut responses) = (PartialRequest::default(), FuturesOrdered::new());
+    let mut request = PartialRequest::default();
+    let mut responses = FuturesOrdered::new();
     #[cfg(test)]
     let mut last_head = Bytes::new();
+
     loop {
         tokio::select! {
             // This branch also starts each request before the next one is read, so openraft gets them in order.
@@ -49,7 +51,7 @@ pub(super) async fn serve(
             },
             frame = connection.next_frame(), if responses.len() <= WINDOW_REQUESTS => {
                 let Some(frame) = frame? else { return Ok(()) };
-                let Some((head, body)) = request.add(frame)? else { continue };
+                let Some(CompleteRequest { head, body }) = request.add(frame)? else { continue };
                 #[cfg(test)]
                 {
                     last_head = head.clone();
@@ -57,22 +59,28 @@ pub(super) async fn serve(
                         return Ok(());
                     }
                 }
+
                 let head_check = core.check_head(&head, &connection.peer);
                 // If tokio's budget suspended a request, a later one could overtake it.
-                responses.push_back(unconstrained(async move {
-                    match head_check {
-                        Ok(RpcHeader { topic: RpcKind::Append, .. }) => {
-                            respond(&body, |append| core.handle_append(append, from)).await
-                        }
-                        // The leader repeats this request if it gave up before the first response.
-                        Ok(RpcHeader { topic: RpcKind::Pipeline, .. }) => encode_response(&Ok(())),
-                        Ok(_) => encode_response::<()>(&Err(failure_rejection("this connection is for replication"))),
-                        Err(rejection) => encode_response::<()>(&Err(rejection)),
-                    }
-                }));
+                responses.push_back(unconstrained(handle_request(core, head_check, body, from)));
             }
         }
     }
+}
+
+async fn handle_request(core: &NodeCore, head: Result<RpcHeader, PeerRejection>, body: Bytes, from: IpAddr) -> Bytes {
+    match head.map(|head| head.topic) {
+        Ok(RpcKind::Append) => respond(&body, |append| core.handle_append(append, from)).await,
+        // The leader repeats this request if it gave up before the first response.
+        Ok(RpcKind::Pipeline) => encode_response(&Ok(())),
+        Ok(_) => encode_response::<()>(&Err(failure_rejection("this connection is for replication"))),
+        Err(rejection) => encode_response::<()>(&Err(rejection)),
+    }
+}
+
+struct CompleteRequest {
+    head: Bytes,
+    body: Bytes,
 }
 
 /// The frames of the request that is arriving.
@@ -83,13 +91,14 @@ struct PartialRequest {
 }
 
 impl PartialRequest {
-    /// Returns the head and the body once the request is complete.
-    fn add(&mut self, frame: Bytes) -> io::Result<Option<(Bytes, Bytes)>> {
+    /// Returns the request once it is complete: a head, the frames of the body, and then an empty frame.
+    fn add(&mut self, frame: Bytes) -> io::Result<Option<CompleteRequest>> {
         if self.head.is_none() {
             self.head = Some(frame);
         } else if frame.is_empty() {
-            return Ok(self.head.take().map(|head| (head, std::mem::take(&mut self.body))));
+            return Ok(self.head.take().map(|head| CompleteRequest { head, body: std::mem::take(&mut self.body) }));
         } else if self.body.is_empty() {
+            // Most bodies are a single frame, which needs no copy.
             self.body = frame;
         } else if self.body.len() + frame.len() > REQUEST_BYTES_MAX {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the request is too large"));

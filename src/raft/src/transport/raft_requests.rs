@@ -25,6 +25,8 @@ impl NodeCore {
         let last = request.last_log_id();
         let result = self.raft.append_entries(request.into()).await.map_err(failure_rejection)?;
         let response = AppendResponse::from_result(result, last);
+
+        // A conflict also comes from a live leader. Only a higher vote shows that the sender has been deposed.
         if !matches!(response, AppendResponse::HigherVote(_)) {
             self.record_leader_contact(from);
         }
@@ -39,11 +41,14 @@ impl NodeCore {
 
     pub(super) async fn handle_pre_vote(&self, from: u64, request: VoteRequest) -> Result<VoteResponse, PeerRejection> {
         self.admit_candidate(from, &request)?;
+
         // The target of a transfer skips the pre-vote.
         let request = openraft::raft::VoteRequest::new(request.vote, request.last_log_id);
         let response = self.raft.pre_vote(request).await.map_err(failure_rejection)?;
+
+        // Fast failover reads this time, so that this node does not compete with a candidate that it supports.
         if response.vote_granted {
-            self.promised_ms.store(self.options.clock.monotonic_ms(), Ordering::Relaxed);
+            self.pre_vote_granted_ms.store(self.options.clock.monotonic_ms(), Ordering::Relaxed);
         }
         Ok(response.into())
     }
@@ -62,10 +67,10 @@ impl NodeCore {
         let is_formed = membership.membership().nodes().next().is_some();
         let is_member = membership.membership().get_node(&from).is_some();
         let may_be_new = request.last_log_id >= *membership.log_id();
-        let is_admitted = !is_formed || is_member || may_be_new;
-        if is_admitted {
+        if !is_formed || is_member || may_be_new {
             return Ok(());
         }
+
         Err(PeerRejection::NotMember { membership: membership.log_id().map(|id| id.index) })
     }
 }

@@ -18,6 +18,7 @@ use raftq_common::{
         ConnectionPermit, Listener,
         local_users::{LocalRejection, LocalUsers},
     },
+    task,
     tls::{PeerIdentity, PortConfigWatch, TlsPort},
 };
 use raftq_types::codec::{self, Format};
@@ -27,6 +28,8 @@ use tokio_util::{
     task::{AbortOnDropHandle, TaskTracker},
 };
 
+#[cfg(test)]
+use crate::transport::drop_injection::{self, DropKind};
 use crate::{
     fatal::FatalError,
     node_core::NodeCore,
@@ -67,20 +70,23 @@ struct PeerServer {
 pub async fn serve(listener: Listener, core: Arc<NodeCore>, services: Handle, cancel: CancellationToken) {
     let listener = match listener.into_current_runtime() {
         Ok(listener) => listener,
-        Err(error) => return core.stop.set(FatalError::Raft(format!("cannot listen on the peer port: {error}"))),
+        Err(error) => {
+            return core.fatal_error.set(FatalError::Raft(format!("cannot listen on the peer port: {error}")));
+        }
     };
     let local_users = listener.local_users().cloned().unwrap_or(LocalUsers::Everyone);
     let server = PeerServer { core, services, tasks: TaskTracker::new(), local_users };
+
     loop {
-        let accepted = tokio::select! {
+        let (stream, from, permit) = tokio::select! {
             () = cancel.cancelled() => break,
             accepted = listener.accept() => accepted,
         };
-        let (stream, from, place) = accepted;
-        let place = Arc::new(place);
-        let serving = serve_connection(stream, (from, Arc::clone(&place)), server.clone(), cancel.clone());
-        place.set_task(server.tasks.spawn(serving).abort_handle());
+        let permit = Arc::new(permit);
+        let serving = serve_connection(stream, from, Arc::clone(&permit), server.clone(), cancel.clone());
+        permit.set_task(server.tasks.spawn(task::boxed(serving)).abort_handle());
     }
+
     drop(listener);
     server.tasks.close();
     server.tasks.wait().await;
@@ -89,79 +95,99 @@ pub async fn serve(listener: Listener, core: Arc<NodeCore>, services: Handle, ca
 /// Serves one connection. Peers keep their connections open, so shutdown relies on `cancel` to close it.
 async fn serve_connection(
     stream: TcpStream,
-    (from, place): (SocketAddr, Arc<ConnectionPermit>),
+    from: SocketAddr,
+    permit: Arc<ConnectionPermit>,
     server: PeerServer,
     cancel: CancellationToken,
 ) {
-    let ended = tokio::select! {
-        ended = serve_requests(stream, (from, &place), &server) => ended,
+    let outcome = tokio::select! {
+        outcome = serve_requests(stream, from, &permit, &server) => outcome,
         () = cancel.cancelled() => return,
     };
-    if let Err(error) = ended {
+    if let Err(error) = outcome {
         tracing::debug!(%from, %error, "peer connection closed");
     }
 }
 
+/// Performs the handshake. A peer that is not admitted can still get a connection, with the refusal in its identity.
+async fn accept_connection(stream: TcpStream, from: SocketAddr, server: &PeerServer) -> io::Result<FramedConnection> {
+    let port = &server.core.options.tls.peer;
+    // Omit the source port, which differs for each connection.
+    let log_message = || format!("rejected a node at {}", from.ip().to_canonical());
+    let admitted = server.local_users.admit(&stream).await;
+    let accepted = port.accept_peer(stream).await.inspect_err(|error| port.log_rejection(&log_message(), error))?;
+    let mut connection = FramedConnection::new(accepted)?;
+
+    // Tokens do not protect this port, so only a node certificate replaces the check of the user.
+    if let (Err(rejection), None) = (admitted, connection.peer.node) {
+        if matches!(rejection, LocalRejection::OtherUser(_)) {
+            port.log_rejection(&log_message(), &io::Error::new(io::ErrorKind::PermissionDenied, rejection));
+        }
+        connection.peer.refusal = Some(PRIVATE_MESSAGE);
+    }
+    Ok(connection)
+}
+
+/// Serves one request at a time, until the connection closes or switches to pipelining.
 async fn serve_requests(
     stream: TcpStream,
-    (from, place): (SocketAddr, &ConnectionPermit),
+    from: SocketAddr,
+    permit: &ConnectionPermit,
     server: &PeerServer,
 ) -> io::Result<()> {
     let core = &server.core;
     let port = &core.options.tls.peer;
-    let mut changes = port.watch_config();
-    // Omit the source port, which differs for each connection.
-    let refused = || format!("rejected a node at {}", from.ip().to_canonical());
-    let admitted = server.local_users.admit(&stream).await;
-    let accepted = port.accept_peer(stream).await.inspect_err(|error| port.log_rejection(&refused(), error))?;
-    let mut wire = FramedConnection::new(accepted)?;
-    // Tokens do not protect this port, so only a node certificate replaces the check of the user.
-    if let (Err(rejection), None) = (admitted, wire.peer.node) {
-        if matches!(rejection, LocalRejection::OtherUser(_)) {
-            port.log_rejection(&refused(), &io::Error::new(io::ErrorKind::PermissionDenied, rejection));
-        }
-        wire.peer.refusal = Some(PRIVATE_MESSAGE);
-    }
+
+    // The subscription precedes the handshake, so that a change during the handshake is noticed.
+    let mut tls_changes = port.watch_config();
+    let mut connection = accept_connection(stream, from, server).await?;
+
     loop {
-        let head = match wire.peer.refusal {
-            None => next_request(&mut wire, port, &mut changes).await,
+        let head = match connection.peer.refusal {
+            None => next_request(&mut connection, port, &mut tls_changes).await,
             // A rejected peer can send one request, so that it receives the reason for the rejection.
-            Some(_) => timeout(CHUNK_TIMEOUT, wire.read_header()).await?,
+            Some(_) => timeout(CHUNK_TIMEOUT, connection.read_header()).await?,
         };
         let head = match head {
             Ok(Some(head)) => head,
             Ok(None) => return Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => return wire.reject_http().await,
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return connection.reject_http().await,
             Err(error) => return Err(error),
         };
+
         // Keep a member's connection open, even though it is idle most of the time.
-        place.set_idle(false);
+        permit.set_idle(false);
         let mut body = RequestBody {
-            wire: &mut wire,
+            connection: &mut connection,
             from: from.ip().to_canonical(),
-            is_over: false,
-            sequel: Sequel::NextRequest,
+            has_ended: false,
+            after_response: AfterResponse::NextRequest,
         };
         #[cfg(test)]
-        if super::drop_injection::should_drop(&head, core, super::drop_injection::DropKind::Request) {
+        if drop_injection::should_drop(&head, core, DropKind::Request) {
             body.discard().await?;
-            super::drop_injection::stay_silent(body.wire, &head, core, super::drop_injection::DropKind::Request).await;
+            drop_injection::stay_silent(body.connection, &head, core, DropKind::Request).await;
             return Ok(());
         }
-        let answer = handle_request(&head, &mut body, server).await;
+        let response = handle_request(&head, &mut body, server).await;
         body.discard().await?;
         #[cfg(test)]
-        if super::drop_injection::should_drop(&head, core, super::drop_injection::DropKind::Response) {
-            super::drop_injection::stay_silent(body.wire, &head, core, super::drop_injection::DropKind::Response).await;
+        if drop_injection::should_drop(&head, core, DropKind::Response) {
+            drop_injection::stay_silent(body.connection, &head, core, DropKind::Response).await;
             return Ok(());
         }
-        let sequel = body.sequel;
-        wire.send_response(answer).await?;
-        if sequel == Sequel::Close || wire.peer.refusal.is_some() || !port.is_current(&wire.peer) {
-            return wire.close().await;
+
+        let after_response = body.after_response;
+        connection.send_response(response).await?;
+        if after_response == AfterResponse::Close
+            || connection.peer.refusal.is_some()
+            || !port.is_current(&connection.peer)
+        {
+            return connection.close().await;
         }
-        if sequel == Sequel::Pipeline {
-            return pipelined_server::serve(wire.into_pipelined(), from.ip().to_canonical(), core, changes).await;
+        if after_response == AfterResponse::Pipeline {
+            return pipelined_server::serve(connection.into_pipelined(), from.ip().to_canonical(), core, tls_changes)
+                .await;
         }
     }
 }
@@ -169,30 +195,30 @@ async fn serve_requests(
 /// Reads the head of the next request. Returns `None` if the peer has closed the connection, or if the connection's TLS
 /// settings are outdated and it has stayed idle since the change.
 async fn next_request(
-    wire: &mut FramedConnection,
+    connection: &mut FramedConnection,
     port: &TlsPort,
-    changes: &mut PortConfigWatch,
+    tls_changes: &mut PortConfigWatch,
 ) -> io::Result<Option<Bytes>> {
     loop {
         tokio::select! {
-            head = wire.read_header() => return head,
-            _ = changes.changed() => if !port.is_current(&wire.peer) { break },
+            head = connection.read_header() => return head,
+            _ = tls_changes.changed() => if !port.is_current(&connection.peer) { break },
         }
     }
-    timeout(STALE_TLS_IDLE_TIMEOUT, wire.read_header()).await.unwrap_or(Ok(None))
+    timeout(STALE_TLS_IDLE_TIMEOUT, connection.read_header()).await.unwrap_or(Ok(None))
 }
 
 /// The body of a request.
 struct RequestBody<'a> {
-    wire: &'a mut FramedConnection,
+    connection: &'a mut FramedConnection,
     from: IpAddr,
-    is_over: bool,
-    sequel: Sequel,
+    has_ended: bool,
+    after_response: AfterResponse,
 }
 
 /// What happens to the connection after the response.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Sequel {
+enum AfterResponse {
     NextRequest,
     Pipeline,
     Close,
@@ -201,34 +227,35 @@ enum Sequel {
 impl RequestBody<'_> {
     /// The next chunk. `None` at the end of the request.
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        if self.is_over {
+        if self.has_ended {
             return Ok(None);
         }
-        let chunk = self.wire.next_frame_with_idle_timeout(CHUNK_TIMEOUT).await?.ok_or_else(truncated_error)?;
-        self.is_over = chunk.is_empty();
-        Ok((!self.is_over).then_some(chunk))
+        let chunk = self.connection.next_frame_with_idle_timeout(CHUNK_TIMEOUT).await?.ok_or_else(truncated_error)?;
+        self.has_ended = chunk.is_empty();
+        Ok((!self.has_ended).then_some(chunk))
     }
 
     /// Reads and concatenates all chunks. Only very large requests have more than one chunk.
     async fn read_to_end(&mut self) -> io::Result<Bytes> {
         let first = self.next().await?.ok_or_else(truncated_error)?;
         let Some(second) = self.next().await? else { return Ok(first) };
-        let mut whole = BytesMut::from(first);
-        whole.extend_from_slice(&second);
+
+        let mut body = BytesMut::from(first);
+        body.extend_from_slice(&second);
         while let Some(chunk) = self.next().await? {
-            if whole.len() + chunk.len() > REQUEST_BYTES_MAX {
+            if body.len() + chunk.len() > REQUEST_BYTES_MAX {
                 self.discard().await?;
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "it is too large"));
             }
-            whole.extend_from_slice(&chunk);
+            body.extend_from_slice(&chunk);
         }
-        Ok(whole.freeze())
+        Ok(body.freeze())
     }
 
     /// Leaves the rest of the request unread, if there is any. Only closing the connection can stop its sender.
     fn abandon(&mut self) {
-        if !std::mem::replace(&mut self.is_over, true) {
-            self.sequel = Sequel::Close;
+        if !std::mem::replace(&mut self.has_ended, true) {
+            self.after_response = AfterResponse::Close;
         }
     }
 
@@ -241,19 +268,21 @@ impl RequestBody<'_> {
 
 async fn handle_request(head: &[u8], body: &mut RequestBody<'_>, server: &PeerServer) -> Bytes {
     let core = &server.core;
-    let RpcHeader { envelope, topic } = match core.check_head(head, &body.wire.peer) {
+    let RpcHeader { envelope, topic } = match core.check_head(head, &body.connection.peer) {
         Ok(head) => head,
         Err(refusal) => {
             if refusal.is_from_wrong_node() {
                 // An older sender would reuse this connection forever, even if the intended node's hostname now
                 // resolves elsewhere.
-                body.sequel = Sequel::Close;
+                body.after_response = AfterResponse::Close;
             }
             return encode_response::<()>(&Err(refusal));
         }
     };
+
+    // These two requests take over the connection. A snapshot is too large to be read into memory first.
     if topic == RpcKind::Pipeline {
-        body.sequel = Sequel::Pipeline;
+        body.after_response = AfterResponse::Pipeline;
         return encode_response(&Ok(()));
     }
     if topic == RpcKind::Snapshot {
@@ -261,6 +290,7 @@ async fn handle_request(head: &[u8], body: &mut RequestBody<'_>, server: &PeerSe
         body.abandon();
         return encode_response(&response);
     }
+
     let request = match body.read_to_end().await {
         Ok(request) => request,
         Err(error) => return encode_response::<()>(&Err(decode_rejection(error))),
@@ -269,13 +299,14 @@ async fn handle_request(head: &[u8], body: &mut RequestBody<'_>, server: &PeerSe
     // indefinitely.
     tokio::select! {
         response = dispatch(server, RpcHeader { envelope, topic }, request, body.from) => response,
-        () = body.wire.wait_for_hangup() => encode_response::<()>(&Err(failure_rejection("the sender closed the connection"))),
+        () = body.connection.wait_for_hangup() => encode_response::<()>(&Err(failure_rejection("the sender closed the connection"))),
     }
 }
 
 /// Handles Raft's own requests on this thread, and all others on the runtime for services.
 async fn dispatch(server: &PeerServer, head: RpcHeader, request: Bytes, address: IpAddr) -> Bytes {
-    let (core, sender) = (&server.core, head.envelope.from);
+    let core = &server.core;
+    let sender = head.envelope.from;
     match head.topic {
         RpcKind::Append => respond(&request, |append| core.handle_append(append, address)).await,
         RpcKind::Vote => respond(&request, |vote| core.handle_vote(sender, vote)).await,
@@ -306,16 +337,20 @@ fn certificate_rejection(peer: &PeerIdentity, envelope: &Envelope) -> Option<Pee
 async fn receive_snapshot(body: &mut RequestBody<'_>, core: &Arc<NodeCore>) -> Result<SnapshotResponse, PeerRejection> {
     let prologue = body.next().await.and_then(|chunk| chunk.ok_or_else(truncated_error)).map_err(decode_rejection)?;
     let SnapshotPrologue { vote, meta } = codec::decode(Format::PEER, &prologue).map_err(decode_rejection)?;
+
+    // A failed installation stops the node, so everything that is likely to fail happens before Raft is involved.
     let chunks = stream::try_unfold(body, |body| async move { Ok(body.next().await?.map(|chunk| (chunk, body))) });
     let received = core.snapshot_receiver.receive(meta.clone(), chunks).await.map_err(failure_rejection)?;
+
     let snapshot = Snapshot { meta, snapshot: received.source() };
     let response = core.raft.install_full_snapshot(vote, snapshot).await;
     received.release().await;
+
     response.map(SnapshotResponse::from).map_err(|error| {
-        if core.stop.is_set() {
+        if core.fatal_error.is_set() {
             return failure_rejection(error);
         }
-        core.stop.set(FatalError::from_raft(&error));
+        core.fatal_error.set(FatalError::from_raft(&error));
         failure_rejection("cannot install the snapshot")
     })
 }
@@ -341,9 +376,11 @@ impl NodeCore {
         if envelope.protocol != PROTOCOL_VERSION {
             return Err(PeerRejection::Protocol { known: PROTOCOL_VERSION });
         }
+        // A node uses these requests to find out who is at an address, so it cannot name the receiver yet.
         if topic == RpcKind::Probe || topic == RpcKind::Introduce {
             return Ok(());
         }
+
         let identity = self.identity();
         self.record_intended_recipient(&identity, envelope, topic);
         if envelope.to != identity.node {
@@ -369,9 +406,9 @@ mod tests {
     fn sender_id_must_match_certificate() {
         let envelope = Envelope { protocol: PROTOCOL_VERSION, cluster: None, from: 3, to: 1, disk: None };
         let mut peer = PeerIdentity::default();
-        for (shown, refused) in [(None, false), (Some(3), false), (Some(2), true)] {
+        for (shown, log_message) in [(None, false), (Some(3), false), (Some(2), true)] {
             peer.node = shown;
-            assert_eq!(certificate_rejection(&peer, &envelope).is_some(), refused, "{shown:?}");
+            assert_eq!(certificate_rejection(&peer, &envelope).is_some(), log_message, "{shown:?}");
         }
     }
 }

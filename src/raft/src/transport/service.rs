@@ -17,7 +17,8 @@ use crate::{
 
 /// Returns the encoded response.
 pub async fn handle(core: Arc<NodeCore>, RpcHeader { envelope, topic }: RpcHeader, request: Bytes) -> Bytes {
-    let (core, request) = (&core, &request);
+    let core = &core;
+    let request = &request;
     match topic {
         RpcKind::Status => respond(request, |StatusRequest| async { Ok(core.local_status()) }).await,
         RpcKind::Probe => respond(request, |ProbeRequest| async { Ok(core.handle_probe(&envelope)) }).await,

@@ -102,8 +102,8 @@ impl NodeCore {
     pub(crate) async fn query_levels(&self, replies: &BTreeMap<u64, StatusReply>) {
         let membership = self.membership();
         let members = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
-        let asking = members.filter_map(|(&id, member)| Some((id, member, replies.get(&id)?)));
-        let asking = asking.map(|(id, member, reply)| async move {
+        let calls = members.filter_map(|(&id, member)| Some((id, member, replies.get(&id)?)));
+        let calls = calls.map(|(id, member, reply)| async move {
             match self.call_member((id, member), RpcKind::Level, &LevelRequest, REQUEST_TIMEOUT).await {
                 Ok(level) => Some((id, level)),
                 // The member's version supports neither this request nor pinning.
@@ -111,8 +111,8 @@ impl NodeCore {
                 Err(_) => None,
             }
         });
-        let answers: Vec<_> = join_all(asking).await.into_iter().flatten().collect();
-        self.levels.send_modify(|levels| levels.extend(answers));
+        let level_replies: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+        self.levels.send_modify(|levels| levels.extend(level_replies));
     }
 
     pub(crate) fn level_pin(&self) -> Option<LevelPin> {

@@ -32,7 +32,7 @@ impl NodeCore {
         }
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
-        let asking = others.map(|(&id, member)| async move {
+        let calls = others.map(|(&id, member)| async move {
             if !replies.contains_key(&id) {
                 return VersionMatch::Unknown;
             }
@@ -44,17 +44,19 @@ impl NodeCore {
                 Err(_) => VersionMatch::Unknown,
             }
         });
-        let versions = join_all(asking).await;
-        let (own, noted) = (&self.options.raft.program.version, self.replica.common_version());
-        let common = is_version_common(&versions, noted.as_ref() == Some(own)).then(|| own.clone());
-        (common != noted).then_some(common)
+        let versions = join_all(calls).await;
+        let own_version = &self.options.raft.program.version;
+        let logged_version = self.replica.common_version();
+        let common =
+            is_version_common(&versions, logged_version.as_ref() == Some(own_version)).then(|| own_version.clone());
+        (common != logged_version).then_some(common)
     }
 }
 
 /// Whether all members run this node's version. An unreachable member is assumed to run it if all members did before.
-fn is_version_common(others: &[VersionMatch], all_did: bool) -> bool {
+fn is_version_common(others: &[VersionMatch], was_common: bool) -> bool {
     let is_known = !others.contains(&VersionMatch::Unknown);
-    !others.contains(&VersionMatch::Different) && (is_known || all_did)
+    !others.contains(&VersionMatch::Different) && (is_known || was_common)
 }
 
 #[cfg(test)]
@@ -64,7 +66,7 @@ mod tests {
     #[test]
     fn unresponsive_member_uses_last_known_version() {
         use VersionMatch::{Different, Same, Unknown};
-        for (others, all_did, expected) in [
+        for (others, was_common, expected) in [
             (&[][..], false, true),
             (&[Same, Same], false, true),
             (&[Same, Unknown], false, false),
@@ -72,7 +74,7 @@ mod tests {
             (&[Different, Unknown], true, false),
             (&[Same, Different], true, false),
         ] {
-            assert_eq!(is_version_common(others, all_did), expected, "{others:?}, {all_did}");
+            assert_eq!(is_version_common(others, was_common), expected, "{others:?}, {was_common}");
         }
     }
 }

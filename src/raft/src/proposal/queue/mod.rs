@@ -59,7 +59,7 @@ struct Lanes {
     control: VecDeque<Proposal>,
     submissions: SubmissionTurns,
     /// Present while submissions are waiting.
-    drain: Option<DrainRate>,
+    drain_rate: Option<DrainRate>,
     /// Whether the last entry left an oversized submission waiting.
     has_passed_oversized: bool,
     is_closed: bool,
@@ -87,17 +87,19 @@ impl ProposalQueue {
             return Err(ProposeError::NotLeader { leader: None });
         }
         if !lanes.has_room(lane, &proposal.request.principal) {
+            // Queuing the renewal takes the lock again.
             drop(lanes);
             if lane == Lane::Control {
                 self.push_renewal_for(&proposal.request);
             }
             return Err(ProposeError::Busy);
         }
+
         match lane {
             Lane::Control | Lane::Renewal => lanes.control.push_back(proposal),
             Lane::Submission => {
                 lanes.submissions.push(proposal);
-                lanes.drain.get_or_insert_with(|| DrainRate { since: Instant::now(), bytes: 0 });
+                lanes.drain_rate.get_or_insert_with(|| DrainRate { since: Instant::now(), bytes: 0 });
             }
         }
         drop(lanes);
@@ -119,11 +121,13 @@ impl ProposalQueue {
         if postponed.is_empty() {
             return;
         }
+
         let (begun, not_begun): (Vec<_>, Vec<_>) = postponed.into_iter().partition(|request| request.has_begun);
         let mut lanes = self.lock();
         if lanes.is_closed {
             return;
         }
+
         for Postponed { proposal, .. } in not_begun.into_iter().rev() {
             lanes.control.push_front(proposal);
         }
@@ -159,25 +163,11 @@ impl ProposalQueue {
         let mut lanes = self.lock();
         let mut entry = Vec::new();
         let control = fill_entry(&mut entry, ENTRY_MAX, |_| lanes.control.pop_front());
-        let share = Size {
-            requests: ENTRY_MAX.requests.saturating_sub(control.requests).max(SUBMISSION_SHARE.requests),
-            bytes: ENTRY_MAX.bytes.saturating_sub(control.bytes).max(SUBMISSION_SHARE.bytes),
-        };
-        // Small requests would wait for an oversized submission in their entry, so they pass it, but only once.
-        let must_take_oversized = lanes.has_passed_oversized;
-        let fits = |next: &Proposal| match next.bytes() > ENTRY_MAX.bytes {
-            true => must_take_oversized && control.bytes + share.bytes + next.bytes() <= ENTRY_BYTES_LIMIT,
-            false => true,
-        };
-        let taken = fill_entry(&mut entry, share, |is_empty| lanes.submissions.pop_if(|next| is_empty || fits(next)));
-        let is_oversized_next = lanes.submissions.first().is_some_and(|next| next.bytes() > ENTRY_MAX.bytes);
-        lanes.has_passed_oversized = is_oversized_next && taken.bytes <= ENTRY_MAX.bytes;
-        let has_backlog = lanes.submissions.count() > 0;
-        lanes.drain = lanes.drain.filter(|_| has_backlog).map(|drain| drain.add(taken.bytes));
-        let companions = entry.iter_mut().flat_map(|proposal| std::mem::take(&mut proposal.companions));
-        let companions: Vec<_> = companions.map(|companion| companion.0).filter(Proposal::try_mark_proposed).collect();
-        entry.extend(companions);
-        // Otherwise, a stream of expensive submissions could postpone the same requests forever.
+        lanes.take_submissions(&mut entry, control);
+        append_companions(&mut entry);
+
+        // The control requests move to the end, unless one was postponed before: a stream of expensive submissions
+        // could otherwise postpone it forever.
         let has_postponed = entry.iter().any(|proposal| proposal.partial.is_some());
         if !has_postponed {
             entry.rotate_left(control.requests);
@@ -188,7 +178,7 @@ impl ProposalQueue {
     /// Takes all requests.
     pub fn take_all(&self) -> impl Iterator<Item = Proposal> + use<> {
         let mut lanes = self.lock();
-        lanes.drain = None;
+        lanes.drain_rate = None;
         let control = std::mem::take(&mut lanes.control);
         control.into_iter().chain(std::mem::take(&mut lanes.submissions).into_proposals())
     }
@@ -210,6 +200,28 @@ impl ProposalQueue {
 }
 
 impl Lanes {
+    /// Adds submissions to an entry whose control requests have the size `control`.
+    fn take_submissions(&mut self, entry: &mut Vec<Proposal>, control: Size) {
+        let share = Size {
+            requests: ENTRY_MAX.requests.saturating_sub(control.requests).max(SUBMISSION_SHARE.requests),
+            bytes: ENTRY_MAX.bytes.saturating_sub(control.bytes).max(SUBMISSION_SHARE.bytes),
+        };
+
+        // Small requests would wait for an oversized submission in their entry, so they pass it, but only once.
+        let must_take_oversized = self.has_passed_oversized;
+        let fits = |next: &Proposal| match is_oversized(next) {
+            true => must_take_oversized && control.bytes + share.bytes + next.bytes() <= ENTRY_BYTES_LIMIT,
+            false => true,
+        };
+        let added = fill_entry(entry, share, |entry| self.submissions.pop_if(|next| entry.is_empty() || fits(next)));
+        let is_oversized_next = self.submissions.first().is_some_and(is_oversized);
+        self.has_passed_oversized = is_oversized_next && added.bytes <= ENTRY_MAX.bytes;
+
+        // The measurement ends when the lane is empty, because idle time would make the cluster look slow.
+        let has_submissions = self.submissions.count() > 0;
+        self.drain_rate = self.drain_rate.filter(|_| has_submissions).map(|rate| rate.add(added.bytes));
+    }
+
     fn has_room(&self, lane: Lane, user: &str) -> bool {
         match lane {
             Lane::Control => self.control.len() < WAITING_MAX,
@@ -225,30 +237,41 @@ impl Lanes {
 
     /// Submissions that fit into one entry are never an overload, however slow the cluster is.
     fn is_overloaded_for(&self, user: &str) -> bool {
-        let Some(drain) = self.drain.filter(|_| self.has_backlog()) else { return false };
-        drain.takes_longer_than(DELAY_MAX, self.submissions.bytes_to_drain(user))
-            || drain.takes_longer_than(ROUND_MAX, self.submissions.bytes_per_round(user))
+        let Some(drain_rate) = self.drain_rate.filter(|_| self.has_backlog()) else { return false };
+        drain_rate.takes_longer_than(DELAY_MAX, self.submissions.bytes_to_drain(user))
+            || drain_rate.takes_longer_than(ROUND_MAX, self.submissions.bytes_per_round(user))
     }
 }
 
-/// Moves requests to `entry` until they have reached `share`, and returns their size. `next` is told whether the entry is
-/// still empty.
-fn fill_entry(entry: &mut Vec<Proposal>, share: Size, mut next: impl FnMut(bool) -> Option<Proposal>) -> Size {
-    let mut taken = Size::default();
-    while taken.requests < share.requests
-        && taken.bytes < share.bytes
-        && let Some(proposal) = next(entry.is_empty())
+fn is_oversized(proposal: &Proposal) -> bool {
+    proposal.bytes() > ENTRY_MAX.bytes
+}
+
+/// Turns the companions of an entry's requests into requests of their own, unless their callers have given up.
+fn append_companions(entry: &mut Vec<Proposal>) {
+    let companions = entry.iter_mut().flat_map(|proposal| std::mem::take(&mut proposal.companions));
+    let companions: Vec<_> = companions.map(|companion| companion.0).filter(Proposal::try_mark_proposed).collect();
+    entry.extend(companions);
+}
+
+/// Moves requests to `entry` until they have reached `share`, and returns their size. `next` sees the entry so far.
+fn fill_entry(entry: &mut Vec<Proposal>, share: Size, mut next: impl FnMut(&[Proposal]) -> Option<Proposal>) -> Size {
+    let mut added = Size::default();
+    while added.requests < share.requests
+        && added.bytes < share.bytes
+        && let Some(proposal) = next(entry)
     {
+        // An abandoned lease request still proves that its worker was alive.
         let proposal = match proposal.try_mark_proposed() {
             true => Some(proposal),
             false => Proposal::renewal_for(&proposal.request),
         };
         if let Some(proposal) = proposal {
-            taken = Size { requests: taken.requests + 1, bytes: taken.bytes + proposal.bytes() };
+            added = Size { requests: added.requests + 1, bytes: added.bytes + proposal.bytes() };
             entry.push(proposal);
         }
     }
-    taken
+    added
 }
 
 impl DrainRate {
@@ -262,6 +285,7 @@ impl DrainRate {
     }
 
     fn takes_longer_than(self, limit: Duration, backlog_bytes: usize) -> bool {
+        // The comparison is multiplied out, because the measured rate can be zero.
         let elapsed = self.since.elapsed();
         elapsed >= MEASUREMENT_MIN
             && backlog_bytes as u128 * elapsed.as_millis() > self.bytes as u128 * limit.as_millis()

@@ -10,13 +10,19 @@ use crate::proposal::handle::Proposal;
 
 #[derive(Default)]
 pub struct SubmissionTurns {
-    /// The requests by turn and by order of arrival.
-    proposals: BTreeMap<(u64, u64), Proposal>,
+    proposals: BTreeMap<QueuePosition, Proposal>,
     users: HashMap<Arc<str>, UserBacklog>,
     /// The turn of a user who has no request waiting.
     current_turn: u64,
     arrivals: u64,
     bytes: usize,
+}
+
+/// Orders requests by turn, and then by arrival.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct QueuePosition {
+    turn: u64,
+    arrival: u64,
 }
 
 #[derive(Default)]
@@ -30,13 +36,16 @@ impl SubmissionTurns {
     pub fn push(&mut self, proposal: Proposal) {
         let bytes = proposal.bytes();
         let user = self.users.entry(Arc::clone(&proposal.request.principal)).or_default();
+
+        // A request delays its user's next turn by its size. Idle time earns no earlier turn.
         let turn = user.next_turn.max(self.current_turn);
         user.next_turn = turn + bytes as u64;
         user.requests += 1;
         user.bytes += bytes;
+
         self.bytes += bytes;
         self.arrivals += 1;
-        self.proposals.insert((turn, self.arrivals), proposal);
+        self.proposals.insert(QueuePosition { turn, arrival: self.arrivals }, proposal);
     }
 
     pub fn first(&self) -> Option<&Proposal> {
@@ -45,9 +54,10 @@ impl SubmissionTurns {
 
     pub fn pop_if(&mut self, is_wanted: impl Fn(&Proposal) -> bool) -> Option<Proposal> {
         let first = self.proposals.first_entry().filter(|first| is_wanted(first.get()))?;
-        let ((turn, _), proposal) = first.remove_entry();
-        self.current_turn = self.current_turn.max(turn);
+        let (position, proposal) = first.remove_entry();
+        self.current_turn = self.current_turn.max(position.turn);
         self.bytes -= proposal.bytes();
+
         match self.users.get_mut(&proposal.request.principal) {
             Some(user) if user.requests > 1 => {
                 user.requests -= 1;

@@ -29,6 +29,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     rpc::{
+        follower_links::ReplicationMode,
         framing::{self, FramedConnection},
         message::{Envelope, PeerRejection, RpcHeader, RpcKind},
         pipeline::PipelinedConnection,
@@ -75,7 +76,7 @@ pub enum CallError {
 /// All connections of this node. Callers with the same peer and purpose share them.
 #[derive(Clone, Default)]
 pub struct PeerPool {
-    lines: Arc<Mutex<LinkMap>>,
+    links: Arc<Mutex<LinkMap>>,
     /// The longest round trip that the timeouts allow. A slower peer is logged. `None` disables the warning.
     round_trip_max: Option<Duration>,
     /// This node's peer port. Outgoing connections use the same TLS settings.
@@ -127,13 +128,14 @@ impl<T: Send + 'static> Drop for Step<'_, T> {
 impl PeerPool {
     /// Peers with a longer round trip than this are reported in the log.
     pub fn new(round_trip_max: Duration, port: Arc<TlsPort>) -> Self {
-        Self { lines: Arc::default(), round_trip_max: Some(round_trip_max), port, moved: Arc::default() }
+        Self { links: Arc::default(), round_trip_max: Some(round_trip_max), port, moved: Arc::default() }
     }
 
     pub fn link(&self, address: &str, purpose: ConnectionKind) -> Arc<PeerLink> {
         let borrows = !matches!(purpose, ConnectionKind::Service | ConnectionKind::Snapshot);
         let spare = borrows.then(|| self.link(address, ConnectionKind::Service));
-        let mut lines = self.lines.lock().expect("no holder of this lock panics");
+
+        let mut links = self.links.lock().expect("no holder of this lock panics");
         let new = || PeerLink {
             address: address.to_owned(),
             purpose,
@@ -145,7 +147,7 @@ impl PeerPool {
             abandoned: Mutex::default(),
             spare,
         };
-        Arc::clone(lines.entry((address.to_owned(), purpose)).or_insert_with(|| Arc::new(new())))
+        Arc::clone(links.entry((address.to_owned(), purpose)).or_insert_with(|| Arc::new(new())))
     }
 
     /// Sends requests for this disk to another address, until connecting to that address fails.
@@ -160,9 +162,9 @@ impl PeerPool {
 
     /// Drops all connections that no caller is using.
     pub fn close(&self) {
-        let lines = std::mem::take(&mut *self.lines.lock().expect("no holder of this lock panics"));
-        for line in lines.values() {
-            line.close_unused();
+        let links = std::mem::take(&mut *self.links.lock().expect("no holder of this lock panics"));
+        for link in links.values() {
+            link.close_unused();
         }
     }
 }
@@ -177,8 +179,8 @@ impl PeerLink {
         within: Duration,
     ) -> Result<A, CallError> {
         let body = Bytes::from(codec::encode(Format::PEER, request));
-        let (wire, response) = self.round_trip(RpcHeader { envelope, topic }, body, within).await?;
-        self.finish_call(wire, &response)
+        let (connection, response) = self.round_trip(RpcHeader { envelope, topic }, body, within).await?;
+        self.finish_call(connection, &response)
     }
 
     /// Returns a connection for a stream of requests, and whether the peer accepts several of them at a time.
@@ -186,14 +188,17 @@ impl PeerLink {
         self: &Arc<Self>,
         envelope: Envelope,
         within: Duration,
-    ) -> Result<(PipelinedConnection, bool), CallError> {
+    ) -> Result<(PipelinedConnection, ReplicationMode), CallError> {
         // A request needs a body, although this one has nothing to say.
         let body = Bytes::from_static(&[0]);
-        let (wire, response) = self.round_trip(RpcHeader { envelope, topic: RpcKind::Pipeline }, body, within).await?;
+        let (connection, response) =
+            self.round_trip(RpcHeader { envelope, topic: RpcKind::Pipeline }, body, within).await?;
         match self.decode_response::<()>(&response) {
-            Ok(()) => Ok((wire.into_pipelined(), true)),
+            Ok(()) => Ok((connection.into_pipelined(), ReplicationMode::Pipelined)),
             // If the peer has another reason than its version, it gives that reason again for the first request.
-            Err(CallError::Rejected { refusal: PeerRejection::Failed(_), .. }) => Ok((wire.into_pipelined(), false)),
+            Err(CallError::Rejected { refusal: PeerRejection::Failed(_), .. }) => {
+                Ok((connection.into_pipelined(), ReplicationMode::Sequential))
+            }
             Err(error) => Err(error),
         }
     }
@@ -207,9 +212,9 @@ impl PeerLink {
         body: impl Stream<Item = io::Result<Bytes>>,
     ) -> Result<A, CallError> {
         let head = RpcHeader { envelope, topic };
-        let mut wire = self.acquire_connection(&head).await?;
-        let response = exchange(&mut wire, &head, body).await.map_err(|error| self.handle_io_error(&error))?;
-        self.finish_call(wire, &response)
+        let mut connection = self.acquire_connection(&head).await?;
+        let response = exchange(&mut connection, &head, body).await.map_err(|error| self.handle_io_error(&error))?;
+        self.finish_call(connection, &response)
     }
 
     pub fn decode_response<A: DeserializeOwned>(&self, response: &[u8]) -> Result<A, CallError> {
@@ -234,27 +239,29 @@ impl PeerLink {
         within: Duration,
     ) -> Result<(FramedConnection, Bytes), CallError> {
         let steps = async {
-            let mut wire = self.acquire_connection(&head).await?;
+            let mut connection = self.acquire_connection(&head).await?;
             let exchanging = async move {
-                let response = exchange(&mut wire, &head, stream::iter(framing::frames(body).map(Ok))).await?;
-                Ok((wire, response))
+                let response = exchange(&mut connection, &head, stream::iter(framing::frames(body).map(Ok))).await?;
+                Ok((connection, response))
             };
             self.run_step(exchanging.boxed()).await.map_err(|error| self.handle_io_error(&error))
         };
         timeout(within, steps).await.unwrap_or_else(|_| Err(CallError::Timeout { address: self.address(), within }))
     }
 
-    fn finish_call<A: DeserializeOwned>(&self, wire: FramedConnection, response: &[u8]) -> Result<A, CallError> {
+    fn finish_call<A: DeserializeOwned>(&self, connection: FramedConnection, response: &[u8]) -> Result<A, CallError> {
         let outcome = self.decode_response(response);
         match &outcome {
+            // After these two errors, the connection leads to the wrong node or cannot be trusted, so it is closed.
             Err(CallError::Rejected { refusal, .. }) if refusal.is_from_wrong_node() => {}
             Err(CallError::Malformed { .. }) => {}
-            _ => self.release_connection(wire),
+            _ => self.release_connection(connection),
         }
         outcome
     }
 
     async fn run_step<T: Send + 'static>(self: &Arc<Self>, future: StepFuture<T>) -> io::Result<(FramedConnection, T)> {
+        // The future lives in `step`, so that it continues in the background if the caller is canceled at this await.
         let mut step = Step { link: self, future: None };
         let outcome = step.future.insert(future).await;
         step.future = None;
@@ -265,14 +272,15 @@ impl PeerLink {
         // There is no runtime if the caller is dropped because its runtime shuts down.
         let Ok(runtime) = Handle::try_current() else { return };
         let link = Arc::downgrade(self);
-        let task = runtime.spawn(async move {
+        let task = runtime.spawn(raftq_common::task::boxed(async move {
             let outcome = timeout(ABANDONED_TIMEOUT, future).await;
             match (link.upgrade(), outcome) {
-                (Some(link), Ok(Ok((wire, _)))) => link.release_connection(wire),
+                (Some(link), Ok(Ok((connection, _)))) => link.release_connection(connection),
                 (Some(link), Err(_)) => link.clear_idle(),
                 _ => {}
             }
-        });
+        }));
+
         let mut abandoned = self.abandoned.lock().expect("no holder of this lock panics");
         abandoned.retain(|task| !task.is_finished());
         if abandoned.len() == ABANDONED_MAX {
@@ -299,26 +307,28 @@ impl PeerLink {
     /// Returns a connection to the node that `head` names.
     async fn acquire_connection(self: &Arc<Self>, head: &RpcHeader) -> Result<FramedConnection, CallError> {
         let Envelope { to, disk, .. } = head.envelope;
-        let mut wire = match self.take_usable().or_else(|| self.spare.as_ref()?.take_usable()) {
-            Some(wire) => wire,
+        let mut connection = match self.take_usable().or_else(|| self.spare.as_ref()?.take_usable()) {
+            Some(connection) => connection,
             None => {
                 let link = Arc::clone(self);
                 let opening = async move { Ok((link.open(disk).await?, ())) };
                 self.run_step(opening.boxed()).await.map_err(|error| self.unreachable(&error))?.0
             }
         };
-        if let Some(other) = wire.peer.node.filter(|node| to != ANY_NODE && *node != to) {
+
+        if let Some(other) = connection.peer.node.filter(|node| to != ANY_NODE && *node != to) {
             let reason = format!("expected node {to}, but it presented the certificate of node {other}");
             // Send only the head, which contains no secrets. It shows a new node that a member is expected at its
             // address, so that the node does not bootstrap a cluster. The call fails regardless of the response.
-            _ = exchange(&mut wire, head, stream::empty()).await;
+            _ = exchange(&mut connection, head, stream::empty()).await;
             return Err(CallError::Unreachable { address: self.address(), reason });
         }
-        Ok(wire)
+        Ok(connection)
     }
 
     fn take_usable(&self) -> Option<FramedConnection> {
-        std::iter::from_fn(|| self.take_idle()).find(|wire| !wire.is_closed() && self.port.is_current(&wire.peer))
+        std::iter::from_fn(|| self.take_idle())
+            .find(|connection| !connection.is_closed() && self.port.is_current(&connection.peer))
     }
 
     async fn open(&self, disk: Option<DiskId>) -> io::Result<FramedConnection> {
@@ -344,9 +354,11 @@ impl PeerLink {
 
     /// Warns if the round trip to the peer is too long. Checking the connections of one purpose is enough.
     fn check_round_trip(&self, round_trip: Option<Duration>) {
-        let Some(most) = self.round_trip_max.filter(|_| self.purpose == ConnectionKind::Service) else { return };
+        let Some(round_trip_max) = self.round_trip_max.filter(|_| self.purpose == ConnectionKind::Service) else {
+            return;
+        };
         let Some(round_trip) = round_trip else { return };
-        if round_trip > most && !self.is_far.swap(true, Ordering::Relaxed) {
+        if round_trip > round_trip_max && !self.is_far.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 peer = %self.address,
                 ?round_trip,
@@ -361,11 +373,11 @@ impl PeerLink {
         self.idle.lock().expect("no holder of this lock panics").pop()
     }
 
-    fn release_connection(&self, mut wire: FramedConnection) {
-        wire.shrink_buffers();
+    fn release_connection(&self, mut connection: FramedConnection) {
+        connection.shrink_buffers();
         let mut idle = self.idle.lock().expect("no holder of this lock panics");
         if idle.len() < IDLE_MAX {
-            idle.push(wire);
+            idle.push(connection);
         }
     }
 
@@ -390,17 +402,20 @@ impl PeerLink {
 }
 
 async fn exchange(
-    wire: &mut FramedConnection,
+    connection: &mut FramedConnection,
     head: &RpcHeader,
     body: impl Stream<Item = io::Result<Bytes>>,
 ) -> io::Result<Bytes> {
-    wire.feed(Bytes::from(codec::encode(Format::PEER, head))).await?;
+    connection.feed(Bytes::from(codec::encode(Format::PEER, head))).await?;
     let mut body = std::pin::pin!(body);
     while let Some(chunk) = body.next().await {
-        wire.feed(chunk?).await?;
+        connection.feed(chunk?).await?;
     }
-    wire.finish_request().await?;
-    wire.next_frame().await?.ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, "it closed the connection"))
+    connection.finish_request().await?;
+    connection
+        .next_frame()
+        .await?
+        .ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, "it closed the connection"))
 }
 
 #[cfg(test)]

@@ -37,12 +37,13 @@ impl LastFrameByte {
         let journal = Journal::open(journal).expect("the journal opens");
         let end = journal.position.lock().expect("no holder of this lock panics");
         let file = end.segment.as_ref().expect("the journal was written").path().to_owned();
-        Self { file, offset: end.last + position % (end.offset - end.last) }
+        Self { file, offset: end.last_frame_offset + position % (end.offset - end.last_frame_offset) }
     }
 
     /// Inverts the byte. A second call repairs it.
     pub fn invert(&self) {
-        let (file, mut byte) = (open(&self.file), [0]);
+        let file = open(&self.file);
+        let mut byte = [0];
         file.read_exact_at(&mut byte, self.offset).expect("the file is readable");
         file.write_all_at(&[!byte[0]], self.offset).expect("the file is writable");
     }

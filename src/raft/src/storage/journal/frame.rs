@@ -23,6 +23,22 @@ const VERSION_MAX: u32 = 255;
 const CHECKSUM_OFFSET: usize = 48;
 pub const HEADER_BYTES: usize = CHECKSUM_OFFSET + size_of::<u64>();
 
+// The first byte of each encoded `FrameChange`.
+const TAG_RECORD: u8 = 0;
+const TAG_TRUNCATE: u8 = 1;
+const TAG_RELEASE: u8 = 2;
+const TAG_METADATA: u8 = 3;
+const TAG_SET_NEXT: u8 = 4;
+const TAG_EXTERNAL_RANGE: u8 = 5;
+
+/// The fields of a [`FrameHeader`] that distinguish its frame from stale frames at the same offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FrameId {
+    pub journal: u64,
+    pub segment: u64,
+    pub number: u64,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
     /// A random ID shared by all frames of a journal, so that client data in a job cannot be mistaken for a frame.
@@ -90,46 +106,49 @@ impl Default for Frame {
 
 impl Frame {
     pub fn record(&mut self, number: u64, write: impl FnOnce(&mut Vec<u8>)) {
-        self.change(0, number);
+        self.change(TAG_RECORD, number);
         self.value(write);
     }
 
     pub fn truncate(&mut self, from: u64) {
-        self.change(1, from);
+        self.change(TAG_TRUNCATE, from);
     }
 
     pub fn release(&mut self, below: u64) {
-        self.change(2, below);
+        self.change(TAG_RELEASE, below);
     }
 
     pub fn set_metadata(&mut self, note: MetadataKey, value: &[u8]) {
-        self.change(3, note.0);
+        self.change(TAG_METADATA, note.0);
         self.value(|bytes| bytes.extend_from_slice(value));
     }
 
     pub fn set_next(&mut self, number: u64) {
-        self.change(4, number);
+        self.change(TAG_SET_NEXT, number);
     }
 
-    pub fn add_external_range(&mut self, part: &RecordRange) {
-        self.change(5, part.segment);
-        for number in [part.records.start, part.records.end, part.offset] {
+    pub fn add_external_range(&mut self, range: &RecordRange) {
+        self.change(TAG_EXTERNAL_RANGE, range.segment);
+        for number in [range.records.start, range.records.end, range.offset] {
             self.bytes.extend_from_slice(&number.to_le_bytes());
         }
     }
 
-    fn change(&mut self, kind: u8, number: u64) {
-        self.bytes.push(kind);
+    fn change(&mut self, tag: u8, number: u64) {
+        self.bytes.push(tag);
         self.bytes.extend_from_slice(&number.to_le_bytes());
     }
 
     fn value(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        let at = self.bytes.len();
+        // The value is encoded in place to avoid a copy, so its length is known only afterward.
+        let length_offset = self.bytes.len();
         self.bytes.extend_from_slice(&[0; size_of::<u32>()]);
+        let value_offset = self.bytes.len();
         write(&mut self.bytes);
-        let length = self.bytes.len() - at - size_of::<u32>();
+
+        let length = self.bytes.len() - value_offset;
         let length = u32::try_from(length).expect("a record is at most as large as the codec allows");
-        self.bytes[at..at + size_of::<u32>()].copy_from_slice(&length.to_le_bytes());
+        self.bytes[length_offset..value_offset].copy_from_slice(&length.to_le_bytes());
     }
 
     pub fn is_empty(&self) -> bool {
@@ -148,6 +167,8 @@ impl Frame {
         let header = FrameHeader { body_bytes, ..header };
         blocks.resize(header.disk_bytes(), 0);
         blocks[..CHECKSUM_OFFSET].copy_from_slice(&header.encode());
+
+        // The checksum comes last, because it covers the header and the padding.
         let sum = checksum(&blocks);
         blocks[CHECKSUM_OFFSET..HEADER_BYTES].copy_from_slice(&sum.to_le_bytes());
         SealedFrame { header, blocks }
@@ -163,8 +184,8 @@ pub struct SealedFrame {
 impl SealedFrame {
     /// The frame with this header, if the checksum matches. `blocks` must have the length that the header states.
     pub fn verify(header: FrameHeader, blocks: Vec<u8>) -> Option<Self> {
-        let is_whole = blocks[CHECKSUM_OFFSET..HEADER_BYTES] == checksum(&blocks).to_le_bytes();
-        is_whole.then_some(Self { header, blocks })
+        let is_intact = blocks[CHECKSUM_OFFSET..HEADER_BYTES] == checksum(&blocks).to_le_bytes();
+        is_intact.then_some(Self { header, blocks })
     }
 
     pub fn blocks(&self) -> &[u8] {
@@ -175,19 +196,20 @@ impl SealedFrame {
     pub fn changes(&self) -> Option<Vec<FrameChange<'_>>> {
         let mut body = &self.blocks[HEADER_BYTES..HEADER_BYTES + self.header.body_bytes as usize];
         let mut changes = Vec::new();
-        while let [kind, rest @ ..] = body {
+        while let [tag, rest @ ..] = body {
             if rest.len() < size_of::<u64>() {
                 return None;
             }
             body = rest;
             let number = read_u64(&mut body);
-            changes.push(match kind {
-                0 => FrameChange::Record(number, read_value(&mut body)?),
-                1 => FrameChange::Truncate(number),
-                2 => FrameChange::Release(number),
-                3 => FrameChange::Metadata(MetadataKey(number), read_value(&mut body)?),
-                4 => FrameChange::SetNext(number),
-                5 if body.len() >= 3 * size_of::<u64>() => {
+
+            changes.push(match *tag {
+                TAG_RECORD => FrameChange::Record(number, read_value(&mut body)?),
+                TAG_TRUNCATE => FrameChange::Truncate(number),
+                TAG_RELEASE => FrameChange::Release(number),
+                TAG_METADATA => FrameChange::Metadata(MetadataKey(number), read_value(&mut body)?),
+                TAG_SET_NEXT => FrameChange::SetNext(number),
+                TAG_EXTERNAL_RANGE if body.len() >= 3 * size_of::<u64>() => {
                     let records = read_u64(&mut body)..read_u64(&mut body);
                     FrameChange::ExternalRange(RecordRange { segment: number, records, offset: read_u64(&mut body) })
                 }
@@ -207,6 +229,10 @@ pub enum BlockContent {
 }
 
 impl FrameHeader {
+    pub fn id(&self) -> FrameId {
+        FrameId { journal: self.journal, segment: self.segment, number: self.number }
+    }
+
     fn encode(self) -> [u8; CHECKSUM_OFFSET] {
         let mut bytes = [0; CHECKSUM_OFFSET];
         bytes[..4].copy_from_slice(&MAGIC);
@@ -225,28 +251,34 @@ impl FrameHeader {
         let Some(rest) = block.strip_prefix(&MAGIC).filter(|rest| rest.len() >= HEADER_BYTES - MAGIC.len()) else {
             return BlockContent::Nothing;
         };
-        let mut at = rest;
-        let version = read_u32(&mut at);
+
+        let mut fields = rest;
+        let version = read_u32(&mut fields);
         match version {
             VERSION => {}
             ..=VERSION_MAX => return BlockContent::NewerFormat { version },
             _ => return BlockContent::Nothing,
         }
-        let (journal, segment) = (read_u64(&mut at), read_u64(&mut at));
-        let (number, file_bytes) = (read_u64(&mut at), read_u64(&mut at));
-        let kind = match read_u32(&mut at) {
+
+        let journal = read_u64(&mut fields);
+        let segment = read_u64(&mut fields);
+        let number = read_u64(&mut fields);
+        let file_bytes = read_u64(&mut fields);
+        let kind = match read_u32(&mut fields) {
             0 => FrameKind::Changes,
             1 => FrameKind::Continued,
             _ => return BlockContent::Nothing,
         };
-        BlockContent::Frame(Self { journal, segment, number, file_bytes, kind, body_bytes: read_u32(&mut at) })
+        BlockContent::Frame(Self { journal, segment, number, file_bytes, kind, body_bytes: read_u32(&mut fields) })
     }
 
     /// Whether a block starts with at least a partial header of this frame. Frames from earlier uses of the file have
     /// the same journal ID and can have the same frame number, so the segment number must match too.
-    pub fn matches_partial(block: &[u8], (journal, segment, number): (u64, u64, u64)) -> bool {
-        let is_at = |at: usize, value: u64| block[at..at + size_of::<u64>()] == value.to_le_bytes();
-        is_at(16, segment) && (is_at(8, journal) || is_at(24, number) && block.starts_with(&MAGIC))
+    pub fn matches_partial(block: &[u8], id: FrameId) -> bool {
+        let has_journal = block[8..16] == id.journal.to_le_bytes();
+        let has_segment = block[16..24] == id.segment.to_le_bytes();
+        let has_number = block[24..32] == id.number.to_le_bytes();
+        has_segment && (has_journal || has_number && block.starts_with(&MAGIC))
     }
 
     /// The size of the frame on disk.

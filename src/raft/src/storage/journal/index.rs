@@ -18,10 +18,10 @@ pub struct JournalIndex {
     first: u64,
     next: u64,
     /// The frames that hold records, in the order of the records.
-    places: VecDeque<FrameLocation>,
+    locations: VecDeque<FrameLocation>,
     /// Earlier records whose file is known, but whose frames are not indexed yet. Empty except while the journal is
     /// opening.
-    elsewhere: Vec<RecordRange>,
+    external_ranges: Vec<RecordRange>,
     notes: BTreeMap<MetadataKey, Vec<u8>>,
 }
 
@@ -49,20 +49,23 @@ impl JournalIndex {
 
     /// The frames that hold these records.
     pub fn locations(&self, records: Range<u64>) -> Vec<FrameLocation> {
-        let first = self.places.partition_point(|place| place.records.end <= records.start);
-        self.places.range(first..).take_while(|place| place.records.start < records.end).cloned().collect()
+        let first = self.locations.partition_point(|location| location.records.end <= records.start);
+        self.locations.range(first..).take_while(|location| location.records.start < records.end).cloned().collect()
     }
 
     /// The range of records in each file.
     pub fn ranges(&self) -> Vec<RecordRange> {
-        let mut parts: Vec<RecordRange> = Vec::new();
-        for FrameLocation { segment, records, offset } in &self.places {
-            match parts.last_mut().filter(|part| part.segment == segment.number) {
-                Some(part) => (part.records.end, part.offset) = (records.end, *offset),
-                None => parts.push(RecordRange { segment: segment.number, records: records.clone(), offset: *offset }),
+        let mut ranges: Vec<RecordRange> = Vec::new();
+        for FrameLocation { segment, records, offset } in &self.locations {
+            match ranges.last_mut().filter(|range| range.segment == segment.number) {
+                Some(range) => {
+                    range.records.end = records.end;
+                    range.offset = *offset;
+                }
+                None => ranges.push(RecordRange { segment: segment.number, records: records.clone(), offset: *offset }),
             }
         }
-        parts
+        ranges
     }
 
     /// Applies the changes of the frame at `offset` of `segment`.
@@ -74,17 +77,19 @@ impl JournalIndex {
                 FrameChange::Release(below) => self.release(below),
                 FrameChange::Metadata(note, value) => drop(self.notes.insert(note, value.to_vec())),
                 FrameChange::SetNext(number) => self.next = number,
-                FrameChange::ExternalRange(ref part) => self.elsewhere.push(part.clone()),
+                FrameChange::ExternalRange(ref range) => self.external_ranges.push(range.clone()),
             }
         }
     }
 
     fn record(&mut self, number: u64, segment: &Arc<Segment>, offset: u64) {
+        // A record replaces any record with its number, and everything after it.
         self.truncate(number);
         self.next = number + 1;
-        match self.places.back_mut() {
+
+        match self.locations.back_mut() {
             Some(last) if last.offset == offset && last.segment.number == segment.number => last.records.end += 1,
-            _ => self.places.push_back(FrameLocation {
+            _ => self.locations.push_back(FrameLocation {
                 segment: Arc::clone(segment),
                 offset,
                 records: number..number + 1,
@@ -93,46 +98,49 @@ impl JournalIndex {
     }
 
     fn truncate(&mut self, from: u64) {
-        while self.places.back().is_some_and(|last| last.records.start >= from) {
-            self.places.pop_back();
+        while self.locations.back().is_some_and(|last| last.records.start >= from) {
+            self.locations.pop_back();
         }
-        if let Some(last) = self.places.back_mut() {
+        if let Some(last) = self.locations.back_mut() {
             last.records.end = last.records.end.min(from);
         }
-        self.elsewhere.iter_mut().for_each(|part| part.records.end = part.records.end.min(from));
+
+        self.external_ranges.iter_mut().for_each(|range| range.records.end = range.records.end.min(from));
         self.next = self.next.min(from);
     }
 
     fn release(&mut self, below: u64) {
-        while self.places.front().is_some_and(|first| first.records.end <= below) {
-            self.places.pop_front();
+        // Dropping the last location in a file frees that file for reuse.
+        while self.locations.front().is_some_and(|first| first.records.end <= below) {
+            self.locations.pop_front();
         }
-        if let Some(first) = self.places.front_mut() {
+        if let Some(first) = self.locations.front_mut() {
             first.records.start = first.records.start.max(below);
         }
-        self.elsewhere.iter_mut().for_each(|part| part.records.start = part.records.start.max(below));
+
+        self.external_ranges.iter_mut().for_each(|range| range.records.start = range.records.start.max(below));
         self.first = self.first.max(below);
         self.next = self.next.max(below);
     }
 
     /// Takes the list of records that are in other files, newest first.
     pub fn take_external_ranges(&mut self) -> impl Iterator<Item = RecordRange> + use<> {
-        std::mem::take(&mut self.elsewhere).into_iter().rev().filter(|part| !part.records.is_empty())
+        std::mem::take(&mut self.external_ranges).into_iter().rev().filter(|range| !range.records.is_empty())
     }
 
     /// Moves `records` here from the index of the file that holds them. They must precede all records in this index.
     pub fn adopt(&mut self, mut file: JournalIndex, records: &Range<u64>) {
         file.truncate(records.end);
         file.release(records.start);
-        while let Some(place) = file.places.pop_back() {
-            self.places.push_front(place);
+        while let Some(location) = file.locations.pop_back() {
+            self.locations.push_front(location);
         }
     }
 
     /// The first missing record, if there is one.
     pub fn first_missing(&self) -> Option<u64> {
         let mut expected = self.first;
-        for FrameLocation { records, .. } in &self.places {
+        for FrameLocation { records, .. } in &self.locations {
             if records.start != expected {
                 return Some(expected);
             }

@@ -69,21 +69,22 @@ pub struct Journal {
 
 /// Where and how the next frame is written.
 struct WritePosition {
+    /// See [`FrameHeader::journal`].
     journal: u64,
     tail: Arc<Tail>,
     /// The current file. `None` if nothing was ever written.
     segment: Option<Arc<Segment>>,
     offset: u64,
     /// The offset of the last frame.
-    last: u64,
+    last_frame_offset: u64,
     /// The number of frames in the current file.
     frames: u64,
     /// All files. A file with no other references is free.
     files: Vec<Arc<Segment>>,
     /// Whether the frames that were read at startup are known to be durable.
-    is_settled: bool,
+    is_recovery_synced: bool,
     /// Set by a failed write. The state of the disk is then unknown, so all later writes fail too.
-    failed: Option<String>,
+    failure: Option<String>,
 }
 
 impl Journal {
@@ -125,7 +126,8 @@ impl Journal {
             return Ok(());
         }
         self.with_position(|position| {
-            position.sync_recovered(&self.path).and_then(|()| position.write(frame, &self.path, &self.index))
+            position.sync_recovered(&self.path)?;
+            position.write(frame, &self.path, &self.index)
         })
     }
 
@@ -143,11 +145,14 @@ impl Journal {
     /// # Errors
     /// As [`Journal::write`].
     pub fn sync_metadata(&self) -> Result<(), StorageError> {
-        self.with_position(|position| match position.tail.is_note_synced() {
-            true => Ok(()),
-            false => position
-                .sync_recovered(&self.path)
-                .and_then(|()| position.write(Frame::default(), &self.path, &self.index)),
+        self.with_position(|position| {
+            if position.tail.is_note_synced() {
+                return Ok(());
+            }
+
+            // Every frame repeats the note, so an empty one is enough.
+            position.sync_recovered(&self.path)?;
+            position.write(Frame::default(), &self.path, &self.index)
         })
     }
 
@@ -184,31 +189,35 @@ impl Journal {
         position.files.iter().try_for_each(|segment| segment.verify_file())
     }
 
+    /// Runs a write under the lock, unless an earlier write has failed.
     fn with_position(
         &self,
         write: impl FnOnce(&mut WritePosition) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let mut position = self.position.lock().expect("no holder of this lock panics");
-        if let Some(reason) = &position.failed {
+        if let Some(reason) = &position.failure {
             return Err(StorageError::Io { path: self.path.clone(), reason: reason.clone() });
         }
-        write(&mut position).inspect_err(|error| position.failed = Some(error.to_string()))
+        write(&mut position).inspect_err(|error| position.failure = Some(error.to_string()))
     }
 
-    /// Passes the records in `from..to` to `each`, in order, until `each` returns false.
+    /// Passes the records in `from..to` to `visit`, in order, until `visit` returns false.
     ///
     /// # Errors
     /// A frame is unreadable or corrupt.
-    pub fn read(&self, from: u64, to: u64, each: &mut dyn FnMut(u64, &[u8]) -> bool) -> Result<(), StorageError> {
+    pub fn read(&self, from: u64, to: u64, visit: &mut dyn FnMut(u64, &[u8]) -> bool) -> Result<(), StorageError> {
         // Look up all frames first. The references prevent their files from being reused, so records that are released
         // or truncated concurrently remain readable.
-        let places = self.index().locations(from..to);
-        for place in places {
-            let read = place.segment.read(place.offset).map_err(|e| StorageError::from_io(place.segment.path(), &e))?;
-            let damaged = || replay::corrupt_error(&place.segment, place.offset);
-            let read = read.ok_or_else(damaged)?;
-            for (number, value) in records(&read, &place).ok_or_else(damaged)? {
-                if (from..to).contains(&number) && !each(number, value) {
+        let locations = self.index().locations(from..to);
+
+        for location in locations {
+            let segment = &location.segment;
+            let corrupt_error = || replay::corrupt_error(segment, location.offset);
+            let frame = segment.read(location.offset).map_err(|error| segment.io_error(&error))?;
+            let frame = frame.ok_or_else(corrupt_error)?;
+
+            for (number, value) in records(&frame, &location).ok_or_else(corrupt_error)? {
+                if (from..to).contains(&number) && !visit(number, value) {
                     return Ok(());
                 }
             }
@@ -225,16 +234,18 @@ fn lock(index: &Mutex<JournalIndex>) -> MutexGuard<'_, JournalIndex> {
     index.lock().expect("no holder of this lock panics")
 }
 
-/// The records of the frame at `place`. If a number occurs twice, the later record wins.
-fn records<'a>(frame: &'a SealedFrame, place: &FrameLocation) -> Option<Vec<(u64, &'a [u8])>> {
+/// The records of the frame at `location`. If a number occurs twice, the later record wins.
+fn records<'a>(frame: &'a SealedFrame, location: &FrameLocation) -> Option<Vec<(u64, &'a [u8])>> {
     let mut records: Vec<(u64, &[u8])> = Vec::new();
     for change in frame.changes()? {
         if let FrameChange::Record(number, value) = change {
-            records.truncate(records.partition_point(|&(before, _)| before < number));
+            records.truncate(records.partition_point(|&(previous, _)| previous < number));
             records.push((number, value));
         }
     }
-    records.retain(|(number, _)| place.records.contains(number));
+
+    // Later frames may have truncated or released some of them.
+    records.retain(|(number, _)| location.records.contains(number));
     Some(records)
 }
 
@@ -246,46 +257,56 @@ impl WritePosition {
             tail: Arc::default(),
             segment: None,
             offset: 0,
-            last: 0,
+            last_frame_offset: 0,
             frames: 0,
             files,
-            is_settled: true,
-            failed: None,
+            is_recovery_synced: true,
+            failure: None,
         }
     }
 
-    /// Makes everything that was read at startup durable:
-    /// - Rewrites the last frame. If its sync failed, the frame is readable but not on disk, although the kernel
-    ///   considers it written.
-    /// - Appends an empty frame. Otherwise, another crash during the next write could complete a torn frame by
-    ///   overwriting only part of it. The frame also takes over the note of the marker that it overwrites.
+    /// Makes everything that was read at startup durable, and completes what a crash has interrupted.
     fn sync_recovered(&mut self, path: &Path) -> Result<(), StorageError> {
-        let Some(newest) = self.segment.as_ref().filter(|_| !self.is_settled) else { return Ok(()) };
-        let failed = |error: io::Error| StorageError::from_io(path, &error);
-        let last = newest.read(self.last).map_err(failed)?.ok_or_else(|| replay::corrupt_error(newest, self.last))?;
-        newest.write(self.last, &last).map_err(failed)?;
+        let Some(newest) = self.segment.as_ref().filter(|_| !self.is_recovery_synced) else { return Ok(()) };
+        let io_error = |error: io::Error| StorageError::from_io(path, &error);
+
+        // If the last frame's sync failed, the frame is readable but not on disk, although the kernel considers it
+        // written. Only writing it again makes it durable.
+        let last_frame = newest.read(self.last_frame_offset).map_err(io_error)?;
+        let last_frame = last_frame.ok_or_else(|| replay::corrupt_error(newest, self.last_frame_offset))?;
+        newest.write(self.last_frame_offset, &last_frame).map_err(io_error)?;
+
+        // A file that replay considered unused may begin with a torn frame, which must never become readable.
         for segment in self.files.iter().filter(|segment| segment.number == 0) {
-            segment.zero_first_block().map_err(failed)?;
+            segment.zero_first_block().map_err(io_error)?;
         }
-        sync_directory(path).map_err(failed)?;
+        sync_directory(path).map_err(io_error)?;
+
         // The crash may have occurred before the previous file was marked as continued.
         if self.frames == 1
-            && let Some(before) = self.files.iter().find(|segment| segment.number + 1 == newest.number)
-            && let SegmentEnd { offset, frames, continued: false, .. } = replay::find_end(before, self.journal)?
+            && let Some(previous) = self.files.iter().find(|segment| segment.number + 1 == newest.number)
+            && let SegmentEnd { offset, frames, continued: false, .. } = replay::find_end(previous, self.journal)?
         {
-            before.write(offset, &self.continuation_frame(before, frames)).map_err(failed)?;
+            previous.write(offset, &self.continuation_frame(previous, frames)).map_err(io_error)?;
         }
-        self.is_settled = true;
+
+        // Without this empty frame, another crash during the next write could complete a torn frame by overwriting only
+        // part of it. The frame also takes over the note of the marker that it overwrites.
+        self.is_recovery_synced = true;
         self.append(Frame::default()).map(drop)
     }
 
     fn write(&mut self, frame: Frame, path: &Path, index: &Mutex<JournalIndex>) -> Result<(), StorageError> {
         if self.segment.is_none() || self.offset + frame.len() as u64 > SEGMENT_BYTES {
-            let beginning = initial_frame(&lock(index));
-            self.begin_segment(path, beginning)?;
+            let first_frame = initial_frame(&lock(index));
+            self.begin_segment(path, first_frame)?;
         }
+
         let offset = self.offset;
         let frame = self.append(frame)?;
+
+        // The index changes only after the sync, so readers never find a frame that is not durable. For the same
+        // reason, a file becomes free only once its release is durable.
         let segment = self.segment.as_ref().expect("every journal that is written has a current file");
         let changes = frame.changes().expect("a frame that was just sealed can be read");
         lock(index).apply_frame(segment, offset, &changes);
@@ -300,11 +321,13 @@ impl WritePosition {
         super::fault::count_write();
         let segment = self.segment.as_ref().expect("every journal that is written has a current file");
         #[cfg(test)]
-        super::fault::inject_fault(segment.path()).map_err(|error| StorageError::from_io(segment.path(), &error))?;
+        super::fault::inject_fault(segment.path()).map_err(|error| segment.io_error(&error))?;
+
         let header = self.header(segment, self.frames, FrameKind::Changes);
-        let appended = self.tail.append((segment, self.offset), frame, header);
-        let frame = appended.map_err(|error| StorageError::from_io(segment.path(), &error))?;
-        self.last = self.offset;
+        let frame = self.tail.append(segment, self.offset, frame, header).map_err(|error| segment.io_error(&error))?;
+
+        self.last_frame_offset = self.offset;
+
         self.offset += frame.header.disk_bytes() as u64;
         self.frames += 1;
         Ok(frame)
@@ -312,19 +335,23 @@ impl WritePosition {
 
     /// Switches to another file. The previous file is marked as continued only after the new file is durable, so a
     /// crash in between does not move the end of the journal.
-    fn begin_segment(&mut self, path: &Path, beginning: Frame) -> Result<(), StorageError> {
-        let failed = |error: io::Error| StorageError::from_io(path, &error);
+    fn begin_segment(&mut self, path: &Path, first_frame: Frame) -> Result<(), StorageError> {
+        let io_error = |error: io::Error| StorageError::from_io(path, &error);
         let number = self.segment.as_ref().map_or(0, |segment| segment.number) + 1;
-        let mut segment = self.free_segment(path).map_err(failed)?;
+        let mut segment = self.free_segment(path).map_err(io_error)?;
         segment.number = number;
         let segment = Arc::new(segment);
         self.files.push(Arc::clone(&segment));
-        let (left, offset, frames) = (self.segment.replace(segment), self.offset, self.frames);
-        (self.offset, self.frames) = (0, 0);
-        self.append(beginning)?;
-        sync_directory(path).map_err(failed)?;
-        let Some(left) = left else { return Ok(()) };
-        left.write(offset, &self.continuation_frame(&left, frames)).map_err(failed)
+
+        let previous = self.segment.replace(segment);
+        let previous_end = std::mem::take(&mut self.offset);
+        let previous_frames = std::mem::take(&mut self.frames);
+        self.append(first_frame)?;
+        // Syncing a new file does not make its name durable.
+        sync_directory(path).map_err(io_error)?;
+
+        let Some(previous) = previous else { return Ok(()) };
+        previous.write(previous_end, &self.continuation_frame(&previous, previous_frames)).map_err(io_error)
     }
 
     /// The final frame of a file, which marks that the journal continues in another file.
@@ -345,11 +372,13 @@ impl WritePosition {
         if let Some(segment) = segment {
             return Ok(segment);
         }
+
         let names = (1_u64..).map(|number| path.join(format!("{number:08}.{SEGMENT_SUFFIX}")));
         let mut unused = names.filter(|name| self.files.iter().all(|segment| segment.path() != name));
         Segment::open(&unused.next().expect("there are more numbers than files"))
     }
 
+    /// Takes the files that neither the index, the tail nor a reader refers to.
     fn take_free(&mut self) -> Vec<Segment> {
         let mut free = Vec::new();
         for segment in std::mem::take(&mut self.files) {
@@ -364,8 +393,10 @@ impl WritePosition {
     /// Removes free files beyond the limits of [`FREE_FILES_MAX`] and [`FREE_SPACE_DIVISOR`].
     fn remove_surplus(&mut self, path: &Path) -> io::Result<()> {
         let affordable_segments = usable_disk_space(path)?.free / FREE_SPACE_DIVISOR / SEGMENT_BYTES;
+        let free_files_max = FREE_FILES_MAX.min(affordable_segments) as usize;
+
         let mut free = self.take_free();
-        for surplus in free.split_off(free.len().min(FREE_FILES_MAX.min(affordable_segments) as usize)) {
+        for surplus in free.split_off(free.len().min(free_files_max)) {
             fs::remove_file(surplus.path())?;
         }
         self.files.extend(free.into_iter().map(Arc::new));
@@ -377,11 +408,11 @@ fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// The first frame of each file.
+/// The first frame of each file. It summarizes the index, so that replay can start with the newest file.
 fn initial_frame(index: &JournalIndex) -> Frame {
     let mut frame = Frame::default();
     frame.release(index.first());
-    index.ranges().iter().for_each(|part| frame.add_external_range(part));
+    index.ranges().iter().for_each(|range| frame.add_external_range(range));
     frame.set_next(index.next());
     index.metadata().iter().for_each(|(note, value)| frame.set_metadata(*note, value));
     frame

@@ -18,7 +18,7 @@ use std::{
 
 use super::{
     SEGMENT_SUFFIX, WritePosition,
-    frame::{self, BLOCK, BlockContent, FrameChange, FrameHeader, FrameKind, MetadataKey},
+    frame::{self, BLOCK, BlockContent, FrameChange, FrameHeader, FrameId, FrameKind, MetadataKey},
     index::JournalIndex,
     marker::Marker,
     segment::Segment,
@@ -30,8 +30,7 @@ use crate::storage::error::StorageError;
 #[derive(Default)]
 pub struct SegmentEnd {
     pub offset: u64,
-    /// The offset of the last frame.
-    pub last: u64,
+    pub last_frame_offset: u64,
     pub frames: u64,
     /// The largest file size recorded in the frames.
     pub file_bytes: u64,
@@ -39,82 +38,141 @@ pub struct SegmentEnd {
     pub continued: bool,
 }
 
+/// The files in a journal's directory.
+struct JournalFiles {
+    /// The journal's ID, or 0 if no file starts with a readable frame.
+    journal: u64,
+    files: Vec<Arc<Segment>>,
+}
+
+impl SegmentEnd {
+    /// The ID that a frame after this end would have.
+    fn next_frame(&self, journal: u64, segment: &Segment) -> FrameId {
+        FrameId { journal, segment: segment.number, number: self.frames }
+    }
+}
+
 pub fn find_end(segment: &Arc<Segment>, journal: u64) -> Result<SegmentEnd, StorageError> {
     replay_segment(segment, journal, &mut JournalIndex::default())
 }
 
+/// Rebuilds the index and finds the position of the next write, without changing any file.
 pub fn replay(path: &Path) -> Result<(WritePosition, JournalIndex), StorageError> {
+    let JournalFiles { journal, files } = open_files(path)?;
+    let mut index = JournalIndex::default();
+    let newest = files.iter().max_by_key(|segment| segment.number).filter(|segment| segment.number > 0).map(Arc::clone);
+    let Some(newest) = newest else {
+        check_never_written(&files)?;
+        return Ok((WritePosition::new(files), index));
+    };
+
+    // The newest file comes first, because it says which records of the older files are still needed.
+    let end = replay_segment(&newest, journal, &mut index)?;
+    check_end_of_journal(&files, &newest, journal, &end)?;
+    index_older_files(path, &files, journal, &mut index)?;
+    warn_if_torn(&newest, journal, &end)?;
+
+    // The marker was written after the last frame, so its note replaces the frame's.
+    let note = read_unsynced_note(&newest, journal, &end)?;
+    if let Some((key, value)) = &note {
+        index.apply_frame(&newest, end.last_frame_offset, &[FrameChange::Metadata(*key, value)]);
+    }
+
+    let position = WritePosition {
+        tail: Arc::new(Tail::with_note(note)),
+        journal,
+        segment: Some(newest),
+        offset: end.offset,
+        last_frame_offset: end.last_frame_offset,
+        frames: end.frames,
+        is_recovery_synced: false,
+        ..WritePosition::new(files)
+    };
+    Ok((position, index))
+}
+
+/// Opens every file and reads its segment number. File names say nothing about the order, because files are reused.
+fn open_files(path: &Path) -> Result<JournalFiles, StorageError> {
     // This file identifies a RocksDB directory, whose log files are named like journal files.
     if path.join("CURRENT").exists() {
         return Err(StorageError::OlderFormat { path: path.to_path_buf() });
     }
-    let (mut files, mut journal) = (Vec::new(), 0);
+
+    let mut files = Vec::new();
+    let mut journal = 0;
     for file in paths(path).map_err(|error| StorageError::from_io(path, &error))? {
         let mut segment = Segment::open(&file).map_err(|error| StorageError::from_io(&file, &error))?;
         if let Some(first) = read_first_frame(&segment)? {
             if journal != 0 && journal != first.journal {
                 return Err(StorageError::corrupt(&file, "it belongs to another log"));
             }
-            (segment.number, journal) = (first.segment, first.journal);
+            segment.number = first.segment;
+            journal = first.journal;
         }
         files.push(Arc::new(segment));
     }
-    let mut index = JournalIndex::default();
-    let newest = files.iter().max_by_key(|segment| segment.number).filter(|segment| segment.number > 0).map(Arc::clone);
-    let Some(newest) = newest else {
-        // The very first write is a single block, so nothing is readable if a crash tore it. Data beyond that block
-        // means that the first write was acknowledged.
-        for segment in &files {
-            if segment.has_data_after(BLOCK as u64).map_err(|error| StorageError::from_io(segment.path(), &error))? {
-                return Err(corrupt_error(segment, 0));
-            }
+    Ok(JournalFiles { journal, files })
+}
+
+/// The very first write is a single block, so nothing is readable if a crash tore it. Data beyond that block means that
+/// the first write was acknowledged.
+fn check_never_written(files: &[Arc<Segment>]) -> Result<(), StorageError> {
+    for segment in files {
+        if segment.has_data_after(BLOCK as u64).map_err(|error| segment.io_error(&error))? {
+            return Err(corrupt_error(segment, 0));
         }
-        return Ok((WritePosition::new(files), index));
-    };
-    let end = replay_segment(&newest, journal, &mut index)?;
-    let SegmentEnd { offset, last, frames, continued, .. } = end;
-    if continued {
+    }
+    Ok(())
+}
+
+/// Checks that replay stopped at the true end of the journal, and not at damage that hides synced frames.
+fn check_end_of_journal(
+    files: &[Arc<Segment>],
+    newest: &Arc<Segment>,
+    journal: u64,
+    end: &SegmentEnd,
+) -> Result<(), StorageError> {
+    if end.continued {
         return Err(StorageError::corrupt(newest.path(), "the next log file is missing or corrupt"));
     }
-    check_format(&newest, offset)?;
-    check_length(&newest, &end)?;
-    // Search after the end of the newest file, and in files whose first frame is unreadable.
-    let unread = files.iter().filter(|segment| segment.number == 0).map(|segment| (segment, 0));
-    for (segment, end) in unread.chain([(&newest, offset)]) {
-        if has_later_write(segment, end, journal, (newest.number, frames))? {
-            return Err(corrupt_error(segment, end));
+    check_format(newest, end.offset)?;
+    check_length(newest, end)?;
+
+    // Later writes can be in a file whose first frame is unreadable, or after the end of the newest file.
+    let unreadable_files = files.iter().filter(|segment| segment.number == 0).map(|segment| (segment, 0));
+    for (segment, offset) in unreadable_files.chain([(newest, end.offset)]) {
+        if has_later_write(segment, offset, end.next_frame(journal, newest))? {
+            return Err(corrupt_error(segment, offset));
         }
     }
-    for part in index.take_external_ranges() {
-        let segment = files.iter().find(|segment| segment.number == part.segment);
-        let segment =
-            segment.ok_or_else(|| StorageError::corrupt(path, "a log file is missing or has a corrupt header"))?;
-        let mut own = JournalIndex::default();
-        let end = replay_segment(segment, journal, &mut own)?;
-        if end.offset <= part.offset {
+    Ok(())
+}
+
+/// Adds the records that the newest file refers to, and checks that none is missing.
+fn index_older_files(
+    path: &Path,
+    files: &[Arc<Segment>],
+    journal: u64,
+    index: &mut JournalIndex,
+) -> Result<(), StorageError> {
+    for range in index.take_external_ranges() {
+        let Some(segment) = files.iter().find(|segment| segment.number == range.segment) else {
+            return Err(StorageError::corrupt(path, "a log file is missing or has a corrupt header"));
+        };
+
+        // The file gets an index of its own, because its notes and some of its records are outdated.
+        let mut file_index = JournalIndex::default();
+        let end = replay_segment(segment, journal, &mut file_index)?;
+        if end.offset <= range.offset {
             return Err(corrupt_error(segment, end.offset));
         }
-        index.adopt(own, &part.records);
+        index.adopt(file_index, &range.records);
     }
+
     if let Some(number) = index.first_missing() {
         return Err(StorageError::corrupt(path, &format!("record {number} is missing")));
     }
-    warn_if_torn(&newest, journal, &end)?;
-    let note = read_unsynced_note(&newest, journal, &end)?;
-    if let Some((key, value)) = &note {
-        index.apply_frame(&newest, last, &[FrameChange::Metadata(*key, value)]);
-    }
-    let written = WritePosition {
-        tail: Arc::new(Tail::with_note(note)),
-        journal,
-        segment: Some(newest),
-        offset,
-        last,
-        frames,
-        is_settled: false,
-        ..WritePosition::new(files)
-    };
-    Ok((written, index))
+    Ok(())
 }
 
 fn paths(path: &Path) -> io::Result<Vec<PathBuf>> {
@@ -129,13 +187,13 @@ fn paths(path: &Path) -> io::Result<Vec<PathBuf>> {
 /// The first frame that was written since the file was last reused. `None` if there is none, or if a crash tore it.
 fn read_first_frame(segment: &Segment) -> Result<Option<FrameHeader>, StorageError> {
     check_format(segment, 0)?;
-    let read = segment.read(0).map_err(|error| StorageError::from_io(segment.path(), &error))?;
-    Ok(read.map(|frame| frame.header))
+    let frame = segment.read(0).map_err(|error| segment.io_error(&error))?;
+    Ok(frame.map(|frame| frame.header))
 }
 
 /// Rejects a frame with a newer format version, which would otherwise look like a torn write.
 fn check_format(segment: &Segment, offset: u64) -> Result<(), StorageError> {
-    match segment.read_header(offset).map_err(|error| StorageError::from_io(segment.path(), &error))? {
+    match segment.read_header(offset).map_err(|error| segment.io_error(&error))? {
         BlockContent::NewerFormat { version } => {
             let what = format!("log format {version}; this version supports up to {}", frame::VERSION);
             Err(StorageError::NewerFormat { path: segment.path().to_path_buf(), what })
@@ -147,26 +205,26 @@ fn check_format(segment: &Segment, offset: u64) -> Result<(), StorageError> {
 /// Rejects a truncated file, because a crash never shortens a file. Truncation is tolerated if no frame is missing,
 /// which is the case when the last frame is followed by a block that does not start the next frame.
 fn check_length(segment: &Segment, end: &SegmentEnd) -> Result<(), StorageError> {
-    let next = segment.read_header(end.offset).map_err(|error| StorageError::from_io(segment.path(), &error))?;
+    let next = segment.read_header(end.offset).map_err(|error| segment.io_error(&error))?;
     let is_next =
         matches!(next, BlockContent::Frame(next) if (next.segment, next.number) == (segment.number, end.frames));
     if segment.bytes() >= end.file_bytes || (segment.bytes() >= end.offset + BLOCK as u64 && !is_next) {
         return Ok(());
     }
-    let cut = format!(
+
+    let reason = format!(
         "it shrank from {} to {} bytes, so the most recent writes are missing",
         end.file_bytes,
         segment.bytes()
     );
-    Err(StorageError::corrupt(segment.path(), &cut))
+    Err(StorageError::corrupt(segment.path(), &reason))
 }
 
 /// Warns if the log ends with a partial frame. The cause is a crash during a write, unless corruption coincided with
 /// the loss of the marker.
 fn warn_if_torn(segment: &Segment, journal: u64, end: &SegmentEnd) -> Result<(), StorageError> {
-    let next = (journal, segment.number, end.frames);
-    let is_torn =
-        segment.has_partial_header(end.offset, next).map_err(|error| StorageError::from_io(segment.path(), &error))?;
+    let next = end.next_frame(journal, segment);
+    let is_torn = segment.has_partial_header(end.offset, next).map_err(|error| segment.io_error(&error))?;
     if is_torn {
         tracing::warn!(
             path = %segment.path().display(),
@@ -179,56 +237,52 @@ fn warn_if_torn(segment: &Segment, journal: u64, end: &SegmentEnd) -> Result<(),
 
 /// Applies the frames of a file to the index, stopping at the first frame that is not part of this segment.
 fn replay_segment(segment: &Arc<Segment>, journal: u64, index: &mut JournalIndex) -> Result<SegmentEnd, StorageError> {
-    let failed = |error: io::Error| StorageError::from_io(segment.path(), &error);
     let mut end = SegmentEnd::default();
-    while let Some(frame) = segment.read(end.offset).map_err(failed)? {
+    while let Some(frame) = segment.read(end.offset).map_err(|error| segment.io_error(&error))? {
         let header = frame.header;
-        if (header.journal, header.segment, header.number) != (journal, segment.number, end.frames) {
+        if header.id() != end.next_frame(journal, segment) {
             break;
         }
         if header.kind == FrameKind::Continued {
             end.continued = true;
             break;
         }
+
         index.apply_frame(segment, end.offset, &frame.changes().ok_or_else(|| corrupt_error(segment, end.offset))?);
         end.file_bytes = end.file_bytes.max(header.file_bytes);
-        end.last = end.offset;
+        end.last_frame_offset = end.offset;
         end.offset += header.disk_bytes() as u64;
         end.frames += 1;
     }
     Ok(end)
 }
 
-/// Whether a block after `offset` proves that synced frames are missing. Replay has read `frames` frames of the segment
-/// `newest`.
-fn has_later_write(
-    segment: &Segment,
-    offset: u64,
-    journal: u64,
-    (newest, frames): (u64, u64),
-) -> Result<bool, StorageError> {
-    let is_later_marker = |marker: Marker| {
-        let synced = (marker.segment, marker.synced_frames);
-        marker.journal == journal && marker.synced_frames > 0 && synced > (newest, frames)
-    };
-    let search = || -> io::Result<bool> {
-        for at in (offset + BLOCK as u64..segment.bytes()).step_by(BLOCK) {
-            let Some(block) = segment.read_block(at)? else { break };
-            let is_later = match FrameHeader::parse(&block) {
-                BlockContent::Frame(header) => {
-                    header.journal == journal && header.segment >= newest && segment.read(at)?.is_some()
-                }
-                BlockContent::NewerFormat { .. } | BlockContent::Nothing => {
-                    Marker::parse(&block).is_some_and(is_later_marker)
-                }
-            };
-            if is_later {
-                return Ok(true);
+/// Whether a block after `offset` proves that the frame `missing`, which replay did not find, was synced.
+fn has_later_write(segment: &Segment, offset: u64, missing: FrameId) -> Result<bool, StorageError> {
+    for block_offset in (offset + BLOCK as u64..segment.bytes()).step_by(BLOCK) {
+        let Some(block) = segment.read_block(block_offset).map_err(|error| segment.io_error(&error))? else { break };
+        let is_later = match FrameHeader::parse(&block) {
+            // A frame is written only after its predecessor is durable.
+            BlockContent::Frame(header) => {
+                header.journal == missing.journal
+                    && header.segment >= missing.segment
+                    && segment.read(block_offset).map_err(|error| segment.io_error(&error))?.is_some()
             }
+            BlockContent::NewerFormat { .. } | BlockContent::Nothing => {
+                Marker::parse(&block).is_some_and(|marker| reports_as_synced(&marker, missing))
+            }
+        };
+        if is_later {
+            return Ok(true);
         }
-        Ok(false)
-    };
-    search().map_err(|error| StorageError::from_io(segment.path(), &error))
+    }
+    Ok(false)
+}
+
+fn reports_as_synced(marker: &Marker, frame: FrameId) -> bool {
+    marker.journal == frame.journal
+        && marker.synced_frames > 0
+        && (marker.segment, marker.synced_frames) > (frame.segment, frame.number)
 }
 
 /// Returns the note stored in the marker after the last frame. Markers at other positions are stale.
@@ -237,7 +291,7 @@ fn read_unsynced_note(
     journal: u64,
     end: &SegmentEnd,
 ) -> Result<Option<(MetadataKey, Vec<u8>)>, StorageError> {
-    let block = segment.read_block(end.offset).map_err(|error| StorageError::from_io(segment.path(), &error))?;
+    let block = segment.read_block(end.offset).map_err(|error| segment.io_error(&error))?;
     let marker = block.as_ref().and_then(Marker::parse);
     let is_current =
         |marker: &Marker| (marker.journal, marker.segment, marker.frames) == (journal, segment.number, end.frames);

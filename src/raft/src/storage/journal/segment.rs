@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    frame::{BLOCK, BlockContent, FrameHeader, SealedFrame},
+    frame::{BLOCK, BlockContent, FrameHeader, FrameId, SealedFrame},
     marker::Marker,
 };
 use crate::storage::{error::StorageError, file_id::FileId};
@@ -44,6 +44,11 @@ impl Segment {
         &self.path
     }
 
+    /// Adds this file's path to an error.
+    pub fn io_error(&self, error: &io::Error) -> StorageError {
+        StorageError::from_io(&self.path, error)
+    }
+
     /// Checks that the open file is still at its path, and was not truncated.
     pub fn verify_file(&self) -> Result<(), StorageError> {
         self.id.verify(&self.path, self.synced_bytes())
@@ -67,11 +72,14 @@ impl Segment {
     pub fn write_unsynced(&self, offset: u64, frame: &SealedFrame) -> io::Result<()> {
         #[cfg(test)]
         super::tests::crash(&self.file, offset, frame.blocks())?;
+
         // A signal can kill the process between two blocks. The first block goes last, so that the marker that it
         // replaces stays intact until the frame is complete.
         let (first, rest) = frame.blocks().split_at(BLOCK);
         self.file.write_all_at(rest, offset + BLOCK as u64)?;
         self.file.write_all_at(first, offset)?;
+
+        // Writing zeros allocates the blocks now. Only setting the length would leave that to later syncs.
         let end = offset + frame.blocks().len() as u64;
         if end >= self.bytes() {
             self.file.write_all_at(&vec![0; GROWTH_BYTES], end)?;
@@ -118,18 +126,19 @@ impl Segment {
         Ok(self.read_block(offset)?.map_or(BlockContent::Nothing, |block| FrameHeader::parse(&block)))
     }
 
-    /// Whether the block at `offset` contains at least a partial header of `frame`, which is a tuple of journal ID,
-    /// segment number and frame number.
-    pub fn has_partial_header(&self, offset: u64, frame: (u64, u64, u64)) -> io::Result<bool> {
+    /// Whether the block at `offset` contains at least a partial header of `frame`.
+    pub fn has_partial_header(&self, offset: u64, frame: FrameId) -> io::Result<bool> {
         Ok(self.read_block(offset)?.is_some_and(|block| FrameHeader::matches_partial(&block, frame)))
     }
 
     /// The frame at `offset`, if it is complete.
     pub fn read(&self, offset: u64) -> io::Result<Option<SealedFrame>> {
         let BlockContent::Frame(header) = self.read_header(offset)? else { return Ok(None) };
+        // The header is not verified yet, so its length must be checked before allocating that much.
         if offset + header.disk_bytes() as u64 > self.bytes() {
             return Ok(None);
         }
+
         let mut blocks = vec![0; header.disk_bytes()];
         self.file.read_exact_at(&mut blocks, offset)?;
         Ok(SealedFrame::verify(header, blocks))

@@ -20,7 +20,7 @@ pub struct Tail(Mutex<TailState>);
 #[derive(Default)]
 struct TailState {
     /// The file and offset of the marker. `None` until this process has written a frame.
-    place: Option<(Arc<Segment>, u64)>,
+    marker_location: Option<(Arc<Segment>, u64)>,
     marker: Marker,
     /// The note that the last synced frame carried.
     synced_note: Option<(MetadataKey, Vec<u8>)>,
@@ -35,10 +35,12 @@ impl Tail {
     /// Adds the note to the frame, writes and syncs the frame, and then marks it as synced.
     pub fn append(
         &self,
-        (segment, offset): (&Arc<Segment>, u64),
+        segment: &Arc<Segment>,
+        offset: u64,
         mut frame: Frame,
         header: FrameHeader,
     ) -> io::Result<SealedFrame> {
+        // The frame overwrites the marker. The lock keeps `set_note` from writing a marker over the frame in turn.
         let mut tail = self.lock();
         let note = tail.marker.note.clone();
         if let Some((key, value)) = &note {
@@ -46,7 +48,9 @@ impl Tail {
         }
         let frame = frame.seal(header);
         segment.write_unsynced(offset, &frame)?;
-        tail.place = Some((Arc::clone(segment), offset + frame.header.disk_bytes() as u64));
+
+        // A note that is set during the sync goes after the frame, in a marker that does not yet call it synced.
+        tail.marker_location = Some((Arc::clone(segment), offset + frame.header.disk_bytes() as u64));
         let FrameHeader { journal, number, .. } = header;
         tail.marker =
             Marker { journal, segment: segment.number, frames: number + 1, synced_frames: number, note: note.clone() };
@@ -54,14 +58,17 @@ impl Tail {
 
         segment.sync()?;
 
+        // Once this marker is written, replay treats damage to the frame as corruption instead of a torn write.
         let mut tail = self.lock();
-        (tail.marker.synced_frames, tail.synced_note) = (number + 1, note);
+        tail.marker.synced_frames = number + 1;
+        tail.synced_note = note;
         tail.write_marker()?;
         Ok(frame)
     }
 
     pub fn set_note(&self, key: MetadataKey, value: Vec<u8>) -> io::Result<()> {
-        let (mut tail, note) = (self.lock(), Some((key, value)));
+        let note = Some((key, value));
+        let mut tail = self.lock();
         if tail.marker.note == note {
             return Ok(());
         }
@@ -81,6 +88,6 @@ impl Tail {
 
 impl TailState {
     fn write_marker(&self) -> io::Result<()> {
-        self.place.as_ref().map_or(Ok(()), |(segment, offset)| segment.write_marker(*offset, &self.marker))
+        self.marker_location.as_ref().map_or(Ok(()), |(segment, offset)| segment.write_marker(*offset, &self.marker))
     }
 }

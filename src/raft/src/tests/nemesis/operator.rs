@@ -154,7 +154,7 @@ impl NemesisCluster {
             NemesisAction::LargeOutput(_, mib) => self.write_output(id, mib).await?,
             NemesisAction::BreakDisk(_) => self.set_disk_fault(id, Some(DiskFault::Broken)),
             NemesisAction::FillDisks => {
-                self.running().for_each(|(_, node)| _ = node.core().space.send_replace(DiskState::Full));
+                self.running().for_each(|(_, node)| _ = node.core().disk_state.send_replace(DiskState::Full));
             }
             NemesisAction::Large(mib) => {
                 let value = Json(format!("\"{}\"", "x".repeat(mib * MIB)).into());

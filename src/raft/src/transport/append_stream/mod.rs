@@ -20,7 +20,7 @@ use tokio::{
 
 use crate::{
     rpc::{
-        follower_links::FollowerLinks,
+        follower_links::{FollowerLinks, ReplicationMode},
         message::{Envelope, RpcHeader, RpcKind},
         pipeline::PipelinedConnection,
         pool::{CallError, PeerLink},
@@ -55,7 +55,7 @@ impl From<&AppendRequest> for SentAppend {
 pub struct AppendStream {
     link: Arc<PeerLink>,
     /// The index of the last entry in the leader's log.
-    newest: watch::Receiver<u64>,
+    last_index: watch::Receiver<u64>,
     stall_timeout: Duration,
     followers: Arc<FollowerLinks>,
     window: Option<Window>,
@@ -66,12 +66,18 @@ struct Window {
     /// The encoded head of every request.
     head: Bytes,
     requests_max: usize,
-    /// The requests that await a response, oldest first, with their sizes.
-    pending: VecDeque<(SentAppend, usize)>,
+    /// The requests that await a response, oldest first.
+    pending: VecDeque<PendingAppend>,
     /// How many of these requests belong to an earlier session.
     obsolete: usize,
+    /// When the stall timeout last started over.
     progress_at: Instant,
     transfer_position: Option<u64>,
+}
+
+struct PendingAppend {
+    sent: SentAppend,
+    bytes: usize,
 }
 
 enum Event {
@@ -83,11 +89,11 @@ enum Event {
 impl AppendStream {
     pub fn new(
         link: Arc<PeerLink>,
-        newest: watch::Receiver<u64>,
+        last_index: watch::Receiver<u64>,
         stall_timeout: Duration,
         followers: Arc<FollowerLinks>,
     ) -> Self {
-        Self { link, newest, stall_timeout, followers, window: None }
+        Self { link, last_index, stall_timeout, followers, window: None }
     }
 
     /// Discards the responses to all requests so far.
@@ -105,6 +111,7 @@ impl AppendStream {
         envelope: impl Fn() -> Envelope,
     ) -> Result<Option<(SentAppend, AppendResponse)>, CallError> {
         loop {
+            // Without a connection, there is nothing to wait for but a request, which opens one.
             let Some(window) = &mut self.window else {
                 let Some(request) = next_if_any(requests).await else { return Ok(None) };
                 self.send(request, &envelope).await?;
@@ -113,7 +120,9 @@ impl AppendStream {
             if requests.is_none() && window.pending.len() == window.obsolete {
                 return Ok(None);
             }
-            match window.next_event(requests, &mut self.newest, self.stall_timeout).await {
+
+            // Responses are matched to requests only by their order, so every failure discards the whole window.
+            match window.next_event(requests, &mut self.last_index, self.stall_timeout).await {
                 Event::Request(Some(request)) => self.send(request, &envelope).await?,
                 Event::Request(None) => *requests = None,
                 Event::Frame(Ok(Some(frame))) if !window.pending.is_empty() => {
@@ -143,6 +152,7 @@ impl AppendStream {
         request: AppendEntriesRequest<TypeConfig>,
         envelope: impl Fn() -> Envelope,
     ) -> Result<(), CallError> {
+        // A connection with outdated TLS settings is replaced only when it is idle, so that no response is lost.
         let is_usable = |window: &Window| !window.pending.is_empty() || self.link.is_current(&window.connection);
         let window = match self.window.take().filter(is_usable) {
             Some(window) => window,
@@ -153,12 +163,15 @@ impl AppendStream {
     }
 
     async fn open(&self, envelope: Envelope) -> Result<Window, CallError> {
-        let (connection, pipelines) = self.link.open_pipeline(envelope.clone(), self.stall_timeout).await?;
-        self.followers.set_pipelining(envelope.to, pipelines);
+        let (connection, mode) = self.link.open_pipeline(envelope.clone(), self.stall_timeout).await?;
+        self.followers.set_mode(envelope.to, mode);
         Ok(Window {
             connection,
             head: codec::encode(Format::PEER, &RpcHeader { envelope, topic: RpcKind::Append }).into(),
-            requests_max: if pipelines { WINDOW_REQUESTS } else { 1 },
+            requests_max: match mode {
+                ReplicationMode::Pipelined => WINDOW_REQUESTS,
+                ReplicationMode::Sequential => 1,
+            },
             pending: VecDeque::new(),
             obsolete: 0,
             progress_at: Instant::now(),
@@ -171,21 +184,26 @@ impl Window {
     async fn next_event(
         &mut self,
         requests: &mut Option<impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin>,
-        newest: &mut watch::Receiver<u64>,
+        last_index: &mut watch::Receiver<u64>,
         stall_timeout: Duration,
     ) -> Event {
-        let bytes: usize = self.pending.iter().map(|(_, bytes)| bytes).sum();
+        let bytes: usize = self.pending.iter().map(|request| request.bytes).sum();
         let has_space = requests.is_some() && self.pending.len() < self.requests_max && bytes < WINDOW_BYTES;
-        let last_sent = self.pending.iter().skip(self.obsolete).next_back().map(|(sent, _)| sent.last);
+
+        // While this session has requests in flight, a commit waits for the next entry instead of taking up a request.
+        let last_sent = self.pending.iter().skip(self.obsolete).next_back().map(|request| request.sent.last);
         let next_request = async {
             if let Some(last) = last_sent {
                 // This fails only if the log is closed, and then the requests end too.
-                drop(newest.wait_for(|&newest| last.is_none_or(|last| newest > last.index)).await);
+                drop(last_index.wait_for(|&last_index| last.is_none_or(|last| last_index > last.index)).await);
             }
             next_if_any(requests).await
         };
-        let allowance = |(_, bytes): &(SentAppend, usize)| stall_timeout + TIME_PER_KIB * (bytes >> 10) as u32;
-        let deadline = self.pending.front().map(|oldest| self.progress_at + allowance(oldest));
+
+        let allowance = self.pending.front().map(|oldest| stall_timeout + TIME_PER_KIB * (oldest.bytes >> 10) as u32);
+        let deadline = allowance.map(|allowance| self.progress_at + allowance);
+
+        // Responses come first, so that one that has already arrived is never reported as overdue.
         tokio::select! {
             biased;
             frame = self.connection.next_frame() => Event::Frame(frame),
@@ -195,18 +213,21 @@ impl Window {
     }
 
     fn push(&mut self, request: &AppendRequest) {
+        // Idle time does not count as a stall.
         if self.pending.is_empty() {
             self.progress_at = Instant::now();
         }
+
         let body = Bytes::from(codec::encode(Format::PEER, request));
-        self.pending.push_back((request.into(), body.len()));
+        self.pending.push_back(PendingAppend { sent: request.into(), bytes: body.len() });
         self.connection.queue_request(self.head.clone(), body);
     }
 
     /// Matches a response to the oldest request. Returns `None` if that request belongs to an earlier session.
     fn accept(&mut self, response: AppendResponse) -> Option<(SentAppend, AppendResponse)> {
-        let (sent, _) = self.pending.pop_front()?;
+        let PendingAppend { sent, .. } = self.pending.pop_front()?;
         self.progress_at = Instant::now();
+
         if self.obsolete > 0 {
             self.obsolete -= 1;
             return None;
