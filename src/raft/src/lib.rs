@@ -69,6 +69,7 @@
 //! leader's identity.
 
 mod backup;
+mod collect_map;
 mod fatal;
 mod leadership;
 mod log;

@@ -27,6 +27,7 @@ use crate::{
         HighWaterMarks, RestoreError, RestoreOptions, StateOrigin, choose_initial_counters, restore_failed,
         run_blocking,
     },
+    collect_map::CollectMap,
     fatal::FatalErrorSlot,
     membership::{joint_config::NodeList, quorum::is_majority},
     node_core::NodeCore,
@@ -137,7 +138,7 @@ impl NodeCore {
         let others = self.other_members();
         let requests =
             others.iter().map(|(&id, member)| async move { Some((id, self.has_newer_log(id, member).await?)) });
-        let is_newer: BTreeMap<u64, bool> = join_all(requests).await.into_iter().flatten().collect();
+        let is_newer: BTreeMap<u64, bool> = join_all(requests).await.into_iter().flatten().collect_map();
         let running: BTreeSet<u64> = is_newer.keys().copied().chain([self.options.id]).collect();
         let membership = self.membership();
         if membership.membership().get_joint_config().iter().all(|voters| is_majority(voters, &running)) {
@@ -169,7 +170,7 @@ impl NodeCore {
     fn other_members(&self) -> BTreeMap<u64, Member> {
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
-        others.map(|(&id, member)| (id, member.clone())).collect()
+        others.map(|(&id, member)| (id, member.clone())).collect_map()
     }
 
     /// Copies the applied state into a temporary store.

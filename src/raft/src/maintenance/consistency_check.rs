@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures::future::join_all;
 
 use crate::{
+    collect_map::CollectMap,
     fatal::FatalError,
     node_core::NodeCore,
     rpc::message::{PeerRejection, RowHashReply, RowHashRequest, RpcKind},
@@ -71,6 +72,6 @@ impl NodeCore {
             };
             Some((id, reply?))
         });
-        join_all(calls).await.into_iter().flatten().collect()
+        join_all(calls).await.into_iter().flatten().collect_map()
     }
 }

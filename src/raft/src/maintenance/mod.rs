@@ -18,6 +18,7 @@ use openraft::{Instant as _, LogIdOptionExt};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::{
+    collect_map::CollectMap,
     fatal::FatalError,
     leadership::wall_clock::ClockConsensus,
     maintenance::stall_check::StallCheck,
@@ -273,7 +274,7 @@ impl NodeCore {
             let reply = self.call_member((id, member), RpcKind::Status, &StatusRequest, timeout).await;
             reply.ok().map(|reply: StatusReply| (id, reply))
         });
-        let mut replies: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
+        let mut replies = join_all(requests).await.into_iter().flatten().collect_map();
         replies.insert(self.options.id, self.local_status());
         replies
     }
@@ -328,7 +329,7 @@ impl NodeCore {
                 &self.options.raft,
             )
         };
-        let disks: BTreeMap<u64, FreeSpace> = replies.iter().map(|(&id, reply)| (id, free_space(reply))).collect();
+        let disks: BTreeMap<u64, FreeSpace> = replies.iter().map(|(&id, reply)| (id, free_space(reply))).collect_map();
         let voters = self.voters();
         let mut spaces: Vec<DiskState> =
             voters.iter().map(|id| disks.get(id).map_or(DiskState::Full, |disk| disk.state())).collect();
@@ -342,7 +343,7 @@ impl NodeCore {
         let changed = self.disk_state.send_if_modified(|known| std::mem::replace(known, space) != space);
         if changed {
             let free: BTreeMap<u64, u64> =
-                self.disks.borrow().iter().map(|(&id, disk)| (id, disk.free >> 20)).collect();
+                self.disks.borrow().iter().map(|(&id, disk)| (id, disk.free >> 20)).collect_map();
             tracing::warn!(?space, free_mb_by_node = ?free, "the disk space status of the majority changed (docs/operations/runbooks.md, `A disk is full`)");
         }
     }
@@ -353,7 +354,7 @@ impl NodeCore {
         let clock = &self.options.clock;
         let ahead_ms =
             |wall_ms: u64| i64::try_from(i128::from(wall_ms) - i128::from(clock.monotonic_ms())).unwrap_or(i64::MAX);
-        let readings = replies.iter().map(|(&id, reply)| (id, ahead_ms(reply.wall_ms))).collect();
+        let readings = replies.iter().map(|(&id, reply)| (id, ahead_ms(reply.wall_ms))).collect_map();
         let logged = ahead_ms(self.replica.summary().clocks.wall.0);
         let before = self.wall_clock.borrow().clone();
         let now = before.compare(readings, self.voters(), clock.local_offset_ms(), logged);
@@ -364,7 +365,7 @@ impl NodeCore {
         self.wall_clock.send_replace(now);
         match (was_skewed, is_skewed_now) {
             (false, true) => tracing::error!(
-                members = ?replies.iter().map(|(id, reply)| (id, reply.wall_ms)).collect::<BTreeMap<_, _>>(),
+                members = ?replies.iter().map(|(id, reply)| (id, reply.wall_ms)).collect_map(),
                 "this node's wall clock differs from the other members' by more than 10 s; while this node is the \
                  leader, schedules and start times are delayed (docs/operations/runbooks.md, `A clock is wrong`)"
             ),

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use raftq_common::tls::{CertificateReport, Keyring, PortTlsMode};
 
 use crate::{
+    collect_map::CollectMap,
     node_core::NodeCore,
     rpc::{
         message::{PeerRejection, RpcKind},
@@ -30,7 +31,7 @@ impl NodeCore {
             let report: CertificateReport = self.call_for_certificates(id, RpcKind::Certificates, &()).await?;
             Some((id, report))
         });
-        let mut reports: BTreeMap<_, _> = join_all(calls).await.into_iter().flatten().collect();
+        let mut reports = join_all(calls).await.into_iter().flatten().collect_map();
         reports.insert(self.options.id, self.local_certificates());
         reports
     }

@@ -26,6 +26,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
+    collect_map::CollectMap,
     fatal::FatalError,
     membership::error::{MembershipError, MembershipResult},
     node_core::NodeCore,
@@ -143,7 +144,7 @@ impl NodeCore {
         let founders = self.initial_member_peers();
         let members = self.member_peers();
         let peer_clusters = self.probe_clusters(founders.union(&members)).await;
-        let foreign: PeerClusters = peer_clusters.into_iter().filter(|(_, cluster)| *cluster != own).collect();
+        let foreign: PeerClusters = peer_clusters.into_iter().filter(|(_, cluster)| *cluster != own).collect_map();
         let other = majority_cluster(&founders, &foreign).or_else(|| majority_cluster(&members, &foreign));
         match other.filter(|_| !had_leader) {
             Some(other) => self.fatal_error.set(FatalError::ClusterMismatch {
@@ -173,7 +174,7 @@ impl NodeCore {
             let reply = self.probe(peer, PROBE_TIMEOUT).await.ok()?;
             reply.cluster.filter(|_| reply.formed).map(|cluster| (peer.clone(), cluster))
         });
-        join_all(probes).await.into_iter().flatten().collect()
+        join_all(probes).await.into_iter().flatten().collect_map()
     }
 
     fn initial_member_peers(&self) -> BTreeSet<String> {

@@ -14,6 +14,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    collect_map::CollectMap,
     membership::error::{MembershipError, MembershipResult},
     node_core::NodeCore,
     rpc::{
@@ -192,7 +193,7 @@ impl NodeCore {
             };
             Some((id, warning))
         });
-        join_all(checks).await.into_iter().flatten().collect()
+        join_all(checks).await.into_iter().flatten().collect_map()
     }
 
     async fn snapshot_obstacle(&self, id: u64, member: &Member) -> Option<SnapshotObstacle> {
