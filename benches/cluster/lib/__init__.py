@@ -1,4 +1,4 @@
-"""Shared code for the Python benchmarks in the parent directory. The shell benchmarks use the file `measure` instead."""
+"""Shared code for the benchmarks in the parent directory."""
 
 import pathlib
 import sys

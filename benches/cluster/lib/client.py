@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import http.client
 import json
+import pathlib
 import select
 import socket
+import ssl
 from typing import Any
 
 Json = dict[str, Any]
@@ -31,9 +33,14 @@ def is_readable(connection: socket.socket) -> bool:
 class Client:
     """One persistent connection to a loopback port. The client neither retries nor follows redirects."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, ca: pathlib.Path | None = None) -> None:
         self.port = port
-        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=2 * REQUEST_TIMEOUT_SECONDS)
+        timeout = 2 * REQUEST_TIMEOUT_SECONDS
+        self.connection = (
+            http.client.HTTPSConnection("127.0.0.1", port, timeout=timeout, context=ssl.create_default_context(cafile=ca))
+            if ca
+            else http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
+        )
 
     def send(self, method: str, path: str, body: Json | None = None) -> str:
         # An idle connection is readable only if the server has closed it.
@@ -64,6 +71,18 @@ class Client:
     def metric(self, name: str) -> float:
         lines = self.send("GET", "/metrics").splitlines()
         return next(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
+
+    def metric_sum(self, prefix: str) -> float:
+        """Adds up the samples whose name and labels start with `prefix`."""
+        lines = self.send("GET", "/metrics").splitlines()
+        return sum(float(line.split()[-1]) for line in lines if line.startswith(prefix))
+
+    def serves(self, path: str) -> bool:
+        try:
+            self.send("GET", path)
+        except REQUEST_ERRORS:
+            return False
+        return True
 
     def submit(self, jobs: list[Json]) -> list[int]:
         """Submits the jobs in batches and returns their IDs."""

@@ -35,6 +35,17 @@ def read_cpu_clock(pid: int) -> float:
     return time.clock_gettime(clock.value)
 
 
+def read_threads(pid: int, name_prefix: str = "") -> float:
+    """Adds up the CPU time of the running threads whose names start with `name_prefix`."""
+    nanoseconds = 0
+    for thread in pathlib.Path(f"/proc/{pid}/task").iterdir():
+        # A thread can exit during the scan.
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if (thread / "comm").read_text().startswith(name_prefix):
+                nanoseconds += int((thread / "schedstat").read_text().split()[0])
+    return nanoseconds / 1e9
+
+
 def read_descendants(root: int) -> list[ProcessStat]:
     children = collections.defaultdict(list)
     for pid in (int(name) for name in os.listdir("/proc") if name.isdecimal()):

@@ -33,6 +33,12 @@ class Process:
         if self.child.poll() is not None:
             sys.exit(f"cannot continue: a process exited with code {self.child.returncode}: {self.log_path.read_text()}")
 
+    def check_success(self, seconds: float) -> None:
+        """Waits for the process, and exits with its log if it fails."""
+        wait_until("a process exits", lambda: self.child.poll() is not None, 0.05, seconds)
+        if self.child.returncode != 0:
+            self.check_running()
+
 
 def run_benchmark(main: Callable[[], int]) -> None:
     """Exits with the result of `main`. SIGINT and SIGTERM unwind the stack, which stops the child processes."""
@@ -45,8 +51,8 @@ def run_benchmark(main: Callable[[], int]) -> None:
 
 
 @contextlib.contextmanager
-def temporary_directory() -> Iterator[pathlib.Path]:
-    with tempfile.TemporaryDirectory(prefix="raftq-bench-") as directory:
+def temporary_directory(parent: pathlib.Path | None = None) -> Iterator[pathlib.Path]:
+    with tempfile.TemporaryDirectory(prefix="raftq-bench-", dir=parent) as directory:
         yield pathlib.Path(directory)
 
 

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import math
+import os
+import pathlib
+import re
 import sys
 from collections.abc import Sequence
 
@@ -21,9 +24,25 @@ def print_progress(message: str) -> None:
     print(message, file=sys.stderr, flush=True)
 
 
+def print_machine(*conditions: str) -> None:
+    if model := re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text()):
+        print(f"machine: {model[1]}")
+    print(
+        f"cores: {len(os.sched_getaffinity(0))}", f"kernel: {os.uname().release}", *conditions, sep=", ", end="\n\n", flush=True
+    )
+
+
 def print_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     """Prints a Markdown table with aligned columns, followed by an empty line."""
     widths = [max(3, *map(len, column)) for column in zip(header, *rows, strict=True)]
     for row in (header, ["-" * width for width in widths], *rows):
         print("| " + " | ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)) + " |")
     print(flush=True)
+
+
+def format_figure(value: float | None, decimals: int = 0) -> str:
+    return "-" if value is None else f"{value:.{decimals}f}"
+
+
+def format_ratio(value: float | None, base: float | None) -> str:
+    return f"{value / base:.2f}" if value is not None and base else "-"
