@@ -34,10 +34,10 @@ impl State {
     pub fn may_have_response(&self, rows: &dyn RowReader, request: &CommandRequest) -> bool {
         let principal = &request.principal;
         let Some(key) = &request.key else { return false };
-        let Some(known) = self.keys.get(principal, &key.name) else {
+        let Some(name_state) = self.keys.get(principal, &key.name) else {
             return key.number == 0 && self.single_keys.find(principal, &key.name).is_some();
         };
-        let Some(age) = known.highest.checked_sub(key.number) else { return false };
+        let Some(age) = name_state.highest.checked_sub(key.number) else { return false };
         let read_slot = || rows.read(response_row_key(principal, &key.name, key.number));
         age >= limits::KEY_ANSWERS || read_slot().is_some_and(|stored| stored.number == key.number)
     }

@@ -24,9 +24,9 @@ pub fn archive(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
 
 fn archive_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
     if !context.state.rules().invisible_jobs_do_not_exist
-        && let Some(answer) = legacy::archive::unauthorized_result(context, id)
+        && let Some(result) = legacy::archive::unauthorized_result(context, id)
     {
-        return answer;
+        return result;
     }
     let found = context.find_authorized(id)?;
     let target = found.authorized();
@@ -49,14 +49,17 @@ pub fn move_all_to_archive(context: &mut ApplyContext, finished: Vec<FinishedJob
     for (job, ids) in JobSpan::of_finished(&jobs) {
         context.index_as_archived(job, ids);
         let state = &mut *context.state;
-        let end = job.ended_at.time().expect("an ended job has the time of its end");
+        let end = job.ended_at.time().expect("a finished job has a finish time");
         state.ended_index.remove_finished(&mut state.changes, context.rows, end, ids);
         state.ended_index.add_archived(&mut state.changes, context.rows, end, ids);
         state.counters.archived += ids.count();
     }
     for mut ended in finished {
-        let (id, job) = (ended.job.id, &mut ended.job);
-        (job.archived, job.version, job.changed_at) = (true, context.index, context.clocks.wall);
+        let id = ended.job.id;
+        let job = &mut ended.job;
+        job.archived = true;
+        job.version = context.index;
+        job.changed_at = context.clocks.wall;
         context.state.changes.delete(keys::Ended(id));
         context.state.changes.put(keys::Archived(id), ended);
     }

@@ -51,7 +51,9 @@ pub fn replace(context: &mut ApplyContext, group: &Arc<str>, replacements: &[Mem
     if let Err(refusal) = checked {
         return CommandResponse::Refused(refusal);
     }
-    let results = replacements.iter().map(|it| run_job_unit(context, |context| replace_one(context, group, *it)));
+    let results = replacements
+        .iter()
+        .map(|replacement| run_job_unit(context, |context| replace_one(context, group, *replacement)));
     CommandResponse::Jobs(results.collect())
 }
 

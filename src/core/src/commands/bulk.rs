@@ -21,8 +21,8 @@ pub fn skipped_jobs(context: &mut ApplyContext, ids: &[JobId], versions: &[Index
     context.charge_to(Account::Checks, |context| {
         let mut skipped = SkippedJobs::new();
         let mut is_cut = false;
-        for (at, (id, version)) in ids.iter().zip(versions).enumerate() {
-            is_cut |= at > 0 && !context.has_budget() && context.live_job(*id).is_none();
+        for (position, (id, version)) in ids.iter().zip(versions).enumerate() {
+            is_cut |= position > 0 && !context.has_budget() && context.live_job(*id).is_none();
             if is_cut {
                 skipped.insert(*id, POSTPONED);
             } else if has_changed(context, *id, *version) {
@@ -46,10 +46,10 @@ fn has_changed(context: &ApplyContext, id: JobId, selected_at: Index) -> bool {
 pub fn merge_results(
     ids: &[JobId],
     skipped: &SkippedJobs,
-    answer: CommandResponse,
+    response: CommandResponse,
     next: Option<JobId>,
 ) -> CommandResponse {
-    let CommandResponse::Jobs(results) = answer else { return answer };
+    let CommandResponse::Jobs(results) = response else { return response };
     let mut results = results.into_iter();
     let result = |id: &JobId| match skipped.get(id) {
         Some(refusal) => Some(Err(refusal.clone())),

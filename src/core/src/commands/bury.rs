@@ -37,9 +37,9 @@ fn bury_one(context: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Resu
         return Ok(context.brief(id, false));
     }
     let suspension = if context.state.rules().holds { Suspension::OnHold } else { Suspension::Failed };
-    let who = context.principal.clone();
+    let principal = context.principal.clone();
     context.change(target, |job, writer| {
-        reason.inspect(|text| append_reason(job, writer, &who, text));
+        reason.inspect(|text| append_reason(job, writer, &principal, text));
         attempt::suspend(job, writer, suspension);
     });
     Ok(context.brief(id, true))
@@ -47,9 +47,9 @@ fn bury_one(context: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Resu
 
 /// Buries a job on behalf of its lease holder.
 pub fn bury_leased(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
-    let who = context.principal.clone();
+    let principal = context.principal.clone();
     context.change(target, |job, writer| {
-        reason.inspect(|text| append_reason(job, writer, &who, text));
+        reason.inspect(|text| append_reason(job, writer, &principal, text));
         if !matches!(job.current_op().status, OpStatus::Reserved(_)) {
             attempt::record(job, writer, Some("buried"), &FinishReport::default());
         }

@@ -55,8 +55,8 @@ fn check_deletions(context: &ApplyContext, ids: &[JobId]) -> DeletionChecks {
         let must_wait = !verdicts.is_empty() && !context.has_budget() && context.live_job(*id).is_none();
         verdicts.entry(*id).or_insert_with(|| if must_wait { Err(POSTPONED) } else { check_deletable(context, *id) });
     }
-    let mut stays: Vec<JobId> = verdicts.keys().copied().collect();
-    while let Some(id) = stays.pop() {
+    let mut retained: Vec<JobId> = verdicts.keys().copied().collect();
+    while let Some(id) = retained.pop() {
         if verdicts.get(&id).is_none_or(Result::is_err) {
             continue;
         }
@@ -64,7 +64,7 @@ fn check_deletions(context: &ApplyContext, ids: &[JobId]) -> DeletionChecks {
         if let Some(by) = context.state.dependencies.dependents_of(id).find(needed) {
             verdicts.insert(id, Err(Refusal::InUse { by: context.visible_id(by) }));
             // This job stays, so the jobs that it depends on stay as well.
-            stays.extend(context.state.dependencies.for_job(id).iter().map(|dep| dep.on));
+            retained.extend(context.state.dependencies.for_job(id).iter().map(|dep| dep.on));
         }
     }
     verdicts
@@ -106,7 +106,7 @@ fn remove_loaded(context: &mut ApplyContext, target: AuthorizedJob, ended: Optio
 /// Deletes finished jobs. The caller must have access to all of them.
 pub fn remove_finished(context: &mut ApplyContext, jobs: &[&Job]) {
     for (job, ids) in JobSpan::of_finished(jobs) {
-        unindex(context, job, job.ended_at.time().expect("an ended job has the time of its end"), ids);
+        unindex(context, job, job.ended_at.time().expect("a finished job has a finish time"), ids);
     }
     for job in jobs {
         let Some(unique) = &job.extras().unique else { continue };
@@ -118,12 +118,12 @@ pub fn remove_finished(context: &mut ApplyContext, jobs: &[&Job]) {
     remove_rows(context, jobs);
 }
 
-/// Removes jobs that finished at `end`, with the same queue and status as `like`, from the indexes and counters.
-pub fn unindex(context: &mut ApplyContext, like: &Job, end: WallMs, ids: JobSpan) {
-    context.unindex_finished(like, ids);
-    context.remove_from_retention_index(&like.shape.queue, end, ids);
+/// Removes jobs that finished at `end`, with the same queue and status as `sample`, from the indexes and counters.
+pub fn unindex(context: &mut ApplyContext, sample: &Job, end: WallMs, ids: JobSpan) {
+    context.unindex_finished(sample, ids);
+    context.remove_from_retention_index(&sample.shape.queue, end, ids);
     let state = &mut *context.state;
-    if like.archived {
+    if sample.archived {
         state.ended_index.remove_archived(&mut state.changes, context.rows, end, ids);
         state.counters.archived = state.counters.archived.saturating_sub(ids.count());
     } else {
@@ -132,10 +132,10 @@ pub fn unindex(context: &mut ApplyContext, like: &Job, end: WallMs, ids: JobSpan
     state.counters.ended = state.counters.ended.saturating_sub(ids.count());
 }
 
-/// Reports the deletion of a job with the same queue and status as `like`.
-pub fn announce(context: &mut ApplyContext, like: &Job, id: JobId) {
-    deferred_children::record_deletion(context, id, like.status());
-    context.emit(Effect::Removed { job: id, queue: like.shape.queue.clone() });
+/// Reports the deletion of a job with the same queue and status as `sample`.
+pub fn announce(context: &mut ApplyContext, sample: &Job, id: JobId) {
+    deferred_children::record_deletion(context, id, sample.status());
+    context.emit(Effect::Removed { job: id, queue: sample.shape.queue.clone() });
 }
 
 /// Deletes what live and finished jobs have in common: their own rows, and the references that their specs create.
@@ -152,7 +152,8 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
     let mut jobs = jobs.to_vec();
     jobs.sort_unstable_by_key(|job| job.id);
     let ids: Vec<JobId> = jobs.iter().map(|job| job.id).collect();
-    let (mut names, mut environments) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut environments = Vec::new();
     let mut groups: BTreeMap<Arc<str>, Vec<&Job>> = BTreeMap::new();
     context.state.changes.read_each(context.rows, &ids, keys::Spec, |id, SubmittedSpec { spec, .. }| {
         names.extend(spec.name.clone().map(|name| (id, name)));

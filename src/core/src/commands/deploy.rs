@@ -34,7 +34,8 @@ pub fn deploy(context: &mut ApplyContext, deploy: &Deploy) -> CommandResponse {
     };
     if !deploy.dry_run {
         // Removals come first, because they make room for new names.
-        let (removals, others): (Vec<_>, Vec<_>) = changes.iter().partition(|it| it.action == DeployAction::Remove);
+        let (removals, others): (Vec<_>, Vec<_>) =
+            changes.iter().partition(|change| change.action == DeployAction::Remove);
         for DeployChange { item_type, name, action } in removals.into_iter().chain(others) {
             match item_type {
                 _ if *action == DeployAction::Obsolete => {}

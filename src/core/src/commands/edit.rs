@@ -20,13 +20,13 @@ use crate::{
 
 /// Edits a job. If the job has changed since its spec was read, the entire request is rejected. The API then rebuilds
 /// the spec and proposes the edit again.
-pub fn edit(context: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: bool) -> CommandResponse {
+pub fn edit(context: &mut ApplyContext, id: JobId, edit: &JobEdit, states_needs: bool) -> CommandResponse {
     if let Ok(Some(spec)) = &edit.spec {
         cardinality::evict_unused_groups(context, &[Ok(Arc::clone(spec))]);
     }
     let start_time = |context: &ApplyContext| context.spec(id).map(|(spec, _)| spec.when);
     let before = start_time(context);
-    match edit_one(context, id, edit, says_needs) {
+    match edit_one(context, id, edit, states_needs) {
         Ok(_) if context.state.rules().start_time_edits && start_time(context) != before => {
             restart_delay(context, id);
             CommandResponse::Jobs(vec![Ok(context.brief(id, true))])
@@ -58,7 +58,12 @@ pub fn check_version(context: &ApplyContext, id: JobId, version: Index) -> Resul
     Err(StateCause::VersionMismatch { id, expected: version.0, version: now.0 }.into())
 }
 
-pub fn edit_one(context: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: bool) -> Result<JobBrief, Refusal> {
+pub fn edit_one(
+    context: &mut ApplyContext,
+    id: JobId,
+    edit: &JobEdit,
+    states_needs: bool,
+) -> Result<JobBrief, Refusal> {
     let found = context.find_authorized(id)?;
     let target = found.authorized();
     if edit.read_at.is_some_and(|version| version != found.job().version) {
@@ -72,7 +77,7 @@ pub fn edit_one(context: &mut ApplyContext, id: JobId, edit: &JobEdit, says_need
     let Some(spec) = spec else { return Ok(context.brief(id, false)) };
     check_spec(context, job, spec)?;
     let (old, submitted_at) = context.spec(id).expect("a live job has a spec");
-    replace(context, target, (&old, submitted_at), spec, says_needs);
+    replace(context, target, (&old, submitted_at), spec, states_needs);
     Ok(context.brief(id, true))
 }
 
@@ -102,12 +107,12 @@ fn check(context: &ApplyContext, job: &Job, old: &Spec, new: &Spec) -> Result<()
     if new.ops.len() != old.ops.len() {
         return Err(Constraint::OpCountChanged.at("ops"));
     }
-    for (at, (op, (old, new))) in job.ops.iter().zip(old.ops.iter().zip(&new.ops)).enumerate() {
+    for (op_index, (op, (old, new))) in job.ops.iter().zip(old.ops.iter().zip(&new.ops)).enumerate() {
         if op.status != OpStatus::Queued && old != new {
-            return Err(Constraint::FinishedOpChanged.at(format!("ops[{at}]")));
+            return Err(Constraint::FinishedOpChanged.at(format!("ops[{op_index}]")));
         }
         if old.depends != new.depends {
-            return Err(Constraint::DependenciesChanged.at(format!("ops[{at}].depends")));
+            return Err(Constraint::DependenciesChanged.at(format!("ops[{op_index}].depends")));
         }
     }
     let taken = new
@@ -127,7 +132,7 @@ fn replace(
     target: AuthorizedJob,
     (old, submitted_at): (&Spec, SubmittedAt),
     new: &Arc<Spec>,
-    says_needs: bool,
+    states_needs: bool,
 ) {
     let id = target.id();
     for group in old.groups.difference(&new.groups) {
@@ -150,8 +155,11 @@ fn replace(
         context.apply_token_tenant(&mut spec);
     }
     let stored = Arc::make_mut(&mut spec);
-    (stored.submitted_by, stored.parent) = (old.submitted_by.clone(), old.parent);
-    (stored.on_conflict, stored.unique_until_start, stored.origin) = (None, false, None);
+    stored.submitted_by = old.submitted_by.clone();
+    stored.parent = old.parent;
+    stored.on_conflict = None;
+    stored.unique_until_start = false;
+    stored.origin = None;
     stored.tenant = stored.tenant.take().or_else(|| old.tenant.clone());
     stored.forced_user = stored.forced_user.take().or_else(|| old.forced_user.clone());
     stored.schedule.clone_from(&old.schedule);
@@ -159,14 +167,16 @@ fn replace(
     spec.environment.inspect(|digest| context.state.environments.add_use(changes, *digest));
     old.environment.inspect(|digest| context.state.environments.remove_use(changes, *digest));
     cardinality::create_groups(context, &spec);
-    let (before, draft) = (submitted_at.build_job(id, old), submitted_at.build_job(id, &spec));
+    let before = submitted_at.build_job(id, old);
+    let draft = submitted_at.build_job(id, &spec);
     context.put_spec(id, spec, submitted_at);
-    let asks_anew =
+    let restates_needs =
         (&old.needs, old.policy.needs_override, &old.ops) != (&new.needs, new.policy.needs_override, &new.ops);
     // An edit that changes nothing is treated as restating the needs.
-    let asks_anew = asks_anew || says_needs || (*old == **new && context.state.rules().repeated_needs_reset_floors);
-    let forgets_failures = asks_anew && context.state.rules().raised_needs_have_ceiling;
-    let may_go_anywhere = context.state.rules().edit_clears_exclusions;
+    let restates_needs =
+        restates_needs || states_needs || (*old == **new && context.state.rules().repeated_needs_reset_floors);
+    let resets_floors = restates_needs && context.state.rules().raised_needs_have_ceiling;
+    let clears_exclusions = context.state.rules().edit_clears_exclusions;
     context.reshape(target, |job, writer| {
         let written = before.ops.into_iter().zip(draft.ops);
         for (op, (old, new)) in job.ops.iter_mut().zip(written).filter(|(op, _)| op.status == OpStatus::Queued) {
@@ -177,20 +187,20 @@ fn replace(
             }
         }
         let floors = (job.shape.ram_floor_mb, job.shape.time_floor_s);
-        let (ram_floor_mb, time_floor_s) = if forgets_failures { (0, 0) } else { floors };
+        let (ram_floor_mb, time_floor_s) = if resets_floors { (0, 0) } else { floors };
         let failed_on = job.shape.failed_on.clone();
         job.shape = Arc::new(JobShape { ram_floor_mb, time_floor_s, failed_on, ..Arc::unwrap_or_clone(draft.shape) });
         job.policy = draft.policy;
         attempt::set_spec_bytes(job, writer, draft.spec_bytes as usize);
-        let unique = draft.extras.and_then(|more| more.unique);
+        let unique = draft.extras.and_then(|extras| extras.unique);
         if unique != job.extras().unique {
             job.extras_mut().unique = unique;
         }
         // The start failures may have been caused by a mistake in the old spec, so all workers are eligible again.
-        if may_go_anywhere && !job.excluded_workers().is_empty() {
+        if clears_exclusions && !job.excluded_workers().is_empty() {
             job.wait.clear_exclusions();
-            let at = job.current();
-            job.ops[at].runs.iter_mut().for_each(|runs| runs.start_failures = 0);
+            let op_index = job.current();
+            job.ops[op_index].runs.iter_mut().for_each(|runs| runs.start_failures = 0);
         }
     });
     if context.live_job(id).is_some_and(Job::is_unschedulable) {

@@ -60,16 +60,19 @@ pub fn kick_all(context: &mut ApplyContext, ids: &[JobId]) {
 
 /// Returns each job once, after those of its dependencies that are among the jobs.
 fn dependency_order(context: &ApplyContext, ids: &[JobId]) -> Vec<JobId> {
-    let together: BTreeSet<JobId> = ids.iter().copied().collect();
-    let mut seen = BTreeSet::new();
-    let mut unplaced = together.clone();
-    let mut order = Vec::with_capacity(together.len());
-    for id in &together {
+    let mut requested: BTreeSet<JobId> = BTreeSet::new();
+    requested.extend(ids.iter().copied());
+    let mut visited = BTreeSet::new();
+    let mut unplaced = requested.clone();
+    let mut order = Vec::with_capacity(requested.len());
+    for id in &requested {
         let mut path = vec![*id];
         while let Some(id) = path.pop() {
-            if seen.insert(id) {
+            if visited.insert(id) {
                 path.push(id);
-                path.extend(dependency_ids(context, id).rev().filter(|on| together.contains(on) && !seen.contains(on)));
+                path.extend(
+                    dependency_ids(context, id).rev().filter(|on| requested.contains(on) && !visited.contains(on)),
+                );
             } else if unplaced.remove(&id) {
                 order.push(id);
             }
@@ -200,7 +203,8 @@ pub fn kick_buried(context: &mut ApplyContext, id: JobId) -> bool {
 fn satisfiable_deps(context: &ApplyContext, job: &Job) -> Result<Box<[Dependency]>, Refusal> {
     let deps = refreshed_deps(context, job);
     let Some(failed) = dependency::first_failed(&deps, job.current()) else { return Ok(deps) };
-    let (status, required) = (failed.outcome.expect("a failed dependency has an outcome"), failed.accept);
+    let status = failed.outcome.expect("a failed dependency has an outcome");
+    let required = failed.accept;
     Err(Refusal::State(match failed.group_position() {
         _ if !context.can_disclose(failed.on) => StateCause::HiddenDependencyFailed,
         Some(_) => StateCause::GroupFailed { status, required },
@@ -279,7 +283,9 @@ fn reset(job: &mut Job) {
     for op in job.ops.iter_mut().filter(|op| op.status != OpStatus::Success) {
         op.status = OpStatus::Queued;
         if let Some(runs) = &mut op.runs {
-            (runs.retries_used, runs.lost, runs.start_failures) = (0, 0, 0);
+            runs.retries_used = 0;
+            runs.lost = 0;
+            runs.start_failures = 0;
         }
     }
 }

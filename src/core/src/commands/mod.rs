@@ -48,7 +48,7 @@ fn apply_to_each(
     context: &mut ApplyContext,
     ids: &[JobId],
     reason: Option<&str>,
-    mut verb: impl FnMut(&mut ApplyContext, JobId) -> Result<JobBrief, Refusal>,
+    mut apply_to_job: impl FnMut(&mut ApplyContext, JobId) -> Result<JobBrief, Refusal>,
 ) -> CommandResponse {
     let checked = limits::check_count("ids", ids.len(), limits::JOBS_PER_REQUEST_MAX)
         .and_then(|()| limits::check_text("reason", reason, limits::TEXT_BYTES_MAX));
@@ -59,7 +59,11 @@ fn apply_to_each(
     for id in ids {
         // The first job never waits, so that every attempt makes progress.
         let must_wait = !results.is_empty() && !context.has_budget() && can_postpone(context, *id);
-        results.push(if must_wait { Err(POSTPONED) } else { run_job_unit(context, |context| verb(context, *id)) });
+        results.push(if must_wait {
+            Err(POSTPONED)
+        } else {
+            run_job_unit(context, |context| apply_to_job(context, *id))
+        });
     }
     CommandResponse::Jobs(results)
 }

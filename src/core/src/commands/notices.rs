@@ -21,9 +21,9 @@ use crate::{
 /// Changes the policy and the failure command. `None` removes the command.
 pub fn set_command(context: &mut ApplyContext, change: &PolicyChange, command: Option<&Arc<str>>) -> CommandResponse {
     let checked = limits::check_text("on_failure_run", command.map(|text| &**text), limits::TEXT_BYTES_MAX);
-    let answer = checked.map_or_else(CommandResponse::Refused, |()| settings::update_settings(context, change));
-    if !matches!(answer, CommandResponse::Done) {
-        return answer;
+    let response = checked.map_or_else(CommandResponse::Refused, |()| settings::update_settings(context, change));
+    if !matches!(response, CommandResponse::Done) {
+        return response;
     }
     let command = command.filter(|command| !command.trim().is_empty());
     match command {
@@ -31,7 +31,7 @@ pub fn set_command(context: &mut ApplyContext, change: &PolicyChange, command: O
         None => context.state.changes.delete(keys::FailureCommand),
     }
     context.state.failure_command = command.cloned();
-    answer
+    response
 }
 
 /// Submits the jobs that report failures. A notice is retained if the queue cannot accept its job yet. The leader can

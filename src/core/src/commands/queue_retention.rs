@@ -164,5 +164,5 @@ fn process_job(context: &mut ApplyContext, queue: &Arc<str>, end: WallMs, id: Jo
 }
 
 fn end_of(job: &Job) -> WallMs {
-    job.ended_at.time().expect("an ended job has the time of its end")
+    job.ended_at.time().expect("a finished job has a finish time")
 }

@@ -30,9 +30,9 @@ pub fn recall(
     if *flag(&mut lease) {
         return false;
     }
-    let who = context.principal.clone();
+    let principal = context.principal.clone();
     context.change(target, |job, writer| {
-        reason.inspect(|text| append_reason(job, writer, &who, text));
+        reason.inspect(|text| append_reason(job, writer, &principal, text));
         *flag(current_lease(job)) = true;
     });
     context.emit(Effect::Recall { job: target.id(), lease: lease.id });

@@ -97,7 +97,8 @@ pub fn apply_policy(context: &mut ApplyContext, tick_chunk: usize) {
     }
     // No job has finished before a cutoff of 0.
     let cutoff = |age_ms: Option<u64>| WallMs(age_ms.map_or(0, |age_ms| now.0.saturating_sub(age_ms)));
-    let (archive_before, delete_before) = (cutoff(settings.archive_after_ms), cutoff(settings.delete_after_ms));
+    let archive_before = cutoff(settings.archive_after_ms);
+    let delete_before = cutoff(settings.delete_after_ms);
     if !context.state.rules().retention_follows_backlog {
         return legacy::retention::apply_policy(context, tick_chunk, archive_before, delete_before);
     }

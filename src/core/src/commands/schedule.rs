@@ -234,8 +234,8 @@ fn advance(context: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refus
         let outcome = fire_slot(context, &to.name, &moved, slot);
         match &outcome {
             SlotOutcome::Missed => {
-                let why = format!("slot {} was missed", slot.text).into();
-                let notice = FailureNotice::Slot { schedule: to.name.clone(), at: slot.at, why };
+                let explanation = format!("slot {} was missed", slot.text).into();
+                let notice = FailureNotice::Slot { schedule: to.name.clone(), at: slot.at, why: explanation };
                 notices::record_skipped_slot(context, &to.name, notice);
             }
             SlotOutcome::Refused(refusal) => {
@@ -305,8 +305,8 @@ fn run(context: &mut ApplyContext, name: &Arc<str>) -> CommandResponse {
         Ok(schedule) => schedule,
         Err(refusal) => return CommandResponse::Refused(refusal),
     };
-    let why = format!("schedule {name}, asked for by {}", context.principal);
-    match submit(context, name, &schedule, None, &why) {
+    let explanation = format!("schedule {name}, asked for by {}", context.principal);
+    match submit(context, name, &schedule, None, &explanation) {
         Ok(submitted) => {
             let last_job = Some(submitted.id);
             store(context, name, Schedule { last_job, ..schedule });
@@ -322,8 +322,8 @@ fn backfill(context: &mut ApplyContext, name: &str, slot: &DueSlot) -> Result<Su
     if slot.at > context.wall() {
         return Err(Constraint::SlotNotDue.at("slot"));
     }
-    let why = format!("schedule {name}, slot {}, backfilled by {}", slot.text, context.principal);
-    submit(context, name, &schedule, Some(slot.at), &why)
+    let explanation = format!("schedule {name}, slot {}, backfilled by {}", slot.text, context.principal);
+    submit(context, name, &schedule, Some(slot.at), &explanation)
 }
 
 fn submit(
@@ -331,7 +331,7 @@ fn submit(
     name: &str,
     schedule: &Schedule,
     slot: Option<WallMs>,
-    why: &str,
+    explanation: &str,
 ) -> Result<Submitted, Refusal> {
     if let Some(refusal) = context.state.drain.refusal() {
         return Err(refusal);
@@ -344,7 +344,7 @@ fn submit(
     job.slot = slot.filter(|_| context.state.rules().jobs_store_slot);
     job.schedule = context.state.rules().runs_own_batches.then(|| name.into());
     job.reasons.truncate(limits::REASONS_KEPT as usize - 1);
-    job.reasons.push(Reason { source: REASON_SOURCE.into(), text: why.into(), at: context.wall() });
+    job.reasons.push(Reason { source: REASON_SOURCE.into(), text: explanation.into(), at: context.wall() });
     submit::submit_scheduled(context, spec)
 }
 

@@ -64,10 +64,12 @@ fn register(context: &mut ApplyContext, registration: &WorkerRegistration) -> Re
     check(context, id, &info.0)?;
     capabilities.named_resources.check()?;
     capabilities.named_resources.check_gpu_ids(gpu_ids)?;
-    let known = context.state.workers.all().get(id);
-    let has_restarted = known.map_or(0, |known| known.capabilities.instance) != capabilities.instance;
-    let failure_streak = known.filter(|_| !has_restarted).and_then(|known| known.more.failure_streak.clone());
-    let mut suspected_devices = known.map(|known| known.more.suspected_devices.clone()).unwrap_or_default();
+    let registered = context.state.workers.all().get(id);
+    let has_restarted = registered.map_or(0, |registered| registered.capabilities.instance) != capabilities.instance;
+    let failure_streak =
+        registered.filter(|_| !has_restarted).and_then(|registered| registered.more.failure_streak.clone());
+    let mut suspected_devices =
+        registered.map(|registered| registered.more.suspected_devices.clone()).unwrap_or_default();
     suspected_devices.retain(|gpu, _| gpu_ids.contains(gpu));
     let queues = queues_in_scope(context, queues);
     let claims = claims.as_ref().map(|claims| claims_in_scope(context, claims));
@@ -86,7 +88,7 @@ fn register(context: &mut ApplyContext, registration: &WorkerRegistration) -> Re
         },
         capabilities: capabilities.clone(),
     };
-    let before = known.map(WorkerRecord::offer);
+    let before = registered.map(WorkerRecord::offer);
     let has_changed = before.as_ref() != Some(&worker.offer());
     let owner = context.token_user().filter(|_| context.state.rules().private_workers);
     let owner: Option<Box<str>> = owner.map(|user| (&**user).into());
@@ -149,8 +151,8 @@ pub(super) fn check_owner(context: &ApplyContext, id: &Arc<str>) -> Result<(), R
 fn check(context: &ApplyContext, id: &Arc<str>, info: &str) -> Result<(), Refusal> {
     limits::check_name("id", id)?;
     limits::check_text("info", Some(info), limits::META_BYTES_MAX)?;
-    let known = context.state.workers.all();
-    if known.len() >= limits::WORKERS_MAX && !known.contains_key(id) {
+    let registered = context.state.workers.all();
+    if registered.len() >= limits::WORKERS_MAX && !registered.contains_key(id) {
         return Err(StateCause::LimitReached { kind: ClusterLimit::Workers, max: limits::WORKERS_MAX as u64 }.into());
     }
     Ok(())

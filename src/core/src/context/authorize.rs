@@ -41,25 +41,25 @@ pub fn run_authorized(
     context: &mut ApplyContext,
     id: &TokenId,
     command: &Command,
-    act: impl FnOnce(&mut ApplyContext, &Command) -> CommandResponse,
+    dispatch: impl FnOnce(&mut ApplyContext, &Command) -> CommandResponse,
 ) -> CommandResponse {
     let is_observed = match context.state.access.mode {
-        AuthMode::Off => return act(context, command),
+        AuthMode::Off => return dispatch(context, command),
         AuthMode::Observe => true,
         AuthMode::Require | AuthMode::RequireApart | AuthMode::RequireSameUser => false,
     };
     match token_permissions(context.state, context.wall(), id, command) {
         Ok(rights) => {
             context.rights = Some(if is_observed { rights.observe_only() } else { rights });
-            let answer = act(context, command);
+            let response = dispatch(context, command);
             if let Some(reason) = context.rights.take().and_then(|rights| rights.observed_denial()) {
                 observe::report_denial(context, id, command, reason);
             }
-            answer
+            response
         }
         Err(denial) if is_observed => {
             observe::report_denial(context, id, command, denial.reason());
-            act(context, command)
+            dispatch(context, command)
         }
         Err(denial) => CommandResponse::Refused(Refusal::Denied(denial)),
     }
@@ -85,14 +85,14 @@ fn token_permissions(state: &State, wall: WallMs, id: &str, command: &Command) -
         TokenValidity::Expired => return Err(Denial::Expired { at: token.expires_at.unwrap_or_default() }),
         TokenValidity::Revoked => return Err(Denial::Revoked { at: token.revoked_at.unwrap_or_default() }),
     }
-    let (act, queues) = AccessAction::for_command(command);
+    let (action, queues) = AccessAction::for_command(command);
     if enforces_cluster_scope(state, command) {
-        check_action(token, act)?;
+        check_action(token, action)?;
     } else {
-        check_role(token, act)?;
+        check_role(token, action)?;
     }
     queues.iter().try_for_each(|queue| check_queue_scope(token, queue))?;
-    let only_own = !token.roles.allows(act.requirement().for_all_users);
+    let only_own = !token.roles.allows(action.requirement().for_all_users);
     Ok(RequestPermissions { token: Arc::clone(token), only_own, observed: None })
 }
 
@@ -126,8 +126,8 @@ impl RequestPermissions {
 
     fn is_own(&self, context: &ApplyContext, id: JobId) -> bool {
         // A gateway submits jobs as the user that it acts for.
-        let speaks = self.token.speaks_for_others && context.state.rules().gateway_acts_as_user;
-        let user = if speaks { &context.principal } else { &self.token.user };
+        let acts_as_user = self.token.speaks_for_others && context.state.rules().gateway_acts_as_user;
+        let user = if acts_as_user { &context.principal } else { &self.token.user };
         context.spec(id).is_some_and(|(spec, _)| spec.submitted_by.as_deref() == Some(&**user))
     }
 
@@ -204,12 +204,13 @@ impl ApplyContext<'_> {
     /// Returns the ID to show in a response about another job. Since feature level 6, the ID is 0 if the job is not
     /// visible to the request's token.
     pub fn visible_id(&self, id: JobId) -> JobId {
-        let judges =
+        let checks_scope =
             |rights: &&RequestPermissions| rights.observed.is_none() && self.state.rules().invisible_jobs_do_not_exist;
-        let Some(rights) = self.rights.as_ref().filter(judges) else { return id };
+        let Some(rights) = self.rights.as_ref().filter(checks_scope) else { return id };
         let only_own = !rights.token.roles.allows(Role::Read);
-        let sees = |job: &Job| rights.check_job_scope(self, job, only_own).is_ok();
-        let is_seen = self.live_job(id).is_some_and(sees) || self.finished_job(id).as_deref().is_some_and(sees);
+        let is_in_scope = |job: &Job| rights.check_job_scope(self, job, only_own).is_ok();
+        let is_seen =
+            self.live_job(id).is_some_and(is_in_scope) || self.finished_job(id).as_deref().is_some_and(is_in_scope);
         if is_seen { id } else { JobId(0) }
     }
 
@@ -232,8 +233,8 @@ impl ApplyContext<'_> {
     /// Checks permission for an indirect change that is about to be made. Observe mode records the denial.
     pub fn check_change(&self, id: JobId) -> Result<(), Refusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
-        let may = rights.token.roles.allows(Role::Operate) || rights.is_own(self, id);
-        rights.enforce(if may { Ok(()) } else { Err(Refusal::Denied(Denial::OtherSubmitter { id })) })
+        let is_allowed = rights.token.roles.allows(Role::Operate) || rights.is_own(self, id);
+        rights.enforce(if is_allowed { Ok(()) } else { Err(Refusal::Denied(Denial::OtherSubmitter { id })) })
     }
 
     /// Checks whether the request can change what a job of `user` runs. That job can submit children to all of the
@@ -262,10 +263,12 @@ impl ApplyContext<'_> {
     /// Checks that the specified lease is not held by another user or by the pool.
     pub fn check_holder(&self, job: &Job, lease: LeaseId) -> Result<(), Refusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
-        rights.enforce(match job.lease().is_some_and(|held| held.id == lease) && self.is_held_by_other(job) {
-            true => Err(Refusal::Denied(Denial::OtherHolder)),
-            false => Ok(()),
-        })
+        rights.enforce(
+            match job.lease().is_some_and(|current_lease| current_lease.id == lease) && self.is_held_by_other(job) {
+                true => Err(Refusal::Denied(Denial::OtherHolder)),
+                false => Ok(()),
+            },
+        )
     }
 
     /// Returns whether the request can revoke the lease of a remote worker. An administrator can revoke any of them.
@@ -277,16 +280,20 @@ impl ApplyContext<'_> {
     }
 
     fn is_held_by_other(&self, job: &Job) -> bool {
-        let (Some(rights), Some(held)) = (&self.rights, job.lease()) else { return false };
+        let (Some(rights), Some(current_lease)) = (&self.rights, job.lease()) else { return false };
         let user = self.state.access.holders.get(&job.id);
-        held.holder.leader_term.is_some() || user.is_some_and(|user| **user != *rights.token.user)
+        current_lease.holder.leader_term.is_some() || user.is_some_and(|user| **user != *rights.token.user)
     }
 
     /// Hides the current lease holder from another user in a stale lease error. Applies since feature level 5.
     pub fn redact_holder(&self, job: &Job, refusal: Refusal) -> Refusal {
-        let tells = matches!(refusal, Refusal::StaleLease { .. }) && self.state.rules().private_workers;
+        let reveals_holder = matches!(refusal, Refusal::StaleLease { .. }) && self.state.rules().private_workers;
         let is_judged = self.rights.as_ref().is_some_and(|rights| rights.observed.is_none());
-        if tells && is_judged && self.is_held_by_other(job) { Refusal::Denied(Denial::OtherHolder) } else { refusal }
+        if reveals_holder && is_judged && self.is_held_by_other(job) {
+            Refusal::Denied(Denial::OtherHolder)
+        } else {
+            refusal
+        }
     }
 
     /// Returns the user of the request's token, who owns whatever the request registers.
@@ -308,8 +315,8 @@ impl ApplyContext<'_> {
     /// Checks whether the request's token can change something that `owner` owns.
     pub fn check_owner(&self, owner: &str, refusal: impl FnOnce() -> Refusal) -> Result<(), Refusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
-        let may = *rights.token.user == *owner || rights.token.roles.allows(Role::Admin);
-        rights.enforce(if may { Ok(()) } else { Err(refusal()) })
+        let is_allowed = *rights.token.user == *owner || rights.token.roles.allows(Role::Admin);
+        rights.enforce(if is_allowed { Ok(()) } else { Err(refusal()) })
     }
 
     /// Records the user whose token claimed the job.

@@ -9,12 +9,12 @@ impl ApplyContext<'_> {
     /// (docs/guides/retries.md, Lost workers).
     pub(super) fn set_old_pool_deadlines(&mut self) {
         let deadline = self.now().after(self.state.pool.timeout_ms);
-        let ours = (self.leader_term.node, self.leader_term.incarnation);
-        let held: Vec<JobId> = self.state.indexes.pool_jobs().iter().copied().collect();
-        for id in held {
+        let current_process = (self.leader_term.node, self.leader_term.incarnation);
+        let pool_jobs: Vec<JobId> = self.state.indexes.pool_jobs().iter().copied().collect();
+        for id in pool_jobs {
             let lease = self.live_job(id).and_then(|job| job.lease()).expect("a job in the pool's index has a lease");
             let leader_term = lease.holder.leader_term.expect("only the pool's leases have no deadline");
-            if (leader_term.node, leader_term.incarnation) == ours {
+            if (leader_term.node, leader_term.incarnation) == current_process {
                 continue;
             }
             let renew = |job: &mut Job| {

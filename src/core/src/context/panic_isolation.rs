@@ -64,14 +64,14 @@ impl State {
     }
 
     /// Adds the unit that caused the panic to the skipped units. Returns `false` if no new unit can be blamed.
-    pub fn skip_panicked_unit(&self, left_out: &mut BTreeSet<u32>) -> bool {
+    pub fn skip_panicked_unit(&self, skipped_units: &mut BTreeSet<u32>) -> bool {
         let under_way = &self.units.under_way;
         let (Some(outermost), Some(innermost)) = (under_way.first(), under_way.last()) else { return false };
-        let within = left_out.range(outermost..).count();
+        let within = skipped_units.range(outermost..).count();
         let blamed = if within < SKIPPED_UNITS_MAX { *innermost } else { *outermost };
         // Skipping this unit renumbers the units after it.
-        left_out.retain(|unit| *unit < blamed);
-        left_out.insert(blamed)
+        skipped_units.retain(|unit| *unit < blamed);
+        skipped_units.insert(blamed)
     }
 }
 
@@ -87,23 +87,23 @@ impl ApplyContext<'_> {
             return None;
         }
         units.under_way.push(number);
-        let done = run(self);
+        let result = run(self);
         self.state.units.under_way.pop();
-        Some(done)
+        Some(result)
     }
 
     /// Runs a background task as a unit. A skipped task is suspended for a while.
-    pub fn run_background_task<T>(&mut self, chore: BackgroundTask, run: impl FnOnce(&mut Self) -> T) -> Option<T> {
-        if self.state.faults.is_suspended(&chore) {
+    pub fn run_background_task<T>(&mut self, task: BackgroundTask, run: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        if self.state.faults.is_suspended(&task) {
             return None;
         }
-        let done = self.run_unit(run);
-        if done.is_none() {
+        let result = self.run_unit(run);
+        if result.is_none() {
             let until = self.now().after(SUSPENSION_MS);
-            self.state.faults.held.push((chore, until));
+            self.state.faults.held.push((task, until));
             store_faults(&self.state.faults, &mut self.state.changes);
         }
-        done
+        result
     }
 }
 
@@ -145,15 +145,16 @@ mod tests {
     fn apply(bench: &mut TestReplica, requests: Vec<CommandRequest>) -> (ApplyResult, usize) {
         bench.index.0 += 1;
         let entry = QueueEntry { clocks: bench.clocks, leader_term: bench.leader_term, requests };
-        let (mut left_out, mut times) = (BTreeSet::new(), 0);
+        let mut skipped_units = BTreeSet::new();
+        let mut times = 0;
         loop {
-            let units = ApplyUnits::skipping(left_out.clone(), true);
+            let units = ApplyUnits::skipping(skipped_units.clone(), true);
             let apply = AssertUnwindSafe(|| bench.state.apply_units(&bench.rows, bench.index, &entry, units));
             if let Ok(applied) = catch_unwind(apply) {
                 bench.store();
                 return (applied, times);
             }
-            assert!(bench.state.skip_panicked_unit(&mut left_out), "no piece is to blame");
+            assert!(bench.state.skip_panicked_unit(&mut skipped_units), "no piece is to blame");
             let level = bench.state.level();
             bench.state = State::load(&bench.rows);
             bench.state.set_level(level);
@@ -171,7 +172,8 @@ mod tests {
 
     fn submit(bench: &mut TestReplica, queue: &str, when: StartTime) -> JobId {
         let mut spec = Spec::of_ops(vec![OpSpec::new("x", Payload::Args(Json("{}".into())))]);
-        (spec.queue, spec.when) = (queue.into(), when);
+        spec.queue = queue.into();
+        spec.when = when;
         let CommandResponse::Submitted(results) =
             apply_command(bench, Command::Submit { jobs: vec![Ok(spec.into())], atomic: false })
         else {

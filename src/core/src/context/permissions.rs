@@ -32,14 +32,14 @@ impl RequestPermissions {
 
     /// Enforces the result of a permission check, or only records a denial in observe mode. Every token check must pass
     /// through this method.
-    pub(super) fn enforce(&self, judged: Result<(), Refusal>) -> Result<(), Refusal> {
-        let (Some(noted), Err(refusal)) = (&self.observed, &judged) else { return judged };
+    pub(super) fn enforce(&self, verdict: Result<(), Refusal>) -> Result<(), Refusal> {
+        let (Some(observed_denial), Err(refusal)) = (&self.observed, &verdict) else { return verdict };
         let reason = match refusal {
             Refusal::Denied(denial) => denial.reason(),
             // Anything outside the token's scope is reported as not found rather than denied.
             _ => "queue",
         };
-        noted.set(noted.get().or(Some(reason)));
+        observed_denial.set(observed_denial.get().or(Some(reason)));
         Ok(())
     }
 }

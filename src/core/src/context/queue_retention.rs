@@ -20,7 +20,7 @@ impl ApplyContext<'_> {
     /// Indexes a finished job if its queue has its own deletion age.
     pub fn index_for_queue_retention(&mut self, job: &Job) {
         if self.state.retention.overrides_deletion(&job.shape.queue) {
-            let end = job.ended_at.time().expect("an ended job has the time of its end");
+            let end = job.ended_at.time().expect("a finished job has a finish time");
             self.add_to_retention_index(&job.shape.queue, end, job.id);
             // The cluster's policy deletes plain jobs without looking at their queue.
             self.list_as_not_plain(job.id);

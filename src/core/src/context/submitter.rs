@@ -7,21 +7,21 @@ use raftq_types::access::AuthMode;
 use crate::context::{ApplyContext, observe, permissions::RequestPermissions};
 
 impl ApplyContext<'_> {
-    /// Runs `act` with the permissions of `user` instead of the request's permissions.
-    pub fn with_permissions_of<T>(&mut self, user: Option<&str>, act: impl FnOnce(&mut Self) -> T) -> T {
+    /// Runs `work` with the permissions of `user` instead of the request's permissions.
+    pub fn with_permissions_of<T>(&mut self, user: Option<&str>, work: impl FnOnce(&mut Self) -> T) -> T {
         let mode = self.state.access.mode;
         if !self.state.rules().children_belong_to_submitter || mode == AuthMode::Off {
-            return act(self);
+            return work(self);
         }
         let (token, rights) = user.and_then(|user| self.state.access.combined_token(user)).unzip();
         let rights = rights.map(RequestPermissions::for_submitter);
         let rights = if mode == AuthMode::Observe { rights.map(RequestPermissions::observe_only) } else { rights };
         let own = std::mem::replace(&mut self.rights, rights);
-        let answer = act(self);
-        let noted = std::mem::replace(&mut self.rights, own).and_then(|rights| rights.observed_denial());
-        if let Some((token, reason)) = token.zip(noted) {
+        let result = work(self);
+        let observed_denial = std::mem::replace(&mut self.rights, own).and_then(|rights| rights.observed_denial());
+        if let Some((token, reason)) = token.zip(observed_denial) {
             observe::report_child_denial(self, token, reason);
         }
-        answer
+        result
     }
 }

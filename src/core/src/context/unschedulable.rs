@@ -63,10 +63,10 @@ pub fn bury_unschedulable(context: &mut ApplyContext, id: JobId) {
 /// Makes the next tick recheck all ready jobs and all jobs that were buried as unschedulable.
 pub fn request_recheck(context: &mut ApplyContext) {
     let state = &*context.state;
-    let matters = state.settings.bury_impossible
+    let needs_scan = state.settings.bury_impossible
         || state.indexes.unschedulable().next().is_some()
         || (state.rules().lasting_exclusions && state.indexes.has_exclusions());
-    if matters && !context.state.feasibility_scan.due {
+    if needs_scan && !context.state.feasibility_scan.due {
         context.state.feasibility_scan.set_due(&mut context.state.changes, true);
     }
 }
@@ -74,7 +74,8 @@ pub fn request_recheck(context: &mut ApplyContext) {
 /// Remembers the previous offer of a worker that has left or now offers fewer resources.
 pub fn record_departed_offer(context: &mut ApplyContext, offer: WorkerOffer) {
     let rules = context.state.rules();
-    let is_redundant = !rules.identical_workers_depart && context.state.workers.offers().any(|known| *known == offer);
+    let is_redundant =
+        !rules.identical_workers_depart && context.state.workers.offers().any(|registered| *registered == offer);
     // A pool leaves only together with its member, so it needs no grace period.
     if !rules.workers_declare_queues || offer.is_pool || is_redundant {
         return;

@@ -53,17 +53,21 @@ impl ResultMembers {
 
     /// Like [`Self::contains`], but also accepts the members that have no result, such as callbacks.
     pub fn lists(&self, rows: &dyn RowReader, job: &Job) -> bool {
-        let is_current =
-            |it: &Membership| self.batches.contains(&it.batch) && it.is_in_group() && !it.is_superseded(job);
+        let is_current = |membership: &Membership| {
+            self.batches.contains(&membership.batch) && membership.is_in_group() && !membership.is_superseded(job)
+        };
         read_memberships(rows, job.id).iter().any(is_current) || self.contains(rows, job.id, !job.status().is_final())
     }
 
     /// Returns whether a job of the group is one of these members.
     pub fn contains(&self, rows: &dyn RowReader, id: JobId, is_live: bool) -> bool {
         let memberships = read_memberships(rows, id);
-        let is_member = memberships
-            .iter()
-            .any(|it| it.is_counted() && it.has_result() && self.batches.contains(&it.batch) && it.rank(id) < self.end);
+        let is_member = memberships.iter().any(|membership| {
+            membership.is_counted()
+                && membership.has_result()
+                && self.batches.contains(&membership.batch)
+                && membership.rank(id) < self.end
+        });
         let is_legacy_member = || match rows.read(keys::Group(self.group.clone(), id)) {
             Some(GroupEntry::CountedIn(batch)) => self.counted_in.contains(&batch),
             _ => is_live && self.batches.is_empty(),
@@ -126,7 +130,7 @@ impl State {
         id: JobId,
         user: Option<&str>,
     ) -> Vec<Batch> {
-        let bound = self.bindings(rows, id).into_iter().filter(|(of, _)| of == group);
+        let bound = self.bindings(rows, id).into_iter().filter(|(bound_group, _)| bound_group == group);
         let bound: Vec<Batch> = bound.map(|(_, batch)| self.batch(rows, batch)).collect();
         if bound.is_empty() { self.batches_for(rows, group, user) } else { bound }
     }
@@ -138,7 +142,8 @@ impl State {
     /// Returns the user's own batch, and the batches of the users who may change its jobs. For a user without members,
     /// returns the batches of all users, so that hiding members never satisfies a dependency.
     pub(crate) fn batches_for(&self, rows: &dyn RowReader, group: &Arc<str>, user: Option<&str>) -> Vec<Batch> {
-        let (mut batches, owner) = (self.current_batches(rows, group), self.batch_owner(user));
+        let mut batches = self.current_batches(rows, group);
+        let owner = self.batch_owner(user);
         let now = self.position().clocks.wall;
         let has_members = |batch: &&Batch| batch.last_member.is_some() && !(batch.is_outdated && batch.is_idle(now));
         let own = batches.iter().filter(has_members).find(|batch| owner != SHARED_OWNER && *batch.owner == *owner);
@@ -199,8 +204,9 @@ impl State {
         let guests = batches.iter().flat_map(|batch| read_guests(&self.changes, rows, batch.id, JobId(0), usize::MAX));
         for id in guests.collect::<BTreeSet<JobId>>() {
             let Some((job, memberships)) = self.read_member(rows, id) else { continue };
-            let counted = memberships.iter().filter(|it| it.is_counted() && it.is_in_group());
-            let copies = counted.filter(|it| batches.iter().any(|batch| batch.id == it.batch)).count() as u64;
+            let counted = memberships.iter().filter(|membership| membership.is_counted() && membership.is_in_group());
+            let copies =
+                counted.filter(|membership| batches.iter().any(|batch| batch.id == membership.batch)).count() as u64;
             if copies > 1 && in_scope(&job.shape.queue) {
                 counts.update(&job, |count| *count -= copies - 1);
             }

@@ -36,8 +36,9 @@ impl State {
         if batches.iter().any(|batch| self.first_awaited(*batch, callback, &UNFINISHED).is_some()) {
             return None;
         }
-        let has = |status: &Status| batches.iter().any(|batch| self.has_finished_as(rows, *batch, *status, callback));
-        Some([Status::Error, Status::Canceled].into_iter().find(has).unwrap_or(Status::Success))
+        let has_member_with =
+            |status: &Status| batches.iter().any(|batch| self.has_finished_as(rows, *batch, *status, callback));
+        Some([Status::Error, Status::Canceled].into_iter().find(has_member_with).unwrap_or(Status::Success))
     }
 
     /// Returns the next callback of the batch that can receive its outcome.

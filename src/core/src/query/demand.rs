@@ -62,7 +62,8 @@ impl State {
                 DemandPrecision::Exact => exact,
             };
             let place = *places.entry((&shape.queue, &shape.limits, needs, &shape.resources)).or_insert_with(|| {
-                let (queue, limits) = (shape.queue.clone(), shape.limits.clone());
+                let queue = shape.queue.clone();
+                let limits = shape.limits.clone();
                 demands.push(Demand { queue, limits, needs, resources: shape.resources.clone(), jobs: 0, work_s: 0 });
                 demands.len() - 1
             });
@@ -119,11 +120,11 @@ fn estimated_duration_s(shape: &JobShape, needs: &Needs) -> u64 {
 }
 
 fn rounded(needs: Needs) -> Needs {
-    let up = |amount: u64, step: u64| amount.checked_next_multiple_of(step).unwrap_or(amount);
+    let round_up = |amount: u64, step: u64| amount.checked_next_multiple_of(step).unwrap_or(amount);
     Needs {
-        cores_milli: up(needs.cores_milli.into(), CORE_MILLI.into()) as u32,
-        ram_mb: up(needs.ram_mb, RAM_STEP_MB),
-        disk_mb: up(needs.disk_mb, DISK_STEP_MB),
-        time_s: up(needs.time_s, TIME_STEP_S),
+        cores_milli: round_up(needs.cores_milli.into(), CORE_MILLI.into()) as u32,
+        ram_mb: round_up(needs.ram_mb, RAM_STEP_MB),
+        disk_mb: round_up(needs.disk_mb, DISK_STEP_MB),
+        time_s: round_up(needs.time_s, TIME_STEP_S),
     }
 }

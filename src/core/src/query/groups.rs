@@ -43,7 +43,8 @@ impl State {
         user: Option<&str>,
         in_scope: impl Fn(&str) -> bool,
     ) -> Option<GroupSummary> {
-        let (name, has_jobs) = (Arc::from(name), |summary: &GroupSummary| summary.counts.total() > 0);
+        let name = Arc::from(name);
+        let has_jobs = |summary: &GroupSummary| summary.counts.total() > 0;
         let batches = self.batches_for(rows, &name, user);
         let is_declared_empty = |batch: &Batch| {
             self.batch_counts(batch, |_| true).total() == 0
@@ -85,7 +86,9 @@ impl State {
         for batch in batches {
             let counts = self.batch_counts(batch, &in_scope);
             summary.counts.add_live(&counts);
-            let (success, error, canceled) = (counts.succeeded, counts.errors, counts.canceled);
+            let success = counts.succeeded;
+            let error = counts.errors;
+            let canceled = counts.canceled;
             summary.counts.add_finished(&Ends { success, error, canceled });
             if counts.total() > counts.live() {
                 summary.started_at = summary.started_at.into_iter().chain(batch.started_at).min();
@@ -109,7 +112,8 @@ impl State {
         if let Some(totals) = self.group_totals(rows, &name.into()) {
             for (_, ends) in totals.by_queue.iter().filter(|(queue, _)| in_scope(queue)) {
                 summary.counts.add_finished(ends);
-                (summary.started_at, summary.last_finished_at) = (totals.started_at, Some(totals.last_finished_at));
+                summary.started_at = totals.started_at;
+                summary.last_finished_at = Some(totals.last_finished_at);
             }
         }
         summary
@@ -133,12 +137,14 @@ impl State {
 
     /// Returns whether the dependency of job `id` at this position is a dependency on a group that waits for `member`.
     pub fn awaits_member(&self, id: JobId, position: u32, member: JobId) -> bool {
-        let (groups, batches) = (&self.dependencies.groups, &self.dependencies.batches);
+        let groups = &self.dependencies.groups;
+        let batches = &self.dependencies.batches;
         let Some(wait) = batches.wait(id, position) else {
             return member < id
                 && groups.awaited_group(id, position).is_some_and(|group| groups.contains(group, member));
         };
-        let is_awaited = |it: Membership| wait.batches.contains(&it.batch) && it.rank(member) < id;
+        let is_awaited =
+            |membership: Membership| wait.batches.contains(&membership.batch) && membership.rank(member) < id;
         batches.counted_memberships(member).into_iter().any(is_awaited)
     }
 

@@ -36,6 +36,9 @@ impl State {
 
     /// Returns the limit groups that exist or are in use.
     pub fn limits(&self) -> BTreeMap<&Arc<str>, LimitStatus> {
-        self.indexes.limits_in_use().chain(self.limits.all().keys()).map(|name| (name, self.limit(name))).collect()
+        let mut statuses = BTreeMap::new();
+        statuses
+            .extend(self.indexes.limits_in_use().chain(self.limits.all().keys()).map(|name| (name, self.limit(name))));
+        statuses
     }
 }

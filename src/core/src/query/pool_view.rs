@@ -22,7 +22,8 @@ impl State {
 
     /// Returns the number of occupied pool slots. The log records the start of a prefetched job slightly late.
     pub fn pool_slots_taken(&self) -> usize {
-        let (held, slots) = (self.pool_running(), self.pool.size as usize);
+        let held = self.pool_running();
+        let slots = self.pool.size as usize;
         if held <= slots {
             return held;
         }

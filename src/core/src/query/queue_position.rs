@@ -113,20 +113,25 @@ impl State {
     /// Counts the ready jobs that are ahead of this job in its queue. Jobs that a limit blocks or that no worker can
     /// run are not counted.
     pub fn queue_position(&self, job: &Job) -> QueuePosition {
-        let (queue, position) = (&job.shape.queue, (job.priority(), job.id));
+        let queue = &job.shape.queue;
+        let position = (job.priority(), job.id);
         let takes_turns = |class: &JobClass| self.is_fair(queue) && class.shape.tenant != job.shape.tenant;
         let head = |jobs: &PriorityJobSet| &*self.live[&jobs.first().expect("a class has a job").1];
-        let can_run = |head| !Job::limits(head).iter().any(|it| self.is_limit_closed(it)) && !self.is_too_large(head);
+        let can_run =
+            |head| !Job::limits(head).iter().any(|limit| self.is_limit_closed(limit)) && !self.is_too_large(head);
         let classes = || self.indexes.ready(queue).take(CLASSES_MAX);
         // The number of turns that the job's tenant spends on earlier jobs, and the rank of its next turn.
-        let (mut count, mut own_turns, mut next_turn) = (0, 0, self.rank(job));
+        let mut count = 0;
+        let mut own_turns = 0;
+        let mut next_turn = self.rank(job);
         for (class, jobs) in classes() {
             let end = if takes_turns(class) { (job.priority(), JobId(0)) } else { position };
             if count <= AHEAD_MAX && jobs.first() < Some(end) && can_run(head(jobs)) {
                 for (priority, id) in jobs.iter().take_while(|other| *other < end).take(AHEAD_MAX + 1) {
                     count += 1;
                     if priority == job.priority() {
-                        (own_turns, next_turn) = (own_turns + 1, next_turn.min(self.rank(&self.live[&id])));
+                        own_turns += 1;
+                        next_turn = next_turn.min(self.rank(&self.live[&id]));
                     }
                 }
             }
@@ -139,14 +144,16 @@ impl State {
             }
             let equals = || jobs.iter_from(job.priority(), JobId(0)).take_while(|other| other.0 == job.priority());
             let Some((_, first)) = equals().next() else { continue };
-            let most = own_turns + usize::from(self.rank(&self.live[&first]) < next_turn);
-            if most > 0 && can_run(head(jobs)) {
+            let turns_max = own_turns + usize::from(self.rank(&self.live[&first]) < next_turn);
+            if turns_max > 0 && can_run(head(jobs)) {
                 let taken = turns.entry(class.shape.tenant.as_deref()).or_default();
-                let more = equals().take(most.saturating_sub(*taken)).count();
-                (*taken, count) = (*taken + more, count + more);
+                let additional = equals().take(turns_max.saturating_sub(*taken)).count();
+                *taken += additional;
+                count += additional;
             }
         }
-        let has_more_classes = self.indexes.queue_index(queue).is_some_and(|it| it.ready().len() > CLASSES_MAX);
+        let has_more_classes =
+            self.indexes.queue_index(queue).is_some_and(|queue_index| queue_index.ready().len() > CLASSES_MAX);
         QueuePosition { count: count.min(AHEAD_MAX), is_cut: count > AHEAD_MAX || has_more_classes }
     }
 

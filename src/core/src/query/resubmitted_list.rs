@@ -64,8 +64,12 @@ pub fn merged_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
         }
     }
     // The submission adds the new groups separately.
-    (spec.groups, spec.reasons, spec.batch_name) = (old.groups.clone(), old.reasons.clone(), old.batch_name.clone());
-    (spec.when, spec.submitted_by, spec.parent) = (old.when, old.submitted_by.clone(), old.parent);
+    spec.groups = old.groups.clone();
+    spec.reasons = old.reasons.clone();
+    spec.batch_name = old.batch_name.clone();
+    spec.when = old.when;
+    spec.submitted_by = old.submitted_by.clone();
+    spec.parent = old.parent;
     spec.schedule.clone_from(&old.schedule);
     Some(spec)
 }
@@ -80,23 +84,25 @@ pub fn outdated_jobs(
     earlier: JobId,
     may_change: impl Fn(JobId) -> bool,
 ) -> BTreeSet<JobId> {
-    let live = |at: usize| if let LineOutcome::Job(id) = lines[at] { state.job(id) } else { None };
+    let live = |position: usize| if let LineOutcome::Job(id) = lines[position] { state.job(id) } else { None };
     // A list that contains only new jobs cannot make any job outdated.
-    if (0..lines.len()).all(|at| live(at).is_none()) {
+    if (0..lines.len()).all(|position| live(position).is_none()) {
         return BTreeSet::new();
     }
     let list = ResubmittedList::of(jobs, lines);
     // Only a job at its first op is replaceable, because a new job would rerun the ops that have succeeded.
-    let replaceable = |at: usize| live(at).filter(|job| is_updatable(job) && job.current() == 0 && may_change(job.id));
-    let places = |line: LineOutcome| (0..lines.len()).filter(move |at| lines[*at] == line);
+    let replaceable =
+        |position: usize| live(position).filter(|job| is_updatable(job) && job.current() == 0 && may_change(job.id));
+    let places = |line: LineOutcome| (0..lines.len()).filter(move |position| lines[*position] == line);
     let mut found: Vec<usize> = places(LineOutcome::New).collect();
     // For each group, the highest ID among the live jobs of the preceding lines.
     let mut newest: BTreeMap<&str, JobId> = BTreeMap::new();
-    for (at, spec) in list.specs() {
-        let Some(job) = live(at) else { continue };
-        let awaited: BTreeSet<JobId> = state.dependencies(job.id).iter().map(|dep| dep.on).collect();
+    for (position, spec) in list.specs() {
+        let Some(job) = live(position) else { continue };
+        let mut awaited: BTreeSet<JobId> = BTreeSet::new();
+        awaited.extend(state.dependencies(job.id).iter().map(|dep| dep.on));
         let follows_ids = tracks_external_ids(state, job, &awaited);
-        let misses = |on: &JobRef| match (on, list.resolve_position(at, on)) {
+        let misses = |on: &JobRef| match (on, list.resolve_position(position, on)) {
             (JobRef::Group(group), _) => {
                 newest.get(&**group).is_some_and(|member| *member > job.id)
                     || state.dependencies.groups.next_member(group, job.id).is_some_and(|member| member <= earlier)
@@ -107,12 +113,12 @@ pub fn outdated_jobs(
                 matches!(place.map(|place| lines[place]), Some(LineOutcome::Job(id)) if id != job.id && !awaited.contains(&id))
             }
         };
-        let job_of = |on: &JobRef| match lines[list.resolve_position(at, on)?] {
+        let job_of = |on: &JobRef| match lines[list.resolve_position(position, on)?] {
             LineOutcome::Job(id) => Some(id),
             LineOutcome::New | LineOutcome::Rejected => None,
         };
         found.extend(
-            (spec.awaited().any(misses) || has_stale_failed_dependency(state, job, spec, job_of)).then_some(at),
+            (spec.awaited().any(misses) || has_stale_failed_dependency(state, job, spec, job_of)).then_some(position),
         );
         for group in &spec.groups {
             let member = newest.entry(group).or_default();
@@ -122,13 +128,20 @@ pub fn outdated_jobs(
     let mut links = list.links();
     let staying = list.with_transitive_dependents(places(LineOutcome::Rejected).collect(), &links, false, |_| true);
     // Regardless of its new line, a job would be canceled together with a replaced job that it still waits for.
-    let lines_of: BTreeMap<JobId, usize> = list.specs().filter_map(|(at, _)| Some((live(at)?.id, at))).collect();
-    for (id, at) in &lines_of {
+    let mut lines_of: BTreeMap<JobId, usize> = BTreeMap::new();
+    lines_of.extend(list.specs().filter_map(|(position, _)| Some((live(position)?.id, position))));
+    for (id, position) in &lines_of {
         let open = state.dependencies(*id).iter().filter(|dep| dep.is_pending());
-        links.extend(open.filter_map(|dep| Some((*lines_of.get(&dep.on)?, *at))));
+        links.extend(open.filter_map(|dep| Some((*lines_of.get(&dep.on)?, *position))));
     }
-    let goes = |at: usize| !staying.contains(&at) && (lines[at] == LineOutcome::New || replaceable(at).is_some());
-    list.with_transitive_dependents(found, &links, true, goes).into_iter().filter_map(live).map(|job| job.id).collect()
+    let gets_new_job = |position: usize| {
+        !staying.contains(&position) && (lines[position] == LineOutcome::New || replaceable(position).is_some())
+    };
+    list.with_transitive_dependents(found, &links, true, gets_new_job)
+        .into_iter()
+        .filter_map(live)
+        .map(|job| job.id)
+        .collect()
 }
 
 /// Returns whether a new dependency on an ID outside the list causes the job to be replaced. A script can pass
@@ -181,44 +194,49 @@ struct ResubmittedList<'a> {
     jobs: &'a [BatchItem],
     names: BTreeMap<&'a str, usize>,
     /// For each line, the position of the first accepted line with the same key. Later lines with that key are ignored.
-    firsts: Vec<usize>,
+    first_positions: Vec<usize>,
 }
 
 impl<'a> ResubmittedList<'a> {
     fn of(jobs: &'a [BatchItem], lines: &[LineOutcome]) -> Self {
-        let named = |(at, job): (usize, &'a BatchItem)| Some((job.as_ref().ok()?.batch_name.as_deref()?, at));
+        let named =
+            |(position, job): (usize, &'a BatchItem)| Some((job.as_ref().ok()?.batch_name.as_deref()?, position));
         let mut keys: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
-        let first = |(at, job): (usize, &'a BatchItem)| {
-            let key =
-                job.as_ref().ok().and_then(|spec| spec.unique.as_ref()).filter(|_| lines[at] != LineOutcome::Rejected);
-            key.map_or(at, |key| *keys.entry(key).or_insert(at))
+        let first = |(position, job): (usize, &'a BatchItem)| {
+            let key = job
+                .as_ref()
+                .ok()
+                .and_then(|spec| spec.unique.as_ref())
+                .filter(|_| lines[position] != LineOutcome::Rejected);
+            key.map_or(position, |key| *keys.entry(key).or_insert(position))
         };
-        let firsts = jobs.iter().enumerate().map(first).collect();
-        Self { jobs, names: jobs.iter().enumerate().rev().filter_map(named).collect(), firsts }
+        let first_positions = jobs.iter().enumerate().map(first).collect();
+        Self { jobs, names: jobs.iter().enumerate().rev().filter_map(named).collect(), first_positions }
     }
 
     fn specs(&self) -> impl Iterator<Item = (usize, &'a Spec)> {
-        let firsts = self.jobs.iter().enumerate().filter(|(at, _)| self.firsts[*at] == *at);
-        firsts.filter_map(|(at, job)| Some((at, &**job.as_ref().ok()?)))
+        let first_positions =
+            self.jobs.iter().enumerate().filter(|(position, _)| self.first_positions[*position] == *position);
+        first_positions.filter_map(|(position, job)| Some((position, &**job.as_ref().ok()?)))
     }
 
     /// Returns each dependency with the position of the job that declares it.
     fn depends(&self) -> impl Iterator<Item = (usize, &'a JobRef)> {
-        self.specs().flat_map(|(at, spec)| spec.awaited().map(move |on| (at, on)))
+        self.specs().flat_map(|(position, spec)| spec.awaited().map(move |on| (position, on)))
     }
 
-    /// Resolves a dependency of the job at `at` to a position, if the target is in this list.
-    fn resolve_position(&self, at: usize, on: &JobRef) -> Option<usize> {
+    /// Resolves a dependency of the job at `position` to a position, if the target is in this list.
+    fn resolve_position(&self, position: usize, on: &JobRef) -> Option<usize> {
         let place = match on {
-            JobRef::Back(distance) => at.checked_sub(*distance as usize),
+            JobRef::Back(distance) => position.checked_sub(*distance as usize),
             JobRef::Named(name) => self.names.get(&**name).copied(),
             JobRef::Id(_) | JobRef::Group(_) => None,
         };
-        place.map(|place| self.firsts[place])
+        place.map(|place| self.first_positions[place])
     }
 
     fn links(&self) -> DependencyEdges {
-        self.depends().filter_map(|(at, on)| Some((self.resolve_position(at, on)?, at))).collect()
+        self.depends().filter_map(|(position, on)| Some((self.resolve_position(position, on)?, position))).collect()
     }
 
     /// Returns the positions in `next` and their transitive dependents, visiting only positions that `counts` accepts.
@@ -231,20 +249,22 @@ impl<'a> ResubmittedList<'a> {
         counts: impl Fn(usize) -> bool,
     ) -> BTreeSet<usize> {
         let mut waiters: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
-        for (at, on) in self.depends().filter(|_| by_group) {
+        for (position, on) in self.depends().filter(|_| by_group) {
             if let JobRef::Group(group) = on {
-                waiters.entry(group).or_default().insert(at);
+                waiters.entry(group).or_default().insert(position);
             }
         }
         let mut places = BTreeSet::new();
-        while let Some(at) = next.pop() {
-            if self.firsts[at] != at || !counts(at) || !places.insert(at) {
+        while let Some(position) = next.pop() {
+            if self.first_positions[position] != position || !counts(position) || !places.insert(position) {
                 continue;
             }
-            next.extend(links.range((at, 0)..(at + 1, 0)).map(|(_, behind)| *behind));
-            for group in self.jobs[at].iter().flat_map(|spec| &spec.groups) {
+            next.extend(links.range((position, 0)..(position + 1, 0)).map(|(_, behind)| *behind));
+            for group in self.jobs[position].iter().flat_map(|spec| &spec.groups) {
                 // Remove the waiters, so that each is visited once regardless of the group's size.
-                next.extend(waiters.get_mut(&**group).into_iter().flat_map(|waiters| waiters.split_off(&(at + 1))));
+                next.extend(
+                    waiters.get_mut(&**group).into_iter().flat_map(|waiters| waiters.split_off(&(position + 1))),
+                );
             }
         }
         places

@@ -146,10 +146,12 @@ impl State {
     /// Returns why no worker claims the job. An excluded worker is not a reason here, because it is listed separately.
     fn worker_reason(&self, job: &Job) -> Option<WaitReason> {
         let present = || self.placements(job).filter(|placement| placement.availability <= Availability::Paused);
-        let has = |fit, availability| present().any(|it: Placement| (it.fit, it.availability) == (fit, availability));
-        if has(Fit::Fits, Availability::Active) {
+        let has_worker = |fit, availability| {
+            present().any(|placement: Placement| (placement.fit, placement.availability) == (fit, availability))
+        };
+        if has_worker(Fit::Fits, Availability::Active) {
             None
-        } else if has(Fit::Fits, Availability::Paused) {
+        } else if has_worker(Fit::Fits, Availability::Paused) {
             Some(WaitReason::WorkerPaused)
         } else if self.placements(job).any(|placement| placement.fit == Fit::Excluded)
             || job.wait.placement().awaits_peer

@@ -233,13 +233,13 @@ mod tests {
     }
 
     fn scanned(changes: &RowChanges, rows: &MemoryRows, from: u64, max: usize) -> Vec<u64> {
-        let mut seen = Vec::new();
+        let mut visited = Vec::new();
         changes.scan(rows, &ended(from), &mut |key, _| {
             let RowKey::EndedAt(at, _) = key else { panic!("another kind: {key:?}") };
-            seen.push(at.0);
-            seen.len() < max
+            visited.push(at.0);
+            visited.len() < max
         });
-        seen
+        visited
     }
 
     #[test]
@@ -248,17 +248,18 @@ mod tests {
         rows.rows.extend([1, 2, 3].map(|id| (RowKey::Ended(JobId(id)), Row::Mark)));
         let mut changes = RowChanges::default();
         changes.drop_job(JobId(2));
-        let mut seen = Vec::new();
+        let mut visited = Vec::new();
         changes.scan(&rows, &RowKey::Ended(JobId(0)), &mut |key, _| {
-            seen.extend(key.job());
+            visited.extend(key.job());
             true
         });
-        assert_eq!(seen, [JobId(1), JobId(3)]);
+        assert_eq!(visited, [JobId(1), JobId(3)]);
     }
 
     #[test]
     fn read_each_with_gaps_and_pending_changes_matches_point_reads() {
-        let (mut rows, mut changes) = (MemoryRows::default(), RowChanges::default());
+        let mut rows = MemoryRows::default();
+        let mut changes = RowChanges::default();
         rows.rows.extend((1..40).filter(|id| id % 7 > 0).map(|id| (RowKey::Ended(JobId(id)), Row::Count(id))));
         [3, 5, 7, 50].into_iter().for_each(|id| changes.put(RowKey::Ended(JobId(id)), Row::Mark));
         changes.delete(RowKey::Ended(JobId(4)));

@@ -68,14 +68,19 @@ impl WorkerReservation {
         if state.worker_placement(job, &claim.worker).is_some_and(|placement| placement.fit == Fit::TooSmall) {
             return None;
         }
-        let mut held: Vec<&Job> = state.indexes.held_by(&claim.worker).map(|id| &*state.live[&id]).collect();
-        let order = |held: &&Job| (state.expected_end(held).unwrap_or(WallMs(u64::MAX)), held.lease().map(|it| it.id));
-        held.sort_by_cached_key(order);
-        let (mut spare, mut blockers, mut ready_at) = (capacity.clone(), 0, None);
-        for held in held {
-            if lacks_what_it_holds(state, &spare, job, held) && state.is_expected_to_end(held, job) {
-                spare.give(state, held);
-                (blockers, ready_at) = (blockers + 1, state.expected_end(held));
+        let mut leased_jobs: Vec<&Job> = state.indexes.held_by(&claim.worker).map(|id| &*state.live[&id]).collect();
+        let order = |leased: &&Job| {
+            (state.expected_end(leased).unwrap_or(WallMs(u64::MAX)), leased.lease().map(|lease| lease.id))
+        };
+        leased_jobs.sort_by_cached_key(order);
+        let mut spare = capacity.clone();
+        let mut blockers = 0;
+        let mut ready_at = None;
+        for leased in leased_jobs {
+            if lacks_what_it_holds(state, &spare, job, leased) && state.is_expected_to_end(leased, job) {
+                spare.give(state, leased);
+                blockers += 1;
+                ready_at = state.expected_end(leased);
             }
         }
         (state.place_on_claim(job, claim, &spare) == Some(Fit::Fits)).then(|| {
@@ -100,19 +105,21 @@ impl WorkerReservation {
         let usable = self.spare.named_for(state, job);
         assignment.iter().all(|(name, shares)| match usable.0.get(name) {
             Some(Supply::Devices(spare)) if !spare.contains(&UNIT_MILLI) => {
-                shares.iter().all(|it| it.milli <= spare[it.device])
+                shares.iter().all(|share| share.milli <= spare[share.device])
             }
             _ => true,
         })
     }
 }
 
-/// Returns whether `held` uses a resource of which `capacity` has too little for `job`.
-fn lacks_what_it_holds(state: &State, capacity: &Capacity, job: &Job, held: &Job) -> bool {
-    let (needs, used, free) = (state.needs(job), state.needs(held), capacity.free);
+/// Returns whether `leased` uses a resource of which `capacity` has too little for `job`.
+fn lacks_what_it_holds(state: &State, capacity: &Capacity, job: &Job, leased: &Job) -> bool {
+    let needs = state.needs(job);
+    let used = state.needs(leased);
+    let free = capacity.free;
     let lacks = |free: Option<u64>, need: u64, used: u64| used > 0 && free.is_some_and(|free| free < need);
     let lacks_named = |(name, need): (&Arc<str>, &u64)| {
-        held.shape.resources.contains_key(name) && capacity.named.largest_request(name) < *need
+        leased.shape.resources.contains_key(name) && capacity.named.largest_request(name) < *need
     };
     lacks(free.cores_milli, needs.cores_milli.into(), used.cores_milli.into())
         || lacks(free.ram_mb, needs.ram_mb, used.ram_mb)
@@ -174,10 +181,11 @@ impl State {
 
     /// If all free slots of a group are reserved, returns a bound on the other jobs that can get a slot.
     pub(super) fn limit_backfill(&self, limit: &str) -> Option<Backfill> {
-        let (group, free) =
-            (self.limits.get(limit).filter(|_| self.rules().backfilling)?, self.free_limit_slots(limit)?);
+        let group = self.limits.get(limit).filter(|_| self.rules().backfilling)?;
+        let free = self.free_limit_slots(limit)?;
         let reservations = self.slot_reservations(limit);
-        let mut all: Vec<Backfill> = reservations.filter_map(|(job, it)| self.slot_backfill(group, job, it)).collect();
+        let mut all: Vec<Backfill> =
+            reservations.filter_map(|(job, reservation)| self.slot_backfill(group, job, reservation)).collect();
         all.sort_by_key(|backfill| backfill.priority);
         let priority = all.get((free as usize).checked_sub(1)?)?.priority;
         Some(Backfill { priority, time_s: all.iter().map(|backfill| backfill.time_s).max()? })
@@ -189,14 +197,14 @@ impl State {
         Some(WallMs(job.current_op().runs().reserved_at.time()?.0.saturating_add(time_s.saturating_mul(1000))))
     }
 
-    /// Returns whether it is still worth reserving capacity for `waiting` until `held` ends.
+    /// Returns whether it is still worth reserving capacity for `waiting` until `leased` ends.
     ///
     /// A job that never ends cannot be told from a long one. A fixed time limit would starve the waiting job among
-    /// longer jobs, so the limit grows by the time that the job had already waited when `held` was granted.
-    pub(super) fn is_expected_to_end(&self, held: &Job, waiting: &Job) -> bool {
-        let Some(granted_at) = held.current_op().runs().reserved_at.time() else { return true };
+    /// longer jobs, so the limit grows by the time that the job had already waited when `leased` was granted.
+    pub(super) fn is_expected_to_end(&self, leased: &Job, waiting: &Job) -> bool {
+        let Some(granted_at) = leased.current_op().runs().reserved_at.time() else { return true };
         let waited_ms = granted_at.0.saturating_sub(waiting.changed_at.0);
-        let declared_end = self.expected_end(held).unwrap_or(granted_at);
+        let declared_end = self.expected_end(leased).unwrap_or(granted_at);
         let limit = declared_end.0.saturating_add(OVERRUN_MS).saturating_add(waited_ms);
         !self.rules().placement_waits_are_bounded || self.position().clocks.wall.0 < limit
     }

@@ -72,7 +72,8 @@ impl ClaimForecast<'_> {
         if self.state.is_worker_paused(&claim.worker) {
             return 0;
         }
-        let (before, mut capacity) = (self.assigned, Capacity::of_claim(claim));
+        let before = self.assigned;
+        let mut capacity = Capacity::of_claim(claim);
         while self.assigned < JOBS_MAX.min(before + claim.max as usize) {
             let search = Search { tentative: &self.tentative, ..Search::new(self.state, claim, &capacity) };
             let Some(id) = search.next_job() else { break };
@@ -91,7 +92,8 @@ impl ClaimForecast<'_> {
         let search = Search { tentative: &self.tentative, ..Search::new(self.state, &claim, &capacity) };
         // A claim without named resources does not see the lots that need them.
         let named = self.state.ready.lots.starting_at(Label::Queue(queues[0].clone(), Some(Arc::default())));
-        let mut named = named.take_while(|lot| matches!(&lot.label, Label::Queue(of, _) if **of == *queue));
+        let mut named =
+            named.take_while(|lot| matches!(&lot.label, Label::Queue(lot_queue, _) if **lot_queue == *queue));
         self.assigned < JOBS_MAX
             && !self.state.is_paused(queue)
             && (named.any(|lot| lot.listing().is_some()) || search.run(&queues).is_some())

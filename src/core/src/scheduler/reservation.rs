@@ -77,19 +77,26 @@ impl<'a> ReservationPlanner<'a> {
         if self.idle == *capacity {
             return None;
         }
-        let (claim, queues) = (self.claim, self.claim.wanted.queues());
+        let claim = self.claim;
+        let queues = self.claim.wanted.queues();
         let current = Search::new(state, claim, capacity).worker_reservation();
         let is_due = |job: &&Job| {
-            precedes(state, job, next) && current.as_ref().is_none_or(|it| job.priority() < it.backfill.priority)
+            precedes(state, job, next)
+                && current.as_ref().is_none_or(|reservation| job.priority() < reservation.backfill.priority)
         };
         let plan = |job: &Job| {
             let plan = WorkerReservation::plan(state, claim, capacity, job).filter(|plan| plan.blockers > 0)?;
             let reservation = for_duration(state, RESERVATION_MS);
-            let (worker, ready_at, blockers) = (Some(claim.worker.clone()), plan.ready_at, plan.blockers);
+            let worker = Some(claim.worker.clone());
+            let ready_at = plan.ready_at;
+            let blockers = plan.blockers;
             Some((job.id, CapacityReservation { worker, ready_at, blockers, ..reservation }))
         };
-        let outlook = |it: &CapacityReservation| (it.ready_at.unwrap_or(WallMs(u64::MAX)), it.blockers);
-        let (mut skipped, mut skips_reserved_jobs) = (Tentative::default(), false);
+        let outlook = |reservation: &CapacityReservation| {
+            (reservation.ready_at.unwrap_or(WallMs(u64::MAX)), reservation.blockers)
+        };
+        let mut skipped = Tentative::default();
+        let mut skips_reserved_jobs = false;
         for _ in 0..EXAMINED_MAX {
             let search = Search { tentative: &skipped, skips_reserved_jobs, ..Search::new(state, claim, &self.idle) };
             let job = Some(&*state.live[&search.run(queues)?.id]).filter(is_due)?;
@@ -102,7 +109,9 @@ impl<'a> ReservationPlanner<'a> {
                 skipped.skip_class(state, job);
                 continue;
             }
-            let Some(other) = state.active_reservation(job).filter(|it| it.worker.is_some()) else { return plan(job) };
+            let Some(other) = state.active_reservation(job).filter(|reservation| reservation.worker.is_some()) else {
+                return plan(job);
+            };
             let moved = plan(job).filter(|(_, here)| here.worker != other.worker && outlook(here) < outlook(other));
             if moved.is_some() {
                 return moved;
@@ -154,7 +163,8 @@ impl<'a> ReservationPlanner<'a> {
             let job = heads.take(LIMIT_SETS_MAX).map(|(_, id)| &*state.live[&id]).find(|job| {
                 precedes(state, job, next) && can_reserve_slots(state, job) && self.has_worker(state, job)
             })?;
-            let reopenings = job.limits().iter().filter(|it| state.is_limit_closed(it)).map(|it| reopens_at(state, it));
+            let reopenings =
+                job.limits().iter().filter(|limit| state.is_limit_closed(limit)).map(|limit| reopens_at(state, limit));
             let ready_at = reopenings.max().flatten();
             Some((job.id, CapacityReservation { ready_at, ..for_duration(state, RESERVATION_MS) }))
         })
@@ -230,7 +240,8 @@ fn is_held_indefinitely(state: &State, limit: &str, waiting: &Job) -> bool {
 
 /// Returns when a full group is expected to have a slot, if that is known.
 fn reopens_at(state: &State, limit: &str) -> Option<WallMs> {
-    let (group, now) = (state.limits.get(limit)?, state.position().clocks);
+    let group = state.limits.get(limit)?;
+    let now = state.position().clocks;
     let unblocked =
         group.blocked_until().map(|at| WallMs(now.wall.0.saturating_add(at.0.saturating_sub(now.cluster.0))));
     let is_at_max = group.max.is_some_and(|max| state.indexes.running(limit) >= max);

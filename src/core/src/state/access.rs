@@ -53,8 +53,8 @@ impl AccessState {
 impl AccessState {
     /// Returns whether the user's tokens permit submissions to this queue. The leader checks this for failure hooks.
     pub fn can_submit(&self, user: Option<&str>, queue: &str) -> bool {
-        let his = user.filter(|_| self.mode == AuthMode::Require).and_then(|user| self.combined_token(user));
-        his.is_none_or(|(_, token)| token.reaches(queue))
+        let combined = user.filter(|_| self.mode == AuthMode::Require).and_then(|user| self.combined_token(user));
+        combined.is_none_or(|(_, token)| token.reaches(queue))
     }
 
     /// Returns a synthetic token with the combined permissions of the user's tokens. Returns `None` if the user has no
@@ -62,16 +62,18 @@ impl AccessState {
     /// admin socket.
     pub fn combined_token(&self, user: &str) -> Option<(TokenId, Token)> {
         let (own, others): (Vec<_>, Vec<_>) = self.tokens.iter().partition(|(_, token)| *token.user == *user);
-        let his = if own.is_empty() {
+        let user_tokens = if own.is_empty() {
             others.into_iter().filter(|(_, token)| token.speaks_for_others).collect()
         } else {
             own
         };
-        let (id, first) = *his.first()?;
-        let (id, first, his) = (TokenId::clone(id), Token::clone(first), his.into_iter().map(|(_, token)| token));
+        let (id, first) = *user_tokens.first()?;
+        let id = TokenId::clone(id);
+        let first = Token::clone(first);
+        let user_tokens = user_tokens.into_iter().map(|(_, token)| token);
         // Work continues after its token expires, but not after its token is revoked.
         let submits = |token: &&Arc<Token>| token.revoked_at.is_none() && token.roles.allows(Role::Submit);
-        let submitting: Vec<_> = his.filter(submits).collect();
+        let submitting: Vec<_> = user_tokens.filter(submits).collect();
         let mut queues: Vec<Arc<str>> = submitting.iter().flat_map(|token| token.queues.iter().cloned()).collect();
         if submitting.iter().any(|token| token.queues.is_empty()) {
             queues.clear();

@@ -54,30 +54,30 @@ pub enum Wakeup {
 
 impl DependencyIndex {
     pub fn load(rows: &dyn RowReader, live: &BTreeMap<JobId, Box<Job>>) -> Self {
-        let mut waits = DependencyIndex::default();
+        let mut index = DependencyIndex::default();
         for (id, _) in live.iter().filter(|(_, job)| job.extras().waits) {
             let Some(deps) = rows.read(keys::Dependencies(*id)) else { panic!("job {id} lost its dependencies") };
-            waits.add(*id, deps);
+            index.add(*id, deps);
         }
         rows.scan_all().for_each(|keys::Waking(id), status| {
-            waits.waking.insert(id, status);
+            index.waking.insert(id, status);
         });
-        waits.groups = GroupIndex::load(rows);
-        waits.batches = BatchIndex::load(rows);
-        let jobs: Vec<JobId> = waits.deps.keys().copied().collect();
-        jobs.into_iter().for_each(|id| waits.await_groups(&RowChanges::default(), rows, id));
-        live.values().for_each(|job| waits.count(job));
-        waits.batches.load_work(rows);
+        index.groups = GroupIndex::load(rows);
+        index.batches = BatchIndex::load(rows);
+        let jobs: Vec<JobId> = index.deps.keys().copied().collect();
+        jobs.into_iter().for_each(|id| index.await_groups(&RowChanges::default(), rows, id));
+        live.values().for_each(|job| index.count(job));
+        index.batches.load_work(rows);
         // Failure callbacks were already checked when the last request completed.
-        while waits.groups.pop_changed_with_callbacks().is_some() {}
-        waits
+        while index.groups.pop_changed_with_callbacks().is_some() {}
+        index
     }
 
     /// Registers a job as a waiter for its pending group dependencies. Only the spec contains the group names.
     pub fn await_groups(&mut self, changes: &RowChanges, rows: &dyn RowReader, id: JobId) {
         let pending = self.for_job(id).iter().filter(|dep| dep.is_pending());
-        let open: BTreeMap<u32, FinalStatuses> =
-            pending.filter_map(|dep| Some((dep.group_position()?, dep.accept))).collect();
+        let mut open: BTreeMap<u32, FinalStatuses> = BTreeMap::new();
+        open.extend(pending.filter_map(|dep| Some((dep.group_position()?, dep.accept))));
         if open.is_empty() {
             return;
         }
@@ -86,7 +86,8 @@ impl DependencyIndex {
         let bindings = changes.read(rows, keys::AwaitedBatches(id)).unwrap_or_default();
         for (position, group) in group_dependencies(&spec).filter(|(position, _)| open.contains_key(position)) {
             let accept = open[&position];
-            let batches: Vec<_> = bindings.iter().filter(|(of, _)| *of == group).map(|(_, batch)| *batch).collect();
+            let batches: Vec<_> =
+                bindings.iter().filter(|(bound_group, _)| *bound_group == group).map(|(_, batch)| *batch).collect();
             if !accept.is_empty() && !batches.is_empty() {
                 self.batches.add_wait(id, position, BatchWait { group, batches, accept });
                 continue;
@@ -262,6 +263,6 @@ impl DependencyIndex {
     }
 }
 
-fn dependents_in(of: &BTreeSet<(JobId, JobId)>, id: JobId) -> impl Iterator<Item = JobId> {
-    of.range((id, JobId(0))..=(id, JobId(u64::MAX))).map(|(_, dependent)| *dependent)
+fn dependents_in(edges: &BTreeSet<(JobId, JobId)>, id: JobId) -> impl Iterator<Item = JobId> {
+    edges.range((id, JobId(0))..=(id, JobId(u64::MAX))).map(|(_, dependent)| *dependent)
 }

@@ -207,7 +207,8 @@ fn read_bitmap(changes: &RowChanges, rows: &dyn RowReader, key: FinishTimeKey) -
 }
 
 fn due(oldest: Option<WallMs>, after_ms: Option<u64>) -> Option<WallMs> {
-    let (oldest, after_ms) = (oldest?, after_ms?);
+    let oldest = oldest?;
+    let after_ms = after_ms?;
     Some(WallMs(oldest.0.saturating_add(after_ms).saturating_add(1)))
 }
 
@@ -245,8 +246,9 @@ mod tests {
 
     /// Stores jobs 1 to [`JOBS`], which finished one millisecond apart.
     fn ended() -> (FinishedIndex, CountingRows) {
-        let (mut ended_index, mut rows, mut changes) =
-            (FinishedIndex::default(), CountingRows::default(), RowChanges::default());
+        let mut ended_index = FinishedIndex::default();
+        let mut rows = CountingRows::default();
+        let mut changes = RowChanges::default();
         (1..=JOBS).for_each(|at| ended_index.add_finished(&mut changes, &rows, WallMs(at), JobId(at)));
         rows.rows.store(changes);
         (ended_index, rows)
@@ -300,8 +302,9 @@ mod tests {
     /// Older versions wrote one index row per job.
     #[test]
     fn legacy_per_job_index_rows_are_read_and_removed() {
-        let (mut ended_index, mut rows, mut changes) =
-            (FinishedIndex::default(), CountingRows::default(), RowChanges::default());
+        let mut ended_index = FinishedIndex::default();
+        let mut rows = CountingRows::default();
+        let mut changes = RowChanges::default();
         ended_index.add_finished(&mut changes, &rows, WallMs(5), JobId(700));
         changes.delete(RowKey::EndedAt(WallMs(5), id_bitmap::span_and_bit(JobId(700)).0));
         changes.rows.insert(RowKey::EndedAt(WallMs(5), 700), Some(Row::Mark));

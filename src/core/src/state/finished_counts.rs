@@ -17,7 +17,8 @@ pub struct FinishedCounts(BTreeMap<Arc<str>, StateCounts>);
 
 impl FinishedCounts {
     pub fn load(rows: &dyn RowReader) -> Self {
-        let (spans, mut counts) = (load_spans(rows), Self::default());
+        let spans = load_spans(rows);
+        let mut counts = Self::default();
         let Some(&first_span) = spans.keys().next() else { return counts };
         let mut next = Some(keys::Search(SearchTerm::Queue("".into()), first_span));
         while let Some(from) = next.take() {
@@ -61,9 +62,9 @@ impl FinishedCounts {
 /// Returns the bitmaps of the finished jobs in each span, in the order of [`FINAL`].
 fn load_spans(rows: &dyn RowReader) -> BTreeMap<u64, [u64; FINAL.len()]> {
     let mut spans: BTreeMap<u64, [u64; FINAL.len()]> = BTreeMap::new();
-    for (at, (status, _)) in FINAL.into_iter().enumerate() {
+    for (status_index, (status, _)) in FINAL.into_iter().enumerate() {
         rows.scan_prefix(keys::Search(SearchTerm::Finished(status), 0)).for_each(|keys::Search(_, span), bits| {
-            spans.entry(span).or_default()[at] = bits;
+            spans.entry(span).or_default()[status_index] = bits;
         });
     }
     spans

@@ -32,7 +32,7 @@ impl<'a> HostGpu<'a> {
     /// Returns `None` if the worker has not registered its host.
     pub fn of_worker(details: &'a WorkerDetails, id: &'a str) -> Option<Self> {
         let host = details.gpu_host.as_ref()?;
-        let position = details.gpu_ids.iter().position(|known| **known == *id);
+        let position = details.gpu_ids.iter().position(|gpu_id| **gpu_id == *id);
         Some(Self { host: &host.name, id, uuid: position.and_then(|at| host.uuids.get(at)).map(|uuid| &**uuid) })
     }
 }
@@ -72,7 +72,7 @@ impl GpuPauses {
     }
 
     pub fn contains(&self, gpu: HostGpu<'_>) -> bool {
-        self.0.get(gpu.host).is_some_and(|paused| paused.iter().any(|one| one.covers(gpu)))
+        self.0.get(gpu.host).is_some_and(|paused| paused.iter().any(|pause| pause.covers(gpu)))
     }
 
     pub fn insert(&mut self, changes: &mut RowChanges, gpu: HostGpu<'_>) {
@@ -83,8 +83,8 @@ impl GpuPauses {
 
     pub fn remove(&mut self, changes: &mut RowChanges, gpu: HostGpu<'_>) {
         let Some(paused) = self.0.get_mut(gpu.host) else { return };
-        paused.iter().filter(|one| one.covers(gpu)).for_each(|one| changes.delete(one.key(gpu.host)));
-        paused.retain(|one| !one.covers(gpu));
+        paused.iter().filter(|pause| pause.covers(gpu)).for_each(|pause| changes.delete(pause.key(gpu.host)));
+        paused.retain(|pause| !pause.covers(gpu));
         if paused.is_empty() {
             self.0.remove(gpu.host);
         }

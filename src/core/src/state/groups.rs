@@ -197,7 +197,8 @@ impl GroupIndex {
 
     /// Returns whether a job with this ID would wait for the group.
     pub fn blocks(&self, group: &Arc<str>, id: JobId) -> bool {
-        let first = self.members.range((group.clone(), 0)..).next().filter(|((of, _), _)| of == group);
+        let first =
+            self.members.range((group.clone(), 0)..).next().filter(|((entry_group, _), _)| entry_group == group);
         first.and_then(|((_, span), bits)| id_bitmap::ids(*span, *bits).next()).is_some_and(|member| member < id)
     }
 
@@ -238,7 +239,7 @@ impl GroupIndex {
 
     /// Removes a job from the waiters of one group. Returns the positions of its dependencies on that group.
     pub fn stop_waiting(&mut self, id: JobId, group: &Arc<str>) -> Vec<u32> {
-        let of_job = self.waits.range((id, 0)..=(id, u32::MAX)).filter(|(_, of)| *of == group);
+        let of_job = self.waits.range((id, 0)..=(id, u32::MAX)).filter(|(_, entry_group)| *entry_group == group);
         let positions: Vec<u32> = of_job.map(|((_, position), _)| *position).collect();
         positions.iter().for_each(|position| drop(self.waits.remove(&(id, *position))));
         self.waiters.remove(&(group.clone(), id));

@@ -56,9 +56,9 @@ impl IdempotencyKeys {
         self.names.get(principal)?.get(name).copied()
     }
 
-    fn insert(&mut self, principal: &Principal, name: &Name, known: KeyNameState) {
-        self.by_use.insert((known.used, principal.clone(), name.clone()));
-        self.names.entry(principal.clone()).or_default().insert(name.clone(), known);
+    fn insert(&mut self, principal: &Principal, name: &Name, name_state: KeyNameState) {
+        self.by_use.insert((name_state.used, principal.clone(), name.clone()));
+        self.names.entry(principal.clone()).or_default().insert(name.clone(), name_state);
     }
 
     /// Records a use of a name. Returns the new row if the row must be written.
@@ -70,17 +70,17 @@ impl IdempotencyKeys {
         now: ClusterMs,
     ) -> Option<StoredKeyName> {
         let used = round_use_time(now);
-        let Some(known) = self.names.get_mut(principal).and_then(|names| names.get_mut(name)) else {
-            let known = KeyNameState { highest: number, used, stored: number, lags: false };
-            self.insert(principal, name, known);
-            return Some(known.to_row());
+        let Some(name_state) = self.names.get_mut(principal).and_then(|names| names.get_mut(name)) else {
+            let name_state = KeyNameState { highest: number, used, stored: number, lags: false };
+            self.insert(principal, name, name_state);
+            return Some(name_state.to_row());
         };
 
-        if known.used != used {
-            self.by_use.remove(&(known.used, principal.clone(), name.clone()));
+        if name_state.used != used {
+            self.by_use.remove(&(name_state.used, principal.clone(), name.clone()));
             self.by_use.insert((used, principal.clone(), name.clone()));
         }
-        known.record_use(number, used)
+        name_state.record_use(number, used)
     }
 
     pub fn remove(&mut self, used: ClusterMs, principal: &Principal, name: &Name) {
@@ -233,7 +233,7 @@ mod tests {
             used(&mut bench, number);
         }
         let loaded = State::load(&bench.rows);
-        assert_eq!(loaded.keys.get("p", "n").map(|known| known.highest), Some(9));
+        assert_eq!(loaded.keys.get("p", "n").map(|name_state| name_state.highest), Some(9));
     }
 
     /// The slots form a ring, so they also hold responses for much older numbers.
@@ -255,7 +255,7 @@ mod tests {
                     Command::Submit { jobs: Vec::new(), atomic: false },
                 );
                 let loaded = State::load(&bench.rows);
-                let highest = loaded.keys.get("p", "n").map(|known| known.highest);
+                let highest = loaded.keys.get("p", "n").map(|name_state| name_state.highest);
                 assert_eq!(highest, Some(start + 2 * LAG_MAX + ahead), "from {start}");
             }
         }

@@ -288,7 +288,10 @@ impl JobIndexes {
     /// Returns the jobs for which this worker reserves capacity.
     pub fn reservations_on(&self, worker: &str) -> impl Iterator<Item = JobId> {
         let from = (!self.reservations.is_empty()).then(|| self.reservations.range((worker.into(), JobId(0))..));
-        from.into_iter().flatten().take_while(move |(of, _)| **of == *worker).map(|(_, id)| *id)
+        from.into_iter()
+            .flatten()
+            .take_while(move |(reserving_worker, _)| **reserving_worker == *worker)
+            .map(|(_, id)| *id)
     }
 
     /// Limit groups that live jobs use.

@@ -34,17 +34,22 @@ pub fn check(state: &State) {
 }
 
 fn check_job(state: &State, job: &Job) {
-    let (id, status, counters) = (job.id, job.status(), &state.counters);
+    let id = job.id;
+    let status = job.status();
+    let counters = &state.counters;
     assert!(!status.is_final(), "job {id} is {} and still live", status.name());
     assert!(job.ended_at.time().is_none(), "job {id} is live and has an end");
     assert!(!job.archived, "job {id} is live and archived");
     assert!((1..=counters.last_job.0).contains(&id.0), "job {id} has an id that was never given");
     assert!(job.version <= counters.position.index, "job {id} changed in an entry that is yet to come");
-    let held: Vec<&OpStatus> = job.ops.iter().map(|op| &op.status).filter(|op| op.lease().is_some()).collect();
-    assert!(held.len() <= 1, "job {id} has {} leases", held.len());
-    for lease in held.iter().filter_map(|op| op.lease()) {
+    let leased_ops: Vec<&OpStatus> = job.ops.iter().map(|op| &op.status).filter(|op| op.lease().is_some()).collect();
+    assert!(leased_ops.len() <= 1, "job {id} has {} leases", leased_ops.len());
+    for lease in leased_ops.iter().filter_map(|op| op.lease()) {
         assert!(lease.id <= counters.last_lease, "job {id} has a lease that was never granted");
-        assert!(lease.deadline.is_some() || lease.holder.leader_term.is_some(), "job {id} is held for ever");
+        assert!(
+            lease.deadline.is_some() || lease.holder.leader_term.is_some(),
+            "job {id} has a lease that never expires"
+        );
         assert!(job.wait.status() == Status::Queued && job.reservation().is_none(), "job {id} has a lease and waits");
     }
     let current = job.current();

@@ -106,7 +106,7 @@ impl ShapeTable {
         let users = self.limit_users.starting_at(Arc::new((limit.clone(), (queue.clone(), Arc::default()))));
         users
             .map(|user| &**user)
-            .take_while(move |(of, tenant)| of == limit && tenant.0 == *queue)
+            .take_while(move |(entry_limit, tenant)| entry_limit == limit && tenant.0 == *queue)
             .map(|(_, tenant)| tenant)
     }
 }

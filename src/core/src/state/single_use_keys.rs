@@ -167,11 +167,11 @@ mod tests {
             .find_map(|name| seen.insert(fingerprint("p", &name), name.clone()).map(|twin| (twin, name)))
             .expect("there are fewer fingerprints than names");
         let mut bench = TestReplica::default();
-        let answers = [&one, &other].map(|name| apply(&mut bench, name, 0));
-        assert_ne!(answers[0], answers[1]);
+        let responses = [&one, &other].map(|name| apply(&mut bench, name, 0));
+        assert_ne!(responses[0], responses[1]);
         apply(&mut bench, &other, 1);
         assert_eq!(names(&bench), (1, 2));
-        assert_eq!([&one, &other].map(|name| apply(&mut bench, name, 0)), answers);
+        assert_eq!([&one, &other].map(|name| apply(&mut bench, name, 0)), responses);
     }
 
     #[test]

@@ -19,7 +19,7 @@ const OTHERS: &str = "";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TotalsByQueue {
-    of: BTreeMap<Arc<str>, Ends>,
+    by_queue: BTreeMap<Arc<str>, Ends>,
     /// Queues whose counts have changed since their row was written.
     touched: BTreeSet<Arc<str>>,
 }
@@ -28,14 +28,14 @@ impl TotalsByQueue {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut totals = TotalsByQueue::default();
         rows.scan_all().for_each(|keys::QueueEnds(queue), ends| {
-            totals.of.insert(queue, ends);
+            totals.by_queue.insert(queue, ends);
         });
         totals
     }
 
     /// Counts a finished job of this queue.
     pub fn count(&mut self, queue: &Arc<str>, status: Status) {
-        if let Some(ends) = self.of.get_mut(queue) {
+        if let Some(ends) = self.by_queue.get_mut(queue) {
             ends.count(status);
             // Check first, because an entry finishes many jobs in few queues and `clone` costs more than the lookup.
             if !self.touched.contains(queue) {
@@ -43,31 +43,31 @@ impl TotalsByQueue {
             }
             return;
         }
-        let names = self.of.len() - usize::from(self.of.contains_key(OTHERS));
+        let names = self.by_queue.len() - usize::from(self.by_queue.contains_key(OTHERS));
         let others = names >= limits::QUEUES_MAX;
         let name = if others { Arc::from(OTHERS) } else { queue.clone() };
-        self.of.entry(name.clone()).or_default().count(status);
+        self.by_queue.entry(name.clone()).or_default().count(status);
         self.touched.insert(name);
     }
 
     /// Reclassifies the queue's last counted cancellation as an error, because that job had already failed.
     pub fn reclassify_as_failed(&mut self, queue: &Arc<str>) {
-        let name = if self.of.contains_key(queue) { &**queue } else { OTHERS };
-        self.of.get_mut(name).expect("its end was counted").had_failed();
+        let name = if self.by_queue.contains_key(queue) { &**queue } else { OTHERS };
+        self.by_queue.get_mut(name).expect("the finished job was counted").had_failed();
     }
 
     /// Moves this queue's counts to the combined total, which frees its name. Returns false if the queue had no counts.
     pub fn forget(&mut self, queue: &Arc<str>) -> bool {
-        let Some(ends) = self.of.remove(queue) else { return false };
+        let Some(ends) = self.by_queue.remove(queue) else { return false };
         let others: Arc<str> = OTHERS.into();
-        self.of.entry(others.clone()).or_default().add(ends);
+        self.by_queue.entry(others.clone()).or_default().add(ends);
         self.touched.extend([queue.clone(), others]);
         true
     }
 
     pub fn store(&mut self, changes: &mut RowChanges) {
         for queue in std::mem::take(&mut self.touched) {
-            match self.of.get(&queue) {
+            match self.by_queue.get(&queue) {
                 Some(ends) => changes.put(keys::QueueEnds(queue), *ends),
                 None => changes.delete(keys::QueueEnds(queue)),
             }
@@ -76,12 +76,12 @@ impl TotalsByQueue {
 
     /// Returns the queues that are counted individually.
     pub fn queues(&self) -> impl Iterator<Item = (&Arc<str>, Ends)> {
-        self.of.iter().filter(|(queue, _)| &***queue != OTHERS).map(|(queue, ends)| (queue, *ends))
+        self.by_queue.iter().filter(|(queue, _)| &***queue != OTHERS).map(|(queue, ends)| (queue, *ends))
     }
 
     /// Returns the combined counts of forgotten queues and of queues beyond [`limits::QUEUES_MAX`].
     pub fn others(&self) -> Option<Ends> {
-        self.of.get(OTHERS).copied()
+        self.by_queue.get(OTHERS).copied()
     }
 }
 
@@ -105,7 +105,7 @@ mod tests {
         totals.count(&"7".into(), Status::Error);
         assert_eq!(totals.queues().count(), limits::QUEUES_MAX);
         assert_eq!(totals.others(), Some(Ends { success: 2, ..Ends::default() }));
-        assert_eq!(totals.of["7"], Ends { success: 1, error: 1, canceled: 0 });
+        assert_eq!(totals.by_queue["7"], Ends { success: 1, error: 1, canceled: 0 });
     }
 
     #[test]
@@ -117,7 +117,7 @@ mod tests {
             totals.reclassify_as_failed(name);
         }
         let failed = Ends { error: 1, ..Ends::default() };
-        assert_eq!((totals.of["0"], totals.others(), totals.of["1"].canceled), (failed, Some(failed), 1));
+        assert_eq!((totals.by_queue["0"], totals.others(), totals.by_queue["1"].canceled), (failed, Some(failed), 1));
     }
 
     #[test]
@@ -131,10 +131,10 @@ mod tests {
         assert!(totals.forget(&"7".into()) && !totals.forget(&"7".into()));
         totals.count(&"new".into(), Status::Error);
         totals.count(&"7".into(), Status::Error);
-        assert_eq!(totals.of["new"], Ends { error: 1, ..Ends::default() });
+        assert_eq!(totals.by_queue["new"], Ends { error: 1, ..Ends::default() });
         assert_eq!(totals.others(), Some(Ends { success: 2, error: 1, canceled: 0 }), "full again");
 
         rows.store(changes_of(&mut totals));
-        assert_eq!(TotalsByQueue::load(&rows).of, totals.of);
+        assert_eq!(TotalsByQueue::load(&rows).by_queue, totals.by_queue);
     }
 }

@@ -68,7 +68,8 @@ impl TurnTable {
     pub fn clear_fair(&mut self, changes: &mut RowChanges, queue: &Arc<str>) {
         self.fair.remove(queue);
         changes.delete(keys::Fair(queue.clone()));
-        let (from, is_in_queue) = ((queue.clone(), Arc::default()), |(of, _): &&Tenant| of == queue);
+        let from = (queue.clone(), Arc::default());
+        let is_in_queue = |(tenant_queue, _): &&Tenant| tenant_queue == queue;
         let current = self.turns.range(&from..).map(|(tenant, _)| tenant).take_while(is_in_queue);
         let legacy = self.legacy_turns.range(&from..).map(|(tenant, _)| tenant).take_while(is_in_queue);
         let tenants: Vec<Tenant> = current.chain(legacy).cloned().collect();
@@ -94,7 +95,8 @@ impl TurnTable {
         if !self.is_fair(&job.shape.queue) {
             return ProfileTurn::default();
         }
-        let (tenant, priority) = (tenant_of(&job.shape), job.priority());
+        let tenant = tenant_of(&job.shape);
+        let priority = job.priority();
         match self.has_exceptions(&tenant, priority) {
             true => self.of_profile(&tenant, priority, &self.profile(&job.current_op().kind, &job.shape)),
             false => self.of_tenant(&tenant, priority),
@@ -108,7 +110,9 @@ impl TurnTable {
     }
 
     pub fn of_profile(&self, tenant: &Tenant, priority: Priority, profile: &JobProfile) -> ProfileTurn {
-        let exception = self.at(tenant, priority).and_then(|at| at.exceptions.iter().find(|(of, _)| of == profile));
+        let exception = self
+            .at(tenant, priority)
+            .and_then(|at| at.exceptions.iter().find(|(exception_profile, _)| exception_profile == profile));
         exception.map_or_else(|| self.of_tenant(tenant, priority), |(_, turn)| *turn)
     }
 

@@ -14,10 +14,10 @@ use crate::rows::{
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WorkerRegistry {
-    known: BTreeMap<Arc<str>, WorkerRecord>,
+    by_name: BTreeMap<Arc<str>, WorkerRecord>,
     by_expiry: BTreeSet<(ClusterMs, Arc<str>)>,
     /// The expiry times of the cooldowns of unhealthy workers.
-    rests: BTreeSet<(ClusterMs, Arc<str>)>,
+    cooldowns: BTreeSet<(ClusterMs, Arc<str>)>,
     /// The workers with each distinct offer. Most workers have the same resources.
     offers: BTreeMap<WorkerOffer, BTreeSet<Arc<str>>>,
     /// The user whose token registered each worker.
@@ -45,17 +45,17 @@ impl WorkerRegistry {
         if !worker.is_pool() {
             self.by_expiry.insert((worker.expires, id.clone()));
         }
-        self.rests.extend(worker.cooldown_until().map(|until| (until, id.clone())));
+        self.cooldowns.extend(worker.cooldown_until().map(|until| (until, id.clone())));
         self.offers.entry(worker.offer()).or_default().insert(id.clone());
-        self.known.insert(id, worker);
+        self.by_name.insert(id, worker);
     }
 
     pub fn remove(&mut self, id: &Arc<str>) {
-        let Some(worker) = self.known.remove(id) else { return };
+        let Some(worker) = self.by_name.remove(id) else { return };
         self.by_expiry.remove(&(worker.expires, id.clone()));
         self.owners.remove(id);
         if let Some(until) = worker.cooldown_until() {
-            self.rests.remove(&(until, id.clone()));
+            self.cooldowns.remove(&(until, id.clone()));
         }
         let offer = worker.offer();
         let offering = self.offers.get_mut(&offer).expect("every known worker is counted");
@@ -66,7 +66,7 @@ impl WorkerRegistry {
     }
 
     pub fn all(&self) -> &BTreeMap<Arc<str>, WorkerRecord> {
-        &self.known
+        &self.by_name
     }
 
     /// The distinct offers of all workers.
@@ -79,7 +79,7 @@ impl WorkerRegistry {
     }
 
     pub fn offer_of(&self, worker: &str) -> Option<&WorkerOffer> {
-        self.offers.get_key_value(&self.known.get(worker)?.offer()).map(|(offer, _)| offer)
+        self.offers.get_key_value(&self.by_name.get(worker)?.offer()).map(|(offer, _)| offer)
     }
 
     /// The user whose token has registered this worker.
@@ -93,22 +93,22 @@ impl WorkerRegistry {
     }
 
     pub fn next_deadline(&self) -> Option<ClusterMs> {
-        [self.by_expiry.first(), self.rests.first()].into_iter().flatten().map(|(at, _)| *at).min()
+        [self.by_expiry.first(), self.cooldowns.first()].into_iter().flatten().map(|(at, _)| *at).min()
     }
 
     pub fn failure_streak(&self, worker: &str) -> Option<&StartFailureStreak> {
-        self.known.get(worker)?.more.failure_streak.as_deref()
+        self.by_name.get(worker)?.more.failure_streak.as_deref()
     }
 
     /// Returns up to `max` workers whose cooldown has expired.
     pub fn expired_cooldowns(&self, now: ClusterMs, max: usize) -> Vec<Arc<str>> {
-        let over = self.rests.iter().take_while(|(until, _)| *until <= now);
-        over.map(|(_, id)| id.clone()).take(max).collect()
+        let expired = self.cooldowns.iter().take_while(|(until, _)| *until <= now);
+        expired.map(|(_, id)| id.clone()).take(max).collect()
     }
 
     /// Edits and stores a worker's details. Does nothing if the worker is not registered.
     pub fn update_details(&mut self, worker: &str, changes: &mut RowChanges, edit: impl FnOnce(&mut WorkerDetails)) {
-        let Some((id, record)) = self.known.get_key_value(worker) else { return };
+        let Some((id, record)) = self.by_name.get_key_value(worker) else { return };
         let mut registration = RegisteredWorker { worker: record.clone(), owner: self.owners.get(worker).cloned() };
         edit(&mut registration.worker.more);
         self.store(changes, id.clone(), registration);

@@ -46,7 +46,8 @@ pub fn end_turn(context: &mut ApplyContext, id: JobId, claim: &Claim, capacity: 
     }
     state.refresh_ready();
     let job = &state.live[&id];
-    let (tenant, priority) = (tenant_of(&job.shape), job.priority());
+    let tenant = tenant_of(&job.shape);
+    let priority = job.priority();
     let turn = Turn { job: JobId(state.counters.last_job.0 + 1), lease };
     if !state.rules().turns_per_resource {
         state.turns.set_legacy(&mut state.changes, &tenant, turn);

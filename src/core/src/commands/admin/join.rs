@@ -23,19 +23,19 @@ pub fn change(context: &mut ApplyContext, change: &JoinChange) -> Result<(), Ref
             let new = from_seed(context, token, name, name, *purpose);
             insert(context, &token.id, new)
         }
-        JoinChange::ReserveNodeId { by, node } => reserve_node_id(context, by, *node),
-        JoinChange::AddWorker { by, token, host, ca_version } => {
-            valid_token(context, by, |purpose| purpose == TokenPurpose::JoinWorker)?;
+        JoinChange::ReserveNodeId { by: issuer, node } => reserve_node_id(context, issuer, *node),
+        JoinChange::AddWorker { by: issuer, token, host, ca_version } => {
+            valid_token(context, issuer, |purpose| purpose == TokenPurpose::JoinWorker)?;
             let user = format!("worker-{}", token.id);
             // Renewals delete a worker's first token, whose ID must not let another machine become the same user.
             let tokens = &context.state.access.tokens;
-            if !tokens.contains_key(&token.id) && tokens.values().any(|known| *known.user == *user) {
+            if !tokens.contains_key(&token.id) && tokens.values().any(|existing| *existing.user == *user) {
                 return Err(StateCause::TokenExists { name: (&*token.id).into() }.into());
             }
             let new = from_seed(context, token, host, &user, TokenPurpose::Worker { ca_version: *ca_version });
             insert(context, &token.id, Token { roles: Roles::from_roles([Role::Work]), ..new })
         }
-        JoinChange::RenewWorker { by, token, ca_version } => renew_worker(context, by, token, *ca_version),
+        JoinChange::RenewWorker { by: issuer, token, ca_version } => renew_worker(context, issuer, token, *ca_version),
     }
 }
 
@@ -62,16 +62,21 @@ fn is_worker(purpose: TokenPurpose) -> bool {
     matches!(purpose, TokenPurpose::Worker { .. })
 }
 
-fn reserve_node_id(context: &mut ApplyContext, by: &TokenId, node: u64) -> Result<(), Refusal> {
-    let token = valid_token(context, by, |purpose| matches!(purpose, TokenPurpose::JoinNode { .. }))?;
+fn reserve_node_id(context: &mut ApplyContext, issuer: &TokenId, node: u64) -> Result<(), Refusal> {
+    let token = valid_token(context, issuer, |purpose| matches!(purpose, TokenPurpose::JoinNode { .. }))?;
     limits::check_range("id", node, context.state.access.last_reserved_node() + 1, NUMBER_LIMIT - 1)?;
-    store(context, by, Token { purpose: TokenPurpose::JoinNode { last_node: node }, ..token });
+    store(context, issuer, Token { purpose: TokenPurpose::JoinNode { last_node: node }, ..token });
     Ok(())
 }
 
 /// The predecessor stays valid, because the worker may never receive the response.
-fn renew_worker(context: &mut ApplyContext, by: &TokenId, seed: &TokenSeed, ca_version: u64) -> Result<(), Refusal> {
-    let predecessor = valid_token(context, by, is_worker)?;
+fn renew_worker(
+    context: &mut ApplyContext,
+    issuer: &TokenId,
+    seed: &TokenSeed,
+    ca_version: u64,
+) -> Result<(), Refusal> {
+    let predecessor = valid_token(context, issuer, is_worker)?;
     let since = predecessor.created_at;
     let successor = Token {
         digest: seed.digest,
@@ -84,7 +89,7 @@ fn renew_worker(context: &mut ApplyContext, by: &TokenId, seed: &TokenSeed, ca_v
     // A worker has at most three tokens. The third is the newest rival of the successor, because two processes that
     // share a token file can renew at the same time.
     let created_at = |id: &TokenId| context.state.access.tokens[id].created_at;
-    let mut obsolete = other_worker_tokens(context, by);
+    let mut obsolete = other_worker_tokens(context, issuer);
     obsolete.retain(|id| *id != seed.id);
     obsolete.sort_by_key(created_at);
     if obsolete.last().is_some_and(|newest| created_at(newest) > since) {
@@ -136,7 +141,7 @@ fn insert(context: &mut ApplyContext, id: &TokenId, token: Token) -> Result<(), 
     check_name("name", &token.name)?;
     let tokens = &context.state.access.tokens;
     match tokens.get(id) {
-        Some(known) if known.digest == token.digest => return Ok(()),
+        Some(existing) if existing.digest == token.digest => return Ok(()),
         Some(_) => return Err(StateCause::TokenExists { name: (&**id).into() }.into()),
         None => check_count("tokens", tokens.len() + 1, limits::TOKENS_MAX)?,
     }

@@ -82,9 +82,9 @@ impl State {
 }
 
 fn expire_all_leases(context: &mut ApplyContext) -> u64 {
-    let held = leased_jobs(context);
-    let ended = held.len() as u64;
-    for id in held {
+    let leased = leased_jobs(context);
+    let ended = leased.len() as u64;
+    for id in leased {
         expire::expire_lease(context, id);
     }
     ended

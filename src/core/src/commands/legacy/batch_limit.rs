@@ -62,8 +62,8 @@ fn inherit_truncated_reasons(item: &mut LeaseItem, state: &State, rows: &dyn Row
 fn reject_out_of_scope(jobs: &mut [BatchItem], token: &str, state: &State) {
     let access = state.access();
     let Some(token) = access.tokens.get(token).filter(|_| access.mode == AuthMode::Require) else { return };
-    let whole = Denial::Queue { queue: "".into(), reach: token.queues.join(", ").into() };
-    let Denial::Queue { reach, .. } = whole.abbreviate(FeatureLevel::NEWEST) else { return };
+    let full_denial = Denial::Queue { queue: "".into(), reach: token.queues.join(", ").into() };
+    let Denial::Queue { reach, .. } = full_denial.abbreviate(FeatureLevel::NEWEST) else { return };
     for job in jobs {
         let queue = job.as_ref().ok().map(|spec| Arc::clone(&spec.queue)).filter(|queue| !token.reaches(queue));
         if let Some(queue) = queue {
@@ -120,8 +120,8 @@ mod tests {
         jobs[0] = Ok(Arc::new(own));
         let action = LeaseAction::Success { result: None, jobs, atomic_children: false, report: Box::default() };
         let items = vec![LeaseItem { job: JobId(1), lease: LeaseId(1), action }];
-        let answer = apply_shortened(&mut bench, Command::Leases { items, claim: None });
-        assert!(matches!(&answer, CommandResponse::Leases { results, .. } if results[0].is_ok()), "{answer:?}");
+        let response = apply_shortened(&mut bench, Command::Leases { items, claim: None });
+        assert!(matches!(&response, CommandResponse::Leases { results, .. } if results[0].is_ok()), "{response:?}");
         let reasons = |id: u64| {
             let spec = bench.rows.read(keys::Spec(JobId(id))).expect("submitted").spec;
             spec.reasons.iter().map(|reason| reason.text.len()).collect::<Vec<_>>()
@@ -153,9 +153,9 @@ mod tests {
         for refusal in results.iter().map(|result| result.as_ref().expect_err("out of reach")) {
             assert!(refusal.code() == "forbidden" && refusal.to_string().len() < 1_000, "{refusal}");
         }
-        let CommandResponse::Submitted(whole) = bench.apply("ann", None, submit()).answers.remove(0) else {
+        let CommandResponse::Submitted(results) = bench.apply("ann", None, submit()).answers.remove(0) else {
             panic!("the same")
         };
-        assert!(whole[0].as_ref().is_err_and(|refusal| refusal.to_string().len() > 20_000), "older members say more");
+        assert!(results[0].as_ref().is_err_and(|refusal| refusal.to_string().len() > 20_000), "older members say more");
     }
 }

@@ -73,13 +73,15 @@ fn prefetch(
         return claimed;
     }
     let classes: Vec<JobClass> = matching_classes(context, claim_context, queues).cloned().collect();
-    let mut heads: ClassHeads = (0..classes.len()).filter_map(|at| head(context, &classes, at)).collect();
+    let mut heads: ClassHeads =
+        (0..classes.len()).filter_map(|class_index| head(context, &classes, class_index)).collect();
     while claimed.len() < max as usize {
-        let Some(Reverse((_, id, at))) = heads.pop().filter(|Reverse((_, id, _))| can_prefetch(context, *id)) else {
+        let Some(Reverse((_, id, class_index))) = heads.pop().filter(|Reverse((_, id, _))| can_prefetch(context, *id))
+        else {
             break;
         };
         claimed.extend(claim_context.try_grant(context, id));
-        heads.extend(head(context, &classes, at));
+        heads.extend(head(context, &classes, class_index));
     }
     claimed
 }
@@ -106,19 +108,20 @@ fn claim_by_priority(
         reservation::reserve_limit_slots_among(context, &classes);
     }
     let starved = reserved.or_else(|| find_starved_job(context, claim_context, queues));
-    let mut heads: ClassHeads = (0..classes.len()).filter_map(|at| head(context, &classes, at)).collect();
+    let mut heads: ClassHeads =
+        (0..classes.len()).filter_map(|class_index| head(context, &classes, class_index)).collect();
     while claimed.len() < max {
-        let Some(Reverse((priority, id, at))) = heads.pop() else { break };
+        let Some(Reverse((priority, id, class_index))) = heads.pop() else { break };
         if starved.is_some_and(|starved| (starved.priority, starved.id) < (priority, id)) {
             break;
         }
         if context.state.first_full_limit(&context.state.live[&id]).is_some()
-            || !fits(context, claim_context, &classes[at])
+            || !fits(context, claim_context, &classes[class_index])
         {
             continue;
         }
         claimed.extend(claim_context.try_grant(context, id));
-        heads.extend(head(context, &classes, at));
+        heads.extend(head(context, &classes, class_index));
     }
     if let Some(starved) = starved.filter(|_| claimed.len() < max) {
         reservation::reserve(context, starved.id, Some(&claim_context.claim.worker));
@@ -154,8 +157,8 @@ fn fits(context: &ApplyContext, claim_context: &ClaimContext, class: &JobClass) 
     claim_context.capacity.free.fits(&needs(context.state, &class.shape))
 }
 
-fn head(context: &ApplyContext, classes: &[JobClass], at: usize) -> Option<Reverse<(Priority, JobId, usize)>> {
+fn head(context: &ApplyContext, classes: &[JobClass], class_index: usize) -> Option<Reverse<(Priority, JobId, usize)>> {
     let (priority, id) =
-        context.state.indexes.first_ready(&classes[at], |id| !context.state.faults.is_job_suspended(id))?;
-    Some(Reverse((priority, id, at)))
+        context.state.indexes.first_ready(&classes[class_index], |id| !context.state.faults.is_job_suspended(id))?;
+    Some(Reverse((priority, id, class_index)))
 }

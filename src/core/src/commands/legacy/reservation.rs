@@ -47,7 +47,8 @@ pub fn claim_for_slots(
     queues: &[Arc<str>],
     max: u32,
 ) -> Vec<ClaimGrant> {
-    let (max, mut claimed) = (max as usize, Vec::new());
+    let max = max as usize;
+    let mut claimed = Vec::new();
     if max == 0 {
         return claimed;
     }
@@ -125,9 +126,9 @@ fn find_starved_job(context: &mut ApplyContext, claim_context: &ClaimContext, qu
     }
     let mut idle = claim_context.capacity.clone();
     let mut last_held = None;
-    for held in context.state.indexes.held_by(&claim_context.claim.worker).filter_map(|id| context.live_job(id)) {
-        idle.give(context.state, held);
-        last_held = last_held.max(Some(context.state.rank(held)));
+    for leased_job in context.state.indexes.held_by(&claim_context.claim.worker).filter_map(|id| context.live_job(id)) {
+        idle.give(context.state, leased_job);
+        last_held = last_held.max(Some(context.state.rank(leased_job)));
     }
     let last_held = last_held.filter(|_| idle != claim_context.capacity)?;
     let mut examined = Tentative::default();

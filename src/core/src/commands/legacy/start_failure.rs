@@ -38,20 +38,20 @@ pub fn exclude_failed_workers(context: &mut ApplyContext, id: JobId, failed: &Fa
     {
         return None;
     }
-    let unable = excluded_workers(context, job);
-    let has_another = has_eligible_worker(context, job, &unable);
-    let is_had = available_on_peer(job, failed);
-    if (has_another || is_had) && unable.len() < EXCLUDED_WORKERS_MAX {
-        if has_another || context.state.rules().lone_pool_can_be_unhealthy {
+    let excluded = excluded_workers(context, job);
+    let has_other_worker = has_eligible_worker(context, job, &excluded);
+    let is_available_on_peer = available_on_peer(job, failed);
+    if (has_other_worker || is_available_on_peer) && excluded.len() < EXCLUDED_WORKERS_MAX {
+        if has_other_worker || context.state.rules().lone_pool_can_be_unhealthy {
             record_start_failure(context, id, failed);
         }
-        let excluded = unable.into_iter().map(|worker| (worker, Exclusion::Backoff)).collect();
+        let excluded = excluded.into_iter().map(|worker| (worker, Exclusion::Backoff)).collect();
         let backoff_until = Some(context.now().after(EXCLUSION_MS));
         let facts = PlacementFacts { excluded, backoff_until, ..PlacementFacts::default() };
         return Some(Relocation { facts, is_counted: true });
     }
     if ![fail_reason::START_FAILED, fail_reason::EXIT_NONZERO].contains(&failed.reason) {
-        unable.iter().for_each(|worker| reset_failure_streak(context, worker));
+        excluded.iter().for_each(|worker| reset_failure_streak(context, worker));
     }
     None
 }
@@ -99,8 +99,9 @@ fn available_on_peer(job: &Job, failed: &FailureDetails) -> bool {
 
 /// Returns the lease holder and the workers whose immediately preceding attempts were also start failures.
 fn excluded_workers(context: &ApplyContext, job: &Job) -> BTreeSet<Box<str>> {
-    let (op, runs) = (job.current(), job.current_op().runs());
-    let holder = job.lease().expect("a job under a lease has one").holder.worker.clone();
+    let op = job.current();
+    let runs = job.current_op().runs();
+    let holder = job.lease().expect("a leased job has a lease").holder.worker.clone();
     let before = runs.start_failures.min(runs.recorded).min(limits::ATTEMPTS_KEPT);
     let slots = (1..=before).map(|back| (runs.recorded - back) % limits::ATTEMPTS_KEPT);
     let attempts = slots.filter_map(|slot| match context.read(keys::Attempt(job.id, op as u32, slot)) {
@@ -119,39 +120,40 @@ fn excluded_workers(context: &ApplyContext, job: &Job) -> BTreeSet<Box<str>> {
 
 /// Returns whether a known worker runs commands from the job's queue, satisfies the job's needs, and has not failed to
 /// start the job.
-fn has_eligible_worker(context: &ApplyContext, job: &Job, unable: &BTreeSet<Box<str>>) -> bool {
+fn has_eligible_worker(context: &ApplyContext, job: &Job, excluded: &BTreeSet<Box<str>>) -> bool {
     if !is_command(&job.current_op().kind) {
         return false;
     }
     let State { workers, pool, .. } = &*context.state;
     let needs = context.state.needs(job);
     let serving = workers.all().iter().filter(|(_, worker)| worker.more.queues.contains(&job.shape.queue));
-    let mut able = serving.filter(|(name, _)| !unable.contains(&***name));
-    if able.any(|(_, worker)| worker.resources.is_none_or(|free| free.fits(&needs))) {
+    let mut eligible = serving.filter(|(name, _)| !excluded.contains(&***name));
+    if eligible.any(|(_, worker)| worker.resources.is_none_or(|free| free.fits(&needs))) {
         return true;
     }
     let leading = format!("pool-{}", context.leader_term.node);
-    let works = pool.active && pool.size > 0 && context.state.pool_accepts(&job.current_op().kind, &job.shape);
+    let pool_serves_job =
+        pool.active && pool.size > 0 && context.state.pool_accepts(&job.current_op().kind, &job.shape);
     let runs_it = |pool: &WorkerRecord| {
         // When tokens are required, a pool does not run commands if they could read the node's keys.
         let runs_none = context.state.access.requires_command_isolation() && pool.info.0.contains(EXPOSES_THE_NODE);
         !runs_none && pool.resources.is_none_or(|free| free.fits(&needs))
     };
-    works && !unable.contains(&*leading) && workers.all().get(&*leading).is_some_and(runs_it)
+    pool_serves_job && !excluded.contains(&*leading) && workers.all().get(&*leading).is_some_and(runs_it)
 }
 
 /// Records that the lease holder failed to start the job.
 fn record_start_failure(context: &mut ApplyContext, id: JobId, failed: &FailureDetails) {
-    let holder = context.live_job(id).and_then(Job::lease).expect("a job under a lease has one").holder.clone();
+    let holder = context.live_job(id).and_then(Job::lease).expect("a leased job has a lease").holder.clone();
     if context.is_foreign_worker(&holder.worker) {
         return;
     }
     let rests_until = cooldown_deadline(context, &holder.worker);
     let wall = context.wall();
-    context.state.workers.update_details(&holder.worker, &mut context.state.changes, |more| {
-        let before = more.failure_streak.take();
+    context.state.workers.update_details(&holder.worker, &mut context.state.changes, |details| {
+        let before = details.failure_streak.take();
         let jobs = before.as_ref().map_or(0, |failure_streak| failure_streak.jobs).saturating_add(1);
-        more.failure_streak = Some(Box::new(StartFailureStreak {
+        details.failure_streak = Some(Box::new(StartFailureStreak {
             jobs,
             job: id,
             reason: failed.reason.into(),
@@ -167,7 +169,10 @@ pub fn reset_failure_streak(context: &mut ApplyContext, worker: &str) {
         if suspect_streak(context, worker).is_some() {
             context.wake_all();
         }
-        context.state.workers.update_details(worker, &mut context.state.changes, |more| more.failure_streak = None);
+        context
+            .state
+            .workers
+            .update_details(worker, &mut context.state.changes, |details| details.failure_streak = None);
     }
 }
 
@@ -181,8 +186,8 @@ pub fn claim_allowance(context: &ApplyContext, worker: &str) -> u32 {
 pub fn start_cooldown(context: &mut ApplyContext, worker: &str) {
     if suspect_streak(context, worker).is_some() {
         let until = cooldown_deadline(context, worker);
-        context.state.workers.update_details(worker, &mut context.state.changes, |more| {
-            more.failure_streak.iter_mut().for_each(|failure_streak| failure_streak.rests_until = until);
+        context.state.workers.update_details(worker, &mut context.state.changes, |details| {
+            details.failure_streak.iter_mut().for_each(|failure_streak| failure_streak.rests_until = until);
         });
         // The worker received fewer jobs than it requested, and no cooldown will expire to wake it for the rest.
         if until == ClusterMs(0) {
@@ -214,13 +219,13 @@ fn suspect_streak<'a>(context: &'a ApplyContext, worker: &str) -> Option<&'a Sta
 
 /// Clears expired cooldowns, so that the affected workers can claim jobs again.
 pub fn expire_cooldowns(context: &mut ApplyContext, chunk: usize) {
-    let over = context.state.workers.expired_cooldowns(context.now(), chunk);
-    for worker in &over {
-        context.state.workers.update_details(worker, &mut context.state.changes, |more| {
-            more.failure_streak.iter_mut().for_each(|failure_streak| failure_streak.rests_until = ClusterMs(0));
+    let expired = context.state.workers.expired_cooldowns(context.now(), chunk);
+    for worker in &expired {
+        context.state.workers.update_details(worker, &mut context.state.changes, |details| {
+            details.failure_streak.iter_mut().for_each(|failure_streak| failure_streak.rests_until = ClusterMs(0));
         });
     }
-    if !over.is_empty() {
+    if !expired.is_empty() {
         context.wake_all();
     }
 }

@@ -60,7 +60,8 @@ fn set_paused_by_name(state: &mut State, worker: &Arc<str>, gpu: &Arc<str>, paus
 
 fn check(state: &State, worker: &str, gpus: &[Arc<str>], paused: bool) -> Result<(), Refusal> {
     limits::check_count("gpus", gpus.len(), limits::DEVICES_MAX)?;
-    let (record, already_paused) = (state.workers.all().get(worker), state.paused_devices.get(worker));
+    let record = state.workers.all().get(worker);
+    let already_paused = state.paused_devices.get(worker);
     if record.is_none() && already_paused.is_none() {
         return Err(Refusal::NoWorker { name: worker.into() });
     }
@@ -105,7 +106,8 @@ pub fn record_success(context: &mut ApplyContext, id: JobId) {
     let state = &mut *context.state;
     if let Some(failed) = failed_on {
         state.workers.update_details(&failed.worker, &mut state.changes, |details| {
-            let registered: BTreeSet<_> = details.gpu_ids.iter().collect();
+            let mut registered = BTreeSet::new();
+            registered.extend(details.gpu_ids.iter());
             for gpu in failed.ids.iter().filter(|gpu| registered.contains(gpu)) {
                 let count = details.suspected_devices.entry(gpu.clone()).or_default();
                 *count = count.saturating_add(1);

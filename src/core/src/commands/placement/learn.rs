@@ -72,8 +72,8 @@ impl State {
         if !self.rules().unused_groups_are_evicted || new == 0 || !is_full {
             return false;
         }
-        let used: BTreeSet<&Arc<str>> =
-            self.shared.shapes.all().values().filter_map(|shape| shape.resource_group.as_ref()).collect();
+        let mut used: BTreeSet<&Arc<str>> = BTreeSet::new();
+        used.extend(self.shared.shapes.all().values().filter_map(|shape| shape.resource_group.as_ref()));
         let others = self.learned.iter().filter(|(group, _)| !used.contains(group) && !named.contains(group));
         let mut unused: Vec<(u64, Arc<str>)> = others.map(|(group, learned)| (learned.runs(), group.clone())).collect();
         unused.sort_unstable();

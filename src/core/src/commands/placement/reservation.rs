@@ -7,7 +7,8 @@ use crate::context::{ApplyContext, authorized_job::AuthorizedJob};
 /// Creates or replaces a job's reservation.
 pub fn reserve(context: &mut ApplyContext, id: JobId, reservation: CapacityReservation) {
     let job = context.live_job(id).expect("a ready job is live");
-    let (queue, is_replaced) = (job.shape.queue.clone(), job.reservation().is_some());
+    let queue = job.shape.queue.clone();
+    let is_replaced = job.reservation().is_some();
     store(context, id, Some(reservation));
     context.wake(&queue);
     if is_replaced {

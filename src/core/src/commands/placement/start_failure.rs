@@ -113,7 +113,8 @@ fn exclude_for_backoff(context: &ApplyContext, job: &Job) -> Option<Relocation> 
 }
 
 fn with_holder_excluded(context: &ApplyContext, job: &Job, exclusion: Exclusion) -> PlacementFacts {
-    let (mut facts, worker) = (job.wait.placement().clone(), &holder(job).worker);
+    let mut facts = job.wait.placement().clone();
+    let worker = &holder(job).worker;
     facts.excluded.insert(worker.clone(), exclusion);
     if !context.is_foreign_worker(worker) {
         facts.suspects.insert(worker.clone());

@@ -30,34 +30,37 @@ pub struct NewNames {
 impl NewNames {
     /// Adds the names that a job would create, or rejects the job if that would exceed a limit.
     pub fn add(&mut self, state: &State, spec: &Spec, shape: &Arc<JobShape>) -> Result<(), Refusal> {
-        let brought = Self::introduced_by(state, spec, shape);
-        if brought.is_empty() {
+        let introduced = Self::introduced_by(state, spec, shape);
+        if introduced.is_empty() {
             return Ok(());
         }
-        let (known, max) = (state.indexes.queues().len(), limits::QUEUES_MAX);
-        CardinalityLimit { known, max, kind: ClusterLimit::Queues }.check(&self.queues, &brought.queues)?;
-        let (known, max) = (state.shared.shapes.all().count(), legacy::cardinality::SHAPES_MAX);
-        CardinalityLimit { known, max, kind: ClusterLimit::Shapes }.check(&self.shapes, &brought.shapes)?;
-        check_limits(state, &self.limits, &brought.limits)?;
-        let (known, max) = (state.learned.len(), limits::RESOURCE_GROUPS_MAX);
-        CardinalityLimit { known, max, kind: ClusterLimit::ResourceGroups }
-            .check(&self.resource_groups, &brought.resource_groups)?;
-        self.extend(brought);
+        let existing = state.indexes.queues().len();
+        let max = limits::QUEUES_MAX;
+        CardinalityLimit { existing, max, kind: ClusterLimit::Queues }.check(&self.queues, &introduced.queues)?;
+        let existing = state.shared.shapes.all().count();
+        let max = legacy::cardinality::SHAPES_MAX;
+        CardinalityLimit { existing, max, kind: ClusterLimit::Shapes }.check(&self.shapes, &introduced.shapes)?;
+        check_limits(state, &self.limits, &introduced.limits)?;
+        let existing = state.learned.len();
+        let max = limits::RESOURCE_GROUPS_MAX;
+        CardinalityLimit { existing, max, kind: ClusterLimit::ResourceGroups }
+            .check(&self.resource_groups, &introduced.resource_groups)?;
+        self.extend(introduced);
         Ok(())
     }
 
     fn introduced_by(state: &State, spec: &Spec, shape: &Arc<JobShape>) -> Self {
-        let mut brought = Self::default();
+        let mut introduced = Self::default();
         if state.indexes.queue_index(&spec.queue).is_none() {
-            brought.queues.insert(spec.queue.clone());
+            introduced.queues.insert(spec.queue.clone());
         }
-        brought.limits = new_limits(state, spec);
+        introduced.limits = new_limits(state, spec);
         let group = shape.resource_group.iter().filter(|group| !state.learned.contains_key(*group));
-        brought.resource_groups.extend(group.cloned());
+        introduced.resource_groups.extend(group.cloned());
         if !state.rules().unbounded_classes && !state.shared.shapes.all().contains(shape) {
-            brought.shapes.insert(Arc::clone(shape));
+            introduced.shapes.insert(Arc::clone(shape));
         }
-        brought
+        introduced
     }
 
     fn is_empty(&self) -> bool {
@@ -65,11 +68,11 @@ impl NewNames {
         queues.is_empty() && shapes.is_empty() && limits.is_empty() && resource_groups.is_empty()
     }
 
-    fn extend(&mut self, brought: Self) {
-        self.queues.extend(brought.queues);
-        self.shapes.extend(brought.shapes);
-        self.limits.extend(brought.limits);
-        self.resource_groups.extend(brought.resource_groups);
+    fn extend(&mut self, introduced: Self) {
+        self.queues.extend(introduced.queues);
+        self.shapes.extend(introduced.shapes);
+        self.limits.extend(introduced.limits);
+        self.resource_groups.extend(introduced.resource_groups);
     }
 }
 
@@ -80,16 +83,16 @@ pub fn check_cardinality(context: &ApplyContext, spec: &Spec) -> Result<(), Refu
 
 /// The current and maximum number of names of one kind.
 struct CardinalityLimit {
-    known: usize,
+    existing: usize,
     max: usize,
     kind: ClusterLimit,
 }
 
 impl CardinalityLimit {
-    /// Checks that `more` fits in addition to the names that the batch has added so far.
-    fn check<T: Ord>(&self, so_far: &BTreeSet<T>, more: &BTreeSet<T>) -> Result<(), Refusal> {
-        let new = more.difference(so_far).count();
-        if new == 0 || self.known + so_far.len() + new <= self.max {
+    /// Checks that `added` fits in addition to the names that the batch has added so far.
+    fn check<T: Ord>(&self, planned: &BTreeSet<T>, added: &BTreeSet<T>) -> Result<(), Refusal> {
+        let new = added.difference(planned).count();
+        if new == 0 || self.existing + planned.len() + new <= self.max {
             return Ok(());
         }
         Err(StateCause::LimitReached { kind: self.kind, max: self.max as u64 }.into())
@@ -102,12 +105,15 @@ fn new_limits(state: &State, spec: &Spec) -> BTreeSet<Arc<str>> {
         return BTreeSet::new();
     }
     let ceilings = spec.limits.iter().filter(|(name, max)| max.is_some() && state.limits.get(name).is_none());
-    ceilings.map(|(name, _)| name.clone()).collect()
+    let mut names = BTreeSet::new();
+    names.extend(ceilings.map(|(name, _)| name.clone()));
+    names
 }
 
-fn check_limits(state: &State, so_far: &BTreeSet<Arc<str>>, more: &BTreeSet<Arc<str>>) -> Result<(), Refusal> {
-    let (known, max) = (state.limits.all().len(), limits::LIMIT_GROUPS_MAX);
-    CardinalityLimit { known, max, kind: ClusterLimit::LimitGroups }.check(so_far, more)
+fn check_limits(state: &State, planned: &BTreeSet<Arc<str>>, added: &BTreeSet<Arc<str>>) -> Result<(), Refusal> {
+    let existing = state.limits.all().len();
+    let max = limits::LIMIT_GROUPS_MAX;
+    CardinalityLimit { existing, max, kind: ClusterLimit::LimitGroups }.check(planned, added)
 }
 
 /// Evicts unused groups if the groups of these jobs would not fit. If all groups have live jobs, every submission with

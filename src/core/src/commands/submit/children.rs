@@ -66,9 +66,9 @@ fn submit_authorized(
         Some(refusal) => vec![Err(refusal); jobs.len()],
         None => submit::submit_batch(context, &jobs, atomic),
     };
-    let faults = results.iter().filter_map(|result| result.as_ref().err());
-    match faults.into_iter().find(|fault| **fault != Refusal::Aborted) {
-        Some(fault) if atomic => Err(fault.clone()),
+    let rejections = results.iter().filter_map(|result| result.as_ref().err());
+    match rejections.into_iter().find(|rejection| **rejection != Refusal::Aborted) {
+        Some(rejection) if atomic => Err(rejection.clone()),
         _ => Ok(to_child_results(results, context.state.rules())),
     }
 }
@@ -99,23 +99,29 @@ fn submit_or_defer(
     jobs: Vec<BatchItem>,
 ) -> Result<Vec<ChildResult>, Refusal> {
     // Check permissions now, because deferred jobs are submitted later without the token.
-    for (at, spec) in jobs.iter().enumerate().filter_map(|(at, job)| Some((at, job.as_ref().ok()?))) {
+    for (position, spec) in jobs.iter().enumerate().filter_map(|(position, job)| Some((position, job.as_ref().ok()?))) {
         context
             .authorize_new_job(&spec.queue, spec.unique.as_deref())
-            .map_err(|fault| child_error(at, scope_denial_to_invalid(context, fault)))?;
+            .map_err(|rejection| child_error(position, scope_denial_to_invalid(context, rejection)))?;
     }
-    let faults = submit::find_rejections(context, &jobs);
-    let full = faults.iter().map(|(_, fault)| fault).find(|fault| matches!(fault, Refusal::QueueFull { .. })).cloned();
-    if let Some(closed) = full.or_else(|| context.state.drain.refusal().filter(|_| faults.is_empty())) {
+    let rejections = submit::find_rejections(context, &jobs);
+    let full = rejections
+        .iter()
+        .map(|(_, rejection)| rejection)
+        .find(|rejection| matches!(rejection, Refusal::QueueFull { .. }))
+        .cloned();
+    if let Some(closed) = full.or_else(|| context.state.drain.refusal().filter(|_| rejections.is_empty())) {
         // Only valid specs can be deferred, so a child that is already rejected fails the finish.
-        if let Some((at, fault)) = jobs.iter().enumerate().find_map(|(at, job)| Some((at, job.as_ref().err()?))) {
-            return Err(child_error(at, fault.clone()));
+        if let Some((position, rejection)) =
+            jobs.iter().enumerate().find_map(|(position, job)| Some((position, job.as_ref().err()?)))
+        {
+            return Err(child_error(position, rejection.clone()));
         }
         let jobs = jobs.into_iter().flatten().collect();
         return Ok(deferred_children::defer(context, parent, jobs, &closed));
     }
-    match faults.into_iter().next() {
-        Some((at, fault)) => Err(child_error(at, fault)),
+    match rejections.into_iter().next() {
+        Some((position, rejection)) => Err(child_error(position, rejection)),
         None => {
             let results = submit::submit_batch(context, &jobs, false);
             Ok(to_child_results(results, context.state.rules()))
@@ -125,18 +131,18 @@ fn submit_or_defer(
 
 /// Reports a queue outside the submitter's scope as an invalid job. The error is permanent, and a lease holder would
 /// keep retrying a call that is merely forbidden.
-fn scope_denial_to_invalid(context: &ApplyContext, fault: Refusal) -> Refusal {
-    match fault {
+fn scope_denial_to_invalid(context: &ApplyContext, rejection: Refusal) -> Refusal {
+    match rejection {
         Refusal::Denied(Denial::Queue { queue, reach }) if context.state.rules().children_belong_to_submitter => {
             FieldCause::QueueOutOfScope { queue, allowed: reach }.at("queue")
         }
-        fault => fault,
+        rejection => rejection,
     }
 }
 
 /// Prefixes the error's field with the child's position, so that the lease holder can identify the invalid child.
-fn child_error(at: usize, fault: Refusal) -> Refusal {
-    fault.within(&format!("jobs[{at}]"))
+fn child_error(position: usize, rejection: Refusal) -> Refusal {
+    rejection.within(&format!("jobs[{position}]"))
 }
 
 /// Returns the most recent reasons of a live job.

@@ -68,12 +68,14 @@ pub fn record_deletion(context: &mut ApplyContext, id: JobId, status: Status) {
         .waiting_for(id)
         .filter(|_| context.state.rules().deferred_dependencies_are_protected);
     let unmet: Vec<_> = waiting.filter(|(accept, _)| is_unmet(*accept)).collect();
-    let is_meant = |depends: &Depends| depends.on == JobRef::Id(id) && is_unmet(depends.accept);
+    let is_affected = |depends: &Depends| depends.on == JobRef::Id(id) && is_unmet(depends.accept);
     for (accept, (parent, op)) in unmet {
         let mut jobs = context.read(keys::DeferredChildren(parent, op)).expect("deferred children have a row");
-        for spec in jobs.iter_mut().filter(|spec| spec.ops.iter().flat_map(|op| &op.depends).any(is_meant)) {
+        for spec in jobs.iter_mut().filter(|spec| spec.ops.iter().flat_map(|op| &op.depends).any(is_affected)) {
             let depends = Arc::make_mut(spec).ops.iter_mut().flat_map(|op| &mut op.depends);
-            depends.filter(|depends| is_meant(depends)).for_each(|depends| depends.on = JobRef::Id(UNMET_DEPENDENCY));
+            depends
+                .filter(|depends| is_affected(depends))
+                .for_each(|depends| depends.on = JobRef::Id(UNMET_DEPENDENCY));
         }
         context.state.deferred_children.replace_dependency((id, UNMET_DEPENDENCY), accept, (parent, op));
         context.state.changes.put(keys::DeferredChildren(parent, op), jobs);
@@ -111,18 +113,21 @@ fn submit_part(context: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<S
         // Jobs in a cycle have no dependency order. Submit them all, so that they are rejected as in a regular request.
         now = (0..jobs.len()).collect();
     }
-    let part = now
-        .iter()
-        .map(|at| drop_deleted_references(context, rewrite_references(&jobs[*at], *at, &awaited, &now, |_| None)));
+    let part = now.iter().map(|position| {
+        drop_deleted_references(context, rewrite_references(&jobs[*position], *position, &awaited, &now, |_| None))
+    });
     let part: Vec<BatchItem> = part.collect();
     let results = submit::submit_deferred(context, &part);
-    let mut children: BTreeMap<usize, ChildResult> =
-        now.iter().copied().zip(applied::to_child_results(results, context.state.rules())).collect();
+    let mut children: BTreeMap<usize, ChildResult> = BTreeMap::new();
+    children.extend(now.iter().copied().zip(applied::to_child_results(results, context.state.rules())));
     reject_dependents(context, &awaited, &mut children);
-    let left: BTreeSet<usize> = (0..jobs.len()).filter(|at| !children.contains_key(at)).collect();
+    let mut remaining: BTreeSet<usize> = BTreeSet::new();
+    remaining.extend((0..jobs.len()).filter(|position| !children.contains_key(position)));
     let submitted = |on: usize| children.get(&on).and_then(ChildResult::id);
-    let deferred: Vec<_> =
-        left.iter().map(|at| rewrite_references(&jobs[*at], *at, &awaited, &left, submitted)).collect();
+    let deferred: Vec<_> = remaining
+        .iter()
+        .map(|position| rewrite_references(&jobs[*position], *position, &awaited, &remaining, submitted))
+        .collect();
     if !deferred.is_empty() {
         context.state.deferred_children.insert(parent, op, &deferred);
         context.state.changes.put(keys::DeferredChildren(parent, op), deferred);
@@ -134,12 +139,12 @@ fn submit_part(context: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<S
 fn list_dependencies(jobs: &[Arc<Spec>]) -> Vec<Vec<Option<usize>>> {
     let members: Vec<BatchItem> = jobs.iter().cloned().map(Ok).collect();
     let names = batch::index_names(&members);
-    let member = |at: usize, on: &JobRef| match batch::resolve_reference(on, at, &names) {
+    let member = |position: usize, on: &JobRef| match batch::resolve_reference(on, position, &names) {
         Ok(DependencyTarget::Member(member)) => Some(member),
         _ => None,
     };
-    let of_job = |(at, job): (usize, &Arc<Spec>)| {
-        job.ops.iter().flat_map(|op| &op.depends).map(|depends| member(at, &depends.on)).collect()
+    let of_job = |(position, job): (usize, &Arc<Spec>)| {
+        job.ops.iter().flat_map(|op| &op.depends).map(|depends| member(position, &depends.on)).collect()
     };
     jobs.iter().enumerate().map(of_job).collect()
 }
@@ -149,19 +154,20 @@ fn list_dependencies(jobs: &[Arc<Spec>]) -> Vec<Vec<Option<usize>>> {
 fn select_in_dependency_order(awaited: &[Vec<Option<usize>>], capacity: u64) -> BTreeSet<usize> {
     let mut waiters: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     let mut open: Vec<usize> = vec![0; awaited.len()];
-    for (at, on) in awaited.iter().enumerate() {
+    for (position, on) in awaited.iter().enumerate() {
         for on in on.iter().flatten() {
-            waiters.entry(*on).or_default().push(at);
-            open[at] += 1;
+            waiters.entry(*on).or_default().push(position);
+            open[position] += 1;
         }
     }
-    let mut next: BinaryHeap<Reverse<usize>> = (0..open.len()).filter(|at| open[*at] == 0).map(Reverse).collect();
+    let mut next: BinaryHeap<Reverse<usize>> =
+        (0..open.len()).filter(|position| open[*position] == 0).map(Reverse).collect();
     let mut chosen = BTreeSet::new();
     while (chosen.len() as u64) < capacity
-        && let Some(Reverse(at)) = next.pop()
+        && let Some(Reverse(position)) = next.pop()
     {
-        chosen.insert(at);
-        for waiter in waiters.remove(&at).unwrap_or_default() {
+        chosen.insert(position);
+        for waiter in waiters.remove(&position).unwrap_or_default() {
             open[waiter] -= 1;
             next.extend((open[waiter] == 0).then_some(Reverse(waiter)));
         }
@@ -172,21 +178,21 @@ fn select_in_dependency_order(awaited: &[Vec<Option<usize>>], capacity: u64) -> 
 /// Rewrites a spec's references for a list that contains only `members`. References to `submitted` jobs become IDs.
 fn rewrite_references(
     spec: &Arc<Spec>,
-    at: usize,
+    position: usize,
     awaited: &[Vec<Option<usize>>],
     members: &BTreeSet<usize>,
     submitted: impl Fn(usize) -> Option<JobId>,
 ) -> Arc<Spec> {
-    if awaited[at].iter().all(Option::is_none) {
+    if awaited[position].iter().all(Option::is_none) {
         return spec.clone();
     }
     let mut spec = spec.clone();
     let depends = Arc::make_mut(&mut spec).ops.iter_mut().flat_map(|op| &mut op.depends);
-    for (depends, on) in depends.zip(&awaited[at]) {
+    for (depends, on) in depends.zip(&awaited[position]) {
         match (on.map(|on| (on, submitted(on))), &depends.on) {
             (Some((_, Some(id))), _) => depends.on = JobRef::Id(id),
             (Some((on, None)), JobRef::Back(_)) => {
-                depends.on = JobRef::Back(members.range(on..at).count() as u32);
+                depends.on = JobRef::Back(members.range(on..position).count() as u32);
             }
             _ => {}
         }
@@ -223,13 +229,15 @@ fn reject_dependents(
     let mut refused = children.values().filter(|child| child.id().is_none()).count();
     while refused > 0 {
         refused = 0;
-        for (at, on) in awaited.iter().enumerate() {
+        for (position, on) in awaited.iter().enumerate() {
             let is_refused = |on: &&usize| children.get(on).is_some_and(|child| child.id().is_none());
-            if !children.contains_key(&at)
+            if !children.contains_key(&position)
                 && let Some(on) = on.iter().flatten().find(is_refused)
             {
-                children
-                    .insert(at, ChildResult::rejected(batch::rejected_dependency_error(*on), context.state.rules()));
+                children.insert(
+                    position,
+                    ChildResult::rejected(batch::rejected_dependency_error(*on), context.state.rules()),
+                );
                 refused += 1;
             }
         }
@@ -242,8 +250,8 @@ fn update_deferred_results(context: &mut ApplyContext, parent: JobId, op: u32, c
     let Some(result) = context.read(keys::Result(parent, op)) else { return };
     let mut jobs = result.jobs;
     let deferred = jobs.iter_mut().filter(|job| job.is_deferred());
-    for (at, job) in deferred.enumerate() {
-        if let Some(child) = children.get(&at) {
+    for (position, job) in deferred.enumerate() {
+        if let Some(child) = children.get(&position) {
             job.clone_from(child);
         }
     }

@@ -24,7 +24,8 @@ impl ApplyContext<'_> {
         if !self.state.rules().batches || deps.iter().all(|dep| dep.group_position().is_none()) {
             return;
         }
-        let groups: BTreeMap<u32, Arc<str>> = group_dependencies(spec).collect();
+        let mut groups: BTreeMap<u32, Arc<str>> = BTreeMap::new();
+        groups.extend(group_dependencies(spec));
         let mut bindings = self.state.bindings(self.rows, id);
         for (dep, group) in deps.iter().filter_map(|dep| Some((dep, &groups[&dep.group_position()?]))) {
             if bindings.iter().all(|(bound, _)| bound != group) {
@@ -35,7 +36,8 @@ impl ApplyContext<'_> {
                 }
             }
             if !dep.is_pending() && dep.group_position().is_some_and(|position| lists_statuses(spec, position)) {
-                let batches: Vec<BatchId> = bindings.iter().filter(|(of, _)| of == group).map(|(_, id)| *id).collect();
+                let batches: Vec<BatchId> =
+                    bindings.iter().filter(|(bound_group, _)| bound_group == group).map(|(_, id)| *id).collect();
                 self.end_by_callback(&batches, id, spec.submitted_by.as_deref());
             }
         }
@@ -123,7 +125,7 @@ impl ApplyContext<'_> {
         for id in batches {
             let batch = self.batch(*id);
             let may_end =
-                *batch.owner == *SHARED_OWNER || user.is_none_or(|it| self.state.may_change_batch(it, &batch));
+                *batch.owner == *SHARED_OWNER || user.is_none_or(|user| self.state.may_change_batch(user, &batch));
             if may_end && !batch.has_ended && batch.last_member < Some(callback) {
                 self.save_batch(Batch { has_ended: true, ..batch });
             }

@@ -30,8 +30,9 @@ impl ApplyContext<'_> {
         let (stored, _) = self.spec(id).expect("each job has a spec");
         let user = submitted.submitted_by.as_deref().unwrap_or(&self.principal);
         let owner: Arc<str> = self.state.batch_owner(Some(user)).into();
-        let exempt = self.inherit_from_parent(submitted, None).into_iter().filter(|it| !it.is_counted());
-        let exempt: Vec<Arc<str>> = exempt.map(|it| self.batch(it.batch).group).collect();
+        let exempt =
+            self.inherit_from_parent(submitted, None).into_iter().filter(|membership| !membership.is_counted());
+        let exempt: Vec<Arc<str>> = exempt.map(|membership| self.batch(membership.batch).group).collect();
         for group in submitted.groups.iter().filter(|group| !exempt.contains(group)) {
             if self.state.rules().membership_defines_batches {
                 self.repair_failures(id, &stored, group);
@@ -67,16 +68,18 @@ impl ApplyContext<'_> {
             return self.enroll_by_spec(id, spec, group, owner, how);
         }
         let (finished, memberships) = self.read_member(id, spec, group);
-        let in_batch = |batch: BatchId| memberships.iter().find(|it| it.batch == batch);
+        let in_batch = |batch: BatchId| memberships.iter().find(|membership| membership.batch == batch);
         if let Some(batch) = self.current_batch(group, owner) {
             let is_abandoned = finished.is_some() && batch.is_reset && self.is_over(&batch, how);
-            if !is_abandoned && in_batch(batch.id).is_some_and(|it| it.is_counted() && it.is_in_group()) {
+            if !is_abandoned
+                && in_batch(batch.id).is_some_and(|membership| membership.is_counted() && membership.is_in_group())
+            {
                 return;
             }
         }
         let batch = self.open_batch(id, group, owner, how);
         // A successor with the same key already does this job's work. A job that was removed or corrected returns.
-        let is_superseded = match in_batch(batch).map(|it| it.standing) {
+        let is_superseded = match in_batch(batch).map(|membership| membership.standing) {
             Some(Standing::Dropped) => true,
             Some(Standing::Replaced) => self.has_successor_with_key(id, spec),
             _ => false,
@@ -96,7 +99,10 @@ impl ApplyContext<'_> {
     pub(super) fn take_place(&mut self, id: JobId, spec: &Spec, place: Membership) {
         let group = self.batch(place.batch).group;
         let (finished, mut others) = self.read_member(id, spec, &group);
-        let old = others.iter().position(|it| it.batch == place.batch).map(|position| others.remove(position));
+        let old = others
+            .iter()
+            .position(|membership| membership.batch == place.batch)
+            .map(|position| others.remove(position));
         let role = match old {
             Some(old) if old.is_in_group() => old.role,
             _ if place.is_in_group() => self.member_role(spec, &group, &others),
@@ -152,7 +158,7 @@ impl ApplyContext<'_> {
         memberships.sort_unstable();
         let recent = memberships.len().saturating_sub(RECENT_BATCHES);
         let mut left: Vec<Membership> =
-            memberships.extract_if(recent.., |it| is_previous(self.batch(it.batch))).collect();
+            memberships.extract_if(recent.., |membership| is_previous(self.batch(membership.batch))).collect();
         let excess = (memberships.len() + 1).saturating_sub(limits::INHERITED_BATCHES_MAX);
         left.extend(memberships.drain(..excess));
         left
@@ -170,7 +176,9 @@ impl ApplyContext<'_> {
         if awaits_group(spec, group) {
             return BatchRole::Callback;
         }
-        let is_member_of = |batch: &Batch| others.iter().any(|it| it.batch == batch.id && it.role == BatchRole::Member);
+        let is_member_of = |batch: &Batch| {
+            others.iter().any(|membership| membership.batch == batch.id && membership.role == BatchRole::Member)
+        };
         if spec.groups.contains(group) && !self.state.current_batches(self.rows, group).iter().any(is_member_of) {
             BatchRole::Member
         } else {

@@ -25,7 +25,9 @@ impl ApplyContext<'_> {
         let mut failures = Vec::new();
         if let Some(id) = self.state.indexes.job_with_unique_key(key).filter(|id| self.state.live[id].has_failed()) {
             let counted = self.state.dependencies.batches.counted_memberships(id);
-            failures.extend(counted.into_iter().filter(|it| it.is_in_group()).map(|membership| (id, membership)));
+            failures.extend(
+                counted.into_iter().filter(|membership| membership.is_in_group()).map(|membership| (id, membership)),
+            );
         }
         failures.extend(self.read_failed_key(group, key));
         failures.retain(|(_, membership)| {
@@ -49,7 +51,9 @@ impl ApplyContext<'_> {
     /// Forgets the failure of job `id` in a batch. A newer failure with the same key remains.
     pub(super) fn remove_failed_key(&mut self, group: &Arc<str>, key: &Arc<str>, id: JobId, batch: BatchId) {
         let mut failures = self.read_failed_key(group, key);
-        if let Some(position) = failures.iter().position(|(failed, it)| *failed == id && it.batch == batch) {
+        if let Some(position) =
+            failures.iter().position(|(failed, membership)| *failed == id && membership.batch == batch)
+        {
             failures.remove(position);
             self.write_failed_key(group, key, failures);
         }

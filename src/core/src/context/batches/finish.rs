@@ -194,7 +194,8 @@ impl ApplyContext<'_> {
 
     /// Follows the dependencies that a job is still waiting for or did not accept, nearest first.
     fn causes(&self, job: &Job) -> Causes {
-        let (mut causes, mut unvisited) = (Causes::default(), VecDeque::from([(job.id, true)]));
+        let mut causes = Causes::default();
+        let mut unvisited = VecDeque::from([(job.id, true)]);
         for _ in 0..CAUSES_EXAMINED_MAX {
             let Some((id, has_ended_job)) = unvisited.pop_front() else { break };
             let Some(deps) = self.read(keys::Dependencies(id)) else { continue };

@@ -44,7 +44,8 @@ impl ApplyContext<'_> {
     fn halted_batch(&self, id: JobId) -> Option<Batch> {
         let job = self.live_job(id)?;
         self.state.dependencies.batches.counted_memberships(id).into_iter().find_map(|membership| {
-            let (limit, batch) = (failure_limit(job, membership)?, self.batch(membership.batch));
+            let limit = failure_limit(job, membership)?;
+            let batch = self.batch(membership.batch);
             (self.failures(&batch) >= u64::from(limit)).then_some(batch)
         })
     }

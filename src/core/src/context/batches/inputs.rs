@@ -30,11 +30,14 @@ impl ApplyContext<'_> {
         // Most batches have no live callback, so each batch is checked once before its members are.
         let mut is_read = BTreeMap::new();
         for (id, mut memberships) in self.stored_memberships_of_each(&ids) {
-            memberships.retain(|it| {
-                let has_reader = || self.first_reader(it.batch, JobId(0)).is_some();
-                it.is_counted() && it.has_result() && *is_read.entry(it.batch).or_insert_with(has_reader)
+            memberships.retain(|membership| {
+                let has_reader = || self.first_reader(membership.batch, JobId(0)).is_some();
+                membership.is_counted()
+                    && membership.has_result()
+                    && *is_read.entry(membership.batch).or_insert_with(has_reader)
             });
-            let reader = memberships.iter().find_map(|it| self.first_reader(it.batch, it.rank(id)));
+            let reader =
+                memberships.iter().find_map(|membership| self.first_reader(membership.batch, membership.rank(id)));
             readers.extend(reader.map(|reader| (id, reader)));
         }
         readers

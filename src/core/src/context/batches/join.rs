@@ -49,7 +49,9 @@ impl ApplyContext<'_> {
             return self.join_batches_by_spec(id, spec, origin);
         }
         let mut inherited = self.inherit_from_parent(spec, origin);
-        for membership in inherited.iter_mut().filter(|it| !spec.groups.contains(&self.batch(it.batch).group)) {
+        for membership in
+            inherited.iter_mut().filter(|membership| !spec.groups.contains(&self.batch(membership.batch).group))
+        {
             membership.role = BatchRole::Outsider;
         }
         inherited.extend(places);
@@ -70,7 +72,9 @@ impl ApplyContext<'_> {
         if !self.state.rules().batches || old.groups == new.groups {
             return;
         }
-        let is_left = |it: &Membership| it.is_in_group() && self.edit_leaves(&self.batch(it.batch), old, new);
+        let is_left = |membership: &Membership| {
+            membership.is_in_group() && self.edit_leaves(&self.batch(membership.batch), old, new)
+        };
         let (left, kept): (Vec<_>, Vec<_>) = self.batch_memberships(id).into_iter().partition(is_left);
         self.complete_memberships(id, &Spec { submitted_by: old.submitted_by.clone(), ..new.clone() }, kept);
         left.iter().for_each(|membership| self.schedule_expiry(membership.batch));
@@ -88,7 +92,7 @@ impl ApplyContext<'_> {
 
     /// Counts a retried job in the batches in which it failed.
     pub(in crate::context) fn rejoin_batches(&mut self, id: JobId, spec: &Spec, mut memberships: Vec<Membership>) {
-        for membership in memberships.iter_mut().filter(|it| it.standing == Standing::Dropped) {
+        for membership in memberships.iter_mut().filter(|membership| membership.standing == Standing::Dropped) {
             membership.standing = Standing::Counted;
         }
         self.complete_memberships(id, spec, memberships);
@@ -97,7 +101,7 @@ impl ApplyContext<'_> {
     /// Like [`Self::rejoin_batches`], for a failed job that is still live.
     pub fn rejoin_batches_if_superseded(&mut self, id: JobId) {
         let memberships = self.batch_memberships(id);
-        if memberships.iter().any(|it| it.standing == Standing::Dropped) {
+        if memberships.iter().any(|membership| membership.standing == Standing::Dropped) {
             let (spec, _) = self.spec(id).expect("a live job has a spec");
             self.rejoin_batches(id, &spec, memberships);
         }
@@ -107,7 +111,8 @@ impl ApplyContext<'_> {
     pub fn reserve_for_deferred_children(&mut self, parent: JobId) {
         let index = &mut self.state.dependencies.batches;
         for membership in index.counted_memberships(parent) {
-            let (role, standing) = (BatchRole::Outsider, Standing::Deferred);
+            let role = BatchRole::Outsider;
+            let standing = Standing::Deferred;
             index.add(parent, Membership { role, standing, ..membership.inherited_from(parent) });
         }
     }
@@ -173,13 +178,15 @@ impl ApplyContext<'_> {
 
     pub(in crate::context) fn inherit_from_parent(&self, spec: &Spec, origin: Option<Origin>) -> Vec<Membership> {
         let index = &self.state.dependencies.batches;
-        let is_in_same_group = |it: &Membership| spec.groups.contains(&self.batch(it.batch).group);
+        let is_in_same_group = |membership: &Membership| spec.groups.contains(&self.batch(membership.batch).group);
         match (self.batches.parent, origin) {
             (Some(Parent::Finishing(id)), _) => inherit(index.counted_memberships(id), id).collect(),
             (Some(Parent::Deferred(id)), _) => inherit(index.deferred_memberships(id), id).collect(),
             (Some(Parent::Step(id)), _) => {
                 let shared = index.memberships(id).into_iter().filter(is_in_same_group);
-                shared.map(|it| Membership { standing: Standing::Exempt, inherited_rank: None, ..it }).collect()
+                shared
+                    .map(|membership| Membership { standing: Standing::Exempt, inherited_rank: None, ..membership })
+                    .collect()
             }
             (None, Some(Origin::RunningJob(id))) if self.can_submit_for(id) => {
                 inherit(index.counted_memberships(id), id).filter(is_in_same_group).collect()
@@ -214,7 +221,9 @@ impl ApplyContext<'_> {
         batch.first_member = batch.first_member.min(id);
         batch.is_outdated &= batch.is_replaced;
         if how == Arrival::Work {
-            (batch.last_member, batch.has_ended, batch.is_reset) = (batch.last_member.max(Some(id)), false, false);
+            batch.last_member = batch.last_member.max(Some(id));
+            batch.has_ended = false;
+            batch.is_reset = false;
         }
         let batch_id = batch.id;
         self.save_batch(batch);
@@ -237,14 +246,17 @@ impl ApplyContext<'_> {
     /// Makes a new batch the owner's current batch. The caller saves it.
     pub(in crate::context) fn start_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
         for batch in self.state.current_batches(self.rows, group) {
-            let (id, is_replaced) = (batch.id, batch.owner == *owner);
+            let id = batch.id;
+            let is_replaced = batch.owner == *owner;
             if is_replaced || (!batch.is_outdated && self.is_over(&batch, Arrival::Work)) {
                 self.save_batch(Batch { is_outdated: true, is_replaced, ..batch });
                 self.schedule_expiry(id);
             }
         }
         self.state.dependencies.batches.last_id += 1;
-        let (id, group, owner) = (self.state.dependencies.batches.last_id, group.clone(), owner.clone());
+        let id = self.state.dependencies.batches.last_id;
+        let group = group.clone();
+        let owner = owner.clone();
         self.state.changes.put(keys::LastBatch, id);
         self.state.changes.put(keys::CurrentBatch(group.clone(), owner.clone()), id);
         Batch { id, group, owner, first_member, last_finished_at: self.wall(), ..Batch::default() }
@@ -265,8 +277,10 @@ pub(super) fn awaits_group(spec: &Spec, group: &Arc<str>) -> bool {
 
 /// Keeps one membership per batch. A generation of children can add groups, so only the newest batches remain.
 pub(in crate::context) fn keep_lowest_ranks(inherited: &mut Vec<Membership>) {
-    inherited.sort_by_key(|it| (std::cmp::Reverse(it.batch), it.standing, it.inherited_rank));
-    inherited.dedup_by_key(|it| it.batch);
+    inherited.sort_by_key(|membership| {
+        (std::cmp::Reverse(membership.batch), membership.standing, membership.inherited_rank)
+    });
+    inherited.dedup_by_key(|membership| membership.batch);
     inherited.truncate(limits::INHERITED_BATCHES_MAX);
 }
 

@@ -33,7 +33,7 @@ use raftq_types::{access::Role, ids::JobId};
 
 pub(super) use self::join::{Arrival, arrival, keep_lowest_ranks, role};
 use crate::{
-    context::{ApplyContext, legacy::batch_members::Bequests},
+    context::{ApplyContext, legacy::batch_members::InheritedPlaces},
     rows::{
         batches::{Batch, BatchId, BatchRole, Membership, SHARED_OWNER},
         keys,
@@ -54,7 +54,7 @@ pub enum Parent {
 #[derive(Default)]
 pub struct BatchContext {
     parent: Option<Parent>,
-    pub(super) bequests: Bequests,
+    pub(super) inherited_places: InheritedPlaces,
     /// Jobs with a failure limit that have begun to wait.
     arrivals: BTreeSet<JobId>,
     /// The batches of the run that submits the current job, by group.
@@ -67,9 +67,9 @@ impl ApplyContext<'_> {
     /// Runs `submit`, and treats the jobs that it creates as the children of `parent`.
     pub fn with_parent<T>(&mut self, parent: Parent, submit: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.batches.parent.replace(parent);
-        let answer = submit(self);
+        let result = submit(self);
         self.batches.parent = outer;
-        answer
+        result
     }
 
     /// Ends the group's batches whose jobs the request may change. Returns whether there is such a batch.
@@ -134,5 +134,8 @@ impl ApplyContext<'_> {
 }
 
 fn guest_batches(memberships: &[Membership]) -> BTreeSet<BatchId> {
-    memberships.iter().filter(|it| it.role == BatchRole::Guest).map(|it| it.batch).collect()
+    let guests = memberships.iter().filter(|membership| membership.role == BatchRole::Guest);
+    let mut batches = BTreeSet::new();
+    batches.extend(guests.map(|membership| membership.batch));
+    batches
 }

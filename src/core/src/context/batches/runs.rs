@@ -32,7 +32,8 @@ impl ApplyContext<'_> {
         let Some(run) = self.sending_run(sender.map(Origin::RunningJob)) else { return false };
         let owner = self.state.batch_owner(Some(&self.principal)).into();
         // In a group to which the run's own job belongs, the run's submissions join the batch of that job.
-        let is_member = self.batch_memberships(run.job).iter().any(|it| self.batch(it.batch).group == *group);
+        let is_member =
+            self.batch_memberships(run.job).iter().any(|membership| self.batch(membership.batch).group == *group);
         if !(is_member && self.can_submit_for(run.job)) {
             self.open_run_batch(&run, group, &owner);
         }
@@ -48,8 +49,11 @@ impl ApplyContext<'_> {
         let Some(run) = self.sending_run(origin) else { return };
         let owner = self.owner_of(spec);
         // In a group to which the run's own job belongs, the new job is a descendant of that job.
-        let inherited: Vec<Arc<str>> =
-            self.inherit_from_parent(spec, origin).iter().map(|it| self.batch(it.batch).group).collect();
+        let inherited: Vec<Arc<str>> = self
+            .inherit_from_parent(spec, origin)
+            .iter()
+            .map(|membership| self.batch(membership.batch).group)
+            .collect();
         for group in spec.groups.iter().filter(|group| !inherited.contains(group)) {
             let batch = self.open_run_batch(&run, group, &owner);
             self.batches.run_batches.insert(group.clone(), batch);

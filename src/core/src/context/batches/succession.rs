@@ -41,7 +41,7 @@ impl ApplyContext<'_> {
         let mut memberships = if is_live { self.batch_memberships(id) } else { self.stored_memberships(id) };
         self.remove_failure(id, membership);
         let is_final = self.state.rules().successors_take_places;
-        match memberships.iter_mut().find(|it| **it == membership) {
+        match memberships.iter_mut().find(|other| **other == membership) {
             Some(own) => own.standing = if is_final { Standing::Replaced } else { Standing::Dropped },
             None if membership.has_result() => self.edit_batch(membership.batch, |batch| batch.deleted -= 1),
             None => {}
@@ -65,7 +65,9 @@ impl ApplyContext<'_> {
         let mut places = self.give_up_places(&job, own.clone(), copy);
         if let Some(current) = self.current_job(&job).and_then(|id| self.changeable_job(id)) {
             let mut passed_on = self.memberships_of(&current);
-            passed_on.retain(|it| own.iter().any(|own| own.batch == it.batch && own.standing == Standing::Replaced));
+            passed_on.retain(|membership| {
+                own.iter().any(|own| own.batch == membership.batch && own.standing == Standing::Replaced)
+            });
             places.extend(self.give_up_places(&current, passed_on, copy));
         }
         self.record_successor(original, copy);
@@ -143,7 +145,7 @@ impl ApplyContext<'_> {
             return memberships;
         }
         let (spec, _) = self.spec(successor).expect("each job has a spec");
-        for membership in memberships.iter_mut().filter(|it| it.is_counted()) {
+        for membership in memberships.iter_mut().filter(|membership| membership.is_counted()) {
             self.take_place(successor, &spec, membership.inherited_from(id));
             membership.standing = Standing::Replaced;
         }
@@ -184,8 +186,10 @@ impl ApplyContext<'_> {
     /// A job that has not failed stays in the batches of other users, who may rely on its result.
     fn give_up_places(&mut self, job: &Job, mut memberships: Vec<Membership>, successor: JobId) -> Vec<Membership> {
         let is_repair = job.has_failed() || job.status() == Status::Canceled;
-        memberships.retain(|it| it.is_counted() && (is_repair || self.can_remove_member(&self.batch(it.batch))));
-        memberships.into_iter().map(|it| self.give_up_place(job.id, it, Some(successor))).collect()
+        memberships.retain(|membership| {
+            membership.is_counted() && (is_repair || self.can_remove_member(&self.batch(membership.batch)))
+        });
+        memberships.into_iter().map(|membership| self.give_up_place(job.id, membership, Some(successor))).collect()
     }
 
     fn changeable_job(&self, id: JobId) -> Option<Job> {
@@ -195,7 +199,10 @@ impl ApplyContext<'_> {
     fn membership_in(&mut self, id: JobId, batch: BatchId) -> Result<Membership, Refusal> {
         let job = self.find_unchecked(id).map(|found| found.job().clone());
         let memberships = job.map(|job| self.memberships_of(&job)).unwrap_or_default();
-        memberships.into_iter().find(|it| it.batch == batch && it.is_in_group()).ok_or(Refusal::NotFound { id })
+        memberships
+            .into_iter()
+            .find(|membership| membership.batch == batch && membership.is_in_group())
+            .ok_or(Refusal::NotFound { id })
     }
 
     fn memberships_of(&mut self, job: &Job) -> Vec<Membership> {

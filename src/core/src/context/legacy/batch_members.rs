@@ -18,12 +18,12 @@ use crate::{
 
 /// The memberships that replaced jobs pass on to successors that do not exist yet.
 #[derive(Default)]
-pub struct Bequests(BTreeMap<JobId, Vec<Membership>>);
+pub struct InheritedPlaces(BTreeMap<JobId, Vec<Membership>>);
 
 impl ApplyContext<'_> {
     pub(in crate::context) fn join_batches_by_spec(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
         let mut inherited = self.inherit_from_parent(spec, origin);
-        for membership in self.batches.bequests.0.remove(&id).unwrap_or_default() {
+        for membership in self.batches.inherited_places.0.remove(&id).unwrap_or_default() {
             if !membership.is_in_group() || spec.groups.contains(&self.batch(membership.batch).group) {
                 inherited.push(membership);
             }
@@ -51,13 +51,20 @@ impl ApplyContext<'_> {
         let (spec, _) = self.spec(id).expect("each job has a spec");
         let is_live = !job.status().is_final();
         let memberships = if is_live { self.batch_memberships(id) } else { self.finished_memberships(&job, &spec) };
-        memberships.into_iter().filter(|it| it.is_counted()).map(|it| self.give_up_place(id, it, None)).collect()
+        memberships
+            .into_iter()
+            .filter(|membership| membership.is_counted())
+            .map(|membership| self.give_up_place(id, membership, None))
+            .collect()
     }
 
     pub(in crate::context) fn bequeath(&mut self, id: JobId, memberships: Vec<Membership>, successor: JobId) {
         memberships.iter().for_each(|membership| self.schedule_expiry(membership.batch));
-        let counted = memberships.into_iter().filter(|it| it.is_counted());
-        self.batches.bequests.0.insert(successor, counted.map(|it| it.inherited_from(id)).collect());
+        let counted = memberships.into_iter().filter(|membership| membership.is_counted());
+        self.batches
+            .inherited_places
+            .0
+            .insert(successor, counted.map(|membership| membership.inherited_from(id)).collect());
     }
 
     pub(in crate::context) fn enroll_by_spec(
@@ -73,19 +80,20 @@ impl ApplyContext<'_> {
             Some(job) => self.finished_memberships(job, spec),
             None => self.batch_memberships(id),
         };
-        let batches = memberships.iter().map(|it| (*it, self.batch(it.batch)));
+        let batches = memberships.iter().map(|membership| (*membership, self.batch(membership.batch)));
         let (own, others): (Vec<_>, Vec<_>) =
             batches.filter(|(_, batch)| batch.group == *group).partition(|(_, batch)| batch.owner == *owner);
         let is_abandoned = |batch: &Batch| finished.is_some() && batch.is_reset && self.is_over(batch, how);
         if own.iter().any(|(_, batch)| !batch.is_replaced && !is_abandoned(batch)) {
             return;
         }
-        let is_counted_elsewhere = others.iter().any(|(it, batch)| it.is_in_group() && !batch.is_replaced);
+        let is_counted_elsewhere =
+            others.iter().any(|(membership, batch)| membership.is_in_group() && !batch.is_replaced);
         let role = if is_counted_elsewhere { BatchRole::Outsider } else { role(spec, group) };
         let membership = Membership::new(self.open_batch(id, group, owner, how), role);
         let Some(job) = finished else { return self.place_live_job(id, memberships, membership) };
-        let older: Vec<Membership> = own.iter().map(|(it, _)| *it).collect();
-        memberships.retain(|it| !older.contains(it));
+        let older: Vec<Membership> = own.iter().map(|(membership, _)| *membership).collect();
+        memberships.retain(|membership| !older.contains(membership));
         self.release_memberships(id, &older);
         self.record_outcome(&job, job.status(), memberships, &[membership]);
     }

@@ -31,7 +31,8 @@ impl ApplyContext<'_> {
         }
         let waiters = self.state.dependencies.groups.all_waiters();
         for group in self.state.active_group_names("", usize::MAX) {
-            let (batch, mut after) = (self.adopt_group(&group), JobId(0));
+            let batch = self.adopt_group(&group);
+            let mut after = JobId(0);
             while let Some(id) = self.state.dependencies.groups.next_member(&group, after) {
                 let is_callback = self.state.dependencies.groups.is_awaited_by(&group, id);
                 let mut memberships = self.state.dependencies.batches.memberships(id);
@@ -64,7 +65,8 @@ impl ApplyContext<'_> {
             let mut ends = Ends::default();
             totals.by_queue.values().for_each(|of_queue| ends.add(*of_queue));
             batch.legacy = Some(LegacyMembers { counted_in: totals.batch, ends });
-            (batch.started_at, batch.last_finished_at) = (totals.started_at, totals.last_finished_at);
+            batch.started_at = totals.started_at;
+            batch.last_finished_at = totals.last_finished_at;
             batch.finished = totals.by_queue;
         }
         let id = batch.id;
@@ -91,7 +93,8 @@ impl ApplyContext<'_> {
         let Some(legacy) = batch.legacy.as_mut().filter(|legacy| legacy.counted_in == counted_in) else { return };
         legacy.ends.uncount(job.status());
         batch.references += 1;
-        let (membership, mut memberships) = (Membership::new(id, role), self.stored_memberships(job.id));
+        let membership = Membership::new(id, role);
+        let mut memberships = self.stored_memberships(job.id);
         if job.status() != Status::Success {
             batch.failures += 1;
             self.store_failure(job, job.status(), (membership, group), Vec::new());
@@ -103,7 +106,8 @@ impl ApplyContext<'_> {
 
     /// Counts a job that finished before level 11, in a cluster that reached level 12 before it had counted the job.
     pub fn adopt_uncounted_member(&mut self, job: &Job, spec: &Spec, group: &Arc<str>) {
-        let is_counted = self.stored_memberships(job.id).iter().any(|it| self.batch(it.batch).group == *group);
+        let is_counted =
+            self.stored_memberships(job.id).iter().any(|membership| self.batch(membership.batch).group == *group);
         if !is_counted && job.extras().replaced_by.is_none() {
             self.enroll(job.id, spec, group, &SHARED_OWNER.into(), Arrival::Continuation);
         }

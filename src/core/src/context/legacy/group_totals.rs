@@ -109,7 +109,8 @@ impl ApplyContext<'_> {
         while self.can_wake()
             && let Some((group, after)) = self.state.halting.first_key_value()
         {
-            let (group, after) = (group.clone(), *after);
+            let group = group.clone();
+            let after = *after;
             let task = |context: &mut Self| context.hold_members(&group, after);
             if self.run_background_task(BackgroundTask::HoldFailedGroups, task).is_none() {
                 return;

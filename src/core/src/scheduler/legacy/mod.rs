@@ -23,31 +23,34 @@ pub fn needs(state: &State, shape: &JobShape) -> Needs {
         true => state.pool.queues.contains(&shape.queue),
         false => offer.queues.is_empty() || offer.queues.contains(&shape.queue),
     };
-    let has_less = |has: ResourceSelector, amount: u64| {
-        move |offer: &WorkerOffer| offer.resources.as_ref().and_then(has).is_some_and(|has| has < amount)
+    let has_less = |resource: ResourceSelector, amount: u64| {
+        move |offer: &WorkerOffer| offer.resources.as_ref().and_then(resource).is_some_and(|offered| offered < amount)
     };
-    let all_have_less = |has: ResourceSelector, amount: u64| {
+    let all_have_less = |resource: ResourceSelector, amount: u64| {
         let mut serving = state.workers.offers().filter(serves).peekable();
-        state.rules().learned_needs_have_ceiling && serving.peek().is_some() && serving.all(has_less(has, amount))
+        state.rules().learned_needs_have_ceiling && serving.peek().is_some() && serving.all(has_less(resource, amount))
     };
-    let is_out_of_reach = |has: ResourceSelector, amount: u64| {
+    let is_out_of_reach = |resource: ResourceSelector, amount: u64| {
         let mut departed = state.feasibility_scan.departed().filter(serves);
-        state.rules().unreachable_floors_lapse && all_have_less(has, amount) && departed.all(has_less(has, amount))
+        state.rules().unreachable_floors_lapse
+            && all_have_less(resource, amount)
+            && departed.all(has_less(resource, amount))
     };
     needs::effective(shape, learned, all_have_less, is_out_of_reach)
 }
 
-pub fn resource_ceiling(state: &State, job: &Job, has: ResourceSelector) -> Option<u64> {
+pub fn resource_ceiling(state: &State, job: &Job, resource: ResourceSelector) -> Option<u64> {
     if !state.rules().raised_needs_have_ceiling {
         return None;
     }
-    let (kind, shape) = (&job.current_op().kind, &job.shape);
+    let kind = &job.current_op().kind;
+    let shape = &job.shape;
     let serves = |worker: &&WorkerRecord| match worker.is_pool() {
         true => state.pool_accepts(kind, shape),
         false => worker.more.queues.contains(&shape.queue) || worker.offer().accepts(state.rules(), kind, shape),
     };
     let serving = state.workers.all().values().filter(serves);
-    serving.map(|worker| has(worker.resources.as_ref()?)).collect::<Option<Vec<u64>>>()?.into_iter().max()
+    serving.map(|worker| resource(worker.resources.as_ref()?)).collect::<Option<Vec<u64>>>()?.into_iter().max()
 }
 
 pub fn is_unschedulable(state: &State, kind: &str, shape: &JobShape) -> bool {
@@ -58,8 +61,8 @@ pub fn is_unschedulable(state: &State, kind: &str, shape: &JobShape) -> bool {
     let departed = state.feasibility_scan.departed().filter(|offer| offer.accepts(state.rules(), kind, shape));
     let pool_is_silent = has_slots && !state.workers.offers().any(|offer| offer.is_pool);
     let is_too_small = |offer: &WorkerOffer| offer.resources.is_some_and(|resources| !resources.fits(&needs));
-    let mut known = offers(state, kind, shape, with_pools).peekable();
-    !pool_is_silent && known.peek().is_some() && known.chain(departed).all(is_too_small)
+    let mut known_offers = offers(state, kind, shape, with_pools).peekable();
+    !pool_is_silent && known_offers.peek().is_some() && known_offers.chain(departed).all(is_too_small)
 }
 
 pub fn has_fitting_offer(state: &State, kind: &str, shape: &JobShape) -> bool {

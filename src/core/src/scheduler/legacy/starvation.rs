@@ -40,9 +40,10 @@ pub struct Moment<'a> {
 impl<'a> Moment<'a> {
     /// Returns whether a claim that receives no job might create, renew or release a reservation.
     pub fn may_reserve(self, claim: &Claim, queues: &[Arc<str>]) -> bool {
-        let (state, free) = (self.state, Capacity::of_claim(claim));
+        let state = self.state;
+        let free = Capacity::of_claim(claim);
         let mut idle = free.clone();
-        state.indexes.held_by(&claim.worker).for_each(|held| idle.give(state, &state.live[&held]));
+        state.indexes.held_by(&claim.worker).for_each(|leased| idle.give(state, &state.live[&leased]));
         state.indexes.reservations_on(&claim.worker).next().is_some()
             || (idle != free && Search::new(state, claim, &idle).run(queues).is_some())
             || self.first_starved_in_limit_groups(&self.waiting_for_limits(claim, &free, queues)).is_some()
@@ -89,13 +90,14 @@ impl<'a> Moment<'a> {
     /// Returns whether the job could run without the lower-priority jobs that this worker holds.
     pub fn is_starved_on_worker(self, worker: &str, free: &Capacity, job: &Job) -> bool {
         // A restarted worker still holds the leases of its previous process, whose resources it will never get back.
-        let is_too_small = || self.state.worker_placement(job, worker).is_some_and(|it| it.fit == Fit::TooSmall);
+        let is_too_small =
+            || self.state.worker_placement(job, worker).is_some_and(|placement| placement.fit == Fit::TooSmall);
         if (self.state.rules().unified_placement && is_too_small()) || self.state.must_avoid_neighbors(job, worker) {
             return false;
         }
         let mut capacity = free.clone();
-        let held = self.state.indexes.held_by(worker).filter_map(|id| self.state.job(id));
-        held.filter(|held| self.is_starving(held, job)).for_each(|held| capacity.give(self.state, held));
+        let leased_jobs = self.state.indexes.held_by(worker).filter_map(|id| self.state.job(id));
+        leased_jobs.filter(|leased| self.is_starving(leased, job)).for_each(|leased| capacity.give(self.state, leased));
         self.state.first_full_limit(job).is_none() && capacity.fits(self.state, job)
     }
 
@@ -104,7 +106,7 @@ impl<'a> Moment<'a> {
         let takes_place = |limit: &Arc<str>| {
             let less_urgent = indexes.lower_priority_holders(limit, (job.priority(), job.id)).take(HOLDERS_MAX);
             let mut holders = less_urgent.filter_map(|id| self.state.job(id));
-            holders.any(|held| self.is_starving(held, job) && !self.takes_turns_with(held, job))
+            holders.any(|leased| self.is_starving(leased, job) && !self.takes_turns_with(leased, job))
         };
         let is_possible = |limit: &Arc<str>| {
             self.state.limit(limit).max != Some(0) && indexes.reserved_for(limit).all(|other| other == job.id)
@@ -114,21 +116,21 @@ impl<'a> Moment<'a> {
             && job.limits().iter().any(takes_place)
     }
 
-    /// Returns whether `held` has a lower priority than `job` and has run for less than half of the time that `job` has
+    /// Returns whether `leased` has a lower priority than `job` and has run for less than half of the time that `job` has
     /// waited.
-    fn is_starving(self, held: &Job, job: &Job) -> bool {
-        let since = held.current_op().runs().reserved_at.time().unwrap_or(self.clocks.wall);
+    fn is_starving(self, leased: &Job, job: &Job) -> bool {
+        let since = leased.current_op().runs().reserved_at.time().unwrap_or(self.clocks.wall);
         let most_ms = if self.state.rules().long_reservations { WAITED_MAX_MS } else { LEGACY_WAITED_MAX_MS };
         let waited_ms = self.waited_ms(job).min(most_ms);
-        self.state.rank(held) > self.state.rank(job) && self.clocks.wall.0.saturating_sub(since.0) < waited_ms / 2
+        self.state.rank(leased) > self.state.rank(job) && self.clocks.wall.0.saturating_sub(since.0) < waited_ms / 2
     }
 
-    /// Returns whether `held` runs first only because it was its tenant's turn. The job gets the next slot at its own
+    /// Returns whether `leased` runs first only because it was its tenant's turn. The job gets the next slot at its own
     /// turn.
-    fn takes_turns_with(self, held: &Job, job: &Job) -> bool {
+    fn takes_turns_with(self, leased: &Job, job: &Job) -> bool {
         self.state.is_fair(&job.shape.queue)
-            && (&held.shape.queue, held.priority()) == (&job.shape.queue, job.priority())
-            && job.limits().iter().all(|limit| held.limits().contains(limit) || !self.state.is_limit_closed(limit))
+            && (&leased.shape.queue, leased.priority()) == (&job.shape.queue, job.priority())
+            && job.limits().iter().all(|limit| leased.limits().contains(limit) || !self.state.is_limit_closed(limit))
     }
 }
 

@@ -257,7 +257,7 @@ impl BatchIndex {
     /// Returns the counts of the batch's live members, by queue.
     pub fn live_counts(&self, batch: BatchId) -> impl Iterator<Item = (&Arc<str>, &GroupCounts)> {
         let from = self.counts.range((batch, Arc::default())..);
-        from.take_while(move |((of, _), _)| *of == batch).map(|((_, queue), counts)| (queue, counts))
+        from.take_while(move |((entry_batch, _), _)| *entry_batch == batch).map(|((_, queue), counts)| (queue, counts))
     }
 
     /// Returns a waiting member whose failure limit is at most `failures`.
@@ -306,7 +306,8 @@ impl BatchIndex {
     /// Returns the batch's callbacks whose IDs are in the range, with the positions of their dependencies.
     pub fn callbacks(&self, batch: BatchId, ids: RangeInclusive<JobId>) -> impl Iterator<Item = (JobId, u32)> {
         let from = self.callbacks.range((batch, *ids.start(), 0)..);
-        from.take_while(move |(of, id, _)| *of == batch && id <= ids.end()).map(|(_, id, position)| (*id, *position))
+        from.take_while(move |(entry_batch, id, _)| *entry_batch == batch && id <= ids.end())
+            .map(|(_, id, position)| (*id, *position))
     }
 
     /// Like [`Self::callbacks`], for the failure callbacks that wait for only this batch or for several batches.
@@ -317,8 +318,10 @@ impl BatchIndex {
         ids: RangeInclusive<JobId>,
     ) -> impl Iterator<Item = (JobId, u32)> {
         let from = self.failure_callbacks.range((batch, has_several_batches, *ids.start(), 0)..);
-        from.take_while(move |(of, several, id, _)| (*of, *several) == (batch, has_several_batches) && id <= ids.end())
-            .map(|(_, _, id, position)| (*id, *position))
+        from.take_while(move |(entry_batch, several, id, _)| {
+            (*entry_batch, *several) == (batch, has_several_batches) && id <= ids.end()
+        })
+        .map(|(_, _, id, position)| (*id, *position))
     }
 
     pub fn mark_due(&mut self, batch: BatchId) {

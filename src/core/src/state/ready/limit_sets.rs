@@ -64,7 +64,7 @@ impl LimitSetIndex {
     /// priority of that job.
     pub fn contests<'a>(&'a self, limit: &'a Arc<str>) -> impl Iterator<Item = (Priority, &'a Arc<LimitSet>)> {
         let from = self.contests.range((limit.clone(), FIRST_HEAD)..);
-        from.take_while(move |((of, _), _)| of == limit).map(|((_, head), part)| (head.0, part))
+        from.take_while(move |((entry_limit, _), _)| entry_limit == limit).map(|((_, head), part)| (head.0, part))
     }
 
     /// Returns the sets that have this contested part, in the order of their first ready jobs.
@@ -73,12 +73,15 @@ impl LimitSetIndex {
     }
 
     pub fn heads<'a>(&'a self, set: &'a Arc<LimitSet>) -> impl Iterator<Item = ClassHead> {
-        self.heads.range((set.clone(), FIRST_HEAD)..).take_while(move |(of, _)| of == set).map(|(_, head)| *head)
+        self.heads
+            .range((set.clone(), FIRST_HEAD)..)
+            .take_while(move |(entry_set, _)| entry_set == set)
+            .map(|(_, head)| *head)
     }
 
     pub fn sets_with<'a>(&'a self, limit: &'a Arc<str>) -> impl Iterator<Item = &'a Arc<LimitSet>> {
         let from = self.by_limit.range((limit.clone(), Arc::default())..);
-        from.take_while(move |(of, _)| of == limit).map(|(_, set)| set)
+        from.take_while(move |(entry_limit, _)| entry_limit == limit).map(|(_, set)| set)
     }
 
     /// Returns whether jobs with different sets use this group.

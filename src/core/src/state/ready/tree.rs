@@ -178,7 +178,8 @@ mod tests {
 
     /// Returns the keys whose size is at most `ram_mb`, and the number of size comparisons.
     fn fitting(tree: &SizeTree<u64, ()>, ram_mb: u64) -> (Vec<u64>, usize) {
-        let (mut keys, comparisons) = (Vec::new(), Cell::new(0));
+        let mut keys = Vec::new();
+        let comparisons = Cell::new(0);
         let accepts = |sizes: &Summary| {
             comparisons.set(comparisons.get() + 1);
             sizes.min.ram_mb <= ram_mb
@@ -195,7 +196,8 @@ mod tests {
         fn visit_after_random_changes_matches_a_filtered_map(
             changes in prop::collection::vec((0..60_u64, 0..10_u64), 0..200),
         ) {
-            let (mut tree, mut map) = (SizeTree::default(), BTreeMap::new());
+            let mut tree = SizeTree::default();
+            let mut map = BTreeMap::new();
             for (key, ram_mb) in changes {
                 if map.remove(&key).is_some() {
                     tree.remove(key);
