@@ -119,9 +119,11 @@ fn dispatch_within_budget(context: &mut ApplyContext, command: &Command) -> Comm
 fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
     let response = match command {
         Command::Tick { hold_wall } => commands::lease::expire::tick(context, *hold_wall),
-        Command::Submit { jobs, atomic } => commands::submit::submit(context, jobs, *atomic, OnConflict::Keep),
+        Command::Submit { jobs, atomic } => {
+            commands::submit::submit(context, jobs, Atomicity::from_flag(*atomic), OnConflict::Keep)
+        }
         Command::SubmitOnce { jobs, atomic } => {
-            commands::submit::submit(context, jobs, *atomic, OnConflict::SkipSucceeded)
+            commands::submit::submit(context, jobs, Atomicity::from_flag(*atomic), OnConflict::SkipSucceeded)
         }
         Command::SubmitAgain { jobs, atomic, earlier } => {
             commands::submit::resubmit(context, jobs, Atomicity::from_flag(*atomic), *earlier)

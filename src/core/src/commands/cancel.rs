@@ -25,6 +25,7 @@ pub fn cancel_one(
     how: CancelHow,
     reason: Option<&str>,
 ) -> Result<JobBrief, Refusal> {
+    // A workflow that has continued lives on as another job, which is the one to cancel.
     let mut found = context.find_authorized(id)?;
     if let Some(continuation) = context.latest_continuation(found.job()) {
         found = context.find_authorized(continuation)?;
@@ -41,12 +42,16 @@ pub fn cancel_one(
     if is_compensation_due(&context.state.live[&id]) {
         return Ok(context.brief(id, false));
     }
+
     if how != CancelHow::Waiting || recall::can_recall(context, id) {
         orphans::confirm_cancellation(context, id);
     }
+
+    // The children are canceled only when the job has stopped, so the job must remember how.
     if how == CancelHow::Kill && context.state.live[&id].has_steps() {
         context.change_silently(target, |job, _| job.workflow_mut().kills_children = true);
     }
+
     let changed = match status {
         Status::Queued | Status::Delayed | Status::Blocked | Status::Buried => {
             cancel_waiting(context, target, reason);
@@ -89,10 +94,10 @@ fn is_compensation_due(job: &Job) -> bool {
 }
 
 fn cancel_waiting(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
-    let who = context.principal.clone();
+    let principal = context.principal.clone();
     let had_failed = context.live_job(target.id()).is_some_and(Job::awaits_retry);
     let queue = context.change(target, |job, writer| {
-        reason.inspect(|text| append_reason(job, writer, &who, text));
+        reason.inspect(|text| append_reason(job, writer, &principal, text));
         match had_failed {
             // The handler has already ended, so no step is left to fail.
             true => job.cancel_rest(writer.clocks.wall),
@@ -100,6 +105,7 @@ fn cancel_waiting(context: &mut ApplyContext, target: AuthorizedJob, reason: Opt
         }
         job.shape.queue.clone()
     });
+
     // Discarding a failed job does not remove the failure from the totals.
     if had_failed && context.state.rules().canceled_failures_stay_counted {
         context.state.counters.ends.had_failed();
@@ -107,10 +113,11 @@ fn cancel_waiting(context: &mut ApplyContext, target: AuthorizedJob, reason: Opt
     }
 }
 
+/// A reserved job has not started, so its lease can end without waiting for the holder.
 fn cancel_reserved(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
-    let who = context.principal.clone();
+    let principal = context.principal.clone();
     let lease = context.change(target, |job, writer| {
-        reason.inspect(|text| append_reason(job, writer, &who, text));
+        reason.inspect(|text| append_reason(job, writer, &principal, text));
         let lease = job.end_lease(LeaseEnd::Canceled, writer.clocks.wall);
         job.cancel_or_compensate(writer.clocks.wall);
         lease.id
@@ -118,6 +125,7 @@ fn cancel_reserved(context: &mut ApplyContext, target: AuthorizedJob, reason: Op
     context.emit(Effect::LeaseEnded { job: target.id(), lease, expired: false });
 }
 
+/// Returns whether the job has changed. It keeps its lease, because only the holder can stop the work.
 fn cancel_running(
     context: &mut ApplyContext,
     target: AuthorizedJob,
@@ -135,24 +143,25 @@ fn cancel_running(
 }
 
 fn request_stop(context: &mut ApplyContext, target: AuthorizedJob, signal: CancelSignal, reason: Option<&str>) {
-    let who = context.principal.clone();
+    let principal = context.principal.clone();
     let lease = context.change(target, |job, writer| {
-        reason.inspect(|text| append_reason(job, writer, &who, text));
+        reason.inspect(|text| append_reason(job, writer, &principal, text));
         job.request_stop(signal);
         job.lease().expect("a running op has a lease").id
     });
     context.emit(Effect::Stop { job: target.id(), lease, signal });
 }
 
+/// Lets the current op finish first. Returns false if that was already requested.
 fn cancel_after(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) -> bool {
     let stop_requested =
         context.live_job(target.id()).and_then(|job| job.lease()).is_some_and(|lease| lease.cancel_after);
     if stop_requested {
         return false;
     }
-    let who = context.principal.clone();
+    let principal = context.principal.clone();
     context.change(target, |job, writer| {
-        reason.inspect(|text| append_reason(job, writer, &who, text));
+        reason.inspect(|text| append_reason(job, writer, &principal, text));
         job.current_op_mut().status.lease_mut().expect("a running op has a lease").cancel_after = true;
     });
 
@@ -165,10 +174,10 @@ fn cancel_after(context: &mut ApplyContext, target: AuthorizedJob, reason: Optio
 
 /// Handles a job that is already canceling. A second `kill` escalates to KILL, and any other request has no effect.
 fn escalate(context: &mut ApplyContext, target: AuthorizedJob, how: CancelHow) -> bool {
-    let op_status = &context.live_job(target.id()).expect("its status was read above").current_op().status;
-    let harder = how == CancelHow::Kill && matches!(op_status, OpStatus::Canceling(_, CancelSignal::Term));
-    if harder {
+    let op_status = &context.live_job(target.id()).expect("a canceling job is live").current_op().status;
+    let escalates = how == CancelHow::Kill && matches!(op_status, OpStatus::Canceling(_, CancelSignal::Term));
+    if escalates {
         request_stop(context, target, CancelSignal::Kill, None);
     }
-    harder
+    escalates
 }

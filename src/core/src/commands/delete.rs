@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     applied::{CommandResponse, Effect, JobBrief},
+    command::CancelHow,
     ids::{JobId, WallMs},
     job::{Job, Status},
     refusal::Refusal,
@@ -184,7 +185,7 @@ fn remove_live(context: &mut ApplyContext, job: &Job) {
     context.state.dependencies.groups.leave(job.id);
     context.state.shared.release(job);
     context.state.live_rows.remove(&mut context.state.changes, job.id);
-    context.settle_waits(job.id, false);
+    context.settle_waits(job.id, CancelHow::AfterOp);
     // The capacity that was reserved for this job is now available to other jobs.
     if job.reservation().is_some() {
         context.wake_all();

@@ -15,7 +15,7 @@ use raftq_types::{
 use crate::{
     commands::submit::{cardinality, environment},
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, unschedulable},
-    rows::{GroupEntry, keys},
+    rows::{GroupEntry, SubmittedSpec, keys},
 };
 
 /// Edits a job. If the job has changed since its spec was read, the entire request is rejected. The API then rebuilds
@@ -24,7 +24,7 @@ pub fn edit(context: &mut ApplyContext, id: JobId, edit: &JobEdit, states_needs:
     if let Ok(Some(spec)) = &edit.spec {
         cardinality::evict_unused_groups(context, &[Ok(Arc::clone(spec))]);
     }
-    let start_time = |context: &ApplyContext| context.spec(id).map(|(spec, _)| spec.when);
+    let start_time = |context: &ApplyContext| context.spec(id).map(|spec| spec.when);
     let before = start_time(context);
     match edit_one(context, id, edit, states_needs) {
         Ok(_) if context.state.rules().start_time_edits && start_time(context) != before => {
@@ -42,7 +42,7 @@ pub fn restart_delay(context: &mut ApplyContext, id: JobId) {
     if context.live_job(id).is_none() {
         return;
     }
-    let (spec, _) = context.spec(id).expect("a live job has a spec");
+    let spec = context.spec(id).expect("a live job has a spec");
     let not_before = context.not_before(spec.when);
     let submitted_at = context.submitted_at();
     context.change(AuthorizedJob::system(id), |job, _| job.wait.set_not_before(not_before));
@@ -76,14 +76,14 @@ pub fn edit_one(
     let job = found.require_waiting()?;
     let Some(spec) = spec else { return Ok(context.brief(id, false)) };
     check_spec(context, job, spec)?;
-    let (old, submitted_at) = context.spec(id).expect("a live job has a spec");
+    let SubmittedSpec { spec: old, submitted_at } = context.read(keys::Spec(id)).expect("a live job has a spec");
     replace(context, target, (&old, submitted_at), spec, states_needs);
     Ok(context.brief(id, true))
 }
 
 /// Checks that a waiting job can take this spec.
 pub fn check_spec(context: &ApplyContext, job: &Job, spec: &Spec) -> Result<(), Refusal> {
-    let (old, _) = context.spec(job.id).expect("a live job has a spec");
+    let old = context.spec(job.id).expect("a live job has a spec");
     context.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
     if !runs_same_work(&old, spec) {
         context.check_author(old.submitted_by.as_deref())?;

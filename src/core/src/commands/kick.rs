@@ -32,7 +32,7 @@ use crate::{
         brief, counts,
     },
     query::deferred_children,
-    rows::keys,
+    rows::{SubmittedSpec, keys},
 };
 
 pub fn kick(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
@@ -143,7 +143,7 @@ fn original_start_time(context: &ApplyContext, job: &Job) -> Option<NotBefore> {
     if !context.state.rules().revival_keeps_start_time || job.had_leases() {
         return None;
     }
-    let (spec, submitted_at) = context.spec(job.id).expect("each job has a spec");
+    let SubmittedSpec { spec, submitted_at } = context.read(keys::Spec(job.id)).expect("each job has a spec");
     let not_before = match spec.when {
         StartTime::RunAt(at) => Some(NotBefore::Wall(at)),
         when => submitted_at.not_before(when),
@@ -217,7 +217,7 @@ fn satisfiable_deps(context: &ApplyContext, job: &Job) -> Result<Box<[Dependency
 /// deleted before its outcome was recorded is dropped.
 fn refreshed_deps(context: &ApplyContext, job: &Job) -> Box<[Dependency]> {
     let (deps, groups) = stored_deps(context, job);
-    let spec = LazyCell::new(|| context.spec(job.id).expect("each job has a spec").0);
+    let spec = LazyCell::new(|| context.spec(job.id).expect("each job has a spec"));
     let check_dependency = |dep: &Dependency| {
         let on = if dep.group_position().is_some() { dep.on } else { context.follow_continuations(dep.on) };
         let dep = &Dependency { on, ..*dep };
@@ -241,7 +241,7 @@ pub(super) fn stored_deps(context: &ApplyContext, job: &Job) -> (Box<[Dependency
         return (Box::default(), BTreeMap::new());
     };
     let groups = match context.spec(job.id) {
-        Some((spec, _)) if deps.iter().any(|dep| dep.group_position().is_some()) => {
+        Some(spec) if deps.iter().any(|dep| dep.group_position().is_some()) => {
             dependency::group_dependencies(&spec).collect()
         }
         _ => BTreeMap::new(),

@@ -12,8 +12,14 @@ use raftq_types::{
 
 use crate::{
     context::{job_log, writer::JobRowWriter},
-    rows::{Row, RowKey},
+    rows::keys,
 };
+
+/// How often a lost final run is granted again, if the job's loss limit is lower.
+const LOST_FINAL_RUNS_MIN: u32 = 2;
+
+/// A loss after a run of this length is not attributed to the job, and resets the count of earlier losses.
+const LONG_RUN_MS: u64 = 86_400_000;
 
 /// Records the current op's attempt. Must be called while the op still has its lease.
 ///
@@ -22,9 +28,10 @@ pub fn record(job: &mut Job, writer: &mut JobRowWriter, reason: Option<&str>, re
     let op = job.current();
     let lease = job.ops[op].status.lease().expect("an attempt is recorded before its lease ends").clone();
     let runs = job.ops[op].runs();
-    let ran = runs.exec_at.time().is_some();
+    let has_run = runs.exec_at.time().is_some();
+
     let attempt = Attempt {
-        number: if ran { runs.attempts } else { 0 },
+        number: if has_run { runs.attempts } else { 0 },
         lease: lease.id,
         worker: lease.holder.worker.clone(),
         host: lease.holder.host.clone(),
@@ -45,7 +52,8 @@ pub fn record(job: &mut Job, writer: &mut JobRowWriter, reason: Option<&str>, re
         gpus: lease.gpus.clone(),
         summary: report.summary.clone(),
     };
-    writer.ran = Some(lease.id);
+
+    writer.recorded_lease = Some(lease.id);
     put(job, writer, op, attempt);
 }
 
@@ -61,13 +69,17 @@ pub fn record_without_lease(job: &mut Job, writer: &mut JobRowWriter, op: usize,
 }
 
 fn put(job: &mut Job, writer: &mut JobRowWriter, op: usize, mut attempt: Attempt) {
+    // An op's attempts form a ring. The oldest leaves first, so that its outputs make room for the new ones.
     let recorded = job.ops[op].runs().recorded;
-    let key = RowKey::Attempt(job.id, op as u32, recorded % limits::ATTEMPTS_KEPT);
+    let key = keys::Attempt(job.id, op as u32, recorded % limits::ATTEMPTS_KEPT);
     if recorded >= limits::ATTEMPTS_KEPT {
-        evict_attempt(job, writer, &key);
+        evict_attempt(job, writer, key.clone());
     }
+
+    // Within the job's size limit, outputs take precedence over the log.
     fit_outputs(job, &mut attempt);
     job_log::drop_oldest(job, writer);
+
     job.ops[op].runs_mut().recorded = recorded.wrapping_add(1);
     writer.buffer_attempt(key, Box::new(attempt));
 }
@@ -85,14 +97,14 @@ fn fit_outputs(job: &mut Job, attempt: &mut Attempt) {
 
 /// Subtracts the attempt that is about to be overwritten from the job's size, and deletes the record of its lease
 /// holder.
-fn evict_attempt(job: &mut Job, writer: &mut JobRowWriter, key: &RowKey) {
-    if let Some(Row::Attempt(old)) = writer.read(key) {
-        if writer.rules.attempts_record_holder {
-            writer.changes.delete(RowKey::WasHeldBy(job.id, old.lease.0));
-        }
-        let more = job.extras_mut();
-        more.output_bytes = more.output_bytes.saturating_sub(output_bytes(&old) as u32);
+fn evict_attempt(job: &mut Job, writer: &mut JobRowWriter, key: keys::Attempt) {
+    let Some(evicted) = writer.read(key) else { return };
+    if writer.rules.attempts_record_holder {
+        writer.changes.delete(keys::WasHeldBy(job.id, evicted.lease.0));
     }
+
+    let extras = job.extras_mut();
+    extras.output_bytes = extras.output_bytes.saturating_sub(output_bytes(&evicted) as u32);
 }
 
 fn output_bytes(attempt: &Attempt) -> u64 {
@@ -132,10 +144,10 @@ pub fn add_output_bytes(job: &mut Job, bytes: u64) {
 
 /// Appends a reason. Only the latest [`limits::REASONS_KEPT`] reasons are retained.
 pub fn append_reason(job: &mut Job, writer: &mut JobRowWriter, source: &str, text: &str) {
-    let (id, more) = (job.id, job.extras_mut());
+    let count = job.extras().reasons;
     let reason = Reason { source: source.into(), text: text.into(), at: writer.clocks.wall };
-    writer.changes.put(RowKey::Reason(id, more.reasons % limits::REASONS_KEPT), Row::Reason(reason));
-    more.reasons = more.reasons.wrapping_add(1);
+    writer.changes.put(keys::Reason(job.id, count % limits::REASONS_KEPT), reason);
+    job.extras_mut().reasons = count.wrapping_add(1);
 }
 
 /// Buries or fails a job whose op will not be retried, according to the job's policy.
@@ -143,6 +155,7 @@ pub fn give_up(job: &mut Job, writer: &mut JobRowWriter) {
     if job.is_compensating() && !writer.rules.reliable_compensation {
         return job.cancel_rest(writer.clocks.wall);
     }
+
     // A final run that has recorded nothing must not hide why the job ran out of attempts. A cancellation stays
     // due instead, so that a retry delivers it.
     let final_run = job.final_run().filter(|cause| !job.is_compensating() || **cause != FinalRun::canceled());
@@ -152,6 +165,7 @@ pub fn give_up(job: &mut Job, writer: &mut JobRowWriter) {
         let attempt = Attempt { ended_at, fail_reason: Some(reason), error, summary, ..Attempt::default() };
         put(job, writer, job.current(), attempt);
     }
+
     writer.give_up();
     match job.policy.on_failure.action() {
         // An unfinished compensation stays live whatever the policy, because no parent is left to handle its failure.
@@ -165,7 +179,8 @@ pub fn run_out_of_attempts(job: &mut Job, writer: &mut JobRowWriter) {
     if !job.has_earned_final_run() {
         return give_up(job, writer);
     }
-    let (_, attempt) = writer.attempt.as_ref().expect("the last attempt was just recorded");
+
+    let attempt = writer.latest_attempt().expect("the last attempt was just recorded");
     let reason = attempt.fail_reason.clone().unwrap_or_else(|| fail_reason::OTHER.into());
     job.step_state_mut().begin_final_run(FinalRun {
         reason,
@@ -190,20 +205,14 @@ pub fn fail(job: &mut Job, writer: &mut JobRowWriter) {
     job.fail_rest(writer.clocks.wall);
 }
 
-/// How often a lost final run is granted again, if the job's loss limit is lower.
-const LOST_FINAL_RUNS_MIN: u32 = 2;
-
-/// A loss after a run of this length is not attributed to the job, and resets the count of earlier losses.
-const LONG_RUN_MS: u64 = 86_400_000;
-
 /// Counts a lost attempt of the current op, whose lease has already been removed. Requeues the job or applies its
 /// failure policy (docs/guides/retries.md, Lost workers).
 pub fn record_loss(job: &mut Job, writer: &mut JobRowWriter) {
     let runs = job.current_op_mut().runs_mut();
     let ran_ms = runs.exec_at.time().map_or(0, |since| writer.clocks.wall.0.saturating_sub(since.0));
     // A job that crashes its workers does so sooner. The reset applies since feature level 7.
-    let begins_anew = writer.rules.long_runs_reset_losses && ran_ms >= LONG_RUN_MS;
-    runs.lost = if begins_anew { 1 } else { runs.lost.saturating_add(1) };
+    let resets_count = writer.rules.long_runs_reset_losses && ran_ms >= LONG_RUN_MS;
+    runs.lost = if resets_count { 1 } else { runs.lost.saturating_add(1) };
 
     let runs_again = match job.final_run() {
         Some(_) if writer.rules.reliable_compensation && !job.run_facts().is_in_compensation_step => {
@@ -231,6 +240,7 @@ fn absorb_loss(job: &mut Job) -> bool {
     if runs_steps && job.step_retries().is_none() {
         return job.current_op().runs().lost <= job.policy.lost_limit;
     }
+
     let limit = job.retry_limit();
     let runs = job.current_op_mut().runs_mut();
     let has_retries = runs.retries_used < limit;
@@ -247,11 +257,13 @@ pub fn delay(job: &mut Job, now: ClusterMs, delay_ms: u64) {
 /// doubles up to `backoff_cap_ms`, plus jitter of up to one base. The jitter is derived from the job and the attempt,
 /// so every replica computes the same delay.
 pub fn backoff_ms(job: &Job, failures: u32) -> u64 {
-    let (base, cap) = (job.policy.backoff_base_ms, job.policy.backoff_cap_ms);
-    let doubled = base.saturating_mul(1u64.checked_shl(failures.saturating_sub(1)).unwrap_or(u64::MAX));
-    let attempt = job.current_op().runs().recorded;
-    let jitter = mix(job.id, attempt) % base.saturating_add(1);
-    doubled.min(cap).saturating_add(jitter).min(limits::DELAY_MS_MAX)
+    let base_ms = job.policy.backoff_base_ms;
+    let factor = 1u64.checked_shl(failures.saturating_sub(1)).unwrap_or(u64::MAX);
+    let capped_ms = base_ms.saturating_mul(factor).min(job.policy.backoff_cap_ms);
+
+    // The jitter comes after the cap, or all jobs that have reached the cap would retry together.
+    let jitter_ms = mix(job.id, job.current_op().runs().recorded) % base_ms.saturating_add(1);
+    capped_ms.saturating_add(jitter_ms).min(limits::DELAY_MS_MAX)
 }
 
 /// The splitmix64 hash. This function must never change, because replicas of different versions must agree.

@@ -128,7 +128,7 @@ impl RequestPermissions {
         // A gateway submits jobs as the user that it acts for.
         let acts_as_user = self.token.speaks_for_others && context.state.rules().gateway_acts_as_user;
         let user = if acts_as_user { &context.principal } else { &self.token.user };
-        context.spec(id).is_some_and(|(spec, _)| spec.submitted_by.as_deref() == Some(&**user))
+        context.spec(id).is_some_and(|spec| spec.submitted_by.as_deref() == Some(&**user))
     }
 
     /// See [`ApplyContext::authorize_new_job`].

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::{Activity, Effect},
-    command::panic_record::ApplyUnits,
+    command::{CancelHow, panic_record::ApplyUnits},
     ids::{JobId, LeaseId, WallMs},
     job::{Dependency, Job, JobShape, LossHistory, Status},
 };
@@ -24,6 +24,7 @@ use crate::context::{
     authorized_job::AuthorizedJob,
     lifecycle::StatusChange,
     resolve_dependencies::apply_dependency_outcomes,
+    waits::child_cancellation,
     writer::{JobRowWriter, PendingAttempt},
 };
 
@@ -60,7 +61,7 @@ struct JobChange {
     attempt: Option<PendingAttempt>,
     ended_lease: Option<EndedLease>,
     begins_compensation: bool,
-    kills_children: bool,
+    child_cancellation: CancelHow,
     give_up_reason: Option<&'static str>,
     /// The job's `max_fails`, if this change is its final failure.
     failure_limit: Option<u32>,
@@ -218,7 +219,7 @@ impl ApplyContext<'_> {
     /// Tells the children and the batches of a job that it will not succeed.
     fn propagate_failure(&mut self, change: &JobChange) {
         if change.begins_compensation {
-            self.cancel_waits(change.id, change.kills_children);
+            self.cancel_waits(change.id, change.child_cancellation);
         }
         if let Some(max_fails) = change.failure_limit {
             self.check_failure_limit(change.id, max_fails);
@@ -234,7 +235,7 @@ impl UnindexedJob<'_> {
     fn complete_edit(mut self) -> JobChange {
         // The rules can end the job, so note first what the edit itself has decided.
         let begins_compensation = self.job.is_compensating() && !self.before.is_compensating;
-        let kills_children = self.job.workflow().is_some_and(|workflow| workflow.kills_children);
+        let child_cancellation = child_cancellation(self.job);
 
         self.job.end_if_superseded(self.writer.clocks.wall);
         if self.writer.rules.lost_jobs_are_isolated {
@@ -249,9 +250,10 @@ impl UnindexedJob<'_> {
         JobChange {
             id: job.id,
             before,
-            ended_lease: has_lease_ended.then(|| EndedLease { recorded: writer.ran, shape: job.shape.clone() }),
+            ended_lease: has_lease_ended
+                .then(|| EndedLease { recorded: writer.recorded_lease, shape: job.shape.clone() }),
             begins_compensation,
-            kills_children,
+            child_cancellation,
             give_up_reason: writer.give_up_reason,
             failure_limit: job.policy.max_fails.filter(|_| writer.give_up_reason.is_some() && job.has_failed()),
             attempt: writer.attempt,

@@ -11,7 +11,7 @@ use raftq_types::{
 
 use crate::{
     context::ApplyContext,
-    rows::{Row, keys},
+    rows::{keys, workflow::StoredChild},
     state::workflows::ChildSlot,
 };
 
@@ -50,7 +50,7 @@ impl ApplyContext<'_> {
         let (step, index) = slot;
         self.state.waits.remove_child(&mut self.state.changes, slot);
         self.state.waits.add_child(&mut self.state.changes, slot, child);
-        self.state.changes.put(step.child_key(index), Row::Child(child, None));
+        self.state.changes.put(step.child_key(index), StoredChild::Awaited(child));
 
         if self.state.waits.outcome(child.id).is_none() {
             self.report_to_parents(child.id);

@@ -23,6 +23,7 @@ use crate::{
         continuations::status_of_work,
         counts, notices,
         resolve_dependencies::apply_dependency_outcomes,
+        waits::child_cancellation,
         writer::{JobRowWriter, PendingAttempt},
     },
     rows::{FinishedJob, FinishedPlace, keys, submitted_only},
@@ -83,7 +84,7 @@ impl ApplyContext<'_> {
     pub fn revive(&mut self, mut job: Box<Job>, dependencies: Box<[Dependency]>, edit: impl FnOnce(&mut Job)) {
         let id = job.id;
         let old_status = job.status();
-        let spec = self.read(keys::Spec(id)).expect("a finished job has a spec").spec;
+        let spec = self.spec(id).expect("a finished job has a spec");
 
         // The totals and indexes know the job by its final status, so it must leave them before the edit.
         spec.groups.iter().for_each(|group| self.uncount_finished(group, &[&job]));
@@ -112,7 +113,7 @@ impl ApplyContext<'_> {
 
     /// Replaces a live job's dependencies and their recorded outcomes.
     pub fn replace_dependencies(&mut self, id: JobId, dependencies: Box<[Dependency]>) {
-        let spec = self.read(keys::Spec(id)).expect("a live job has a spec").spec;
+        let spec = self.spec(id).expect("a live job has a spec");
         self.bind_batches(id, &spec, &dependencies);
 
         self.state.dependencies.remove(id);
@@ -199,7 +200,7 @@ impl ApplyContext<'_> {
     pub(super) fn retire(&mut self, job: Box<Job>, change: StatusChange, attempt: Option<PendingAttempt>) {
         let StatusChange { id, status, .. } = change;
         let policy = job.policy.clone();
-        let kills_children = job.workflow().is_some_and(|workflow| workflow.kills_children);
+        let child_cancellation = child_cancellation(&job);
 
         // Memory knows the groups and batches of live jobs only, so count the outcome before the job leaves them.
         let groups: Vec<Arc<str>> = self.state.dependencies.groups.groups_of(id).cloned().collect();
@@ -217,7 +218,7 @@ impl ApplyContext<'_> {
         if self.reported_failure != Some(id) {
             notices::record_job_failure(self, id, &policy, status);
         }
-        self.settle_waits(id, kills_children);
+        self.settle_waits(id, child_cancellation);
     }
 
     fn store_dependencies(&mut self, id: JobId, dependencies: Box<[Dependency]>) {
@@ -270,7 +271,7 @@ impl ApplyContext<'_> {
         }
 
         // Most jobs run once, and save a row by sharing it with their attempt.
-        let only_attempt = attempt.take_if(|_| job.has_one_attempt()).map(|pending| pending.1);
+        let only_attempt = attempt.take_if(|_| job.has_one_attempt()).map(|pending| pending.attempt);
         state.changes.put_attempt(attempt);
         state.changes.put(keys::Ended(job.id), FinishedJob { job, attempt: only_attempt });
     }

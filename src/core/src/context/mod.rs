@@ -217,9 +217,8 @@ impl<'a> ApplyContext<'a> {
         self.read(key).unwrap_or(0)
     }
 
-    /// Reads a job's spec and submission time.
-    pub fn spec(&self, id: JobId) -> Option<(Arc<Spec>, SubmittedAt)> {
-        self.read(keys::Spec(id)).map(|submitted| (submitted.spec, submitted.submitted_at))
+    pub fn spec(&self, id: JobId) -> Option<Arc<Spec>> {
+        self.read(keys::Spec(id)).map(|submitted| submitted.spec)
     }
 
     /// Looks up a job that the request specifies, and checks that the token has access to the job.

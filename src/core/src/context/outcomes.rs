@@ -13,7 +13,10 @@ use raftq_types::{
 
 use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob, continuations::status_of_work},
-    rows::{FinishedPlace, Row, RowKey, workflow::PendingOutcome},
+    rows::{
+        FinishedPlace, keys,
+        workflow::{PendingOutcome, StoredChild},
+    },
     state::workflows::ChildSlot,
 };
 
@@ -70,7 +73,7 @@ impl ApplyContext<'_> {
 
     /// Stores a child's outcome with its step, and ends the wait if this was the last child.
     pub(super) fn deliver_outcome(&mut self, slot: ChildSlot, mut pending: PendingOutcome) {
-        let (id, at) = slot;
+        let (id, child_index) = slot;
         if pending.outcome.status == Status::Running {
             if self.await_continuation(slot) {
                 return;
@@ -91,11 +94,11 @@ impl ApplyContext<'_> {
         wait.failed += u32::from(outcome.status != Status::Success);
         let row = if shared_bytes.is_some() {
             self.use_shared_result(id.job, child.id);
-            Row::ChildWithSharedResult(child, Box::new(outcome))
+            StoredChild::EndedWithSharedResult(child, Box::new(outcome))
         } else {
-            Row::Child(child, Some(Box::new(outcome)))
+            StoredChild::Ended(child, Box::new(outcome))
         };
-        self.state.changes.put(id.child_key(at), row);
+        self.state.changes.put(id.child_key(child_index), row);
         match (wait.pending, wait.failed) {
             (0, 0) => self.end_wait(id, StepStatus::Success, None),
             (0, _) => self.end_wait(id, StepStatus::Error, None),
@@ -148,16 +151,11 @@ impl ApplyContext<'_> {
         let run_ms = job.started_at.time().zip(ended_at).map(|(start, end)| end.0.saturating_sub(start.0));
         let mut outcome = ChildOutcome { status, result: None, fail_reason: None, error: None, run_ms, summary: None };
         if status == Status::Success {
-            if let Some(Row::Result(stored)) = self.read(&RowKey::Result(job.id, op)) {
+            if let Some(stored) = self.read(keys::Result(job.id, op)) {
                 outcome.result = stored.result;
             }
         } else if status == Status::Error {
-            let last =
-                || match self.read(&RowKey::Attempt(job.id, op, runs.recorded.checked_sub(1)? % limits::ATTEMPTS_KEPT))
-                {
-                    Some(Row::Attempt(attempt)) => Some(attempt),
-                    _ => None,
-                };
+            let last = || self.read(keys::Attempt(job.id, op, runs.recorded.checked_sub(1)? % limits::ATTEMPTS_KEPT));
             if let Some(attempt) = only_attempt.or_else(last) {
                 outcome.error = error_text(&attempt);
                 if self.state.rules().applications {

@@ -12,8 +12,8 @@ use raftq_types::{
 use crate::{
     context::ApplyContext,
     rows::{
-        Row, keys,
-        workflow::{PendingOutcome, child_of_use_key, shared_result_use_key},
+        keys,
+        workflow::{PendingOutcome, shared_result_use_key},
     },
 };
 
@@ -38,20 +38,16 @@ impl ApplyContext<'_> {
 
     pub(super) fn use_shared_result(&mut self, parent: JobId, child: JobId) {
         let key = shared_result_use_key(parent, child);
-        if self.read(&key).is_none() {
-            self.state.changes.put(key, Row::Mark);
+        if self.read(key).is_none() {
+            self.state.changes.mark(key);
             self.add_use(child);
         }
     }
 
     /// Call this before the parent's rows are deleted.
     pub fn release_shared_results(&mut self, parent: JobId) {
-        let mut children = Vec::new();
-        self.state.changes.scan(self.rows, &shared_result_use_key(parent, JobId(0)), &mut |key, _| {
-            let child = child_of_use_key(parent, key);
-            children.extend(child);
-            child.is_some()
-        });
+        let uses = self.state.changes.scan_prefix(self.rows, shared_result_use_key(parent, JobId(0)));
+        let children = uses.map_all(|key, ()| key.child());
         for child in children {
             self.remove_use(child);
         }

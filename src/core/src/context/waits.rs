@@ -9,12 +9,12 @@ use raftq_types::{
 
 use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob},
-    rows::{Row, mailbox::QueuedSignal, workflow::StepId},
+    rows::{mailbox::QueuedSignal, workflow::StepId},
 };
 
 impl ApplyContext<'_> {
     pub fn read_step(&self, id: StepId) -> Box<Step> {
-        self.read(&id.key()).and_then(Row::into_step).expect("a job's steps are deleted only with the job")
+        self.read(id.key()).expect("a job's steps are deleted only with the job")
     }
 
     /// Records the outcome of an open wait, and resumes the job.
@@ -55,26 +55,31 @@ impl ApplyContext<'_> {
     }
 
     /// Cancels the open waits of a job or op that has ended, or of a job that begins to compensate.
-    pub fn cancel_waits(&mut self, id: JobId, kills_children: bool) {
-        let how = if kills_children { CancelHow::Kill } else { CancelHow::AfterOp };
+    pub fn cancel_waits(&mut self, id: JobId, how: CancelHow) {
         let open: Vec<StepId> = self.state.waits.of_job(id).map(|(id, _)| id).collect();
         for id in open {
             self.close_wait(id, how);
             let mut step = self.read_step(id);
-            (step.status, step.ended_at) = (StepStatus::Canceled, Some(self.wall()));
+            step.status = StepStatus::Canceled;
+            step.ended_at = Some(self.wall());
             // In all other cases, the next run starts a new generation of the history, and reads it in full.
             if self.live_job(id.job).is_some_and(Job::is_compensating) {
                 self.change_silently(AuthorizedJob::system(id.job), |job, writer| writer.put_step(job, id, step));
             } else {
-                self.state.changes.put(id.key(), Row::Step(step));
+                self.state.changes.put(id.key(), step);
             }
         }
     }
 
     /// Applies the end of a job, which has finished or was deleted, to its own waits and to the waits for it.
-    pub fn settle_waits(&mut self, id: JobId, kills_children: bool) {
+    pub fn settle_waits(&mut self, id: JobId, how: CancelHow) {
         self.state.waits.remove_orphan(&mut self.state.changes, id);
-        self.cancel_waits(id, kills_children);
+        self.cancel_waits(id, how);
         self.report_to_parents(id);
     }
+}
+
+/// Returns how a job's children are canceled when the job stops waiting for them.
+pub(super) fn child_cancellation(job: &Job) -> CancelHow {
+    if job.workflow().is_some_and(|workflow| workflow.kills_children) { CancelHow::Kill } else { CancelHow::AfterOp }
 }

@@ -17,12 +17,15 @@ use raftq_types::{
 };
 
 use crate::rows::{
-    Row, RowChanges, RowKey, RowReader, TypedKey,
+    RowChanges, RowReader, TypedKey, keys,
     workflow::{StepId, change_key},
 };
 
 /// An attempt and the key under which it is stored as a separate row.
-pub type PendingAttempt = (RowKey, Box<Attempt>);
+pub struct PendingAttempt {
+    key: keys::Attempt,
+    pub attempt: Box<Attempt>,
+}
 
 /// Gives a job change access to rows other than the job's row.
 pub struct JobRowWriter<'a> {
@@ -33,7 +36,7 @@ pub struct JobRowWriter<'a> {
     /// The latest attempt. If the job finishes with this as its only attempt, both are stored in one row.
     pub(super) attempt: Option<PendingAttempt>,
     /// The lease that this change terminates, if an attempt was recorded for that lease.
-    pub(super) ran: Option<LeaseId>,
+    pub(super) recorded_lease: Option<LeaseId>,
     /// The reason why the job will not be retried.
     pub(super) give_up_reason: Option<&'static str>,
 }
@@ -45,13 +48,13 @@ impl<'a> JobRowWriter<'a> {
         clocks: EntryClocks,
         rules: &'static Rules,
     ) -> Self {
-        Self { changes, rows, clocks, rules, attempt: None, ran: None, give_up_reason: None }
+        Self { changes, rows, clocks, rules, attempt: None, recorded_lease: None, give_up_reason: None }
     }
 
     /// Records an attempt. If the change has already recorded one, that one is not the job's only attempt.
-    pub fn buffer_attempt(&mut self, key: RowKey, attempt: Box<Attempt>) {
+    pub fn buffer_attempt(&mut self, key: keys::Attempt, attempt: Box<Attempt>) {
         self.flush_attempt();
-        self.attempt = Some((key, attempt));
+        self.attempt = Some(PendingAttempt { key, attempt });
     }
 
     /// Writes the buffered attempt to a separate row.
@@ -60,7 +63,7 @@ impl<'a> JobRowWriter<'a> {
     }
 
     pub(super) fn latest_attempt(&self) -> Option<&Attempt> {
-        self.attempt.as_ref().map(|pending| &*pending.1)
+        self.attempt.as_ref().map(|pending| &*pending.attempt)
     }
 
     /// Records that the job will not be retried because of its latest attempt.
@@ -72,15 +75,17 @@ impl<'a> JobRowWriter<'a> {
     /// Stores a step, and numbers the change so that a worker can read only the steps that have changed.
     pub fn put_step(&mut self, job: &mut Job, id: StepId, mut step: Box<Step>) {
         if self.rules.step_outcomes {
+            // The index lists only the latest change of each step.
             if step.change > 0 {
                 self.changes.delete(change_key(id.job, step.change));
             }
+
             let state = job.step_state_mut();
             state.changes += 1;
             step.change = state.changes;
-            self.changes.put(change_key(id.job, step.change), Row::Count(id.position.into()));
+            self.changes.put(change_key(id.job, step.change), id.position.into());
         }
-        self.changes.put(id.key(), Row::Step(step));
+        self.changes.put(id.key(), step);
     }
 
     pub fn read<K: TypedKey>(&self, key: K) -> Option<K::Value> {
@@ -90,8 +95,8 @@ impl<'a> JobRowWriter<'a> {
 
 impl RowChanges {
     pub fn put_attempt(&mut self, pending: Option<PendingAttempt>) {
-        if let Some((key, attempt)) = pending {
-            self.put(key, Row::Attempt(attempt));
+        if let Some(PendingAttempt { key, attempt }) = pending {
+            self.put(key, attempt);
         }
     }
 }

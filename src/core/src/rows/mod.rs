@@ -65,21 +65,6 @@ pub use typed::{PrefixedKey, ScanKey, TypedKey, TypedRows};
 pub use values::{GroupEntry, JobLogEntry, Removal, ScheduleOwnership, StoredKeyName, SubmittedSpec};
 pub use workers::{DepartedWorker, EXPOSES_THE_NODE, RegisteredWorker, WorkerOffer, WorkerRecord};
 
-/// Reads all rows of a kind: `load!(rows, first_key, key_pattern, row_pattern => action, ...)`. Panics if a row matches
-/// no pattern, which is a broken invariant.
-macro_rules! load {
-    ($rows:expr, $from:expr, $($key:pat, $row:pat => $take:expr),+ $(,)?) => {
-        $rows.scan(&$from, &mut |key, row| {
-            match (key, row) {
-                $(($key, $row) => { $take; })+
-                (key, _) => panic!("the row of {key:?} holds something else"),
-            }
-            true
-        })
-    };
-}
-pub(crate) use load;
-
 /// The value of a row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Row {

@@ -75,11 +75,6 @@ impl RowChanges {
         self.scan_from(rows, first).within_prefix()
     }
 
-    /// Like [`Self::scan_from`], for untyped rows.
-    pub fn scan(&self, rows: &dyn RowReader, first: &RowKey, visit: &mut dyn FnMut(&RowKey, &Row) -> bool) {
-        self.scan_rows(rows, first, &mut |key, row| visit(&key, &row));
-    }
-
     /// Deletes every row whose key starts with the job's ID. The caller deletes the job's other rows.
     pub fn drop_job(&mut self, id: JobId) {
         self.drop_jobs(&[id]);
@@ -234,7 +229,7 @@ mod tests {
 
     fn scanned(changes: &RowChanges, rows: &MemoryRows, from: u64, max: usize) -> Vec<u64> {
         let mut visited = Vec::new();
-        changes.scan(rows, &ended(from), &mut |key, _| {
+        changes.scan_rows(rows, &ended(from), &mut |key, _| {
             let RowKey::EndedAt(at, _) = key else { panic!("another kind: {key:?}") };
             visited.push(at.0);
             visited.len() < max
@@ -249,7 +244,7 @@ mod tests {
         let mut changes = RowChanges::default();
         changes.drop_job(JobId(2));
         let mut visited = Vec::new();
-        changes.scan(&rows, &RowKey::Ended(JobId(0)), &mut |key, _| {
+        changes.scan_rows(&rows, &RowKey::Ended(JobId(0)), &mut |key, _| {
             visited.extend(key.job());
             true
         });
@@ -261,14 +256,14 @@ mod tests {
         let mut rows = MemoryRows::default();
         let mut changes = RowChanges::default();
         rows.rows.extend((1..40).filter(|id| id % 7 > 0).map(|id| (RowKey::Ended(JobId(id)), Row::Count(id))));
-        [3, 5, 7, 50].into_iter().for_each(|id| changes.put(RowKey::Ended(JobId(id)), Row::Mark));
+        [3, 5, 7, 50].into_iter().for_each(|id| changes.set_row(RowKey::Ended(JobId(id)), Some(Row::Mark)));
         changes.delete(RowKey::Ended(JobId(4)));
         changes.drop_jobs(&[JobId(2), JobId(5)]);
         let ids = [1, 2, 3, 4, 5, 7, 8, 11, 14, 15, 25, 37, 39, 41, 50].map(JobId);
         let mut found = Vec::new();
-        changes.read_each(&rows, &ids, RowKey::Ended, |id, row| found.push((id, row)));
+        changes.read_rows(&rows, &ids, &RowKey::Ended, &mut |id, row| found.push((id, row)));
         found.sort_by_key(|(id, _)| *id);
-        let expected = ids.into_iter().filter_map(|id| Some((id, changes.read(&rows, &RowKey::Ended(id))?)));
+        let expected = ids.into_iter().filter_map(|id| Some((id, changes.read_row(&rows, &RowKey::Ended(id))?)));
         assert_eq!(found, expected.collect::<Vec<_>>());
         assert_eq!(found.iter().map(|(id, _)| id.0).collect::<Vec<_>>(), [1, 3, 7, 8, 11, 15, 25, 37, 39, 50]);
     }
@@ -282,11 +277,11 @@ mod tests {
         rows.rows.insert(RowKey::ArchivedAt(WallMs(9), 1), Row::Mark);
         let mut changes = RowChanges::default();
         for at in [1, 3, 4, 7, 8] {
-            changes.put(ended(at), Row::Mark);
+            changes.set_row(ended(at), Some(Row::Mark));
         }
         changes.delete(ended(6));
         changes.delete(ended(7));
-        changes.put(RowKey::ArchivedAt(WallMs(3), 1), Row::Mark);
+        changes.set_row(RowKey::ArchivedAt(WallMs(3), 1), Some(Row::Mark));
         assert_eq!(scanned(&changes, &rows, 0, 99), [1, 2, 3, 4, 8]);
         assert_eq!(scanned(&changes, &rows, 3, 99), [3, 4, 8]);
         for max in 1..5 {

@@ -76,34 +76,3 @@ impl TypedRows for dyn RowReader + '_ {
 pub(super) fn decode<K: TypedKey>(row: Row) -> K::Value {
     K::decode(row).unwrap_or_else(|| panic!("a row of {} has a value of the wrong type", std::any::type_name::<K>()))
 }
-
-/// An untyped key accepts any row.
-impl TypedKey for RowKey {
-    type Value = Row;
-
-    fn encode(row: Row) -> Row {
-        row
-    }
-
-    fn decode(row: Row) -> Option<Row> {
-        Some(row)
-    }
-}
-
-impl TypedKey for &RowKey {
-    type Value = Row;
-
-    fn encode(row: Row) -> Row {
-        row
-    }
-
-    fn decode(row: Row) -> Option<Row> {
-        Some(row)
-    }
-}
-
-impl From<&RowKey> for RowKey {
-    fn from(key: &RowKey) -> Self {
-        key.clone()
-    }
-}

@@ -18,6 +18,7 @@ use raftq_types::{
     stream::StreamEvent,
     template::SubmittedAt,
     totals::Ends,
+    workflow::Step,
 };
 
 use crate::rows::{
@@ -26,7 +27,7 @@ use crate::rows::{
     batches::{Batch, BatchFailure, BatchId, Membership, ScheduleRun},
     keys,
     mailbox::{QueuedSignal, SignalSlots},
-    workflow::{OpenWait, PendingOutcome},
+    workflow::{self, OpenWait, PendingOutcome},
 };
 
 /// Implements [`TypedKey`] for keys whose values have one variant: `Key, Key => Variant(Value);`.
@@ -109,6 +110,10 @@ values! {
     keys::Turns => Turns(Vec<PriorityTurn>);
 
     // Workflows
+    workflow::StepKey => Step(Box<Step>);
+    workflow::SignalKey => Signal(Option<Json>);
+    workflow::SignalNameKey => SignalName(Arc<str>);
+    workflow::StepNameKey, workflow::ChangeKey, workflow::ParentStopKey => Count(u64);
     keys::OpenWait => OpenWait(Box<OpenWait>);
     keys::MailboxSignal => QueuedSignal(QueuedSignal);
     keys::MailboxQueue => SignalSlots(SignalSlots);
@@ -132,6 +137,7 @@ values! {
 marks! {
     keys::Unique, keys::Succeeded, keys::MailboxKey,
     keys::Fair, keys::SharedLimit,
+    workflow::ReceivedKey, workflow::SharedResultUseKey,
     keys::PausedWorker, keys::PausedDevice, keys::PausedHostGpu,
     keys::BatchExpiry, keys::Guest, keys::BatchReader, keys::RetainedInput,
 }

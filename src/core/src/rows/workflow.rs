@@ -12,18 +12,25 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use crate::rows::{Row, RowKey, RowReader};
+use crate::rows::{PrefixedKey, Row, RowKey, RowReader, ScanKey, TypedKey, TypedRows, keys};
 
-const STEPS: u32 = 0;
-const CHILDREN: u32 = 1;
-const STEP_NAMES: u32 = 2;
-const SIGNALS: u32 = 3;
-const SIGNAL_QUEUES: u32 = 4;
-const SIGNAL_KEYS: u32 = 5;
-const SHARED_RESULTS: u32 = 6;
-const PARENT_STOPS: u32 = 7;
-const CHANGES: u32 = 8;
-const SIGNAL_NAMES: u32 = 9;
+/// A key in one of a job's tables. The numbers of the tables are stored, and must never change.
+#[derive(Clone, Copy, Debug)]
+pub struct WorkflowKey<const TABLE: u32> {
+    job: JobId,
+    id: u128,
+}
+
+pub type StepKey = WorkflowKey<0>;
+pub type ChildKey = WorkflowKey<1>;
+pub type StepNameKey = WorkflowKey<2>;
+pub type SignalKey = WorkflowKey<3>;
+pub type SignalQueueKey = WorkflowKey<4>;
+pub type ReceivedKey = WorkflowKey<5>;
+pub type SharedResultUseKey = WorkflowKey<6>;
+pub type ParentStopKey = WorkflowKey<7>;
+pub type ChangeKey = WorkflowKey<8>;
+pub type SignalNameKey = WorkflowKey<9>;
 
 /// A step, by its position among the steps of its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,141 +59,194 @@ pub struct PendingOutcome {
     pub shared_bytes: Option<u64>,
 }
 
+/// A child of a step, as its parent stores it.
+#[derive(Clone, Debug)]
+pub enum StoredChild {
+    Awaited(Child),
+    Ended(Child, Box<ChildOutcome>),
+    /// The child's result is in [`keys::SharedResult`] instead of in the outcome.
+    EndedWithSharedResult(Child, Box<ChildOutcome>),
+}
+
+/// The serial numbers of the stored signals with one name. They can wrap around.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SignalQueue {
+    pub oldest: u32,
+    pub next: u32,
+}
+
 impl StepId {
-    /// The key of a [`Row::Step`].
-    pub fn key(self) -> RowKey {
-        RowKey::Workflow(self.job, STEPS, self.position.into())
+    pub fn key(self) -> StepKey {
+        StepKey { job: self.job, id: self.position.into() }
     }
 
-    /// The key of a [`Row::Child`].
-    pub fn child_key(self, index: u32) -> RowKey {
-        RowKey::Workflow(self.job, CHILDREN, u128::from(self.position) << 32 | u128::from(index))
+    pub fn child_key(self, index: u32) -> ChildKey {
+        ChildKey { job: self.job, id: u128::from(self.position) << 32 | u128::from(index) }
     }
 }
 
-/// The key of a [`Row::Count`] with the position of the op's step with this name.
-pub fn step_name_key(job: JobId, op: u32, name: &str) -> RowKey {
-    RowKey::Workflow(job, STEP_NAMES, hash(name, op))
+/// The key of the position of the op's step with this name.
+pub fn step_name_key(job: JobId, op: u32, name: &str) -> StepNameKey {
+    StepNameKey { job, id: hash(name, op) }
 }
 
-/// The key of a [`Row::Signal`] that no wait has consumed.
-pub fn signal_key(job: JobId, name: &str, serial: u32) -> RowKey {
-    RowKey::Workflow(job, SIGNALS, hash(name, serial))
+/// The key of a signal that no wait has consumed.
+pub fn signal_key(job: JobId, name: &str, serial: u32) -> SignalKey {
+    SignalKey { job, id: hash(name, serial) }
 }
 
-/// The key of a [`Row::SignalQueue`].
-pub fn signal_queue_key(job: JobId, name: &str) -> RowKey {
-    RowKey::Workflow(job, SIGNAL_QUEUES, hash(name, 0))
+pub fn signal_queue_key(job: JobId, name: &str) -> SignalQueueKey {
+    SignalQueueKey { job, id: hash(name, 0) }
 }
 
-/// The key of a [`Row::SignalName`], which exists while signals with this name are stored.
-pub fn signal_name_key(job: JobId, name: &str) -> RowKey {
-    RowKey::Workflow(job, SIGNAL_NAMES, hash(name, 0))
+/// The key of the name itself. The row exists while signals with this name are stored.
+pub fn signal_name_key(job: JobId, name: &str) -> SignalNameKey {
+    SignalNameKey { job, id: hash(name, 0) }
 }
 
-/// The key of a [`Row::Count`] with the position of the step whose latest change has this number.
-pub fn change_key(job: JobId, change: u32) -> RowKey {
-    RowKey::Workflow(job, CHANGES, change.into())
+/// The key of the position of the step whose latest change has this number.
+pub fn change_key(job: JobId, change: u32) -> ChangeKey {
+    ChangeKey { job, id: change.into() }
 }
 
-/// The key of a [`Row::Mark`] for a deduplication key that the job has received.
-pub fn received_key(job: JobId, key: &str) -> RowKey {
-    RowKey::Workflow(job, SIGNAL_KEYS, hash(key, 0))
+/// The key of a mark for a deduplication key that the job has received.
+pub fn received_key(job: JobId, key: &str) -> ReceivedKey {
+    ReceivedKey { job, id: hash(key, 0) }
 }
 
-/// The key of a [`Row::Mark`] that counts as one use of the child's [`RowKey::SharedResult`].
-pub(crate) fn shared_result_use_key(parent: JobId, child: JobId) -> RowKey {
-    RowKey::Workflow(parent, SHARED_RESULTS, child.0.into())
+/// The key of a mark that counts as one use of the child's [`keys::SharedResult`].
+pub(crate) fn shared_result_use_key(parent: JobId, child: JobId) -> SharedResultUseKey {
+    SharedResultUseKey { job: parent, id: child.0.into() }
 }
 
-/// Returns the child, if the key is a [`shared_result_use_key`] of this parent.
-pub(crate) fn child_of_use_key(parent: JobId, key: &RowKey) -> Option<JobId> {
-    match key {
-        RowKey::Workflow(job, SHARED_RESULTS, child) if *job == parent => Some(JobId(*child as u64)),
-        _ => None,
+impl SharedResultUseKey {
+    pub(crate) fn child(self) -> JobId {
+        JobId(self.id as u64)
     }
 }
 
-/// The key of a [`Row::Count`] with the lease that must be the child's last only because its parent has ended.
-pub(crate) fn parent_stop_key(child: JobId) -> RowKey {
-    RowKey::Workflow(child, PARENT_STOPS, 0)
+/// The key of the lease that must be the child's last only because its parent has ended.
+pub(crate) fn parent_stop_key(child: JobId) -> ParentStopKey {
+    ParentStopKey { job: child, id: 0 }
+}
+
+pub fn read_step(rows: &dyn RowReader, id: StepId) -> Option<Box<Step>> {
+    rows.read(id.key())
+}
+
+/// Visits a job's steps in order, starting at `first`, until `visit` returns false.
+pub fn scan_steps(rows: &dyn RowReader, first: StepId, mut visit: impl FnMut(u32, Step) -> bool) {
+    rows.scan_prefix(first.key()).visit_while(|key, step| visit(key.id as u32, *step));
+}
+
+/// Visits the steps whose latest change has at least the number `first`, until `visit` returns false. `visit` receives
+/// that number and the step's position.
+pub fn scan_changes(rows: &dyn RowReader, job: JobId, first: u32, mut visit: impl FnMut(u32, u32) -> bool) {
+    rows.scan_prefix(change_key(job, first)).visit_while(|key, position| visit(key.id as u32, position as u32));
+}
+
+/// Returns the position of the step whose latest change has this number.
+pub fn read_change(rows: &dyn RowReader, job: JobId, change: u32) -> Option<u32> {
+    rows.read(change_key(job, change)).map(|position| position as u32)
+}
+
+/// Visits the names of a job's stored signals in no particular order, with the number of those signals, until `visit`
+/// returns false.
+pub fn scan_stored_signals(rows: &dyn RowReader, job: JobId, mut visit: impl FnMut(Arc<str>, u32) -> bool) {
+    rows.scan_prefix(SignalNameKey { job, id: 0 }).visit_while(|_, name| {
+        let Some(queue) = rows.read(signal_queue_key(job, &name)) else { return true };
+        visit(name, queue.next.wrapping_sub(queue.oldest))
+    });
+}
+
+/// Visits the children of a job's steps in order, starting at one child of `first`, until `visit` returns false.
+/// `visit` receives the step's position and the child's index.
+pub fn scan_children(
+    rows: &dyn RowReader,
+    (first, index): (StepId, u32),
+    mut visit: impl FnMut((u32, u32), Child, Option<Box<ChildOutcome>>) -> bool,
+) {
+    rows.scan_prefix(first.child_key(index)).visit_while(|key, stored| {
+        let place = ((key.id >> 32) as u32, key.id as u32);
+        match stored {
+            StoredChild::Awaited(child) => visit(place, child, None),
+            StoredChild::Ended(child, outcome) => visit(place, child, Some(outcome)),
+            StoredChild::EndedWithSharedResult(child, mut outcome) => {
+                if let Some(result) = rows.read(keys::SharedResult(child.id)) {
+                    outcome.result = Some(result);
+                }
+                visit(place, child, Some(outcome))
+            }
+        }
+    });
 }
 
 fn hash(name: &str, number: u32) -> u128 {
     xxh3_128_with_seed(name.as_bytes(), number.into())
 }
 
-pub fn read_step(rows: &dyn RowReader, id: StepId) -> Option<Box<Step>> {
-    rows.get(&id.key()).and_then(Row::into_step)
-}
-
-/// Visits a job's steps in order, starting at `from`, until `each` returns false.
-pub fn scan_steps(rows: &dyn RowReader, from: StepId, mut each: impl FnMut(u32, Step) -> bool) {
-    rows.scan(&from.key(), &mut |key, row| match (key, row) {
-        (RowKey::Workflow(job, STEPS, position), Row::Step(step)) if job == from.job => each(position as u32, *step),
-        _ => false,
-    });
-}
-
-/// Visits the steps whose latest change has at least the number `from`, until `each` returns false. `each` receives that
-/// number and the step's position.
-pub fn scan_changes(rows: &dyn RowReader, job: JobId, from: u32, mut each: impl FnMut(u32, u32) -> bool) {
-    rows.scan(&change_key(job, from), &mut |key, row| match (key, row) {
-        (RowKey::Workflow(of, CHANGES, change), Row::Count(position)) if of == job => {
-            each(change as u32, position as u32)
-        }
-        _ => false,
-    });
-}
-
-/// Returns the position of the step whose latest change has this number.
-pub fn read_change(rows: &dyn RowReader, job: JobId, change: u32) -> Option<u32> {
-    match rows.get(&change_key(job, change))? {
-        Row::Count(position) => Some(position as u32),
-        _ => None,
+impl<const TABLE: u32> From<WorkflowKey<TABLE>> for RowKey {
+    fn from(key: WorkflowKey<TABLE>) -> Self {
+        Self::Workflow(key.job, TABLE, key.id)
     }
 }
 
-/// Visits the names of a job's stored signals in no particular order, with the number of those signals, until `each`
-/// returns false.
-pub fn scan_stored_signals(rows: &dyn RowReader, job: JobId, mut each: impl FnMut(Arc<str>, u32) -> bool) {
-    rows.scan(&RowKey::Workflow(job, SIGNAL_NAMES, 0), &mut |key, row| match (key, row) {
-        (RowKey::Workflow(of, SIGNAL_NAMES, _), Row::SignalName(name)) if of == job => {
-            let Some(Row::SignalQueue(oldest, next)) = rows.get(&signal_queue_key(job, &name)) else { return true };
-            each(name, next.wrapping_sub(oldest))
+impl<const TABLE: u32> ScanKey for WorkflowKey<TABLE> {
+    fn from_row_key(key: RowKey) -> Option<Self> {
+        match key {
+            RowKey::Workflow(job, table, id) if table == TABLE => Some(Self { job, id }),
+            _ => None,
         }
-        _ => false,
-    });
+    }
 }
 
-/// Visits the children of a job's steps in order, starting at one child of `from`, until `each` returns false. `each`
-/// receives the step's position and the child's index.
-pub fn scan_children(
-    rows: &dyn RowReader,
-    (from, index): (StepId, u32),
-    mut each: impl FnMut((u32, u32), Child, Option<Box<ChildOutcome>>) -> bool,
-) {
-    rows.scan(&from.child_key(index), &mut |key, row| {
-        let RowKey::Workflow(job, CHILDREN, id) = key else { return false };
-        if job != from.job {
-            return false;
+impl<const TABLE: u32> PrefixedKey for WorkflowKey<TABLE> {
+    fn shares_prefix(&self, other: &Self) -> bool {
+        self.job == other.job
+    }
+}
+
+impl TypedKey for ChildKey {
+    type Value = StoredChild;
+
+    fn encode(stored: StoredChild) -> Row {
+        match stored {
+            StoredChild::Awaited(child) => Row::Child(child, None),
+            StoredChild::Ended(child, outcome) => Row::Child(child, Some(outcome)),
+            StoredChild::EndedWithSharedResult(child, outcome) => Row::ChildWithSharedResult(child, outcome),
         }
-        let place = ((id >> 32) as u32, id as u32);
+    }
+
+    fn decode(row: Row) -> Option<StoredChild> {
         match row {
-            Row::Child(child, outcome) => each(place, child, outcome),
-            Row::ChildWithSharedResult(child, mut outcome) => {
-                if let Some(Row::Json(result)) = rows.get(&RowKey::SharedResult(child.id)) {
-                    outcome.result = Some(result);
-                }
-                each(place, child, Some(outcome))
-            }
-            _ => false,
+            Row::Child(child, None) => Some(StoredChild::Awaited(child)),
+            Row::Child(child, Some(outcome)) => Some(StoredChild::Ended(child, outcome)),
+            Row::ChildWithSharedResult(child, outcome) => Some(StoredChild::EndedWithSharedResult(child, outcome)),
+            _ => None,
         }
-    });
+    }
 }
 
-impl Row {
-    pub fn into_step(self) -> Option<Box<Step>> {
-        if let Self::Step(step) = self { Some(step) } else { None }
+impl TypedKey for keys::AwaitedChild {
+    type Value = Child;
+
+    fn encode(child: Child) -> Row {
+        Row::Child(child, None)
+    }
+
+    fn decode(row: Row) -> Option<Child> {
+        if let Row::Child(child, _) = row { Some(child) } else { None }
+    }
+}
+
+impl TypedKey for SignalQueueKey {
+    type Value = SignalQueue;
+
+    fn encode(queue: SignalQueue) -> Row {
+        Row::SignalQueue(queue.oldest, queue.next)
+    }
+
+    fn decode(row: Row) -> Option<SignalQueue> {
+        if let Row::SignalQueue(oldest, next) = row { Some(SignalQueue { oldest, next }) } else { None }
     }
 }

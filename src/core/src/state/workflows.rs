@@ -14,7 +14,7 @@ use raftq_types::{
 };
 
 use crate::rows::{
-    Row, RowChanges, RowKey, RowReader, load,
+    RowChanges, RowReader, TypedRows, keys,
     workflow::{OpenWait, PendingOutcome, StepId},
 };
 
@@ -42,15 +42,14 @@ pub struct WaitIndex {
 impl WaitIndex {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut index = Self::default();
-        load!(rows, RowKey::OpenWait(JobId(0), 0), RowKey::OpenWait(job, position), Row::OpenWait(wait) => {
+        rows.scan_all().for_each(|keys::OpenWait(job, position), wait| {
             index.insert_wait(StepId { job, position }, *wait);
         });
-        let first_child = RowKey::AwaitedChild(JobId(0), 0, 0);
-        load!(rows, first_child, RowKey::AwaitedChild(job, position, at), Row::Child(child, _) => {
-            index.insert_child((StepId { job, position }, at), child);
+        rows.scan_all().for_each(|keys::AwaitedChild(job, position, child_index), child| {
+            index.insert_child((StepId { job, position }, child_index), child);
         });
-        load!(rows, RowKey::Orphan(JobId(0)), RowKey::Orphan(id), Row::Orphan(how) => index.insert_orphan(id, how));
-        load!(rows, RowKey::PendingOutcome(JobId(0)), RowKey::PendingOutcome(id), Row::PendingOutcome(pending) => {
+        rows.scan_all().for_each(|keys::Orphan(id), how| index.insert_orphan(id, how));
+        rows.scan_all().for_each(|keys::PendingOutcome(id), pending| {
             index.outcomes.insert(id, *pending);
         });
         index
@@ -58,7 +57,7 @@ impl WaitIndex {
 
     /// Adds a wait, or updates its counts.
     pub fn put(&mut self, changes: &mut RowChanges, id: StepId, wait: OpenWait) {
-        changes.put(RowKey::OpenWait(id.job, id.position), Row::OpenWait(Box::new(wait.clone())));
+        changes.put(keys::OpenWait(id.job, id.position), Box::new(wait.clone()));
         self.insert_wait(id, wait);
     }
 
@@ -71,7 +70,7 @@ impl WaitIndex {
     /// Removes a wait, and returns the children that it still waited for.
     pub fn remove(&mut self, changes: &mut RowChanges, id: StepId) -> Vec<Child> {
         let wait = self.waits.remove(&id).expect("only an open wait ends");
-        changes.delete(RowKey::OpenWait(id.job, id.position));
+        changes.delete(keys::OpenWait(id.job, id.position));
         if let Some(deadline) = wait.deadline {
             self.deadlines.remove(&(deadline, id));
         }
@@ -103,8 +102,8 @@ impl WaitIndex {
         listeners.next().map(|(_, _, position)| StepId { job, position: *position })
     }
 
-    pub fn add_child(&mut self, changes: &mut RowChanges, slot @ (step, at): ChildSlot, child: Child) {
-        changes.put(RowKey::AwaitedChild(step.job, step.position, at), Row::Child(child, None));
+    pub fn add_child(&mut self, changes: &mut RowChanges, slot @ (step, child_index): ChildSlot, child: Child) {
+        changes.put(keys::AwaitedChild(step.job, step.position, child_index), child);
         self.insert_child(slot, child);
     }
 
@@ -114,13 +113,13 @@ impl WaitIndex {
         self.unawaited_orphans.remove(&child.id);
     }
 
-    pub fn remove_child(&mut self, changes: &mut RowChanges, slot @ (step, at): ChildSlot) -> Child {
+    pub fn remove_child(&mut self, changes: &mut RowChanges, slot @ (step, child_index): ChildSlot) -> Child {
         let child = self.children.remove(&slot).expect("only an awaited child ends");
         self.parents.remove(&(child.id, slot));
         if self.orphans.contains_key(&child.id) && !self.is_awaited(child.id) {
             self.unawaited_orphans.insert(child.id);
         }
-        changes.delete(RowKey::AwaitedChild(step.job, step.position, at));
+        changes.delete(keys::AwaitedChild(step.job, step.position, child_index));
         child
     }
 
@@ -150,7 +149,7 @@ impl WaitIndex {
     }
 
     pub fn add_orphan(&mut self, changes: &mut RowChanges, id: JobId, how: CancelHow) {
-        changes.put(RowKey::Orphan(id), Row::Orphan(how));
+        changes.put(keys::Orphan(id), how);
         self.insert_orphan(id, how);
     }
 
@@ -164,7 +163,7 @@ impl WaitIndex {
     pub fn remove_orphan(&mut self, changes: &mut RowChanges, id: JobId) {
         if self.orphans.remove(&id).is_some() {
             self.unawaited_orphans.remove(&id);
-            changes.delete(RowKey::Orphan(id));
+            changes.delete(keys::Orphan(id));
         }
     }
 
@@ -181,13 +180,13 @@ impl WaitIndex {
 
     /// Returns the outcome that the new one replaces.
     pub fn put_outcome(&mut self, changes: &mut RowChanges, id: JobId, new: PendingOutcome) -> Option<PendingOutcome> {
-        changes.put(RowKey::PendingOutcome(id), Row::PendingOutcome(Box::new(new.clone())));
+        changes.put(keys::PendingOutcome(id), Box::new(new.clone()));
         self.outcomes.insert(id, new)
     }
 
     pub fn remove_outcome(&mut self, changes: &mut RowChanges, id: JobId) -> Option<PendingOutcome> {
         let pending = self.outcomes.remove(&id)?;
-        changes.delete(RowKey::PendingOutcome(id));
+        changes.delete(keys::PendingOutcome(id));
         Some(pending)
     }
 

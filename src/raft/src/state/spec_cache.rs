@@ -57,7 +57,7 @@ mod tests {
         let op = OpSpec::new("x", Payload::Args(Json("1".into())));
         let spec = Spec { comment: Some(comment.into()), ..Spec::of_ops(vec![op]) };
         let mut changes = RowChanges::default();
-        changes.put(RowKey::Spec(JobId(id)), Row::Born(Arc::new(spec), SubmittedAt::default()));
+        changes.rows.insert(RowKey::Spec(JobId(id)), Some(Row::Born(Arc::new(spec), SubmittedAt::default())));
         changes
     }
 

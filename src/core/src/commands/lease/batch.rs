@@ -43,10 +43,11 @@ use crate::{
 /// How long a postponed call can take to reach its next entry.
 const POSTPONED_CALL_MS: u64 = 5_000;
 
-pub fn apply_lease_calls(context: &mut ApplyContext, items: &[LeaseItem], wanted: Option<&Claim>) -> CommandResponse {
+pub fn apply_lease_calls(context: &mut ApplyContext, items: &[LeaseItem], claim: Option<&Claim>) -> CommandResponse {
     if let Err(refusal) = limits::check_count("items", items.len(), limits::JOBS_PER_REQUEST_MAX) {
         return CommandResponse::Refused(refusal);
     }
+
     let mut results = Vec::with_capacity(items.len());
     let mut postponed_jobs = BTreeSet::new();
     for item in items {
@@ -60,15 +61,18 @@ pub fn apply_lease_calls(context: &mut ApplyContext, items: &[LeaseItem], wanted
             results.push(run_job_unit(context, |context| apply_lease_call(context, item)));
         }
     }
+
+    // A request that has not begun stores no response, and is proposed again as a whole.
     if !items.is_empty() && results.iter().all(|result| result.as_ref().is_err_and(|refusal| *refusal == POSTPONED)) {
         return CommandResponse::Refused(POSTPONED);
     }
+
     legacy::settle::after_lease_calls(context);
-    let claimed = match wanted {
+    let claimed = match claim {
         None => Ok(Vec::new()),
         // The claim states the capacity that the worker has after all of its calls.
         Some(_) if !postponed_jobs.is_empty() => Err(POSTPONED),
-        Some(wanted) => claim::claim_jobs(context, wanted),
+        Some(claim) => claim::claim_jobs(context, claim),
     };
     CommandResponse::Leases { results, claimed: claimed.unwrap_or_else(|refusal| vec![Err(refusal)]) }
 }
@@ -85,17 +89,22 @@ fn protect_lease(context: &mut ApplyContext, item: &LeaseItem) {
 }
 
 fn apply_lease_call(context: &mut ApplyContext, item: &LeaseItem) -> Result<LeaseState, Refusal> {
+    // A finish that deleted its job has left no job in which to recognize the retry.
     if removal::is_retry(context, item) {
         return Ok(LeaseState::default());
     }
+
     let found = context.find_authorized(item.job)?;
     context.check_holder(found.job(), item.lease)?;
     let caller = classify_caller(found.job(), item.lease, &item.action)
         .map_err(|refusal| context.redact_holder(found.job(), refusal))?;
     let target = found.authorized();
     drop(found);
+
+    // A caller that has lost its lease must learn that first, whatever else is wrong with its call.
     item.action.check()?;
     item.action.check_checkpoint(context.state.level())?;
+
     match caller {
         LeaseCaller::Retry => {
             if context.state.rules().receipts && asks_to_resume(&item.action) {
@@ -107,6 +116,8 @@ fn apply_lease_call(context: &mut ApplyContext, item: &LeaseItem) -> Result<Leas
             if item.action.renews_lease() {
                 stop::check_renewal(context, target)?;
             }
+
+            // The action can end the lease and the job, so the response is prepared first.
             let state = lease_state(context.live_job(item.job).expect("a job under a lease is live"));
             apply_action(context, target, &item.action, CallFacts::default()).map(|()| state)
         }
@@ -143,9 +154,15 @@ fn apply_action<'a>(
 
     match action {
         LeaseAction::Start { host, pid } => touch::start(context, target, host.as_deref(), *pid),
-        LeaseAction::Touch { .. } => {
+        LeaseAction::Touch { log, log_seq, progress, checkpoint } => {
             start_failure::record_renewal(context, target.id());
-            touch::touch(context, target, action);
+            let report = touch::TouchReport {
+                log,
+                log_seq: *log_seq,
+                progress: progress.as_ref(),
+                checkpoint: checkpoint.as_ref(),
+            };
+            touch::touch(context, target, &report);
         }
         LeaseAction::Success { result, jobs, report, .. }
         | LeaseAction::SuccessKeepingJobs { result, jobs, report } => {
@@ -154,12 +171,12 @@ fn apply_action<'a>(
                 LeaseAction::Success { .. } => ChildRejectionPolicy::Report,
                 _ => ChildRejectionPolicy::Defer,
             };
-            let done = SuccessReport { result, jobs, on_refusal, report, receipt, continues };
+            let success = SuccessReport { result, jobs, on_refusal, report, receipt, continues };
             receipt::acknowledge(context, target, receipt);
-            success::finish_with_success(context, target, &done)?;
+            success::finish_with_success(context, target, &success)?;
         }
         LeaseAction::Failure { fail_reason, retryable, delay_ms, report } => {
-            let failed = FailureDetails {
+            let failure = FailureDetails {
                 reason: fail_reason,
                 retryable: *retryable,
                 delay_ms: *delay_ms,
@@ -168,7 +185,7 @@ fn apply_action<'a>(
                 receipt,
             };
             receipt::acknowledge(context, target, receipt);
-            failure::finish_with_failure(context, target, &failed, LeaseEnd::FinishedFailure);
+            failure::finish_with_failure(context, target, &failure, LeaseEnd::FinishedFailure);
         }
         LeaseAction::Release { delay_ms, reason } => {
             release::release(context, target, None, *delay_ms, reason.as_deref());
@@ -235,14 +252,14 @@ enum LeaseCaller {
 
 fn classify_caller(job: &Job, lease: LeaseId, action: &LeaseAction) -> Result<LeaseCaller, Refusal> {
     let status = job.status();
-    if job.lease().is_some_and(|held| held.id == lease) {
+    if job.lease().is_some_and(|current| current.id == lease) {
         return Ok(LeaseCaller::Holder);
     }
     if job.last_of(lease).is_some_and(|last| Some(last.ended_by) == action.ends_lease()) {
         return Ok(LeaseCaller::Retry);
     }
     match job.lease() {
-        Some(held) => Err(Refusal::StaleLease { status, owner: Some(held.holder.worker.clone()) }),
+        Some(current) => Err(Refusal::StaleLease { status, owner: Some(current.holder.worker.clone()) }),
         None => Err(Refusal::NotClaimed { status }),
     }
 }

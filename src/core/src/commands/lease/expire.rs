@@ -24,7 +24,7 @@ use crate::{
         worker, workflow,
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, budget::Account, panic_isolation},
-    rows::RowKey,
+    rows::keys,
     state::idempotency_keys::response_row_key,
 };
 
@@ -35,25 +35,19 @@ pub fn tick(context: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
 
 fn run_due_work(context: &mut ApplyContext, hold_wall: bool) {
     panic_isolation::resume_expired_tasks(context);
+
+    // The phases that change jobs share one chunk, and leases and delays have the first call on it.
     let mut chunk = limits::TICK_CHUNK;
-    while chunk > 0 && context.has_budget() {
-        let Some(id) = next_due(context) else { break };
-        context.run_background_task(BackgroundTask::Job(id), |context| expire(context, id));
-        chunk -= 1;
-    }
+    chunk -= expire_due_jobs(context, chunk);
     chunk -= workflow::expire_waits(context, chunk);
-    context.run_background_task(BackgroundTask::DropNames, |context| {
-        evict_single_use_keys(context, limits::KEY_SINGLES_CHUNK);
-        evict_key_names(context, limits::KEY_NAMES_CHUNK)
-    });
-    context.run_background_task(BackgroundTask::DropWorkers, |context| worker::expire(context, limits::TICK_CHUNK));
-    context.run_background_task(BackgroundTask::EndRests, |context| {
-        legacy::start_failure::expire_cooldowns(context, limits::TICK_CHUNK);
-    });
-    context.run_background_task(BackgroundTask::EndPauses, |context| pause::expire(context, limits::TICK_CHUNK));
+
+    // An expired worker can leave jobs without any worker, so the jobs are checked afterward.
+    expire_table_entries(context);
     chunk -= context
         .run_background_task(BackgroundTask::BuryImpossible, |context| unschedulable::recheck_jobs(context, chunk))
         .unwrap_or(0);
+
+    // While the leader distrusts its wall clock, it must not start or delete jobs by that clock.
     if !hold_wall {
         chunk -= queue_due_jobs(context, chunk);
         context.run_background_task(BackgroundTask::ArchiveAndDelete, |context| {
@@ -63,6 +57,7 @@ fn run_due_work(context: &mut ApplyContext, hold_wall: bool) {
         });
     }
     context.run_background_task(BackgroundTask::SubmitDeferredChildren, deferred_children::submit_next);
+
     // Units are numbered for panic isolation, so older levels must not see additional units.
     if context.state.rules().rate_limits {
         context.run_background_task(BackgroundTask::ReopenLimits, |context| limit::expire(context, limits::TICK_CHUNK));
@@ -71,6 +66,30 @@ fn run_due_work(context: &mut ApplyContext, hold_wall: bool) {
     if context.state.rules().search_index {
         context.run_background_task(BackgroundTask::IndexOldJobs, legacy::search_backfill::index_old_jobs);
     }
+}
+
+/// Handles at most `chunk` jobs that are due on the cluster clock, and returns their number.
+fn expire_due_jobs(context: &mut ApplyContext, chunk: usize) -> usize {
+    let mut expired = 0;
+    while expired < chunk && context.has_budget() {
+        let Some(id) = next_due(context) else { break };
+        context.run_background_task(BackgroundTask::Job(id), |context| expire(context, id));
+        expired += 1;
+    }
+    expired
+}
+
+/// Expires idempotency names, workers, cooldowns and pauses. Each is a separate task, so a panic suspends only one.
+fn expire_table_entries(context: &mut ApplyContext) {
+    context.run_background_task(BackgroundTask::DropNames, |context| {
+        evict_single_use_keys(context, limits::KEY_SINGLES_CHUNK);
+        evict_key_names(context, limits::KEY_NAMES_CHUNK);
+    });
+    context.run_background_task(BackgroundTask::DropWorkers, |context| worker::expire(context, limits::TICK_CHUNK));
+    context.run_background_task(BackgroundTask::EndRests, |context| {
+        legacy::start_failure::expire_cooldowns(context, limits::TICK_CHUNK);
+    });
+    context.run_background_task(BackgroundTask::EndPauses, |context| pause::expire(context, limits::TICK_CHUNK));
 }
 
 /// Returns the first job whose lease, delay or reservation has expired.
@@ -129,25 +148,27 @@ pub fn expire_lease(context: &mut ApplyContext, id: JobId) {
 
 fn end_without_report(context: &mut ApplyContext, id: JobId) {
     context.change(AuthorizedJob::system(id), |job, writer| {
-        let is_ahead = writer.rules.prefetch && job.lease().is_some_and(Lease::is_prefetched);
-        if is_ahead && matches!(job.current_op().status, OpStatus::Running(_)) {
+        let is_prefetched = writer.rules.prefetch && job.lease().is_some_and(Lease::is_prefetched);
+        if is_prefetched && matches!(job.current_op().status, OpStatus::Running(_)) {
             job.take_back_start();
             if writer.rules.lost_prefetch_is_recorded {
                 let report = FinishReport { error: Some(fail_reason::MAY_HAVE_RUN.into()), ..FinishReport::default() };
                 attempt::record(job, writer, Some(fail_reason::LOST_CONTACT), &report);
             }
         }
-        let started = !matches!(job.current_op().status, OpStatus::Reserved(_));
-        if started {
+
+        let has_started = !matches!(job.current_op().status, OpStatus::Reserved(_));
+        if has_started {
             let has_stop_request = job.lease().is_some_and(|lease| lease.renewable_until.is_some());
             let reason = if has_stop_request { fail_reason::KILLED } else { fail_reason::LOST_CONTACT };
             attempt::record(job, writer, Some(reason), &FinishReport::default());
         }
-        let canceling = is_canceling(job);
+
+        let was_canceling = is_canceling(job);
         let lease = job.end_lease(LeaseEnd::Expired, writer.clocks.wall);
-        if canceling || lease.cancel_after {
+        if was_canceling || lease.cancel_after {
             job.cancel_or_compensate(writer.clocks.wall);
-        } else if started {
+        } else if has_started {
             attempt::record_loss(job, writer);
         }
     });
@@ -155,29 +176,26 @@ fn end_without_report(context: &mut ApplyContext, id: JobId) {
 
 fn evict_single_use_keys(context: &mut ApplyContext, chunk: usize) {
     for _ in 0..chunk {
-        let Some(place) = context.state.single_keys.next_expired(context.now()) else { break };
-        context.state.single_keys.remove(place);
-        context.state.changes.delete(place.row_key());
+        let Some(location) = context.state.single_keys.next_expired(context.now()) else { break };
+        context.state.single_keys.remove(location);
+        context.state.changes.delete(location.row_key());
     }
 }
 
-/// Evicts at most `chunk` idempotency names that have been unused for too long, and returns their number.
-fn evict_key_names(context: &mut ApplyContext, chunk: usize) -> usize {
-    let mut dropped = 0;
-    while dropped < chunk {
-        let Some((used, principal, name)) = context.state.keys.next_expired(context.now()) else { break };
-        let is_used_once = context.state.keys.get(&principal, &name).is_some_and(|known| known.highest == 0);
-        context.state.keys.remove(used, &principal, &name);
+/// Evicts at most `chunk` idempotency names that have been unused for too long.
+fn evict_key_names(context: &mut ApplyContext, chunk: usize) {
+    for _ in 0..chunk {
+        let Some((used_at, principal, name)) = context.state.keys.next_expired(context.now()) else { break };
+        let has_one_response = context.state.keys.get(&principal, &name).is_some_and(|state| state.highest == 0);
+        context.state.keys.remove(used_at, &principal, &name);
+
+        // Dropping a name makes the store scan for its responses, which is wasteful if there is only one.
         let changes = &mut context.state.changes;
-        match is_used_once {
-            // The name has only one stored response, so no scan is needed.
-            true => {
-                changes.delete(response_row_key(&principal, &name, 0));
-                changes.delete(RowKey::KeyName(principal, name));
-            }
-            false => changes.drop_key_name(&principal, &name),
+        if has_one_response {
+            changes.delete(response_row_key(&principal, &name, 0));
+            changes.delete(keys::KeyName(principal, name));
+        } else {
+            changes.drop_key_name(&principal, &name);
         }
-        dropped += 1;
     }
-    dropped
 }

@@ -25,21 +25,23 @@ pub struct LeaseRelease<'a> {
 pub fn release(
     context: &mut ApplyContext,
     target: AuthorizedJob,
-    stated: Option<ReleaseCause>,
+    stated_cause: Option<ReleaseCause>,
     delay_ms: u64,
     reason: Option<&str>,
 ) {
-    let cause = stated.unwrap_or(ReleaseCause::Interrupted);
+    let cause = stated_cause.unwrap_or(ReleaseCause::Interrupted);
     if cause == ReleaseCause::Interrupted && stop::has_timed_out(context, target.id()) {
         return stop::fail_as_timed_out(context, target, LeaseEnd::Released);
     }
+
     context.change(target, |job, writer| {
         // Like a finish, a cause that says the job ran implies a start.
-        let has_run = stated.is_some_and(|cause| cause != ReleaseCause::Unstarted);
+        let has_run = stated_cause.is_some_and(|cause| cause != ReleaseCause::Unstarted);
         if has_run && matches!(job.current_op().status, OpStatus::Reserved(_)) {
             job.start(writer.clocks.wall);
         }
-        let is_killed = stated == Some(ReleaseCause::Interrupted) && is_canceling(job);
+
+        let is_killed = stated_cause == Some(ReleaseCause::Interrupted) && is_canceling(job);
         let reason = reason.unwrap_or(if is_killed { fail_reason::KILLED } else { "released" });
         let report = &FinishReport::default();
         requeue(job, writer, &LeaseRelease { ended_by: LeaseEnd::Released, cause, delay_ms, reason, report });
@@ -48,28 +50,33 @@ pub fn release(
 }
 
 /// Requeues or delays the job. An interrupted job that must not run twice is treated as lost instead.
-pub fn requeue(job: &mut Job, writer: &mut JobRowWriter, ending: &LeaseRelease) {
-    let canceling = is_canceling(job);
-    if ending.cause == ReleaseCause::Unstarted && !matches!(job.current_op().status, OpStatus::Reserved(_)) {
+pub fn requeue(job: &mut Job, writer: &mut JobRowWriter, release: &LeaseRelease) {
+    let was_canceling = is_canceling(job);
+
+    // A claim can start a job in advance. If the holder then never ran it, that start was not an attempt.
+    if release.cause == ReleaseCause::Unstarted && !matches!(job.current_op().status, OpStatus::Reserved(_)) {
         job.take_back_start();
         if job.ops.iter().all(|op| op.runs().attempts == 0 && op.runs().recorded == 0) {
             job.started_at = OptionalWallMs::NONE;
         }
     }
-    let started = !matches!(job.current_op().status, OpStatus::Reserved(_));
-    let lost = started && ending.cause == ReleaseCause::Interrupted && job.counts_interruptions();
-    if started {
-        let has_stop_request = canceling && writer.rules.enforced_stops;
-        let reason = if lost && !has_stop_request { fail_reason::LOST_CONTACT } else { ending.reason };
-        attempt::record(job, writer, Some(reason), ending.report);
+
+    let has_started = !matches!(job.current_op().status, OpStatus::Reserved(_));
+    let is_lost = has_started && release.cause == ReleaseCause::Interrupted && job.counts_interruptions();
+    if has_started {
+        let has_stop_request = was_canceling && writer.rules.enforced_stops;
+        let reason = if is_lost && !has_stop_request { fail_reason::LOST_CONTACT } else { release.reason };
+        attempt::record(job, writer, Some(reason), release.report);
     }
-    let lease = job.end_lease(ending.ended_by, writer.clocks.wall);
-    if canceling || lease.cancel_after {
+
+    // A pending cancellation was waiting only for the holder to let go.
+    let lease = job.end_lease(release.ended_by, writer.clocks.wall);
+    if was_canceling || lease.cancel_after {
         job.cancel_or_compensate(writer.clocks.wall);
-    } else if lost {
+    } else if is_lost {
         attempt::record_loss(job, writer);
     } else {
-        attempt::delay(job, writer.clocks.cluster, ending.delay_ms);
+        attempt::delay(job, writer.clocks.cluster, release.delay_ms);
     }
 }
 

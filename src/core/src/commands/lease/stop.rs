@@ -22,12 +22,15 @@ pub fn check_renewal(context: &mut ApplyContext, target: AuthorizedJob) -> Resul
     let now = context.now();
     let job = context.live_job(target.id()).expect("a job under a lease is live");
     let lease = job.lease().expect("the caller holds the lease");
+
+    // The leases of the pool do not depend on renewals.
     if !context.state.rules().enforced_stops || lease.holder.leader_term.is_some() {
         return Ok(());
     }
     if lease.renewable_until.is_some_and(|until| until < now) {
         return Err(StateCause::GraceExpired.into());
     }
+
     let is_overdue = matches!(lease.time_limit, Some(TimeLimit::At(at)) if at <= now);
     let grace_ms = match job.current_op().status {
         OpStatus::Canceling(_, CancelSignal::Kill) => 0,
@@ -35,6 +38,8 @@ pub fn check_renewal(context: &mut ApplyContext, target: AuthorizedJob) -> Resul
         _ if is_overdue => job.policy.grace_ms.unwrap_or(GRACE_MS_DEFAULT),
         _ => return Ok(()),
     };
+
+    // A later renewal can shorten the grace period, as after a second `kill`, but never extend it.
     let until = lease.renewable_until.unwrap_or(ClusterMs::NEVER).min(now.after(grace_ms));
     context.change_silently(target, |job, _| {
         let lease = current_lease(job);
@@ -57,7 +62,7 @@ pub fn fail_as_timed_out(context: &mut ApplyContext, target: AuthorizedJob, ende
     let report = FinishReport { error: Some("the job exceeded its time limit".into()), ..FinishReport::default() };
     let can_rerun = context.live_job(target.id()).is_some_and(|job| job.policy.rerun_on_loss);
     let retryable = (ended_by == LeaseEnd::Expired && !can_rerun).then_some(false);
-    let failed = FailureDetails {
+    let details = FailureDetails {
         reason: fail_reason::TIME,
         retryable,
         delay_ms: None,
@@ -65,5 +70,5 @@ pub fn fail_as_timed_out(context: &mut ApplyContext, target: AuthorizedJob, ende
         raised_by_handler: false,
         receipt: None,
     };
-    failure::finish_with_failure(context, target, &failed, ended_by);
+    failure::finish_with_failure(context, target, &details, ended_by);
 }

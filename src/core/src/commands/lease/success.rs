@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    command::{BatchItem, FinishReport},
+    command::{BatchItem, CancelHow, FinishReport},
     feature_level::Rules,
     ids::JobId,
     job::{ChildResult, Job, Json, Lease, LeaseEnd, OpResult, OpStatus},
@@ -19,7 +19,7 @@ use crate::{
         workflow::{handover, mailbox, receipt},
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
-    rows::{Row, RowKey},
+    rows::keys,
 };
 
 pub struct SuccessReport<'a> {
@@ -35,40 +35,40 @@ pub struct SuccessReport<'a> {
 pub fn finish_with_success(
     context: &mut ApplyContext,
     target: AuthorizedJob,
-    done: &SuccessReport,
+    success: &SuccessReport,
 ) -> Result<(), Refusal> {
     let id = target.id();
-    let verdict = judge(&context.state.live[&id], done, context.state.rules());
+    let verdict = judge(&context.state.live[&id], success, context.state.rules());
 
     // Only a submission can still reject the call, so it comes before any other change.
     let mut children = Vec::new();
     let mut continuation = None;
     match verdict {
-        Verdict::Succeeded if done.continues => {
-            continuation = Some(handover::submit_continuation(context, id, done.jobs)?);
+        Verdict::Succeeded if success.continues => {
+            continuation = Some(handover::submit_continuation(context, id, success.jobs)?);
         }
-        Verdict::Succeeded => children = submit_children(context, id, done)?,
+        Verdict::Succeeded => children = submit_children(context, id, success)?,
         Verdict::Canceled | Verdict::Interrupted => {}
     }
 
-    learn::record_usage(context, id, done.report);
+    learn::record_usage(context, id, success.report);
     start_failure::record_success(context, id);
     devices::record_success(context, id);
     if verdict == Verdict::Succeeded {
-        pass_on_mailbox(context, id, continuation, done.report);
+        pass_on_mailbox(context, id, continuation, success.report);
     }
 
     context.change(target, |job, writer| {
         if matches!(job.current_op().status, OpStatus::Reserved(_)) {
             job.start(writer.clocks.wall);
         }
-        touch::add_log(job, writer, &done.report.log, done.report.log_seq);
+        touch::add_log(job, writer, &success.report.log, success.report.log_seq);
         if verdict == Verdict::Succeeded {
-            store_result(job, writer, OpResult { result: done.result.clone(), jobs: children });
+            store_result(job, writer, OpResult { result: success.result.clone(), jobs: children });
         }
 
         // Record the attempt after the result. The result is known to fit, whereas outputs can be omitted.
-        attempt::record(job, writer, None, done.report);
+        attempt::record(job, writer, None, success.report);
         let lease = job.end_lease(LeaseEnd::FinishedSuccess, writer.clocks.wall);
         match verdict {
             Verdict::Succeeded => complete_op(job, writer, &lease),
@@ -78,7 +78,7 @@ pub fn finish_with_success(
     });
 
     // The steps belong to the op, so its open waits end even if another op follows.
-    context.cancel_waits(id, false);
+    context.cancel_waits(id, CancelHow::AfterOp);
     Ok(())
 }
 
@@ -91,14 +91,14 @@ enum Verdict {
     Interrupted,
 }
 
-fn judge(job: &Job, done: &SuccessReport, rules: &Rules) -> Verdict {
+fn judge(job: &Job, success: &SuccessReport, rules: &Rules) -> Verdict {
     if !rules.reliable_compensation {
         return if is_canceling(job) || job.is_compensating() { Verdict::Canceled } else { Verdict::Succeeded };
     }
 
     if is_canceling(job) && job.compensation() == Compensation::OnCancel {
         Verdict::Interrupted
-    } else if is_canceling(job) || receipt::has_received_cancellation(job, done.receipt) {
+    } else if is_canceling(job) || receipt::has_received_cancellation(job, success.receipt) {
         Verdict::Canceled
     } else {
         Verdict::Succeeded
@@ -134,20 +134,24 @@ fn complete_op(job: &mut Job, writer: &mut JobRowWriter, lease: &Lease) {
     }
 
     // The checkpoint and progress belong to the op that just finished.
-    writer.changes.delete(RowKey::Checkpoint(job.id));
-    writer.changes.delete(RowKey::Progress(job.id));
+    writer.changes.delete(keys::Checkpoint(job.id));
+    writer.changes.delete(keys::Progress(job.id));
     if is_canceled {
         job.cancel_rest(writer.clocks.wall);
     }
 }
 
-fn submit_children(context: &mut ApplyContext, id: JobId, done: &SuccessReport) -> Result<Vec<ChildResult>, Refusal> {
-    check_size(context.live_job(id).expect("a job under a lease is live"), done)?;
-    children::submit(context, id, done.jobs, done.on_refusal)
+fn submit_children(
+    context: &mut ApplyContext,
+    id: JobId,
+    success: &SuccessReport,
+) -> Result<Vec<ChildResult>, Refusal> {
+    check_size(context.live_job(id).expect("a job under a lease is live"), success)?;
+    children::submit(context, id, success.jobs, success.on_refusal)
 }
 
-fn check_size(job: &Job, done: &SuccessReport) -> Result<(), Refusal> {
-    let bytes = done.result.as_ref().map_or(0, |json| json.0.len() as u64);
+fn check_size(job: &Job, success: &SuccessReport) -> Result<(), Refusal> {
+    let bytes = success.result.as_ref().map_or(0, |json| json.0.len() as u64);
     if attempt::fits_size_limit(job, bytes) {
         return Ok(());
     }
@@ -160,5 +164,5 @@ fn store_result(job: &mut Job, writer: &mut JobRowWriter, result: OpResult) {
         return;
     }
     attempt::add_output_bytes(job, bytes);
-    writer.changes.put(RowKey::Result(job.id, job.current() as u32), Row::Result(result));
+    writer.changes.put(keys::Result(job.id, job.current() as u32), result);
 }

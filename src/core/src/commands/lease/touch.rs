@@ -4,15 +4,24 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::Effect,
-    command::{LeaseAction, NewLogEntry},
+    command::NewLogEntry,
     ids::{ClusterMs, JobId},
-    job::{Job, Lease, LeaseOwner, OpStatus},
+    job::{Job, Json, Lease, LeaseOwner, OpStatus},
 };
 
 use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob, job_log, writer::JobRowWriter},
-    rows::{Row, RowKey},
+    rows::keys,
 };
+
+/// What a holder sends along with a renewal.
+pub struct TouchReport<'a> {
+    /// The kind and the text of each line.
+    pub log: &'a [(Box<str>, Box<str>)],
+    pub log_seq: Option<u64>,
+    pub progress: Option<&'a Json>,
+    pub checkpoint: Option<&'a Json>,
+}
 
 /// Moves a reserved op to running. For a running op, the call reports the start of a prefetched job, or updates the
 /// host and process ID. Below feature level 12, it then does not renew the lease.
@@ -30,6 +39,8 @@ pub fn start(context: &mut ApplyContext, target: AuthorizedJob, host: Option<&st
             let was_prefetched = current_lease(job).is_prefetched();
             set_holder(job, host, pid);
             renew(current_lease(job), writer.clocks.cluster);
+
+            // The time that a prefetched job spent waiting for a slot does not count toward its limit.
             if was_prefetched {
                 job.start_time_limit(writer.clocks.cluster);
             }
@@ -48,6 +59,7 @@ fn set_holder(job: &mut Job, host: Option<&str>, pid: Option<u32>) {
     let host = host.map_or_else(|| lease.holder.host.clone(), Into::into);
     let holder =
         LeaseOwner { host, pid: pid.unwrap_or(lease.holder.pid), prefetched: false, ..(*lease.holder).clone() };
+
     // The jobs of a claim share their holder for as long as it is unchanged.
     if holder != *lease.holder {
         lease.holder = Arc::new(holder);
@@ -55,20 +67,22 @@ fn set_holder(job: &mut Job, host: Option<&str>, pid: Option<u32>) {
 }
 
 /// Renews the lease. The new deadline is measured from now, not from the old deadline.
-pub fn touch(context: &mut ApplyContext, target: AuthorizedJob, action: &LeaseAction) {
+pub fn touch(context: &mut ApplyContext, target: AuthorizedJob, report: &TouchReport) {
     let id = target.id();
-    let LeaseAction::Touch { log, log_seq, progress, checkpoint } = action else { panic!("only touches come here") };
-    let news = context.change_silently(target, |job, writer| {
+    let has_new_lines = context.change_silently(target, |job, writer| {
         renew(current_lease(job), writer.clocks.cluster);
-        add_log(job, writer, log, *log_seq)
+        add_log(job, writer, report.log, report.log_seq)
     });
-    if let Some(progress) = progress {
-        context.state.changes.put(RowKey::Progress(id), Row::Json(progress.clone()));
+
+    if let Some(progress) = report.progress {
+        context.state.changes.put(keys::Progress(id), progress.clone());
     }
-    if let Some(checkpoint) = checkpoint {
-        context.state.changes.put(RowKey::Checkpoint(id), Row::Json(checkpoint.clone()));
+    if let Some(checkpoint) = report.checkpoint {
+        context.state.changes.put(keys::Checkpoint(id), checkpoint.clone());
     }
-    if news || progress.is_some() {
+
+    // Renewals are frequent, so the job's readers wake only if there is something new to show.
+    if has_new_lines || report.progress.is_some() {
         wake_readers(context, id);
     }
 }
@@ -108,11 +122,15 @@ fn append_once(
     entries: impl ExactSizeIterator<Item = NewLogEntry>,
     seq: Option<u64>,
 ) -> bool {
+    // A holder that missed a response sends the same entries again, with the same sequence number.
     let lease = current_lease(job);
-    if seq.is_some_and(|seq| seq < lease.log_next) {
-        return false;
+    if let Some(seq) = seq {
+        if seq < lease.log_next {
+            return false;
+        }
+        lease.log_next = seq.saturating_add(1);
     }
-    lease.log_next = seq.map_or(lease.log_next, |seq| seq.saturating_add(1));
+
     let has_entries = entries.len() > 0;
     job_log::append(job, writer, entries);
     has_entries

@@ -36,7 +36,7 @@ pub fn refreshed_deps(context: &ApplyContext, job: &Job) -> Box<[Dependency]> {
     let (deps, groups) = kick::stored_deps(context, job);
     let check_dependency = |dep: &Dependency| match dep.group_position() {
         Some(position) if dep.is_pending() => {
-            let (spec, _) = context.spec(job.id).expect("each job has a spec");
+            let spec = context.spec(job.id).expect("each job has a spec");
             let outcome = depend::group_outcome(context, &groups[&position], job.id, &spec, dep.accept);
             Some(Dependency { outcome, ..*dep })
         }

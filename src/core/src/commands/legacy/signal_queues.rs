@@ -16,10 +16,7 @@ use raftq_types::{
 use crate::{
     commands::{submit, workflow::signal::count_signal},
     context::{ApplyContext, brief},
-    rows::{
-        Row,
-        workflow::{StepId, received_key, signal_key, signal_name_key, signal_queue_key},
-    },
+    rows::workflow::{SignalQueue, StepId, received_key, signal_key, signal_name_key, signal_queue_key},
 };
 
 pub fn send(context: &mut ApplyContext, id: JobId, signal: &Signal) -> CommandResponse {
@@ -50,14 +47,16 @@ fn find_or_submit(context: &mut ApplyContext, unique: &str, job: Option<&Arc<Spe
         (Some(id), _) if context.can_disclose(id) => Ok((id, false)),
         (Some(_), Some(_)) => Err(StateCause::UniqueKeyTaken.into()),
         (_, None) => Err(StateCause::NoUniqueJob { name: unique.into() }.into()),
-        (None, Some(spec)) => match submit::submit(context, &[Ok(spec.clone())], true, OnConflict::Keep) {
-            CommandResponse::Submitted(mut results) => {
-                let submitted = results.remove(0).map_err(|refusal| refusal.within("job"))?;
-                Ok((submitted.id, !submitted.existed()))
+        (None, Some(spec)) => {
+            match submit::submit(context, &[Ok(spec.clone())], submit::Atomicity::AllOrNothing, OnConflict::Keep) {
+                CommandResponse::Submitted(mut results) => {
+                    let submitted = results.remove(0).map_err(|refusal| refusal.within("job"))?;
+                    Ok((submitted.id, !submitted.existed()))
+                }
+                CommandResponse::Refused(refusal) => Err(refusal),
+                other => panic!("a submission cannot respond with {other:?}"),
             }
-            CommandResponse::Refused(refusal) => Err(refusal),
-            other => panic!("a submission cannot respond with {other:?}"),
-        },
+        }
     }
 }
 
@@ -73,7 +72,7 @@ fn send_to_job(context: &mut ApplyContext, id: JobId, signal: &Signal) -> Result
     found.require_live()?;
     count_signal(context, target, signal)?;
     if let Some(key) = received {
-        context.state.changes.put(key, Row::Mark);
+        context.state.changes.mark(key);
     }
     match context.state.waits.listener(id, &signal.name) {
         Some(wait) => context.end_wait(wait, StepStatus::Success, signal.value.clone()),
@@ -83,8 +82,8 @@ fn send_to_job(context: &mut ApplyContext, id: JobId, signal: &Signal) -> Result
 }
 
 fn store(context: &mut ApplyContext, id: JobId, signal: &Signal) {
-    let (oldest, next) = read_queue(context, id, &signal.name);
-    context.state.changes.put(signal_key(id, &signal.name, next), Row::Signal(signal.value.clone()));
+    let SignalQueue { oldest, next } = read_queue(context, id, &signal.name);
+    context.state.changes.put(signal_key(id, &signal.name, next), signal.value.clone());
     write_queue(context, id, &signal.name, oldest, next + 1);
 }
 
@@ -94,14 +93,14 @@ pub fn deliver_all(context: &mut ApplyContext, id: JobId, name: &Arc<str>) {
 }
 
 pub fn has_key(context: &ApplyContext, id: JobId, key: &str) -> bool {
-    context.read(&received_key(id, key)).is_some()
+    context.read(received_key(id, key)).is_some()
 }
 
 /// Ends a wait with the oldest stored signal of this name. Returns false if there is none.
 pub fn deliver_stored(context: &mut ApplyContext, wait: StepId, name: &Arc<str>) -> bool {
-    let (oldest, next) = read_queue(context, wait.job, name);
+    let SignalQueue { oldest, next } = read_queue(context, wait.job, name);
     let key = signal_key(wait.job, name, oldest);
-    let Some(Row::Signal(value)) = context.read(&key) else { return false };
+    let Some(value) = context.read(key) else { return false };
     context.state.changes.delete(key);
     write_queue(context, wait.job, name, oldest.wrapping_add(1), next);
     context.end_wait(wait, StepStatus::Success, value);
@@ -114,10 +113,10 @@ pub fn give_back<'a>(context: &mut ApplyContext, id: JobId, replaced: impl Itera
     let mut consumers: Vec<_> = consumers.filter_map(|step| Some((step.signal.as_ref()?, step))).collect();
     consumers.sort_by_key(|(_, step)| Reverse(step.order));
     for (name, step) in &consumers {
-        let (oldest, next) = read_queue(context, id, name);
+        let SignalQueue { oldest, next } = read_queue(context, id, name);
         // A signal that went straight to its wait never had a serial number, so the numbers can fall below 0.
         let serial = oldest.wrapping_sub(1);
-        context.state.changes.put(signal_key(id, name, serial), Row::Signal(step.result.clone()));
+        context.state.changes.put(signal_key(id, name, serial), step.result.clone());
         write_queue(context, id, name, serial, next);
     }
     for (name, _) in consumers {
@@ -127,16 +126,13 @@ pub fn give_back<'a>(context: &mut ApplyContext, id: JobId, replaced: impl Itera
     }
 }
 
-fn read_queue(context: &ApplyContext, id: JobId, name: &str) -> (u32, u32) {
-    match context.read(&signal_queue_key(id, name)) {
-        Some(Row::SignalQueue(oldest, next)) => (oldest, next),
-        _ => (0, 0),
-    }
+fn read_queue(context: &ApplyContext, id: JobId, name: &str) -> SignalQueue {
+    context.read(signal_queue_key(id, name)).unwrap_or_default()
 }
 
 fn write_queue(context: &mut ApplyContext, id: JobId, name: &Arc<str>, oldest: u32, next: u32) {
-    context.state.changes.put(signal_queue_key(id, name), Row::SignalQueue(oldest, next));
+    context.state.changes.put(signal_queue_key(id, name), SignalQueue { oldest, next });
     if context.state.rules().step_outcomes {
-        context.state.changes.set(signal_name_key(id, name), (oldest != next).then(|| Row::SignalName(name.clone())));
+        context.state.changes.set(signal_name_key(id, name), (oldest != next).then(|| name.clone()));
     }
 }

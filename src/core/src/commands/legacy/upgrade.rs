@@ -20,7 +20,7 @@ pub fn count_old_group_members(context: &mut ApplyContext) {
 }
 
 fn count(context: &mut ApplyContext, job: &Job, progress: &UpgradeProgress) {
-    let Some((spec, _)) = context.spec(job.id) else { return };
+    let Some(spec) = context.spec(job.id) else { return };
     let age_ms = progress.started_at.0.saturating_sub(job.ended_at.time().unwrap_or_default().0);
     for group in &spec.groups {
         let is_current = age_ms < limits::GROUP_IDLE_MS || context.state.dependencies.groups.is_active(group);

@@ -142,7 +142,7 @@ pub fn recreate_limit_groups(context: &mut ApplyContext, job: &Job) -> Result<()
     if job.limits().is_empty() {
         return Ok(());
     }
-    let Some((spec, _)) = context.spec(job.id) else { return Ok(()) };
+    let Some(spec) = context.spec(job.id) else { return Ok(()) };
     evict_unused_groups(context, &[Ok(Arc::clone(&spec))]);
     check_limits(context.state, &BTreeSet::new(), &new_limits(context.state, &spec))?;
     limit::create_for_spec(context.state, &spec);

@@ -45,7 +45,7 @@ pub fn submit(
     }
     check_forced_user(context, parent, jobs)?;
     let jobs = with_inherited_defaults(context, parent, jobs);
-    let submitter = context.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
+    let submitter = context.spec(parent).and_then(|spec| spec.submitted_by.clone());
     context.with_parent(Parent::Finishing(parent), |context| {
         context
             .with_permissions_of(submitter.as_deref(), |context| submit_authorized(context, parent, jobs, on_refusal))
@@ -64,7 +64,7 @@ fn submit_authorized(
     let atomic = on_refusal == ChildRejectionPolicy::RejectFinish;
     let results = match context.state.drain.refusal() {
         Some(refusal) => vec![Err(refusal); jobs.len()],
-        None => submit::submit_batch(context, &jobs, atomic),
+        None => submit::submit_batch(context, &jobs, submit::Atomicity::from_flag(atomic)),
     };
     let rejections = results.iter().filter_map(|result| result.as_ref().err());
     match rejections.into_iter().find(|rejection| **rejection != Refusal::Aborted) {
@@ -81,7 +81,7 @@ pub fn check_forced_user(context: &ApplyContext, parent: JobId, jobs: &[BatchIte
         return Ok(());
     }
     let is_in_pool = context.state.live[&parent].lease().is_some_and(|lease| lease.holder.leader_term.is_some());
-    let (spec, _) = context.spec(parent).expect("a live job has a spec");
+    let spec = context.spec(parent).expect("a live job has a spec");
     if is_in_pool || jobs.iter().flatten().all(|child| child.forced_user == spec.forced_user) {
         return Ok(());
     }
@@ -123,7 +123,7 @@ fn submit_or_defer(
     match rejections.into_iter().next() {
         Some((position, rejection)) => Err(child_error(position, rejection)),
         None => {
-            let results = submit::submit_batch(context, &jobs, false);
+            let results = submit::submit_batch(context, &jobs, submit::Atomicity::PerJob);
             Ok(to_child_results(results, context.state.rules()))
         }
     }
@@ -185,7 +185,7 @@ struct InheritedDefaults {
 impl InheritedDefaults {
     fn of(context: &ApplyContext, id: JobId) -> Self {
         let job = context.live_job(id).expect("a job under a lease is live");
-        let (spec, _) = context.spec(id).expect("a live job has a spec");
+        let spec = context.spec(id).expect("a live job has a spec");
         let mut reasons = recent_reasons(&spec, job, |key| context.read(key));
         if context.state.rules().bounded_job_texts {
             truncate_reasons(&mut reasons);

@@ -146,7 +146,7 @@ fn retry(context: &mut ApplyContext, id: JobId, new: &Spec) -> SubmitOutcome {
     }
 
     let job = &context.state.live[&id];
-    let (old, _) = context.spec(id).expect("a live job has a spec");
+    let old = context.spec(id).expect("a live job has a spec");
     let merged =
         resubmitted_list::merged_spec(job, &old, new).filter(|spec| edit::check_spec(context, job, spec).is_ok());
     let spec = merged.unwrap_or_else(|| Spec::clone(&old));
@@ -157,7 +157,7 @@ fn retry(context: &mut ApplyContext, id: JobId, new: &Spec) -> SubmitOutcome {
 
 fn replacement(context: &ApplyContext, holder: &Job, new: &Spec) -> Result<Spec, Refusal> {
     context.check_change(holder.id)?;
-    let (old, _) = context.spec(holder.id).expect("a live job has a spec");
+    let old = context.spec(holder.id).expect("a live job has a spec");
     let keeps_dependencies = new.awaited().next().is_none() || new.awaited().eq(old.awaited());
     let Some(merged) = resubmitted_list::merged_spec(holder, &old, new).filter(|_| keeps_dependencies) else {
         return Err(StateCause::NotReplaceable { id: holder.id }.into());
@@ -167,7 +167,7 @@ fn replacement(context: &ApplyContext, holder: &Job, new: &Spec) -> Result<Spec,
 
 /// Gives a waiting job a new spec whose start time is measured from now.
 fn update(context: &mut ApplyContext, id: JobId, spec: Spec) -> Result<(), Refusal> {
-    let (old, _) = context.spec(id).expect("a live job has a spec");
+    let old = context.spec(id).expect("a live job has a spec");
     if *old != spec {
         edit::edit_one(context, id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false)?;
     }

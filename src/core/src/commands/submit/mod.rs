@@ -63,10 +63,9 @@ impl Atomicity {
 pub fn submit(
     context: &mut ApplyContext,
     jobs: &[BatchItem],
-    atomic: bool,
+    atomicity: Atomicity,
     default_policy: OnConflict,
 ) -> CommandResponse {
-    let atomicity = Atomicity::from_flag(atomic);
     if let Err(refusal) = check_request(context, jobs) {
         return CommandResponse::Refused(refusal);
     }
@@ -126,13 +125,9 @@ pub fn resubmit(
 }
 
 /// Submits jobs on behalf of another command, which has checked its own request.
-pub fn submit_batch(context: &mut ApplyContext, jobs: &[BatchItem], atomic: bool) -> SubmitResults {
+pub fn submit_batch(context: &mut ApplyContext, jobs: &[BatchItem], atomicity: Atomicity) -> SubmitResults {
     let plans = prepare(context, jobs, OnConflict::Keep).plan(context);
-    if Atomicity::from_flag(atomic).aborts(&plans) {
-        abort(plans)
-    } else {
-        execute_plans(context, plans, OnConflict::Keep)
-    }
+    if atomicity.aborts(&plans) { abort(plans) } else { execute_plans(context, plans, OnConflict::Keep) }
 }
 
 /// Submits a schedule's job. One failure must not stop a schedule, so a failed job does not hold its unique key here.

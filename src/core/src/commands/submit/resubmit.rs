@@ -52,7 +52,7 @@ fn replace(context: &mut ApplyContext, id: JobId, new: JobId) {
 /// differences.
 pub fn update_settings(context: &mut ApplyContext, id: JobId, new: &Spec) {
     let renewed = || {
-        resubmitted_list::updated_spec(context.live_job(id)?, &context.spec(id)?.0, new)
+        resubmitted_list::updated_spec(context.live_job(id)?, &*context.spec(id)?, new)
             .filter(|_| context.check_change(id).is_ok())
     };
     if let Some(spec) = renewed() {

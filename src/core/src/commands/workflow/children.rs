@@ -16,7 +16,7 @@ use super::{cycles, orphans, record::PlannedStep};
 use crate::{
     commands::{kick, submit},
     context::{ApplyContext, batches::Parent},
-    rows::{Row, workflow::StepId},
+    rows::workflow::{StepId, StoredChild},
 };
 
 /// The children that one step must wait for.
@@ -46,7 +46,9 @@ pub fn submit(
     if planned.iter().all(|planned| planned.jobs.is_empty()) {
         return Ok(awaited);
     }
-    let (mut jobs, mut places, mut retried) = (Vec::new(), Vec::new(), Vec::new());
+    let mut jobs = Vec::new();
+    let mut places = Vec::new();
+    let mut retried = Vec::new();
     for (number, planned) in planned.iter().enumerate() {
         for (index, job) in (0..).zip(planned.jobs) {
             match plan_child(context, planned, index, job) {
@@ -65,7 +67,7 @@ pub fn submit(
     }
     submit::children::check_forced_user(context, parent, &jobs)?;
     let jobs = submit::children::with_inherited_defaults(context, parent, &jobs);
-    let submitter = context.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
+    let submitter = context.spec(parent).and_then(|spec| spec.submitted_by.clone());
     let children = context.with_permissions_of(submitter.as_deref(), |context| {
         let children = submit_all(context, parent, &jobs)?;
         retry(context, &retried);
@@ -83,11 +85,12 @@ pub fn submit(
 
 fn plan_child(context: &ApplyContext, planned: &PlannedStep, index: u32, job: &BatchItem) -> ChildPlan {
     let stored =
-        planned.old.as_ref().filter(|old| !old.is_discarded).and_then(|_| context.read(&planned.id.child_key(index)));
+        planned.old.as_ref().filter(|old| !old.is_discarded).and_then(|_| context.read(planned.id.child_key(index)));
     let (child, outcome) = match stored {
-        Some(Row::Child(child, outcome)) => (child, outcome),
-        Some(Row::ChildWithSharedResult(..)) => return ChildPlan::KeepSuccess,
-        _ => return ChildPlan::Submit,
+        Some(StoredChild::Awaited(child)) => (child, None),
+        Some(StoredChild::Ended(child, outcome)) => (child, Some(outcome)),
+        Some(StoredChild::EndedWithSharedResult(..)) => return ChildPlan::KeepSuccess,
+        None => return ChildPlan::Submit,
     };
     // The positions and names of a batch mean nothing once only a part of it is submitted.
     let refers_to_siblings = |on: &JobRef| matches!(on, JobRef::Back(_) | JobRef::Named(_));
@@ -111,7 +114,9 @@ fn is_repaired(context: &ApplyContext, child: JobId) -> bool {
 /// Submits an atomic batch. An error includes the position of the rejected job.
 fn submit_all(context: &mut ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Result<Vec<Child>, (usize, Refusal)> {
     cycles::check(context, parent, jobs)?;
-    let results = context.with_parent(Parent::Step(parent), |context| submit::submit_batch(context, jobs, true));
+    let results = context.with_parent(Parent::Step(parent), |context| {
+        submit::submit_batch(context, jobs, submit::Atomicity::AllOrNothing)
+    });
     let is_cause =
         |(_, result): &(usize, &Result<_, Refusal>)| matches!(result, Err(refusal) if *refusal != Refusal::Aborted);
     if let Some((at, Err(refusal))) = results.iter().enumerate().find(is_cause) {
@@ -136,7 +141,7 @@ pub fn begin_waiting(context: &mut ApplyContext, id: StepId, awaited: &AwaitedCh
         return context.end_wait(id, if awaited.failed == 0 { StepStatus::Success } else { StepStatus::Error }, None);
     }
     for (index, child) in &awaited.pending {
-        context.state.changes.put(id.child_key(*index), Row::Child(*child, None));
+        context.state.changes.put(id.child_key(*index), StoredChild::Awaited(*child));
         context.state.waits.add_child(&mut context.state.changes, (id, *index), *child);
         orphans::adopt(context, *child);
     }

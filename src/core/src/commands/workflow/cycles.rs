@@ -19,13 +19,13 @@ use crate::{
 /// An error includes the position of the rejected job.
 pub fn check(context: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Result<(), (usize, Refusal)> {
     let waiters = LazyCell::new(|| Waiters::of(context.state, parent));
-    for (at, spec) in jobs.iter().enumerate().filter_map(|(at, job)| Some((at, job.as_ref().ok()?))) {
+    for (position, spec) in jobs.iter().enumerate().filter_map(|(position, job)| Some((position, job.as_ref().ok()?))) {
         let holder = key_holder(context, spec);
         if holder.is_some_and(|id| !context.is_visible(id)) {
-            return Err((at, StateCause::UniqueKeyTaken.into()));
+            return Err((position, StateCause::UniqueKeyTaken.into()));
         }
         if holder.is_some_and(|id| waiters.jobs.contains(&id)) {
-            return Err((at, Constraint::WaitCycle.at("unique")));
+            return Err((position, Constraint::WaitCycle.at("unique")));
         }
         let waits_for_parent = |depends: &Depends| match &depends.on {
             JobRef::Id(id) => waiters.jobs.contains(id),
@@ -37,7 +37,7 @@ pub fn check(context: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Resul
             JobRef::Back(_) | JobRef::Named(_) => false,
         };
         if spec.ops.iter().flat_map(|op| &op.depends).any(waits_for_parent) {
-            return Err((at, Constraint::WaitCycle.at("depends")));
+            return Err((position, Constraint::WaitCycle.at("depends")));
         }
     }
     Ok(())

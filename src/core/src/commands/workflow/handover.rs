@@ -33,7 +33,7 @@ pub fn submit_continuation(context: &mut ApplyContext, id: JobId, jobs: &[BatchI
 
     let inherited = children::with_inherited_defaults(context, id, jobs).remove(0);
     let mut spec = Arc::unwrap_or_clone(inherited.map_err(|refusal| refusal.within("continue_as"))?);
-    let (own_spec, _) = context.spec(id).expect("a live job has a spec");
+    let own_spec = context.spec(id).expect("a live job has a spec");
     spec.groups.extend(own_spec.groups.iter().cloned());
     spec.unique = held_key(context, job);
     // The API rejects dependencies, which could end the successor at once, or make it wait for itself.
@@ -113,8 +113,9 @@ fn submit_successor(context: &mut ApplyContext, spec: Spec) -> Result<JobId, Ref
     let submitter = spec.submitted_by.clone();
     let jobs = [Ok(Arc::new(spec))];
 
-    let mut results =
-        context.with_permissions_of(submitter.as_deref(), |context| submit::submit_batch(context, &jobs, true));
+    let mut results = context.with_permissions_of(submitter.as_deref(), |context| {
+        submit::submit_batch(context, &jobs, submit::Atomicity::AllOrNothing)
+    });
     Ok(results.remove(0)?.id)
 }
 

@@ -29,10 +29,7 @@ use raftq_types::{
 
 use crate::{
     context::ApplyContext,
-    rows::{
-        Row,
-        workflow::{StepId, step_name_key},
-    },
+    rows::workflow::{StepId, step_name_key},
 };
 
 /// Ends at most `chunk` waits whose deadline has passed, and returns their number.
@@ -67,8 +64,6 @@ fn find_step_of(context: &ApplyContext, job: &Job, name: &str) -> Option<StepId>
     if !job.has_steps() {
         return None;
     }
-    match context.read(&step_name_key(job.id, job.current() as u32, name))? {
-        Row::Count(position) => Some(StepId { job: job.id, position: position as u32 }),
-        _ => None,
-    }
+    let position = context.read(step_name_key(job.id, job.current() as u32, name))?;
+    Some(StepId { job: job.id, position: position as u32 })
 }

@@ -15,7 +15,7 @@ use raftq_types::{
 use crate::{
     commands::{cancel, lease::touch::current_lease},
     context::{ApplyContext, authorized_job::AuthorizedJob},
-    rows::{Row, workflow::parent_stop_key},
+    rows::workflow::parent_stop_key,
 };
 
 /// The reason in the history of an orphan. The state hash covers this text.
@@ -45,11 +45,11 @@ fn due_cancellation(context: &ApplyContext, id: JobId) -> Option<CancelHow> {
     let waits = &context.state.waits;
     waits.first_orphan(rules).filter(|_| rules.settles_before_claims)?;
     let mut how = CancelHow::AfterOp;
-    let mut seen = BTreeSet::new();
+    let mut visited = BTreeSet::new();
     let mut unvisited = vec![id];
     while let Some(id) = unvisited.pop() {
         context.charge_visits(1);
-        if !seen.insert(id) {
+        if !visited.insert(id) {
             continue;
         }
         // The children of a running job are canceled only after that job stops.
@@ -72,14 +72,14 @@ fn cancel(context: &mut ApplyContext, id: JobId, how: CancelHow) {
     // The only possible rejection is that the job has already ended.
     drop(cancel::cancel_one(context, id, how, Some(PARENT_ENDED)));
     if let Some(lease) = last_lease(context, id).filter(|_| !was_stopping) {
-        context.state.changes.put(parent_stop_key(id), Row::Count(lease.0));
+        context.state.changes.put(parent_stop_key(id), lease.0);
     }
 }
 
 /// Withdraws the cancellation of a running child that a step awaits again, unless a user has also canceled the child.
 pub fn adopt(context: &mut ApplyContext, child: Child) {
     let Some(lease) = last_lease(context, child.id) else { return };
-    if context.read(&parent_stop_key(child.id)) != Some(Row::Count(lease.0)) {
+    if context.read(parent_stop_key(child.id)) != Some(lease.0) {
         return;
     }
     context.state.changes.delete(parent_stop_key(child.id));

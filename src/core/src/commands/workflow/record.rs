@@ -18,10 +18,7 @@ use super::{children, find_step, mailbox, receipt, run_report};
 use crate::{
     commands::{lease::touch, legacy::signal_queues},
     context::{ApplyContext, authorized_job::AuthorizedJob, writer::JobRowWriter},
-    rows::{
-        Row,
-        workflow::{OpenWait, StepId, step_name_key},
-    },
+    rows::workflow::{OpenWait, StepId, step_name_key},
 };
 
 /// A step that the job does not have yet, or whose stored state the call replaces.
@@ -266,12 +263,13 @@ impl PlannedStep<'_> {
         let workflow = job.workflow_mut();
         workflow.steps = workflow.steps.max(self.id.position + 1);
         workflow.bytes += self.added_bytes();
-        writer.changes.put(step_name_key(self.id.job, op, &step.name), Row::Count(self.id.position.into()));
+        writer.changes.put(step_name_key(self.id.job, op, &step.name), self.id.position.into());
         writer.put_step(job, self.id, Box::new(step));
     }
 
     fn to_step(&self, op: u32, wall: WallMs, now: ClusterMs) -> Step {
-        let (name, step_type) = (self.new.name.clone(), self.new.action.step_type());
+        let name = self.new.name.clone();
+        let step_type = self.new.action.step_type();
         let change = self.old.as_ref().map_or(0, |old| old.change);
         let step = Step { op, name, step_type, started_at: wall, change, ..Step::default() };
         // A wait that was only interrupted by the end of its job keeps its deadline.

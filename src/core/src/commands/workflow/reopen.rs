@@ -15,7 +15,7 @@ use raftq_types::{
 use super::find_step;
 use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob},
-    rows::{Row, workflow::StepId},
+    rows::workflow::StepId,
 };
 
 /// Remembers the failed steps among these names until the job's next grant.
@@ -51,8 +51,9 @@ pub fn reopen_failed_steps(context: &mut ApplyContext, job: JobId) {
     for position in workflow.map(|workflow| workflow.failed_steps.clone()).unwrap_or_default() {
         let id = StepId { job, position };
         let mut stored = context.read_step(id);
-        (stored.status, stored.order) = (StepStatus::Reopened, None);
-        context.state.changes.put(id.key(), Row::Step(stored));
+        stored.status = StepStatus::Reopened;
+        stored.order = None;
+        context.state.changes.put(id.key(), stored);
     }
 }
 

@@ -18,7 +18,7 @@ use super::{find_step_of, mailbox};
 use crate::{
     commands::kick,
     context::{ApplyContext, authorized_job::AuthorizedJob, brief},
-    rows::{Row, workflow::StepId},
+    rows::workflow::StepId,
 };
 
 pub fn retry_from(context: &mut ApplyContext, id: JobId, step: &str) -> CommandResponse {
@@ -84,7 +84,7 @@ fn discard_steps(context: &mut ApplyContext, job: JobId, positions: std::ops::Ra
             is_discarded: true,
             ..*step
         };
-        context.state.changes.put(id.key(), Row::Step(Box::new(discarded)));
+        context.state.changes.put(id.key(), Box::new(discarded));
         has_progressed = true;
     }
     (freed_bytes, true)

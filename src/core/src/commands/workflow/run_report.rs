@@ -28,7 +28,8 @@ pub fn running_steps(
     if running.is_empty() {
         return running;
     }
-    let mut seen: BTreeSet<_> = planned.iter().map(|planned| planned.new.name.clone()).collect();
+    let mut seen = BTreeSet::new();
+    seen.extend(planned.iter().map(|planned| planned.new.name.clone()));
     let has_outcome =
         |name: &str| find_step(context, job, name).is_some_and(|id| context.read_step(id).order.is_some());
     running.retain(|step| seen.insert(step.name.clone()) && !has_outcome(&step.name));

@@ -100,11 +100,12 @@ fn could_conflict(holder: &Job, spec: &Spec) -> bool {
 }
 
 fn submit_and_send(context: &mut ApplyContext, spec: &Arc<Spec>, signal: &Signal) -> Result<Delivery, Refusal> {
-    let submitted = match submit::submit(context, &[Ok(spec.clone())], true, OnConflict::Keep) {
-        CommandResponse::Submitted(mut results) => results.remove(0).map_err(|refusal| refusal.within("job"))?,
-        CommandResponse::Refused(refusal) => return Err(refusal),
-        other => panic!("a submission cannot respond with {other:?}"),
-    };
+    let submitted =
+        match submit::submit(context, &[Ok(spec.clone())], submit::Atomicity::AllOrNothing, OnConflict::Keep) {
+            CommandResponse::Submitted(mut results) => results.remove(0).map_err(|refusal| refusal.within("job"))?,
+            CommandResponse::Refused(refusal) => return Err(refusal),
+            other => panic!("a submission cannot respond with {other:?}"),
+        };
     let delivery = send_to_job(context, submitted.id, signal, Some(spec))?;
 
     let created = !submitted.existed();

@@ -56,7 +56,8 @@ pub fn suspend(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall
 
 /// Requeues a suspended job, because a branch of its last run has reached a step after the suspension.
 pub fn resume(context: &mut ApplyContext, id: JobId) {
-    let is_suspended = |job: &Job| job.awaits_steps() || job.step_state().is_some_and(|it| it.resumes_at.is_some());
+    let is_suspended =
+        |job: &Job| job.awaits_steps() || job.step_state().is_some_and(|state| state.resumes_at.is_some());
     if context.live_job(id).is_some_and(is_suspended) {
         context.change(AuthorizedJob::system(id), |job, _| job.resume());
     }

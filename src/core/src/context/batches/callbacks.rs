@@ -111,7 +111,7 @@ impl ApplyContext<'_> {
             };
             let state = &mut *self.state;
             let wait = state.dependencies.resolve_batches(&mut state.changes, due.id, due.position, due.outcome);
-            let (spec, _) = self.spec(due.id).expect("a live job has a spec");
+            let spec = self.spec(due.id).expect("a live job has a spec");
             if lists_statuses(&spec, due.position) {
                 self.end_by_callback(&wait.batches, due.id, spec.submitted_by.as_deref());
             }

@@ -27,7 +27,7 @@ impl ApplyContext<'_> {
             return;
         }
         self.enter_run(submitted, submitted.origin);
-        let (stored, _) = self.spec(id).expect("each job has a spec");
+        let stored = self.spec(id).expect("each job has a spec");
         let user = submitted.submitted_by.as_deref().unwrap_or(&self.principal);
         let owner: Arc<str> = self.state.batch_owner(Some(user)).into();
         let exempt =

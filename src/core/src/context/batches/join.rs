@@ -102,7 +102,7 @@ impl ApplyContext<'_> {
     pub fn rejoin_batches_if_superseded(&mut self, id: JobId) {
         let memberships = self.batch_memberships(id);
         if memberships.iter().any(|membership| membership.standing == Standing::Dropped) {
-            let (spec, _) = self.spec(id).expect("a live job has a spec");
+            let spec = self.spec(id).expect("a live job has a spec");
             self.rejoin_batches(id, &spec, memberships);
         }
     }

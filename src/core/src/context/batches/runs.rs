@@ -134,7 +134,7 @@ impl ApplyContext<'_> {
             (None, _) => return None,
         };
         if self.batches.last_sender.as_ref().is_none_or(|(last, _)| *last != job) {
-            let schedule = self.spec(job).and_then(|(spec, _)| spec.schedule.clone());
+            let schedule = self.spec(job).and_then(|spec| spec.schedule.clone());
             self.batches.last_sender = Some((job, schedule));
         }
         let (_, schedule) = self.batches.last_sender.clone()?;

@@ -19,7 +19,7 @@ use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob},
     query::waiters::Waiters,
     rows::{
-        FinishedPlace, Row,
+        FinishedPlace,
         batches::{BatchId, Membership, Standing},
         keys,
     },
@@ -95,7 +95,7 @@ impl ApplyContext<'_> {
             self.give_up_place(old, membership, successor);
         }
         if let Some(new) = new {
-            let (spec, _) = self.spec(new).expect("each job has a spec");
+            let spec = self.spec(new).expect("each job has a spec");
             self.take_place(new, &spec, membership.inherited_from(old));
         }
         Ok(membership.is_counted())
@@ -144,7 +144,7 @@ impl ApplyContext<'_> {
         if memberships.is_empty() {
             return memberships;
         }
-        let (spec, _) = self.spec(successor).expect("each job has a spec");
+        let spec = self.spec(successor).expect("each job has a spec");
         for membership in memberships.iter_mut().filter(|membership| membership.is_counted()) {
             self.take_place(successor, &spec, membership.inherited_from(id));
             membership.standing = Standing::Replaced;
@@ -209,7 +209,7 @@ impl ApplyContext<'_> {
         if !job.status().is_final() {
             return self.batch_memberships(job.id);
         }
-        let (spec, _) = self.spec(job.id).expect("each job has a spec");
+        let spec = self.spec(job.id).expect("each job has a spec");
         self.finished_memberships(job, &spec)
     }
 
@@ -242,7 +242,7 @@ impl ApplyContext<'_> {
         if can_wait && Waiters::of(self.state, parent).jobs.contains(&id) {
             return false;
         }
-        let submitter = self.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
+        let submitter = self.spec(parent).and_then(|spec| spec.submitted_by.clone());
         self.with_permissions_of(submitter.as_deref(), |context| context.is_visible(id))
     }
 }

@@ -48,7 +48,7 @@ impl ApplyContext<'_> {
         if !(job.has_failed() || job.status() == Status::Canceled) || !self.can_change_job(&job) {
             return Vec::new();
         }
-        let (spec, _) = self.spec(id).expect("each job has a spec");
+        let spec = self.spec(id).expect("each job has a spec");
         let is_live = !job.status().is_final();
         let memberships = if is_live { self.batch_memberships(id) } else { self.finished_memberships(&job, &spec) };
         memberships

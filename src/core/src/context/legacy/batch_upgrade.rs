@@ -44,7 +44,7 @@ impl ApplyContext<'_> {
         }
         // If no batch exists, the remaining waiters are about to be woken by the old rule.
         for id in waiters {
-            let (spec, _) = self.spec(id).expect("a live job has a spec");
+            let spec = self.spec(id).expect("a live job has a spec");
             let deps: Box<[_]> = self.state.dependencies.for_job(id).into();
             self.bind_batches(id, &spec, &deps);
             self.state.dependencies.groups.remove_waiter(id);

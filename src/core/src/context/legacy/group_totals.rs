@@ -95,7 +95,7 @@ impl ApplyContext<'_> {
         if self.state.rules().batches {
             return;
         }
-        let (spec, _) = self.spec(id).expect("a job that has just failed has a spec");
+        let spec = self.spec(id).expect("a job that has just failed has a spec");
         for group in &spec.groups {
             let is_reached = self.state.group_counts(self.rows, group).failures() >= u64::from(max_fails);
             if is_reached && !self.state.halting.contains_key(group) {
