@@ -463,8 +463,10 @@ class Job(JobFields):
         return self.client.functions.rebuild_result(op, data, is_typed=is_typed)
 
     def send_signal(self, name: str, value: Any = None, *, key: str | None = None) -> Self:
-        """Sends a JSON value to the job's `wait_for` step. The job accepts only the first signal with each `key`."""
-        return self._changed(self.client.call(endpoints.send_signal(self.id, name, self.client.functions.plain(value), key)))
+        """Sends a JSON value to a `wait_for` step, at most once per `key`. Returns the recipient: this job or its successor."""
+        response = self.client.call(endpoints.send_signal(self.id, name, self.client.functions.plain(value), key))
+        recipient = self if response["job"]["id"] == self.id else type(self)(self.client, response["job"]["id"])
+        return recipient.with_signal(response)
 
     # Generated from the async methods by scripts/dev/generate-python. Do not edit.
     # fmt: off
