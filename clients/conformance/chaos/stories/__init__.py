@@ -34,3 +34,5 @@ PLOTS = [
     Plot(commands.canceled_command, Promise.FINAL_CANCELLATION),
     Plot(commands.schedule, Promise.SCHEDULED_ONCE),
 ]
+#: These would starve the other stories, so only a soak plays them, one at a time after the faults.
+HEAVY_PLOTS = [Plot(sagas.saga_with_full_history, Promise.COMPENSATION)]

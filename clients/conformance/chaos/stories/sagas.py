@@ -1,7 +1,7 @@
 """Workflows with an undo list, which fail or are canceled at a random moment."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from runner.messages import Json
 from runner.scenario import FINAL_STATUSES
@@ -10,12 +10,14 @@ from ..harness.api import Rejected
 from ..harness.story import Story
 from ..promises import Promise
 
+UNKNOWN_JOB = 10**15
 FAILING_STEPS: list[Json] = [
     {"run": "failing", "fail": "permanent"},
     {"run": "failing", "fail": "retryable"},
     {"run": "failing", "fail": "oversized"},
     {"run": "failing", "fail": "unencodable"},
     {"wait": "failing", "timeout_ms": 100},
+    {"all": "failing", "jobs": [{"kind": "echo", "queue": "default", "depends": [[UNKNOWN_JOB, ["success"]]]}]},
 ]
 UNSERVED_QUEUE = "unserved"
 
@@ -25,6 +27,24 @@ def failing_saga(story: Story) -> None:
     for stage in saga.stages:
         saga.reach(stage)
         saga.release(stage)
+    saga.follow_compensation()
+    saga.check()
+
+
+def saga_with_full_history(story: Story) -> None:
+    """Unread signals use up the job's storage, so that a step's result no longer fits."""
+    saga = Saga(story, {"run": "failing", "result": "x" * 200_000})
+    *earlier, last = saga.stages
+    for stage in earlier:
+        saga.reach(stage)
+        saga.release(stage)
+
+    saga.reach(last)
+    for size in (1_000_000, 100_000):
+        with suppress(Rejected):
+            for _ in range(100):
+                story.api.call("POST", f"/v1/jobs/{saga.job}/signals", {"name": "filler", "value": "x" * size})
+    saga.release(last)
     saga.follow_compensation()
     saga.check()
 
@@ -149,7 +169,7 @@ class Saga:
             return
 
         skipped = [step["run"] for step in self._undo if step["run"] not in done]
-        cause = self._failing_step or "a cancellation"
+        cause = str(self._failing_step or "a cancellation")[:100]
         story.expect(Promise.COMPENSATION, not skipped, f"after {cause}, the saga ended as {status} without {skipped}")
         story.expect(Promise.COMPENSATION, self._failing_step or self._is_canceled, "a healthy saga did not succeed")
         story.expect(Promise.COMPENSATION, self._failing_step or status == "canceled", f"a canceled saga ended as {status}")

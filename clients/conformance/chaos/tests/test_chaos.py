@@ -13,7 +13,7 @@ from chaos.harness.faults import Faults
 from chaos.harness.resources import ResourceMonitor
 from chaos.harness.story import Story
 from chaos.promises import Promise
-from chaos.stories import LANGUAGES, PLOTS, Plot, programs
+from chaos.stories import HEAVY_PLOTS, LANGUAGES, PLOTS, Plot, programs
 from runner.clients import driver_command, find_clients
 
 CONCURRENT_STORIES = 32
@@ -87,7 +87,10 @@ def test_stories_under_faults_keep_promises(request, deployment, verdict, note, 
         f"{deployment.client_network.faults.hits} delayed or dropped messages"
     )
     assert inconclusive < len(plays) / 4
-    if monitor:
+
+    if soak_s:
+        for story, plot in generate_round(deployment, verdict, HEAVY_PLOTS, seed):
+            story.play(plot.play, plot.promise)
         for trend in monitor.trends():
             note(trend)
         assert not monitor.leaks()
