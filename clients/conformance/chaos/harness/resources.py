@@ -8,7 +8,7 @@ from statistics import median
 #: A leak grows by the same amount in each third of a run, whereas a cache slows down as it fills.
 SLOWDOWN = 0.5
 #: Growth up to these amounts is noise from allocators and connection pools.
-NOISE = {"MiB": 16, "descriptors": 16}
+NOISE = {"MiB": 16, "descriptors": 32}
 #: A node's write buffers and caches fill steadily up to about this size, which takes hours under a light load.
 NODE_CACHES_MIB = 256
 
@@ -37,7 +37,8 @@ class ResourceMonitor:
         early, middle, late = self._thirds(name, unit)
         if (name, unit) == ("node", "MiB") and late < NODE_CACHES_MIB:
             return False
-        return late - middle > max(NOISE[unit], (middle - early) * SLOWDOWN)
+        # One jump is no trend. For example, a node has more connections while it leads.
+        return middle - early > NOISE[unit] and late - middle > max(NOISE[unit], (middle - early) * SLOWDOWN)
 
     def _describe(self, name: str, unit: str) -> str:
         return f"{name}: {', '.join(f'{value:.0f}' for value in self._thirds(name, unit))} {unit}"

@@ -177,7 +177,8 @@ class Story:
     def excuse_losses(self, job: int) -> None:
         view = self.job(job)
         losses = sum(attempt["fail_reason"] == "lost_contact" for attempt in view["ops"][0]["history"])
-        if losses > view["lost_limit"]:
+        children = self.api.pages(f"/v1/jobs/{job}/steps", "children")
+        if losses > view["lost_limit"] or any(child.get("fail_reason") == "lost_contact" for child in children):
             raise Inconclusive
 
     def history(self) -> str:
@@ -186,7 +187,7 @@ class Story:
         lines += self._lease_calls(start)
         for job in self.jobs:
             lines += self.deployment.history.lines(job)
-        return "\n".join(f"{line.at - start:8.3f} {line.text[:LINE_WIDTH]}" for line in sorted(lines))
+        return "\n".join(f"{line.at - start:8.3f} {line.text[:LINE_WIDTH]}" for line in sorted(lines, key=lambda line: line.at))
 
     def _lease_calls(self, start: float) -> Iterator[Line]:
         """These only help to explain a violation. No checker sees them."""

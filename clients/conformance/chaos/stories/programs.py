@@ -8,7 +8,7 @@ from runner.messages import Json
 from runner.scenario import FINAL_STATUSES
 
 from ..harness.deployment import EPHEMERAL_QUEUE, PENDING_WORK_MS
-from ..harness.story import Inconclusive, Story
+from ..harness.story import Story
 from ..promises import Promise
 from .signals import NAMES, any_signal
 
@@ -44,6 +44,7 @@ class Program:
         leaves: dict[str, Json] = {
             # Without a `result`, a step returns its lease, which identifies the run that committed it.
             "run": {"run": name},
+            "flaky": {"run": name, "fail": "retryable", "unless": story.gate("pause")},
             "constant": {"run": name, "result": name},
             "wait": {"wait": name},
             "sleep": {"sleep": name, "ms": story.random.choice([1, 200, 1300])},
@@ -55,9 +56,11 @@ class Program:
 
 
 def branches(story: Story) -> None:
-    program = Program(story, ["run", "run", "wait", "wait", "sleep", "sleep", "pause", "child", "deleted-child"])
+    program = Program(story, ["run", "run", "flaky", "wait", "wait", "sleep", "sleep", "pause", "child", "deleted-child"])
     removed_by_deploy = {"if": story.gate("deploy"), "then": [], "else": [{"run": "obsolete"}]}
-    job = story.submit(story.spec([removed_by_deploy, *program.instructions]))
+    job = story.submit(
+        story.spec([removed_by_deploy, *program.instructions], retries=1000, backoff={"base_ms": 700, "cap_ms": 700})
+    )
 
     story.reaches(job, "started")
     story.hesitate(3 * PENDING_WORK_MS / 1000)
@@ -69,10 +72,6 @@ def branches(story: Story) -> None:
         story.signal(job, name, name)
         story.hesitate(story.random.choice([0, 0, 1.5]))
 
-    if story.finished(job)["status"] != "success":
-        children = story.api.pages(f"/v1/jobs/{job}/steps", "children")
-        if any(child.get("fail_reason") == "lost_contact" for child in children):
-            raise Inconclusive
     story.result(job)
     _check_stream(story, job, program)
     _check_steps(story, job, program)

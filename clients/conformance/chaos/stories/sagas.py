@@ -5,6 +5,7 @@ from contextlib import contextmanager, suppress
 
 from runner.messages import Json
 from runner.scenario import FINAL_STATUSES
+from runner.workflows import DAY_MS
 
 from ..harness.api import Rejected
 from ..harness.story import Story
@@ -85,7 +86,10 @@ class Saga:
         self._is_canceled = False
         self._is_forced = False
 
-        types = ["run", *story.random.choices(["run", "wait", "pause"], [2, 3, 1], k=story.random.randint(1, 2))]
+        types = [
+            "run",
+            *story.random.choices(["run", "wait", "pause", "race", "child"], [3, 5, 2, 1, 1], k=story.random.randint(1, 2)),
+        ]
         self.stages = [self._stage(type_, f"{type_}-{index}") for index, type_ in enumerate(types)]
         self._undo = [self._stage("run", f"undo-{index}") | {"compensation": True} for index in range(story.random.randint(1, 3))]
         body = [*self.stages, failing_step] if failing_step else self.stages
@@ -111,8 +115,8 @@ class Saga:
                 self._story.excuse_losses(self.job)
 
     def release(self, stage: Json) -> None:
-        if "wait" in stage:
-            self._story.signal(self.job, stage["wait"], None)
+        if "wait" in stage or "race" in stage:
+            self._story.signal(self.job, stage["note"], None)
         else:
             self._story.open(stage["note"])
 
@@ -180,7 +184,14 @@ class Saga:
 
     def _stage(self, type_: str, name: str) -> Json:
         gate = self._story.gate(name)
-        return {"run": {"run": name, "hold": gate}, "wait": {"wait": name}, "pause": {"pause": gate}}[type_] | {"note": name}
+        stages: dict[str, Json] = {
+            "run": {"run": name, "hold": gate},
+            "wait": {"wait": name},
+            "pause": {"pause": gate},
+            "race": {"race": [{"wait": name}, {"sleep": f"{name}-deadline", "ms": DAY_MS}]},
+            "child": {"all": name, "jobs": [{"kind": "hold", "queue": self._story.language, "args": {"path": gate}}]},
+        }
+        return stages[type_] | {"note": name}
 
     def _move(self, queue: str) -> bool:
         """Returns false if the job cannot be edited, because it is running or has finished."""

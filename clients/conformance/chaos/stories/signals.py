@@ -69,6 +69,14 @@ def batcher(story: Story) -> None:
     flush = {"run": "flush", "hold": story.gate("flush"), "result": "flushed"}
     spec = story.spec([{"wait": "item"}, *more, flush], grace_s=1)
 
+    results: dict[int, list[object]] = {}
+
+    def collect_and_delete(**query: object) -> None:
+        """Like retention, this must not affect the signals that a job has handed over."""
+        for job in story.find_jobs(queue=story.language, filter=f'unique = "{story.key}"', **query):
+            results[job["id"]] = story.result(job["id"])
+            story.request("DELETE", f"/v1/jobs/{job['id']}")
+
     sent = list(range(story.random.randint(4, 9)))
     backlog = story.random.choice(sent)
     for number in sent:
@@ -76,10 +84,11 @@ def batcher(story: Story) -> None:
         if number >= backlog:
             story.open("flush")
             story.hesitate(0.2)
+            collect_and_delete(status="success")
 
     story.until("the last batch to end", lambda: not story.find_jobs(unique=story.key, status=LIVE_STATUSES))
-    results = [story.result(job["id"]) for job in story.find_jobs(queue=story.language, filter=f'unique = "{story.key}"')]
-    received = [value for result in results for value in result if isinstance(value, int)]
+    collect_and_delete()
+    received = [value for job in sorted(results) for value in results[job] if isinstance(value, int)]
     story.expect(Promise.NO_LOST_SIGNALS, sorted(received) == sent, f"the batches received {received} of {sent}")
     story.expect(Promise.ORDERED_SIGNALS, sorted(received) == received, f"the batches received {received}")
 
