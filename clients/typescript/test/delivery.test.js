@@ -5,7 +5,7 @@ import { randomUUID } from "node:crypto";
 import { after, before, describe, test } from "node:test";
 import { PermanentError, Snooze, StepCanceledError, StepFailedError, StepTimedOutError } from "raftq";
 import { startCluster } from "./support/cluster.js";
-import { until } from "./support/until.js";
+import { aborted, until } from "./support/until.js";
 import { startWorkflow, untilStatus } from "./support/workflow.js";
 
 const DAY_MS = 86_400_000;
@@ -124,6 +124,23 @@ describe("delivery", { concurrency: 4 }, () => {
     for (const runs of [1, 2])
       await assert.rejects((await raftq.submit(flow, runs)).result(), { reason: "step_failed" });
     assert.deepEqual(errors, [declined, declined]);
+  });
+
+  test("shut_down_during_the_last_undo_step_still_ends_canceled", async (t) => {
+    const handler = (job) =>
+      job.sleep("period", DAY_MS).catch(async (error) => {
+        const refund = () => {
+          void worker.stop();
+          return aborted(job.signal).then(() => "refunded");
+        };
+        await job.step("refund", refund, { compensation: true });
+        throw error;
+      });
+    const { raftq, flow, worker } = startWorkflow(t, cluster, handler, { compensateOnCancel: true, graceMs: 0 });
+    const job = await raftq.submit(flow);
+    await untilStatus(job, "blocked");
+    await job.cancel();
+    await assert.rejects(job.result(), { status: "canceled" });
   });
 
   test("time_out_and_cancel_throw_subclasses_of_the_step_error", async (t) => {

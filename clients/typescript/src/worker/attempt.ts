@@ -358,7 +358,9 @@ export class Attempt implements ActiveJob {
 
   /** The handler has had the chance to compensate for its own error, but not for one that an abort has caused. */
   #markRaised(outcome: Outcome): Outcome {
-    const isRaised = outcome.type === "failure" && this.#grant.job.step_outcomes && !this.#abortReason;
+    if (outcome.type !== "failure" || !this.#grant.job.step_outcomes) return outcome;
+    // An abort causes neither a permanent error nor the stored failure of a step.
+    const isRaised = !this.#abortReason || !outcome.retryable;
     return isRaised ? { ...outcome, raisedByHandler: true } : outcome;
   }
 

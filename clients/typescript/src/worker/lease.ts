@@ -226,7 +226,7 @@ export class Lease {
     this.#leaseMs = result.lease_ms ?? this.#leaseMs;
     this.#renewedAt = sentAt;
     this.expiresAt = sentAt + this.#leaseMs;
-    if ((result.cancel ?? "none") !== "none" && result.stop !== "recall") {
+    if ((result.cancel ?? "none") !== "none") {
       this.#stopConfirmed = true;
       this.requestStop(result.stop === "timeout" ? "timeout" : "canceled");
     }
