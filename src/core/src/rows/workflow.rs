@@ -104,6 +104,12 @@ pub fn signal_name_key(job: JobId, name: &str) -> SignalNameKey {
     SignalNameKey { job, id: hash(name, 0) }
 }
 
+impl SignalNameKey {
+    pub fn first_of(job: JobId) -> Self {
+        Self { job, id: 0 }
+    }
+}
+
 /// The key of the position of the step whose latest change has this number.
 pub fn change_key(job: JobId, change: u32) -> ChangeKey {
     ChangeKey { job, id: change.into() }
@@ -153,7 +159,7 @@ pub fn read_change(rows: &dyn RowReader, job: JobId, change: u32) -> Option<u32>
 /// Visits the names of a job's stored signals in no particular order, with the number of those signals, until `visit`
 /// returns false.
 pub fn scan_stored_signals(rows: &dyn RowReader, job: JobId, mut visit: impl FnMut(Arc<str>, u32) -> bool) {
-    rows.scan_prefix(SignalNameKey { job, id: 0 }).visit_while(|_, name| {
+    rows.scan_prefix(SignalNameKey::first_of(job)).visit_while(|_, name| {
         let Some(queue) = rows.read(signal_queue_key(job, &name)) else { return true };
         visit(name, queue.next.wrapping_sub(queue.oldest))
     });

@@ -1,6 +1,6 @@
 //! Signals before feature level 14. Each name has its own order, and a wait consumes a signal as soon as it ends.
 //!
-//! Later levels still drain these queues, which cannot be converted: level 12 did not store their names.
+//! Later levels still drain these queues. They cannot all be converted, because level 12 did not store their names.
 
 use std::{cmp::Reverse, sync::Arc};
 
@@ -10,13 +10,19 @@ use raftq_types::{
     job::{OnConflict, Spec},
     limits,
     refusal::{Refusal, StateCause},
-    workflow::{Signal, Step, StepStatus},
+    workflow::{Arrival, Signal, Step, StepStatus},
 };
 
 use crate::{
-    commands::{submit, workflow::signal::count_signal},
+    commands::{
+        submit,
+        workflow::{mailbox::storage, signal::count_signal},
+    },
     context::{ApplyContext, brief},
-    rows::workflow::{SignalQueue, StepId, received_key, signal_key, signal_name_key, signal_queue_key},
+    rows::{
+        mailbox::QueuedSignal,
+        workflow::{SignalNameKey, SignalQueue, StepId, received_key, signal_key, signal_name_key, signal_queue_key},
+    },
 };
 
 pub fn send(context: &mut ApplyContext, id: JobId, signal: &Signal) -> CommandResponse {
@@ -90,6 +96,23 @@ fn store(context: &mut ApplyContext, id: JobId, signal: &Signal) {
 /// Ends as many waits for this name as there are stored signals.
 pub fn deliver_all(context: &mut ApplyContext, id: JobId, name: &Arc<str>) {
     while context.state.waits.listener(id, name).is_some_and(|wait| deliver_stored(context, wait, name)) {}
+}
+
+/// Moves the stored signals to the front of the job's mailbox, so that a successor receives them first.
+pub fn move_to_mailbox(context: &mut ApplyContext, id: JobId) {
+    let names = context.state.changes.scan_prefix(context.rows, SignalNameKey::first_of(id)).map_all(|_, name| name);
+    let arrival = Arrival { number: 0, has_spec: false };
+
+    for name in names {
+        let SignalQueue { oldest, next } = read_queue(context, id, &name);
+        for position in (0..next.wrapping_sub(oldest)).rev() {
+            let key = signal_key(id, &name, oldest.wrapping_add(position));
+            let value = context.read(key).expect("a queue has no gaps");
+            context.state.changes.delete(key);
+            storage::put_back(context, id, &name, QueuedSignal { arrival, value });
+        }
+        write_queue(context, id, &name, next, next);
+    }
 }
 
 pub fn has_key(context: &ApplyContext, id: JobId, key: &str) -> bool {

@@ -17,6 +17,7 @@ use super::mailbox::storage;
 use crate::{
     commands::{
         cancel,
+        legacy::signal_queues,
         submit::{self, children},
     },
     context::{ApplyContext, authorized_job::AuthorizedJob, batches::Parent},
@@ -63,6 +64,7 @@ pub fn submit_for_unread_signals(context: &mut ApplyContext, id: JobId) -> Optio
 
 /// Gives the successor what the job leaves. Call this before the job finishes.
 pub fn hand_over(context: &mut ApplyContext, id: JobId, successor: JobId, cause: HandoverCause, stream_offset: u64) {
+    signal_queues::move_to_mailbox(context, id);
     let mailbox = context.change_silently(AuthorizedJob::system(id), |job, _| {
         let mailbox = job.mailbox_mut().clone();
         job.extras_mut().mailbox = None;

@@ -145,13 +145,16 @@ fn send_to_job(
 
 fn is_duplicate(context: &ApplyContext, job: &Job, signal: &Signal) -> bool {
     let Some(key) = &signal.key else { return false };
-    job.mailbox().is_some_and(|mailbox| storage::has_key(context, mailbox, key))
-        || signal_queues::has_key(context, job.id, key)
+    let Some(mailbox) = job.mailbox() else { return signal_queues::has_key(context, job.id, key) };
+
+    // Keys from before feature level 14 stay with the job that had the mailbox first.
+    storage::has_key(context, mailbox, key) || signal_queues::has_key(context, mailbox.id, key)
 }
 
 fn store(context: &mut ApplyContext, id: JobId, signal: &Signal, spec: Option<&Arc<Spec>>) {
     let spec = spec.and_then(|spec| spec_for_successor(context, spec));
-    let number = context.state.live[&id].mailbox().map_or(0, |mailbox| mailbox.arrivals);
+    // Numbers start at 1, after the signals from before feature level 14.
+    let number = context.state.live[&id].mailbox().map_or(0, |mailbox| mailbox.arrivals) + 1;
     let arrival = Arrival { number, has_spec: spec.is_some() };
     let mailbox = storage::update(context, id, |mailbox| {
         mailbox.arrivals += 1;

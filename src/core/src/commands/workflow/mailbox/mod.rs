@@ -117,10 +117,11 @@ struct SignalMatch {
     signal: QueuedSignal,
 }
 
-fn next_match(context: &ApplyContext, job: JobId, name: Arc<str>) -> Option<(u64, SignalMatch)> {
+/// Returns the match under its place in the order of delivery.
+fn next_match(context: &ApplyContext, job: JobId, name: Arc<str>) -> Option<((u64, StepId), SignalMatch)> {
     let wait = context.state.waits.listener(job, &name)?;
     let signal = storage::oldest(context, job, &name)?;
-    Some((signal.arrival.number, SignalMatch { name, wait, signal }))
+    Some(((signal.arrival.number, wait), SignalMatch { name, wait, signal }))
 }
 
 fn lend(context: &mut ApplyContext, wait: StepId, signal: QueuedSignal) {
