@@ -29,7 +29,7 @@ fn wait_and_watch_continued_job_report_the_last_continuation() {
     world.submit(&world.task(1));
     world.succeed(&world.take(), json!(1));
 
-    for (ids, rows) in [("1", "3\tburied\t-\n"), ("1 4", "4\tsuccess\t-\n3\tburied\t-\n")] {
+    for (ids, rows) in [("1", "3\tburied\t1\n"), ("1 4", "4\tsuccess\t-\n3\tburied\t1\n")] {
         let waited = bash(&cluster, &format!("raftq wait {ids}"));
         assert_eq!((waited.code, waited.stdout.as_str()), (1, rows));
         assert!(waited.stderr.contains("job 2 continues as job 3"), "{}", waited.stderr);

@@ -44,7 +44,8 @@ fn read_changes(world: &World) {
     assert_eq!(world.status(id), "blocked");
 
     let signal = json!({"unique": world.task(1)["queue"], "name": "a", "value": 7});
-    assert_eq!(world.post("/v1/signals", &signal).ok(), json!({"id": id, "created": false, "changed": true}));
+    let recipient = json!({"id": id, "created": false, "changed": true, "state": "waiting", "stream_after": 0});
+    assert_eq!(world.post("/v1/signals", &signal).ok(), recipient);
     let held = claim_with_outcomes(world);
     let granted = &held.raw["job"]["steps"];
     assert_eq!(granted["steps"], json!([]));
