@@ -15,6 +15,7 @@ use raftq_raft::storage::{DiskIdentity, Frame, Journal, MetadataKey};
 use raftq_types::codec::{self, Format};
 
 use super::{
+    client::{Call, Client},
     cluster::{Cluster, SETTLE},
     node::Node,
     wait::eventually,
@@ -42,6 +43,7 @@ pub fn replay_rows(archive: &Path, percent: u64, program: Option<&Path>) -> Stor
 
     node.runs(program);
     node.start_with(&[]);
+    wait_for_startup(node);
     eventually("the log is replayed", SETTLE, || (cluster.status(node)["applied"] == index).then_some(()));
 
     let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).timeout_global(Some(SETTLE)).build().into();
@@ -63,6 +65,14 @@ pub fn unpack_log(archive: &Path, node: &Node) {
 
     // A node rejects a log without a state store, unless this marker says that its first start was interrupted.
     File::create(node.data_dir().join("CREATING")).expect("the marker can be created");
+}
+
+/// A node responds only after it has applied its committed entries, which takes much longer than an ordinary start.
+pub fn wait_for_startup(node: &Node) {
+    eventually("the node has applied its log", SETTLE * 4, || {
+        assert_eq!(node.exited(), None, "the node exited during the replay");
+        Client::new(vec![]).once(&node.api, &Call::get("/readyz")).ok()
+    });
 }
 
 /// Assigns the unpacked log to the node, and marks its first `percent` as committed. Returns the commit index.

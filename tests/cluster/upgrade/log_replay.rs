@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::harness::{
     Cluster, LATEST_RELEASE_LEVEL, SETTLE, eventually,
-    log_replica::{recorded_log, unpack_log},
+    log_replica::{recorded_log, unpack_log, wait_for_startup},
     responses::compare_responses,
 };
 
@@ -65,6 +65,7 @@ fn replay(level: u32, index: u64) -> (Cluster, HashMark) {
     unpack_log(&recorded_log(level, "tar.gz"), node);
     // The node must not run the recorded commands.
     node.start_with(&["--commands-kinds", "sleep"]);
+    wait_for_startup(node);
     let mark = eventually(&format!("the log of level {level} is replayed"), SETTLE, || {
         assert_eq!(node.exited(), None, "the node exited while replaying level {level}");
         hash_mark(&cluster.status(node)).filter(|mark| mark.index >= index)
