@@ -15,6 +15,7 @@ pub struct Scan<'a, K> {
     first: K,
     /// Compares `first` with a later key. The scan stops at a key that fails this test.
     is_in_range: fn(&K, &K) -> bool,
+    /// The exclusive upper bound.
     end: Option<RowKey>,
 }
 
@@ -73,7 +74,6 @@ impl<'a, K: TypedKey + ScanKey> Scan<'a, K> {
         items
     }
 
-    /// Converts all rows.
     pub fn map_all<T>(self, convert: impl FnMut(K, K::Value) -> T) -> Vec<T> {
         self.map_first(usize::MAX, convert)
     }
@@ -83,6 +83,8 @@ impl<'a, K: TypedKey + ScanKey> Scan<'a, K> {
             if self.end.as_ref().is_some_and(|end| key >= *end) {
                 return false;
             }
+
+            // Keys of one type are adjacent, so a key of another type also ends the range.
             match K::from_row_key(key) {
                 Some(key) if (self.is_in_range)(&self.first, &key) => visit(key, decode::<K>(row)),
                 _ => false,

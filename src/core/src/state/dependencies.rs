@@ -34,22 +34,19 @@ pub struct DependencyIndex {
     dependents: BTreeSet<(JobId, JobId)>,
     /// The subset of `dependents` that waits for the job to fail.
     for_failure: BTreeSet<(JobId, JobId)>,
-    /// The work list: finished or buried jobs that still have dependents to wake.
+    /// The work list: finished or buried jobs that still have dependents to wake. A job that has continued as
+    /// another job is listed as `Running`.
     waking: BTreeMap<JobId, Status>,
     pub groups: GroupIndex,
     pub batches: BatchIndex,
 }
 
-/// One item of the work list.
+/// The result of processing one item of the work list.
 pub enum Wakeup {
-    Delivered {
-        dependent: JobId,
-    },
+    /// The dependent has received an outcome, and may have nothing left to wait for.
+    Delivered { dependent: JobId },
     /// The job has continued as another job, to which the caller must [redirect](DependencyIndex::redirect) the dependent.
-    Continued {
-        job: JobId,
-        dependent: JobId,
-    },
+    Continued { job: JobId, dependent: JobId },
 }
 
 impl DependencyIndex {
@@ -62,12 +59,15 @@ impl DependencyIndex {
         rows.scan_all().for_each(|keys::Waking(id), status| {
             index.waking.insert(id, status);
         });
+
+        // Waiters and counts are derived from the live jobs, once their groups and batches are loaded.
         index.groups = GroupIndex::load(rows);
         index.batches = BatchIndex::load(rows);
         let jobs: Vec<JobId> = index.deps.keys().copied().collect();
         jobs.into_iter().for_each(|id| index.await_groups(&RowChanges::default(), rows, id));
         live.values().for_each(|job| index.count(job));
         index.batches.load_work(rows);
+
         // Failure callbacks were already checked when the last request completed.
         while index.groups.pop_changed_with_callbacks().is_some() {}
         index
@@ -92,6 +92,8 @@ impl DependencyIndex {
                 self.batches.add_wait(id, position, BatchWait { group, batches, accept });
                 continue;
             }
+
+            // Any other dependency waits for the group as a whole.
             if accept.wants_failure() {
                 self.groups.add_failure_callback(id, group.clone());
             }
@@ -191,13 +193,14 @@ impl DependencyIndex {
         loop {
             let (id, status) = self.waking.first_key_value().map(|(id, status)| (*id, *status))?;
             let is_buried = status == Status::Buried;
-            let Some(dependent) =
-                dependents_in(if is_buried { &self.for_failure } else { &self.dependents }, id).next()
-            else {
+            let edges = if is_buried { &self.for_failure } else { &self.dependents };
+            let Some(dependent) = dependents_in(edges, id).next() else {
                 self.waking.remove(&id);
                 changes.delete(keys::Waking(id));
                 continue;
             };
+
+            // A continued job has no outcome of its own to deliver.
             if status == Status::Running {
                 return Some(Wakeup::Continued { job: id, dependent });
             }
@@ -210,6 +213,8 @@ impl DependencyIndex {
             for dep in open.filter(|dep| !is_buried || dep.accept.wants_failure()) {
                 dep.outcome = Some(if is_buried { Status::Error } else { status });
             }
+
+            // A buried job can still succeed, so the dependent may need to be woken again.
             if !deps.iter().any(|dep| dep.on == id && dep.is_pending()) {
                 self.dependents.remove(&(id, dependent));
             }

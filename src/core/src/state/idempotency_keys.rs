@@ -34,9 +34,11 @@ pub struct IdempotencyKeys {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyNameState {
     pub highest: u64,
+    /// The time of the last use, rounded up to [`USE_STEP_MS`].
     used: ClusterMs,
-    /// The number in the name's row. `lags` is set if the row indicates that the highest number can be larger.
+    /// The number in the name's row.
     stored: u64,
+    /// Whether the row indicates that the highest number can be larger than `stored`.
     lags: bool,
 }
 
@@ -101,7 +103,6 @@ impl IdempotencyKeys {
         self.by_use.len()
     }
 
-    /// Returns the next expired name.
     pub fn next_expired(&self, now: ClusterMs) -> Option<(ClusterMs, Principal, Name)> {
         self.by_use.first().filter(|(used, ..)| used.after(limits::KEY_UNUSED_MS) <= now).cloned()
     }
@@ -138,19 +139,21 @@ pub fn round_use_time(now: ClusterMs) -> ClusterMs {
 /// Returns the highest number above `stored` that has a stored response. Most of these numbers were never used, and
 /// looking up missing rows is expensive, so this function scans the adjacent slots instead.
 fn highest_stored_above(rows: &dyn RowReader, principal: &Principal, name: &Name, stored: u64) -> Option<u64> {
-    let beyond = stored.saturating_add(1)..stored.saturating_add(LAG_MAX);
+    let candidates = stored.saturating_add(1)..stored.saturating_add(LAG_MAX);
     let mut highest = None;
     let mut scan_from = |number: u64| {
         let end = keys::KeySlot(principal.clone(), name.clone(), (number % limits::KEY_ANSWERS + LAG_MAX) as u32);
         rows.scan_from(response_row_key(principal, name, number)).before(end).for_each(|_, response| {
-            highest = highest.max(Some(response.number).filter(|number| beyond.contains(number)));
+            // A slot can still hold a response from an earlier pass through the ring.
+            highest = highest.max(Some(response.number).filter(|number| candidates.contains(number)));
         });
     };
-    scan_from(beyond.start);
+
+    scan_from(candidates.start);
     // The ring wraps around after the last slot.
-    let round = beyond.start.next_multiple_of(limits::KEY_ANSWERS);
-    if beyond.contains(&round) && round != beyond.start {
-        scan_from(round);
+    let wrap_at = candidates.start.next_multiple_of(limits::KEY_ANSWERS);
+    if candidates.contains(&wrap_at) && wrap_at != candidates.start {
+        scan_from(wrap_at);
     }
     highest
 }

@@ -43,6 +43,7 @@ use crate::{
 /// How long a postponed call can take to reach its next entry.
 const POSTPONED_CALL_MS: u64 = 5_000;
 
+/// Applies the calls in order, and then the claim. Each call succeeds or fails on its own.
 pub fn apply_lease_calls(context: &mut ApplyContext, items: &[LeaseItem], claim: Option<&Claim>) -> CommandResponse {
     if let Err(refusal) = limits::check_count("items", items.len(), limits::JOBS_PER_REQUEST_MAX) {
         return CommandResponse::Refused(refusal);
@@ -94,12 +95,12 @@ fn apply_lease_call(context: &mut ApplyContext, item: &LeaseItem) -> Result<Leas
         return Ok(LeaseState::default());
     }
 
-    let found = context.find_authorized(item.job)?;
-    context.check_holder(found.job(), item.lease)?;
-    let caller = classify_caller(found.job(), item.lease, &item.action)
-        .map_err(|refusal| context.redact_holder(found.job(), refusal))?;
-    let target = found.authorized();
-    drop(found);
+    let lookup = context.find_authorized(item.job)?;
+    context.check_holder(lookup.job(), item.lease)?;
+    let caller = classify_caller(lookup.job(), item.lease, &item.action)
+        .map_err(|refusal| context.redact_holder(lookup.job(), refusal))?;
+    let target = lookup.authorized();
+    drop(lookup);
 
     // A caller that has lost its lease must learn that first, whatever else is wrong with its call.
     item.action.check()?;
@@ -107,6 +108,7 @@ fn apply_lease_call(context: &mut ApplyContext, item: &LeaseItem) -> Result<Leas
 
     match caller {
         LeaseCaller::Retry => {
+            // This is the only retry with an effect: a repeated suspension can ask to run the job again.
             if context.state.rules().receipts && asks_to_resume(&item.action) {
                 suspend::resume(context, item.job);
             }
@@ -139,6 +141,7 @@ struct CallFacts<'a> {
     run: Option<&'a RunReport>,
     receipt: Option<&'a Receipt>,
     raised_by_handler: bool,
+    /// Whether a success continues the workflow as a new job.
     continues: bool,
 }
 
