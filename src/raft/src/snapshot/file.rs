@@ -76,10 +76,12 @@ impl SnapshotHeader {
 
 /// Writes the pinned view to `out`. The caller syncs the file.
 pub fn write(out: impl Write, cluster: ClusterId, pinned: &StoreSnapshot) -> Result<SnapshotHeader, SnapshotError> {
-    let header = SnapshotHeader { cluster, applied: applied(pinned)? };
+    let header = SnapshotHeader { cluster, applied: read_applied_position(pinned)? };
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
     out.write_all(MAGIC)?;
     write_frame(&mut out, &codec::encode(Format::SNAPSHOT, &header))?;
+
+    // The number of rows is not known in advance, so an empty frame marks their end.
     let trailer = write_rows(&mut out, pinned)?;
     write_frame(&mut out, &[])?;
     write_frame(&mut out, &codec::encode(Format::TRAILER, &trailer))?;
@@ -97,12 +99,12 @@ impl<R: Read> SnapshotDecoder<R> {
 
     /// Reads the header. Must be called first.
     pub fn header(&mut self) -> Result<SnapshotHeader, SnapshotError> {
-        header(&mut self.0)
+        read_header(&mut self.0)
     }
 
     /// Reads all rows that follow the header. The rows are fully verified only when this returns successfully.
     pub fn rows(&mut self, visit: RowVisitor<'_>) -> Result<SnapshotTrailer, SnapshotError> {
-        rows(&mut self.0, visit)
+        read_rows(&mut self.0, visit)
     }
 
     /// The number of bytes read so far; at the end, the size of the snapshot.
@@ -124,7 +126,7 @@ impl<R: Read> Read for CountingReader<R> {
     }
 }
 
-fn rows(input: &mut impl Read, visit: RowVisitor<'_>) -> Result<SnapshotTrailer, SnapshotError> {
+fn read_rows(input: &mut impl Read, visit: RowVisitor<'_>) -> Result<SnapshotTrailer, SnapshotError> {
     let mut hasher = Xxh3::new();
     let mut rows = 0;
     loop {
@@ -132,8 +134,10 @@ fn rows(input: &mut impl Read, visit: RowVisitor<'_>) -> Result<SnapshotTrailer,
         if frame.is_empty() {
             break;
         }
-        rows += read_rows(&frame, &mut hasher, visit)?;
+        rows += read_frame_rows(&frame, &mut hasher, visit)?;
     }
+
+    // A frame's checksum cannot reveal a missing or reordered frame, but the trailer does.
     let trailer: SnapshotTrailer = codec::decode(Format::TRAILER, &read_frame(input)?).map_err(decode_error)?;
     let found = SnapshotTrailer { rows, hash: hasher.digest128() };
     if found != trailer {
@@ -145,7 +149,7 @@ fn rows(input: &mut impl Read, visit: RowVisitor<'_>) -> Result<SnapshotTrailer,
     Ok(trailer)
 }
 
-fn applied(pinned: &StoreSnapshot) -> Result<AppliedPosition, SnapshotError> {
+fn read_applied_position(pinned: &StoreSnapshot) -> Result<AppliedPosition, SnapshotError> {
     let bytes = pinned.get(rows::META, crate::state::replica::APPLIED_KEY).map_err(io::Error::from)?;
     let applied = bytes.map(|bytes| AppliedPosition::decode(&bytes)).transpose();
     Ok(applied.map_err(io::Error::other)?.unwrap_or_default())
@@ -160,26 +164,31 @@ fn write_rows(out: &mut impl Write, pinned: &StoreSnapshot) -> Result<SnapshotTr
     let mut frame = Vec::with_capacity(FRAME_BYTES * 2);
     let mut hasher = Xxh3::new();
     let mut rows = 0;
+
     for (number, &family) in FAMILIES.iter().enumerate() {
         let number = u8::try_from(number).expect("there are fewer than 256 families");
-        let mut failed = None;
-        let walked = pinned.scan_all(family, &mut |key, value| {
+
+        // The callback can only stop the scan, so its error is kept here.
+        let mut write_error = None;
+        let scan_result = pinned.scan_all(family, &mut |key, value| {
             if is_replicated_row(family, key) {
                 put_row(&mut frame, number, key, value);
                 rows += 1;
             }
             if frame.len() >= FRAME_BYTES {
                 hasher.update(&frame);
-                failed = write_frame(out, &frame).err();
+                write_error = write_frame(out, &frame).err();
                 frame.clear();
             }
-            failed.is_none()
+            write_error.is_none()
         });
-        walked.map_err(io::Error::from)?;
-        if let Some(error) = failed {
+        scan_result.map_err(io::Error::from)?;
+        if let Some(error) = write_error {
             return Err(error.into());
         }
     }
+
+    // The reader would mistake an empty frame for the end of the rows.
     if !frame.is_empty() {
         hasher.update(&frame);
         write_frame(out, &frame)?;
@@ -196,11 +205,12 @@ fn put_row(frame: &mut Vec<u8>, family: u8, key: &[u8], value: &[u8]) {
     frame.extend_from_slice(value);
 }
 
-fn read_rows(mut frame: &[u8], hasher: &mut Xxh3, visit: RowVisitor<'_>) -> Result<u64, SnapshotError> {
+fn read_frame_rows(mut frame: &[u8], hasher: &mut Xxh3, visit: RowVisitor<'_>) -> Result<u64, SnapshotError> {
     hasher.update(frame);
     let mut rows = 0;
     while !frame.is_empty() {
-        let ((family, key, value), rest) = take_row(frame).ok_or_else(|| corrupt_error("a row is truncated"))?;
+        let (EncodedRow { family, key, value }, rest) =
+            take_row(frame).ok_or_else(|| corrupt_error("a row is truncated"))?;
         let family =
             FAMILIES.get(usize::from(family)).ok_or_else(|| corrupt_error("a row has an unknown column family"))?;
         visit(*family, key, value)?;
@@ -211,18 +221,24 @@ fn read_rows(mut frame: &[u8], hasher: &mut Xxh3, visit: RowVisitor<'_>) -> Resu
 }
 
 type RowVisitor<'a> = &'a mut dyn FnMut(ColumnFamilySpec, &[u8], &[u8]) -> Result<(), SnapshotError>;
-type Row<'a> = (u8, &'a [u8], &'a [u8]);
 
-fn take_row(frame: &[u8]) -> Option<(Row<'_>, &[u8])> {
+struct EncodedRow<'a> {
+    /// An index into [`FAMILIES`].
+    family: u8,
+    key: &'a [u8],
+    value: &'a [u8],
+}
+
+fn take_row(frame: &[u8]) -> Option<(EncodedRow<'_>, &[u8])> {
     let (&family, rest) = frame.split_first()?;
     let (key_length, rest) = rest.split_first_chunk::<4>()?;
     let (value_length, rest) = rest.split_first_chunk::<4>()?;
     let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_length) as usize)?;
     let (value, rest) = rest.split_at_checked(u32::from_le_bytes(*value_length) as usize)?;
-    Some(((family, key, value), rest))
+    Some((EncodedRow { family, key, value }, rest))
 }
 
-fn header(input: &mut impl Read) -> Result<SnapshotHeader, SnapshotError> {
+fn read_header(input: &mut impl Read) -> Result<SnapshotHeader, SnapshotError> {
     let mut magic = [0; MAGIC.len()];
     input.read_exact(&mut magic).map_err(|_| corrupt_error("it is too short to be a raftq backup file"))?;
     if &magic != MAGIC {
@@ -241,14 +257,16 @@ fn write_frame(out: &mut impl Write, content: &[u8]) -> io::Result<()> {
 
 fn read_frame(input: &mut impl Read) -> Result<Vec<u8>, SnapshotError> {
     let length = read_u32(input)? as usize;
-    let sum = read_u32(input)?;
+    let checksum = read_u32(input)?;
+
     // Limit the preallocation, because a corrupt length can have any value.
     let mut content = Vec::with_capacity(length.min(2 * FRAME_BYTES));
     input.take(length as u64).read_to_end(&mut content)?;
+
     if content.len() < length {
         return Err(corrupt_error("it is truncated"));
     }
-    if crc32c::crc32c(&content) != sum {
+    if crc32c::crc32c(&content) != checksum {
         return Err(corrupt_error("a checksum does not match"));
     }
     Ok(content)

@@ -94,6 +94,7 @@ pub struct SnapshotManager {
     applier: Applier,
     /// The number of the newest state store, which may have been discarded.
     last_generation: AtomicU64,
+    /// The latest measurement of the size of a snapshot.
     measurement: tokio::sync::Mutex<Option<Measurement>>,
     /// The last entry whose effects are known to be durable. The log can be purged up to this entry.
     flushed: Mutex<Option<LogId>>,
@@ -105,14 +106,14 @@ pub struct SnapshotManager {
     stopping: CancellationToken,
 }
 
-/// A temporary file for one snapshot. The file is removed on drop, unless it was renamed.
+/// A temporary file for one snapshot. The file is removed on drop.
 #[derive(Debug)]
 pub struct TempSnapshotFile(PathBuf);
 
 pub struct SnapshotBuildTask {
     snapshot: Option<(SnapshotMeta, PinnedSnapshot)>,
     /// The bytes of entries that this snapshot covers. Entries applied during the flush count toward the next one.
-    bytes_before: u64,
+    covered_bytes: u64,
 }
 
 impl SnapshotFile {
@@ -246,9 +247,9 @@ impl SnapshotManager {
 
     /// Pins the current state. openraft calls this between two chunks of apply.
     pub fn builder(self: &Arc<Self>) -> SnapshotBuildTask {
-        let bytes_before = self.replica.bytes_since_snapshot.load(Ordering::Relaxed);
+        let covered_bytes = self.replica.bytes_since_snapshot.load(Ordering::Relaxed);
         self.replica.apply_micros_since_snapshot.store(0, Ordering::Relaxed);
-        SnapshotBuildTask { snapshot: Some(self.pin_state()), bytes_before }
+        SnapshotBuildTask { snapshot: Some(self.pin_state()), covered_bytes }
     }
 
     /// The current state, to be sent or written to a file. `None` if nothing was applied yet.
@@ -390,7 +391,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuildTask {
 
         // This allows purging the log, so it must follow the flush. Until then, only the log had these entries on disk.
         snapshots.set_flushed(meta.last_log_id);
-        snapshots.replica.record_snapshot_bytes(self.bytes_before);
+        snapshots.replica.record_snapshot_bytes(self.covered_bytes);
         tracing::debug!(%meta, "state flushed");
         Ok(Snapshot { meta, snapshot: SnapshotSource::Pinned(pinned) })
     }

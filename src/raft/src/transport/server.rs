@@ -52,7 +52,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const REQUEST_BYTES_MAX: usize = 512 << 20;
 /// How long a connection with outdated TLS settings can stay idle. Peers use their connections every few seconds.
 const STALE_TLS_IDLE_TIMEOUT: Duration = Duration::from_secs(20);
-const PRIVATE_MESSAGE: &str =
+const LOCAL_USER_REFUSAL: &str =
     "its local_users setting does not admit the sender's user; run both nodes as one user, or admit a group";
 
 /// The state that all connections share.
@@ -123,7 +123,7 @@ async fn accept_connection(stream: TcpStream, from: SocketAddr, server: &PeerSer
         if matches!(rejection, LocalRejection::OtherUser(_)) {
             port.log_rejection(&log_message(), &io::Error::new(io::ErrorKind::PermissionDenied, rejection));
         }
-        connection.peer.refusal = Some(PRIVATE_MESSAGE);
+        connection.peer.refusal = Some(LOCAL_USER_REFUSAL);
     }
     Ok(connection)
 }
@@ -151,6 +151,7 @@ async fn serve_requests(
         let head = match head {
             Ok(Some(head)) => head,
             Ok(None) => return Ok(()),
+            // The likely cause is an HTTP client that was given the peer port.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return connection.reject_http().await,
             Err(error) => return Err(error),
         };
@@ -208,7 +209,7 @@ async fn next_request(
     timeout(STALE_TLS_IDLE_TIMEOUT, connection.read_header()).await.unwrap_or(Ok(None))
 }
 
-/// The body of a request.
+/// The chunks that follow the head of a request. An empty chunk ends them.
 struct RequestBody<'a> {
     connection: &'a mut FramedConnection,
     from: IpAddr,
@@ -326,11 +327,11 @@ async fn dispatch(server: &PeerServer, head: RpcHeader, request: Bytes, address:
 /// sender.
 fn certificate_rejection(peer: &PeerIdentity, envelope: &Envelope) -> Option<PeerRejection> {
     let from = envelope.from;
-    let other = peer.node.filter(|node| *node != from);
-    let other = other.map(|node| {
+    let other_node = peer.node.filter(|node| *node != from);
+    let mismatch = other_node.map(|node| {
         failure_rejection(format!("the sender is node {from}, but presented the certificate of node {node}"))
     });
-    peer.refusal.map(failure_rejection).or(other)
+    peer.refusal.map(failure_rejection).or(mismatch)
 }
 
 /// Loads a snapshot into a new store, and passes it to Raft once all of it is verified.
@@ -406,9 +407,9 @@ mod tests {
     fn sender_id_must_match_certificate() {
         let envelope = Envelope { protocol: PROTOCOL_VERSION, cluster: None, from: 3, to: 1, disk: None };
         let mut peer = PeerIdentity::default();
-        for (shown, log_message) in [(None, false), (Some(3), false), (Some(2), true)] {
+        for (shown, is_rejected) in [(None, false), (Some(3), false), (Some(2), true)] {
             peer.node = shown;
-            assert_eq!(certificate_rejection(&peer, &envelope).is_some(), log_message, "{shown:?}");
+            assert_eq!(certificate_rejection(&peer, &envelope).is_some(), is_rejected, "{shown:?}");
         }
     }
 }
