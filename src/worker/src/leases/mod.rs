@@ -86,7 +86,7 @@ impl LeaseCall {
 #[derive(Debug, Default)]
 pub struct FinishedTasks {
     pub leases: Vec<LeaseId>,
-    /// A slot or memory was freed, so a job that did not fit before may fit now.
+    /// Something other than a slot was freed, such as memory or a GPU, so a larger job may fit now.
     pub frees_capacity: bool,
     /// A warning for the machine's operator.
     pub warning: Option<String>,
@@ -114,7 +114,7 @@ pub struct LeaseHolder {
     touch_at: Option<Instant>,
     /// The number of consecutive jobs that failed to start, possibly because something is missing on this machine.
     start_failures: u32,
-    /// From TERM to KILL for a command whose lease is lost.
+    /// The time between TERM and KILL for a command whose lease is lost.
     loss_grace: Duration,
     /// Whether touches carry command output.
     sends_output: bool,
@@ -417,8 +417,8 @@ impl LeaseHolder {
         }
     }
 
-    /// Takes the next request. Pass the outcome to [`Self::handle_response`], [`Self::handle_rejection`] or
-    /// [`Self::handle_no_response`].
+    /// Takes the next request. Pass the outcome to [`Self::handle_response`], [`Self::handle_rejection`],
+    /// [`Self::handle_temporary_rejection`] or [`Self::handle_no_response`].
     pub fn take_request(&mut self) -> Vec<LeaseCall> {
         self.table.take_request()
     }

@@ -45,6 +45,7 @@ pub struct EventLoop {
     pub marker: String,
     pub memory: PressureMonitor,
     pub node_deadline: NodeDeadline,
+    /// The serial number of the last `Alive` message, which each `Pong` acknowledges.
     alive_serial: u64,
     child_settings: Rc<ChildSettings>,
     pub node: ControlSocket,
@@ -246,7 +247,7 @@ impl EventLoop {
 
     fn try_start(&mut self, start: StartRequest, method: SpawnMethod) -> Result<i32, ExitKind> {
         let refuse = |reason, error: &str| Err(ExitKind::Refused { reason, error: error.into() });
-        // The permit may have expired while the request waited in the socket.
+        // The lease or the leadership may have expired while the request waited in the socket.
         if Boottime::now() >= self.node_deadline.expires_at(start.until) || !self.node.is_open() {
             return refuse(FailureReason::Interrupted, "the worker's lease or leadership expired");
         }
@@ -321,6 +322,7 @@ impl EventLoop {
         self.node.send(&FromSupervisor::Ended(Box::new(exit)));
     }
 
+    /// Tells the node how many bytes of each output were discarded.
     fn send_dropped(&mut self) {
         for (attempt, bytes) in self.outputs.take_dropped() {
             self.node.send(&FromSupervisor::Dropped { lease: attempt.lease.0, bytes });
