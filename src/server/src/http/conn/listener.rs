@@ -45,7 +45,7 @@ const HEAD_TOO_LARGE: &[u8] =
 /// required.
 pub async fn serve(listener: Listener, port: Arc<TlsPort>, middleware: Middleware, shutdown: CancellationToken) {
     let connections = TaskTracker::new();
-    let mut plain = shutdown.child_token();
+    let mut plain_shutdown = shutdown.child_token();
     let mut tls_changes = port.watch_config();
     let http = Arc::clone(&middleware.http);
     let mut sweep_timer = interval(ANONYMOUS_SWEEP_INTERVAL);
@@ -56,7 +56,7 @@ pub async fn serve(listener: Listener, port: Arc<TlsPort>, middleware: Middlewar
             Ok(()) = tls_changes.changed() => {
                 // Plaintext connections that are already open must not outlast the change.
                 if port.mode() == PortTlsMode::Require {
-                    std::mem::replace(&mut plain, shutdown.child_token()).cancel();
+                    std::mem::replace(&mut plain_shutdown, shutdown.child_token()).cancel();
                 }
                 continue;
             }
@@ -70,12 +70,13 @@ pub async fn serve(listener: Listener, port: Arc<TlsPort>, middleware: Middlewar
 
         let (stream, address, permit) = accepted;
         let connection = Arc::new(http.new_connection(&stream, address).with_permit(permit));
-        let signals = ShutdownSignals { plain: plain.clone(), secure: shutdown.clone() };
+        let signals = ShutdownSignals { plain: plain_shutdown.clone(), secure: shutdown.clone() };
         let task = serve_connection(stream, Arc::clone(&connection), Arc::clone(&port), middleware.clone(), signals);
         // The connection limits evict a client by aborting its task.
         connection.register_task(connections.spawn(task).abort_handle());
     }
 
+    // Each connection enforces the grace period itself. The longer timeout is only a backstop.
     connections.close();
     if tokio::time::timeout(SHUTDOWN_GRACE * 2, connections.wait()).await.is_err() {
         tracing::warn!("some connections did not close in time");
@@ -117,7 +118,7 @@ async fn serve_connection(
     let is_plain = matches!(protocol, Ok(Ok(DetectedProtocol::Http1 | DetectedProtocol::Http2)));
     let _plaintext_guard = is_plain.then(|| port.track_plaintext(&stream));
 
-    // The other branches are boxed, so that ten thousand plaintext HTTP/1 connections do not reserve memory for them.
+    // All branches except plaintext HTTP/1 are boxed, so that its many connections do not reserve memory for them.
     match protocol {
         // A load balancer is checking whether this port is open.
         Ok(Ok(DetectedProtocol::Closed)) => {}
@@ -202,15 +203,15 @@ async fn serve_http1(
 ) {
     let transport = Transport::of(&stream);
     let mut stream = Http1Stream::new(stream, Arc::clone(&connection));
-    let caller = DisconnectWatcher::new(stream.clone(), transport, Arc::clone(&connection));
+    let watcher = DisconnectWatcher::new(stream.clone(), transport, Arc::clone(&connection));
 
     // A client that closes its sending side still receives the response. Waiting handlers detect the half-close through
-    // `caller`. `pipeline_flush` stays off, because it would withhold a response while a later pipelined request waits.
+    // `watcher`. `pipeline_flush` stays off, because it would withhold a response while a later pipelined request waits.
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).half_close(true);
 
     let service = service_fn(move |mut request: hyper::Request<_>| {
-        request.extensions_mut().insert(caller.clone());
+        request.extensions_mut().insert(watcher.clone());
         middleware.clone().handle(request)
     });
     serve_until_shutdown(
@@ -236,9 +237,9 @@ async fn serve_http2(
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
 
-    let caller = DisconnectWatcher::unwatched(Transport::of(&stream), connection);
+    let watcher = DisconnectWatcher::unwatched(Transport::of(&stream), connection);
     let service = service_fn(move |mut request: hyper::Request<_>| {
-        request.extensions_mut().insert(caller.clone());
+        request.extensions_mut().insert(watcher.clone());
         middleware.clone().handle(request)
     });
     serve_until_shutdown(

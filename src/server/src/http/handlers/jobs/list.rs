@@ -45,14 +45,17 @@ pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiReque
         return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
     }
     let until = Instant::now() + Duration::from_millis(wait_ms);
+
     let members = params.members.as_deref().map(MemberScope::parse).transpose()?;
     if members.is_some() && params.group.is_none() {
         return Err(ApiError::invalid("members", "requires `group`"));
     }
-    let sender = headers::parent_job(&call.headers)?;
+    let parent_job = headers::parent_job(&call.headers)?;
     let mut request = parse_query(params, &call.time_parser())?;
     request.selection.scope = call.read_scope();
     request.selection.redaction = call.redaction();
+
+    // The waiter is registered before the first read, so that no change is missed.
     let mut waiter = (wait_ms > 0).then(|| ListWaiter::register(&call, &request));
     let mut view = match &waiter {
         Some(waiter) => Box::pin(waiter.first_view(&call, until)).await?,
@@ -61,32 +64,41 @@ pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiReque
     if let ListMode::ExplicitIds(ids) = &request.listing {
         observe_hidden_jobs(&call, &view, ids);
     }
+
+    // Reading a few jobs by ID costs less than moving to a blocking thread.
     let is_small = matches!(&request.listing, ListMode::ExplicitIds(ids) if ids.len() <= INLINE_IDS_MAX)
         && request.selection.filter.is_none()
         && request.selection.words.is_none()
         && members.is_none();
+
     loop {
         waiter.iter_mut().for_each(ListWaiter::mark_unchanged);
         let mut page_request = request.clone();
         let user = call.context.principal.clone();
         let mut read = move || {
             if let Some((scope, group)) = members.zip(page_request.selection.group.as_deref()) {
-                let batch = current_members(&view, &group.into(), Some(&user), sender);
+                let batch = current_members(&view, &group.into(), Some(&user), parent_job);
                 page_request.selection.members = Some(MemberFilter { scope, batch });
             }
             let result = page_request.execute(&view);
             Ok((JsonResponse::equivalent(&result.value).at_index(result.index), !result.value.jobs.is_empty()))
         };
-        let (reply, found) = if is_small { read()? } else { run_blocking(read).await? };
+        let (response, has_match) = if is_small { read()? } else { run_blocking(read).await? };
+
+        // The token may have been revoked during a wait.
         if waiter.is_some() {
             call.authorize_read()?;
         }
-        let Some(waiter) = waiter.as_mut().filter(|_| !found && !call.http.waiters.is_shut_down()) else {
-            return Ok(reply);
+
+        // If the wait ends without a change, the empty page is the response.
+        let Some(waiter) = waiter.as_mut().filter(|_| !has_match && !call.http.waiters.is_shut_down()) else {
+            return Ok(response);
         };
         if !Box::pin(waiter.wait(&call, &request, until)).await? {
-            return Ok(reply);
+            return Ok(response);
         }
+
+        // The first read had the requested consistency, and the local state only moves forward from there.
         view = call.http.view(Consistency::Local, 0, until.max(call.context.deadline)).await?;
     }
 }
@@ -101,7 +113,7 @@ fn parse_query(params: JobListQuery, times: Times<'_>) -> Result<ListRequest, Ap
 }
 
 fn list_mode(params: &JobListQuery) -> Result<ListMode, ApiError> {
-    let cursor = || ApiError::invalid("after", "expected the `next` value of the previous page");
+    let invalid_cursor = || ApiError::invalid("after", "expected the `next` value of the previous page");
     if let Some(ids) = params.ids.as_deref().map(parse_ids).transpose()? {
         reject_paging(params)?;
         return match ids.len() {
@@ -109,15 +121,16 @@ fn list_mode(params: &JobListQuery) -> Result<ListMode, ApiError> {
             _ => Err(ApiError::invalid("ids", "expected at most 1000 IDs per request")),
         };
     }
+
     let after = params.after.as_deref();
     match (params.order.as_deref(), params.similar) {
         (Some("priority"), None) => {
-            let after = after.map(|text| parse_priority_cursor(text).ok_or_else(cursor)).transpose()?;
+            let after = after.map(|text| parse_priority_cursor(text).ok_or_else(invalid_cursor)).transpose()?;
             Ok(ListMode::ByPriority { after })
         }
         (Some("priority"), Some(_)) => Err(ApiError::invalid("similar", "cannot be combined with `order=priority`")),
         (order @ (None | Some("id" | "newest")), similar) => {
-            let after = after.map(str::parse).transpose().map_err(|_| cursor())?.map(JobId);
+            let after = after.map(str::parse).transpose().map_err(|_| invalid_cursor())?.map(JobId);
             let start = match order {
                 Some("newest") => IdCursor::Before(after.unwrap_or(JobId(u64::MAX))),
                 _ => IdCursor::After(after.unwrap_or(JobId(0))),

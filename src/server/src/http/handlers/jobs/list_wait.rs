@@ -27,6 +27,7 @@ pub enum ListWaiter<'a> {
     Settling(KeyedWaiter<'a, JobId>),
     /// One of the listed jobs changes.
     Changing(KeyedWaiter<'a, JobId>),
+    /// Any job changes.
     Anything(watch::Receiver<(u64, u32)>),
 }
 
@@ -37,8 +38,10 @@ impl<'a> ListWaiter<'a> {
         let selection = &request.selection;
         let needs_settled_job =
             Status::ALL.into_iter().all(|status| is_settled(status) || !selection.includes_status(status));
+
         // A filter or a group can begin to match without a change to the job itself.
         let follows_own_changes = selection.filter.is_none() && selection.group.is_none();
+
         match &request.listing {
             ListMode::ExplicitIds(ids) if follows_own_changes && needs_settled_job => {
                 Self::Settling(waiters.settled_jobs.register_all(ids.clone()))
@@ -54,7 +57,9 @@ impl<'a> ListWaiter<'a> {
         let Self::Settling(waiter) = self else { return call.view().await };
         let node = &call.http.node;
         let is_linearizable = call.context.consistency == Consistency::Linearizable;
-        let Some(start) = node.start_read().filter(|_| is_linearizable) else { return call.view().await };
+        let Some(read_start) = node.start_read().filter(|_| is_linearizable) else { return call.view().await };
+
+        // The notification is created before the read, so that a job that settles in between ends the wait.
         let woken = waiter.changed().notified();
         let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
         let are_unsettled = view.with_state(|reading| {
@@ -64,7 +69,9 @@ impl<'a> ListWaiter<'a> {
             let delay = CONFIRMATION_DELAY.min(call.context.timeout / 4);
             call.wait(until.min(Instant::now() + delay), woken).await;
         }
-        if !node.is_read_confirmed(start) {
+
+        // Unless a write has confirmed the leader in the meantime, the local view might be stale.
+        if !node.is_read_confirmed(read_start) {
             return call.view().await;
         }
         call.authorize_read()?;
@@ -75,7 +82,7 @@ impl<'a> ListWaiter<'a> {
     pub fn mark_unchanged(&mut self) {
         match self {
             Self::Settling(waiter) | Self::Changing(waiter) => drop(waiter.take_changed()),
-            Self::Anything(newest) => newest.mark_unchanged(),
+            Self::Anything(events) => events.mark_unchanged(),
         }
     }
 
@@ -84,10 +91,10 @@ impl<'a> ListWaiter<'a> {
         match self {
             Self::Settling(waiter) => Ok(!wait_for_jobs(call, waiter, until).await.is_empty()),
             Self::Changing(waiter) => wait_for_match(call, request, waiter, until).await,
-            Self::Anything(newest) => {
-                let soonest = Instant::now() + REREAD_INTERVAL;
-                let change = call.wait(until, newest.changed()).await;
-                tokio::time::sleep_until(soonest.min(until)).await;
+            Self::Anything(events) => {
+                let next_read_at = Instant::now() + REREAD_INTERVAL;
+                let change = call.wait(until, events.changed()).await;
+                tokio::time::sleep_until(next_read_at.min(until)).await;
                 Ok(matches!(change, Some(Ok(()))))
             }
         }
@@ -119,6 +126,7 @@ async fn wait_for_match(
         if changed.is_empty() || changed.len() == waiter.keys().len() {
             return Ok(!changed.is_empty());
         }
+
         let listing = ListMode::ExplicitIds(changed);
         let probe =
             ListRequest { listing, selection: request.selection.clone(), fields: [Field::Id].into(), ..*request };

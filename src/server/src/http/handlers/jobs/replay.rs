@@ -42,6 +42,8 @@ pub async fn replay(
 ) -> JsonResult<StepPage> {
     let until = parse_wait(params.wait_ms)?;
     let queues = parse_queues(&call, params.yield_to.as_deref())?;
+
+    // Only the first page waits. A later page continues a history that the worker has begun to read.
     let mut view = call.view().await?;
     let mut contended = false;
     if params.after.is_none() && Instant::now() < until {
@@ -51,18 +53,22 @@ pub async fn replay(
         contended = Box::pin(wait_for_change(&call, id, &params, queues, index, until)).await?;
         view = local_view(&call, index).await?;
     }
-    let WithRows { index, rows, value } = find_leased(&call, &view, id, LeaseId(params.lease))?;
+
+    // The lease may have ended during the wait, and the token may have been revoked.
+    let WithRows { index, rows, value: details } = find_leased(&call, &view, id, LeaseId(params.lease))?;
     call.authorize_read()?;
+
     let history = HistoryReader::new(&call.http.node, &view);
     run_blocking(move || {
         let after = params.after.as_deref();
-        let page = if value.job.lease().is_some_and(|lease| lease.holder.step_outcomes) {
+        let page = if details.job.lease().is_some_and(|lease| lease.holder.step_outcomes) {
             let cursor: HistoryCursor = parse_cursor(after)?;
             let budget = &mut PageBudget::new(PAGE_ENTRIES_MAX);
-            let page = history.read(&*rows, &value.job, params.since.as_deref(), cursor, budget);
+            let page = history.read(&*rows, &details.job, params.since.as_deref(), cursor, budget);
             StepPage { contended, ..page }
         } else {
-            read_page(&*rows, &value.job, StepReader::LeaseHolder, parse_cursor(after)?, PAGE_ENTRIES_MAX)
+            // This worker did not ask for step outcomes in its claim, so it expects the plain list of steps.
+            read_page(&*rows, &details.job, StepReader::LeaseHolder, parse_cursor(after)?, PAGE_ENTRIES_MAX)
         };
         Ok(JsonResponse::json(&page).at_index(index))
     })
@@ -73,9 +79,10 @@ pub async fn replay(
 fn parse_queues(call: &ApiRequest, list: Option<&str>) -> Result<Vec<Arc<str>>, ApiError> {
     let names: Vec<&str> = list.unwrap_or_default().split(',').filter(|name| !name.is_empty()).collect();
     limits::check_count("yield_to", names.len(), YIELD_QUEUES_MAX)?;
+
     let scope = call.read_scope();
-    let in_reach = |name: &&str| scope.as_ref().is_none_or(|scope| scope.includes_queue(name));
-    Ok(names.into_iter().filter(in_reach).map(Arc::from).collect())
+    let is_in_scope = |name: &&str| scope.as_ref().is_none_or(|scope| scope.includes_queue(name));
+    Ok(names.into_iter().filter(is_in_scope).map(Arc::from).collect())
 }
 
 /// Waits until the history differs from `since`. Returns true if it stops early because a queue has a ready job.
@@ -89,10 +96,13 @@ async fn wait_for_change(
 ) -> Result<bool, ApiError> {
     let job_waiter = call.http.waiters.jobs.register(id);
     let queue_waiter = call.http.waiters.ready_queues.register_all(queues.clone());
+
     loop {
         // Created before the read, so that no change is missed.
         let job_changed = job_waiter.changed().notified();
         let queue_changed = queue_waiter.changed().notified();
+
+        // The block drops the view and the job before the wait.
         {
             let view = local_view(call, index).await?;
             let job = find_leased(call, &view, id, LeaseId(params.lease))?.value.job.clone();
@@ -103,6 +113,7 @@ async fn wait_for_change(
                 return Ok(true);
             }
         }
+
         let changed = async {
             tokio::select! {
                 () = job_changed => {}

@@ -40,12 +40,16 @@ pub async fn group(
     QueryParams(params): QueryParams<PageQuery>,
     call: ApiRequest,
 ) -> JsonResult<ResultPage> {
-    let (from, limit) = (parse_cursor(params.after.as_deref())?, parse_limit(params.limit)?);
-    let (view, scope) = (call.view().await?, call.read_scope());
+    let cursor = parse_cursor(params.after.as_deref())?;
+    let limit = parse_limit(params.limit)?;
+
+    let view = call.view().await?;
+    let scope = call.read_scope();
     let user = call.context.principal.clone();
-    let sender = headers::parent_job(&call.headers)?;
+    let parent_job = headers::parent_job(&call.headers)?;
+
     run_blocking(move || {
-        let page = ResultReader::new(&view, scope, limit).group(&name, &user, sender, from);
+        let page = ResultReader::new(&view, scope, limit).group(&name, &user, parent_job, cursor);
         Ok(JsonResponse::json(&page).at_index(view.min_index()))
     })
     .await
@@ -56,11 +60,15 @@ pub async fn dependencies(
     QueryParams(params): QueryParams<PageQuery>,
     call: ApiRequest,
 ) -> JsonResult<ResultPage> {
-    let (from, limit) = (parse_cursor(params.after.as_deref())?, parse_limit(params.limit)?);
-    let (view, scope) = (call.view().await?, call.read_scope());
-    let WithRows { index, rows, value } = find(&call, &view, id, &[])?;
+    let cursor = parse_cursor(params.after.as_deref())?;
+    let limit = parse_limit(params.limit)?;
+
+    let view = call.view().await?;
+    let scope = call.read_scope();
+    let WithRows { index, rows, value: details } = find(&call, &view, id, &[])?;
+
     run_blocking(move || {
-        let page = ResultReader::new(&view, scope, limit).dependencies(&*rows, &value, from);
+        let page = ResultReader::new(&view, scope, limit).dependencies(&*rows, &details, cursor);
         Ok(JsonResponse::json(&page).at_index(index))
     })
     .await
@@ -71,11 +79,14 @@ pub async fn inputs(
     QueryParams(params): QueryParams<LeasedPageQuery>,
     call: ApiRequest,
 ) -> JsonResult<ResultPage> {
-    let (from, view) = (parse_cursor(params.after.as_deref())?, call.view().await?);
-    let WithRows { index, rows, value } = find_leased(&call, &view, id, LeaseId(params.lease))?;
+    let cursor = parse_cursor(params.after.as_deref())?;
+
+    let view = call.view().await?;
+    let WithRows { index, rows, value: details } = find_leased(&call, &view, id, LeaseId(params.lease))?;
+
     run_blocking(move || {
         let reader = ResultReader::new(&view, submitter_scope(&view, &*rows, id), PAGE_ENTRIES_MAX);
-        Ok(JsonResponse::json(&reader.dependencies(&*rows, &value, from)).at_index(index))
+        Ok(JsonResponse::json(&reader.dependencies(&*rows, &details, cursor)).at_index(index))
     })
     .await
 }

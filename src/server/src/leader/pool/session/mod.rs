@@ -54,11 +54,12 @@ pub struct PoolSession<'a, Q> {
     holder: &'a mut LeaseHolder,
     /// The identity of this process in its leases.
     leader_term: LeaderTerm,
-    live: LiveOutputTable,
+    live_outputs: LiveOutputTable,
     waiters: Arc<Waiters>,
     /// The last claim, if other workers may compete with it for limit groups.
     last_offer: Option<Claim>,
     settings: settings::Pool,
+    /// The kinds of ops that the pool may claim.
     kinds: Vec<Arc<str>>,
     effects: broadcast::Receiver<Arc<AppliedBatch>>,
     in_flight: Option<InFlightRequest>,
@@ -115,7 +116,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             drain_progress: &pool.condition,
             holder,
             leader_term,
-            live: pool.live.clone(),
+            live_outputs: pool.live.clone(),
             waiters: Arc::clone(&pool.waiters),
             last_offer: None,
             settings,
@@ -241,6 +242,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         ClaimSize { slots, total: slots.saturating_add(prefetch).min(CLAIM_MAX) }
     }
 
+    /// Attaches the offers of competing workers, because `apply` cannot read the leader's memory.
     fn add_rivals(&mut self, claim: &mut Claim, items: &[LeaseItem]) {
         let claims = &self.waiters.claims;
         let ending = items.iter().filter(|item| item.action.ends_lease().is_some());
@@ -382,7 +384,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
 
     fn handle_exit(&mut self, finished: &FinishedTasks) {
         for lease in &finished.leases {
-            self.live.remove(*lease);
+            self.live_outputs.remove(*lease);
         }
         if finished.frees_capacity {
             self.work_for_slots.record_freed_capacity();
@@ -495,7 +497,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
 
             tracing::debug!(job = grant.job.0, op = grant.op, lease = grant.lease.0, "pool runs");
             let handle = self.holder.start(input.into_task(grant, (self.options.cluster)()));
-            self.live.insert(grant.job, handle);
+            self.live_outputs.insert(grant.job, handle);
         }
     }
 
