@@ -137,6 +137,21 @@ test("record_steps_after_the_local_deadline_is_still_sent", () => {
   assert.deepEqual([lease.dueAt, lease.callDeadline(0), takeCall(lease).do], [0, Infinity, "record"]);
 });
 
+test("record_steps_after_an_unconfirmed_value_never_silences_that_value", () => {
+  const calls = [undefined, "expired", "grace_ended"].map((end) => {
+    const lease = runningLease();
+    lease.log.appendValue('{"value":1}');
+    takeCall(lease);
+    lease.putBackCall();
+
+    lease.end = end;
+    lease.setStepCall({ stepsJson: "[]", receipt: { received: 5 } });
+    const call = takeCall(lease);
+    return call.log ?? call.receipt;
+  });
+  assert.deepEqual(calls, [[{ value: 1 }], [{ value: 1 }], { received: 0 }]);
+});
+
 test("reject_suspension_ends_the_attempt_according_to_the_code", () => {
   const calls = ["queue_full", "forbidden", "canceling"].map((code) => {
     const lease = Object.assign(startedLease(), { outcome: { type: "suspension", stepsJson: "[]" } });

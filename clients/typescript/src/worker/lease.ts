@@ -176,7 +176,7 @@ export class Lease {
     if (!this.#touchNeeded || this.outcome) this.#unconfirmedUpdate ??= this.#takeUpdate(now);
     if (this.outcome && (this.#unconfirmedUpdate === undefined || this.end === "grace_ended")) {
       this.inFlight = "outcome";
-      return `{${target},${encodeOutcome(this.outcome, this.settings, capabilities)}}`;
+      return `{${target},${encodeOutcome(this.#limitReceipt(this.outcome), this.settings, capabilities)}}`;
     }
     // On a cluster without offers, `start` does not renew the lease of a job that has started.
     const needsStart = !this.running && !this.outcome && (!this.started || capabilities.offers);
@@ -279,7 +279,13 @@ export class Lease {
 
   #takeRecord(call: StepCall): string {
     this.#previousVerb = "record";
-    return `{${this.#target},"do":"record",${encodeStepCall(call)}}`;
+    return `{${this.#target},"do":"record",${encodeStepCall(this.#limitReceipt(call))}}`;
+  }
+
+  /** After the grace period, the cluster accepts no more lines, so the next replay has to repeat them. */
+  #limitReceipt<Call extends StepCall | Outcome>(call: Call): Call {
+    if (this.end !== "grace_ended" || !("receipt" in call) || !call.receipt) return call;
+    return { ...call, receipt: { ...call.receipt, received: 0 } };
   }
 
   /** Like an outcome, a finished step is worth sending after the local deadline. */
@@ -290,10 +296,11 @@ export class Lease {
   /** A `record` does not renew the lease, so records and touches take turns while both are due. */
   #recordsNext(now: number): boolean {
     if (!this.#hasSteps()) return false;
+    if (this.end === "grace_ended") return true;
+    // A replay does not repeat the lines that precede a stored step, so they must not be lost with the lease.
+    if (this.#hasLinesBeforeSteps || this.#unconfirmedUpdate !== undefined) return false;
     if (this.end) return true;
     if (this.isSuspect) return this.#previousVerb === "record";
-    // A replay does not repeat the lines that precede a stored step, so they must not be lost with the worker.
-    if (this.#hasLinesBeforeSteps) return false;
     return this.#previousVerb !== "record" || !(this.#touchNeeded || now >= this.renewalDueAt);
   }
 
