@@ -118,7 +118,7 @@ pub enum Command {
                       a state, only unfinished jobs are selected, so add `--state failed,canceled` to include \
                       finished jobs. A selection skips child jobs whose failure a parent has received.\n\n\
                       Examples:\n  raftq retry 17\n  raftq retry 17 --from ship\n  \
-                      raftq retry --state failed --queue orders --from charge --dry-run\n  \
+                      raftq retry --state failed --queue orders --from payment --dry-run\n  \
                       raftq retry --state failed --group nightly\n  \
                       raftq retry --state retrying --queue mail\n  \
                       raftq retry --since yesterday --queue etl"

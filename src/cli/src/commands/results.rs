@@ -194,7 +194,10 @@ async fn read_selected(
         record.as_object_mut().expect("the record is an object").retain(|_, value| !value.is_null());
         Decoded::new(record).map_err(anyhow::Error::from)
     };
-    Ok(Page { results: page.jobs.iter().map(convert).collect::<Result<_, _>>()?, deleted: 0, next: page.next })
+
+    // A job that has continued has no result of its own.
+    let jobs = page.jobs.iter().filter(|job| job.links().continued_as.is_none());
+    Ok(Page { results: jobs.map(convert).collect::<Result<_, _>>()?, deleted: 0, next: page.next })
 }
 
 fn is_denied(failure: &CliError) -> bool {

@@ -19,6 +19,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{
+    failed_workflows,
     operation::{Operation, OperationResult},
     report::{self, report_result},
     sparing,
@@ -147,6 +148,7 @@ pub async fn apply(context: &CliContext, target: &RequiredSelector, action: &Job
         target.check(action)?;
     }
     let target = &target.for_change(context, action).await?;
+    Box::pin(warn_of_failed_workflows(context, &target.selection, &action.operation)).await?;
     if !Box::pin(confirm_action(context, target, action)).await? {
         return Ok(ExitKind::Failed);
     }
@@ -156,6 +158,21 @@ pub async fn apply(context: &CliContext, target: &RequiredSelector, action: &Job
     match &*target.selection.ids() {
         [id] if !action.operation.is_bulk_only() => Box::pin(apply_individually(context, &[*id], action)).await,
         ids => apply_in_batch(context, ids, action).await,
+    }
+}
+
+async fn warn_of_failed_workflows(
+    context: &CliContext,
+    selection: &SelectorArgs,
+    operation: &Operation,
+) -> Result<(), CliError> {
+    match operation {
+        Operation::Cancel(request) if !request.force => failed_workflows::warn_before_cancel(context, selection).await,
+        // The retry of a single job has its own warning.
+        Operation::Retry | Operation::Kick if selection.is_by_property() || selection.ids().len() > 1 => {
+            failed_workflows::warn_of_stored_failures(context, selection).await
+        }
+        _ => Ok(()),
     }
 }
 

@@ -2,6 +2,7 @@
 //! `report` prints the results.
 
 mod action;
+pub mod failed_workflows;
 mod operation;
 pub mod report;
 pub mod sparing;

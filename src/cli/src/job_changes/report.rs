@@ -239,7 +239,22 @@ pub fn print_counts(
         ));
     }
     note_started_workflows(context, total);
+    note_impossible_restarts(context, &action.operation, total);
     Ok(())
+}
+
+/// Explains why a dry run of `retry --from` counts fewer jobs than it matched.
+fn note_impossible_restarts(context: &CliContext, operation: &Operation, forecast: &BulkCounts) {
+    if let Operation::RetryFrom(request) = operation
+        && let Some(step) = &request.from_step
+        && let Some(count @ 1..) = forecast.would_change.map(|restarts| forecast.matched.saturating_sub(restarts))
+    {
+        context.output.note(&format!(
+            "{} would not restart: a job must have a step named '{step}', must have stopped, and must not be \
+             compensating; `raftq show ID` lists its steps",
+            pluralize(count, "job")
+        ));
+    }
 }
 
 /// Warns of the workflows that a deletion would end halfway.
@@ -247,7 +262,8 @@ pub fn note_started_workflows(context: &CliContext, forecast: &BulkCounts) {
     if let Some(count) = forecast.extra.started_workflows {
         let workflows = pluralize(count, "started workflow");
         context.output.note(&format!(
-            "this would delete {workflows} without running any compensation; to compensate, use `raftq cancel`"
+            "this would delete {workflows} without running any compensation; `raftq cancel` runs it, but only for a \
+             workflow that compensates on cancellation and has not failed"
         ));
     }
 }
@@ -261,13 +277,14 @@ pub fn note_dependents_at_risk(context: &CliContext, dependents: &[JobId]) {
 
 fn note_canceled_dependents(context: &CliContext, dependents: &[JobId]) {
     if let Some(jobs) = describe_dependents(dependents) {
-        context
-            .output
-            .note(&format!("this also cancels {jobs}; to undo the cancel, pass all the IDs to `raftq retry`"));
+        context.output.note(&format!(
+            "this also cancels {jobs}; to run the jobs again, pass all the IDs to `raftq retry`, which neither stops nor \
+             undoes a workflow's compensation"
+        ));
     }
 }
 
-/// Lists every ID, because the user needs all of them to undo the cancel.
+/// Lists every ID, because the user needs all of them for a retry.
 fn describe_dependents(dependents: &[JobId]) -> Option<String> {
     let ids: BTreeSet<u64> = dependents.iter().map(|id| id.0).collect();
     let ranges: Vec<String> = IdRange::covering(&ids).iter().map(IdRange::to_string).collect();

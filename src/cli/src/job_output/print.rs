@@ -144,15 +144,22 @@ async fn print(
         is_silent |= end == 0;
         has_output |= end > 0;
     }
-    if let Some(members) = absent {
-        output_reader::warn_unreachable_members(context, id, &members);
-    }
-    if is_silent {
+
+    if is_silent || absent.is_some() {
         let job = match ahead.job {
             Some(job) => job?,
             None => read_ops(context, id).await?,
         };
-        waiting::report_output_files(context, &job);
+
+        // An application job writes to its replicated log, so no node has files of it.
+        let may_have_files = has_output || job.ops.iter().any(|op| is_command(&op.kind));
+        if let Some(members) = absent.filter(|_| may_have_files) {
+            output_reader::warn_unreachable_members(context, id, &members);
+        }
+
+        if is_silent {
+            waiting::report_output_files(context, &job);
+        }
         if !has_output && selection.name != Some(StreamName::Stdout) {
             Box::pin(print_job_log(context, &job, selection, head)).await?;
         }

@@ -8,8 +8,12 @@ use serde_json::json;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    job_changes::failed_workflows,
     output::{failure_groups, format_cell},
-    parse::{selector::SelectorArgs, units},
+    parse::{
+        selector::SelectorArgs,
+        units::{self, IdRange},
+    },
     requests::failures::{DISPLAYED_FIELDS, fetch_examples, fetch_groups},
 };
 
@@ -55,6 +59,13 @@ pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
         context.output.note(&format!(
             "jobs up to {after} were not examined, because there are too many failures; see `raftq list --state failed`"
         ));
+    }
+
+    if !response.groups.is_empty() {
+        let ids = response.groups.iter().map(|group| IdRange::single(group.example)).collect();
+        let examples = SelectorArgs { ids, ..SelectorArgs::default() };
+        // Ignore errors, because the report is complete.
+        Box::pin(failed_workflows::warn_of_stored_failures(context, &examples)).await.ok();
     }
     Ok(ExitKind::Ok)
 }

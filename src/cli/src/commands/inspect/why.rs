@@ -63,6 +63,7 @@ async fn explain(context: &CliContext, id: u64, prefix: &str) -> Result<(), CliE
         }
     } else {
         print_piped(context, &response, prefix)?;
+        Box::pin(note_workflow_explanation(context, &response)).await;
     }
     // Use a note, because piped output must stay compatible with the first release.
     for blocker in blockers::buried_causes(&response) {
@@ -82,6 +83,18 @@ fn print_piped(context: &CliContext, response: &WhyResponse, prefix: &str) -> Re
         context.output.line(&format!("{prefix}{}: {reason}{time}", response.status))?;
     }
     Ok(())
+}
+
+/// The piped lines predate workflows, so their advice alone would mislead.
+async fn note_workflow_explanation(context: &CliContext, response: &WhyResponse) {
+    // Nodes without workflows can reject the field.
+    let Ok(job) = context.read_job(response.id, &[Field::Status, Field::StepCount]).await else { return };
+
+    if job.links().continued_as.is_some() || job.step_count > 0 {
+        for line in response.explanation.iter().filter(|line| !response.why.contains(line)) {
+            context.output.note(&format!("job {}: {line}", response.id));
+        }
+    }
 }
 
 async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Result<(), CliError> {

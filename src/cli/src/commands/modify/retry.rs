@@ -95,6 +95,10 @@ async fn retry_from(context: &CliContext, select: &RequiredSelector, step: &str)
     let workflow = summarize_single_job(context, &select.selection).await?;
     if let Some(steps) = workflow.and_then(|(_, workflow)| restarts::describe_discarded(&workflow, step)) {
         context.output.note(&format!("a restart from {step} discards these steps, without undoing them: {steps}"));
+    } else {
+        context.output.note(&format!(
+            "a restart from {step} discards that step and all later steps, including any refunds, without undoing them"
+        ));
     }
 
     let operation = Operation::RetryFrom(RetryRequest { from_step: Some(step.into()) });

@@ -12,6 +12,7 @@ use raftq_api::{
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    job_changes::failed_workflows::describe_stored_failure,
     job_output::{self, OutputFilter},
     output,
     parse::selector::SelectorArgs,
@@ -83,7 +84,11 @@ async fn print_job(context: &CliContext, id: u64, is_later_job: bool, args: &Sho
     if !context.output.is_terminal() {
         let mut record = piped::record(job, mode);
         record.extend(workflow.iter().flat_map(|workflow| steps::record(workflow)));
-        return Ok(context.output.record(&record)?);
+        context.output.record(&record)?;
+        if let Some(note) = workflow.and_then(|workflow| describe_stored_failure(id, &workflow)) {
+            context.output.note(&note);
+        }
+        return Ok(());
     }
     let stored_failure = workflow
         .as_ref()

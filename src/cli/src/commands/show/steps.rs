@@ -56,7 +56,10 @@ pub fn render(job: &JobJson, workflow: &WorkflowSummary, context: RenderContext)
 
     let has_failed = job.state() == Some(JobState::Failed);
     if workflow.compensating && has_failed {
-        text += "The job was canceled, and its compensation has failed. A retry continues the compensation.\n";
+        text += &format!(
+            "The job was canceled, and its compensation has failed. Continue it with `raftq retry {id}`, or give it up \
+             with `raftq cancel --force {id}`.\n"
+        );
     } else if workflow.compensating {
         text += "The job was canceled, and finishes when its compensation does.\n";
     } else if let Some(cause) = &workflow.final_run {
@@ -101,8 +104,11 @@ pub fn record(workflow: &WorkflowSummary) -> Vec<(&'static str, String)> {
         let parts = vec![Some(name(json!(step.step_type))), Some(name(json!(step.status))), time, step_outcome(step)];
         record.push(("step", line(step.name.clone(), parts)));
         for child in &step.children {
-            let parts =
-                vec![Some(name(json!(child.status))), child.run_ms.map(humanize::duration), child_outcome(child)];
+            let parts = vec![
+                Some(name(json!(child.status))),
+                child.run_ms.map(humanize::duration),
+                child_outcome(child, child.error.as_deref()),
+            ];
             record.push(("child", line(child.id.to_string(), parts)));
         }
         record
@@ -164,7 +170,7 @@ fn child_row(child: &ChildSummary) -> Vec<Cell> {
         Cell::new("job", Style::Dim),
         state_cell(state),
         child.run_ms.map(humanize::duration).unwrap_or_default().into(),
-        child_outcome(child).unwrap_or_default().into(),
+        child_outcome(child, child.summary.as_deref().or(child.error.as_deref())).unwrap_or_default().into(),
     ]
 }
 
@@ -176,10 +182,10 @@ fn step_outcome(step: &StepSummary) -> Option<String> {
     Some(counts.map(|(count, state)| format!("{count} {}", state.label())).collect::<Vec<_>>().join(", "))
 }
 
-fn child_outcome(child: &ChildSummary) -> Option<String> {
+fn child_outcome(child: &ChildSummary, error: Option<&str>) -> Option<String> {
     match child.status {
         Some(JobStatus::Success) => child.result_preview.clone(),
-        _ => describe_error(child.fail_reason.as_deref(), child.error.as_deref()),
+        _ => describe_error(child.fail_reason.as_deref(), error),
     }
 }
 

@@ -77,29 +77,9 @@ impl WorkflowSummarizer<'_> {
             running: describe_running_steps(workflow),
             final_run: workflow.final_run().map(describe_final_run),
             compensating: workflow.is_compensating(),
-            signals: self.unread_signals(workflow),
+            signals: unread_signals(self.rows, workflow),
             stored_failure: stored_failure(self.rows, workflow),
         }
-    }
-
-    fn unread_signals(&self, job: &Job) -> Vec<StoredSignalSummary> {
-        let mut counts = BTreeMap::new();
-        let mut add = |name: Arc<str>, count: u32| {
-            *counts.entry(name).or_insert(0) += count;
-            counts.len() < SIGNALS_LISTED_MAX
-        };
-
-        scan_stored_signals(self.rows, job.id, &mut add);
-        if let Some(mailbox) = job.mailbox().filter(|mailbox| mailbox.queued > 0) {
-            let queues = self.rows.scan_prefix(keys::MailboxQueue(mailbox.id, "".into()));
-            queues.visit_while(|keys::MailboxQueue(_, name), slots| add(name, slots.count));
-        }
-        for name in unread_waits(self.rows, job).filter_map(|step| step.signal) {
-            add(name, 1);
-        }
-
-        let listed = counts.into_iter().take(SIGNALS_LISTED_MAX);
-        listed.map(|(name, count)| StoredSignalSummary { name: name.to_string(), count }).collect()
     }
 
     fn describe_step(&self, step: &Step) -> StepSummary {
@@ -164,6 +144,27 @@ impl WorkflowSummarizer<'_> {
             }
         }
     }
+}
+
+/// Counts the signals that no handler has received, by name.
+pub fn unread_signals(rows: &dyn RowReader, job: &Job) -> Vec<StoredSignalSummary> {
+    let mut counts = BTreeMap::new();
+    let mut add = |name: Arc<str>, count: u32| {
+        *counts.entry(name).or_insert(0) += count;
+        counts.len() < SIGNALS_LISTED_MAX
+    };
+
+    scan_stored_signals(rows, job.id, &mut add);
+    if let Some(mailbox) = job.mailbox().filter(|mailbox| mailbox.queued > 0) {
+        let queues = rows.scan_prefix(keys::MailboxQueue(mailbox.id, "".into()));
+        queues.visit_while(|keys::MailboxQueue(_, name), slots| add(name, slots.count));
+    }
+    for name in unread_waits(rows, job).filter_map(|step| step.signal) {
+        add(name, 1);
+    }
+
+    let listed = counts.into_iter().take(SIGNALS_LISTED_MAX);
+    listed.map(|(name, count)| StoredSignalSummary { name: name.to_string(), count }).collect()
 }
 
 /// Returns the failed step of a stopped job, if a retry would replay that failure and find nothing else to run again. Of

@@ -186,6 +186,10 @@ impl BulkCall<'_> {
                 bulk_forecast::count_restarts(self.call, Arc::clone(step), ids).await?
             }
             None => {
+                let ids = match self.request.act.verb() {
+                    Some("cancel") => bulk_forecast::follow_continuations(self.call, ids).await?,
+                    _ => ids,
+                };
                 let command = self.request.act.command(ids.clone())?;
                 outcome.answer.dependents = Cascade::predict(self.call, &command).await?.dependents;
                 if matches!(command, Command::Delete { .. }) {

@@ -1,9 +1,9 @@
 //! Counts the jobs that a bulk call would change, for a dry run.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_api::Patch;
-use raftq_core::rows::{RowReader, workflow::step_name_key};
+use raftq_core::rows::{RowReader, TypedRows, keys, workflow::step_name_key};
 use raftq_types::{
     command::{CancelHow, Command},
     feature_level::Rules,
@@ -24,6 +24,24 @@ use crate::{
 pub async fn count_changes(call: &ApiRequest, command: Command, ids: Vec<JobId>) -> Result<u64, ApiError> {
     let rules = call.http.node.feature_level().rules();
     count_visible(call, ids, move |_, job| would_change(&command, job, rules)).await
+}
+
+/// Replaces each job that has continued with its latest continuation, as a cancel does.
+pub async fn follow_continuations(call: &ApiRequest, ids: Vec<JobId>) -> Result<Vec<JobId>, ApiError> {
+    let view = call.view().await?;
+    let scope = call.read_scope();
+    run_blocking(move || {
+        let found = read::read_jobs(&view, &ids, &[]);
+        let mut targets = BTreeSet::new();
+        for mut parts in found.value.into_iter().flatten() {
+            let is_visible = scope.as_ref().is_none_or(|scope| scope.is_visible(&*found.rows, &mut parts));
+            let chain = parts.job.chain().filter(|_| is_visible && parts.job.continued_as().is_some());
+            let latest = chain.and_then(|chain| found.rows.read(keys::LatestContinuation(chain)));
+            targets.insert(latest.map_or(parts.job.id, JobId));
+        }
+        Ok(Vec::from_iter(targets))
+    })
+    .await
 }
 
 /// Like [`count_changes`], for a retry from a step.
@@ -82,6 +100,7 @@ pub async fn count_edits(call: &ApiRequest, patch: Arc<Patch>, ids: Vec<JobId>) 
 fn would_change(command: &Command, job: &Job, rules: &Rules) -> bool {
     let status = job.status();
     match command {
+        Command::Cancel { how, .. } if job.is_compensating() && *how != CancelHow::Force => false,
         Command::Cancel { how: CancelHow::Waiting, .. } => {
             let stops_between_steps = rules.reliable_compensation && status == Status::Running && job.has_steps();
             is_waiting(job) || status == Status::Reserved || stops_between_steps

@@ -1,7 +1,8 @@
 //! Words the explanation of a job for people: what it waits for, how its last attempt ended, and what to do next.
 
 use raftq_api::{
-    JobDetails, WaitCause, attempt_error_line, attempt_signal, spec::exec_args::format_command_line, summary_line,
+    JobDetails, StepStatus, WaitCause, attempt_error_line, attempt_signal, spec::exec_args::format_command_line,
+    summary_line,
 };
 use raftq_core::rows::{
     RowReader,
@@ -13,7 +14,10 @@ use raftq_types::{
 };
 
 use super::history;
-use crate::views::jobs::{step_history::describe_final_run, workflow_summary::stored_failure};
+use crate::views::jobs::{
+    step_history::describe_final_run,
+    workflow_summary::{stored_failure, unread_signals},
+};
 
 const STEPS_LISTED_MAX: usize = 20;
 
@@ -23,6 +27,8 @@ pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
     let mut lines = describe_wait(parts);
     lines.extend(describe_stop_request(job));
     lines.extend(describe_workflow(parts));
+    lines.extend(describe_waits_during_backoff(rows, job));
+    lines.extend(describe_unread_signals(rows, parts));
     // A suspension records no attempt, so the last attempt of a suspended job is an error that it has recovered from.
     if job.lease().is_none() && !job.awaits_steps() {
         lines.extend(describe_last_attempt(parts));
@@ -91,6 +97,32 @@ fn describe_workflow(parts: &JobDetails) -> Vec<String> {
         _ => None,
     });
     signals.map(|signal| format!("send the signal with `raftq signal {} {signal} [VALUE]`", job.id)).collect()
+}
+
+/// A backoff delays only its step, so the job's start time is only an upper bound.
+fn describe_waits_during_backoff(rows: &dyn RowReader, job: &Job) -> Option<String> {
+    let workflow = job.workflow().filter(|_| job.status() == Status::Delayed && !job.step_backoffs().is_empty())?;
+
+    let mut waits = Vec::new();
+    scan_steps(rows, StepId { job: job.id, position: workflow.first_step }, |_, step| {
+        if step.status == StepStatus::Waiting {
+            let signal = step.signal.as_ref().map(|signal| format!(" (signal {signal})")).unwrap_or_default();
+            waits.push(format!("{}{signal}", step.name));
+        }
+        waits.len() < STEPS_LISTED_MAX
+    });
+    (!waits.is_empty()).then(|| format!("the job resumes sooner if one of its waits ends: {}", waits.join(", ")))
+}
+
+/// Reveals a signal that was sent under the wrong name.
+fn describe_unread_signals(rows: &dyn RowReader, parts: &JobDetails) -> Option<String> {
+    if !parts.wait_reasons.iter().any(|reason| matches!(reason.cause, WaitCause::Signal { .. })) {
+        return None;
+    }
+
+    let unread = unread_signals(rows, &parts.job);
+    let names: Vec<String> = unread.iter().map(|signal| format!("{} ({})", signal.name, signal.count)).collect();
+    (!names.is_empty()).then(|| format!("the job has unread signals: {}", names.join(", ")))
 }
 
 fn describe_stop_request(job: &Job) -> Vec<String> {
@@ -175,7 +207,9 @@ fn next_step(rows: &dyn RowReader, parts: &JobDetails) -> Option<String> {
 fn describe_retry(rows: &dyn RowReader, job: &Job) -> String {
     let id = job.id;
     if job.is_compensating() {
-        return format!("continue the compensation with `raftq retry {id}`, or give it up with `raftq cancel {id}`");
+        return format!(
+            "continue the compensation with `raftq retry {id}`, or give it up with `raftq cancel --force {id}`"
+        );
     }
     if let Some(parent) = job.failure_owner() {
         return format!(
