@@ -22,6 +22,7 @@ class Promise(Enum):
     INDEPENDENT_BACKOFF = "Independent backoff"
     TRANSPARENT_SUSPENSION = "Transparent suspension"
     OWNED_FAILURES = "Owned failures"
+    VALUES_AFTER_PAUSES = "Values after work outside steps"
     ANY_SIZE = "Independence of size"
     ANY_SPLIT = "Independence of splitting"
     CONVERGENT_TABLES = "Convergent tables"
@@ -31,15 +32,7 @@ class Promise(Enum):
 
 #: A violation of these promises is reported, but fails no test. When one holds, move its sentence to the guarantees page.
 NOT_YET_KEPT = {
-    Promise.ORDERED_SIGNALS: "A workflow receives its signals in their order of arrival.",
-    Promise.NO_LOST_SIGNALS: "An acknowledged signal is received, handed over, or visibly unread.",
-    Promise.CONTINUATIONS: "Signals, waits and streams follow a workflow that continues as a new job.",
-    Promise.COMPLETE_STREAMS: "Every emitted value arrives at least once.",
-    Promise.COMPENSATION: "A workflow that compensates either succeeds or is told why not.",
-    Promise.STEP_BOUNDARY: "A cancellation reaches a workflow at its next step boundary.",
-    Promise.INDEPENDENT_BACKOFF: "A step's backoff delays only that step.",
-    Promise.TRANSPARENT_SUSPENSION: "Suspension never changes a workflow's outcome.",
-    Promise.OWNED_FAILURES: "A child's failure belongs to the parent that received it.",
+    Promise.VALUES_AFTER_PAUSES: "A value arrives even if a concurrent branch emits it after waiting outside any step.",
     Promise.ANY_SIZE: "The number of jobs that a change affects alters only its duration, and never which jobs start.",
     Promise.ANY_SPLIT: "A callback sees the same batch, whether a list arrives in one request or in many.",
     Promise.CONVERGENT_TABLES: "After any edits and repairs, a table has the results of its final form submitted once.",

@@ -23,6 +23,7 @@ class Program:
         self._types = types
         self._numbers = itertools.count()
         self.leaves: dict[str, Json] = {}
+        self.concurrent_pauses: set[str] = set()
         self.instructions = list(self._sequence(depth=0))
 
     def names(self, type_: str) -> list[str]:
@@ -37,6 +38,8 @@ class Program:
             type_ = self._story.random.choice(self._types)
             name = f"{type_}-{next(self._numbers)}"
             self.leaves[name] = self._leaf(type_, name) | {"note": name}
+            if type_ == "pause" and depth > 0:
+                self.concurrent_pauses.add(name)
             yield from (self.leaves[name], {"emit": name})
 
     def _leaf(self, type_: str, name: str) -> Json:
@@ -148,8 +151,9 @@ def failed_child(story: Story) -> None:
 
 def _check_stream(story: Story, job: int, program: Program) -> None:
     values = story.emitted_values(job)
-    missing = [name for name in program.leaves if name not in values]
-    story.expect(Promise.COMPLETE_STREAMS, not missing, f"the stream of job {job} lacks {missing}")
+    for name in program.leaves:
+        promise = Promise.VALUES_AFTER_PAUSES if name in program.concurrent_pauses else Promise.COMPLETE_STREAMS
+        story.expect(promise, name in values, f"the stream of job {job} lacks {name}")
 
 
 def _check_steps(story: Story, job: int, program: Program) -> None:

@@ -65,6 +65,8 @@ def canceled_saga(story: Story) -> None:
             saga.release(current)
             story.hesitate(0.05)
         is_canceled = saga.cancel()
+        if is_canceled and not is_released_first:
+            saga.wait_for_parent()
 
     for stage in later if is_released_first else [current, *later]:
         saga.release(stage)
@@ -133,6 +135,11 @@ class Saga:
         self._is_canceled = True
         self._is_forced |= "force" in options
         return True
+
+    def wait_for_parent(self) -> None:
+        """A canceled parent can still succeed, so its children are canceled only once its run has stopped."""
+        if self._root != self.job:
+            self._story.finished(self._root)
 
     @contextmanager
     def possible_outage(self, stage: Json) -> Iterator[None]:
