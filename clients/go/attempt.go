@@ -33,6 +33,8 @@ type attempt struct {
 	start       *batchItem
 	startSentAt time.Time
 	logSequence int64
+	// hasFailedTouch means that some log lines might never reach the cluster.
+	hasFailedTouch atomic.Bool
 	// firstSteps is nil unless the job has steps to replay.
 	firstSteps *stepPage
 	// hasStepOutcomes selects the protocol for the steps. Only that protocol has isLastAttempt and finalRun.
@@ -289,6 +291,9 @@ func (a *attempt) touch(ctx context.Context, updates taskUpdates) error {
 		call.LogSequence = a.logSequence
 	}
 	err := a.lease.send(ctx, a.lease.newItem(call))
+	if err != nil && !isRejection(err) {
+		a.hasFailedTouch.Store(true)
+	}
 	if isRejection(err) && !updates.isEmpty() {
 		a.warn("raftq: cannot store the job's progress, checkpoint or log", err)
 		return a.touch(ctx, taskUpdates{})
@@ -321,6 +326,7 @@ func (a *attempt) report(outcome leaseCall) error {
 		a.warn("raftq: cannot delay the limit group; snoozing only the job", err)
 		outcome.DelayLimit = nil
 	}
+	a.allowForLostLines(outcome.Receipt)
 	item := a.lease.newItem(outcome)
 	hasChildren := slices.ContainsFunc(outcome.Steps, func(step stepSpec) bool { return len(step.Jobs) > 0 })
 	item.freesSlot = len(item.body) <= maxBytesWithClaim && !hasChildren

@@ -45,6 +45,13 @@ func (c leaseCall) replacing(rejected leaseCall) leaseCall {
 	return c
 }
 
+// allowForLostLines keeps a receipt from silencing lines in the next replay that this run could not send.
+func (a *attempt) allowForLostLines(r *receipt) {
+	if r != nil && a.hasFailedTouch.Load() {
+		r.Received = 0
+	}
+}
+
 // The remaining methods require the mutex.
 
 // noteOutcome is called just before a call returns a stored outcome.

@@ -73,6 +73,7 @@ func (r *workflowRun) send(call leaseCall) error {
 		r.sentLogLines = count
 		r.attempt.flushUpdates()
 	}
+	r.attempt.allowForLostLines(call.Receipt)
 	err := r.lease.send(r.attempt.session.reporting, r.lease.newItem(call))
 	if err == ErrLeaseLost {
 		r.attempt.signal(err)

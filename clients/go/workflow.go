@@ -123,7 +123,8 @@ func (w *workflow) run() (r *workflowRun, extraPatience time.Duration) {
 	outcomes := make(chan leaseCall, 1)
 	go runHandler(r.handlerContext, w.attempt.session.handlers[w.attempt.task.Kind], w.attempt.task, outcomes)
 	outcome := <-outcomes
-	outcome.RaisedByHandler = w.attempt.hasStepOutcomes && outcome.Outcome == "failure" && outcome.FailReason != reasonTime
+	isTimeLimit := outcome.FailReason == reasonTime && outcome.Retryable == nil
+	outcome.RaisedByHandler = w.attempt.hasStepOutcomes && outcome.Outcome == "failure" && !isTimeLimit
 
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -47,8 +47,8 @@ impl Next {
             Err(failure) => {
                 let mut call = failure.to_lease_call(task.interrupt());
                 // The handler has had its chance to compensate. If a step has ended the attempt, its call replaces this one.
-                call.raised_by_handler =
-                    task.has_step_outcomes() && call.fail_reason.is_some() && task.interrupt().is_none();
+                let is_own_error = task.interrupt().is_none() || failure.is_permanent();
+                call.raised_by_handler = task.has_step_outcomes() && call.fail_reason.is_some() && is_own_error;
                 if let Some(error) = call.error.as_deref() {
                     tracing::warn!(parent: &span, error, "job failed");
                 }

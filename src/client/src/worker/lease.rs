@@ -31,6 +31,8 @@ pub(super) struct Lease {
     pub renewed_at: Instant,
     /// What the latest successful call reported.
     pub stop: Option<StopRequest>,
+    /// Some log lines might never reach the cluster.
+    has_failed_renewal: bool,
 }
 
 /// The result of a successful lease call.
@@ -76,7 +78,15 @@ pub(super) fn release(cause: ReleaseCause) -> LeaseItem {
 impl Lease {
     pub fn new(session: Arc<Session>, grant: &Grant, renewed_at: Instant) -> Self {
         let duration = Duration::from_millis(grant.lease_ms);
-        Self { session, job: grant.job.id, id: grant.lease, duration, renewed_at, stop: None }
+        Self {
+            session,
+            job: grant.job.id,
+            id: grant.lease,
+            duration,
+            renewed_at,
+            stop: None,
+            has_failed_renewal: false,
+        }
     }
 
     pub fn expiry(&self) -> Instant {
@@ -87,7 +97,10 @@ impl Lease {
     /// during an outage.
     pub async fn renew(&mut self, call: LeaseItem) -> Result<(), LeaseError> {
         let sent_at = Instant::now();
-        let status = self.retry(call, None, None).await?;
+        let result = self.retry(call, None, None).await;
+        self.has_failed_renewal |= matches!(result, Err(LeaseError::Revoked(_)));
+
+        let status = result?;
         self.renewed_at = sent_at;
         self.duration = status.duration.unwrap_or(self.duration);
         self.stop = status.stop;
@@ -133,6 +146,12 @@ impl Lease {
     ) -> Result<LeaseStatus, LeaseError> {
         let mut call = LeaseCall::from(self.address(call));
         call.extra.receipt = receipt.map(Box::new);
+        // The next replay must not silence the lines that this run could not send.
+        if self.has_failed_renewal
+            && let Some(receipt) = &mut call.extra.receipt
+        {
+            receipt.received = 0;
+        }
         let item = Bytes::from(serde_json::to_vec(&call).expect("the application's values are already JSON"));
         let has_children = call.steps.iter().any(|step| !step.jobs.is_empty());
 
