@@ -239,8 +239,8 @@ impl NodeCore {
             Ok(proposals) => proposals,
             Err(EarlyRejection::Level(refusal)) => {
                 let index = self.replica.summary().index;
-                let answer = CommandResponse::Refused(refusal);
-                return Either::Right(ready(Ok(CommittedResponse { index, answer })));
+                let response = CommandResponse::Refused(refusal);
+                return Either::Right(ready(Ok(CommittedResponse { index, answer: response })));
             }
             Err(EarlyRejection::NotLeader { leader }) => {
                 return Either::Right(ready(Err(ProposeError::NotLeader { leader })));

@@ -16,7 +16,7 @@ use raftq_types::{
 
 use self::idempotency::KeyLookup;
 use crate::{
-    commands::{self, submit::Atomicity},
+    commands::{self, edit::NeedsIntent, lease::expire::WallClockTrust, submit::Atomicity},
     context::{ApplyContext, authorize},
     rows::RowReader,
     state::State,
@@ -118,7 +118,8 @@ fn dispatch_within_budget(context: &mut ApplyContext, command: &Command) -> Comm
 /// Runs a command, and then applies its consequences so that the next request sees them.
 fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
     let response = match command {
-        Command::Tick { hold_wall } => commands::lease::expire::tick(context, *hold_wall),
+        Command::Tick { hold_wall: false } => commands::lease::expire::tick(context, WallClockTrust::Trusted),
+        Command::Tick { hold_wall: true } => commands::lease::expire::tick(context, WallClockTrust::Untrusted),
         Command::Submit { jobs, atomic } => {
             commands::submit::submit(context, jobs, Atomicity::from_flag(*atomic), OnConflict::Keep)
         }
@@ -137,8 +138,8 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::Archive { ids } => commands::archive::archive(context, ids),
         Command::Autoarchive(wanted) => commands::autoarchive::autoarchive(context, wanted),
         Command::Delete { ids } => commands::delete::delete(context, ids),
-        Command::Edit { id, edit } => commands::edit::edit(context, *id, edit, false),
-        Command::EditNeeds { id, edit } => commands::edit::edit(context, *id, edit, true),
+        Command::Edit { id, edit } => commands::edit::edit(context, *id, edit, NeedsIntent::Inferred),
+        Command::EditNeeds { id, edit } => commands::edit::edit(context, *id, edit, NeedsIntent::Restated),
         Command::Signal { id, signal } => commands::workflow::signal::send(context, *id, signal),
         Command::SignalByKey { unique, signal, job } => {
             commands::workflow::signal::send_by_key(context, unique, signal, job.as_ref())

@@ -18,15 +18,24 @@ use crate::{
     rows::{GroupEntry, SubmittedSpec, keys},
 };
 
+/// Whether an edit restates the job's needs, which resets the needs that were raised.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum NeedsIntent {
+    /// The request sets the needs, even if their values stay the same.
+    Restated,
+    /// A comparison of the old and new specs decides.
+    Inferred,
+}
+
 /// Edits a job. If the job has changed since its spec was read, the entire request is rejected. The API then rebuilds
 /// the spec and proposes the edit again.
-pub fn edit(context: &mut ApplyContext, id: JobId, edit: &JobEdit, states_needs: bool) -> CommandResponse {
+pub fn edit(context: &mut ApplyContext, id: JobId, edit: &JobEdit, needs_intent: NeedsIntent) -> CommandResponse {
     if let Ok(Some(spec)) = &edit.spec {
         cardinality::evict_unused_groups(context, &[Ok(Arc::clone(spec))]);
     }
     let start_time = |context: &ApplyContext| context.spec(id).map(|spec| spec.when);
     let before = start_time(context);
-    match edit_one(context, id, edit, states_needs) {
+    match edit_one(context, id, edit, needs_intent) {
         Ok(_) if context.state.rules().start_time_edits && start_time(context) != before => {
             restart_delay(context, id);
             CommandResponse::Jobs(vec![Ok(context.brief(id, true))])
@@ -62,7 +71,7 @@ pub fn edit_one(
     context: &mut ApplyContext,
     id: JobId,
     edit: &JobEdit,
-    states_needs: bool,
+    needs_intent: NeedsIntent,
 ) -> Result<JobBrief, Refusal> {
     let found = context.find_authorized(id)?;
     let target = found.authorized();
@@ -77,7 +86,7 @@ pub fn edit_one(
     let Some(spec) = spec else { return Ok(context.brief(id, false)) };
     check_spec(context, job, spec)?;
     let SubmittedSpec { spec: old, submitted_at } = context.read(keys::Spec(id)).expect("a live job has a spec");
-    replace(context, target, (&old, submitted_at), spec, states_needs);
+    replace(context, target, (&old, submitted_at), spec, needs_intent);
     Ok(context.brief(id, true))
 }
 
@@ -132,7 +141,7 @@ fn replace(
     target: AuthorizedJob,
     (old, submitted_at): (&Spec, SubmittedAt),
     new: &Arc<Spec>,
-    states_needs: bool,
+    needs_intent: NeedsIntent,
 ) {
     let id = target.id();
     for group in old.groups.difference(&new.groups) {
@@ -173,8 +182,9 @@ fn replace(
     let restates_needs =
         (&old.needs, old.policy.needs_override, &old.ops) != (&new.needs, new.policy.needs_override, &new.ops);
     // An edit that changes nothing is treated as restating the needs.
-    let restates_needs =
-        restates_needs || states_needs || (*old == **new && context.state.rules().repeated_needs_reset_floors);
+    let restates_needs = restates_needs
+        || needs_intent == NeedsIntent::Restated
+        || (*old == **new && context.state.rules().repeated_needs_reset_floors);
     let resets_floors = restates_needs && context.state.rules().raised_needs_have_ceiling;
     let clears_exclusions = context.state.rules().edit_clears_exclusions;
     context.reshape(target, |job, writer| {

@@ -53,7 +53,7 @@ impl State {
                     && self.turns.share_limit(&mut self.changes, &shape.queue, limit)
                 {
                     let sets = &self.ready.limit_sets;
-                    moved.extend(sets.sets_with(limit).flat_map(|set| sets.heads(set)).map(|(_, id)| id));
+                    moved.extend(sets.sets_with(limit).flat_map(|set| sets.heads(set)).map(|head| head.id));
                 }
             }
         }

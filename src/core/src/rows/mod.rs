@@ -228,8 +228,8 @@ pub struct SingleUseKey {
 
 impl From<SingleUseKey> for StoredResponse {
     /// Sets the index to 0, because the index is never read.
-    fn from(SingleUseKey { digest, answer, .. }: SingleUseKey) -> Self {
-        Self { number: 0, digest, index: Index(0), answer }
+    fn from(SingleUseKey { digest, answer: response, .. }: SingleUseKey) -> Self {
+        Self { number: 0, digest, index: Index(0), answer: response }
     }
 }
 

@@ -260,6 +260,10 @@ impl State {
         if is_pool {
             return self.position().leader_term.incarnation;
         }
+        self.remote_instance(worker)
+    }
+
+    fn remote_instance(&self, worker: &str) -> u64 {
         self.workers.all().get(worker).map_or(0, |record| record.capabilities.instance)
     }
 
@@ -268,6 +272,11 @@ impl State {
             Exclusion::Backoff => true,
             Exclusion::Instance(instance) => *instance == self.worker_instance(worker, is_pool),
         })
+    }
+
+    /// Returns whether the exclusion of a remote worker applies to a process that has since been replaced.
+    pub(crate) fn has_restarted_since_exclusion(&self, excluded: &ExcludedWorkers, worker: &str) -> bool {
+        matches!(excluded.get(worker), Some(Exclusion::Instance(instance)) if *instance != self.remote_instance(worker))
     }
 
     /// Returns each offer that serves the job, with the eligibility of its most suitable worker.

@@ -160,7 +160,7 @@ impl<'a> ReservationPlanner<'a> {
             let heads = contenders
                 .filter(|set| is_worth_waiting(state, set, limit))
                 .flat_map(|set| sets.heads(set).take(EXAMINED_MAX));
-            let job = heads.take(LIMIT_SETS_MAX).map(|(_, id)| &*state.live[&id]).find(|job| {
+            let job = heads.take(LIMIT_SETS_MAX).map(|head| &*state.live[&head.id]).find(|job| {
                 precedes(state, job, next) && can_reserve_slots(state, job) && self.has_worker(state, job)
             })?;
             let reopenings =

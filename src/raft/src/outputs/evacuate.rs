@@ -57,7 +57,7 @@ impl NodeCore {
         let copied = loop {
             match responses.next().await {
                 Some((id, _)) if id != leaving => {}
-                answer => break answer.and_then(|(_, copied)| copied),
+                result => break result.and_then(|(_, copied)| copied),
             }
         };
         let reason = match copied {

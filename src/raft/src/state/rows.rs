@@ -76,7 +76,7 @@ pub fn with_rows<T>(store: &Arc<Store>, work: impl FnOnce(&StoredRows) -> T) -> 
 }
 
 /// Unwinds to [`with_rows`] if a row is unreadable.
-fn read<T>(result: Result<T, StorageError>) -> T {
+fn unwind_on_error<T>(result: Result<T, StorageError>) -> T {
     result.unwrap_or_else(|error| resume_unwind(Box::new(error)))
 }
 
@@ -90,18 +90,18 @@ impl PinnedRows {
     }
 
     /// Like [`RowReader::scan`], but stops before `to`, which must be a key of the same kind.
-    pub fn scan_to(&self, from: &RowKey, to: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+    pub fn scan_to(&self, from: &RowKey, to: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
         let (_, end) = encode_key(to);
-        expect_readable(scan(from, each, &mut |family, _, from, each| {
-            self.stop_on_error(self.pinned.scan_to(family, from, &end, each))
+        expect_readable(scan(from, visit, &mut |family, _, from, visit| {
+            self.stop_on_error(self.pinned.scan_to(family, from, &end, visit))
         }));
     }
 
     /// Like [`PinnedRows::scan_to`], but in descending order.
-    pub fn scan_reverse(&self, from: &RowKey, to: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+    pub fn scan_reverse(&self, from: &RowKey, to: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
         let (_, end) = encode_key(to);
-        expect_readable(scan(from, each, &mut |family, _, from, each| {
-            self.stop_on_error(self.pinned.scan_reverse(family, from, &end, each))
+        expect_readable(scan(from, visit, &mut |family, _, from, visit| {
+            self.stop_on_error(self.pinned.scan_reverse(family, from, &end, visit))
         }));
     }
 
@@ -114,24 +114,24 @@ impl PinnedRows {
 impl RowReader for StoredRows {
     fn get(&self, key: &RowKey) -> Option<Row> {
         let (family, bytes) = encode_key(key);
-        read(self.0.get(family, &bytes)).map(|bytes| row(&bytes))
+        unwind_on_error(self.0.get(family, &bytes)).map(|bytes| decode_row(&bytes))
     }
 
-    fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
-        read(scan(from, each, &mut |family, prefix, from, each| self.0.scan(family, prefix, from, each)));
+    fn scan(&self, from: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
+        unwind_on_error(scan(from, visit, &mut |family, prefix, from, visit| self.0.scan(family, prefix, from, visit)));
     }
 }
 
 impl RowReader for PinnedRows {
     fn get(&self, key: &RowKey) -> Option<Row> {
         let (family, bytes) = encode_key(key);
-        expect_readable(self.stop_on_error(self.pinned.get(family, &bytes))).map(|bytes| row(&bytes))
+        expect_readable(self.stop_on_error(self.pinned.get(family, &bytes))).map(|bytes| decode_row(&bytes))
     }
 
-    fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+    fn scan(&self, from: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
         let pinned = &self.pinned;
-        expect_readable(scan(from, each, &mut |family, prefix, from, each| {
-            self.stop_on_error(pinned.scan(family, prefix, from, each))
+        expect_readable(scan(from, visit, &mut |family, prefix, from, visit| {
+            self.stop_on_error(pinned.scan(family, prefix, from, visit))
         }));
     }
 }
@@ -142,13 +142,13 @@ impl RowReader for PinnedRows {
 /// The rows of a deleted job cannot be listed.
 pub fn put_changes(changes: &RowChanges, store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
     // Bulk deletions come first, so that they do not remove rows that were written again afterward.
-    let dropped: Vec<JobId> = changes.dropped_jobs.iter().copied().collect();
-    delete_job_rows(&dropped, store, batch)?;
+    let deleted_jobs: Vec<JobId> = changes.dropped_jobs.iter().copied().collect();
+    delete_job_rows(&deleted_jobs, store, batch)?;
     for (principal, name) in &changes.dropped_names {
         // Without its slot number, the key is a prefix of all slots with this name.
-        let (family, mut slots) = encode_key(&RowKey::KeySlot(Arc::clone(principal), Arc::clone(name), 0));
-        slots.truncate(slots.len() - size_of::<u32>());
-        delete_prefixes(family, &[slots], store, batch)?;
+        let (family, mut slot_prefix) = encode_key(&RowKey::KeySlot(Arc::clone(principal), Arc::clone(name), 0));
+        slot_prefix.truncate(slot_prefix.len() - size_of::<u32>());
+        delete_prefixes(family, &[slot_prefix], store, batch)?;
         batch.delete(KEYS, encode_key(&RowKey::KeyName(Arc::clone(principal), Arc::clone(name))).1);
     }
 
@@ -172,7 +172,7 @@ pub(super) enum RowOwnership {
 
 /// Generates key encoding and decoding from the table in `src/core/src/rows/keys.rs`. A kind's number is the first byte
 /// of its keys.
-macro_rules! places {
+macro_rules! key_codec {
     ($($(#[$doc:meta])* $name:ident $(($($part:ident: $type:ty),+))? = $family:ident $kind:literal $own:ident;)*) => {
         /// Family, number and owner of each kind.
         pub(super) const KINDS: &[(ColumnFamilySpec, u8, RowOwnership)] = &[$(($family, $kind, RowOwnership::$own)),*];
@@ -202,8 +202,8 @@ macro_rules! places {
         fn scan_prefix_len(from: &RowKey) -> usize {
             match from {
                 $(RowKey::$name { .. } => match RowOwnership::$own {
-                    RowOwnership::Several => 1 + size_of::<u64>(),
-                    RowOwnership::One | RowOwnership::Independent => 1,
+                    RowOwnership::Several => KIND_BYTES + size_of::<u64>(),
+                    RowOwnership::One | RowOwnership::Independent => KIND_BYTES,
                 },)*
             }
         }
@@ -216,7 +216,7 @@ macro_rules! places {
     };
 }
 
-row_keys!(places);
+row_keys!(key_codec);
 
 /// A part of a key.
 trait KeyPart: Sized {
@@ -292,11 +292,11 @@ type RawRowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
 /// Takes a family, the prefix that all keys must have, and the first key.
 type ScanFn<'a> = &'a mut dyn FnMut(ColumnFamilySpec, &[u8], &[u8], RawRowVisitor<'_>) -> Result<(), StorageError>;
 
-fn scan(from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool, walk: ScanFn<'_>) -> Result<(), StorageError> {
+fn scan(from: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool, scan_bytes: ScanFn<'_>) -> Result<(), StorageError> {
     let (family, start) = encode_key(from);
-    walk(family, &start[..scan_prefix_len(from)], &start, &mut |key, value| {
+    scan_bytes(family, &start[..scan_prefix_len(from)], &start, &mut |key, value| {
         let key = decode_key(family, key).expect("every key in the store was made by `encode_key`");
-        each(key, row(value))
+        visit(key, decode_row(value))
     })
 }
 
@@ -307,10 +307,10 @@ fn expect_readable<T>(result: Result<T, StorageError>) -> T {
 
 /// Decodes a row. A corrupt row is handled like a failed read, so that recovery does not mistake it for a bug in the
 /// core and skip part of the entry.
-fn row(bytes: &[u8]) -> Row {
+fn decode_row(bytes: &[u8]) -> Row {
     codec::decode(Format::ROW, bytes).unwrap_or_else(|error| {
         tracing::error!(%error, "cannot read a row of the state store");
-        read(Err(StorageError::undecodable(Path::new("state"), &error)))
+        unwind_on_error(Err(StorageError::undecodable(Path::new("state"), &error)))
     })
 }
 

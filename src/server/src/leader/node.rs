@@ -77,7 +77,7 @@ fn request(command: Command) -> CommandRequest {
 
 fn proposal_outcome(outcome: Result<CommittedResponse, ProposeError>) -> ProposalOutcome {
     match outcome {
-        Ok(CommittedResponse { index, answer }) => ProposalOutcome::Applied { index, answer },
+        Ok(CommittedResponse { index, answer: response }) => ProposalOutcome::Applied { index, answer: response },
         Err(ProposeError::OutcomeUnknown) => ProposalOutcome::Unknown,
         Err(error @ ProposeError::TooLarge) => {
             let refusal = Refusal::TooLarge { message: error.to_string().into() };

@@ -66,7 +66,7 @@ struct EventRing {
     floor: EventPosition,
     /// Batches were missed. The next batch sets a new floor.
     has_gap: bool,
-    seconds: VecDeque<RateBucket>,
+    rate_buckets: VecDeque<RateBucket>,
     /// Jobs that failed since the node started.
     failures: u64,
     losses: FailureCounters,
@@ -108,12 +108,11 @@ pub struct PositionTooOld {
 
 impl Default for EventLog {
     fn default() -> Self {
-        let (events, seconds) = (VecDeque::new(), VecDeque::new());
         let ring = EventRing {
-            events,
+            events: VecDeque::new(),
             floor: (0, 0),
             has_gap: false,
-            seconds,
+            rate_buckets: VecDeque::new(),
             failures: 0,
             losses: FailureCounters::default(),
             started_at: Instant::now(),
@@ -134,7 +133,7 @@ impl EventLog {
     /// Resets the statistics, so that entries that were replayed at startup do not count as new activity.
     pub fn reset_statistics(&self) {
         let mut ring = self.lock();
-        ring.seconds.clear();
+        ring.rate_buckets.clear();
         ring.failures = 0;
     }
 
@@ -150,14 +149,18 @@ impl EventLog {
 
     pub fn add(&self, batch: &AppliedBatch) {
         let mut ring = self.lock();
+
+        // A stream must not resume across missing events, so every earlier position becomes too old.
         if ring.has_gap || batch.skipped {
             ring.has_gap = false;
             ring.events.clear();
             ring.floor = (batch.index, u32::MAX);
         }
+
         ring.begin_second();
         for entry in &batch.entries {
-            let (mut number, has_new_losses) = (0, entry.clocks.wall >= ring.losses_since);
+            let has_new_losses = entry.clocks.wall >= ring.losses_since;
+            let mut number = 0;
             for effect in &entry.effects {
                 if has_new_losses {
                     ring.losses.record(effect);
@@ -169,6 +172,8 @@ impl EventLog {
                 }
             }
         }
+
+        // The streams that wake up need the lock.
         drop(ring);
         self.newest.send_replace((batch.index, u32::MAX));
     }
@@ -184,6 +189,7 @@ impl EventLog {
         if position < ring.floor {
             return Err(PositionTooOld { oldest: ring.floor });
         }
+
         let start = ring.events.partition_point(|event| event.at <= position);
         Ok(ring.events.range(start..).take(max).cloned().collect())
     }
@@ -191,9 +197,10 @@ impl EventLog {
     pub fn rates(&self) -> Rates {
         let ring = self.lock();
         let now = ring.started_at.elapsed().as_secs();
-        let recent = ring.seconds.iter().filter(|second| second.number + RATE_SECONDS as u64 >= now);
+        let recent = ring.rate_buckets.iter().filter(|second| second.number + RATE_SECONDS as u64 >= now);
         let (posted, ended) =
             recent.fold((0, 0), |(posted, ended), second| (posted + second.posted, ended + second.ended));
+
         let seconds = now.clamp(1, RATE_SECONDS as u64) as f64;
         Rates { posted: posted as f64 / seconds, ended: ended as f64 / seconds }
     }
@@ -230,20 +237,21 @@ impl FailureCounters {
 impl EventRing {
     fn begin_second(&mut self) {
         let number = self.started_at.elapsed().as_secs();
-        if self.seconds.back().is_none_or(|second| second.number != number) {
-            self.seconds.push_back(RateBucket { number, ..RateBucket::default() });
+        if self.rate_buckets.back().is_none_or(|second| second.number != number) {
+            self.rate_buckets.push_back(RateBucket { number, ..RateBucket::default() });
         }
-        if self.seconds.len() > RATE_SECONDS {
-            self.seconds.pop_front();
+        if self.rate_buckets.len() > RATE_SECONDS {
+            self.rate_buckets.pop_front();
         }
     }
 
     fn push(&mut self, event: Event) {
-        if let Some(second) = self.seconds.back_mut() {
+        if let Some(second) = self.rate_buckets.back_mut() {
             second.posted += u64::from(event.kind == POSTED);
             second.ended += u64::from(event.kind == FINISHED);
         }
         self.failures += u64::from(matches!(event.about, EventSubject::Job { state: Some(JobState::Failed), .. }));
+
         self.events.push_back(event);
         if self.events.len() > EVENTS_MAX
             && let Some(oldest) = self.events.pop_front()

@@ -28,12 +28,19 @@ use crate::{
     state::idempotency_keys::response_row_key,
 };
 
-pub fn tick(context: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
-    context.charge_to(Account::Tick, |context| run_due_work(context, hold_wall));
+/// Whether the leader trusted its wall clock when it proposed a tick.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum WallClockTrust {
+    Trusted,
+    Untrusted,
+}
+
+pub fn tick(context: &mut ApplyContext, wall_clock: WallClockTrust) -> CommandResponse {
+    context.charge_to(Account::Tick, |context| run_due_work(context, wall_clock));
     CommandResponse::Done
 }
 
-fn run_due_work(context: &mut ApplyContext, hold_wall: bool) {
+fn run_due_work(context: &mut ApplyContext, wall_clock: WallClockTrust) {
     panic_isolation::resume_expired_tasks(context);
 
     // The phases that change jobs share one chunk, and leases and delays have the first call on it.
@@ -48,7 +55,7 @@ fn run_due_work(context: &mut ApplyContext, hold_wall: bool) {
         .unwrap_or(0);
 
     // While the leader distrusts its wall clock, it must not start or delete jobs by that clock.
-    if !hold_wall {
+    if wall_clock == WallClockTrust::Trusted {
         chunk -= queue_due_jobs(context, chunk);
         context.run_background_task(BackgroundTask::ArchiveAndDelete, |context| {
             queue_retention::apply_policies(context);

@@ -158,7 +158,7 @@ fn blame_suspects(context: &mut ApplyContext, id: JobId) {
     }
     let has_restarted = |worker: &str| {
         let is_remote = context.state.workers.all().get(worker).is_some_and(|record| !record.is_pool());
-        is_remote && facts.excluded.contains_key(worker) && !context.state.is_excluded(&facts.excluded, worker, false)
+        is_remote && context.state.has_restarted_since_exclusion(&facts.excluded, worker)
     };
     let suspects = facts.suspects.iter().filter(|worker| **worker != holder(job).worker && !has_restarted(worker));
     let failures: Vec<Box<Attempt>> = suspects.filter_map(|worker| last_attempt_on(context, job, worker)).collect();

@@ -34,17 +34,23 @@ impl NewNames {
         if introduced.is_empty() {
             return Ok(());
         }
+
         let existing = state.indexes.queues().len();
         let max = limits::QUEUES_MAX;
         CardinalityLimit { existing, max, kind: ClusterLimit::Queues }.check(&self.queues, &introduced.queues)?;
+
         let existing = state.shared.shapes.all().count();
         let max = legacy::cardinality::SHAPES_MAX;
         CardinalityLimit { existing, max, kind: ClusterLimit::Shapes }.check(&self.shapes, &introduced.shapes)?;
+
         check_limits(state, &self.limits, &introduced.limits)?;
+
         let existing = state.learned.len();
         let max = limits::RESOURCE_GROUPS_MAX;
         CardinalityLimit { existing, max, kind: ClusterLimit::ResourceGroups }
             .check(&self.resource_groups, &introduced.resource_groups)?;
+
+        // A job that fails any check must not use up room for the rest of the batch.
         self.extend(introduced);
         Ok(())
     }
@@ -119,18 +125,26 @@ fn check_limits(state: &State, planned: &BTreeSet<Arc<str>>, added: &BTreeSet<Ar
 /// Evicts unused groups if the groups of these jobs would not fit. If all groups have live jobs, every submission with
 /// a new group repeats an unsuccessful search, so each search is charged to the entry's budget.
 pub fn evict_unused_groups(context: &mut ApplyContext, jobs: &[BatchItem]) {
+    evict_limit_groups(context, jobs);
+    evict_resource_groups(context, jobs);
+}
+
+fn evict_limit_groups(context: &mut ApplyContext, jobs: &[BatchItem]) {
     let limit_groups = context.state.limits.all().len();
     let may_fill = limit_groups + jobs.len() * limits::LIMITS_PER_JOB_MAX > limits::LIMIT_GROUPS_MAX;
     if !context.state.rules().unbounded_classes && context.can_search_groups() && may_fill {
-        let named = jobs.iter().flatten().flat_map(|spec| &spec.limits).map(|(name, _)| name);
-        if legacy::cardinality::evict_limit_groups(context.state, &named.collect::<BTreeSet<_>>()) {
+        let needed_groups = jobs.iter().flatten().flat_map(|spec| &spec.limits).map(|(name, _)| name);
+        if legacy::cardinality::evict_limit_groups(context.state, &needed_groups.collect::<BTreeSet<_>>()) {
             context.count_group_search(limit_groups);
         }
     }
+}
+
+fn evict_resource_groups(context: &mut ApplyContext, jobs: &[BatchItem]) {
     let resource_groups = context.state.learned.len();
     if context.can_search_groups() && resource_groups + jobs.len() > limits::RESOURCE_GROUPS_MAX {
-        let named = jobs.iter().flatten().filter_map(|spec| spec.policy.resource_group.as_ref());
-        if context.state.evict_resource_groups(&named.collect::<BTreeSet<_>>()) {
+        let needed_groups = jobs.iter().flatten().filter_map(|spec| spec.policy.resource_group.as_ref());
+        if context.state.evict_resource_groups(&needed_groups.collect::<BTreeSet<_>>()) {
             context.count_group_search(resource_groups);
         }
     }
@@ -143,6 +157,7 @@ pub fn recreate_limit_groups(context: &mut ApplyContext, job: &Job) -> Result<()
         return Ok(());
     }
     let Some(spec) = context.spec(job.id) else { return Ok(()) };
+
     evict_unused_groups(context, &[Ok(Arc::clone(&spec))]);
     check_limits(context.state, &BTreeSet::new(), &new_limits(context.state, &spec))?;
     limit::create_for_spec(context.state, &spec);

@@ -38,17 +38,18 @@ pub fn submit(
     context: &mut ApplyContext,
     parent: JobId,
     jobs: &[BatchItem],
-    on_refusal: ChildRejectionPolicy,
+    policy: ChildRejectionPolicy,
 ) -> Result<Vec<ChildResult>, Refusal> {
     if jobs.is_empty() {
         return Ok(Vec::new());
     }
+
     check_forced_user(context, parent, jobs)?;
     let jobs = with_inherited_defaults(context, parent, jobs);
+
     let submitter = context.spec(parent).and_then(|spec| spec.submitted_by.clone());
     context.with_parent(Parent::Finishing(parent), |context| {
-        context
-            .with_permissions_of(submitter.as_deref(), |context| submit_authorized(context, parent, jobs, on_refusal))
+        context.with_permissions_of(submitter.as_deref(), |context| submit_authorized(context, parent, jobs, policy))
     })
 }
 
@@ -56,16 +57,19 @@ fn submit_authorized(
     context: &mut ApplyContext,
     parent: JobId,
     jobs: Vec<BatchItem>,
-    on_refusal: ChildRejectionPolicy,
+    policy: ChildRejectionPolicy,
 ) -> Result<Vec<ChildResult>, Refusal> {
-    if on_refusal == ChildRejectionPolicy::Defer {
+    if policy == ChildRejectionPolicy::Defer {
         return submit_or_defer(context, parent, jobs);
     }
-    let atomic = on_refusal == ChildRejectionPolicy::RejectFinish;
+
+    let atomic = policy == ChildRejectionPolicy::RejectFinish;
     let results = match context.state.drain.refusal() {
         Some(refusal) => vec![Err(refusal); jobs.len()],
         None => submit::submit_batch(context, &jobs, submit::Atomicity::from_flag(atomic)),
     };
+
+    // `Aborted` only means that a sibling was rejected, so report that sibling's error.
     let rejections = results.iter().filter_map(|result| result.as_ref().err());
     match rejections.into_iter().find(|rejection| **rejection != Refusal::Aborted) {
         Some(rejection) if atomic => Err(rejection.clone()),
@@ -80,6 +84,7 @@ pub fn check_forced_user(context: &ApplyContext, parent: JobId, jobs: &[BatchIte
     if jobs.is_empty() || !context.state.rules().forced_users_are_inherited {
         return Ok(());
     }
+
     let is_in_pool = context.state.live[&parent].lease().is_some_and(|lease| lease.holder.leader_term.is_some());
     let spec = context.spec(parent).expect("a live job has a spec");
     if is_in_pool || jobs.iter().flatten().all(|child| child.forced_user == spec.forced_user) {
@@ -89,8 +94,8 @@ pub fn check_forced_user(context: &ApplyContext, parent: JobId, jobs: &[BatchIte
 }
 
 pub fn with_inherited_defaults(context: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Vec<BatchItem> {
-    let parent = InheritedDefaults::of(context, parent);
-    jobs.iter().map(|job| job.clone().map(|spec| parent.inherit(spec))).collect()
+    let defaults = InheritedDefaults::of(context, parent);
+    jobs.iter().map(|job| job.clone().map(|spec| defaults.inherit(spec))).collect()
 }
 
 fn submit_or_defer(
@@ -104,13 +109,15 @@ fn submit_or_defer(
             .authorize_new_job(&spec.queue, spec.unique.as_deref())
             .map_err(|rejection| child_error(position, scope_denial_to_invalid(context, rejection)))?;
     }
+
     let rejections = submit::find_rejections(context, &jobs);
-    let full = rejections
+    let queue_full = rejections
         .iter()
         .map(|(_, rejection)| rejection)
         .find(|rejection| matches!(rejection, Refusal::QueueFull { .. }))
         .cloned();
-    if let Some(closed) = full.or_else(|| context.state.drain.refusal().filter(|_| rejections.is_empty())) {
+    if let Some(deferral_cause) = queue_full.or_else(|| context.state.drain.refusal().filter(|_| rejections.is_empty()))
+    {
         // Only valid specs can be deferred, so a child that is already rejected fails the finish.
         if let Some((position, rejection)) =
             jobs.iter().enumerate().find_map(|(position, job)| Some((position, job.as_ref().err()?)))
@@ -118,8 +125,9 @@ fn submit_or_defer(
             return Err(child_error(position, rejection.clone()));
         }
         let jobs = jobs.into_iter().flatten().collect();
-        return Ok(deferred_children::defer(context, parent, jobs, &closed));
+        return Ok(deferred_children::defer(context, parent, jobs, &deferral_cause));
     }
+
     match rejections.into_iter().next() {
         Some((position, rejection)) => Err(child_error(position, rejection)),
         None => {
@@ -158,14 +166,15 @@ pub fn recent_reasons(spec: &Spec, job: &Job, read: impl Fn(keys::Reason) -> Opt
 /// Retains the most recent reasons that fit the size limit together. The last reason is always retained, and is
 /// truncated if necessary.
 pub fn truncate_reasons(reasons: &mut Vec<Reason>) {
-    let mut left = REASONS_BYTES_MAX;
+    let mut remaining_bytes = REASONS_BYTES_MAX;
     let fitting = reasons.iter().rev().take_while(|reason| {
-        let fits = reason.text.len() <= left;
-        left = left.saturating_sub(reason.text.len());
+        let fits = reason.text.len() <= remaining_bytes;
+        remaining_bytes = remaining_bytes.saturating_sub(reason.text.len());
         fits
     });
     let fitting_count = fitting.count().max(1);
     reasons.drain(..reasons.len().saturating_sub(fitting_count));
+
     for reason in reasons {
         reason.text = limits::truncate_text(&reason.text, REASONS_BYTES_MAX).into();
     }
@@ -190,6 +199,7 @@ impl InheritedDefaults {
         if context.state.rules().bounded_job_texts {
             truncate_reasons(&mut reasons);
         }
+
         let submitted_by = spec.submitted_by.clone().filter(|_| context.state.rules().children_belong_to_submitter);
         let priority = job.current_op().priority;
         Self { id, priority, reasons, submitted_by, tenant: spec.tenant.clone(), forced_user: spec.forced_user.clone() }

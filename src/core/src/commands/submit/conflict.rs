@@ -169,7 +169,12 @@ fn replacement(context: &ApplyContext, holder: &Job, new: &Spec) -> Result<Spec,
 fn update(context: &mut ApplyContext, id: JobId, spec: Spec) -> Result<(), Refusal> {
     let old = context.spec(id).expect("a live job has a spec");
     if *old != spec {
-        edit::edit_one(context, id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false)?;
+        edit::edit_one(
+            context,
+            id,
+            &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None },
+            edit::NeedsIntent::Inferred,
+        )?;
     }
     edit::restart_delay(context, id);
     Ok(())

@@ -35,10 +35,11 @@ use crate::{
 
 /// Defers the children of a finish call. Returns the entries for the parent's result, which explain why each child has
 /// not been submitted yet.
-pub fn defer(context: &mut ApplyContext, parent: JobId, jobs: Vec<Arc<Spec>>, closed: &Refusal) -> Vec<ChildResult> {
+pub fn defer(context: &mut ApplyContext, parent: JobId, jobs: Vec<Arc<Spec>>, cause: &Refusal) -> Vec<ChildResult> {
     let op = context.live_job(parent).expect("a job under a lease is live").current() as u32;
-    let children = vec![ChildResult::deferred(closed, context.state.rules()); jobs.len()];
+    let children = vec![ChildResult::deferred(cause, context.state.rules()); jobs.len()];
     let jobs: Vec<_> = jobs.into_iter().map(|spec| submit::with_submitter(spec, &context.principal)).collect();
+
     context.state.deferred_children.insert(parent, op, &jobs);
     context.reserve_for_deferred_children(parent);
     context.state.changes.put(keys::DeferredChildren(parent, op), jobs);
@@ -68,6 +69,7 @@ pub fn record_deletion(context: &mut ApplyContext, id: JobId, status: Status) {
         .waiting_for(id)
         .filter(|_| context.state.rules().deferred_dependencies_are_protected);
     let unmet: Vec<_> = waiting.filter(|(accept, _)| is_unmet(*accept)).collect();
+
     let is_affected = |depends: &Depends| depends.on == JobRef::Id(id) && is_unmet(depends.accept);
     for (accept, (parent, op)) in unmet {
         let mut jobs = context.read(keys::DeferredChildren(parent, op)).expect("deferred children have a row");
@@ -88,6 +90,7 @@ pub fn submit_next(context: &mut ApplyContext) {
     let jobs = context.read(keys::DeferredChildren(parent, op)).expect("deferred children have a row");
     context.state.deferred_children.remove(parent, op, &jobs);
     context.state.changes.delete(keys::DeferredChildren(parent, op));
+
     if context.state.rules().deferred_children_are_reauthorized {
         let user = jobs.first().and_then(|job| job.submitted_by.clone());
         context.with_parent(Parent::Deferred(parent), |context| {
@@ -98,6 +101,8 @@ pub fn submit_next(context: &mut ApplyContext) {
     if context.state.rules().deferred_children_submit_in_parts {
         return submit_part(context, parent, op, &jobs);
     }
+
+    // Before feature level 7, all of the jobs are submitted at once.
     let jobs: Vec<BatchItem> = jobs.into_iter().map(Ok).collect();
     let results = submit::submit_deferred(context, &jobs);
     let children = applied::to_child_results(results, context.state.rules());
@@ -107,32 +112,51 @@ pub fn submit_next(context: &mut ApplyContext) {
 /// Submits as many of the jobs as fit, and defers the rest again.
 fn submit_part(context: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
     let capacity = context.state.settings.live_jobs_max.saturating_sub(context.state.live.len() as u64);
-    let awaited = list_dependencies(jobs);
-    let mut now = select_in_dependency_order(&awaited, capacity);
-    if now.is_empty() && context.state.rules().deferred_cycles_are_rejected {
+    let dependencies = list_dependencies(jobs);
+    let mut selected = select_in_dependency_order(&dependencies, capacity);
+    if selected.is_empty() && context.state.rules().deferred_cycles_are_rejected {
         // Jobs in a cycle have no dependency order. Submit them all, so that they are rejected as in a regular request.
-        now = (0..jobs.len()).collect();
+        selected = (0..jobs.len()).collect();
     }
-    let part = now.iter().map(|position| {
-        drop_deleted_references(context, rewrite_references(&jobs[*position], *position, &awaited, &now, |_| None))
+
+    let part = selected.iter().map(|position| {
+        drop_deleted_references(
+            context,
+            rewrite_references(&jobs[*position], *position, &dependencies, &selected, |_| None),
+        )
     });
     let part: Vec<BatchItem> = part.collect();
     let results = submit::submit_deferred(context, &part);
+
     let mut children: BTreeMap<usize, ChildResult> = BTreeMap::new();
-    children.extend(now.iter().copied().zip(applied::to_child_results(results, context.state.rules())));
-    reject_dependents(context, &awaited, &mut children);
+    children.extend(selected.iter().copied().zip(applied::to_child_results(results, context.state.rules())));
+    reject_dependents(context, &dependencies, &mut children);
+
+    defer_remaining(context, parent, op, jobs, &dependencies, &children);
+    update_deferred_results(context, parent, op, children);
+}
+
+/// Defers the jobs that have no result in `children`. The list shrinks, so their references must be rewritten.
+fn defer_remaining(
+    context: &mut ApplyContext,
+    parent: JobId,
+    op: u32,
+    jobs: &[Arc<Spec>],
+    dependencies: &[Vec<Option<usize>>],
+    children: &BTreeMap<usize, ChildResult>,
+) {
     let mut remaining: BTreeSet<usize> = BTreeSet::new();
     remaining.extend((0..jobs.len()).filter(|position| !children.contains_key(position)));
     let submitted = |on: usize| children.get(&on).and_then(ChildResult::id);
     let deferred: Vec<_> = remaining
         .iter()
-        .map(|position| rewrite_references(&jobs[*position], *position, &awaited, &remaining, submitted))
+        .map(|position| rewrite_references(&jobs[*position], *position, dependencies, &remaining, submitted))
         .collect();
+
     if !deferred.is_empty() {
         context.state.deferred_children.insert(parent, op, &deferred);
         context.state.changes.put(keys::DeferredChildren(parent, op), deferred);
     }
-    update_deferred_results(context, parent, op, children);
 }
 
 /// Returns, for each dependency of each job, the position of its target if the target is in the same list.
@@ -151,25 +175,26 @@ fn list_dependencies(jobs: &[Arc<Spec>]) -> Vec<Vec<Option<usize>>> {
 
 /// Selects up to `capacity` jobs in dependency order, always choosing the earliest job whose dependencies are already
 /// selected.
-fn select_in_dependency_order(awaited: &[Vec<Option<usize>>], capacity: u64) -> BTreeSet<usize> {
+fn select_in_dependency_order(dependencies: &[Vec<Option<usize>>], capacity: u64) -> BTreeSet<usize> {
     let mut waiters: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    let mut open: Vec<usize> = vec![0; awaited.len()];
-    for (position, on) in awaited.iter().enumerate() {
+    let mut unmet_counts: Vec<usize> = vec![0; dependencies.len()];
+    for (position, on) in dependencies.iter().enumerate() {
         for on in on.iter().flatten() {
             waiters.entry(*on).or_default().push(position);
-            open[position] += 1;
+            unmet_counts[position] += 1;
         }
     }
-    let mut next: BinaryHeap<Reverse<usize>> =
-        (0..open.len()).filter(|position| open[*position] == 0).map(Reverse).collect();
+
+    let mut ready: BinaryHeap<Reverse<usize>> =
+        (0..unmet_counts.len()).filter(|position| unmet_counts[*position] == 0).map(Reverse).collect();
     let mut chosen = BTreeSet::new();
     while (chosen.len() as u64) < capacity
-        && let Some(Reverse(position)) = next.pop()
+        && let Some(Reverse(position)) = ready.pop()
     {
         chosen.insert(position);
         for waiter in waiters.remove(&position).unwrap_or_default() {
-            open[waiter] -= 1;
-            next.extend((open[waiter] == 0).then_some(Reverse(waiter)));
+            unmet_counts[waiter] -= 1;
+            ready.extend((unmet_counts[waiter] == 0).then_some(Reverse(waiter)));
         }
     }
     chosen
@@ -179,16 +204,17 @@ fn select_in_dependency_order(awaited: &[Vec<Option<usize>>], capacity: u64) -> 
 fn rewrite_references(
     spec: &Arc<Spec>,
     position: usize,
-    awaited: &[Vec<Option<usize>>],
+    dependencies: &[Vec<Option<usize>>],
     members: &BTreeSet<usize>,
     submitted: impl Fn(usize) -> Option<JobId>,
 ) -> Arc<Spec> {
-    if awaited[position].iter().all(Option::is_none) {
+    if dependencies[position].iter().all(Option::is_none) {
         return spec.clone();
     }
+
     let mut spec = spec.clone();
     let depends = Arc::make_mut(&mut spec).ops.iter_mut().flat_map(|op| &mut op.depends);
-    for (depends, on) in depends.zip(&awaited[position]) {
+    for (depends, on) in depends.zip(&dependencies[position]) {
         match (on.map(|on| (on, submitted(on))), &depends.on) {
             (Some((_, Some(id))), _) => depends.on = JobRef::Id(id),
             (Some((on, None)), JobRef::Back(_)) => {
@@ -208,12 +234,14 @@ fn drop_deleted_references(context: &ApplyContext, mut spec: Arc<Spec>) -> Batch
     {
         return Err(FieldCause::DependencyDeleted.at("depends"));
     }
+
     let is_gone = |on: &JobRef| matches!(on, JobRef::Id(id) if context.find_unchecked(*id).is_none());
     if spec.ops.iter().flat_map(|op| &op.depends).any(|depends| is_gone(&depends.on)) {
         for op in &mut Arc::make_mut(&mut spec).ops {
             op.depends.retain(|depends| !is_gone(&depends.on));
         }
     }
+
     if environment::check(context, &spec).is_err() {
         Arc::make_mut(&mut spec).environment = None;
     }
@@ -223,22 +251,22 @@ fn drop_deleted_references(context: &ApplyContext, mut spec: Arc<Spec>) -> Batch
 /// Rejects the remaining jobs that depend on a rejected job, as a regular request does.
 fn reject_dependents(
     context: &ApplyContext,
-    awaited: &[Vec<Option<usize>>],
+    dependencies: &[Vec<Option<usize>>],
     children: &mut BTreeMap<usize, ChildResult>,
 ) {
-    let mut refused = children.values().filter(|child| child.id().is_none()).count();
-    while refused > 0 {
-        refused = 0;
-        for (position, on) in awaited.iter().enumerate() {
-            let is_refused = |on: &&usize| children.get(on).is_some_and(|child| child.id().is_none());
+    let mut newly_rejected = children.values().filter(|child| child.id().is_none()).count();
+    while newly_rejected > 0 {
+        newly_rejected = 0;
+        for (position, on) in dependencies.iter().enumerate() {
+            let is_rejected = |on: &&usize| children.get(on).is_some_and(|child| child.id().is_none());
             if !children.contains_key(&position)
-                && let Some(on) = on.iter().flatten().find(is_refused)
+                && let Some(on) = on.iter().flatten().find(is_rejected)
             {
                 children.insert(
                     position,
                     ChildResult::rejected(batch::rejected_dependency_error(*on), context.state.rules()),
                 );
-                refused += 1;
+                newly_rejected += 1;
             }
         }
     }

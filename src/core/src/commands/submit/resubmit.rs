@@ -56,6 +56,12 @@ pub fn update_settings(context: &mut ApplyContext, id: JobId, new: &Spec) {
             .filter(|_| context.check_change(id).is_ok())
     };
     if let Some(spec) = renewed() {
-        edit::edit_one(context, id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false).ok();
+        edit::edit_one(
+            context,
+            id,
+            &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None },
+            edit::NeedsIntent::Inferred,
+        )
+        .ok();
     }
 }

@@ -46,39 +46,45 @@ pub fn submit(
     if planned.iter().all(|planned| planned.jobs.is_empty()) {
         return Ok(awaited);
     }
+
+    // The new children of all steps form one batch, so that one rejection stops them all.
     let mut jobs = Vec::new();
-    let mut places = Vec::new();
+    let mut child_slots = Vec::new();
     let mut retried = Vec::new();
-    for (number, planned) in planned.iter().enumerate() {
+    for (step_index, planned) in planned.iter().enumerate() {
         for (index, job) in (0..).zip(planned.jobs) {
             match plan_child(context, planned, index, job) {
                 ChildPlan::Submit => {
                     jobs.push(job.clone());
-                    places.push((number, index));
+                    child_slots.push((step_index, index));
                 }
                 ChildPlan::Await(child) => {
                     retried.extend(child.is_owned.then_some(child.id));
-                    awaited[number].pending.push((index, child));
+                    awaited[step_index].pending.push((index, child));
                 }
                 ChildPlan::KeepSuccess => {}
-                ChildPlan::KeepFailure => awaited[number].failed += 1,
+                ChildPlan::KeepFailure => awaited[step_index].failed += 1,
             }
         }
     }
+
     submit::children::check_forced_user(context, parent, &jobs)?;
     let jobs = submit::children::with_inherited_defaults(context, parent, &jobs);
     let submitter = context.spec(parent).and_then(|spec| spec.submitted_by.clone());
     let children = context.with_permissions_of(submitter.as_deref(), |context| {
         let children = submit_all(context, parent, &jobs)?;
+
+        // A retry cannot be undone, so it waits until the batch is accepted.
         retry(context, &retried);
         Ok(children)
     });
     let children = children.map_err(|(at, refusal): (usize, Refusal)| {
-        let (number, index) = places[at];
-        refusal.within(&format!("steps[{}].jobs[{index}]", planned[number].at))
+        let (step_index, index) = child_slots[at];
+        refusal.within(&format!("steps[{}].jobs[{index}]", planned[step_index].at))
     })?;
-    for ((number, index), child) in places.into_iter().zip(children) {
-        awaited[number].pending.push((index, child));
+
+    for ((step_index, index), child) in child_slots.into_iter().zip(children) {
+        awaited[step_index].pending.push((index, child));
     }
     Ok(awaited)
 }
@@ -92,6 +98,7 @@ fn plan_child(context: &ApplyContext, planned: &PlannedStep, index: u32, job: &B
         Some(StoredChild::EndedWithSharedResult(..)) => return ChildPlan::KeepSuccess,
         None => return ChildPlan::Submit,
     };
+
     // The positions and names of a batch mean nothing once only a part of it is submitted.
     let refers_to_siblings = |on: &JobRef| matches!(on, JobRef::Back(_) | JobRef::Named(_));
     match outcome.map(|outcome| outcome.status) {
@@ -117,6 +124,8 @@ fn submit_all(context: &mut ApplyContext, parent: JobId, jobs: &[BatchItem]) -> 
     let results = context.with_parent(Parent::Step(parent), |context| {
         submit::submit_batch(context, jobs, submit::Atomicity::AllOrNothing)
     });
+
+    // `Aborted` only means that another job of the batch was rejected.
     let is_cause =
         |(_, result): &(usize, &Result<_, Refusal>)| matches!(result, Err(refusal) if *refusal != Refusal::Aborted);
     if let Some((at, Err(refusal))) = results.iter().enumerate().find(is_cause) {
@@ -130,6 +139,7 @@ fn retry(context: &mut ApplyContext, ids: &[JobId]) {
     for id in ids {
         context.state.waits.remove_orphan(&mut context.state.changes, *id);
     }
+
     let has_ended = |id: &JobId| context.live_job(*id).is_none_or(|job| job.awaits_retry());
     let ended: Vec<JobId> = ids.iter().copied().filter(has_ended).collect();
     kick::kick_all(context, &ended);
@@ -140,11 +150,13 @@ pub fn begin_waiting(context: &mut ApplyContext, id: StepId, awaited: &AwaitedCh
     if awaited.pending.is_empty() {
         return context.end_wait(id, if awaited.failed == 0 { StepStatus::Success } else { StepStatus::Error }, None);
     }
+
     for (index, child) in &awaited.pending {
         context.state.changes.put(id.child_key(*index), StoredChild::Awaited(*child));
         context.state.waits.add_child(&mut context.state.changes, (id, *index), *child);
         orphans::adopt(context, *child);
     }
+
     // Unique keys can make many children the same job, whose result must be read only once.
     let mut reported = BTreeSet::new();
     for (_, child) in awaited.pending.iter().filter(|(_, child)| reported.insert(child.id)) {

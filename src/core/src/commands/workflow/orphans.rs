@@ -33,6 +33,8 @@ pub fn cancel_next(context: &mut ApplyContext) -> bool {
 /// Rejected alternative: holding back all claims would stop unrelated work during a large cancellation.
 pub fn cancel_if_due(context: &mut ApplyContext, id: JobId) -> bool {
     let Some(how) = due_cancellation(context, id) else { return false };
+
+    // The cancellation is not the claimant's request, so the claimant's permissions must not restrict it.
     let rights = context.rights.take();
     context.run_background_task(BackgroundTask::Job(id), |context| cancel(context, id, how));
     context.rights = rights;
@@ -44,6 +46,7 @@ fn due_cancellation(context: &ApplyContext, id: JobId) -> Option<CancelHow> {
     let rules = context.state.rules();
     let waits = &context.state.waits;
     waits.first_orphan(rules).filter(|_| rules.settles_before_claims)?;
+
     let mut how = CancelHow::AfterOp;
     let mut visited = BTreeSet::new();
     let mut unvisited = vec![id];
@@ -52,6 +55,7 @@ fn due_cancellation(context: &ApplyContext, id: JobId) -> Option<CancelHow> {
         if !visited.insert(id) {
             continue;
         }
+
         // The children of a running job are canceled only after that job stops.
         let job = context.live_job(id)?;
         let is_running = matches!(job.status(), Status::Running | Status::Canceling);
@@ -59,6 +63,7 @@ fn due_cancellation(context: &ApplyContext, id: JobId) -> Option<CancelHow> {
         if is_running || job.is_compensating() || !waits.is_step_child(id) {
             return None;
         }
+
         if waits.orphan(id) == Some(CancelHow::Kill) {
             how = CancelHow::Kill;
         }
@@ -68,20 +73,23 @@ fn due_cancellation(context: &ApplyContext, id: JobId) -> Option<CancelHow> {
 }
 
 fn cancel(context: &mut ApplyContext, id: JobId, how: CancelHow) {
-    let was_stopping = last_lease(context, id).is_some();
+    let was_stopping = final_lease(context, id).is_some();
     // The only possible rejection is that the job has already ended.
     drop(cancel::cancel_one(context, id, how, Some(PARENT_ENDED)));
-    if let Some(lease) = last_lease(context, id).filter(|_| !was_stopping) {
+
+    // Mark only a stop that this call caused, because `adopt` may withdraw a marked stop.
+    if let Some(lease) = final_lease(context, id).filter(|_| !was_stopping) {
         context.state.changes.put(parent_stop_key(id), lease.0);
     }
 }
 
 /// Withdraws the cancellation of a running child that a step awaits again, unless a user has also canceled the child.
 pub fn adopt(context: &mut ApplyContext, child: Child) {
-    let Some(lease) = last_lease(context, child.id) else { return };
+    let Some(lease) = final_lease(context, child.id) else { return };
     if context.read(parent_stop_key(child.id)) != Some(lease.0) {
         return;
     }
+
     context.state.changes.delete(parent_stop_key(child.id));
     context.change(AuthorizedJob::system(child.id), |job, _| current_lease(job).cancel_after = false);
     if !child.is_owned {
@@ -91,12 +99,12 @@ pub fn adopt(context: &mut ApplyContext, child: Child) {
 
 /// Makes a job's cancellation final, so that [`adopt`] cannot withdraw the cancellation.
 pub fn confirm_cancellation(context: &mut ApplyContext, id: JobId) {
-    if context.state.rules().settles_before_claims && last_lease(context, id).is_some() {
+    if context.state.rules().settles_before_claims && final_lease(context, id).is_some() {
         context.state.changes.delete(parent_stop_key(id));
     }
 }
 
 /// Returns the job's lease, if the job is canceled when that lease ends.
-fn last_lease(context: &ApplyContext, id: JobId) -> Option<LeaseId> {
+fn final_lease(context: &ApplyContext, id: JobId) -> Option<LeaseId> {
     context.live_job(id).and_then(Job::lease).filter(|lease| lease.cancel_after).map(|lease| lease.id)
 }

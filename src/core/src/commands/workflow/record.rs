@@ -70,18 +70,19 @@ pub(super) fn plan<'a>(
     new: &'a NewSteps,
 ) -> Result<Vec<PlannedStep<'a>>, Refusal> {
     let job = target.id();
-    let mut count = context.state.live[&job].workflow().map_or(0, |workflow| workflow.steps);
+    let mut step_count = context.state.live[&job].workflow().map_or(0, |workflow| workflow.steps);
     let mut planned = Vec::new();
-    let mut rest = &*new.jobs;
+    let mut remaining_jobs = &*new.jobs;
 
     for (at, new) in new.steps.iter().enumerate() {
         let jobs;
-        (jobs, rest) = rest.split_at(new.action.children() as usize);
+        (jobs, remaining_jobs) = remaining_jobs.split_at(new.action.children() as usize);
         let Some(id) = find_step(context, job, &new.name) else {
-            planned.push(PlannedStep { id: StepId { job, position: count }, at, new, jobs, old: None });
-            count += 1;
+            planned.push(PlannedStep { id: StepId { job, position: step_count }, at, new, jobs, old: None });
+            step_count += 1;
             continue;
         };
+
         let old = context.read_step(id);
         if !is_compatible(&old, &new.action) {
             return Err(StateCause::StepChanged { name: (&*new.name).into() }.into());
@@ -91,7 +92,7 @@ pub(super) fn plan<'a>(
         }
     }
 
-    check_limits(&context.state.live[&job], count, &planned)
+    check_limits(&context.state.live[&job], step_count, &planned)
         .inspect_err(|_| note_rejection(context, target, StepRejection::HistoryFull))?;
     Ok(planned)
 }
@@ -260,6 +261,7 @@ impl PlannedStep<'_> {
         if step.step_type != StepType::Run {
             job.restart_time_limit(writer.clocks.cluster);
         }
+
         let workflow = job.workflow_mut();
         workflow.steps = workflow.steps.max(self.id.position + 1);
         workflow.bytes += self.added_bytes();
@@ -272,9 +274,11 @@ impl PlannedStep<'_> {
         let step_type = self.new.action.step_type();
         let change = self.old.as_ref().map_or(0, |old| old.change);
         let step = Step { op, name, step_type, started_at: wall, change, ..Step::default() };
+
         // A wait that was only interrupted by the end of its job keeps its deadline.
         let interrupted = self.old.as_ref().filter(|old| old.status == StepStatus::Canceled);
         let deadline = |ms: Option<u64>| interrupted.map_or(ms.map(|ms| now.after(ms)), |old| old.deadline);
+
         match &self.new.action {
             StepAction::Run { outcome, wall_ms } => Step {
                 status: if outcome.is_ok() { StepStatus::Success } else { StepStatus::Error },
@@ -303,6 +307,7 @@ impl PlannedStep<'_> {
             children: closed.children,
             ..step
         };
+
         match self.old.as_deref() {
             None => step,
             Some(old) if old.is_discarded => Step { is_discarded: true, ..step },

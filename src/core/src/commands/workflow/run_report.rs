@@ -20,19 +20,21 @@ pub fn running_steps(
     report: &RunReport,
     planned: &[PlannedStep],
 ) -> Vec<RunningStep> {
-    let live = &context.state.live[&job];
+    let live_job = &context.state.live[&job];
     let mut running = match &report.running {
-        Some(announced) => merge(context, live, announced),
-        None => live.running_steps().to_vec(),
+        Some(announced) => merge(context, live_job, announced),
+        None => live_job.running_steps().to_vec(),
     };
     if running.is_empty() {
         return running;
     }
-    let mut seen = BTreeSet::new();
-    seen.extend(planned.iter().map(|planned| planned.new.name.clone()));
+
+    // A step stops running once this call stores it or it has an outcome. A repeated name keeps its first entry.
+    let mut taken_names = BTreeSet::new();
+    taken_names.extend(planned.iter().map(|planned| planned.new.name.clone()));
     let has_outcome =
         |name: &str| find_step(context, job, name).is_some_and(|id| context.read_step(id).order.is_some());
-    running.retain(|step| seen.insert(step.name.clone()) && !has_outcome(&step.name));
+    running.retain(|step| taken_names.insert(step.name.clone()) && !has_outcome(&step.name));
     running.truncate(limits::RUNNING_STEPS_MAX);
     running
 }
@@ -55,6 +57,7 @@ pub fn apply(job: &mut Job, report: &RunReport, planned: &[PlannedStep], running
     let is_outcome_worker = job.lease().is_some_and(|lease| lease.holder.step_outcomes);
     // A late call must not undo a forced cancellation.
     let adds_compensation = report.compensates_on_cancel && job.status() != Status::Canceling;
+
     let state = job.step_state_mut();
     state.has_outcome_worker = is_outcome_worker;
     state.running = running;
@@ -63,11 +66,14 @@ pub fn apply(job: &mut Job, report: &RunReport, planned: &[PlannedStep], running
     }
     state.has_closed_steps |= planned.iter().any(PlannedStep::needs_outcome_worker);
     state.backoffs.retain(|backoff| planned.iter().all(|planned| planned.new.name != backoff.name));
+
     if state.final_run.is_some() && planned.iter().any(|planned| planned.new.action.is_failure()) {
         state.final_run = None;
         // The steps that were running in the last attempt are over, and their limits must not apply to later steps.
         state.running.retain(|step| report.running.iter().flatten().any(|announced| announced.name == step.name));
     }
+
+    // Progress resets the failure counts, so that a long workflow survives occasional errors and crashes.
     let has_progressed = report.reached.map_or(!planned.is_empty(), |reached| reached > state.reached);
     if has_progressed {
         state.reached = report.reached.unwrap_or(state.reached);

@@ -16,10 +16,14 @@ use raftq_types::{
     resources::UNIT_MILLI,
 };
 
-/// The first job of a class.
-pub type ClassHead = (Priority, JobId);
+/// The first job of a class. Heads sort by priority and then by ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClassHead {
+    pub priority: Priority,
+    pub id: JobId,
+}
 
-const FIRST_HEAD: ClassHead = (Priority(i64::MIN), JobId(0));
+const FIRST_HEAD: ClassHead = ClassHead { priority: Priority(i64::MIN), id: JobId(0) };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LimitSet {
@@ -64,7 +68,8 @@ impl LimitSetIndex {
     /// priority of that job.
     pub fn contests<'a>(&'a self, limit: &'a Arc<str>) -> impl Iterator<Item = (Priority, &'a Arc<LimitSet>)> {
         let from = self.contests.range((limit.clone(), FIRST_HEAD)..);
-        from.take_while(move |((entry_limit, _), _)| entry_limit == limit).map(|((_, head), part)| (head.0, part))
+        from.take_while(move |((entry_limit, _), _)| entry_limit == limit)
+            .map(|((_, head), part)| (head.priority, part))
     }
 
     /// Returns the sets that have this contested part, in the order of their first ready jobs.

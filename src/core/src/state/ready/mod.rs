@@ -94,7 +94,7 @@ impl ReadyIndex {
         self.lots.remove(lot, rank);
 
         if !class.shape.limits.is_empty() {
-            self.limit_sets.remove_class(&class.shape, (rank.priority, rank.id));
+            self.limit_sets.remove_class(&class.shape, limit_sets::ClassHead { priority: rank.priority, id: rank.id });
         }
         if is_constrained(class) {
             self.constrained.remove(&(class.shape.queue.clone(), rank.priority, rank.id));
@@ -200,7 +200,8 @@ impl State {
         self.ready.lots = lots;
 
         if !class.shape.limits.is_empty() {
-            self.ready.limit_sets.add_class(&class.shape, head);
+            let (priority, id) = head;
+            self.ready.limit_sets.add_class(&class.shape, limit_sets::ClassHead { priority, id });
         }
         if is_constrained(&class) {
             self.ready.constrained.insert((class.shape.queue.clone(), rank.priority, rank.id));

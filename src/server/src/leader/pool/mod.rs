@@ -220,7 +220,9 @@ impl<Q: QueueHandle> Pool<Q> {
                     holder.handle_response(&calls::to_lease_results(&results), &[])
                 }
                 CommandResponse::Refused(refusal) => holder.handle_rejection(&(&refusal).into()),
-                answer => return tracing::error!(?answer, "unexpected response to the pool's final reports"),
+                response => {
+                    return tracing::error!(answer = ?response, "unexpected response to the pool's final reports");
+                }
             };
             if instructions.contains(&HolderInstruction::Pause) {
                 tokio::time::sleep(HAND_BACK_INTERVAL).await;
@@ -232,9 +234,9 @@ impl<Q: QueueHandle> Pool<Q> {
     async fn propose_reports(&self, items: &[LeaseItem]) -> CommittedResponse {
         loop {
             match self.queue.propose_to_leader(Command::Leases { items: items.to_vec(), claim: None }).await {
-                ProposalOutcome::Applied { index, answer } => {
-                    log_reported(items.len(), &answer);
-                    return CommittedResponse { index, answer };
+                ProposalOutcome::Applied { index, answer: response } => {
+                    log_reported(items.len(), &response);
+                    return CommittedResponse { index, answer: response };
                 }
                 ProposalOutcome::NotApplied | ProposalOutcome::Unknown => tokio::time::sleep(HAND_BACK_INTERVAL).await,
             }
@@ -288,13 +290,13 @@ fn log_unreported(holder: &LeaseHolder) {
     }
 }
 
-fn log_reported(reported: usize, answer: &CommandResponse) {
-    match answer {
+fn log_reported(reported: usize, response: &CommandResponse) {
+    match response {
         CommandResponse::Leases { .. } if reported == 0 => {}
         CommandResponse::Leases { results, .. } => {
             let refused = results.iter().filter(|result| result.is_err()).count();
             tracing::info!(reported, refused, "pool sent its final reports");
         }
-        answer => tracing::error!(?answer, "unexpected response to the pool's final reports"),
+        response => tracing::error!(answer = ?response, "unexpected response to the pool's final reports"),
     }
 }

@@ -118,8 +118,16 @@ pub struct LeaseGrant {
 }
 
 impl LeaseGrant {
-    pub fn new(claimed: &ClaimGrant, needs: Needs, reruns: bool) -> Self {
-        Self { job: claimed.job, op: claimed.op, lease: claimed.lease, attempt: claimed.attempts, needs, reruns }
+    /// Creates a grant that assumes nothing about its job: it reserves no resources and does not rerun.
+    pub fn new(claimed: &ClaimGrant) -> Self {
+        Self {
+            job: claimed.job,
+            op: claimed.op,
+            lease: claimed.lease,
+            attempt: claimed.attempts,
+            needs: Needs::default(),
+            reruns: false,
+        }
     }
 }
 

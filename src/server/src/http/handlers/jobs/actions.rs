@@ -34,9 +34,9 @@ pub async fn cancel(
         CommandResponse::Chunk { ids, results, .. } => (ids, results),
         _ => return Err(ApiError::unexpected_result()),
     };
-    let answer = single_result(&call, results.clone())?;
+    let job_result = single_result(&call, results.clone())?;
     let dependents = cascade.confirm(&call, &ids, &results).await;
-    Ok(JsonResponse::json(&CancelResponse { answer, dependents }).at_index(committed.index))
+    Ok(JsonResponse::json(&CancelResponse { answer: job_result, dependents }).at_index(committed.index))
 }
 
 pub async fn retry(JobPath(id): JobPath, WithBody(call, request): WithBody<RetryRequest>) -> JsonResult<JobAnswer> {

@@ -53,12 +53,13 @@ pub(crate) fn find(
 ) -> Result<WithRows<JobDetails>, ApiError> {
     let WithRows { index, rows, value } = read::read_job(view, id, fields);
     let scope = call.read_scope();
-    let seen = value.and_then(|mut parts| {
+    let visible_job = value.and_then(|mut parts| {
         let is_shown = scope.as_ref().is_none_or(|scope| scope.is_visible(&*rows, &mut parts));
         is_shown.then_some(parts)
     });
+
     observe_hidden_jobs(call, view, &[id]);
-    match seen {
+    match visible_job {
         Some(value) => Ok(WithRows { index, rows, value }),
         None => Err(call.job_not_found(id)),
     }
@@ -83,6 +84,7 @@ pub fn parse_fields(names: &str) -> Result<Vec<Field>, ApiError> {
             fields.push(field);
         }
     }
+
     match fields.is_empty() {
         true => {
             Err(ApiError::invalid("fields", "expected at least one field; omit the parameter for the default fields"))
@@ -98,10 +100,11 @@ pub async fn log(
 ) -> JsonResult<LogResponse> {
     let view = call.view().await?;
     let result = find(&call, &view, id, &[])?;
+
     let max = params.limit.unwrap_or(LOG_LINES_MAX).min(LOG_LINES_MAX);
     let log = read::read_log(&*result.rows, id, params.after, max).into_iter().map(LogDoc::from).collect();
-    let more = result.value.job.extras();
-    Ok(JsonResponse::json(&LogResponse { log, log_serial: more.log_serial, log_dropped: more.log_dropped })
+    let extras = result.value.job.extras();
+    Ok(JsonResponse::json(&LogResponse { log, log_serial: extras.log_serial, log_dropped: extras.log_dropped })
         .at_index(result.index))
 }
 
@@ -114,35 +117,38 @@ pub async fn output(
 ) -> JsonResult<OutputResponse> {
     let view = call.view().await?;
     let mut result = find(&call, &view, id, &[])?;
-    let current = result.value.job.current() as u32;
+    let current_op = result.value.job.current() as u32;
+
     let lease = result.value.job.lease().map(|lease| lease.id);
     let live = match lease {
         Some(lease) => live_output(&call, id, lease).await,
         None => None,
     };
-    let runs = matches!(result.value.job.status(), Status::Running | Status::Canceling);
+    let is_running = matches!(result.value.job.status(), Status::Running | Status::Canceling);
     let live = match live {
-        None if runs => {
+        None if is_running => {
             call.leader_only().await?;
             // The command has written nothing yet.
             Some(LiveOutput::default())
         }
         live => live,
     };
+
     if let Some(live) = live {
         let attempt = result.value.job.current_op().runs().attempts;
-        return Ok(JsonResponse::json(&OutputResponse { lease, ..running_response(current, attempt, live) })
+        return Ok(JsonResponse::json(&OutputResponse { lease, ..running_response(current_op, attempt, live) })
             .at_index(result.index));
     }
+
     read::load_fields(&*result.rows, &mut result.value, &[Field::Ops]);
     let parts = &result.value;
-    let newest = parts.attempts.iter().flat_map(|(op, attempts)| attempts.iter().map(|attempt| (*op, attempt)));
-    let response = match newest.max_by_key(|(_, attempt)| attempt.lease) {
+    let attempts = parts.attempts.iter().flat_map(|(op, attempts)| attempts.iter().map(|attempt| (*op, attempt)));
+    let response = match attempts.max_by_key(|(_, attempt)| attempt.lease) {
         Some((op, attempt)) => {
-            let more = if params.all { retained_output(&call, id, attempt).await? } else { LiveOutput::default() };
-            attempt_response(op, attempt, &more)
+            let retained = if params.all { retained_output(&call, id, attempt).await? } else { LiveOutput::default() };
+            attempt_response(op, attempt, &retained)
         }
-        None => OutputResponse { stdout: None, stderr: None, ..running_response(current, 0, LiveOutput::default()) },
+        None => OutputResponse { stdout: None, stderr: None, ..running_response(current_op, 0, LiveOutput::default()) },
     };
     Ok(JsonResponse::json(&response).at_index(result.index))
 }
@@ -157,33 +163,32 @@ async fn retained_output(call: &ApiRequest, id: JobId, attempt: &Attempt) -> Res
     if texts.into_iter().flatten().all(|text| Written::kept(text).is_whole()) {
         return Ok(LiveOutput::default());
     }
+
     match live_output(call, id, attempt.lease).await {
-        Some(more) => Ok(more),
+        Some(retained) => Ok(retained),
         None => call.leader_only().await.map(|()| LiveOutput::default()),
     }
 }
 
 fn running_response(op: u32, attempt: u32, live: LiveOutput) -> OutputResponse {
     let LiveOutput { stdout, stderr, ram_mb } = live;
-    let (stdout_bytes, stderr_bytes) = (stdout.total, stderr.total);
-    let (stdout, stderr) = (Some(stdout.text), Some(stderr.text));
     OutputResponse {
         op,
         attempt,
         lease: None,
         complete: false,
-        stdout,
-        stderr,
-        stdout_bytes,
-        stderr_bytes,
+        stdout: Some(stdout.text),
+        stderr: Some(stderr.text),
+        stdout_bytes: stdout.total,
+        stderr_bytes: stderr.total,
         ram_mb,
         exit_code: None,
     }
 }
 
-fn attempt_response(op: u32, attempt: &Attempt, more: &LiveOutput) -> OutputResponse {
-    let (stdout, stdout_bytes) = stream_fields(attempt.stdout.as_deref(), &more.stdout);
-    let (stderr, stderr_bytes) = stream_fields(attempt.stderr.as_deref(), &more.stderr);
+fn attempt_response(op: u32, attempt: &Attempt, retained: &LiveOutput) -> OutputResponse {
+    let (stdout, stdout_bytes) = stream_fields(attempt.stdout.as_deref(), &retained.stdout);
+    let (stderr, stderr_bytes) = stream_fields(attempt.stderr.as_deref(), &retained.stderr);
     OutputResponse {
         op,
         attempt: attempt.number,
@@ -198,10 +203,10 @@ fn attempt_response(op: u32, attempt: &Attempt, more: &LiveOutput) -> OutputResp
     }
 }
 
-fn stream_fields(recorded: Option<&str>, more: &LiveText) -> (Option<String>, Option<u64>) {
+fn stream_fields(recorded: Option<&str>, retained: &LiveText) -> (Option<String>, Option<u64>) {
     let Some(text) = recorded else { return (None, Some(0)) };
     let total = Written::total_of_kept(text);
     // Live output captured at a different time or cut at a different offset would not line up with the report.
-    let fits = total.is_some() && more.total == total;
-    (Some(if fits { Written::kept(text).with_tail(&more.text).text() } else { text.to_owned() }), total)
+    let is_aligned = total.is_some() && retained.total == total;
+    (Some(if is_aligned { Written::kept(text).with_tail(&retained.text).text() } else { text.to_owned() }), total)
 }

@@ -16,7 +16,7 @@ use raftq_types::{
     command::{Claim, ClaimTarget, Command, LeaseItem},
     feature_level::FeatureLevel,
     ids::JobId,
-    job::{Job, LeaderTerm, Lease, Needs, OpStatus},
+    job::{Job, LeaderTerm, Lease, OpStatus},
     refusal::Refusal,
     settings,
 };
@@ -316,8 +316,8 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
                 self.execute_instructions(instructions);
                 self.pause();
             }
-            ProposalOutcome::Applied { answer, .. } => {
-                tracing::error!(?answer, "unexpected response to a pool request");
+            ProposalOutcome::Applied { answer: response, .. } => {
+                tracing::error!(answer = ?response, "unexpected response to a pool request");
                 self.retry_later();
             }
             ProposalOutcome::NotApplied => {
@@ -533,8 +533,10 @@ fn accepted_claim(claimed: Result<ClaimGrant, Refusal>) -> Option<ClaimGrant> {
 /// been deleted requires no resources.
 fn to_grants(state: &State, claimed: &[ClaimGrant]) -> Vec<LeaseGrant> {
     let grant = |claimed: &ClaimGrant| match state.job(claimed.job) {
-        Some(job) => LeaseGrant::new(claimed, state.needs(job), job.policy.rerun_on_loss),
-        None => LeaseGrant::new(claimed, Needs::default(), false),
+        Some(job) => {
+            LeaseGrant { needs: state.needs(job), reruns: job.policy.rerun_on_loss, ..LeaseGrant::new(claimed) }
+        }
+        None => LeaseGrant::new(claimed),
     };
     claimed.iter().map(grant).collect()
 }
