@@ -122,7 +122,11 @@ function confirmCancel({ targets, canceled, released }, context) {
       h("p", {}, `${count(running, "running command")} will receive SIGTERM, and SIGKILL after the grace period.`),
     affectedJobs(
       "These workflows have already run steps, which a cancellation undoes only if their handlers compensate:",
-      targets.filter(isStartedWorkflow),
+      targets.filter((job) => isStartedWorkflow(job) && job.state !== "failed"),
+    ),
+    affectedJobs(
+      "These workflows have failed, so a cancellation runs no compensation. If the compensation of an earlier cancellation has failed, the job stays failed until you retry it, or choose Skip compensation on its page:",
+      targets.filter((job) => isStartedWorkflow(job) && job.state === "failed"),
     ),
     affectedJobs("These dependent jobs will also be canceled:", canceled),
     affectedJobs("These dependent jobs accept a cancellation and will stop waiting:", released),

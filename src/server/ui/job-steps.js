@@ -89,14 +89,14 @@ function unreadSignals(job, signals) {
 function recoveryCallout(job, { final_run: finalRun, compensating, stored_failure: failedStep }) {
   /** @type {(text: string, action?: Content) => Content} */
   const callout = (text, action) => h("div.callout", {}, h("p", {}, text), action);
-  if (compensating && job.state === "failed") {
-    return callout("The job was canceled, but its compensation failed. A retry continues the compensation.");
-  }
   if (compensating) {
     const label = "Skip compensation";
     const send = () => ask(`/v1/jobs/${job.id}/cancel`, "POST", { force: true });
     const run = () => form(`${label} of job ${job.id}?`, label, [], send, { destroys: true }).then(refreshSoon);
     const skip = changeButton([job], label, run);
+    if (job.state === "failed") {
+      return callout("The job was canceled, but its compensation failed. Retry the job to continue it.", skip);
+    }
     return callout("The job was canceled, and finishes when its compensation does.", skip);
   }
   if (finalRun) return callout(`Final run, in which the unfinished step fails: ${finalRun.error}`);

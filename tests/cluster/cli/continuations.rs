@@ -48,6 +48,9 @@ fn signal_and_cancel_continued_job_name_the_recipient() {
     assert_view(&cluster, "show 1", &["Continued as", "raftq show 2\n"]);
     assert_view(&cluster, "why 1", &["continued as job 2"]);
     assert!(piped(&cluster, "show 1").contains("continued_as\t2\n"));
+    piped_with_note(&cluster, "why 1", "continued as job 2");
+    assert!(piped(&cluster, "cancel 1 --dry-run").contains("would_change\t1\n"));
+    assert!(bash(&cluster, "raftq results -q q").stderr.contains("no result for 1 of 1 job"));
 
     assert_view(&cluster, "signal 1 add", &["Sent signal add to job 3 (waiting)."]);
     world.fail(&claim_with_outcomes(&world), "exception");

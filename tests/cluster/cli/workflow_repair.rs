@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::harness::{
     Call, Cluster, Held, World, bash,
     views::{assert_view, piped, piped_with_note},
-    workflows::claim_with_outcomes,
+    workflows::{claim_with_outcomes, suspend_workflow},
 };
 
 /// Starts an order that has been charged, and that compensates if it is canceled.
@@ -22,7 +22,9 @@ fn refund_order(world: &World) {
     let order = start_order(world);
     let pack = json!({"name": "pack", "type": "children", "jobs": [world.task(1)]});
     world.lease_ok(order.item("record", json!({"steps": [pack], "receipt": {}})));
-    world.fail(&world.take(), "exception");
+    let failure = json!({"outcome": "failure", "fail_reason": "exception", "retryable": false,
+                         "error": "a frame\n".repeat(50), "summary": "out of boxes"});
+    world.lease_ok(world.take().item("finish", failure));
     world.lease_ok(order.item("record", json!({"steps": [{"name": "refund", "type": "run"}], "receipt": {}})));
     fail_permanently(world, &order);
 }
@@ -60,10 +62,16 @@ fn inspect_refunded_order_offers_every_step_with_what_it_discards() {
     let offers = "raftq retry 1 --from charge charge, pack, refund\n\
                   raftq retry 1 --from pack pack, refund\n\
                   raftq retry 1 --from refund refund\n";
-    assert_view(&cluster, "show 1", &["then raftq retry 1 --from STEP\n", offers]);
+    assert_view(&cluster, "show 1", &["then raftq retry 1 --from STEP\n", offers, "out of boxes"]);
     assert_view(&cluster, "why 1", &["--from STEP", "charge, pack, refund\n"]);
     piped_with_note(&cluster, "retry 1 --from pack --dry-run", "without undoing them: pack, refund\n");
     assert_eq!(world.status(1), "buried");
+
+    for command in ["why 1", "show 1", "failures", "retry --failed --dry-run"] {
+        let stdout = piped_with_note(&cluster, command, "only replays the stored failure of step pack");
+        assert!(!stdout.contains("--from"), "{command}: {stdout}");
+    }
+    assert_eq!(piped_with_note(&cluster, "cancel 1", "runs no compensation"), "1\tcanceled\n");
 }
 
 #[test]
@@ -75,8 +83,12 @@ fn retry_from_step_by_selection_restarts_only_failed_workflows() {
     let retrying = start_order(&world);
     world.lease_ok(retrying.item("finish", json!({"outcome": "failure", "fail_reason": "exception"})));
 
-    assert!(piped(&cluster, "retry -q q --from charge --dry-run").contains("would_change\t2\n"));
-    assert!(piped(&cluster, "retry -q q --from chrage --dry-run").contains("would_change\t0\n"));
+    assert!(
+        piped_with_note(&cluster, "retry -q q --from charge --dry-run", "any refunds").contains("would_change\t2\n")
+    );
+    assert!(
+        piped_with_note(&cluster, "retry -q q --from chrage --dry-run", "named 'chrage'").contains("would_change\t0\n")
+    );
     let misspelled = bash(&cluster, "raftq retry 1 3 --from chrage");
     assert_eq!((misspelled.code, misspelled.stderr.matches("no step 'chrage'").count()), (1, 2));
     assert_eq!(bash(&cluster, "raftq retry --from charge").code, 2);
@@ -113,6 +125,7 @@ fn delete_started_workflow_warns_in_dry_run_and_prompt() {
     let warning = "would delete 1 started workflow without";
 
     assert!(piped_with_note(&cluster, "delete -q q --state waiting --dry-run", warning).contains("would_change\t2\n"));
+    piped_with_note(&cluster, "delete 1 --dry-run", "compensates on cancellation and has not failed");
     assert!(piped(&cluster, "delete 1 --dry-run --json").contains("started_workflows"));
     assert!(!piped(&cluster, "delete 2 --dry-run --json").contains("started_workflows"));
 
@@ -145,4 +158,38 @@ fn cancel_running_workflow_explains_each_stage() {
 
     assert_view(&cluster, "why 1", &["its compensation has failed", "continue the compensation with `raftq retry 1`"]);
     assert_view(&cluster, "show 1", &["its compensation has failed"]);
+
+    assert!(piped(&cluster, "cancel 1 --dry-run").contains("would_change\t0\n"));
+    for command in ["cancel 1", "cancel --kill 1", "cancel --state failed"] {
+        piped_with_note(&cluster, command, "give it up with `raftq cancel --force 1`");
+        assert_eq!(world.status(1), "buried", "{command}");
+    }
+    assert_eq!(piped(&cluster, "cancel --force 1"), "1\tcanceled\n");
+}
+
+#[test]
+fn explain_waiting_workflow_lists_unread_signals_and_open_waits() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    let approval = json!([{"name": "approval", "type": "signal"}]);
+    world.submit(&world.task(1));
+    suspend_workflow(&world, &claim_with_outcomes(&world), &approval);
+    piped(&cluster, "signal 1 aproval");
+    assert_view(&cluster, "why 1", &["unread signals: aproval (1)"]);
+
+    let order = start_order(&world);
+    world.lease_ok(order.item("record", json!({"steps": approval, "receipt": {}})));
+    let failure = json!({"outcome": "failure", "fail_reason": "exception", "receipt": {"retrying": ["ship"]}});
+    world.lease_ok(order.item("finish", failure));
+    assert_view(&cluster, "why 2", &["resumes sooner if one of its waits ends: approval"]);
+}
+
+#[test]
+fn cancel_parent_warns_that_retry_undoes_no_compensation() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    let pack = json!([{"name": "pack", "type": "children", "jobs": [world.task(1)]}]);
+    suspend_workflow(&world, &start_order(&world), &pack);
+
+    piped_with_note(&cluster, "cancel 1", "neither stops nor undoes a workflow's compensation");
 }

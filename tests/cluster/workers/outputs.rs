@@ -43,6 +43,10 @@ fn follow_fast_command_prints_and_stores_every_line() {
 fn logs_with_missing_output_reports_unreachable_member() {
     let cluster = Cluster::start();
     assert_eq!(Process::output(&cluster, &["submit", "--wait", "--shell", "seq 200000"]).0, Some(0));
+    let world = World::new(&cluster, "q");
+    world.submit(&world.task(1));
+    world.succeed(&world.take(), json!(1));
+
     let holder = wait_for_output_copy(&cluster);
     let runner = cluster.leader();
     holder.kill();
@@ -55,6 +59,9 @@ fn logs_with_missing_output_reports_unreachable_member() {
         let expected = format!("part of the output of job 1 is missing: node {} may have it", holder.id);
         assert!(code == Some(0) && printed.contains(&expected), "{command:?}: {printed}");
     }
+
+    let (code, printed) = Process::stderr(&cluster, &["logs", "2"]);
+    assert!(code == Some(0) && !printed.contains("is missing"), "an application job has no files: {printed}");
 }
 
 #[test]
