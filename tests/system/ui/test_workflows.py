@@ -72,6 +72,10 @@ def test_recover_workflow_shows_running_step_final_run_and_stored_failure(page: 
     page.expect(lambda: page.browser.texts(".steps button"), ["Retry from here"] * 4)
     page.see_none(".panel .callout button")
 
+    page.click(".panel .actions button", "Cancel")
+    page.see("dialog", "These workflows have failed, so a cancellation runs no compensation")
+    page.click("dialog button", "Back")
+
     page.click(".steps > li:nth-child(3) button", "Retry from here")
     page.expect(lambda: page.browser.texts("dialog .affected .truncate"), ["ship", "alert"])
     page.click("dialog button", "Discard and retry")
