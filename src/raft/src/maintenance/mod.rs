@@ -154,10 +154,10 @@ impl MaintenanceTask {
         };
         // A later version must not replay an entry of which a part was skipped. A snapshot allows purging that entry.
         let last_skipped_index = core.replica.last_skipped_index.load(Ordering::Relaxed);
-        let covers_left_out = core.snapshots.last_flushed().is_some_and(|flushed| flushed.index >= last_skipped_index);
+        let covers_skipped = core.snapshots.last_flushed().is_some_and(|flushed| flushed.index >= last_skipped_index);
         if bytes >= options.snapshot_bytes
             || apply_time >= options.snapshot_apply_time
-            || last_skipped_index > 0 && !covers_left_out
+            || last_skipped_index > 0 && !covers_skipped
             || many_deleted
             || bytes > 0 && (is_old || is_low_on_space())
         {

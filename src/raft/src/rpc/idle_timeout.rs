@@ -19,7 +19,7 @@ pub struct TransferTimeouts {
     /// syncing it.
     pub response: Duration,
     /// Added to `response` for each MiB.
-    pub answer_per_mib: Duration,
+    pub response_per_mib: Duration,
 }
 
 impl TransferTimeouts {
@@ -27,11 +27,11 @@ impl TransferTimeouts {
     pub const SNAPSHOT: Self = Self {
         chunk: Duration::from_secs(60),
         response: Duration::from_secs(600),
-        answer_per_mib: Duration::from_millis(100),
+        response_per_mib: Duration::from_millis(100),
     };
 
     fn response_timeout(self, bytes: usize) -> Duration {
-        self.response + self.answer_per_mib * u32::try_from(bytes >> 20).unwrap_or(u32::MAX)
+        self.response + self.response_per_mib * u32::try_from(bytes >> 20).unwrap_or(u32::MAX)
     }
 }
 
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     const SOME: Duration = Duration::from_millis(200);
-    const LIMITS: TransferTimeouts = TransferTimeouts { chunk: SOME, response: SOME, answer_per_mib: SOME };
+    const LIMITS: TransferTimeouts = TransferTimeouts { chunk: SOME, response: SOME, response_per_mib: SOME };
 
     /// Consumes the chunks and responds after `answered_after`. Returns false if the transfer times out.
     async fn arrives(chunks: impl Stream<Item = io::Result<Bytes>>, answered_after: Duration) -> bool {

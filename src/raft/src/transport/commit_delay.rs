@@ -152,7 +152,8 @@ mod tests {
         requests: Vec<Request>,
         last_index: &watch::Sender<u64>,
     ) -> impl Stream<Item = Request> + Send + Unpin + use<> {
-        let (requests, last_index) = (stream::iter(requests), last_index.subscribe());
+        let requests = stream::iter(requests);
+        let last_index = last_index.subscribe();
         DelayedCommitStream {
             requests,
             last_index,

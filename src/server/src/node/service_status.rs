@@ -13,7 +13,8 @@ const LEADERLESS_WARNING_AFTER: Duration = Duration::from_secs(30);
 
 pub async fn report_status(node: Node) {
     let (mut leadership, mut reported) = (node.leadership(), String::new());
-    let (mut leader_seen_at, mut has_warned) = (Instant::now(), false);
+    let mut leader_seen_at = Instant::now();
+    let mut has_warned = false;
     loop {
         let now = leadership.borrow_and_update().clone();
         let no_leader_reason = node.no_leader_reason();

@@ -127,7 +127,8 @@ impl UnlockedRoot {
         // On NFS only a file that is open for writing can be locked.
         let lock = OpenOptions::new().read(true).write(true).custom_flags(O_NOFOLLOW).open(path.join(LOCK)).ok()?;
         lock.try_lock().ok()?;
-        let (own, owner_boot_id) = (boot_id(), io::read_to_string(&lock).unwrap_or_default());
+        let own = boot_id();
+        let owner_boot_id = io::read_to_string(&lock).unwrap_or_default();
         let are_known = !own.is_empty() && !owner_boot_id.is_empty();
         Some(Self {
             path,

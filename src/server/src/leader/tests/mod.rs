@@ -373,7 +373,8 @@ async fn claim_granted_after_step_down_is_released_as_never_run() {
 #[tokio::test]
 async fn finish_jobs_waits_for_running_jobs() {
     let fixture = PoolFixture::new(1);
-    let (first, second) = (fixture.queue.submit_sleep(0.3), fixture.queue.submit_sleep(0.0));
+    let first = fixture.queue.submit_sleep(0.3);
+    let second = fixture.queue.submit_sleep(0.0);
     fixture.queue.wait_for_status(first, Status::Running).await;
     let outcome = fixture.duties.drain_handle().drain(Duration::from_secs(5)).await;
     assert_eq!(outcome.interrupted, []);

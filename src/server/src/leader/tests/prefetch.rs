@@ -21,7 +21,8 @@ impl PoolFixture {
             for _ in 0..60 {
                 self.queue.submit_sleep(0.0);
             }
-            let (long, next) = (self.queue.submit_sleep(30.0), self.queue.submit_sleep(0.0));
+            let long = self.queue.submit_sleep(30.0);
+            let next = self.queue.submit_sleep(0.0);
             poll(|| waits(long).is_some(), "the long job is granted").await;
             while waits(long) == Some(true) {
                 tokio::time::sleep(Duration::from_millis(1)).await;

@@ -64,12 +64,12 @@ impl Backend {
         for name in
             options.iter().filter(|option| option.partition_argument.is_some()).flat_map(|option| &option.partitions)
         {
-            if !partitions.iter().any(|option| option.name == *name) {
+            if !partitions.iter().any(|partition| partition.name == *name) {
                 partitions.push(Partition { name: name.clone(), ..Partition::default() });
             }
         }
-        partitions.retain(|option| {
-            named.contains(&option.name.as_str()) || options.iter().any(|any| any.partitions.is_empty())
+        partitions.retain(|partition| {
+            named.contains(&partition.name.as_str()) || options.iter().any(|any| any.partitions.is_empty())
         });
         for partition in &mut partitions {
             partition.is_for_gpus |= self.launch.gpu_partitions.contains(&partition.name);

@@ -306,7 +306,7 @@ impl LeaseTable {
     }
 
     /// The command's process tree is gone. `outcome` builds the report, which is sent unless the lease has been lost.
-    /// Returns whether the job had requested cores, memory or disk space, which are now free.
+    /// Returns whether the job had declared any needs.
     pub fn handle_exit(&mut self, lease: LeaseId, outcome: impl FnOnce(u64) -> FinishCall) -> bool {
         let Some(entry) = self.entries.get_mut(&lease) else { return false };
         let frees_capacity = entry.grant.needs != Needs::default();

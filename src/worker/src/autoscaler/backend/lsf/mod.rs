@@ -12,7 +12,8 @@ use crate::autoscaler::{
 use site::SiteConfig;
 
 pub async fn partitions() -> Result<Vec<Partition>, BackendError> {
-    let (stdout, site) = (run("bqueues", &["-l".to_owned()], "").await?, SiteConfig::query().await);
+    let stdout = run("bqueues", &["-l".to_owned()], "").await?;
+    let site = SiteConfig::query().await;
     let parts = stdout.split("\nQUEUE: ").map(|part| part.trim_start().trim_start_matches("QUEUE: "));
     Ok(parts.filter_map(|part| parse_partition(&site, part)).collect())
 }
