@@ -149,10 +149,12 @@ async function execute({ targets }) {
   const accepted = new Set(result.changed);
   const canceled = targets.filter((job) => accepted.has(job.id) || alreadyCanceled.has(job.id));
 
+  // A compensation cannot be taken back, and only the handler knows whether there is one.
+  const undo = canceled.some(isStartedWorkflow) ? undefined : () => restore(canceled, result.dependents);
   const undoLabel = areRestorable(canceled) ? "Undo" : "Undo and retry";
   report(
     { changed: [...idsOf(canceled), ...result.dependents], rejections },
-    { verb: "cancel", outcome: "canceled", undo: () => restore(canceled, result.dependents), undoLabel },
+    { verb: "cancel", outcome: "canceled", undo, undoLabel },
   );
 }
 
