@@ -2,11 +2,13 @@
 
 use raftq_types::{
     command::{
-        CancelHow, Command,
+        CancelHow, Command, Definition, DueSlot,
         LeaseAction::{Record, Suspend},
+        PolicyChange, ScheduleAdvance, ScheduleChange,
     },
     ids::JobId,
     job::{JobRef, Spec, Status},
+    schedule::{Missed, NextSlot, Overlap, Timing},
     workflow::StepStatus,
 };
 
@@ -106,5 +108,63 @@ fn cancel_during_last_step_reaches_the_continuation() {
         replica.call(first, continue_as(spec()));
         let next = replica.job(first).continued_as().expect("the job has continued");
         assert_eq!(replica.status(next), Status::Canceled);
+
+        if cancels_parent {
+            replica.accept(Command::Kick { ids: vec![parent] });
+            replica.end(parent, Suspend(all("part", vec![child()])));
+            assert_eq!(replica.status(next), Status::Queued, "the parent's retry reaches the continuation");
+        }
     }
+}
+
+#[test]
+fn submit_child_that_depends_on_the_predecessor_is_rejected() {
+    let mut replica = Replica::new();
+    let first = replica.submit(spec());
+    let last = continue_thrice(&mut replica, first);
+    replica.resume(last);
+    assert!(replica.try_call(last, Suspend(all("part", vec![after(JobRef::Id(first))]))).is_err());
+}
+
+#[test]
+fn rerun_first_job_takes_the_place_of_the_last() {
+    let mut replica = Replica::new();
+    let first = replica.submit(member());
+    let last = continue_thrice(&mut replica, first);
+    replica.end(last, fail());
+
+    let copy = replica.rerun(first, member());
+    replica.run_to_success(copy);
+    assert_eq!(replica.results(None), [copy]);
+}
+
+#[test]
+fn continue_with_key_in_full_cluster_succeeds() {
+    let mut replica = Replica::new();
+    let first = replica.submit(Spec { unique: Some("counter".into()), ..spec() });
+    replica.accept(Command::Policy(PolicyChange { live_jobs_max: Some(1), ..PolicyChange::default() }));
+    let last = continue_thrice(&mut replica, first);
+    assert_eq!(replica.status(last), Status::Queued);
+}
+
+#[test]
+fn advance_schedule_while_its_run_continues_skips_the_slot() {
+    let mut replica = Replica::new();
+    let timing = Timing::Every { ms: 1_000 };
+    let definition =
+        Definition { timing, missed: Missed::Once, overlap: Overlap::Skip, paused: None, spec: spec().into() };
+    let put = ScheduleChange::Put { name: "poll".into(), definition: Box::new(definition), if_absent: true };
+    replica.accept(Command::Schedule(put));
+    replica.accept(Command::Schedule(ScheduleChange::Run { name: "poll".into() }));
+    continue_thrice(&mut replica, JobId(1));
+    replica.accept(Command::Delete { ids: vec![JobId(1)] });
+
+    let at = replica.clocks.wall;
+    let due = DueSlot { at, text: "now".into(), missed: false };
+    for (to, slot) in [(NextSlot::Slot(at), None), (NextSlot::Never, Some(due))] {
+        let schedule = replica.state.schedules().all().get("poll").expect("the schedule exists");
+        let advance = ScheduleAdvance { name: "poll".into(), version: schedule.version, from: schedule.next, to, slot };
+        replica.accept(Command::Schedule(ScheduleChange::Advance(advance)));
+    }
+    assert_eq!(replica.state.schedules().all().get("poll").map(|schedule| schedule.skipped), Some(1));
 }

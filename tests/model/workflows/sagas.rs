@@ -11,6 +11,7 @@ use raftq_types::{
     ids::JobId,
     job::{LEASE_MS_DEFAULT, Status, StopRequest},
     limits,
+    retention::RetentionChange,
     workflow::{NewSteps, Receipt, RunReport, Step, StepAction, StepStatus, StepType},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -46,7 +47,12 @@ fn cancel_order_at_level_13_can_keep_the_charge() {
 fn kill_during_compensation_step_waits_unless_forced() {
     let mut replica = Replica::new();
     let id = replica.begin_with_outcomes(spec());
-    replica.call(id, with_receipt(Record(failed_run("ship")), Receipt { compensating: true, ..Receipt::default() }));
+    replica.call(
+        id,
+        with_receipt(Record(failed_run("ship")), Receipt { received: 1, compensating: true, ..Receipt::default() }),
+    );
+    // An earlier call arrives for the second time.
+    replica.call(id, with_receipt(Record(NewSteps::default()), Receipt::default()));
 
     replica.accept(cancel(id.0, CancelHow::Kill));
     assert_eq!(replica.job(id).stop_request(), Some(StopRequest::Recall));
@@ -68,6 +74,42 @@ fn fill_history_grants_a_final_run_with_room_to_compensate() {
     replica.resume_with_outcomes(id);
     replica.call(id, Record(fail_step(&rejected, StepType::Run)));
     assert_eq!(replica.try_call(id, Record(run("undo", &large))), Ok(()));
+}
+
+#[test]
+fn cancel_with_nearly_full_history_has_room_to_compensate() {
+    let mut replica = Replica::new();
+    replica.checks_every_entry = false;
+    let id = replica.begin_with_outcomes(spec());
+    let large = "1".repeat(limits::STEP_VALUE_BYTES_MAX);
+    for number in 1..limits::WORKFLOW_BYTES_MAX / large.len() as u64 {
+        replica.call(id, Record(run(&format!("book-{number}"), &large)));
+    }
+    let report = RunReport { compensates_on_cancel: true, ..RunReport::default() };
+    replica.call(id, with_report(Suspend(NewSteps::default()), report));
+
+    replica.accept(cancel(id.0, CancelHow::Waiting));
+    replica.resume_with_outcomes(id);
+    assert_eq!(replica.try_call(id, Record(run("undo", &large))), Ok(()));
+}
+
+#[test]
+fn fail_compensation_survives_retention_and_a_plain_cancel() {
+    let mut replica = Replica::new();
+    let change = RetentionChange { deletion: None, finish_failed_after_ms: Some(Some(0)), failed_jobs_max: None };
+    replica.accept(Command::Retention { queue: "default".into(), change });
+    let id = replica.begin_with_outcomes(spec());
+    let report = RunReport { compensates_on_cancel: true, ..RunReport::default() };
+    replica.call(id, with_report(Suspend(run("charge", "1")), report));
+    replica.accept(cancel(id.0, CancelHow::Waiting));
+    replica.resume_with_outcomes(id);
+    replica.call(id, permanent_failure());
+
+    replica.advance(60_000);
+    replica.accept(cancel(id.0, CancelHow::Waiting));
+    assert_eq!(replica.status(id), Status::Buried);
+    replica.accept(cancel(id.0, CancelHow::Force));
+    assert_eq!(replica.status(id), Status::Canceled);
 }
 
 fn permanent_failure() -> LeaseAction {

@@ -39,7 +39,7 @@ pub fn cancel_one(
         _ if stops_at_step_boundary(context, &context.state.live[&id], how) => CancelHow::AfterOp,
         _ => how,
     };
-    if is_compensation_due(context, &context.state.live[&id]) {
+    if is_compensation_due(&context.state.live[&id]) {
         return Ok(context.brief(id, false));
     }
 
@@ -87,11 +87,9 @@ fn skip_compensation(context: &mut ApplyContext, target: AuthorizedJob) -> Cance
 }
 
 /// Returns whether the job has already been canceled, and has yet to complete its compensation.
-fn is_compensation_due(context: &ApplyContext, job: &Job) -> bool {
-    // A failed compensation still owes its work, so only a forced cancel discards it.
-    let keeps_failures = context.state.rules().reliable_compensation;
-    let is_compensating = job.is_compensating() && (keeps_failures || !job.awaits_retry());
-    is_compensating || (job.compensation() == Compensation::OnCancel && job.status() == Status::Canceling)
+/// That includes a failed compensation, which only a forced cancel discards.
+fn is_compensation_due(job: &Job) -> bool {
+    job.is_compensating() || (job.compensation() == Compensation::OnCancel && job.status() == Status::Canceling)
 }
 
 fn cancel_waiting(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {

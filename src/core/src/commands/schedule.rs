@@ -281,9 +281,10 @@ fn fire_slot(context: &mut ApplyContext, name: &str, schedule: &Schedule, slot: 
     if slot.missed {
         return SlotOutcome::Missed;
     }
-    if let (Overlap::Skip, Some(job)) =
-        (schedule.overlap, schedule.last_job.filter(|job| is_in_progress(context, *job)))
-    {
+    if let (Overlap::Skip, Some(job)) = (
+        schedule.overlap,
+        schedule.last_job.map(|job| context.follow_continuations(job)).filter(|job| is_in_progress(context, *job)),
+    ) {
         return SlotOutcome::Overlapped(job);
     }
     match submit(context, name, schedule, Some(slot.at), &format!("schedule {name}, slot {}", slot.text)) {

@@ -27,12 +27,18 @@ impl ApplyContext<'_> {
         self.read(keys::LatestContinuation(job.chain()?)).map(JobId)
     }
 
-    /// Returns the job whose outcome counts for a dependency on job `id`.
+    /// Returns the job whose outcome counts in place of job `id`, which is usually that job itself.
     pub fn follow_continuations(&self, id: JobId) -> JobId {
         if !self.state.rules().receipts || self.live_job(id).is_some() {
             return id;
         }
-        self.finished_job(id).and_then(|job| self.latest_continuation(&job)).unwrap_or(id)
+
+        let latest = match self.finished_job(id) {
+            Some(job) => self.latest_continuation(&job),
+            // The first job of a chain is the first that retention deletes, but the chain is still stored under its ID.
+            None => self.read(keys::LatestContinuation(id)).map(JobId),
+        };
+        latest.unwrap_or(id)
     }
 
     /// Makes a step wait for the continuation of its child. Returns false if that job was deleted.

@@ -68,7 +68,7 @@ pub struct IndexChanges {
 pub struct QueueIndex {
     by_status: BTreeMap<Status, JobIdSet>,
     ready: BTreeMap<JobClass, PriorityJobSet>,
-    /// The failed jobs that wait for a retry, by the time of their last change.
+    /// The failed jobs that retention can finish, by the time of their last change.
     pub failed: BTreeSet<(WallMs, JobId)>,
     pub states: StateCounts,
 }
@@ -370,7 +370,8 @@ impl QueueIndex {
     fn insert(&mut self, job: &Job, status: Status) {
         self.by_status.entry(status).or_default().insert(job.id);
         self.states[job.state_with(status)] += 1;
-        if job.awaits_retry() {
+        // A failed compensation still owes its work, so retention must not finish it.
+        if job.awaits_retry() && !job.is_compensating() {
             self.failed.insert((job.changed_at, job.id));
         }
     }

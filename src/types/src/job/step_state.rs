@@ -58,6 +58,8 @@ pub struct RunFacts {
     pub sends_receipts: bool,
     /// Whether a step is running that its author has marked as a compensation.
     pub is_in_compensation_step: bool,
+    /// Whether any such step has started.
+    pub has_compensated: bool,
     pub rejection: Option<StepRejection>,
 }
 

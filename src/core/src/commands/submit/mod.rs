@@ -138,6 +138,12 @@ pub fn submit_scheduled(context: &mut ApplyContext, job: Arc<Spec>) -> Result<Su
     execute_plans(context, plans, default_policy).remove(0)
 }
 
+/// Submits a job that takes the unique key of a job that is about to finish, and with it that job's share of the capacity.
+pub fn submit_in_place_of(context: &mut ApplyContext, old: JobId, job: Arc<Spec>) -> Result<Submitted, Refusal> {
+    let plans = prepare(context, &[Ok(job)], OnConflict::Keep).plan_without(context, &[old].into());
+    execute_plans(context, plans, OnConflict::Keep).remove(0)
+}
+
 /// Submits deferred jobs, which can use the capacity that is reserved for them.
 pub fn submit_deferred(context: &mut ApplyContext, jobs: &[BatchItem]) -> SubmitResults {
     let submission = Submission { reserved_capacity: 0, ..prepare(context, jobs, OnConflict::Keep) };

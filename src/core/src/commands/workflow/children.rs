@@ -98,6 +98,8 @@ fn plan_child(context: &ApplyContext, planned: &PlannedStep, index: u32, job: &B
         Some(StoredChild::EndedWithSharedResult(..)) => return ChildPlan::KeepSuccess,
         None => return ChildPlan::Submit,
     };
+    // A child can have continued after its step stopped waiting.
+    let child = Child { id: context.follow_continuations(child.id), ..child };
 
     // The positions and names of a batch mean nothing once only a part of it is submitted.
     let refers_to_siblings = |on: &JobRef| matches!(on, JobRef::Back(_) | JobRef::Named(_));

@@ -41,7 +41,7 @@ pub fn submit_continuation(context: &mut ApplyContext, id: JobId, jobs: &[BatchI
     spec.ops.iter_mut().for_each(|op| op.depends.clear());
 
     context
-        .with_parent(Parent::Finishing(id), |context| submit_successor(context, spec))
+        .with_parent(Parent::Finishing(id), |context| submit_successor(context, id, spec))
         .map_err(|refusal| refusal.within("continue_as"))
 }
 
@@ -56,7 +56,7 @@ pub fn submit_for_unread_signals(context: &mut ApplyContext, id: JobId) -> Optio
 
     let unique = Some(held_key(context, job)?);
     let spec = Arc::unwrap_or_clone(context.read(keys::MailboxSpec(mailbox.id))?);
-    let successor = submit_successor(context, Spec { unique, ..spec }).ok()?;
+    let successor = submit_successor(context, id, Spec { unique, ..spec }).ok()?;
 
     // A failed dependency ends a job as soon as it is submitted.
     context.live_job(successor).map(|_| successor)
@@ -109,16 +109,12 @@ fn held_key(context: &ApplyContext, job: &Job) -> Option<Arc<str>> {
     job.extras().unique.clone().filter(|key| context.state.indexes.job_with_unique_key(key) == Some(job.id))
 }
 
-fn submit_successor(context: &mut ApplyContext, spec: Spec) -> Result<JobId, Refusal> {
-    // The predecessor is still live, but it has started, so this option lets the new job take its key.
-    let spec = Spec { unique_until_start: spec.unique.is_some(), on_conflict: None, ..spec };
+fn submit_successor(context: &mut ApplyContext, id: JobId, spec: Spec) -> Result<JobId, Refusal> {
     let submitter = spec.submitted_by.clone();
-    let jobs = [Ok(Arc::new(spec))];
-
-    let mut results = context.with_permissions_of(submitter.as_deref(), |context| {
-        submit::submit_batch(context, &jobs, submit::Atomicity::AllOrNothing)
-    });
-    Ok(results.remove(0)?.id)
+    let spec = Arc::new(Spec { on_conflict: None, ..spec });
+    let submitted =
+        context.with_permissions_of(submitter.as_deref(), |context| submit::submit_in_place_of(context, id, spec))?;
+    Ok(submitted.id)
 }
 
 /// Lets the successor's outcome count in place of the job's. Steps and dependents follow when the job finishes.

@@ -32,7 +32,13 @@ pub fn note_run(context: &mut ApplyContext, target: AuthorizedJob, receipt: &Rec
         let state = job.step_state_mut();
         state.received.get_or_insert(receipt.received);
         state.run.sends_receipts = true;
-        state.run.is_in_compensation_step = receipt.compensating;
+        state.run.has_compensated |= receipt.compensating;
+
+        // A late duplicate of an earlier call must not expose a compensation step to a `kill`.
+        let is_latest = state.received == Some(receipt.received);
+        if is_latest || receipt.compensating {
+            state.run.is_in_compensation_step = receipt.compensating;
+        }
     });
 }
 

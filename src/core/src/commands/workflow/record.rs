@@ -92,9 +92,18 @@ pub(super) fn plan<'a>(
         }
     }
 
+    if needs_reserve(context, &context.state.live[&job], step_count, &planned) {
+        context.change_silently(target, |job, _| job.step_state_mut().has_reserve = true);
+    }
     check_limits(&context.state.live[&job], step_count, &planned)
         .inspect_err(|_| note_rejection(context, target, StepRejection::HistoryFull))?;
     Ok(planned)
+}
+
+/// Returns whether the history fills up while the job is already cleaning up, so that no final run should intervene.
+fn needs_reserve(context: &ApplyContext, job: &Job, steps: u32, planned: &[PlannedStep]) -> bool {
+    let is_cleaning_up = job.final_run().is_some() || job.is_compensating() || job.run_facts().has_compensated;
+    context.state.rules().reliable_compensation && is_cleaning_up && check_limits(job, steps, planned).is_err()
 }
 
 fn check_limits(job: &Job, steps: u32, planned: &[PlannedStep]) -> Result<(), Refusal> {

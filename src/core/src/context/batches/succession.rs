@@ -63,7 +63,8 @@ impl ApplyContext<'_> {
         let Some(job) = self.changeable_job(original) else { return Vec::new() };
         let own = self.memberships_of(&job);
         let mut places = self.give_up_places(&job, own.clone(), copy);
-        if let Some(current) = self.current_job(&job).and_then(|id| self.changeable_job(id)) {
+        let holder = self.current_job(&job).or_else(|| self.latest_continuation(&job));
+        if let Some(current) = holder.and_then(|id| self.changeable_job(id)) {
             let mut passed_on = self.memberships_of(&current);
             passed_on.retain(|membership| {
                 own.iter().any(|own| own.batch == membership.batch && own.standing == Standing::Replaced)

@@ -105,8 +105,12 @@ impl<'a> ResultReader<'a> {
     /// Returns whether the job fit into the page.
     fn add_job(&mut self, id: JobId) -> bool {
         let read::WithRows { rows, mut value, .. } = read::read_job(self.view, id, &[]);
-        if let Some(continued) = value.take_if(|parts| parts.job.continued_as().is_some())
-            && let Some(latest) = continued.job.chain().and_then(|chain| rows.read(keys::LatestContinuation(chain)))
+
+        // A chain of continuations outlives its first job, under whose ID it is stored.
+        let continued = value.take_if(|parts| parts.job.continued_as().is_some());
+        let chain = continued.and_then(|parts| parts.job.chain()).unwrap_or(id);
+        if value.is_none()
+            && let Some(latest) = rows.read(keys::LatestContinuation(chain))
         {
             return self.add_job(JobId(latest));
         }
