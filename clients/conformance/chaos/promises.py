@@ -34,7 +34,6 @@ class Promise(Enum):
 NOT_YET_KEPT = {
     Promise.VALUES_AFTER_PAUSES: "A value arrives even if a concurrent branch emits it after waiting outside any step.",
     Promise.ANY_SIZE: "The number of jobs that a change affects alters only its duration, and never which jobs start.",
-    Promise.ANY_SPLIT: "A callback sees the same batch, whether a list arrives in one request or in many.",
     Promise.CONVERGENT_TABLES: "After any edits and repairs, a table has the results of its final form submitted once.",
     Promise.CONVERGENT_PIPELINES: "After any edits and repairs, a pipeline has the results of its final form submitted once.",
     Promise.FUNCTION_ROUTING: "Only a worker that has a function claims its calls, whatever the caller's token may read.",

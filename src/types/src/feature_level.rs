@@ -321,6 +321,9 @@ rules! {
         queue_retention,
     }
     14 => {
+        /// A submission that finds or repairs a member reopens its batch, so splitting a list never changes a batch.
+        /// The limit on a job's batches does not reject a submission that adds none.
+        resubmissions_reopen_batches,
         /// A job has one mailbox, which a successor can take over, and workers report what their handlers have
         /// received.
         receipts,

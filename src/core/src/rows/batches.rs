@@ -29,11 +29,12 @@ pub struct Batch {
     /// The number of [`BatchFailure`] rows.
     pub failures: u64,
     pub started_at: Option<WallMs>,
-    /// When a job last finished, or else when the batch was created.
+    /// When a job last finished or was resubmitted, or else when the batch was created.
     pub last_finished_at: WallMs,
     /// No member has a lower ID.
     pub first_member: JobId,
-    /// The newest member that is neither a callback nor a descendant.
+    /// The newest member that is neither a callback nor a descendant. A resubmitted member counts as the newest job
+    /// at that time, so that only a later callback ends the batch.
     pub last_member: Option<JobId>,
     /// Whether a callback has received the outcome of all members, or a user has ended the batch.
     pub has_ended: bool,

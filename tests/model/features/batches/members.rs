@@ -102,6 +102,8 @@ fn resubmit_live_job_to_too_many_batches_is_rejected() {
     let jobs = vec![Ok(Arc::new(daily(INHERITED_BATCHES_MAX)))];
     let response = replica.run(Command::Submit { jobs, atomic: false });
     assert!(matches!(&response, CommandResponse::Submitted(results) if results[0].is_err()), "{response:?}");
+
+    assert_eq!(replica.submit(daily(0)), JobId(1), "the job is already in that batch");
 }
 
 fn keyed() -> Spec {

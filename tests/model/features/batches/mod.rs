@@ -8,6 +8,7 @@ mod inputs;
 mod members;
 mod reruns;
 mod runs;
+mod splitting;
 mod successors;
 mod upgrade;
 mod users;

@@ -141,6 +141,7 @@ fn merge_groups(context: &mut ApplyContext, spec: &Spec, id: JobId) {
         extend_groups(context, spec, id);
     }
     context.join_batches_by_key(id, spec);
+    context.reopen_batches(spec, spec.origin);
 }
 
 /// Adds the duplicate's groups to the job's spec, if they fit the size limits.

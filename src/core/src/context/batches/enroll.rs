@@ -51,8 +51,26 @@ impl ApplyContext<'_> {
         if self.batch_memberships(id).len() < limits::INHERITED_BATCHES_MAX {
             return Ok(());
         }
+        if self.state.rules().resubmissions_reopen_batches && self.is_in_all_batches_of(id, submitted) {
+            return Ok(());
+        }
         let max = limits::INHERITED_BATCHES_MAX as u64;
         Err(StateCause::LimitReached { kind: ClusterLimit::BatchesOfJob, max }.into())
+    }
+
+    /// Returns whether live job `id` is known to count in every batch that the spec would join.
+    fn is_in_all_batches_of(&self, id: JobId, submitted: &Spec) -> bool {
+        // A submission from a job can join other batches than the current ones.
+        if submitted.origin.is_some() || self.batches.parent.is_some() {
+            return false;
+        }
+
+        let owner = self.owner_of(submitted);
+        let places = self.batch_memberships(id);
+        submitted.groups.iter().all(|group| {
+            let current = self.current_batch(group, &owner).map(|batch| batch.id);
+            places.iter().any(|place| Some(place.batch) == current && place.is_counted() && place.is_in_group())
+        })
     }
 
     /// Makes an existing job a member of the owner's current batch.

@@ -55,16 +55,23 @@ impl ApplyContext<'_> {
             membership.role = BatchRole::Outsider;
         }
         inherited.extend(places);
+
+        let mut is_repair = false;
         if let Some(key) = &spec.unique {
             for group in &spec.groups {
                 // A job that repairs another user's batch is a guest there, so that it also joins its submitter's batch.
                 let places = self.supersede_failures(group, key, id);
+                is_repair |= !places.is_empty();
                 inherited.extend(places.into_iter().map(|place| Membership { role: BatchRole::Guest, ..place }));
             }
         }
         keep_lowest_ranks(&mut inherited);
         self.complete_memberships(id, spec, inherited);
         self.leave_run();
+
+        if is_repair {
+            self.reopen_batches(spec, origin);
+        }
     }
 
     /// Updates the batches of a live job whose groups an edit changes.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `join` | Which batches a job joins, and when a new batch starts |
 //! | `enroll` | How a job that already exists becomes a member |
+//! | `reopen` | When a resubmission keeps a batch open |
 //! | `runs` | Which batches a request or a run of a schedule starts |
 //! | `succession` | How a job takes the place of another job |
 //! | `failed_keys` | Which failures a resubmission supersedes |
@@ -21,6 +22,7 @@ mod finish;
 mod halt;
 mod inputs;
 mod join;
+mod reopen;
 mod runs;
 mod succession;
 

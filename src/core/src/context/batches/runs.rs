@@ -121,12 +121,12 @@ impl ApplyContext<'_> {
         self.read(keys::DeclaredBatch(batch)).flatten().is_some_and(|run| run.schedule == *schedule)
     }
 
-    fn owner_of(&self, spec: &Spec) -> Arc<str> {
+    pub(super) fn owner_of(&self, spec: &Spec) -> Arc<str> {
         self.state.batch_owner(Some(spec.submitted_by.as_deref().unwrap_or(&self.principal))).into()
     }
 
     /// Returns the run that submits a job, either as a child or while it is running.
-    fn sending_run(&mut self, origin: Option<Origin>) -> Option<ScheduleRun> {
+    pub(super) fn sending_run(&mut self, origin: Option<Origin>) -> Option<ScheduleRun> {
         let job = match (self.batches.parent, origin) {
             _ if !self.state.rules().runs_own_batches => return None,
             (Some(Parent::Finishing(id) | Parent::Deferred(id) | Parent::Step(id)), _) => id,
