@@ -330,6 +330,8 @@ rules! {
         /// A cancellation reaches a workflow between its steps, and a workflow that compensates either succeeds, is
         /// told why not, or fails. A child's failure belongs to the parent that received it.
         reliable_compensation,
+        /// A claim holds a job whose batch has reached its failure limit, if that hold was postponed.
+        claims_respect_halts,
     }
 }
 

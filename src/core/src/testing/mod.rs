@@ -11,6 +11,8 @@ mod chunks;
 mod cluster_limits;
 mod cost;
 #[cfg(test)]
+mod halting;
+#[cfg(test)]
 mod leader;
 mod memory;
 #[cfg(test)]

@@ -100,7 +100,7 @@ fn claim_for_slots(context: &mut ApplyContext, claim_context: &mut ClaimContext,
         let Some(next) = Search::new(context.state, claim_context.claim, &claim_context.capacity).next_job() else {
             break;
         };
-        if claim_context.cancel_if_orphaned(context, next) {
+        if claim_context.withdraw_if_due(context, next) {
             continue;
         }
 
@@ -127,7 +127,7 @@ pub(in crate::commands) fn prefetch(
         && can_prefetch(context, next.id)
         && !follows_constrained_job(context, queues, next)
     {
-        if !claim_context.cancel_if_orphaned(context, next.id) {
+        if !claim_context.withdraw_if_due(context, next.id) {
             grants.extend(claim_context.try_grant(context, next.id));
         }
     }
@@ -148,6 +148,7 @@ fn follows_constrained_job(context: &ApplyContext, queues: &[Arc<str>], next: Ra
 /// Claims a job that the request specifies by ID.
 fn claim_by_id(context: &mut ApplyContext, claim_context: &mut ClaimContext, id: JobId) -> Result<ClaimGrant, Refusal> {
     orphans::cancel_if_due(context, id);
+    context.hold_if_due(id);
     let job = context.find_authorized(id)?.require_waiting()?;
 
     if let Some(cause) = obstacle(context, claim_context, job) {

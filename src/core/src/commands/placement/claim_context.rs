@@ -25,7 +25,7 @@ pub struct ClaimContext<'a> {
     pub holder: Arc<LeaseOwner>,
     pub capacity: Capacity,
     granted_bytes: u64,
-    has_canceled_orphans: bool,
+    has_withdrawn_jobs: bool,
 }
 
 impl<'a> ClaimContext<'a> {
@@ -40,7 +40,7 @@ impl<'a> ClaimContext<'a> {
             step_outcomes: claim.step_outcomes,
         };
         let holder = context.state.indexes.shared_holder(holder);
-        Self { claim, holder, capacity: Capacity::of_claim(claim), granted_bytes: 0, has_canceled_orphans: false }
+        Self { claim, holder, capacity: Capacity::of_claim(claim), granted_bytes: 0, has_withdrawn_jobs: false }
     }
 
     /// Returns how many jobs the claim wants to start now.
@@ -71,16 +71,16 @@ impl<'a> ClaimContext<'a> {
         is_large || self.has_run_out_of_budget(context)
     }
 
-    /// The claim itself bounds its grants, so only the orphans that it meets can exhaust the budget.
+    /// The claim itself bounds its grants, so only the jobs that it withdraws can exhaust the budget.
     pub fn has_run_out_of_budget(&self, context: &ApplyContext) -> bool {
-        self.has_canceled_orphans && !context.has_budget()
+        self.has_withdrawn_jobs && !context.has_budget()
     }
 
-    /// Cancels the job if its cancellation is due, and returns whether it was.
-    pub fn cancel_if_orphaned(&mut self, context: &mut ApplyContext, id: JobId) -> bool {
-        let is_canceled = orphans::cancel_if_due(context, id);
-        self.has_canceled_orphans |= is_canceled;
-        is_canceled
+    /// Applies the job's postponed cancellation or hold, and returns whether it had one.
+    pub fn withdraw_if_due(&mut self, context: &mut ApplyContext, id: JobId) -> bool {
+        let is_withdrawn = orphans::cancel_if_due(context, id) || context.hold_if_due(id);
+        self.has_withdrawn_jobs |= is_withdrawn;
+        is_withdrawn
     }
 
     /// Grants a job, unless doing so has caused a panic.

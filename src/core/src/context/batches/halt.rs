@@ -10,7 +10,7 @@ use raftq_types::{
 use crate::{
     context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
     query::groups::MAX_FAILS_SOURCE,
-    rows::batches::Batch,
+    rows::batches::{Batch, BatchId},
     state::batches::failure_limit,
 };
 
@@ -27,7 +27,7 @@ impl ApplyContext<'_> {
     /// Holds the jobs whose limits are reached. If the entry's budget runs out, the next tick does the rest.
     pub(in crate::context) fn halt_batches(&mut self) {
         while let Some(id) = self.batches.arrivals.pop_first() {
-            if let Some(batch) = self.halted_batch(id) {
+            if let Some(batch) = self.halted_batch(id, |_| true) {
                 self.run_unit(|context| context.hold(id, &batch));
             }
         }
@@ -41,10 +41,26 @@ impl ApplyContext<'_> {
         }
     }
 
-    fn halted_batch(&self, id: JobId) -> Option<Batch> {
+    /// Holds a job that a claim is about to grant, if its hold was postponed. Returns whether the hold was due.
+    pub fn hold_if_due(&mut self, id: JobId) -> bool {
+        // Once a halt is complete, a member is ready only because a user has lifted its hold.
+        let pending = &self.state.dependencies.batches.halting.pending;
+        if !self.state.rules().claims_respect_halts || pending.is_empty() {
+            return false;
+        }
+        let Some(batch) = self.halted_batch(id, |batch| pending.contains(&batch)) else { return false };
+
+        // The hold is not the claimant's request, so the claimant's permissions must not restrict it.
+        let rights = self.rights.take();
+        self.run_background_task(BackgroundTask::Job(id), |context| context.hold(id, &batch));
+        self.rights = rights;
+        true
+    }
+
+    fn halted_batch(&self, id: JobId, is_candidate: impl Fn(BatchId) -> bool) -> Option<Batch> {
         let job = self.live_job(id)?;
         self.state.dependencies.batches.counted_memberships(id).into_iter().find_map(|membership| {
-            let limit = failure_limit(job, membership)?;
+            let limit = failure_limit(job, membership).filter(|_| is_candidate(membership.batch))?;
             let batch = self.batch(membership.batch);
             (self.failures(&batch) >= u64::from(limit)).then_some(batch)
         })
