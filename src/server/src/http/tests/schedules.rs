@@ -108,3 +108,30 @@ async fn invalid_schedule_is_rejected_by_field() {
     }
     stage.end().await;
 }
+
+// With one thread, the proposer cannot begin an entry while the handler is still queuing runs.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn backfill_of_a_month_takes_few_entries_and_a_retry_adds_no_job() {
+    let stage = TestCluster::formed(1).await;
+    let node = stage.nodes[0].node.as_ref().expect("it runs");
+    stage.until("backfills are supported", async || node.feature_level().rules().runs_own_batches).await;
+    let created = stage.put(0, "/v1/schedules/hourly", r#"{"cron": "0 * * * *", "spec": {"kind": "x"}}"#).await;
+    created.ok();
+
+    let january_2020 = r#"{"from": 1577836800000, "to": 1580511600000}"#;
+    let path = "/v1/schedules/hourly/backfill";
+    let headers = [("idempotency-key", "january")];
+    let first = stage.send(0, Method::POST, path, &headers, january_2020).await;
+    let retried = stage.send(0, Method::POST, path, &headers, january_2020).await;
+
+    assert_eq!(first.ok()["runs"].as_array().map(Vec::len), Some(744));
+    assert_eq!(retried.ok(), first.ok());
+    assert_eq!(stage.submit(r#"{"kind": "x"}"#).await, 745);
+
+    let indexes = [&created, &first, &retried].map(|response| {
+        let (_, index) = response.header("raftq-index").rsplit_once('.').expect("CLUSTER.N");
+        index.parse::<u64>().expect("an index")
+    });
+    assert!(indexes[1] - indexes[0] <= 10 && indexes[2] - indexes[1] <= 10, "{indexes:?}");
+    stage.end().await;
+}

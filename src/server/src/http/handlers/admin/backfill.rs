@@ -2,8 +2,10 @@
 
 use std::iter::successors;
 
+use futures::future::join_all;
 use raftq_api::{BackfillRequest, BackfillResponse, BackfillRun};
 use raftq_calendar::Calendar;
+use raftq_raft::CommittedResponse;
 use raftq_types::{
     applied::{CommandResponse, Submitted},
     command::{Command, DueSlot, ScheduleChange},
@@ -32,25 +34,36 @@ pub async fn backfill(
 ) -> JsonResult<BackfillResponse> {
     call.leader_only().await?;
     let (calendar, mut index) = read_calendar(&call, &name).await?;
-    let mut runs = Vec::new();
-    for (part, at) in (1..).zip(slots(&calendar, request, WallMs(call.http.node.clock().wall_ms()))?) {
-        if request.dry_run {
-            runs.push(BackfillRun { slot_at: at.0, id: None, existed: false });
-            continue;
-        }
-        let slot = DueSlot { at, text: calendar.format_slot(at).into(), missed: false };
-        let command = Command::Schedule(ScheduleChange::Backfill { name: name.as_str().into(), slot });
-        call.check_level(&command)?;
-        let job;
-        (job, index) = match submit(&call, part, command).await {
-            Ok(submitted) => submitted,
-            Err(error) if runs.is_empty() => return Err(error),
-            Err(ApiError::Rejected(refusal)) => return Err(interrupted(&calendar, at, &refusal)),
-            Err(_) => return Err(ApiError::outcome_unknown()),
-        };
-        runs.push(BackfillRun { slot_at: at.0, id: Some(job.id), existed: job.existed() });
+    let times = slots(&calendar, request, WallMs(call.http.node.clock().wall_ms()))?;
+    let mut runs: Vec<BackfillRun> =
+        times.iter().map(|at| BackfillRun { slot_at: at.0, id: None, existed: false }).collect();
+    if request.dry_run {
+        return Ok(JsonResponse::json(&BackfillResponse { runs }).at_index(index));
     }
-    Ok(JsonResponse::json(&BackfillResponse { runs }).at_index(index))
+
+    let mut commands = Vec::new();
+    for at in times {
+        let slot = DueSlot { at, text: calendar.format_slot(at).into(), missed: false };
+        commands.push(Command::Schedule(ScheduleChange::Backfill { name: name.as_str().into(), slot }));
+    }
+    let responses = propose_all(&call, commands).await?;
+
+    let mut first_rejection = None;
+    for (run, committed) in runs.iter_mut().zip(responses) {
+        index = index.max(committed.index);
+        match submitted_job(committed.answer) {
+            Ok(job) => {
+                run.id = Some(job.id);
+                run.existed = job.existed();
+            }
+            Err(ApiError::Rejected(refusal)) => first_rejection = first_rejection.or(Some((run.slot_at, refusal))),
+            Err(error) => return Err(error),
+        }
+    }
+    match first_rejection {
+        Some((at, refusal)) => Err(interrupted(&calendar, WallMs(at), &refusal, &runs)),
+        None => Ok(JsonResponse::json(&BackfillResponse { runs }).at_index(index)),
+    }
 }
 
 async fn read_calendar(call: &ApiRequest, name: &str) -> Result<(Calendar, u64), ApiError> {
@@ -82,14 +95,40 @@ fn slots(calendar: &Calendar, request: BackfillRequest, now: WallMs) -> Result<V
     }
 }
 
-async fn submit(call: &ApiRequest, part: u64, command: Command) -> Result<(Submitted, u64), ApiError> {
-    let committed = call.propose_with_key(call.context.key_for_part(part, &call.body), command).await?;
-    let CommandResponse::Submitted(mut results) = committed.answer else { return Err(ApiError::unexpected_result()) };
-    Ok((results.pop().ok_or_else(ApiError::unexpected_result)??, committed.index))
+async fn propose_all(call: &ApiRequest, commands: Vec<Command>) -> Result<Vec<CommittedResponse>, ApiError> {
+    let mut commands = commands.into_iter();
+    let Some(first) = commands.next() else { return Ok(Vec::new()) };
+
+    // The first run goes alone, because the whole request can be rejected or redirected only while nothing has changed.
+    call.check_level(&first)?;
+    let mut responses = vec![call.propose_with_key(call.context.key_for_part(1, &call.body), first).await?];
+
+    // The others wait together, so they share log entries.
+    let mut pending = Vec::new();
+    for (part, command) in (2_u64..).zip(commands) {
+        let proposal = call.proposal(call.context.key_for_part(part, &call.body), command);
+        pending.push(call.http.node.propose_or_forward(proposal, call.context.deadline));
+    }
+    for outcome in join_all(pending).await {
+        responses.push(outcome.map_err(|_| ApiError::outcome_unknown())?);
+    }
+    Ok(responses)
 }
 
-fn interrupted(calendar: &Calendar, slot: WallMs, refusal: &Refusal) -> ApiError {
+fn submitted_job(response: CommandResponse) -> Result<Submitted, ApiError> {
+    match response {
+        CommandResponse::Submitted(mut results) => Ok(results.pop().ok_or_else(ApiError::unexpected_result)??),
+        CommandResponse::Refused(refusal) => Err(ApiError::Rejected(refusal)),
+        _ => Err(ApiError::unexpected_result()),
+    }
+}
+
+fn interrupted(calendar: &Calendar, slot: WallMs, refusal: &Refusal, runs: &[BackfillRun]) -> ApiError {
     let cause = raftq_api::ErrorBody::from(refusal).message;
+    let submitted = match runs.iter().filter(|run| run.slot_at > slot.0 && run.id.is_some()).count() {
+        0 => "the earlier runs".to_owned(),
+        later => format!("the earlier runs and {later} of the later runs"),
+    };
     let slot = calendar.format_slot(slot);
-    ApiError::new("conflict", format!("cannot backfill the run of {slot}: {cause}; the earlier runs were submitted"))
+    ApiError::new("conflict", format!("cannot backfill the run of {slot}: {cause}; {submitted} were submitted"))
 }
