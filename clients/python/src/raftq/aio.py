@@ -89,7 +89,7 @@ class _Session:
             except OSError as error:
                 raise connect_failure(node, error) from None
             self._node, self._peer = node, self._streams[1].get_extra_info("peername")
-        reader, response, cause = ResponseParser(), None, "the node closed the connection"
+        reader, response, cause = ResponseParser(data), None, "the node closed the connection"
         try:
             response = await asyncio.wait_for(self._round_trip(reader, data), max(deadline - now(), 0.001))
         except asyncio.TimeoutError:
@@ -115,7 +115,7 @@ class _Session:
             response = reader.feed(part)
             if response is not None:
                 return response
-        return None
+        return reader.feed_eof()
 
     def close(self) -> None:
         if self._streams is not None:
@@ -424,7 +424,7 @@ class Client(PicklableClient):
                         yield event
                     if parser.has_ended:
                         break
-                failover.lost(ConnectionError("the node closed the stream"))
+                raise parser.error_at_eof()
             except (OSError, ApiError, BadAnswer, asyncio.TimeoutError) as error:
                 failover.lost(error)
             finally:

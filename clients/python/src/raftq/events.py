@@ -12,7 +12,7 @@ from ._transport.advice import with_advice
 from ._transport.clock import now
 from ._transport.connection import Connection
 from ._transport.credentials import Credentials
-from ._transport.http11 import Response, ResponseHead, chunks, encode, read_head
+from ._transport.http11 import Response, ResponseParser, encode
 from ._transport.nodes import NodeSelector
 from ._transport.retry import GATEWAY
 from ._transport.tls import UntrustedCertificate
@@ -45,44 +45,45 @@ class EventParser:
         #: Whether the response body has ended. The node may keep the connection open after that.
         self.has_ended = False
         self._headers = credentials.headers
-        self._head: ResponseHead | None = None
-        self._raw = bytearray()
+        self._parser = ResponseParser()
         self._text = bytearray()
 
     @property
     def is_streaming(self) -> bool:
         """Whether a node has accepted the request."""
-        head = self._head
+        head = self._parser.head
         return head is not None and head.status == 200 and head.headers.get("content-type", MEDIA_TYPE).startswith(MEDIA_TYPE)
 
     @property
     def members(self) -> str | None:
-        return None if self._head is None else self._head.headers.get("raftq-members")
+        head = self._parser.head
+        return None if head is None else head.headers.get("raftq-members")
 
     def request(self, node: str) -> bytes:
         """Resets the parser, and returns the request that starts or resumes the stream at `node`."""
-        self._head, self._raw, self._text = None, bytearray(), bytearray()
+        self._parser = ResponseParser()
+        self._text = bytearray()
         self.has_ended = False
         return encode("GET", f"/v1/events?from={self.since}" if self.since else "/v1/events", node, self._headers, None)
 
     def feed(self, data: bytes) -> list[Event]:
         """Consumes received bytes and returns the completed events. Raises the error if the node rejected the request."""
-        self._raw += data
-        if self._head is None:
-            self._head = read_head(self._raw)
-            if self._head is None:
-                return []
+        response = self._parser.feed(data)
+        self.has_ended = response is not None
         if not self.is_streaming:
-            return self._raise_error(self._head)
-        self._read_chunks()
+            if response is not None:
+                raise _rejection(response)
+            return []
+
+        self._text += self._parser.take_body() if response is None else response.body
         *blocks, rest = bytes(self._text).split(b"\n\n")
         self._text = bytearray(rest)
         return [event for event in map(self._event, blocks) if event]
 
-    def _read_chunks(self) -> None:
-        for chunk in chunks(self._raw):
-            self._text += chunk
-            self.has_ended |= not chunk
+    def error_at_eof(self) -> Exception:
+        """Returns why the stream has ended. A rejection without a length is complete only now."""
+        response = None if self.is_streaming else self._parser.feed_eof()
+        return ConnectionError("the node closed the stream") if response is None else _rejection(response)
 
     def _event(self, block: bytes) -> Event | None:
         fields = dict(line.split(": ", 1) for line in block.decode().split("\n") if ": " in line)
@@ -90,18 +91,6 @@ class EventParser:
         if "data" not in fields:
             return None  # A comment, or a position without an event.
         return Event(self.since or "", fields["event"], json.loads(fields["data"]))
-
-    def _raise_error(self, head: ResponseHead) -> list[Event]:
-        if head.is_chunked:
-            self._read_chunks()
-        if not (self.has_ended if head.is_chunked else len(self._raw) >= head.length):
-            return []
-        error = Response(head.status, head.headers, bytes(self._text if head.is_chunked else self._raw)).error
-        if error is not None:
-            raise error
-        if head.status in GATEWAY:
-            raise ConnectionError(f"a proxy returned status {head.status}")
-        raise BadAnswer(f"status {head.status} without a raftq error body; check the server address")
 
 
 class StreamFailover:
@@ -209,7 +198,7 @@ class EventStream(Iterator[Event]):
             connection.send(self._parser.request(self._failover.node), SILENCE_MAX_S)
         data = b"" if self._parser.has_ended else connection.receive(SILENCE_MAX_S)
         if not data:
-            raise ConnectionError("the node closed the stream")
+            raise self._parser.error_at_eof()
         events = self._parser.feed(data)
         if self._parser.is_streaming:
             self._failover.on_data(self._parser.members)
@@ -219,3 +208,12 @@ class EventStream(Iterator[Event]):
         connection, self._connection = self._connection, None
         if connection is not None:
             connection.close()
+
+
+def _rejection(response: Response) -> Exception:
+    error = response.error
+    if error is not None:
+        return error
+    if response.status in GATEWAY:
+        return ConnectionError(f"a proxy returned status {response.status}")
+    return BadAnswer(f"status {response.status} without a raftq error body; check the server address")

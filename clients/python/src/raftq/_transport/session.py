@@ -94,7 +94,7 @@ class Session:
         return opened
 
     def _round_trip(self, connection: Connection, data: bytes, deadline: float, *, idle: bool) -> Response:
-        reader, keep, cause = ResponseParser(), False, "the node closed the connection"
+        reader, keep, cause = ResponseParser(data), False, "the node closed the connection"
         try:
             # A proxy can reject a large request and close the connection before it has read the body.
             with suppress(ConnectionError, ssl.SSLEOFError):
@@ -104,6 +104,8 @@ class Session:
                 if response is not None:
                     keep = not response.closes
                     return response
+            if (response := reader.feed_eof()) is not None:
+                return response
         except socket.timeout:
             raise SlowNode(self._node, sent=True) from None
         except OSError as error:
