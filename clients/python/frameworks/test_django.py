@@ -219,6 +219,17 @@ def test_options_of_task_and_call_override_those_of_the_backend(tasks: Any) -> N
         with_options(retries=1)(print)
 
 
+def test_unique_task_after_a_failure_runs_again(tasks: Any) -> None:
+    reserve = with_options(tasks.reserve, unique="after-failure")
+    with worker("--threads"):
+        assert finished(reserve.enqueue(failures=1)).status == TaskResultStatus.FAILED
+        assert finished(with_options(reserve, on_conflict="keep").enqueue(failures=0)).status == TaskResultStatus.FAILED
+        with transaction.atomic():
+            result, _ = [reserve.enqueue(failures=0) for _ in range(2)]
+        assert finished(result).status == TaskResultStatus.SUCCESSFUL
+    assert get_client().count(unique=f"django:{result.id}") == 2
+
+
 def test_fetched_result_equals_the_enqueued_result(tasks: Any) -> None:
     result = with_options(tasks.read, retries=1).using(queue_name="idle").enqueue(1)
     assert default_task_backend.get_result(result.id) == result

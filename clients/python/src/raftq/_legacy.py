@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, cast
 
 from . import _endpoints as endpoints
+from ._duplicates import is_muted
 from ._transport.clock import now
 from ._transport.request import Request, segment, to_json
 from .errors import ApiError, Busy, Forbidden, Invalid, NotFound
@@ -41,6 +42,22 @@ STATES = {
 def requires_upgrade(error: ApiError) -> bool:
     """Returns whether the cluster's feature level is too low for a request. An overloaded node returns the same error code."""
     return isinstance(error, Busy) and "once all members" in error.message
+
+
+def rejects_policy(error: ApiError) -> bool:
+    """Returns whether a submission might have been rejected because the cluster has no conflict policies."""
+    return requires_upgrade(error) or _rejects_field(error, "on_conflict")
+
+
+def submit_with_policy(client: Client, spec: Mapping[str, Any], policy: str | None) -> Job:
+    """Submits a job with a conflict policy that the application did not ask for, unless the cluster doesn't support it."""
+    if policy is not None:
+        try:
+            return client.submit(**cast("Any", {**spec, "on_conflict": policy}))
+        except ApiError as error:
+            if not rejects_policy(error):
+                raise
+    return client.submit(**cast("Any", spec))
 
 
 def suspension(fields: Mapping[str, Any]) -> str | None:
@@ -71,9 +88,15 @@ class UniqueCallSubmitter:
             try:
                 return self._client.submit(**cast("Any", {**spec, "on_conflict": "retry_failed"}))
             except ApiError as error:
-                if not (requires_upgrade(error) or _rejects_field(error, "on_conflict")):
+                if not rejects_policy(error):
                     raise
-        job = self._client.submit(**cast("Any", spec))
+
+        before = is_muted.set(True)
+        try:
+            job = self._client.submit(**cast("Any", spec))
+        finally:
+            is_muted.reset(before)
+
         # The first rejection might have concerned another feature, so only a success shows that the policy was the cause.
         if now() >= self._emulates_until:
             self._emulates_until = now() + RECHECK_S

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from . import _endpoints as endpoints
 from ._batching.queue import is_mergeable
 from ._batching.tasks import TaskBatcher
+from ._duplicates import warn_if_failed_async
 from ._endpoints import BulkResult
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
@@ -192,8 +193,10 @@ class Client(PicklableClient):
         """Submits a job. Concurrent calls share requests automatically; see `raftq.Client.submit`."""
         encodable = serialize_spec(self._hooks.apply(spec) if idempotency_key is None else self._hooks.apply_keyed(spec))
         if idempotency_key is None and is_mergeable(encodable):
-            return self._submitted(await self._loop_state().batcher.submit(encodable, self.timeout))
-        return self._submitted(await self.call(endpoints.submit(encodable).with_key(idempotency_key)))
+            submitted = await self._loop_state().batcher.submit(encodable, self.timeout)
+        else:
+            submitted = await self.call(endpoints.submit(encodable).with_key(idempotency_key))
+        return await warn_if_failed_async(self, encodable, self._submitted(submitted))
 
     async def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
         """Submits up to 10,000 jobs atomically.

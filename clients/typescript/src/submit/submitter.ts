@@ -16,6 +16,7 @@ import {
   type Submission,
   type SubmitMiddleware,
 } from "./draft.js";
+import { DuplicateWarnings } from "./duplicate-warnings.js";
 import { LimitWarnings } from "./limit-warnings.js";
 
 interface WriteSettings {
@@ -38,10 +39,12 @@ interface BatchItem {
 export class Submitter {
   readonly middleware: SubmitMiddleware[] = [];
   readonly #batcher: SubmitBatcher;
+  readonly #duplicateWarnings: DuplicateWarnings;
   readonly #limitWarnings = new LimitWarnings();
 
   constructor(private readonly api: Api) {
     this.#batcher = new SubmitBatcher(api.transport, api.timeoutMs);
+    this.#duplicateWarnings = new DuplicateWarnings(api);
   }
 
   submit<Result>(request: JobRequest<Result>, settings: WriteSettings): Promise<Job<Result>> {
@@ -54,6 +57,9 @@ export class Submitter {
           ? [await this.#batcher.submit(spec, settings.signal)]
           : ((await this.#post(`{"jobs":[${spec}]}`, 1, settings)) as [SubmitResult]);
       if (!result.ok) throw errorFromWire(result.error);
+
+      const policy = draft.spec?.on_conflict ?? draft.onConflict;
+      if (result.outcome === "existing" && policy !== "keep") await this.#duplicateWarnings.check(result.id);
       return this.#toJob<Result>(result);
     });
   }

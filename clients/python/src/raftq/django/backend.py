@@ -13,6 +13,7 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.utils.json import normalize_json
 
+from .._legacy import submit_with_policy
 from ..client import Job
 from ..errors import NotFound
 from ..functions import options as function_options
@@ -67,13 +68,15 @@ class RaftqBackend(BaseTaskBackend):
         spec = _spec(task, call, options)
         check_spec(spec)
         result = new_result(task, call)
+        # Django regards a failed task as finished, so its job must not keep the next call from running.
+        policy = "add_if_failed" if options.get("unique") is not None and options.get("on_conflict") is None else None
 
         def submit() -> None:
             if client.fake_cluster is not None:
                 register_for_test(client, task)
             # The job carries this time, so that every copy of the result has the same value.
             call["django"]["enqueued_at"] = enqueued_at = time.time_ns() // 1_000_000
-            client.submit(**spec)
+            submit_with_policy(client, spec, policy)
             update(result, enqueued_at=to_datetime(enqueued_at))
             task_enqueued.send(type(self), task_result=result)
 
