@@ -13,6 +13,7 @@ from contextlib import AbstractContextManager, suppress
 from datetime import timedelta
 from importlib import import_module
 from typing import Any
+from unittest import mock
 
 import django
 import pytest
@@ -204,6 +205,70 @@ def test_rejection_after_the_commit_is_raised_after_the_other_tasks_and_callback
     (logged,) = caplog.messages
     assert "lease_ms" in logged
     job_of(results[2]).delete()
+
+
+def test_commit_with_200_tasks_sends_one_request(tasks: Any) -> None:
+    client = get_client()
+    read = tasks.read.using(run_after=timezone.now() + timedelta(days=1))
+    results = []
+    with mock.patch.object(client, "call", wraps=client.call) as call, transaction.atomic():
+        for number in range(100):
+            results += [read.enqueue(number), with_options(read, unique=f"together-{number}").enqueue(number)]
+            transaction.on_commit(lambda: None)
+    assert call.call_count == 1
+    assert all(result.enqueued_at for result in results)
+    assert job_of(results[-1]).id - job_of(results[0]).id == 199
+
+
+def test_commit_with_function_calls_keeps_their_options(tasks: Any) -> None:
+    client = get_client()
+    echo = client.task("together", queue="together")(lambda value: value)
+    with transaction.atomic():
+        for value in (1, 2):
+            delay_on_commit(echo.using(unique="debounced", debounce_ms=60_000), value)
+            delay_on_commit(echo.using(unique_call=True), 3)
+        for _ in range(2):
+            delay_on_commit(echo.using(idempotency_key="together"), 4)
+    assert [job.refresh().fields["ops"][0]["args"]["args"] for job in client.jobs(queue="together")] == [[2], [3], [4]]
+
+
+def test_commit_in_an_outage_waits_once_and_reports_every_task(tasks: Any, caplog: Any) -> None:
+    enqueue = transaction.atomic(lambda: [tasks.read.enqueue(number) for number in range(6)])
+    outage = mock.patch.object(get_client(), "call", side_effect=raftq.Unreachable("no node"))
+    with outage as call, mock.patch("raftq.django._batch.JOBS_MAX", 2), pytest.raises(raftq.Unreachable):
+        enqueue()
+    assert (call.call_count, len(caplog.messages)) == (1, 5)
+
+
+def test_commit_with_failing_hook_and_callback_submits_the_other_tasks(tasks: Any, caplog: Any) -> None:
+    read = tasks.read.using(run_after=timezone.now() + timedelta(days=1))
+    results = []
+
+    @transaction.atomic
+    def check_out() -> None:
+        transaction.on_commit(read.enqueue(1).refresh)
+        results.extend(read.enqueue(number) for number in (1, 0, 2))
+        transaction.on_commit([].pop)
+
+    hooks = [lambda spec: 1 / spec["args"]["args"][0]]
+    with mock.patch.object(vars(get_client())["_hooks"], "_hooks", hooks), pytest.raises(IndexError):
+        check_out()
+    assert [exists(result) for result in results] == [True, False, True]
+    assert "division by zero" in caplog.text
+
+
+def test_commit_to_cluster_without_policies_submits_unique_tasks(tasks: Any) -> None:
+    read = tasks.read.using(run_after=timezone.now() + timedelta(days=1))
+    send = get_client().call
+
+    def reject_policies(request: Any, *timeout: float) -> Any:
+        if b"on_conflict" in request.body:
+            raise raftq.Invalid("unknown field", {"field": "on_conflict"})
+        return send(request, *timeout)
+
+    with mock.patch.object(get_client(), "call", reject_policies), transaction.atomic():
+        results = [with_options(read, unique=f"older-{number}").enqueue(number) for number in range(2)]
+    assert all(map(exists, results))
 
 
 def test_options_of_task_and_call_override_those_of_the_backend(tasks: Any) -> None:

@@ -11,7 +11,10 @@ from typing import TYPE_CHECKING, Any
 
 from django.db import connections
 
+from ..client import Client
 from ..functions import Function
+from ..functions.options import retries_failed_call
+from ._batch import BatchSubmitter, CommittedJob
 from ._limits import check_spec
 from ._testing import is_testing
 
@@ -22,8 +25,28 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("raftq")
 
-#: The errors of the submissions that the current commit has triggered.
-_commit_errors: ContextVar[list[Exception] | None] = ContextVar("commit_errors", default=None)
+_current_commit: ContextVar[_Commit | None] = ContextVar("current_commit", default=None)
+
+
+class _Commit:
+    """Collects jobs while Django runs the callbacks of a commit."""
+
+    def __init__(self) -> None:
+        self.jobs: dict[Client, list[CommittedJob]] = {}
+        self.errors: list[Exception] = []
+        #: Whether an action of `after_commit` is running, as opposed to one of the application's callbacks.
+        self.is_collecting = False
+        #: A callback can commit a transaction of its own.
+        self.outer = _current_commit.get()
+        self._submitters: dict[Client, BatchSubmitter] = {}
+
+    def flush(self) -> None:
+        if self.outer is not None:
+            self.outer.flush()
+        while self.jobs:
+            client = next(iter(self.jobs))
+            submitter = self._submitters.setdefault(client, BatchSubmitter(client, self.errors))
+            submitter.submit(self.jobs.pop(client))
 
 
 def delay_on_commit(function: Function[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
@@ -32,7 +55,26 @@ def delay_on_commit(function: Function[P, Any], /, *args: P.args, **kwargs: P.kw
     The arguments are checked and copied now, so an invalid call still rolls back the transaction.
     """
     check_spec(function.spec(*args, **kwargs))
-    after_commit(partial(function.delay, *deepcopy(args), **deepcopy(kwargs)))
+    after_commit(partial(_submit_call, function, deepcopy(args), deepcopy(kwargs)))
+
+
+def submit(job: CommittedJob) -> None:
+    """Submits a job with the others of its commit, or immediately if it did not wait for a commit."""
+    commit = _current_commit.get()
+    if commit is not None and commit.is_collecting and job.client.fake_cluster is None:
+        commit.jobs.setdefault(job.client, []).append(job)
+        return
+
+    flush()
+    job.submit_alone()
+    job.on_submitted()
+
+
+def flush() -> None:
+    """Submits the jobs that the current commit has collected, for a callback that must see them or come after them."""
+    commit = _current_commit.get()
+    if commit is not None:
+        commit.flush()
 
 
 def after_commit(action: Callable[[], object]) -> None:
@@ -63,24 +105,41 @@ def _will_commit(connection: Any) -> bool:
     return not (is_testing() and any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks))
 
 
+def _submit_call(function: Function[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+    spec = function.spec(*args, **kwargs)
+    if retries_failed_call(function.options, spec):
+        spec["on_conflict"] = "retry_failed"
+    submit(CommittedJob(function.client, spec, partial(function.delay, *args, **kwargs)))
+
+
 def _run_deferring_error(action: Callable[[], object]) -> None:
-    errors = _commit_errors.get()
+    commit = _current_commit.get()
+    if commit is None:  # A test is running the callbacks itself.
+        action()
+        return
+
+    commit.is_collecting = True
     try:
         action()
-    except Exception as error:
-        if errors is None:  # A test is running the callbacks itself.
-            raise
-        errors.append(error)
+    except Exception as error:  # noqa: BLE001  The commit raises the error.
+        commit.errors.append(error)
+    finally:
+        commit.is_collecting = False
 
 
 def _run_commit_callbacks(connection: Any) -> None:
-    errors: list[Exception] = []
-    before = _commit_errors.set(errors)
+    commit = _Commit()
+    before = _current_commit.set(commit)
     try:
-        type(connection).run_and_clear_commit_hooks(connection)
-        if errors:
-            raise errors.pop(0)
+        try:
+            type(connection).run_and_clear_commit_hooks(connection)
+        finally:
+            # A callback that raises must not drop the jobs before it.
+            if commit.jobs:
+                commit.flush()
+        if commit.errors:
+            raise commit.errors.pop(0)
     finally:
-        _commit_errors.reset(before)
-        for error in errors:
+        _current_commit.reset(before)
+        for error in commit.errors:
             log.error("cannot submit a job after the commit: %s", error, exc_info=error)

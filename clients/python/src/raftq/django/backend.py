@@ -19,6 +19,8 @@ from ..errors import NotFound
 from ..functions import options as function_options
 from ..functions.naming import job_name
 from ..functions.routing import kind_of
+from . import _commit
+from ._batch import CommittedJob
 from ._commit import after_commit
 from ._discovery import defined_tasks, import_project
 from ._execution import register_for_test
@@ -75,9 +77,12 @@ class RaftqBackend(BaseTaskBackend):
             if client.fake_cluster is not None:
                 register_for_test(client, task)
             # The job carries this time, so that every copy of the result has the same value.
-            call["django"]["enqueued_at"] = enqueued_at = time.time_ns() // 1_000_000
-            submit_with_policy(client, spec, policy)
-            update(result, enqueued_at=to_datetime(enqueued_at))
+            call["django"]["enqueued_at"] = time.time_ns() // 1_000_000
+            full_spec = spec if policy is None else {**spec, "on_conflict": policy}
+            _commit.submit(CommittedJob(client, full_spec, lambda: submit_with_policy(client, spec, policy), on_submitted))
+
+        def on_submitted() -> None:
+            update(result, enqueued_at=to_datetime(call["django"]["enqueued_at"]))
             task_enqueued.send(type(self), task_result=result)
 
         if self._options.enqueue_on_commit:
@@ -88,6 +93,7 @@ class RaftqBackend(BaseTaskBackend):
 
     def get_result(self, result_id: str) -> Any:
         """Raises `TaskResultDoesNotExist` before the transaction has committed, and after raftq has deleted the job."""
+        _commit.flush()
         try:
             job = self._newest_job(KEY_PREFIX + uuid.UUID(str(result_id)).hex)
         except (ValueError, StopIteration, NotFound):

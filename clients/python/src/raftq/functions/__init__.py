@@ -124,8 +124,7 @@ class Function(Generic[P, T]):
         rebuilt from their annotations. To repeat a call safely, submit it with `using(idempotency_key=...)`.
         """
         spec = self.spec(*args, **kwargs)
-        # A call that must not run twice is never retried implicitly, even after an ordinary failure.
-        if self.options.get("unique_call") and "on_conflict" not in spec and spec.get("rerun_on_loss") is not False:
+        if function_options.retries_failed_call(self.options, spec):
             return Pending(self.client.functions.unique_calls.submit(spec))
         return Pending(self.client.submit(**cast("Any", spec)))
 

@@ -70,6 +70,11 @@ def write_expiry(options: Mapping[str, Any], call: Invocation, job: Mapping[str,
     call["expires_after_ms"] = options["expire_ms"] - (job.get("delay_ms") or 0)
 
 
+def retries_failed_call(options: Mapping[str, Any], spec: Mapping[str, Any]) -> bool:
+    """Returns whether a call defaults to `retry_failed`. A call that must not run twice is never retried implicitly."""
+    return bool(options.get("unique_call")) and "on_conflict" not in spec and spec.get("rerun_on_loss") is not False
+
+
 class CallKey(str):
     """A `unique` key that was derived from a call instead of chosen by the caller."""
 

@@ -74,6 +74,7 @@ class WorkerDirectory:
         except Error as error:
             log.info("cannot list the workers, so jobs will use the generic kind: %s", error)
             workers = [{}]
+            self._refreshed_at = now()  # A timeout can outlast the cache, and every call would then wait for its own.
         self._has_legacy_workers = any("kinds" not in worker for worker in workers)
         functions = [worker for worker in workers if GENERIC_KIND in worker.get("kinds", ())]
         self._kinds = {kind for worker in functions for kind in worker["kinds"]}
