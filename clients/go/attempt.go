@@ -51,7 +51,7 @@ type attempt struct {
 	signal context.CancelCauseFunc
 	// keepsContext lets the handler's context outlast the attempt.
 	keepsContext atomic.Bool
-	// recalled ends when the cluster wants a workflow back at its next step, in order to cancel it.
+	// recalled is done when the cluster requests that a workflow stop at its next step for cancellation.
 	recalled context.Context
 	recall   context.CancelFunc
 	// stopRequested asks for a touch, which starts the grace period.

@@ -37,7 +37,7 @@ class ResourceMonitor:
         early, middle, late = self._thirds(name, unit)
         if (name, unit) == ("node", "MiB") and late < NODE_CACHES_MIB:
             return False
-        # One jump is no trend. For example, a node has more connections while it leads.
+        # A single jump is not a trend. For example, a node has more connections while it is the leader.
         return middle - early > NOISE[unit] and late - middle > max(NOISE[unit], (middle - early) * SLOWDOWN)
 
     def _describe(self, name: str, unit: str) -> str:

@@ -90,7 +90,7 @@ export interface ActiveJob<Payload = unknown> {
   /** Returns the first of these steps to end, or throws its failure. The other steps are abandoned, and never run again. */
   readonly race: <Steps extends Record<string, Promise<unknown>>>(steps: Steps) => Promise<RaceResult<Steps>>;
   /**
-   * Ends this job, and hands its unique key, its unread signals and its callers over to a new job without steps. The
+   * Ends this job, and transfers its unique key, unread signals and callers to a new job without steps. The
    * promise rejects with `RunEndedError`, which unwinds the handler.
    */
   readonly continueAs: (request: JobRequest) => Promise<never>;

@@ -26,7 +26,7 @@ export class StepActions {
   readonly retrying = new Set<string>();
   /** The steps that have failed in earlier runs, by name. */
   readonly #backoffs = new Map<string, { failures: number; dueAt: number }>();
-  /** The actions that await the end of their backoff, those that can start, and those that have no outcome yet. */
+  /** The actions that are in backoff, ready to start, and awaiting an outcome, respectively. */
   readonly #delayed = new Map<string, StepAction>();
   readonly #unstarted = new Map<string, StepAction>();
   readonly #started = new Map<string, StepAction>();

@@ -20,7 +20,7 @@ export class OutsideWork {
   static #turn: { owner: OutsideWork; before: ResourceCounts } | undefined;
   /** False for a handler that was not expected to call a step. */
   isWatchedFromStart = false;
-  /** What the handler has started, as far as it is not known to have ended. */
+  /** The resources that the handler has started and that may still be active. */
   readonly #started: ResourceCounts = new Map();
 
   /** Attributes no further resources to the handler that ran last. */

@@ -50,7 +50,7 @@ const DEFAULT_GRACE_MS = 5_000;
 const UNSUPPORTED = "the cluster does not support steps; upgrade all nodes, which raises the feature level to 12";
 const NO_CONTINUATIONS = "this needs raftq 0.14.0 (feature level 14); upgrade all nodes, and test with startNode";
 
-/** Why a run ended before its handler did. On its own, `cause` counts as if the handler had thrown it. */
+/** Why a run ended before its handler did. On its own, `cause` is treated as an error from the handler. */
 export interface Interruption {
   cause?: unknown;
   outcome?: Outcome;

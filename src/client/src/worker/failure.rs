@@ -152,7 +152,7 @@ impl Failure {
         self.source.iter().chain(&self.step_source).find_map(|error| error.downcast_ref())
     }
 
-    /// Adds the original error of the failed step. The handler never sees it, because a replay would lack it.
+    /// Adds the original error of the failed step. The handler never sees that error, which is unavailable in a replay.
     pub(super) fn with_step_source(self, task: &Task) -> Self {
         let first = self.source.as_deref().map(|error| error as &dyn Error);
         let cause =

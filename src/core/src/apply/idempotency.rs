@@ -130,7 +130,7 @@ fn find_single_use_response(context: &ApplyContext, key: &IdempotencyKey) -> Key
         return replay_or_conflict(key, StoredResponse::from(*entry));
     }
 
-    // Once the command has run, it is too late to find that there is no room for its response.
+    // Check the capacity for the response first, because a command that has run cannot be rejected.
     let has_capacity =
         context.state.keys.name_count() < limits::KEY_NAMES_MAX || free_single_use_location(context, key).is_some();
     if has_capacity { KeyLookup::New } else { KeyLookup::Rejected(StateCause::TooManyIdempotencyNames.into()) }

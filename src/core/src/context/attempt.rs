@@ -69,7 +69,7 @@ pub fn record_without_lease(job: &mut Job, writer: &mut JobRowWriter, op: usize,
 }
 
 fn put(job: &mut Job, writer: &mut JobRowWriter, op: usize, mut attempt: Attempt) {
-    // An op's attempts form a ring. The oldest leaves first, so that its outputs make room for the new ones.
+    // An op's attempts form a ring buffer. Evict the oldest attempt first to free space for the new outputs.
     let recorded = job.ops[op].runs().recorded;
     let key = keys::Attempt(job.id, op as u32, recorded % limits::ATTEMPTS_KEPT);
     if recorded >= limits::ATTEMPTS_KEPT {

@@ -43,7 +43,7 @@ impl Search<'_> {
         let best = size_preferences(self.state, self.claim)
             .find_map(|larger_than_share| Search { larger_than_share, ..search }.run(self.claim.wanted.queues()));
 
-        // Once the reserved job fits, only a more urgent job goes before it. A lower value is more urgent.
+        // Once the reserved job fits, only a higher-priority job (one with a lower value) can overtake it.
         if let Some(reservation) = &reservation
             && reservation.blockers == 0
             && best.is_none_or(|best| reservation.backfill.priority <= best.priority)

@@ -15,10 +15,10 @@ pub struct FollowerLinks(Mutex<BTreeMap<u64, FollowerLink>>);
 /// How a follower reads the requests on a replication connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicationMode {
-    /// It reads further requests while earlier ones wait for its disk.
+    /// The follower keeps reading while earlier requests wait for disk writes.
     #[default]
     Pipelined,
-    /// It reads a request only after it has answered the previous one, as older versions do.
+    /// The follower reads a request only after responding to the previous request, as older versions do.
     Sequential,
 }
 

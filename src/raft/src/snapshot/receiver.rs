@@ -137,7 +137,7 @@ impl SnapshotReceiver {
         let input = ChunkReader { chunks: receiver, chunk: Bytes::new() };
         let loading = self.snapshots.tasks.spawn_blocking(move || disk.stage(&meta, input));
 
-        // However forwarding ends, it drops the sender. The loader then sees the end of its input, and returns.
+        // Forwarding drops the sender on every exit path. The loader then sees the end of its input, and returns.
         let forwarded = self.snapshots.stopping.run_until_cancelled(forward(chunks, sender)).await;
         let staged = loading.await?;
 

@@ -67,7 +67,7 @@ impl SupervisorDeadline {
                 return;
             }
             Some(CommandPermit { until_ms, extension: None }) => _ = self.send(Boottime::from_ms(until_ms)),
-            // An extended deadline can be far away, so it must be revoked. An ordinary one expires by itself.
+            // An extended deadline can be far away, so it must be revoked. An ordinary deadline just expires.
             None if self.extension.is_some() => _ = self.send(self.until.min(Boottime::now())),
             None => {}
         }

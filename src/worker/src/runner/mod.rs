@@ -501,7 +501,7 @@ impl RunnerInner {
         tails.drain(..surplus);
     }
 
-    /// Records what a message says about the runner as a whole, and passes the message on to its task.
+    /// Updates the runner's shared state from a message, and forwards the message to its task.
     pub(crate) fn deliver(&self, message: FromSupervisor) {
         if let FromSupervisor::Tail { lease, stdout, stderr, ram_mb, is_last: true } = &message {
             self.keep_last_tail(*lease, LiveTail { stdout: stdout.clone(), stderr: stderr.clone(), ram_mb: *ram_mb });

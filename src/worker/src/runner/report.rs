@@ -109,7 +109,7 @@ impl AttemptReport {
     }
 }
 
-/// What the way in which a command ended means for its attempt.
+/// The outcome of an attempt, derived from how its command exited.
 struct ExitSummary {
     failure: Option<FailureReason>,
     exit_code: Option<i32>,

@@ -282,7 +282,7 @@ pub(crate) async fn keep_running(shared: Arc<RunnerInner>, mut supervisor: Super
         let Some(next) = restart(&shared, restart_delay).await else { return };
         supervisor = next;
 
-        // A new supervisor refuses the leader's commands until it has a deadline.
+        // A new supervisor rejects the leader's commands until it has a deadline.
         shared.outbox.set_connected(true);
         shared.resend_deadline();
     }

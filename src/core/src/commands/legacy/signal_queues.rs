@@ -1,4 +1,4 @@
-//! Signals before feature level 14. Each name has its own order, and a wait consumes a signal as soon as it ends.
+//! Signals before feature level 14. Each name has its own order, and a signal is consumed as soon as its wait ends.
 //!
 //! Later levels still drain these queues. They cannot all be converted, because level 12 did not store their names.
 

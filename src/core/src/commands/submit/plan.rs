@@ -209,7 +209,7 @@ impl<'a> BatchPlanner<'a, '_> {
             return Ok(KeyStatus::Taken(JobPlan::Duplicate { spec: spec.clone(), first_position }));
         }
 
-        // A successor also takes the old job's place in its batches, which must leave room for its own.
+        // A successor also inherits the old job's batches, which count toward the limit along with its own.
         let superseded = holder.filter(|holder| conflict::supersedes(context, holder, spec)).map(|holder| holder.id);
         if let Some(id) = superseded {
             context.check_batch_count(id, spec)?;

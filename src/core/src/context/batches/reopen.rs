@@ -1,6 +1,6 @@
 //! Keeps a batch open for the rest of a list whose first jobs are already its members. Applies since feature level 14.
 //!
-//! A request does not say whether more of its list follows. If the batch stayed ended, a new job in a later request
+//! A request does not indicate whether more of its list follows. Without reopening, a new job in a later request
 //! would start another batch, and leave the jobs of the earlier requests behind.
 
 use std::sync::Arc;

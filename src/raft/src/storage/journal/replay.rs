@@ -160,7 +160,7 @@ fn index_older_files(
             return Err(StorageError::corrupt(path, "a log file is missing or has a corrupt header"));
         };
 
-        // The file gets an index of its own, because its notes and some of its records are outdated.
+        // The file gets a separate index, because its notes and some of its records are outdated.
         let mut file_index = JournalIndex::default();
         let end = replay_segment(segment, journal, &mut file_index)?;
         if end.offset <= range.offset {

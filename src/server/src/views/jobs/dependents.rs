@@ -104,7 +104,7 @@ pub fn count_blocked(state: &State, ids: &[JobId], edges_max: usize, is_counted:
     count
 }
 
-/// Returns the jobs that wait for this live job or for one of its groups. The caller pays only for those that it takes.
+/// Returns the jobs that wait for this live job or for one of its groups. The iterator is lazy.
 pub fn waiters_of(state: &State, id: JobId) -> impl Iterator<Item = JobId> {
     let mut returned = BTreeSet::new();
     let group_waiters = Waiters::default().visit_groups_of(state, id).filter(move |waiter| returned.insert(*waiter));

@@ -396,7 +396,7 @@ impl WaitingClaims {
         }
     }
 
-    /// Removes a claim from those that share its key, and wakes the others if there may be a response for them to fetch.
+    /// Removes a claim from its key's list, and wakes the duplicate claims if a response may be available.
     fn remove_from_key(&mut self, key: KeyName, number: u64, last_phase: Phase) {
         let mut duplicates = self.by_key.remove(&key).unwrap_or_default();
         duplicates.remove(&number);

@@ -31,7 +31,7 @@ impl ClaimQueue {
     /// Wakes the oldest claims that would probably receive these jobs, and returns their attempts for the caller to
     /// propose with the jobs.
     pub fn companions_for<'a>(&self, jobs: impl Iterator<Item = &'a Arc<Spec>>, node: &Node) -> Vec<Companion> {
-        // One lock covers choosing a claim and waking it, so that no claim gets two attempts at once.
+        // One lock covers choosing and waking a claim, so that no claim gets two concurrent attempts.
         let mut waiting = self.lock();
         let mut companions = Vec::new();
         let mut ready_jobs = jobs.filter(|spec| spec.when == StartTime::Now && spec.awaited().next().is_none());

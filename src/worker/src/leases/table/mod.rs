@@ -249,7 +249,7 @@ impl LeaseTable {
             entry.stage = LeaseStage::Waiting;
         }
 
-        // Older jobs went back to the queue after this one was claimed, and it must not overtake them.
+        // Older jobs were requeued after this job was claimed, and this job must not overtake them.
         if self.has_declined_all {
             self.decline(lease);
         }
