@@ -332,6 +332,8 @@ rules! {
         reliable_compensation,
         /// A claim holds a job whose batch has reached its failure limit, if that hold was postponed.
         claims_respect_halts,
+        /// A deploy can declare the settings of queues.
+        declared_queues,
     }
 }
 

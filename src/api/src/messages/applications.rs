@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
-    deploy::{DeclaredLimit, DeployChange},
+    deploy::{DeclaredLimit, DeclaredQueue, DeployChange},
     limits::truncate_for_quote,
     rate::Rate,
     refusal::Refusal,
@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::schedule::{ScheduleRequest, ScheduleView};
-use crate::json::object;
 #[cfg(test)]
 use crate::openapi::schema;
+use crate::{PauseRequest, json::object};
 
 /// Everything that an application declares.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -27,6 +27,12 @@ pub struct DeployRequest {
     /// The limit groups by name. Each has a concurrency limit such as `4`, a rate such as `50/s`, or a list with both.
     #[serde(deserialize_with = "object::or_absent")]
     pub limits: BTreeMap<Arc<str>, DeclaredLimitSpec>,
+    /// The settings of queues by name, without `paused` and `for_ms`. They require the role `admin`, and `prune` never
+    /// removes them.
+    ///
+    /// Requires feature level 14.
+    #[serde(deserialize_with = "object::or_absent", skip_serializing_if = "BTreeMap::is_empty")]
+    pub queues: BTreeMap<Arc<str>, PauseRequest>,
     /// Removes what the application declared before and no longer declares.
     #[serde(deserialize_with = "object::or_absent")]
     pub prune: bool,
@@ -50,7 +56,7 @@ schema::implement!(DeclaredLimitSpec, |_| {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Deployed"))]
 pub struct DeployResponse {
-    /// The schedules and then the limit groups, each sorted by name.
+    /// The schedules, the limit groups and then the queues, each sorted by name.
     pub changes: Vec<DeployChange>,
 }
 
@@ -61,6 +67,22 @@ pub struct OwnedSchedule {
     pub schedule: ScheduleView,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub application: Option<Arc<str>>,
+}
+
+impl DeployRequest {
+    pub fn declared_queues(&self) -> Result<BTreeMap<Arc<str>, DeclaredQueue>, Refusal> {
+        let mut queues = BTreeMap::new();
+        for (name, settings) in &self.queues {
+            // Every deploy would otherwise undo an operator's decision.
+            if settings.paused.is_some() || settings.for_ms.is_some() {
+                let hint = "a deploy cannot pause or resume a queue: use `raftq pause` or `raftq resume`";
+                return Err(Refusal::invalid(format!("queues.{}", truncate_for_quote(name)), hint));
+            }
+            let retention = settings.retention_change().unwrap_or_default();
+            queues.insert(name.clone(), DeclaredQueue { fair: settings.fair, retention });
+        }
+        Ok(queues)
+    }
 }
 
 impl DeclaredLimitSpec {

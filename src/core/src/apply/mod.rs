@@ -172,6 +172,7 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
         }
         Command::Schedule(change) => commands::schedule::change_schedule(context, change),
         Command::Deploy(deploy) => commands::deploy::deploy(context, deploy),
+        Command::DeployWithQueues(deploy, queues) => commands::deploy::deploy_with_queues(context, deploy, queues),
         Command::Retention { queue, change } => commands::queue_retention::configure(context, queue, change),
         Command::Forget { resource_group } => {
             commands::placement::learn::remove_resource_group(context, resource_group)

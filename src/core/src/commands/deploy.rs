@@ -2,15 +2,18 @@
 //!
 //! A deploy is planned completely before anything changes. It therefore applies entirely or not at all, and a dry run
 //! gets the same response as the deploy itself.
+//!
+//! A deploy can also change the settings of queues. A queue has no owner and is never pruned, because applications
+//! share queues, and returning one to the cluster's retention could delete its jobs.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     access::denial::ALL_QUEUES,
     applied::CommandResponse,
     codec,
     command::{Definition, Deploy, LimitChange},
-    deploy::{DeclaredLimit, DeployAction, DeployChange, DeployedType},
+    deploy::{DeclaredLimit, DeclaredQueue, DeployAction, DeployChange, DeployedType},
     job::Spec,
     limits,
     refusal::{ClusterLimit, FieldCause, Refusal, StateCause},
@@ -18,7 +21,10 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::{admin::limit, schedule},
+    commands::{
+        admin::{fair, limit},
+        queue_retention, schedule,
+    },
     context::ApplyContext,
     rows::LimitOwner,
 };
@@ -27,8 +33,14 @@ use crate::{
 /// [`limits::DEPLOYED_BYTES_MAX`], and the next deploy must still be able to replace them.
 const READ_BYTES_MAX: usize = 2 * limits::DEPLOYED_BYTES_MAX;
 
+type DeclaredQueues = BTreeMap<Arc<str>, DeclaredQueue>;
+
 pub fn deploy(context: &mut ApplyContext, deploy: &Deploy) -> CommandResponse {
-    let changes = match plan(context, deploy) {
+    deploy_with_queues(context, deploy, &DeclaredQueues::new())
+}
+
+pub fn deploy_with_queues(context: &mut ApplyContext, deploy: &Deploy, queues: &DeclaredQueues) -> CommandResponse {
+    let changes = match plan(context, deploy, queues) {
         Ok(changes) => changes,
         Err(refusal) => return CommandResponse::Refused(refusal),
     };
@@ -41,16 +53,18 @@ pub fn deploy(context: &mut ApplyContext, deploy: &Deploy) -> CommandResponse {
                 _ if *action == DeployAction::Obsolete => {}
                 DeployedType::Schedule => apply_schedule(context, deploy, name, *action),
                 DeployedType::Limit => apply_limit(context, deploy, name),
+                DeployedType::Queue => apply_queue(context, name, &queues[name]),
             }
         }
     }
     CommandResponse::Deployed(changes)
 }
 
-fn plan(context: &ApplyContext, deploy: &Deploy) -> Result<Vec<DeployChange>, Refusal> {
+fn plan(context: &ApplyContext, deploy: &Deploy, queues: &DeclaredQueues) -> Result<Vec<DeployChange>, Refusal> {
     limits::check_name("name", &deploy.application)?;
     let mut changes = plan_schedules(context, deploy)?;
     changes.extend(plan_limits(context, deploy)?);
+    changes.extend(plan_queues(context, queues)?);
     Ok(changes)
 }
 
@@ -166,6 +180,36 @@ fn limit_change(context: &ApplyContext, name: &str, new: DeclaredLimit) -> Limit
     }
 }
 
+fn plan_queues(context: &ApplyContext, queues: &DeclaredQueues) -> Result<Vec<DeployChange>, Refusal> {
+    limits::check_count("queues", queues.len(), limits::DEPLOYED_ITEMS_MAX)?;
+    let state = &*context.state;
+    let mut fair_queues = state.turns.fair_queues().len();
+    let mut retained_queues = state.retention.all().len();
+
+    let mut changes = Vec::new();
+    for (name, declared) in queues {
+        limits::check_queue("queues", name)?;
+        context.authorize_new_job(name, None)?;
+        declared.retention.check().map_err(|refusal| refusal.within(&format!("queues.{name}")))?;
+
+        let was_fair = state.turns.is_fair(name);
+        let has_new_fairness = declared.fair == Some(!was_fair);
+        let has_new_retention = changes_retention(context, name, declared);
+        fair_queues += usize::from(has_new_fairness && !was_fair);
+        retained_queues += usize::from(has_new_retention && !state.retention.all().contains_key(name));
+        limits::check_count("queues", fair_queues.max(retained_queues), limits::QUEUES_MAX)?;
+
+        let action = if has_new_fairness || has_new_retention { DeployAction::Update } else { DeployAction::Unchanged };
+        changes.push(DeployChange { item_type: DeployedType::Queue, name: name.clone(), action });
+    }
+    Ok(changes)
+}
+
+fn changes_retention(context: &ApplyContext, queue: &str, declared: &DeclaredQueue) -> bool {
+    let old = context.state.retention.get(queue).settings;
+    declared.retention.applied_to(old) != old
+}
+
 fn check_owner(deploy: &Deploy, name: &str, owner: Option<&Arc<str>>) -> Result<(), Refusal> {
     match owner.filter(|owner| **owner != deploy.application) {
         Some(owner) => Err(StateCause::OwnedByApplication { name: name.into(), application: (&**owner).into() }.into()),
@@ -198,4 +242,14 @@ fn apply_limit(context: &mut ApplyContext, deploy: &Deploy, name: &Arc<str>) {
     limit::apply_change(context, name, &change);
     let owner = declared.map(|declared| LimitOwner { application: deploy.application.clone(), declared });
     context.state.owners.set_limit(&mut context.state.changes, name, owner);
+}
+
+/// The plan has made the checks of both commands, so neither is rejected.
+fn apply_queue(context: &mut ApplyContext, name: &Arc<str>, declared: &DeclaredQueue) {
+    if let Some(is_fair) = declared.fair {
+        fair::set_fair(context, name, is_fair);
+    }
+    if changes_retention(context, name, declared) {
+        queue_retention::configure(context, name, &declared.retention);
+    }
 }

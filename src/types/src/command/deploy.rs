@@ -1,10 +1,10 @@
-//! What a deploy declares about limit groups, and what it reports (docs/guides/production.md).
+//! What a deploy declares about limit groups and queues, and what it reports (docs/guides/production.md).
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::rate::Rate;
+use crate::{rate::Rate, retention::RetentionChange};
 
 /// The settings that an application declares for a limit group. An operator can set the other one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,13 +13,21 @@ pub struct DeclaredLimit {
     pub rate: Option<Rate>,
 }
 
-/// What a deploy can own.
+/// The settings that an application declares for a queue. The others stay unchanged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeclaredQueue {
+    pub fair: Option<bool>,
+    pub retention: RetentionChange,
+}
+
+/// What a deploy can declare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum DeployedType {
     Schedule,
     Limit,
+    Queue,
 }
 
 /// What a deploy does with one name. `obsolete`: the application no longer declares it, but `prune` is false.
@@ -34,7 +42,7 @@ pub enum DeployAction {
     Obsolete,
 }
 
-/// The effect of a deploy on one schedule or limit group.
+/// The effect of a deploy on one schedule, limit group or queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct DeployChange {

@@ -109,6 +109,8 @@ impl Command {
             Self::Schedule(change) => change.facts(),
             // The queues that a deploy needs depend on what it replaces, so the command checks them.
             Self::Deploy(_) => facts("deploy", Operate, Large).requires(|rules| rules.applications, "a deploy"),
+            Self::DeployWithQueues(..) => facts("deploy", AccessAction::Administer, Large)
+                .requires(|rules| rules.declared_queues, "a deploy with queues"),
 
             Self::Pause { queue, .. } => pause_facts(queue.as_ref()),
             Self::PauseFor { queue, .. } => pause_facts(queue.as_ref()).requires(|rules| rules.timed_pauses, "for_ms"),

@@ -101,7 +101,9 @@ impl Command {
             Self::Schedule(
                 ScheduleChange::Put { definition, .. } | ScheduleChange::PutUnlessDeployed { definition, .. },
             ) => definition.spec.check_level(level),
-            Self::Deploy(deploy) => deploy.schedules.values().try_for_each(|it| it.spec.check_level(level)),
+            Self::Deploy(deploy) | Self::DeployWithQueues(deploy, _) => {
+                deploy.schedules.values().try_for_each(|it| it.spec.check_level(level))
+            }
             Self::SignalByKey { job: Some(spec), .. } => spec.check_level(level),
             Self::Chunk { command, .. }
             | Self::IfVersion { command, .. }

@@ -20,7 +20,11 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use self::{deploy::DeclaredLimit, retention::RetentionChange, workflow::Signal};
+use self::{
+    deploy::{DeclaredLimit, DeclaredQueue},
+    retention::RetentionChange,
+    workflow::Signal,
+};
 pub use crate::command::{registry::*, worker::*};
 use crate::{
     access::{AuthMode, Roles, TokenId, TokenPurpose},
@@ -269,6 +273,8 @@ pub enum Command {
         queue: Arc<str>,
         change: RetentionChange,
     },
+    /// Requires feature level 14.
+    DeployWithQueues(Box<Deploy>, BTreeMap<Arc<str>, DeclaredQueue>),
 }
 
 /// A member that leaves its batch, and the member that takes its place, if any.

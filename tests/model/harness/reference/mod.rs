@@ -229,7 +229,7 @@ impl Model {
             Command::Signal { .. } | Command::SignalByKey { .. } | Command::RetryFrom { .. } => {
                 unreachable!("workflows/ has the tests of steps")
             }
-            Command::Deploy(_) | Command::Retention { .. } => {
+            Command::Deploy(_) | Command::DeployWithQueues(..) | Command::Retention { .. } => {
                 unreachable!("src/core/src/testing/ has the tests of these commands")
             }
             Command::As(..) | Command::Anonymous(_) | Command::Token(_) | Command::AuthMode(_) => {

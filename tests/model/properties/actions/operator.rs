@@ -3,7 +3,7 @@
 use raftq_types::{
     access::{AuthMode, Role, Roles},
     command::{Command, Definition, Deploy, NewToken, PolicyChange, TokenChange, TokenEdit},
-    deploy::DeclaredLimit,
+    deploy::{DeclaredLimit, DeclaredQueue},
     retention::{Deletion, RetentionChange},
     schedule::{Missed, Overlap, Timing},
     settings::ClusterPolicy,
@@ -81,7 +81,11 @@ pub fn deploy(run: &mut Run) {
         prune: run.random.random(),
         dry_run: run.random.random_bool(0.2),
     };
-    if run.replica.state.rules().applications {
+    if run.replica.state.rules().declared_queues && deploy.prune {
+        let retention = RetentionChange { failed_jobs_max: Some(Some(2)), ..RetentionChange::default() };
+        let queues = [("default".into(), DeclaredQueue { fair: Some(&*deploy.application == "shop"), retention })];
+        run.send("ops", Command::DeployWithQueues(Box::new(deploy), queues.into()));
+    } else if run.replica.state.rules().applications {
         run.send("ops", Command::Deploy(Box::new(deploy)));
     }
 }

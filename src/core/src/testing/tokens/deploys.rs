@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftq_types::{
     command::Deploy,
-    deploy::{DeclaredLimit, DeployAction},
+    deploy::{DeclaredLimit, DeclaredQueue, DeployAction},
     limits,
 };
 
@@ -55,6 +55,29 @@ fn deploy_with_narrow_token_changes_only_its_queues_and_no_limits() {
     }
     assert_eq!((bench.state.schedules().clone(), bench.state.owners().clone()), before);
     assert_eq!(send(&mut bench, "bbbbbbbb", deploy("ci", &["build"])), Ok(vec![DeployAction::Create]));
+}
+
+#[test]
+fn deploy_with_queues_needs_an_administrator_and_changes_everything_or_nothing() {
+    let mut bench = bench();
+    token(&mut bench, "aaaaaaaa", &[Role::Admin], &[]);
+    token(&mut bench, "bbbbbbbb", &[Role::Operate], &[]);
+    let fair = DeclaredQueue { fair: Some(true), ..DeclaredQueue::default() };
+
+    for (name, other_queue, dry_run, is_applied) in [
+        ("bbbbbbbb", "test", false, false),
+        ("aaaaaaaa", "no such name", false, false),
+        ("aaaaaaaa", "test", true, false),
+        ("aaaaaaaa", "test", false, true),
+    ] {
+        let queues = [("build".into(), fair), (other_queue.into(), fair)].into();
+        let declared = Box::new(Deploy { dry_run, ..deploy("ci", &["build"]) });
+        let response = by(&mut bench, name, Command::DeployWithQueues(declared, queues));
+
+        assert_eq!(matches!(response, CommandResponse::Deployed(_)), is_applied || dry_run, "{response:?}");
+        assert_eq!(bench.state.turns.is_fair("build"), is_applied);
+        assert_eq!(bench.state.owners().is_deployed("build"), is_applied);
+    }
 }
 
 #[test]

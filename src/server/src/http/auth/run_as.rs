@@ -24,7 +24,9 @@ pub fn apply_run_as(command: &mut Command, user: &str, rules: &Rules) {
         Command::Schedule(
             ScheduleChange::Put { definition, .. } | ScheduleChange::PutUnlessDeployed { definition, .. },
         ) => force(&mut definition.spec),
-        Command::Deploy(deploy) => deploy.schedules.values_mut().for_each(|definition| force(&mut definition.spec)),
+        Command::Deploy(deploy) | Command::DeployWithQueues(deploy, _) => {
+            deploy.schedules.values_mut().for_each(|definition| force(&mut definition.spec));
+        }
         Command::SignalByKey { job: Some(spec), .. } => force(spec),
         Command::IfVersion { command, .. } => apply_run_as(command, user, rules),
         _ => {}

@@ -26,7 +26,9 @@ pub async fn deploy(
     NamePath(name): NamePath,
     WithBody(call, request): WithBody<DeployRequest>,
 ) -> JsonResult<DeployResponse> {
-    let DeployRequest { schedules, limits: limit_specs, prune, dry_run } = request;
+    let queues = request.declared_queues()?;
+    let DeployRequest { schedules, limits: limit_specs, prune, dry_run, .. } = request;
+    limits::check_count("queues", queues.len(), limits::DEPLOYED_ITEMS_MAX)?;
     limits::check_count("schedules", schedules.len(), limits::DEPLOYED_ITEMS_MAX)?;
     limits::check_count("limits", limit_specs.len(), limits::DEPLOYED_ITEMS_MAX)?;
     let mut deploy = Deploy { application: name.into(), prune, dry_run, ..Deploy::default() };
@@ -38,7 +40,8 @@ pub async fn deploy(
     let (names, definitions): (Vec<_>, Vec<_>) = checked.into_iter().unzip();
     let definitions = try_join_all(definitions.into_iter().map(|checked| with_environment(&call, checked))).await?;
     deploy.schedules = names.into_iter().zip(definitions).collect();
-    let command = Command::Deploy(Box::new(deploy));
+    let deploy = Box::new(deploy);
+    let command = if queues.is_empty() { Command::Deploy(deploy) } else { Command::DeployWithQueues(deploy, queues) };
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
     let CommandResponse::Deployed(changes) = committed.answer else { return Err(ApiError::unexpected_result()) };
