@@ -22,7 +22,6 @@ class Promise(Enum):
     INDEPENDENT_BACKOFF = "Independent backoff"
     TRANSPARENT_SUSPENSION = "Transparent suspension"
     OWNED_FAILURES = "Owned failures"
-    VALUES_AFTER_PAUSES = "Values after work outside steps"
     ANY_SIZE = "Independence of size"
     ANY_SPLIT = "Independence of splitting"
     CONVERGENT_TABLES = "Convergent tables"
@@ -32,7 +31,6 @@ class Promise(Enum):
 
 #: A violation of these promises is reported, but fails no test. When one holds, move its sentence to the guarantees page.
 NOT_YET_KEPT = {
-    Promise.VALUES_AFTER_PAUSES: "A value arrives even if a concurrent branch emits it after waiting outside any step.",
     Promise.ANY_SIZE: "The number of jobs that a change affects alters only its duration, and never which jobs start.",
     Promise.CONVERGENT_TABLES: "After any edits and repairs, a table has the results of its final form submitted once.",
     Promise.CONVERGENT_PIPELINES: "After any edits and repairs, a pipeline has the results of its final form submitted once.",

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from runner.markers import function_workers
 from runner.messages import Request, Response
 from runner.proxy import Forward
@@ -85,6 +87,29 @@ def test_replay_keeps_log_lines_after_new_outcomes_and_removed_steps(scenario: S
         result_of(scenario, job_id)
     assert {"left", "right"} <= set(log_lines(scenario, concurrent))
     assert [line for line in log_lines(scenario, shortened) if line in ("begin", "new")] == ["begin", "new"]
+
+
+@pytest.mark.only("python", "python-process", "typescript")
+def test_replay_sends_value_that_earlier_run_did_not_reach(scenario: Scenario) -> None:
+    # A branch that has not come this far looks the same to a replay as code that a deploy adds.
+    late = {"if": str(scenario.release_file), "then": [{"emit": "late"}], "else": []}
+    rest = [{"run": "draft"}, {"wait": "review"}, {"emit": "end"}]
+    appended = enqueue(scenario, {"emit": "begin"}, late, *rest)
+    inserted = enqueue(scenario, late, {"emit": "begin"}, *rest)
+    changed = enqueue(scenario, late | {"else": [{"emit": "early"}]}, *rest)
+    jobs = (appended, inserted, changed)
+    worker = scenario.worker()
+    for job_id in jobs:
+        wait_until_suspended_at(scenario, job_id, "review")
+
+    scenario.release()
+    for job_id in jobs:
+        send_signal(scenario, job_id, "review")
+    assert [worker.ok("stream", job=job_id)["values"] for job_id in jobs] == [
+        ["begin", "late", "end"],
+        ["begin", "late", "begin", "end"],
+        ["early", "end"],
+    ]
 
 
 def test_workflow_that_released_worker_suspended_resumes(scenario: Scenario) -> None:

@@ -149,7 +149,7 @@ test("record_steps_after_an_unconfirmed_value_never_silences_that_value", () => 
     const call = takeCall(lease);
     return call.log ?? call.receipt;
   });
-  assert.deepEqual(calls, [[{ value: 1 }], [{ value: 1 }], { received: 0 }]);
+  assert.deepEqual(calls, [[{ value: 1 }], [{ value: 1 }], { received: 0, emitted: 0, checksum: 0 }]);
 });
 
 test("reject_suspension_ends_the_attempt_according_to_the_code", () => {

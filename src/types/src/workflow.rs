@@ -16,7 +16,7 @@ use crate::{
     job::{Json, Status},
 };
 pub use crate::{
-    command::receipt::Receipt,
+    command::receipt::{EmittedValues, Receipt},
     command::workflow::{AnnouncedStep, ClosedStep, NewStep, NewSteps, RunReport, Signal, StepAction, StepCause},
     job::{
         lineage::{Handover, HandoverCause, Lineage},

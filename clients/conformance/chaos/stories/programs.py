@@ -8,7 +8,7 @@ from runner.messages import Json
 from runner.scenario import FINAL_STATUSES
 
 from ..harness.deployment import EPHEMERAL_QUEUE, PENDING_WORK_MS
-from ..harness.story import Story
+from ..harness.story import STREAM_LANGUAGES, Story
 from ..promises import Promise
 from .signals import NAMES, any_signal
 
@@ -152,8 +152,9 @@ def failed_child(story: Story) -> None:
 def _check_stream(story: Story, job: int, program: Program) -> None:
     values = story.emitted_values(job)
     for name in program.leaves:
-        promise = Promise.VALUES_AFTER_PAUSES if name in program.concurrent_pauses else Promise.COMPLETE_STREAMS
-        story.expect(promise, name in values, f"the stream of job {job} lacks {name}")
+        # Clients without streams write log lines instead, which have no checksum.
+        if story.language in STREAM_LANGUAGES or name not in program.concurrent_pauses:
+            story.expect(Promise.COMPLETE_STREAMS, name in values, f"the stream of job {job} lacks {name}")
 
 
 def _check_steps(story: Story, job: int, program: Program) -> None:

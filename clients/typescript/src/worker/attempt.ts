@@ -13,6 +13,7 @@ import type { Submitter } from "../submit/submitter.js";
 import { monotonicNow } from "../timers.js";
 import { Call } from "../transport/call.js";
 import type { Capabilities, Grant, WireStepPage } from "../wire.js";
+import { EmittedValues } from "../workflow/emitted.js";
 import { isCausedByRunEnd, StepFailedError } from "../workflow/errors.js";
 import type { ReplayQuery } from "../workflow/follower.js";
 import { type HistoryCache, readPages, StepHistory } from "../workflow/history.js";
@@ -99,6 +100,7 @@ export class Attempt implements ActiveJob {
   #history: StepHistory | undefined;
   /** Created by the first step, unless the job already has steps. */
   #run: WorkflowRun | undefined;
+  #emitted: EmittedValues | undefined;
   #abandonHandler: ((outcome: Outcome) => void) | undefined;
   /** Created on first use, because a signal costs more than the rest of a short job. */
   #controller: AbortController | undefined;
@@ -158,7 +160,8 @@ export class Attempt implements ActiveJob {
     // A step that has timed out or lost a race must not mix its values with those of its successor.
     if (action?.abortReason && !action.isRunning) return;
     const json = `{"value":${valueJson}${action ? `,"step":${JSON.stringify(action.name)}` : ""}}`;
-    this.#output({ type: "emit", slot: this.#slot, json });
+    if (action) this.#sendValue(json);
+    else this.#emitOutsideSteps(json);
   };
   readonly step: ActiveJob["step"] = (name, action, options = {}) =>
     this.#workflow.step(name, action, options) as never;
@@ -256,6 +259,7 @@ export class Attempt implements ActiveJob {
       work: this.#work,
       readReplay: (query, signal) => this.#read("replay", query, signal),
       failures: () => this.failures ?? 0,
+      emittedValues: () => this.#emitted?.receiptFields,
       abortReason: () => {
         session.receivePending();
         return this.#abortReason;
@@ -326,6 +330,7 @@ export class Attempt implements ActiveJob {
   /** Returns the attempt's outcome, which is the handler's only if no step has ended the run. */
   async #concludeRun(run: WorkflowRun, handlerOutcome: Outcome): Promise<Outcome> {
     const { interruption } = run;
+    if (!interruption || interruption.continuation) this.#emitted?.repeatIfInDoubt();
     if (interruption?.continuation) return this.#concludeContinuation(run, interruption.continuation);
     if (!interruption) run.replay.end();
     else if (!isCausedByRunEnd(this.failureCause)) run.suspension.onLateProgress();
@@ -421,6 +426,19 @@ export class Attempt implements ActiveJob {
     const original = this.#grant.job.final_run?.reason;
     const isOriginal = error instanceof StepFailedError && error.reason === original;
     return isOriginal && REASONS_KEPT_BY_FINAL_RUN.includes(original) ? original : reasonOf(error);
+  }
+
+  #emitOutsideSteps(json: string): void {
+    this.#emitted ??= new EmittedValues(this.#grant.replay ?? undefined, (value) => this.#sendValue(value));
+    const wasSent = this.#emitted.add(json, {
+      isReplaying: this.isReplaying,
+      followsOutsideWork: !this.#work.isInTurn,
+    });
+    if (!wasSent) this.#run?.replay.holdOutput(() => this.#sendValue(json));
+  }
+
+  #sendValue(json: string): void {
+    this.#send({ type: "emit", slot: this.#slot, json });
   }
 
   #output(message: SessionMessage): void {

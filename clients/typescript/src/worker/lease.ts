@@ -285,7 +285,7 @@ export class Lease {
   /** After the grace period, the cluster accepts no more lines, so the next replay has to repeat them. */
   #limitReceipt<Call extends StepCall | Outcome>(call: Call): Call {
     if (this.end !== "grace_ended" || !("receipt" in call) || !call.receipt) return call;
-    return { ...call, receipt: { ...call.receipt, received: 0 } };
+    return { ...call, receipt: { ...call.receipt, received: 0, emitted: 0, checksum: 0 } };
   }
 
   /** Like an outcome, a finished step is worth sending after the local deadline. */

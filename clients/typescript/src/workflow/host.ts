@@ -1,7 +1,7 @@
 /** What a workflow run needs from its attempt. */
 
 import type { JobRequest } from "../definition.js";
-import type { Grant } from "../wire.js";
+import type { Grant, WireReceipt } from "../wire.js";
 import type { JobAbortedError } from "../worker/outcomes.js";
 import type { StepCall } from "../worker/protocol.js";
 import type { ReplayReader } from "./follower.js";
@@ -20,6 +20,8 @@ export interface WorkflowHost {
   readonly readReplay: ReplayReader;
   /** The retries that the job has used. */
   failures(): number;
+  /** What a receipt says about the values that the handler has emitted. */
+  emittedValues(): WireReceipt | undefined;
   abortReason(): JobAbortedError | undefined;
   /** Whether a graceful stop of the worker or of this run has begun. */
   isStopping(): boolean;

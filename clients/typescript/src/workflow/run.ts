@@ -521,7 +521,8 @@ export class WorkflowRun {
     if (!this.suspension.mightHaveWork) this.#receipts.markReacted();
 
     const compensating = running.some(({ options }) => options.compensation);
-    return { ...this.#receipts.toReceipt(), withdrawn: this.#receipts.withdrawWaitsFor(steps), compensating };
+    const withdrawn = this.#receipts.withdrawWaitsFor(steps);
+    return { ...this.#receipts.toReceipt(), ...this.host.emittedValues(), withdrawn, compensating };
   }
 
   /** Opens and follows the waits, or suspends the run. */

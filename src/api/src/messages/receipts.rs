@@ -50,6 +50,12 @@ pub struct ReplayState {
     /// An earlier run has received the outcomes below this order. Absent if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub received: Option<u64>,
+    /// The highest `emitted` of the earlier receipts. Absent if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub emitted: Option<u64>,
+    /// The `checksum` that came with that number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checksum: Option<u32>,
     /// The waits whose signals no handler has received.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unread: Vec<Arc<str>>,
@@ -79,6 +85,12 @@ pub struct Receipt {
     /// One more than the highest `order` that the handler has received.
     #[serde(deserialize_with = "object::or_absent")]
     pub received: u64,
+    /// The number of values that the handler has emitted outside steps in this run, including its replay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub emitted: Option<u64>,
+    /// A checksum of those values that does not depend on their order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checksum: Option<u32>,
     /// The waits whose signals the handler has received.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
     #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
@@ -187,6 +199,7 @@ impl Receipt {
     fn into_queue(self) -> Result<workflow::Receipt, Refusal> {
         let receipt = workflow::Receipt {
             received: self.received,
+            emitted: workflow::EmittedValues { count: self.emitted.unwrap_or(0), checksum: self.checksum.unwrap_or(0) },
             read: self.read,
             held: self.held,
             withdrawn: self.withdrawn,

@@ -14,6 +14,7 @@ use crate::{
 pub struct Receipt {
     /// The handler has received the outcomes below this order.
     pub received: u64,
+    pub emitted: EmittedValues,
     /// The waits whose signals the handler has received.
     pub read: Vec<Arc<str>>,
     /// The waits that the handler has called but not awaited, which keep their signals.
@@ -32,6 +33,14 @@ pub struct Receipt {
     pub resume: bool,
     /// The longest duration of a suspension.
     pub resume_after_ms: Option<u64>,
+}
+
+/// The values that a run has emitted outside steps. A replay compares its own values with them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EmittedValues {
+    pub count: u64,
+    /// Only workers interpret the checksum.
+    pub checksum: u32,
 }
 
 impl Receipt {

@@ -12,6 +12,7 @@ use crate::{
     ids::{ClusterMs, LeaseId, WallMs},
     job::{Job, NotBefore},
     limits,
+    workflow::EmittedValues,
 };
 
 /// Extends [`Workflow`], whose stored layout cannot gain fields.
@@ -36,6 +37,8 @@ pub struct StepState {
     pub compensation: Compensation,
     /// A handler has received the outcomes below this order. Requires feature level 14, as do the following fields.
     pub received: Option<u64>,
+    /// The values of the run that has emitted the most, unless a worker without receipts has run the job since.
+    pub emitted: Option<EmittedValues>,
     /// The steps that have failed and will run again.
     pub backoffs: Vec<StepBackoff>,
     /// The end of a delay that any of the job's waits cuts short.
@@ -50,7 +53,7 @@ pub struct StepState {
 extended_layout!(StepState {
     generation, changes, has_outcome_worker, has_closed_steps, running, reached, [final_run], has_used_final_run,
     compensation
-} adds { (received, backoffs, resumes_at, has_reserve, lost_final_runs, run) });
+} adds { (received, emitted, backoffs, resumes_at, has_reserve, lost_final_runs, run) });
 
 /// What the cluster knows about the latest run. Each grant starts over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +111,14 @@ pub enum Compensation {
 }
 
 impl StepState {
+    /// Stores how far a run has come. A receipt from the middle of a replay, or a late duplicate, takes nothing back.
+    pub fn advance(&mut self, received: u64, emitted: EmittedValues) {
+        self.received = self.received.max(Some(received));
+        if self.emitted.is_none_or(|stored| emitted.count >= stored.count) {
+            self.emitted = Some(emitted);
+        }
+    }
+
     /// Forgets the steps of the op that has succeeded.
     pub(super) fn begin_op(&mut self) {
         *self = Self { generation: self.generation.wrapping_add(1), changes: self.changes, ..Self::default() };

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import threading
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from .._transport.clock import now
 from .._transport.request import to_json
 from .error_text import ERROR_BYTES_MAX, head
 from .outcomes import Fail
+from .workflow._emitted import EmittedValues
 from .workflow.methods import WorkflowMethods
 
 if TYPE_CHECKING:
@@ -30,11 +33,13 @@ LEVELS_MAX = 100
 VALUES_PER_TOUCH = 1000
 VALUE_BYTES_PER_TOUCH = 256 << 10
 
+_first_value = threading.Lock()
+
 
 class TaskUpdates(WorkflowMethods):
     """The part of `Task` that queues updates for its lease holder."""
 
-    __slots__ = ("_dropped", "_log_seq", "_news", "has_values", "has_warned", "told_at")
+    __slots__ = ("_dropped", "_emitted", "_log_seq", "_news", "has_values", "has_warned", "told_at")
 
     def __init__(self, client: Client | None) -> None:
         super().__init__(client)
@@ -43,6 +48,7 @@ class TaskUpdates(WorkflowMethods):
         #: The fields for which a dropped value has been logged.
         self._dropped: tuple[str, ...] = ()
         self._log_seq = 0
+        self._emitted: EmittedValues | None = None
         #: Whether the pending updates include emitted values, which must not wait for a timer.
         self.has_values = False
         #: Whether a warning about an update after the outcome was logged.
@@ -74,9 +80,11 @@ class TaskUpdates(WorkflowMethods):
         if why is not None:
             raise ValueError(f"cannot emit the value: {why}; emit it in parts")
         step = None if self._workflow is None else self._workflow.origin_step
+        if step is None:
+            self._emit_outside_steps(to_json({"value": value}).decode())
         # A thread cannot be stopped, so it can outlive a step that has timed out or lost its race.
-        if step is None or step.stop_cause is None:
-            self._tell_once("value", to_json({"value": value} if step is None else {"value": value, "step": step.name}).decode())
+        elif step.stop_cause is None:
+            self._tell_once("value", to_json({"value": value, "step": step.name}).decode())
 
     @property
     def has_news(self) -> bool:
@@ -131,6 +139,19 @@ class TaskUpdates(WorkflowMethods):
     @property
     def _task(self) -> Task:
         return cast("Task", self)
+
+    def _emit_outside_steps(self, text: str) -> None:
+        is_concurrent = self.scope is None or not self.scope.is_main_branch(self.asyncio_task)
+        if not self._emitted_values.add(text, is_replaying=self.is_replaying, is_concurrent=is_concurrent):
+            self._run.hold_update("value", text)
+
+    @property
+    def _emitted_values(self) -> EmittedValues:
+        """Created on first use, because most jobs have neither steps nor values."""
+        with _first_value:
+            if self._emitted is None:
+                self._emitted = EmittedValues(self._task.claimed.get("replay") or {}, partial(self.tell, "value"))
+            return self._emitted
 
     def _tell_once(self, name: str, text: str) -> None:
         """Like `tell`, for an update that a replay must not repeat."""

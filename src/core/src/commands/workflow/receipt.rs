@@ -19,7 +19,7 @@ pub fn acknowledge(context: &mut ApplyContext, target: AuthorizedJob, receipt: O
     let Some(receipt) = receipt else { return assume_receipt(context, target) };
 
     context.change_silently(target, |job, _| {
-        job.update_step_state(|state| state.received = state.received.max(Some(receipt.received)));
+        job.update_step_state(|state| state.advance(receipt.received, receipt.emitted));
     });
     for wait in find_steps(context, target.id(), &receipt.read) {
         mailbox::mark_read(context, wait);
@@ -30,7 +30,7 @@ pub fn acknowledge(context: &mut ApplyContext, target: AuthorizedJob, receipt: O
 pub fn note_run(context: &mut ApplyContext, target: AuthorizedJob, receipt: &Receipt) {
     context.change_silently(target, |job, _| {
         let state = job.step_state_mut();
-        state.received.get_or_insert(receipt.received);
+        state.advance(receipt.received, receipt.emitted);
         state.run.sends_receipts = true;
         state.run.has_compensated |= receipt.compensating;
 
@@ -91,7 +91,11 @@ fn assume_receipt(context: &mut ApplyContext, target: AuthorizedJob) {
     }
 
     if context.state.live[&id].step_state().is_some_and(|state| state.received.is_some()) {
-        context.change_silently(target, |job, _| job.step_state_mut().received = None);
+        context.change_silently(target, |job, _| {
+            let state = job.step_state_mut();
+            state.received = None;
+            state.emitted = None;
+        });
     }
 }
 

@@ -74,6 +74,10 @@ impl HistoryReader {
         replay.received = job.step_state().and_then(|state| state.received);
         replay.unread = unread_waits(rows, job).map(|step| step.name).collect();
 
+        let emitted = job.step_state().and_then(|state| state.emitted);
+        replay.emitted = emitted.map(|values| values.count);
+        replay.checksum = emitted.map(|values| values.checksum);
+
         for backoff in job.step_backoffs() {
             let wait_ms = backoff.until.0.saturating_sub(self.clocks.cluster.0);
             replay.backoffs.push(StepBackoff::new(backoff.name.clone(), backoff.failures, wait_ms));

@@ -9,15 +9,17 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
+from ._emitted import EmittedValues
 from .history import History
 from .step import Fields, Step
 
 
 class Receipt:
-    def __init__(self, replay: Fields, granted_at: float) -> None:
+    def __init__(self, replay: Fields, granted_at: float, emitted: EmittedValues) -> None:
         """`replay` is that field of the grant."""
         self._replay = replay
         self._granted_at = granted_at
+        self._emitted = emitted
         self._unread = set(replay.get("unread", ()))
         self._backoffs = {backoff["name"]: backoff for backoff in replay.get("backoffs", ())}
         #: The first order after the outcomes that the handler was given, and after those to which it has also reacted.
@@ -97,7 +99,7 @@ class Receipt:
 
     def fields(self, **more: object) -> Fields:
         """Returns the receipt for a `record` call or a success."""
-        optional = {"read": sorted(self._read), "canceled": self._is_canceled, **more}
+        optional = {"read": sorted(self._read), "canceled": self._is_canceled, **self._emitted.receipt_fields(), **more}
         return {"received": self._received, **{name: value for name, value in optional.items() if value}}
 
     def suspension_fields(self, **more: object) -> Fields:

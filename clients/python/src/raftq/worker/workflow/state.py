@@ -41,7 +41,8 @@ class RunState(RunRules):
     def __init__(self, task: Task, client: Client) -> None:
         super().__init__(task, client)
         self.history = History()
-        self.receipt = Receipt(task.claimed.get("replay") or {}, task.held_since)
+        self._emitted = task._emitted_values  # noqa: SLF001  A task can emit values before it has a run.
+        self.receipt = Receipt(task.claimed.get("replay") or {}, task.held_since, self._emitted)
         self.outbox = Outbox(self)
         self.suspender = Suspender(self)
         self.schedulers: list[CallScheduler] = []
@@ -245,6 +246,7 @@ class RunState(RunRules):
         with self.changed:
             self.close()
             if self.is_closed or isinstance(self.ending, Continued):
+                self._emitted.finish()
                 self.end_replay()
             if is_success:
                 self.outbox.flush_abandonments()
