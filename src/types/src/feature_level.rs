@@ -332,6 +332,11 @@ rules! {
         reliable_compensation,
         /// A claim holds a job whose batch has reached its failure limit, if that hold was postponed.
         claims_respect_halts,
+        /// A dependency means the current job in a place, a resubmitted list repeats the jobs whose inputs have changed,
+        /// and retention spares the inputs of every live job.
+        dependencies_follow_repairs,
+        /// A schedule records its runs, whose outcomes include their batches.
+        run_outcomes,
         /// A deploy can declare the settings of queues.
         declared_queues,
     }

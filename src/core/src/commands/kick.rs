@@ -29,9 +29,9 @@ use crate::{
     context::{
         ApplyContext,
         authorized_job::{AuthorizedJob, FoundJob},
-        brief, counts,
+        brief, counts, successors,
     },
-    query::deferred_children,
+    query::{deferred_children, waiters::Waiters},
     rows::{SubmittedSpec, keys},
 };
 
@@ -120,6 +120,7 @@ pub(super) fn kick_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief
         cardinality::recreate_limit_groups(context, &job)?;
     }
     let not_before = original_start_time(context, &job);
+    context.record_current_inputs(id, &deps);
     context.revive(job, deps, |job| {
         reset(job);
         job.wait = WaitState::until(not_before);
@@ -171,6 +172,7 @@ fn kick_live(context: &mut ApplyContext, target: AuthorizedJob) -> Result<(), Re
     let not_before = job.wait.not_before.filter(|time| job.wait.suspension.is_some() && is_future(context, *time));
     if context.state.rules().retry_in_dependency_order && job.extras().waits && !has_current_deps(context, job) {
         let deps = satisfiable_deps(context, job)?;
+        context.record_current_inputs(id, &deps);
         context.replace_dependencies(id, deps);
     }
     if context.state.live[&id].awaits_retry() {
@@ -219,6 +221,7 @@ fn refreshed_deps(context: &ApplyContext, job: &Job) -> Box<[Dependency]> {
     let (deps, groups) = stored_deps(context, job);
     let spec = LazyCell::new(|| context.spec(job.id).expect("each job has a spec"));
     let check_dependency = |dep: &Dependency| {
+        let dep = &with_current_input(context, job, dep);
         let on = if dep.group_position().is_some() { dep.on } else { context.follow_continuations(dep.on) };
         let dep = &Dependency { on, ..*dep };
         let outcome = match dep.group_position() {
@@ -233,6 +236,21 @@ fn refreshed_deps(context: &ApplyContext, job: &Job) -> Box<[Dependency]> {
         Some(Dependency { outcome, ..*dep })
     };
     deps.iter().filter_map(check_dependency).collect()
+}
+
+/// Follows an input that was replaced while the job was running or finished. A cleanup keeps its failure.
+fn with_current_input(context: &ApplyContext, job: &Job, dep: &Dependency) -> Dependency {
+    if dep.group_position().is_some() || !successors::can_move(job, dep) {
+        return *dep;
+    }
+
+    let on = context.current_input(dep.on);
+    let would_wait_for_itself =
+        || context.live_job(on).is_some() && Waiters::of(context.state, job.id).jobs.contains(&on);
+    if on == dep.on || on == job.id || context.shares_key(job, dep.on) || would_wait_for_itself() {
+        return *dep;
+    }
+    Dependency { on, outcome: None, ..*dep }
 }
 
 /// Returns a job's stored dependencies and the names of the groups among them.

@@ -172,13 +172,14 @@ fn read_and_process(
     }
 }
 
-/// Archives the jobs whose results a live callback can still read, and returns the others.
+/// Archives the jobs whose results a live job can still read, and returns the others.
 pub fn spare_inputs(context: &mut ApplyContext, finished: Vec<FinishedJob>) -> Vec<FinishedJob> {
     let readers = context.readers_of(finished.iter().map(|ended| ended.job.id).collect());
     let mut others = Vec::with_capacity(finished.len());
     for ended in finished {
         let id = ended.job.id;
-        let Some((reader, ended_at)) = readers.get(&id).copied().zip(ended.job.ended_at.time()) else {
+        let reader = readers.get(&id).copied().or_else(|| context.reader_by_id(id));
+        let Some((reader, ended_at)) = reader.zip(ended.job.ended_at.time()) else {
             others.push(ended);
             continue;
         };

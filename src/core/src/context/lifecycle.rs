@@ -206,6 +206,9 @@ impl ApplyContext<'_> {
         let groups: Vec<Arc<str>> = self.state.dependencies.groups.groups_of(id).cloned().collect();
         groups.iter().for_each(|group| self.count_finished(group, &job));
         self.finish_in_batches(&job, status);
+        if job.extras().replaced_by.or(job.extras().superseded_by).is_some() {
+            self.hand_over_dependents(id);
+        }
 
         self.index_finished(&job);
         self.classify_finished(&job);
@@ -240,6 +243,9 @@ impl ApplyContext<'_> {
         // A failed job stays live so that a user can retry it, but the jobs that wait for its failure proceed now.
         if reports_failure {
             self.hand_over_batches(id);
+            if self.state.live[&id].extras().superseded_by.is_some() {
+                self.hand_over_dependents(id);
+            }
             self.state.dependencies.on_buried(&mut self.state.changes, id);
             self.state.dependencies.batches.on_failure(id);
             self.report_to_parents(id);

@@ -30,6 +30,7 @@ mod resolve_dependencies;
 mod search_index;
 mod shared_results;
 mod submitter;
+pub mod successors;
 pub mod unschedulable;
 mod waits;
 pub mod wake;

@@ -50,12 +50,14 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Returns a predicate for finished jobs, which reads each row of the bitmap once.
+    /// Returns a predicate for finished jobs, which reads each row of the bitmap once. The input of a live job
+    /// is not plain, because retention must spare it.
     pub fn plain_job_filter(&self) -> impl FnMut(JobId) -> bool {
         let mut listed = BTreeMap::new();
         move |id| {
             let JobSpan { span, bits } = id.into();
             self.is_tracked(id)
+                && self.reader_by_id(id).is_none()
                 && *listed.entry(span).or_insert_with(|| self.read_bits(keys::NotPlain(span))) & bits == 0
         }
     }

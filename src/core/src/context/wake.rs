@@ -39,6 +39,13 @@ pub fn dependents(context: &mut ApplyContext) {
 
 /// Delivers one pending outcome and returns the dependent that received it.
 fn resolve_next(context: &mut ApplyContext) -> Option<JobId> {
+    // The outcome of a replaced job must not reach a dependent that follows the successor.
+    while context.move_next_dependent() {
+        if !context.has_budget() {
+            return None;
+        }
+    }
+
     let state = &mut *context.state;
     match state.dependencies.resolve_next(&mut state.changes) {
         Some(Wakeup::Delivered { dependent }) => return Some(dependent),

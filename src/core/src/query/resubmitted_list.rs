@@ -190,7 +190,7 @@ fn has_stale_failed_dependency(
 type DependencyEdges = BTreeSet<(usize, usize)>;
 
 /// The specs of a request, indexed by position.
-struct ResubmittedList<'a> {
+pub(crate) struct ResubmittedList<'a> {
     jobs: &'a [BatchItem],
     names: BTreeMap<&'a str, usize>,
     /// For each line, the position of the first accepted line with the same key. Later lines with that key are ignored.
@@ -198,7 +198,7 @@ struct ResubmittedList<'a> {
 }
 
 impl<'a> ResubmittedList<'a> {
-    fn of(jobs: &'a [BatchItem], lines: &[LineOutcome]) -> Self {
+    pub fn of(jobs: &'a [BatchItem], lines: &[LineOutcome]) -> Self {
         let named =
             |(position, job): (usize, &'a BatchItem)| Some((job.as_ref().ok()?.batch_name.as_deref()?, position));
         let mut keys: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
@@ -214,7 +214,7 @@ impl<'a> ResubmittedList<'a> {
         Self { jobs, names: jobs.iter().enumerate().rev().filter_map(named).collect(), first_positions }
     }
 
-    fn specs(&self) -> impl Iterator<Item = (usize, &'a Spec)> {
+    pub fn specs(&self) -> impl Iterator<Item = (usize, &'a Spec)> {
         let first_positions =
             self.jobs.iter().enumerate().filter(|(position, _)| self.first_positions[*position] == *position);
         first_positions.filter_map(|(position, job)| Some((position, &**job.as_ref().ok()?)))
@@ -226,7 +226,7 @@ impl<'a> ResubmittedList<'a> {
     }
 
     /// Resolves a dependency of the job at `position` to a position, if the target is in this list.
-    fn resolve_position(&self, position: usize, on: &JobRef) -> Option<usize> {
+    pub fn resolve_position(&self, position: usize, on: &JobRef) -> Option<usize> {
         let place = match on {
             JobRef::Back(distance) => position.checked_sub(*distance as usize),
             JobRef::Named(name) => self.names.get(&**name).copied(),
@@ -235,13 +235,13 @@ impl<'a> ResubmittedList<'a> {
         place.map(|place| self.first_positions[place])
     }
 
-    fn links(&self) -> DependencyEdges {
+    pub fn links(&self) -> DependencyEdges {
         self.depends().filter_map(|(position, on)| Some((self.resolve_position(position, on)?, position))).collect()
     }
 
     /// Returns the positions in `next` and their transitive dependents, visiting only positions that `counts` accepts.
     /// Follows `links`, and also group dependencies if `by_group` is set.
-    fn with_transitive_dependents(
+    pub fn with_transitive_dependents(
         &self,
         mut next: Vec<usize>,
         links: &DependencyEdges,

@@ -196,6 +196,10 @@ macro_rules! row_keys {
             MailboxOwner(mailbox: JobId) = INDEX 63 Independent;
             /// The last job in the chain of continuations that began with this job.
             LatestContinuation(chain: JobId) = INDEX 64 Independent;
+            /// A replaced job whose dependents have not all moved to its successor. Read at startup.
+            MovingDependents(job: JobId) = INDEX 80 Independent;
+            /// The ID up to which the callbacks of a batch have missed a change of its members.
+            OutdatedCallbacks(batch: u64) = INDEX 81 Independent;
         }
     };
 }

@@ -82,6 +82,7 @@ values! {
     keys::Fresh, keys::Members, keys::Search, keys::NotPlain, keys::QueueEndedAt => Count(u64);
 
     // Job IDs
+    keys::MovingDependents, keys::OutdatedCallbacks => Count(u64);
     keys::Halting, keys::PlainJobsFrom, keys::MailboxOwner, keys::LatestContinuation => Count(u64);
 
     // Counters

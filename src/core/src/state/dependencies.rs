@@ -23,6 +23,7 @@ use crate::{
     state::{
         batches::{BatchIndex, BatchWait},
         groups::GroupIndex,
+        inputs::InputIndex,
     },
 };
 
@@ -37,6 +38,7 @@ pub struct DependencyIndex {
     /// The work list: finished or buried jobs that still have dependents to wake. A job that has continued as
     /// another job is listed as `Running`.
     waking: BTreeMap<JobId, Status>,
+    pub(crate) inputs: InputIndex,
     pub groups: GroupIndex,
     pub batches: BatchIndex,
 }
@@ -59,6 +61,7 @@ impl DependencyIndex {
         rows.scan_all().for_each(|keys::Waking(id), status| {
             index.waking.insert(id, status);
         });
+        index.inputs.load_moves(rows);
 
         // Waiters and counts are derived from the live jobs, once their groups and batches are loaded.
         index.groups = GroupIndex::load(rows);
@@ -126,6 +129,7 @@ impl DependencyIndex {
         let open = deps.iter().filter(|dep| dep.outcome.is_none() && dep.group_position().is_none());
         self.for_failure.extend(open.clone().filter(|dep| dep.accept.wants_failure()).map(|dep| (dep.on, id)));
         self.dependents.extend(open.map(|dep| (dep.on, id)));
+        self.inputs.add(id, &deps);
         self.deps.insert(id, deps);
     }
 
@@ -134,11 +138,25 @@ impl DependencyIndex {
         let deps = self.deps.remove(&id)?;
         self.groups.remove_waiter(id);
         self.batches.remove_waits(id);
-        for dep in &deps {
+        self.remove_edges(id, &deps);
+        Some(deps)
+    }
+
+    /// Replaces a job's dependencies with a list that has the same dependencies on groups.
+    pub(crate) fn replace_targets(&mut self, changes: &mut RowChanges, id: JobId, deps: Box<[Dependency]>) {
+        let old = self.deps.remove(&id).expect("a dependent has dependencies");
+        self.remove_edges(id, &old);
+
+        changes.put(keys::Dependencies(id), deps.clone());
+        self.add(id, deps);
+    }
+
+    fn remove_edges(&mut self, id: JobId, deps: &[Dependency]) {
+        for dep in deps {
             self.dependents.remove(&(dep.on, id));
             self.for_failure.remove(&(dep.on, id));
+            self.inputs.remove(dep.on, id);
         }
-        Some(deps)
     }
 
     /// Records that a job failed and was buried, and schedules wakeups for the dependents that wait for its failure.
@@ -181,11 +199,12 @@ impl DependencyIndex {
     /// Returns whether both indexes hold the same dependencies.
     pub fn has_same_index(&self, other: &Self) -> bool {
         (&self.deps, &self.dependents) == (&other.deps, &other.dependents)
+            && self.inputs.has_same_readers(&other.inputs)
     }
 
     /// Returns whether the next tick has dependents to wake.
     pub fn has_pending_wakeups(&self) -> bool {
-        !self.waking.is_empty() || self.groups.has_ready() || self.batches.has_work()
+        !self.waking.is_empty() || self.inputs.has_moves() || self.groups.has_ready() || self.batches.has_work()
     }
 
     /// Delivers the outcome of the first job on the work list to one dependent.
@@ -225,13 +244,9 @@ impl DependencyIndex {
 
     /// Makes a dependent wait for job `new` instead of job `old`.
     pub fn redirect(&mut self, changes: &mut RowChanges, dependent: JobId, old: JobId, new: JobId) {
-        self.dependents.remove(&(old, dependent));
-        self.for_failure.remove(&(old, dependent));
-
         let mut deps: Box<[Dependency]> = self.for_job(dependent).into();
         deps.iter_mut().filter(|dep| dep.on == old && dep.is_pending()).for_each(|dep| dep.on = new);
-        changes.put(keys::Dependencies(dependent), deps.clone());
-        self.add(dependent, deps);
+        self.replace_targets(changes, dependent, deps);
     }
 
     /// Delivers the outcome of a group to one of its waiters.

@@ -17,6 +17,7 @@ pub(crate) mod group_counts;
 pub(crate) mod groups;
 pub mod idempotency_keys;
 pub mod indexes;
+pub(crate) mod inputs;
 pub(crate) mod intern;
 pub mod invariants;
 pub(crate) mod limit_groups;
@@ -252,6 +253,7 @@ impl State {
                 | RowKey::BatchFailure(..)
                 | RowKey::FailedKey(..)
                 | RowKey::Guest(..)
+                | RowKey::OutdatedCallbacks(_)
                 | RowKey::BatchExpiry(..)
         )
     }

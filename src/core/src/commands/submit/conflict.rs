@@ -103,6 +103,7 @@ fn supersede(context: &mut ApplyContext, id: JobId, successor: JobId) {
     if context.live_job(id).is_some() {
         context.change(AuthorizedJob::system(id), |job, _| job.extras_mut().superseded_by = Some(successor));
         context.hand_over_batches(id);
+        context.hand_over_dependents(id);
     }
 }
 

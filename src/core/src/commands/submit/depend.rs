@@ -77,6 +77,7 @@ fn resolve_target(
     match resolve_reference(reference, position, names)? {
         // A job outside the token's scope gets the same error as a missing job, so that its existence stays hidden.
         DependencyTarget::Job(id) if !context.is_visible(id) => Err(FieldCause::UnknownJob { id }),
+        DependencyTarget::Job(id) => Ok(DependencyTarget::Job(context.current_input(id))),
         target => Ok(target),
     }
 }

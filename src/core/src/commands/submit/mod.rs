@@ -11,6 +11,7 @@
 //! 5. Jobs that depend on a rejected job are rejected.
 
 pub mod cardinality;
+mod changed_inputs;
 pub mod children;
 mod conflict;
 pub mod deferred_children;
@@ -110,7 +111,9 @@ pub fn resubmit(
     let submission = prepare(context, jobs, OnConflict::SkipSucceeded);
     let mut plans = submission.plan(context);
     let lines: Vec<LineOutcome> = plans.iter().map(line_outcome).collect();
-    let outdated = resubmitted_list::outdated_jobs(context.state, jobs, &lines, earlier, |id| context.can_change(id));
+    let mut outdated =
+        resubmitted_list::outdated_jobs(context.state, jobs, &lines, earlier, |id| context.can_change(id));
+    changed_inputs::extend_outdated(context, jobs, &lines, &mut outdated);
     if !outdated.is_empty() {
         plans = submission.plan_without(context, &outdated);
     }
@@ -118,10 +121,12 @@ pub fn resubmit(
         return CommandResponse::Submitted(abort(plans));
     }
 
-    let replacements = update_or_replace(context, &plans, &lines, outdated);
-    let results = execute_plans(context, plans, submission.default_policy);
-    replacements.finish(context);
-    CommandResponse::Submitted(results)
+    context.as_one_list(|context| {
+        let replacements = update_or_replace(context, &plans, &lines, outdated);
+        let results = execute_plans(context, plans, submission.default_policy);
+        replacements.finish(context);
+        CommandResponse::Submitted(results)
+    })
 }
 
 /// Submits jobs on behalf of another command, which has checked its own request.

@@ -217,11 +217,20 @@ impl<'a> BatchPlanner<'a, '_> {
 
         if policy == OnConflict::SkipSucceeded
             && let Some(id) = conflict::completed_job(context, spec)
+            && !self.is_outdated(unique, id)
         {
             context.check_key_holder(context.finished_job(id).as_deref())?;
             return Ok(KeyStatus::Taken(JobPlan::Completed { spec: spec.clone(), id }));
         }
         Ok(KeyStatus::Available { superseded })
+    }
+
+    /// Returns whether the list repeats the work of a completed job, because that job or a later one has other inputs.
+    fn is_outdated(&self, unique: &str, completed: JobId) -> bool {
+        let state = &*self.context.state;
+        let newest = state.indexes.job_with_unique_key(unique).unwrap_or(completed);
+        state.rules().dependencies_follow_repairs
+            && (self.replaced.contains(&newest) || self.replaced.contains(&completed))
     }
 
     /// Checks what the other jobs of the batch add to a replacement, so that executing it cannot fail. `first_spec` is

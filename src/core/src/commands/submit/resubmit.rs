@@ -13,7 +13,11 @@ use crate::{
     commands::{cancel, edit},
     context::ApplyContext,
     query::resubmitted_list,
+    rows::keys,
 };
+
+/// The maximum number of successes that one replacement forgets. Only reruns give a key more than one.
+const FORGOTTEN_SUCCESSES_MAX: usize = 64;
 
 /// The jobs that a list replaces, each with its successor. A job is canceled only once its successor exists and can take
 /// its place.
@@ -36,8 +40,15 @@ impl Replacements {
     }
 }
 
-/// Cancels job `id` because job `new` takes over its unique key.
+/// Ends job `id` because job `new` takes over its unique key.
 fn replace(context: &mut ApplyContext, id: JobId, new: JobId) {
+    if context.state.rules().dependencies_follow_repairs {
+        forget_successes(context, new);
+        if context.live_job(id).is_none() {
+            return context.take_shared_places(id, new);
+        }
+    }
+
     let reason = resubmitted_list::replacement_reason(new);
     let Ok(target) = context.check_change(id).and_then(|()| Ok(context.find_authorized(id)?.authorized())) else {
         return;
@@ -46,6 +57,17 @@ fn replace(context: &mut ApplyContext, id: JobId, new: JobId) {
         context.change_silently(target, |job, _| job.extras_mut().replaced_by = Some(new));
     }
     cancel::cancel_one(context, id, CancelHow::Waiting, Some(&reason)).ok();
+}
+
+/// Keeps later submissions from finding the jobs that had the key of job `new`, and succeeded with other inputs.
+fn forget_successes(context: &mut ApplyContext, new: JobId) {
+    let Some(unique) = context.spec(new).and_then(|spec| spec.unique.clone()) else { return };
+    let successes = context.state.changes.scan_prefix(context.rows, keys::Succeeded(unique, JobId(0)));
+    for key in successes.map_first(FORGOTTEN_SUCCESSES_MAX, |key, ()| key) {
+        if context.can_change(key.1) {
+            context.state.changes.delete(key);
+        }
+    }
 }
 
 /// Applies the resubmitted settings to a job. A job that cannot be edited is left unchanged, and the API reports the

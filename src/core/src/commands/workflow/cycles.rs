@@ -28,7 +28,7 @@ pub fn check(context: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Resul
             return Err((position, Constraint::WaitCycle.at("unique")));
         }
         let waits_for_parent = |depends: &Depends| match &depends.on {
-            JobRef::Id(id) => waiters.jobs.contains(&context.follow_continuations(*id)),
+            JobRef::Id(id) => waiters.jobs.contains(&context.follow_continuations(context.current_input(*id))),
             JobRef::Group(name) if stored_statuses(context, depends).is_empty() => waiters.groups.contains_key(name),
             JobRef::Group(name) => {
                 let batches = context.state.batches_for(context.rows, name, spec.submitted_by.as_deref());

@@ -42,6 +42,7 @@ impl ApplyContext<'_> {
             }
         }
         self.start_reading_batches(id, &bindings);
+        self.watch_batches(spec, &bindings);
         if !bindings.is_empty() {
             self.state.changes.put(keys::AwaitedBatches(id), bindings);
         }

@@ -103,6 +103,7 @@ impl ApplyContext<'_> {
             _ => false,
         };
         if !is_superseded {
+            self.note_added_member(batch, spec);
             self.take_place(id, spec, Membership::new(batch, BatchRole::Member));
         }
     }

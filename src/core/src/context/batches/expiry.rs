@@ -55,6 +55,7 @@ impl ApplyContext<'_> {
             if is_due {
                 self.state.changes.delete(keys::Batch(id));
                 self.forget_declaration(&batch);
+                self.stop_watching(id);
             } else {
                 self.save_batch(Batch { expires_at: None, ..batch });
                 self.schedule_expiry(id);

@@ -1,4 +1,4 @@
-//! Keeps the results that a live callback can read, beyond the retention policy. Applies since feature level 13.
+//! Keeps the results that a live job can read, beyond the retention policy. Applies since feature level 13.
 //!
 //! Retention takes the oldest jobs from an index, so a job that it must spare leaves that index until the callback has
 //! ended. Skipping the job instead would make every later tick read it again.
@@ -43,6 +43,11 @@ impl ApplyContext<'_> {
         readers
     }
 
+    /// Returns a live job that depends on this job by ID. Applies since feature level 14.
+    pub fn reader_by_id(&self, id: JobId) -> Option<JobId> {
+        self.state.dependencies.inputs.last_reader(id).filter(|_| self.state.rules().dependencies_follow_repairs)
+    }
+
     /// Hides an archived job from retention until `reader` has ended.
     pub fn retain_input(&mut self, id: JobId, ended_at: WallMs, reader: JobId) {
         let state = &mut *self.state;
@@ -83,7 +88,8 @@ impl ApplyContext<'_> {
         }
         let bindings = self.state.bindings(self.rows, job.id);
         bindings.iter().for_each(|(_, batch)| self.state.changes.delete(keys::BatchReader(*batch, job.id)));
-        if !bindings.is_empty() && !self.retained_inputs(job.id, 1).is_empty() {
+        let can_have_inputs = !bindings.is_empty() || self.state.rules().dependencies_follow_repairs;
+        if can_have_inputs && !self.retained_inputs(job.id, 1).is_empty() {
             self.state.dependencies.batches.ended_readers.pending.insert(job.id.0);
         }
     }

@@ -156,6 +156,7 @@ impl ApplyContext<'_> {
         }
         for group in &missing {
             let batch = self.open_batch(id, group, &owner, arrival(spec, group));
+            self.note_added_member(batch, spec);
             places.push((Membership::new(batch, BatchRole::Member), self.batch(batch)));
         }
         // In each group, only one current batch can count the job as a `Member`. The submitter's batch is preferred.

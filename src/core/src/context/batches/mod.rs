@@ -10,6 +10,7 @@
 //! | `failed_keys` | Which failures a resubmission supersedes |
 //! | `finish` | What a job leaves behind when it finishes, and what a retry or a deletion changes about that |
 //! | `callbacks` | Which batches a dependency waits for |
+//! | `outdated_callbacks` | Which callbacks have missed a change of their batch |
 //! | `halt` | Which jobs `max_fails` puts on hold |
 //! | `inputs` | Which members retention spares for a callback |
 //! | `expiry` | When the rows of a batch are deleted |
@@ -22,6 +23,7 @@ mod finish;
 mod halt;
 mod inputs;
 mod join;
+mod outdated_callbacks;
 mod reopen;
 mod runs;
 mod succession;
@@ -56,6 +58,8 @@ pub enum Parent {
 #[derive(Default)]
 pub struct BatchContext {
     parent: Option<Parent>,
+    /// The newest job that existed before the list that is being resubmitted.
+    last_job_before_list: Option<JobId>,
     pub(super) inherited_places: InheritedPlaces,
     /// Jobs with a failure limit that have begun to wait.
     arrivals: BTreeSet<JobId>,

@@ -53,6 +53,7 @@ impl ApplyContext<'_> {
         }
         if is_final {
             self.uncount_success(id, membership);
+            self.note_replaced_member(membership.batch, id);
             successor.inspect(|successor| self.record_successor(id, *successor));
         }
         membership.inherited_from(id)
@@ -100,6 +101,20 @@ impl ApplyContext<'_> {
             self.take_place(new, &spec, membership.inherited_from(old));
         }
         Ok(membership.is_counted())
+    }
+
+    /// Lets a new job take a finished job's places in the batches that both are in. Earlier batches keep their results.
+    pub fn take_shared_places(&mut self, old: JobId, new: JobId) {
+        let spec = self.spec(new).expect("each job has a spec");
+        for place in self.stored_memberships(old).into_iter().filter(|place| place.is_counted()) {
+            if self.membership_in(new, place.batch).is_ok() {
+                let place = self.give_up_place(old, place, None);
+                self.take_place(new, &spec, place);
+            }
+        }
+        if self.can_change(old) {
+            self.record_successor(old, new);
+        }
     }
 
     /// Moves the steps that wait for a live job to its successor. If the budget runs out, the other steps keep waiting
@@ -235,10 +250,11 @@ impl ApplyContext<'_> {
             ended.job.extras_mut().place_taken_by = Some(successor);
             self.state.changes.put(FinishedPlace::of(&ended.job).key_of(id), ended);
         }
+        self.hand_over_dependents(id);
     }
 
     /// Returns whether the parent's submitter can see job `id`, and waiting for that job would not create a cycle.
-    fn can_await(&mut self, parent: JobId, id: JobId) -> bool {
+    pub(in crate::context) fn can_await(&mut self, parent: JobId, id: JobId) -> bool {
         let can_wait = self.state.dependencies.has_pending(id) || self.state.waits.of_job(id).next().is_some();
         if can_wait && Waiters::of(self.state, parent).jobs.contains(&id) {
             return false;

@@ -67,7 +67,8 @@ const UNSET_FIELDS: [&str; 27] = [
 
 /// These kinds of rows exist only while work exceeds the budget of an entry, after a retention period, or at an older
 /// level.
-const UNWRITTEN_KINDS: [&str; 10] = [
+const UNWRITTEN_KINDS: [&str; 11] = [
+    "MovingDependents",
     "RetainedInput",
     "EndedReaders",
     "Waking",

@@ -21,6 +21,7 @@ pub async fn submit_from_run(leader: &Node) {
         let job = spec(|spec| {
             spec.groups = [Arc::from("run")].into();
             spec.origin = Some(origin);
+            spec.unique = on.is_some().then(|| "run's callback".into());
             spec.ops[0].depends.extend(on.map(|on| Depends { on, accept: FinalStatuses::ANY }));
         });
         Command::Submit { jobs: vec![Ok(job)], atomic: true }

@@ -1,0 +1,123 @@
+//! Knows whether a callback's inputs are still the members of its batch. Applies since feature level 14.
+//!
+//! A batch that has a callback with a unique key stores one ID, up to which its callbacks have missed a change.
+//! Comparing the members instead would read the whole batch for each resubmitted callback.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use raftq_types::{
+    ids::JobId,
+    job::{JobRef, Origin, Spec},
+};
+
+use super::join::awaits_group;
+use crate::{
+    context::ApplyContext,
+    rows::{batches::BatchId, keys},
+};
+
+/// How many jobs are examined to find out whether a member waits for a callback. Beyond that, the member counts as an
+/// input, which can repeat a callback but never keeps a stale one.
+const ANCESTORS_EXAMINED_MAX: usize = 32;
+
+impl ApplyContext<'_> {
+    /// Runs `submit`. A list states which of its jobs precede its callbacks, so its later jobs do not outdate them.
+    pub fn as_one_list<T>(&mut self, submit: impl FnOnce(&mut Self) -> T) -> T {
+        self.batches.last_job_before_list = Some(self.state.counters.last_job);
+        let result = submit(self);
+        self.batches.last_job_before_list = None;
+        result
+    }
+
+    /// Returns whether a new job with this spec would receive other members of the group than job `id`.
+    pub fn has_other_members(&self, id: JobId, spec: &Spec, group: &Arc<str>) -> bool {
+        let owner = self.owner_of(spec);
+        let run_batch = match spec.origin {
+            Some(Origin::RunningJob(run)) => self.state.run_batch(self.rows, run, group, &owner),
+            _ => None,
+        };
+        let current =
+            run_batch.map_or_else(|| self.state.batches_for(self.rows, group, Some(&*owner)), |batch| vec![batch]);
+
+        let bindings = self.state.bindings(self.rows, id);
+        current.iter().any(|batch| {
+            if bindings.iter().any(|(_, bound)| *bound == batch.id) {
+                self.read(keys::OutdatedCallbacks(batch.id)).is_some_and(|last| id.0 <= last)
+            } else {
+                // A job that depends on its own group can have started the batch.
+                batch.first_member != id || !spec.groups.contains(group)
+            }
+        })
+    }
+
+    /// Starts to record the changes of a callback's batches, if a resubmission can find that callback.
+    pub(super) fn watch_batches(&mut self, spec: &Spec, bindings: &[(Arc<str>, BatchId)]) {
+        if !self.state.rules().dependencies_follow_repairs || spec.unique.is_none() {
+            return;
+        }
+        for (_, batch) in bindings {
+            if self.read(keys::OutdatedCallbacks(*batch)).is_none() {
+                self.state.changes.put(keys::OutdatedCallbacks(*batch), 0);
+            }
+        }
+    }
+
+    pub(super) fn stop_watching(&mut self, batch: BatchId) {
+        if self.last_outdated_callback(batch).is_some() {
+            self.state.changes.delete(keys::OutdatedCallbacks(batch));
+        }
+    }
+
+    /// No existing callback waits for a member that is added now.
+    pub(super) fn note_added_member(&mut self, batch: BatchId, spec: &Spec) {
+        let last = self.last_earlier_job();
+        if self.last_outdated_callback(batch).is_some_and(|old| old < last) && !self.follows_callback(batch, spec) {
+            self.state.changes.put(keys::OutdatedCallbacks(batch), last.0);
+        }
+    }
+
+    /// A callback that is still waiting receives the member's successor, so only the earlier callbacks miss the change.
+    pub(super) fn note_replaced_member(&mut self, batch: BatchId, id: JobId) {
+        let Some(old) = self.last_outdated_callback(batch) else { return };
+        let newest = self.last_earlier_job();
+        let first_waiting = self.state.dependencies.batches.callbacks(batch, JobId(old.0 + 1)..=newest).next();
+        let last = first_waiting.map_or(newest, |(callback, _)| JobId(callback.0 - 1));
+
+        if old < last && self.spec(id).is_none_or(|spec| !self.follows_callback(batch, &spec)) {
+            self.state.changes.put(keys::OutdatedCallbacks(batch), last.0);
+        }
+    }
+
+    fn last_outdated_callback(&self, batch: BatchId) -> Option<JobId> {
+        self.state.rules().dependencies_follow_repairs.then(|| self.read(keys::OutdatedCallbacks(batch)))?.map(JobId)
+    }
+
+    fn last_earlier_job(&self) -> JobId {
+        self.batches.last_job_before_list.unwrap_or(self.state.counters.last_job)
+    }
+
+    /// Returns whether a member is a callback of its group, or waits for one. If such a member outdated the callback,
+    /// the two would repeat each other with every resubmission.
+    fn follows_callback(&self, batch: BatchId, member: &Spec) -> bool {
+        let group = self.batch(batch).group;
+        if awaits_group(member, &group) {
+            return true;
+        }
+
+        let mut unvisited = BTreeSet::new();
+        unvisited.extend(awaited_ids(member));
+        for _ in 0..ANCESTORS_EXAMINED_MAX {
+            let Some(id) = unvisited.pop_last() else { break };
+            let Some(spec) = self.spec(id) else { continue };
+            if awaits_group(&spec, &group) {
+                return true;
+            }
+            unvisited.extend(awaited_ids(&spec));
+        }
+        false
+    }
+}
+
+fn awaited_ids(spec: &Spec) -> impl Iterator<Item = JobId> {
+    spec.awaited().filter_map(|on| if let JobRef::Id(id) = on { Some(*id) } else { None })
+}

@@ -1,0 +1,130 @@
+//! Lets a dependency mean the current job in a place. Applies since feature level 14.
+//!
+//! Any number of jobs can depend on one job, so they move to its successor through a stored work list. That list is
+//! processed before any outcome is delivered, or the cancellation of a replaced job would reach its dependents.
+//!
+//! A dependent's spec changes along with its dependency. The spec therefore records which jobs were its inputs.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    ids::JobId,
+    job::{Dependency, Job, JobRef, Status},
+};
+
+use crate::{
+    context::{ApplyContext, authorized_job::AuthorizedJob, continuations::final_status},
+    rows::{SubmittedSpec, keys},
+};
+
+impl ApplyContext<'_> {
+    /// Returns the job that a new dependency on job `id` means, which is usually that job itself.
+    pub fn current_input(&self, id: JobId) -> JobId {
+        if !self.state.rules().dependencies_follow_repairs {
+            return id;
+        }
+        self.holder_of_place(id).filter(|current| self.is_visible(*current)).unwrap_or(id)
+    }
+
+    /// Call this when a job may have gained a successor.
+    pub fn hand_over_dependents(&mut self, id: JobId) {
+        if self.state.rules().dependencies_follow_repairs {
+            self.state.dependencies.inputs.start_move(&mut self.state.changes, id);
+        }
+    }
+
+    /// Examines one dependent of a replaced job. Returns false if there is no such work.
+    pub(super) fn move_next_dependent(&mut self) -> bool {
+        let Some((old, dependent)) = self.state.dependencies.inputs.next_move(&mut self.state.changes) else {
+            return false;
+        };
+        self.run_unit(|context| context.move_dependent(dependent, old));
+        true
+    }
+
+    /// Updates the spec of a retried job whose dependencies have moved to the current jobs.
+    pub fn record_current_inputs(&mut self, dependent: JobId, deps: &[Dependency]) {
+        if !self.state.rules().dependencies_follow_repairs || deps.is_empty() {
+            return;
+        }
+        self.rename_inputs(dependent, |context, op, id| {
+            let current = context.current_input(id);
+            let awaited = context.follow_continuations(current);
+            deps.iter().any(|dep| dep.op == op && dep.on == awaited).then_some(current)
+        });
+    }
+
+    /// A job that waits for another job with its own key needs that very job to stop, so it follows no successor.
+    pub fn shares_key(&self, job: &Job, other: JobId) -> bool {
+        let key = job.extras().unique.as_ref();
+        key.is_some() && self.find_unchecked(other).is_some_and(|found| found.job().extras().unique.as_ref() == key)
+    }
+
+    fn holder_of_place(&self, id: JobId) -> Option<JobId> {
+        self.current_job(self.find_unchecked(id)?.job())
+    }
+
+    fn move_dependent(&mut self, dependent: JobId, old: JobId) {
+        let Some(new) = self.holder_of_place(old).map(|id| self.follow_continuations(id)) else { return };
+        let mut deps: Box<[Dependency]> = self.state.dependencies.for_job(dependent).into();
+        let job = &self.state.live[&dependent];
+        if self.shares_key(job, old) {
+            return;
+        }
+
+        let mut moved_ops = Vec::new();
+        for dep in deps.iter_mut().filter(|dep| dep.on == old && can_move(job, dep)) {
+            dep.on = new;
+            dep.outcome = match self.live_job(new) {
+                Some(input) => (input.awaits_retry() && dep.accept.wants_failure()).then_some(Status::Error),
+                None => self.finished_job(new).map(|input| final_status(&input)),
+            };
+            moved_ops.push(dep.op);
+        }
+        if moved_ops.is_empty() || new == dependent || !self.can_await(dependent, new) {
+            return;
+        }
+
+        self.state.dependencies.replace_targets(&mut self.state.changes, dependent, deps);
+        self.note_waiting_again(dependent);
+        self.rename_inputs(dependent, |context, op, id| {
+            let is_old = || id == old || (id < old && context.follow_continuations(id) == old);
+            (moved_ops.contains(&op) && is_old()).then_some(new)
+        });
+
+        // A ready job may have to wait again, so it gives up its reservation. Every change evaluates the dependencies.
+        self.change(AuthorizedJob::system(dependent), |job, _| {
+            if job.status() == Status::Queued {
+                job.wait.set_not_before(None);
+            }
+        });
+    }
+
+    /// Replaces the IDs in a job's spec. `rename` receives the op and the ID of each dependency.
+    fn rename_inputs(&mut self, id: JobId, rename: impl Fn(&Self, u32, JobId) -> Option<JobId>) {
+        let SubmittedSpec { mut spec, submitted_at } = self.read(keys::Spec(id)).expect("each job has a spec");
+        let mut has_changed = false;
+        for (index, op) in (0..).zip(&mut Arc::make_mut(&mut spec).ops) {
+            for depends in &mut op.depends {
+                if let JobRef::Id(old) = depends.on
+                    && let Some(new) = rename(self, index, old).filter(|new| *new != old)
+                {
+                    depends.on = JobRef::Id(new);
+                    has_changed = true;
+                }
+            }
+        }
+
+        if has_changed {
+            self.put_spec(id, spec, submitted_at);
+        }
+    }
+}
+
+/// An op that has begun keeps its inputs, and a cleanup keeps the failure that it has received.
+pub fn can_move(job: &Job, dep: &Dependency) -> bool {
+    let has_begun = job.lease().is_some() || job.has_steps();
+    let first_open_op = job.current() + usize::from(has_begun);
+    let is_cleanup_due = dep.outcome.is_some_and(|outcome| dep.accepts(outcome)) && !dep.accepts(Status::Success);
+    dep.op as usize >= first_open_op && !is_cleanup_due
+}
