@@ -174,6 +174,8 @@ pub use raftq_types::{
 #[doc(hidden)]
 pub use releases::{ApiFeature, Release};
 pub use spec::command_key::{Inherited, command_key, does_the_same, inherited, is_first_part, job_key, whole_key};
+#[doc(hidden)]
+pub use spec::command_key::{revision_digest, text_digest};
 pub use spec::from_model::{Patch, differences};
 pub use spec::inline_environment::write_environment;
 pub use spec::redact::{hidden, hide_values};

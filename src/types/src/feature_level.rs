@@ -332,6 +332,8 @@ rules! {
         reliable_compensation,
         /// A claim holds a job whose batch has reached its failure limit, if that hold was postponed.
         claims_respect_halts,
+        /// A job with a revision replaces the jobs that have its unique key and another revision.
+        keyed_rows,
         /// A dependency means the current job in a place, a resubmitted list repeats the jobs whose inputs have changed,
         /// and retention spares the inputs of every live job.
         dependencies_follow_repairs,

@@ -162,9 +162,13 @@ endpoints! {
 
         /// Replaces or removes members of a group's current batch.
         ///
-        /// An old job is canceled unless it is running or something else waits for it.
+        /// An old job is canceled unless something else waits for it, or it is running and has no revision.
         ReplaceMembers(String) = Post "/groups/{name}/replace", ChangeJobs,
             body: api::ReplaceMembersRequest => api::ReplaceMembersResponse;
+
+        /// Compares the rows of a table with their jobs, without changing anything.
+        #[openapi(request_header("raftq-parent-job", "The ID of the running job that sends the request."))]
+        PlanRows(String) = Post "/groups/{name}/plan", Submit, body: super::PlanRequest => super::PlanResponse;
 
         /// Lists the results of a group's jobs, by ID.
         ListGroupResults(String) = Get "/groups/{name}/results", ReadJobs, query: queries::PageQuery => api::ResultPage;

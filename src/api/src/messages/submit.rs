@@ -29,6 +29,7 @@ use crate::{
     },
     spec::{
         Spec,
+        command_key::revision_digest,
         exec_args::check_lengths,
         inline_environment::{self, Environment},
     },
@@ -95,6 +96,9 @@ pub(crate) struct DecodedBatch<S> {
     /// With `once`, for a list that spans several requests: the highest ID from earlier requests that this request
     /// depends on, directly or through a group. An existing job that lacks such a dependency is replaced.
     earlier: Option<JobId>,
+    /// With `once`, one text per job that changes with what the job runs. A job replaces the newest job with its unique
+    /// key unless that job has the same revision, and starts only after that job has stopped.
+    revisions: Option<Vec<String>>,
     /// The default for the jobs that have a unique key. With `skip_succeeded`, every job must have a key.
     on_conflict: Option<OnConflict>,
     /// The default for jobs that specify no environment.
@@ -168,8 +172,11 @@ impl Submission {
     fn from_batch<S>(batch: DecodedBatch<S>, read: impl Fn(S) -> Result<Spec, Refusal>, submitter: &str) -> Self {
         let specs =
             batch.jobs.into_iter().map(|job| read(job).map(|spec| with_default_policy(spec, batch.on_conflict)));
-        let submission = Self::of(specs, batch.environment, submitter);
-        Self { atomic: batch.atomic, earlier: batch.earlier.unwrap_or_default(), ..submission }.once(batch.once)
+        let mut submission = Self::of(specs, batch.environment, submitter).once(batch.once);
+        if let Some(revisions) = &batch.revisions {
+            submission.set_revisions(revisions);
+        }
+        Self { atomic: batch.atomic, earlier: batch.earlier.unwrap_or_default(), ..submission }
     }
 
     fn of(
@@ -209,6 +216,24 @@ impl Submission {
             *job = Err(Refusal::invalid("unique", "`once` requires a unique key for each job"));
         }
         self
+    }
+
+    fn set_revisions(&mut self, revisions: &[String]) {
+        if !self.once || revisions.len() != self.jobs.len() {
+            return self.jobs.fill(Err(Refusal::invalid("revisions", "expected `once`, and one revision per job")));
+        }
+
+        let mut keys = BTreeSet::new();
+        for (job, revision) in self.jobs.iter_mut().zip(revisions) {
+            let Ok(spec) = job else { continue };
+            if spec.on_conflict.is_some() || spec.unique_until_start {
+                *job = Err(Refusal::invalid("revisions", "cannot be combined with `on_conflict` or `unique_until`"));
+            } else if keys.insert(spec.unique.clone()) {
+                Arc::make_mut(spec).revision = Some(revision_digest(revision));
+            } else {
+                *job = Err(Refusal::invalid("unique", "an earlier job has this key; submit one revision per key"));
+            }
+        }
     }
 
     /// Writes these environments into the jobs that refer to them.

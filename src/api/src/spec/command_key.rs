@@ -9,7 +9,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::job::{self, Json, KIND_EXEC, KIND_SLEEP, Payload, is_command};
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::{Spec, to_model::KIND_BODY};
 use crate::spec::exec_args::{ExecArgs, SUBMIT_DIR};
@@ -93,6 +93,23 @@ pub fn does_the_same(new: (&job::Spec, Option<Inherited>), old: (&job::Spec, Opt
     [true, false].into_iter().any(|with_directory| WorkFingerprint::from_spec(new.0, new.1, with_directory) == old)
 }
 
+/// Returns the stored form of a revision.
+pub fn revision_digest(revision: &str) -> u64 {
+    xxh3_64(revision.as_bytes())
+}
+
+/// An edit of the work yields a revision that no row has, so that submitting the table again restores the row.
+pub(crate) fn edited_revision(old: &job::Spec, new: &job::Spec) -> Option<u64> {
+    let revision = old.revision?;
+    let is_same = does_the_same((new, None), (old, None)) && new.params == old.params;
+    Some(if is_same { revision } else { xxh3_64(&revision.to_le_bytes()) })
+}
+
+/// Returns a short text that identifies strings, or collections of strings.
+pub fn text_digest(what: &impl serde::Serialize) -> String {
+    format!("{:032x}", digest(what))
+}
+
 fn digest(what: &impl serde::Serialize) -> u128 {
     xxh3_128(&serde_json::to_vec(what).expect("strings, numbers and maps of strings always encode"))
 }
@@ -141,15 +158,19 @@ impl WorkFingerprint {
 
 /// Variables that a login, a terminal or a service manager sets for each session. They are ignored so that a list
 /// resubmitted the next day has the same keys.
-const SESSION_VARIABLES: [&str; 24] = [
+const SESSION_VARIABLES: [&str; 29] = [
     "COLORTERM",
     "COLUMNS",
+    "CONDA_PROMPT_MODIFIER",
+    "CONDA_SHLVL",
     "DBUS_SESSION_BUS_ADDRESS",
     "DESKTOP_STARTUP_ID",
     "DISPLAY",
+    "GIT_ASKPASS",
     "GPG_TTY",
     "INVOCATION_ID",
     "JOURNAL_STREAM",
+    "KRB5CCNAME",
     "LINES",
     "LS_COLORS",
     "MANAGERPID",
@@ -161,13 +182,28 @@ const SESSION_VARIABLES: [&str; 24] = [
     "WAYLAND_DISPLAY",
     "WINDOW",
     "WINDOWID",
+    "WT_SESSION",
     "XAUTHORITY",
     "XDG_RUNTIME_DIR",
     "XDG_SEAT",
     "XDG_VTNR",
     "VTE_VERSION",
 ];
-const SESSION_VARIABLE_PREFIXES: [&str; 4] = ["SSH_", "SUDO_", "TERM_", "XDG_SESSION_"];
+const SESSION_VARIABLE_PREFIXES: [&str; 13] = [
+    "ALACRITTY_",
+    "CONDA_PREFIX_",
+    "GNOME_TERMINAL_",
+    "ITERM_",
+    "KITTY_",
+    "KONSOLE_",
+    "SSH_",
+    "SUDO_",
+    "TERM_",
+    "VSCODE_",
+    "WEZTERM_",
+    "XDG_SESSION_",
+    "ZELLIJ",
+];
 
 fn is_session_variable(name: &str) -> bool {
     SESSION_VARIABLES.contains(&name) || SESSION_VARIABLE_PREFIXES.iter().any(|begin| name.starts_with(begin))
@@ -233,6 +269,8 @@ mod tests {
         let key = |variables: &str| whole_key(&spec, inherited(&Json(variables.into())));
         assert_eq!(key(r#"{"SSH_CONNECTION": "10.0.0.1 5021", "TERM": "xterm"}"#), None);
         assert_eq!(key(r#"{"SEED": "1", "TERM": "xterm"}"#), key(r#"{"SEED": "1"}"#));
+        assert_eq!(key(r#"{"VSCODE_IPC_HOOK_CLI": "/run/1.sock", "CONDA_SHLVL": "2"}"#), None);
+        assert_ne!(key(r#"{"CONDA_PREFIX": "/envs/a"}"#), None);
         assert_ne!(key(r#"{"SEED": "1"}"#), key(r#"{"SEED": "2"}"#));
     }
 

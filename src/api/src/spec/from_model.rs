@@ -11,7 +11,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::{
     Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil,
-    command_key::{Inherited, append_work_digest, split_key, stored_spec_key},
+    command_key::{Inherited, append_work_digest, edited_revision, split_key, stored_spec_key},
     limit_groups,
     resources::to_amounts,
 };
@@ -78,6 +78,7 @@ impl Patch {
         (new.environment, new.batch_name) = (old.environment, old.batch_name.clone());
         (new.submitted_by, new.parent, new.slot) = (old.submitted_by.clone(), old.parent, old.slot);
         new.schedule.clone_from(&old.schedule);
+        new.revision = edited_revision(old, &new);
         // An unchanged time is copied, because a newer version may read the stored form differently.
         let sets_start_time = WHEN.into_iter().any(|field| self.changes.contains_key(field));
         Ok(job::Spec { when: if sets_start_time { new.when } else { old.when }, ..new })

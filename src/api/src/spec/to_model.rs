@@ -103,6 +103,7 @@ impl Spec {
             index: self.index,
             params: self.params.map(|params| user_object("params", params)).transpose()?,
             forced_user: None,
+            revision: None,
             schedule: None,
         })
     }

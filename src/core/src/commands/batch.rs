@@ -66,22 +66,26 @@ fn replace_one(
     let was_current = context.replace_member(group, replacement)?;
     if was_current {
         context.hand_over_steps(old);
-        if context.live_job(old).is_some_and(|job| is_unneeded(context, job)) {
-            cancel::cancel_one(context, old, CancelHow::Waiting, Some(REMOVED_REASON)).ok();
-        }
+        cancel_if_unneeded(context, old);
         new.inspect(|new| recheck_failure_limit(context, *new));
     }
     Ok(context.brief(old, was_current))
 }
 
-/// Returns whether a job has not started running, and no batch, job or step waits for it.
-fn is_unneeded(context: &ApplyContext, job: &Job) -> bool {
+/// Cancels a job for which no batch, job or step waits. Only a keyed row is stopped after it has started.
+fn cancel_if_unneeded(context: &mut ApplyContext, id: JobId) {
+    let Some(job) = context.live_job(id) else { return };
     let state = &*context.state;
-    job.lease().is_none()
-        && (!job.has_steps() || job.awaits_retry())
-        && state.dependencies.batches.counted_memberships(job.id).is_empty()
-        && !state.has_dependents(job.id)
-        && !state.waits.is_awaited(job.id)
+    let is_counted = !state.dependencies.batches.counted_memberships(id).is_empty();
+    if is_counted || state.has_dependents(id) || state.waits.is_awaited(id) {
+        return;
+    }
+
+    if job.lease().is_none() && (!job.has_steps() || job.awaits_retry()) {
+        cancel::cancel_one(context, id, CancelHow::Waiting, Some(REMOVED_REASON)).ok();
+    } else if state.rules().keyed_rows && context.spec(id).is_some_and(|spec| spec.revision.is_some()) {
+        cancel::stop(context, id, REMOVED_REASON);
+    }
 }
 
 /// The failure that a new job replaces may have put that job on hold when it arrived.

@@ -71,6 +71,13 @@ pub fn cancel_one(
     Ok(context.brief(id, changed))
 }
 
+/// Cancels a job whose work is obsolete. A job that is already stopping keeps its grace period.
+pub fn stop(context: &mut ApplyContext, id: JobId, reason: &str) {
+    if context.live_job(id).is_some_and(|job| job.status() != Status::Canceling) {
+        cancel_one(context, id, CancelHow::Kill, Some(reason)).ok();
+    }
+}
+
 /// Returns whether a running workflow finishes its current steps first. Its steps give it safe places to stop, so it
 /// needs no `kill`, and an interrupted compensation would leave its work half undone.
 fn stops_at_step_boundary(context: &ApplyContext, job: &Job, how: CancelHow) -> bool {

@@ -13,6 +13,7 @@ mod pool_view;
 pub mod queue_position;
 mod ready_kinds;
 pub mod resubmitted_list;
+pub mod revisions;
 mod state_counts;
 mod stops;
 pub mod wait_reasons;

@@ -41,12 +41,7 @@ fn find_succeeded_after(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc
 
 /// Returns the last finished job with this key, if that job failed with a lost attempt and must not run twice.
 fn find_in_doubt(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<str>) -> Option<JobId> {
-    let mut last = None;
-    changes
-        .scan_prefix(rows, keys::Unique(unique.clone(), JobId(0)))
-        .for_each(|keys::Unique(_, id), ()| last = Some(id));
-
-    let id = last?;
+    let id = super::revisions::last_finished(changes, rows, unique)?;
     let job = changes.read_finished(rows, id)?.job;
     (job.status() == Status::Error && job.is_in_doubt()).then_some(id)
 }

@@ -313,6 +313,11 @@ impl JobIndexes {
         self.unique.range((key.clone(), JobId(0))..=(key, JobId(u64::MAX))).next_back().map(|(_, id)| *id)
     }
 
+    /// Returns all live jobs with the key, including those that no longer own it.
+    pub fn jobs_with_unique_key(&self, key: &Arc<str>) -> impl Iterator<Item = JobId> {
+        self.unique.range((key.clone(), JobId(0))..=(key.clone(), JobId(u64::MAX))).map(|(_, id)| *id)
+    }
+
     /// The earliest lease deadline or delay.
     pub fn first_due(&self) -> Option<(ClusterMs, JobId)> {
         self.due.first().copied()

@@ -82,6 +82,7 @@ fn job_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::ResetGroup, _>(groups::reset)
         .route::<api::StartBatch, _>(groups::start_batch)
         .route::<api::ReplaceMembers, _>(groups::replace_members)
+        .route::<api::PlanRows, _>(groups::plan_rows)
         .route::<api::ListGroupResults, _>(results::group)
 }
 

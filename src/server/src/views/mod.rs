@@ -18,5 +18,6 @@ pub mod joined_workers;
 pub mod queues;
 pub mod read_scope;
 pub mod redaction;
+pub mod table_plan;
 #[cfg(test)]
 pub mod testing;

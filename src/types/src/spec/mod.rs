@@ -333,13 +333,16 @@ pub struct Spec {
     pub forced_user: Option<Arc<str>>,
     /// The schedule of which the job is a run. Requires feature level 13.
     pub schedule: Option<Arc<str>>,
+    /// Stands for what a keyed row runs. A submission with another revision replaces the job. Requires feature level 14.
+    pub revision: Option<u64>,
 }
 
 extended_layout!(Spec {
     queue, name, groups, priority, unique, limits, needs, policy, when, meta, comment, reasons, keep_output,
     batch_name, environment, ops, submitted_by, [parent]
 } adds {
-    (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params, forced_user, schedule
+    (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params, forced_user, schedule,
+    revision
 });
 
 impl Spec {
@@ -390,6 +393,7 @@ impl Spec {
             params: None,
             forced_user: None,
             schedule: None,
+            revision: None,
         }
     }
 }

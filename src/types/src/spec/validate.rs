@@ -55,6 +55,7 @@ impl Spec {
         let limits_application = self.policy.time_limits_ms.keys().any(|op| !self.runs_command(*op));
         require(rules.enforced_stops || !limits_application, "timeout_s for this kind")?;
         require(rules.forced_users_are_inherited || self.forced_user.is_none(), "run_as for descendants")?;
+        require(rules.keyed_rows || self.revision.is_none(), "revisions")?;
         require(rules.tenants || self.tenant.is_none(), "tenant")?;
         require(rules.named_resources || self.resources.is_empty(), "resources")?;
         require(rules.rate_limits || self.rates.is_empty(), "a rate limit")?;

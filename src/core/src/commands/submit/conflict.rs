@@ -10,6 +10,7 @@ use raftq_types::{
     refusal::{Constraint, Refusal, StateCause},
 };
 
+use super::revision;
 use crate::{
     commands::{edit, kick},
     context::{ApplyContext, authorized_job::AuthorizedJob},
@@ -21,6 +22,10 @@ const REPLACED_ROWS_MAX: usize = 16;
 
 /// Returns whether a live job keeps this spec from creating a new job.
 pub fn holds_key(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnConflict) -> bool {
+    if revision::applies_to(spec) {
+        return revision::is_up_to_date(context, holder, spec);
+    }
+
     let is_held_until_start = spec.unique_until_start || policy == OnConflict::Replace;
     let is_released_by_start = is_held_until_start && (holder.has_started() || holder.awaits_retry());
     let is_released_by_failure = policy == OnConflict::AddIfFailed && is_retryable(context, holder);
@@ -32,6 +37,10 @@ pub fn holds_key(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnCo
 /// A corrected row takes the index of its predecessor, and can overwrite that job's files. The work of a replaced row
 /// therefore no longer counts as done.
 pub fn completed_job(context: &ApplyContext, spec: &Spec) -> Option<JobId> {
+    if revision::applies_to(spec) {
+        return revision::completed_job(context, spec);
+    }
+
     let mut id = JobId(0);
     for _ in 0..REPLACED_ROWS_MAX {
         id = once::find_completed_after(&context.state.changes, context.rows, context.state.level, spec, id)?;

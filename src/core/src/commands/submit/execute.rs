@@ -14,6 +14,7 @@ use crate::{
     commands::submit::{
         cardinality, conflict, depend,
         plan::{JobPlan, JobPlans, NewJob, assign_ids},
+        revision::Predecessors,
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob},
     rows::{FinishedPlace, GroupEntry, SubmittedSpec, keys},
@@ -68,6 +69,7 @@ pub fn execute_plans(context: &mut ApplyContext, plans: JobPlans, default_policy
 fn create(context: &mut ApplyContext, new_job: NewJob, submission_ids: &[Option<JobId>]) {
     let id = context.next_job_id();
     let submitted_at = context.submitted_at();
+    let predecessors = Predecessors::of(context, &new_job.spec);
 
     // References by position or name, and the origin, mean something only within this request.
     let target_ids: Vec<JobId> = new_job.targets.iter().map(|target| target.id(submission_ids)).collect();
@@ -81,7 +83,7 @@ fn create(context: &mut ApplyContext, new_job: NewJob, submission_ids: &[Option<
 
     // A job can depend on its own group, so its dependencies are evaluated before it joins.
     let memberships = context.prepare_batches(id, &spec, origin);
-    let dependencies = evaluate_dependencies(context, id, &spec);
+    let dependencies = predecessors.add_waits(context, evaluate_dependencies(context, id, &spec));
     context.restart_idle_groups(&spec.groups);
     context.bind_batches(id, &spec, &dependencies);
     context.join_batches(id, &spec, origin, memberships);
@@ -93,6 +95,7 @@ fn create(context: &mut ApplyContext, new_job: NewJob, submission_ids: &[Option<
     // Admission reads the names of the awaited groups from the stored spec.
     context.put_first_spec(id, spec, submitted_at);
     context.admit(Box::new(job), dependencies);
+    predecessors.replace(context, id);
 
     if let Some(Origin::Rerun(original)) = origin {
         context.hand_over_steps(original);

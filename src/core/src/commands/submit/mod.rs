@@ -20,6 +20,7 @@ pub mod environment;
 mod execute;
 mod plan;
 pub mod resubmit;
+mod revision;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -122,6 +123,7 @@ pub fn resubmit(
     }
 
     context.as_one_list(|context| {
+        revision::continue_batches(context, jobs);
         let replacements = update_or_replace(context, &plans, &lines, outdated);
         let results = execute_plans(context, plans, submission.default_policy);
         replacements.finish(context);

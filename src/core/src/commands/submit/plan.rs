@@ -17,7 +17,7 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::submit::{cardinality::NewNames, conflict, depend},
+    commands::submit::{cardinality::NewNames, conflict, depend, revision::Predecessors},
     context::ApplyContext,
     query::{deferred_children::reserved_capacity, resubmitted_list::LineOutcome},
 };
@@ -174,6 +174,8 @@ impl<'a> BatchPlanner<'a, '_> {
             KeyStatus::Taken(plan) => return Ok(plan),
             KeyStatus::Available { superseded } => superseded,
         };
+
+        Predecessors::of(context, spec).check(context)?;
 
         let stored_spec = stored_form(context, spec.clone());
         let template = self.template(&stored_spec);

@@ -35,6 +35,16 @@ impl ApplyContext<'_> {
         }
     }
 
+    /// Like [`Self::reopen_batches`], for a keyed row, which continues its table even if it is new.
+    pub fn reopen_batches_unless_reset(&mut self, spec: &Spec) {
+        let owner = self.owner_of(spec);
+        let is_reset =
+            spec.groups.iter().filter_map(|group| self.current_batch(group, &owner)).any(|batch| batch.is_reset);
+        if !is_reset {
+            self.reopen_batches(spec, spec.origin);
+        }
+    }
+
     fn reopen_batch(&mut self, mut batch: Batch) {
         batch.has_ended = false;
         batch.is_reset = false;

@@ -38,7 +38,7 @@ impl ApplyContext<'_> {
         successor: Option<JobId>,
     ) -> Membership {
         let is_live = self.live_job(id).is_some();
-        let mut memberships = if is_live { self.batch_memberships(id) } else { self.stored_memberships(id) };
+        let mut memberships = self.places_of(id);
         self.remove_failure(id, membership);
         let is_final = self.state.rules().successors_take_places;
         match memberships.iter_mut().find(|other| **other == membership) {
@@ -115,6 +115,26 @@ impl ApplyContext<'_> {
         if self.can_change(old) {
             self.record_successor(old, new);
         }
+    }
+
+    /// Gives the places of a keyed row's job to its next revision. A finished job stays in the batches of earlier runs.
+    pub fn pass_row_to(&mut self, id: JobId, successor: JobId) {
+        let spec = self.spec(successor).expect("each job has a spec");
+        let joined = self.places_of(successor);
+        let is_live = self.live_job(id).is_some();
+
+        for membership in self.places_of(id) {
+            if membership.is_counted() && (is_live || joined.iter().any(|place| place.batch == membership.batch)) {
+                let place = self.give_up_place(id, membership, None);
+                self.take_place(successor, &spec, place);
+            }
+        }
+        self.record_successor(id, successor);
+    }
+
+    /// Returns the memberships of a live or finished job.
+    pub fn places_of(&self, id: JobId) -> Vec<Membership> {
+        if self.live_job(id).is_some() { self.batch_memberships(id) } else { self.stored_memberships(id) }
     }
 
     /// Moves the steps that wait for a live job to its successor. If the budget runs out, the other steps keep waiting

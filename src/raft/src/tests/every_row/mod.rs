@@ -105,6 +105,7 @@ fn full_spec() -> Arc<Spec> {
         (spec.policy.no_retry_after_ms, spec.policy.resource_group) = (Some(9), Some("rg".into()));
         (spec.ops[0].priority, spec.index, spec.params) = (Some(Priority(2)), Some(1), Some(json()));
         spec.forced_user = Some("etl".into());
+        spec.revision = Some(7);
         let payloads = [Payload::Text("text".into()), Payload::Binary(vec![1].into())];
         spec.ops.extend(payloads.map(|payload| OpSpec::new("x", payload)));
     })

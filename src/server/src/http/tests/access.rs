@@ -44,6 +44,7 @@ const NEEDS: &[(&str, &str, &str)] = &[
     ("POST", "/v1/groups/{name}/reset", "submit"),
     ("POST", "/v1/groups/{name}/batches", "submit"),
     ("POST", "/v1/groups/{name}/replace", "submit"),
+    ("POST", "/v1/groups/{name}/plan", "submit"),
     ("POST", "/v1/jobs/{id}/signals", "submit"),
     ("POST", "/v1/signals", "submit"),
     ("POST", "/v1/jobs/{id}/cancel", "submit"),

@@ -7,13 +7,14 @@ use std::time::Duration;
 use raftq_api::{
     GroupListResponse, GroupResetResponse, GroupView, Nothing, ReplaceMembersRequest, ReplaceMembersResponse,
     StartBatchRequest, StartBatchResponse, WAIT_MS_MAX,
-    endpoints::{GroupListQuery, GroupQuery},
+    endpoints::{GroupListQuery, GroupQuery, PlanRequest, PlanResponse},
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, MemberReplacement},
     ids::WallMs,
+    limits,
 };
 use tokio::time::Instant;
 
@@ -32,6 +33,7 @@ use crate::{
     views::{
         groups::{GroupFilter, GroupReader},
         jobs::read::AtIndex,
+        table_plan::TablePlanner,
     },
 };
 
@@ -106,6 +108,22 @@ pub async fn replace_members(
     let CommandResponse::Jobs(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
     let replaced = results.into_iter().flatten().filter(|job| job.changed).map(|job| job.id).collect();
     Ok(JsonResponse::json(&ReplaceMembersResponse { replaced }).at_index(committed.index))
+}
+
+pub async fn plan_rows(
+    NamePath(name): NamePath,
+    WithBody(call, request): WithBody<PlanRequest>,
+) -> JsonResult<PlanResponse> {
+    limits::check_name("name", &name)?;
+    limits::check_count("rows", request.rows.len(), limits::JOBS_PER_REQUEST_MAX)?;
+    request.rows.iter().try_for_each(|row| limits::check_name("key", &row.key))?;
+
+    let sender = headers::parent_job(&call.headers)?;
+    let view = call.view().await?;
+    let planner =
+        TablePlanner { group: name.into(), user: call.context.principal.clone(), sender, scope: call.read_scope() };
+    let plan = run_blocking(move || Ok(planner.plan(&view, request.rows))).await?;
+    Ok(JsonResponse::json(&plan.value).at_index(plan.index))
 }
 
 /// Runs a query on a blocking thread, because the counters of finished groups are rows.

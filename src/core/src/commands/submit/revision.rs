@@ -1,0 +1,90 @@
+//! Lets a spec with a revision replace the jobs that have its unique key ([`crate::query::revisions`]). Requires feature
+//! level 14.
+
+use raftq_types::{
+    command::BatchItem,
+    ids::JobId,
+    job::{Dependency, FinalStatuses, Job, Origin, Spec},
+    refusal::Refusal,
+};
+
+use crate::{
+    commands::cancel,
+    context::ApplyContext,
+    query::{resubmitted_list, revisions},
+};
+
+/// The jobs that a new revision replaces: the live jobs with its key, and the newest finished one.
+#[derive(Default)]
+pub struct Predecessors(Vec<JobId>);
+
+/// A rerun keeps its original's revision, but follows the rules for reruns.
+pub fn applies_to(spec: &Spec) -> bool {
+    spec.revision.is_some() && !matches!(spec.origin, Some(Origin::Rerun(_)))
+}
+
+/// Returns whether a job with the spec's key makes a new job unnecessary.
+pub fn is_up_to_date(context: &ApplyContext, job: &Job, spec: &Spec) -> bool {
+    context.spec(job.id).is_some_and(|stored| stored.revision == spec.revision)
+        && revisions::is_reusable(job, &context.places_of(job.id))
+}
+
+/// Returns the finished job that has done this revision's work. A live job with the key may still undo that work.
+pub fn completed_job(context: &ApplyContext, spec: &Spec) -> Option<JobId> {
+    let unique = spec.unique.as_ref().filter(|unique| context.state.job_with_unique_key(unique).is_none())?;
+    let id = revisions::last_finished(&context.state.changes, context.rows, unique)?;
+    let job = context.finished_job(id)?;
+    is_up_to_date(context, &job, spec).then_some(id)
+}
+
+/// Keeps the batches of keyed rows open. Otherwise, a table that begins with a new row would leave its others behind.
+pub fn continue_batches(context: &mut ApplyContext, jobs: &[BatchItem]) {
+    let mut specs: Vec<_> = jobs.iter().flatten().filter(|spec| applies_to(spec)).collect();
+    specs.dedup_by(|spec, previous| spec.groups == previous.groups);
+    for spec in specs {
+        context.reopen_batches_unless_reset(spec);
+    }
+}
+
+impl Predecessors {
+    pub fn of(context: &ApplyContext, spec: &Spec) -> Self {
+        let Some(unique) = spec.unique.as_ref().filter(|_| applies_to(spec)) else { return Self::default() };
+        let finished = revisions::last_finished(&context.state.changes, context.rows, unique);
+        Self(context.state.indexes.jobs_with_unique_key(unique).chain(finished).collect())
+    }
+
+    /// Checks that the request may replace these jobs.
+    pub fn check(&self, context: &ApplyContext) -> Result<(), Refusal> {
+        for id in &self.0 {
+            let found = context.find_unchecked(*id);
+            context.check_key_holder(found.as_ref().map(|found| found.job()))?;
+            context.check_change(*id)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the successor wait for the jobs that need time to stop. These dependencies are not in its spec, because
+    /// they are not inputs.
+    pub fn add_waits(&self, context: &ApplyContext, dependencies: Box<[Dependency]>) -> Box<[Dependency]> {
+        let live = self.0.iter().filter_map(|id| context.live_job(*id));
+        let stopping = live.filter(|job| job.lease().is_some() || job.has_steps());
+
+        let mut dependencies = dependencies.into_vec();
+        dependencies.extend(stopping.map(|job| Dependency {
+            op: 0,
+            on: job.id,
+            accept: FinalStatuses::ANY,
+            outcome: None,
+        }));
+        dependencies.into()
+    }
+
+    /// Call this after the successor was created.
+    pub fn replace(self, context: &mut ApplyContext, successor: JobId) {
+        for id in self.0 {
+            context.pass_row_to(id, successor);
+            context.hand_over_steps(id);
+            cancel::stop(context, id, &resubmitted_list::replacement_reason(successor));
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Decides whether an existing job does the work of a keyed row (docs/reference/tables.md, Keyed tables).
+//!
+//! The unique key is the row's identity, and the revision stands for what the row runs. Only the newest job with a key
+//! can be reused, because it may have overwritten the files of the older jobs. Submissions and dry runs share these
+//! rules.
+
+use std::sync::Arc;
+
+use raftq_types::{
+    ids::JobId,
+    job::{Job, Status},
+};
+
+use crate::{
+    rows::{
+        RowChanges, RowReader,
+        batches::{Batch, Membership, Standing},
+        keys,
+    },
+    state::State,
+};
+
+/// Returns whether the job has done its work or can still do it, and has not lost its place.
+pub fn is_reusable(job: &Job, memberships: &[Membership]) -> bool {
+    let can_deliver = match job.status() {
+        Status::Canceling | Status::Canceled => false,
+        Status::Error => job.is_in_doubt(),
+        _ => !job.is_compensating() && job.lease().is_none_or(|lease| !lease.cancel_after),
+    };
+    can_deliver && !is_displaced(job, memberships)
+}
+
+/// Returns whether the job was replaced, or removed from a batch.
+pub fn is_displaced(job: &Job, memberships: &[Membership]) -> bool {
+    job.extras().place_taken_by.is_some()
+        || memberships.iter().any(|membership| membership.standing == Standing::Replaced)
+}
+
+/// Returns the newest finished job with this unique key.
+pub fn last_finished(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<str>) -> Option<JobId> {
+    let mut last = None;
+    changes
+        .scan_prefix(rows, keys::Unique(unique.clone(), JobId(0)))
+        .for_each(|keys::Unique(_, id), ()| last = Some(id));
+    last
+}
+
+/// The batch that a user's table would continue.
+pub struct TableBatch {
+    pub owner: Arc<str>,
+    pub batch: Option<Batch>,
+    /// The number of the batch's members, including deleted ones.
+    pub members: u64,
+}
+
+impl State {
+    /// `sender` is the running job that submits the table. A run of a schedule has its own batch.
+    pub fn table_batch(&self, rows: &dyn RowReader, group: &Arc<str>, user: &str, sender: Option<JobId>) -> TableBatch {
+        let owner: Arc<str> = self.batch_owner(Some(user)).into();
+        let is_run =
+            |id: &JobId| self.changes.read(rows, keys::Spec(*id)).is_some_and(|stored| stored.spec.schedule.is_some());
+        let batch = match sender.filter(is_run) {
+            Some(run) => self.run_batch(rows, run, group, &owner),
+            None => {
+                self.changes.read(rows, keys::CurrentBatch(group.clone(), owner.clone())).map(|id| self.batch(rows, id))
+            }
+        };
+
+        let members = batch.as_ref().map_or(0, |batch| self.batch_counts(batch, |_| true).total());
+        TableBatch { owner, batch, members }
+    }
+}
