@@ -59,6 +59,7 @@ pub struct Call {
     parent_job: Option<u64>,
     time_zone: Option<String>,
     range: Option<String>,
+    member: Option<u64>,
     pub(super) media_type: &'static str,
     is_new: bool,
 }
@@ -90,6 +91,7 @@ impl Call {
             parent_job: None,
             time_zone: None,
             range: None,
+            member: None,
             media_type: "application/json",
             is_new: false,
         }
@@ -157,6 +159,12 @@ impl Call {
     /// Names the running job that sends this submission, so that the callbacks of its batch wait for the new members.
     pub fn sent_by_job(self, id: Option<u64>) -> Self {
         Self { parent_job: id, ..self }
+    }
+
+    /// Asks the node to relay a status request to another member. Older nodes respond with their own status.
+    #[doc(hidden)]
+    pub fn relayed_to(self, member: u64) -> Self {
+        Self { member: Some(member), ..self }
     }
 
     /// Sets the user's time zone, for times such as `yesterday` in a filter.
@@ -253,6 +261,9 @@ impl Call {
         }
         if let Some(id) = self.parent_job {
             request = request.header("raftq-parent-job", id);
+        }
+        if let Some(id) = self.member {
+            request = request.header("raftq-node", id);
         }
         if let Some(name) = &self.time_zone {
             request = request.header("raftq-time-zone", name);

@@ -39,6 +39,7 @@
 mod batcher;
 mod builder;
 mod call;
+mod cluster_guard;
 mod cluster_id_check;
 mod credential_reload;
 mod endpoint_call;
@@ -71,7 +72,7 @@ use std::{
     time::Duration,
 };
 
-use hyper::HeaderMap;
+use hyper::{HeaderMap, Request};
 use hyper_util::client::legacy::connect::capture_connection;
 use tokio::time::Instant;
 
@@ -116,6 +117,7 @@ use raftq_common::{
 use self::{
     batcher::Batcher,
     call::AttemptHeaders,
+    cluster_guard::ClusterGuard,
     credential_reload::CredentialFiles,
     idempotency::{KeyPool, PooledKey},
     jobs::{LimitWarnings, SubmitMiddleware, Submitted, Waiter},
@@ -123,7 +125,7 @@ use self::{
     retry::RetryDecision,
     retry_state::RetryState,
     security::SecurityConfig,
-    transport::Transport,
+    transport::{Body, Transport, TransportError},
 };
 
 /// Options that apply to all calls of a client.
@@ -164,6 +166,7 @@ pub struct Client {
 struct ClientInner {
     options: Options,
     nodes: NodeSelector,
+    guard: Arc<ClusterGuard>,
     keys: KeyPool,
     submissions: Batcher<(), Submitted>,
     waiter: Waiter,
@@ -239,6 +242,19 @@ impl Client {
         Ok(client)
     }
 
+    /// Like [`Client::for_node`], for an address that the cluster may have reported. Only this client's cluster can
+    /// respond there.
+    #[doc(hidden)]
+    pub fn for_member(&self, server: &str, patience: Duration) -> Result<Self, ClientError> {
+        Ok(self.for_node(server, patience)?.with_guard_of(self))
+    }
+
+    /// Makes a client that has just been created stay with the same cluster as `parent`.
+    fn with_guard_of(mut self, parent: &Self) -> Self {
+        Arc::get_mut(&mut self.shared).expect("a new client has no clones").guard = Arc::clone(&parent.shared.guard);
+        self
+    }
+
     /// Creates a client with the same credentials but independent node selection, so that failures of long-running
     /// calls do not make this client switch nodes. The new client starts at a random node, which spreads many of them
     /// over the cluster.
@@ -248,7 +264,7 @@ impl Client {
         let detached = Self::from_parts(options, self.shared.security.clone(), CredentialFiles::new(None, None))?;
         let known = self.shared.nodes.known();
         detached.shared.nodes.prefer(known[rand::random_range(0..known.len())].clone());
-        Ok(detached)
+        Ok(detached.with_guard_of(self))
     }
 
     /// Copies the list of known nodes from another client.
@@ -268,8 +284,10 @@ impl Client {
         files: Arc<CredentialFiles>,
         transport: Transport,
     ) -> Result<Self, ClientError> {
+        let nodes = NodeSelector::new(&options.servers)?;
         let shared = ClientInner {
-            nodes: NodeSelector::new(&options.servers)?,
+            guard: Arc::new(ClusterGuard::new(nodes.configured())),
+            nodes,
             options,
             keys: KeyPool::default(),
             submissions: Batcher::default(),
@@ -292,7 +310,7 @@ impl Client {
         client.copy_nodes_from(self);
         client.shared.nodes.prefer(nodes.current());
         client.resolve_nodes();
-        Ok(client)
+        Ok(client.with_guard_of(self))
     }
 
     /// Opens a dedicated connection to a node with the client's CA and token, for a load generator.
@@ -400,7 +418,7 @@ impl Client {
             let (mut request, sent_token) = (call.request(&node, &headers)?, headers.token);
             let connection = capture_connection(&mut request);
             let decision = tokio::select! {
-                outcome = self.shared.transport.send(request, retry_state.attempt_deadline()) => {
+                outcome = self.shared.send(&node, request, retry_state.attempt_deadline()) => {
                     if let Some(answer) = outcome.as_ref().ok().filter(|answer| !answer.status.is_server_error()) {
                         self.follow_members(&node, &call, &answer.headers);
                     }
@@ -483,6 +501,14 @@ const LONG_POLL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const PAUSE_DIVISOR: u32 = 8;
 
 impl ClientInner {
+    /// Sends one attempt, which fails if a learned address leads to another cluster.
+    async fn send(&self, node: &Authority, mut request: Request<Body>, end: Instant) -> Result<Answer, TransportError> {
+        let expected = self.guard.restrict(node, request.headers_mut());
+        let answer = self.transport.send(request, end).await?;
+        self.guard.check(node, expected.as_deref(), answer.status, &answer.headers)?;
+        Ok(answer)
+    }
+
     /// Returns whether the rejected token has since been replaced.
     fn is_token_replaced(&self, refused: Option<&Secret>) -> bool {
         self.files.is_token_replaced(&self.security, refused)
@@ -513,6 +539,6 @@ impl ClientInner {
         let call = Call::read(path, end).local();
         let timeout = end.saturating_duration_since(Instant::now());
         let headers = AttemptHeaders { key: None, user: None, token: self.security.token(), timeout, forwards: false };
-        self.transport.send(call.request(node, &headers).ok()?, end).await.ok()
+        self.send(node, call.request(node, &headers).ok()?, end).await.ok()
     }
 }

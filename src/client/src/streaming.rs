@@ -74,8 +74,13 @@ impl Client {
             let node = shared.nodes.current();
             let mut request = call.request(&node, &retry_state.headers())?;
             let connection = capture_connection(&mut request);
+            let expected = shared.guard.restrict(&node, request.headers_mut());
             let head = tokio::time::timeout_at(retry_state.attempt_deadline(), shared.transport.open(request)).await;
-            let outcome = match head.unwrap_or(Err(TransportError::Silent)) {
+            let head = head.unwrap_or(Err(TransportError::Silent)).and_then(|response| {
+                shared.guard.check(&node, expected.as_deref(), response.status(), response.headers())?;
+                Ok(response)
+            });
+            let outcome = match head {
                 Ok(response) if response.status().is_success() && !retry::is_foreign_page(response.headers()) => {
                     shared.nodes.mark_served(&node);
                     self.follow_members(&node, &call, response.headers());
@@ -118,7 +123,7 @@ impl Client {
         let body = StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync();
         let mut request = call.request(&node, &RetryState::new(&self.shared, &call, None).headers())?.map(|_| body);
         request.headers_mut().insert(header::CONTENT_LENGTH, length.into());
-        let outcome = self.shared.transport.send(request, deadline).await;
+        let outcome = self.shared.send(&node, request, deadline).await;
         let unknown = |cause| ClientError::OutcomeUnknown { key: "none".to_owned(), cause };
         match outcome {
             Ok(answer) if answer.status.is_success() && !retry::is_foreign_page(&answer.headers) => Ok(answer),

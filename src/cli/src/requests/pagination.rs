@@ -58,7 +58,7 @@ impl CliContext {
     ) -> Vec<Result<Value, ClientError>> {
         let deadline = self.deadline().min(Instant::now() + NODE_TIMEOUT);
         let requests = servers.iter().map(|server| async move {
-            let client = self.client.for_node(server, connect_timeout)?;
+            let client = self.client.for_member(server, connect_timeout)?;
             client.endpoint(endpoint.clone()).deadline(deadline).local().send_raw().await?.json()
         });
         join_all(requests).await

@@ -116,7 +116,7 @@ impl RemoteWorker<'_> {
         }
 
         self.context.observer.job_started(&claimed);
-        let cluster = ClusterAccess { servers: self.context.client.known_servers(), ca: self.context.ca.cloned() };
+        let cluster = ClusterAccess { servers: self.context.client.confirmed_servers(), ca: self.context.ca.cloned() };
         let handle = self.holder.start(task_input::to_task(claimed, grant, cluster, until));
         self.live_output.insert(handle);
         self.lifetime.record_start(grant.lease, self.grace(grant.lease), Instant::now());

@@ -47,7 +47,7 @@ pub async fn status(context: &CliContext) -> CliResult {
 /// Returns the list that `raftq status` shows. The list is empty if the token may not read it, or if the node is too old.
 async fn fetch_problems(context: &CliContext, status: &ClusterStatus) -> Vec<HealthProblemView> {
     let leader = status.leader.as_ref().filter(|_| !context.is_local() && !context.uses_admin_socket());
-    let leader = leader.and_then(|leader| context.client.for_node(&leader.api, Duration::ZERO).ok());
+    let leader = leader.and_then(|leader| context.client.for_member(&leader.api, Duration::ZERO).ok());
     let deadline = context.deadline().min(Instant::now() + HEALTH_TIMEOUT);
     if let Some(leader) = leader
         && let Ok(health) = leader.endpoint(ShowHealth).deadline(deadline).send().await

@@ -97,6 +97,7 @@ pub async fn run(context: &CliContext, args: RunnersArgs) -> CliResult {
     };
     // Discover all members, so that workers find the cluster even if the configured nodes are replaced.
     context.client.learn_members(context.deadline()).await;
+    context.client.confirm_members(tokio::time::Instant::now() + raftq_client::ATTEMPT_DEFAULT).await;
     let autoscaler = Autoscaler::new(
         context.client.clone(),
         via,
@@ -125,7 +126,7 @@ fn worker_template(context: &CliContext, args: &RunnersArgs) -> Result<WorkerTem
     };
     Ok(WorkerTemplate {
         program,
-        servers: context.client.known_servers(),
+        servers: context.client.confirmed_servers(),
         ca: context.ca.clone(),
         token_file: context.token_file.clone(),
         queues: args.queue.clone(),

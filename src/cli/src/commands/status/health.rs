@@ -26,7 +26,14 @@ pub async fn fetch_health(context: &CliContext, cluster: &ClusterStatus) -> Resu
 }
 
 async fn query_node(context: &CliContext, server: &str, deadline: Instant) -> Result<Value, ClientError> {
-    context.client.for_node(server, PATIENCE_DEFAULT)?.endpoint(ShowHealth).deadline(deadline).send_raw().await?.json()
+    context
+        .client
+        .for_member(server, PATIENCE_DEFAULT)?
+        .endpoint(ShowHealth)
+        .deadline(deadline)
+        .send_raw()
+        .await?
+        .json()
 }
 
 /// Derives a report from the cluster status, because older nodes do not evaluate health.

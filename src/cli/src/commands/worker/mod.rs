@@ -18,6 +18,7 @@
 //! recovers the jobs when the leases expire.
 
 mod idle_exit_warning;
+mod members;
 mod progress;
 mod renewal;
 
@@ -182,8 +183,10 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
         let resources = resources.map_err(|error| CliError::usage(error.to_string()))?;
         let observer = ProgressPrinter::new(context.output);
         let worker = WorkerContext { client: &context.client, ca: context.ca.as_ref(), observer: &observer };
+        members::confirm_initial(&context.client).await;
         let ended = tokio::select! {
             ended = Box::pin(remote::run(worker, &config, resources, supervisor)) => ended,
+            never = Box::pin(members::keep_confirming(&context.client)) => match never {},
             never = Box::pin(renewal::keep_current(&context)) => match never {},
         };
         if args.exit_when_idle && ended.is_ok() {
