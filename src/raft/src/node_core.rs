@@ -32,7 +32,10 @@ use crate::{
         wall_clock::ClockConsensus,
     },
     log::store::LogStore,
-    membership::{peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers, stop_requests::StopRequests},
+    membership::{
+        admin_tickets::AdminTickets, peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers,
+        stop_requests::StopRequests,
+    },
     options::NodeOptions,
     proposal::{
         admission::{DiskState, FreeSpace, admit},
@@ -95,6 +98,7 @@ pub struct NodeCore {
     /// The latest comparison of the members' wall clocks.
     pub wall_clock: watch::Sender<ClockConsensus>,
     pub peer_identities: PeerIdentities,
+    pub admin_tickets: AdminTickets,
     pub reachability: Reachability,
     /// The most recently requested slice of this node's rows.
     pub range_hash: watch::Sender<Option<RangeHashStatus>>,

@@ -324,6 +324,8 @@ rules! {
         /// A submission that finds or repairs a member reopens its batch, so splitting a list never changes a batch.
         /// The limit on a job's batches does not reject a submission that adds none.
         resubmissions_reopen_batches,
+        /// Every member accepts requests that another member forwards from its admin socket.
+        admin_tickets,
         /// A job has one mailbox, which a successor can take over, and workers report what their handlers have
         /// received.
         receipts,

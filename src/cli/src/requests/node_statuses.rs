@@ -6,9 +6,12 @@ use raftq_api::{ClusterStatus, MemberView, endpoints::ShowCluster};
 use raftq_client::ClientError;
 use raftq_common::clock::Clock;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::decoded::Decoded;
 use crate::{context::CliContext, error::CliError, output::tls_status};
+
+const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One node's response or error.
 struct NodeResponse {
@@ -42,6 +45,9 @@ pub async fn collect_statuses(context: &CliContext) -> Result<NodeStatuses, CliE
     if queries_others {
         query_unlisted_leader(context, &mut nodes).await;
     }
+    if !context.is_local() {
+        query_leader_through_follower(context, &mut nodes).await;
+    }
     let Some(Decoded { typed: status, raw }) = most_authoritative(&nodes).cloned() else {
         return Err(CliError::usage("no node was queried"));
     };
@@ -60,6 +66,14 @@ pub async fn collect_statuses(context: &CliContext) -> Result<NodeStatuses, CliE
 /// Reads the status of one node, which needs no leader.
 pub async fn fetch_status(context: &CliContext) -> Result<Decoded<ClusterStatus>, CliError> {
     Ok(context.client.endpoint(ShowCluster).deadline(context.deadline()).local().send_raw().await?.json()?)
+}
+
+/// Reads the status of a member through the node at `server`.
+pub async fn fetch_relayed_status(context: &CliContext, server: &str, member: u64) -> Option<Decoded<ClusterStatus>> {
+    let client = context.client.for_member(server, Duration::ZERO).ok()?;
+    let call = client.endpoint(ShowCluster).deadline(context.deadline().min(Instant::now() + RELAY_TIMEOUT)).local();
+    let answer = call.map_call(|call| call.relayed_to(member)).send_raw().await.ok()?;
+    answer.json::<Decoded<ClusterStatus>>().ok().filter(|status| status.id == member)
 }
 
 async fn query_all(context: &CliContext, servers: &[String]) -> Vec<NodeResponse> {
@@ -90,6 +104,25 @@ async fn query_unlisted_leader(context: &CliContext, nodes: &mut Vec<NodeRespons
         && !nodes.iter().any(|node| node.server == api)
     {
         nodes.extend(query_all(context, &[api]).await);
+    }
+}
+
+/// Only the leader knows which members are healthy, and a tunnel or the admin socket might lead only to a follower.
+async fn query_leader_through_follower(context: &CliContext, nodes: &mut Vec<NodeResponse>) {
+    let Some(best) = most_authoritative(nodes) else { return };
+    let Some(leader) = best.leader.clone() else { return };
+    if received(nodes).any(|node| node.id == leader.id) {
+        return;
+    }
+
+    let follower = nodes.iter().find(|node| node.response.as_ref().is_ok_and(|status| status.id == best.id));
+    let Some(server) = follower.map(|node| node.server.clone()) else { return };
+    if let Some(status) = fetch_relayed_status(context, &server, leader.id).await {
+        let configured = context.servers();
+        nodes.retain(|node| {
+            node.server != leader.api || configured.contains(&node.server) || has_wrong_certificate(node)
+        });
+        nodes.push(NodeResponse { server: leader.api, response: Ok(status) });
     }
 }
 
@@ -140,6 +173,9 @@ fn node_warning(node: &NodeResponse, status: &ClusterStatus) -> Option<String> {
                 return None;
             }
             let name = member.map_or_else(|| "the node".to_owned(), |member| format!("node {}", member.id));
+            if member.is_some_and(|member| member.reachable == Some(true)) {
+                return Some(format!("{name} at {server} is up, but this machine cannot connect to it: {cause}"));
+            }
             return Some(format!("{name} at {server} is not responding: {cause}"));
         }
     };

@@ -28,7 +28,7 @@ impl NodeCore {
     /// Returns the reports of this node and of those nodes in `others` that respond.
     pub(crate) async fn certificate_reports(&self, others: &[u64]) -> BTreeMap<u64, CertificateReport> {
         let calls = others.iter().filter(|id| **id != self.options.id).map(|&id| async move {
-            let report: CertificateReport = self.call_for_certificates(id, RpcKind::Certificates, &()).await?;
+            let report: CertificateReport = self.call_briefly(id, RpcKind::Certificates, &()).await?;
             Some((id, report))
         });
         let mut reports = join_all(calls).await.into_iter().flatten().collect_map();
@@ -42,7 +42,7 @@ impl NodeCore {
         let members: Vec<u64> = self.membership().membership().nodes().map(|(id, _)| *id).collect();
         for (id, report) in self.certificate_reports(&members).await {
             if report.keyring_version < Some(keyring.version) && self.requires_peer_tls() {
-                let _: Option<()> = self.call_for_certificates(id, RpcKind::Keyring, &*keyring).await;
+                let _: Option<()> = self.call_briefly(id, RpcKind::Keyring, &*keyring).await;
             }
         }
     }
@@ -63,7 +63,8 @@ impl NodeCore {
         self.options.tls.peer.mode() == PortTlsMode::Require
     }
 
-    async fn call_for_certificates<Q: serde::Serialize, A: serde::de::DeserializeOwned>(
+    /// Returns `None` unless the member responds within [`REQUEST_TIMEOUT`].
+    pub(super) async fn call_briefly<Q: serde::Serialize, A: serde::de::DeserializeOwned>(
         &self,
         id: u64,
         kind: RpcKind,

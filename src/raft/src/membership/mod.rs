@@ -5,6 +5,7 @@
 //! `safe_shutdown` preserve a majority, `fence` keeps a superseded cluster down, and `insecure_guard` prevents
 //! accidental exposure to the network. `snapshot_space` checks that every member could catch up.
 
+pub mod admin_tickets;
 mod certificates;
 pub mod change;
 pub mod clone_detection;

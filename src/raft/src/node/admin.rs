@@ -48,6 +48,16 @@ impl Node {
         self.core.certificate_reports(others).await
     }
 
+    /// Returns a ticket with which `member` treats one request as if it came from its own admin socket.
+    pub async fn request_admin_ticket(&self, member: u64) -> Option<String> {
+        self.core.request_admin_ticket(member).await
+    }
+
+    /// Uses up a ticket, and returns whether this node has issued it recently.
+    pub fn redeem_admin_ticket(&self, ticket: &str) -> bool {
+        self.core.admin_tickets.redeem(ticket)
+    }
+
     /// Sends this node's CA keys to the members that have older keys or none.
     pub async fn share_keyring(&self) {
         self.core.share_keyring().await;

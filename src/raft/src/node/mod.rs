@@ -38,7 +38,10 @@ use crate::{
     },
     log::store::LogWriter,
     maintenance::{MaintenanceTask, compaction::CompactionTask, data_dir_check},
-    membership::{peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers, stop_requests::StopRequests},
+    membership::{
+        admin_tickets::AdminTickets, peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers,
+        stop_requests::StopRequests,
+    },
     node_core::{NodeCore, Raft},
     options::NodeOptions,
     outputs::locate::ClusterOutputs,
@@ -200,6 +203,7 @@ impl Node {
         drop(metrics.set(raft.metrics()));
 
         let core = Arc::new(NodeCore {
+            admin_tickets: AdminTickets::default(),
             last_backup: LastBackup::open(&options.data_dir),
             options,
             raft,

@@ -72,6 +72,8 @@ pub enum RpcKind {
     Certificates,
     /// Offers a newer [`raftq_common::tls::Keyring`]. Sent only to members that support [`Self::Certificates`].
     Keyring,
+    /// Requests a ticket for one request from the admin socket. Releases up to 0.13.0 reject this topic.
+    AdminTicket,
 }
 
 /// Addresses a request. A node serves only requests for its own cluster, ID and disk.

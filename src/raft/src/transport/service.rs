@@ -48,6 +48,7 @@ pub async fn handle(core: Arc<NodeCore>, RpcHeader { envelope, topic }: RpcHeade
         RpcKind::SnapshotSpace => respond(request, |()| async { Ok(core.local_snapshot_space()) }).await,
         RpcKind::Certificates => respond(request, |()| async { Ok(core.local_certificates()) }).await,
         RpcKind::Keyring => respond(request, |keyring| async { core.handle_keyring(envelope.from, keyring) }).await,
+        RpcKind::AdminTicket => respond(request, |()| async { core.issue_admin_ticket(envelope.from) }).await,
         RpcKind::Append
         | RpcKind::Vote
         | RpcKind::PreVote

@@ -195,11 +195,21 @@ impl HttpState {
         caller: &DisconnectWatcher,
         permission: Permission,
     ) -> Result<Principal, ApiError> {
+        // This comes first, because the token of another cluster's client is no failed login.
+        if context.min_index.as_ref().is_some_and(|index| index.cluster != self.cluster_id()) {
+            return Err(ApiError::new("gone", "raftq-min-index is of another cluster; ask without it"));
+        }
         if self.must_wait_for_level(context) {
             Box::pin(self.node.wait_for_initial_level(context.deadline)).await;
         }
 
         if caller.is_administrator() {
+            return Ok(Principal::AdminSocket);
+        }
+        if context.admin_ticket.take().is_some_and(|ticket| self.node.redeem_admin_ticket(&ticket)) {
+            if let Some(connection) = caller.connection() {
+                connection.mark_authenticated(None);
+            }
             return Ok(Principal::AdminSocket);
         }
         if !self.founding.is_complete() {
@@ -292,10 +302,7 @@ impl HttpState {
 
     /// Waits until the index in `raftq-min-index` is applied here.
     pub async fn wait_for_min_index(&self, context: &RequestOptions) -> Result<(), ApiError> {
-        let Some(IndexToken { cluster, index }) = &context.min_index else { return Ok(()) };
-        if cluster != self.cluster_id() {
-            return Err(ApiError::new("gone", "raftq-min-index is of another cluster; ask without it"));
-        }
+        let Some(IndexToken { index, .. }) = &context.min_index else { return Ok(()) };
         if *index > self.applied_index() {
             // Boxed, because few requests wait here, but every request's future would otherwise reserve the memory.
             Box::pin(self.view(Consistency::Local, *index, context.deadline)).await?;

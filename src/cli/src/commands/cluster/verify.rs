@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use raftq_api::{ClusterStatus, MemberView, StateHashView, endpoints::ShowCluster};
 use raftq_client::PATIENCE_DEFAULT;
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    requests::node_statuses::fetch_status,
+    requests::node_statuses::{fetch_relayed_status, fetch_status},
 };
 
 /// The members store a hash every ten seconds.
@@ -27,24 +28,16 @@ const POLL: Duration = Duration::from_millis(100);
 const FIELDS: [&str; 4] = ["id", "api", "index", "hash"];
 
 pub async fn verify_members(context: &CliContext) -> CliResult {
-    if context.uses_admin_socket() {
-        let message = "cannot reach other nodes through a node's socket; specify the nodes with --server, along \
-                       with their CA and a token";
-        return Err(CliError::usage(message));
-    }
     let members = fetch_status(context).await?.typed.members;
     if members.is_empty() {
         return Err(CliError::usage("cannot compare states: this node does not belong to a cluster yet"));
     }
-    let servers: Vec<String> = members.iter().map(|member| member.api.clone()).collect();
     let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + HASH_TIMEOUT);
     loop {
-        let responses = context.query_each_node(&servers, &ShowCluster, PATIENCE_DEFAULT).await;
+        let responses = join_all(members.iter().map(|member| member_status(context, member))).await;
         let (mut responding, mut statuses, mut missing) = (Vec::new(), Vec::new(), Vec::new());
-        for (member, response) in members.iter().zip(responses) {
-            let status = response.ok().and_then(|raw| serde_json::from_value::<ClusterStatus>(raw).ok());
-            // Another node may have taken over the address.
-            match status.filter(|status| status.id == member.id) {
+        for (member, status) in members.iter().zip(responses) {
+            match status {
                 Some(status) => {
                     responding.push(member);
                     statuses.push(status);
@@ -61,6 +54,20 @@ pub async fn verify_members(context: &CliContext) -> CliResult {
             None => return Err(no_response_error(&missing)),
         }
     }
+}
+
+/// Asks the member directly, or else through the connected node.
+async fn member_status(context: &CliContext, member: &MemberView) -> Option<ClusterStatus> {
+    if !context.uses_admin_socket() {
+        let responses =
+            context.query_each_node(std::slice::from_ref(&member.api), &ShowCluster, PATIENCE_DEFAULT).await;
+        let status = responses.into_iter().flatten().find_map(|raw| serde_json::from_value::<ClusterStatus>(raw).ok());
+        // Another node may have taken over the address.
+        if let Some(status) = status.filter(|status| status.id == member.id) {
+            return Some(status);
+        }
+    }
+    Some(fetch_relayed_status(context, &context.client.current(), member.id).await?.typed)
 }
 
 /// Returns one hash per member: range hashes that show a divergence, or else state hashes at a common index.

@@ -76,8 +76,16 @@ impl Forwarder {
             ));
         };
 
+        let ticket = match call.is_relayed_as_administrator() {
+            true => Some(Box::pin(admin_ticket(call, leader.id)).await?),
+            false => None,
+        };
         let time_left = call.context.time_left();
-        let request = self.request(call, leader, time_left)?;
+        let mut request = self.request(call, leader, time_left)?;
+        if let Some(ticket) = ticket {
+            request.headers_mut().insert(headers::ADMIN_TICKET, ticket);
+        }
+
         let result = tokio::time::timeout(time_left + call.context.wait, self.client.request(request));
         let result = tokio::select! {
             result = result => result,
@@ -124,6 +132,14 @@ impl Forwarder {
         }
         Ok(request)
     }
+}
+
+/// If the member does not respond, nothing has been sent, and the client can retry.
+async fn admin_ticket(call: &ApiRequest, member: u64) -> Result<HeaderValue, ApiError> {
+    let ticket = call.http.node.request_admin_ticket(member).await.ok_or_else(ApiError::no_leader)?;
+    let mut value = HeaderValue::try_from(ticket).map_err(|_| ApiError::internal())?;
+    value.set_sensitive(true);
+    Ok(value)
 }
 
 /// Completes once another node is the leader. The original target may be frozen or partitioned, and the client should

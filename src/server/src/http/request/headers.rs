@@ -28,6 +28,10 @@ const AUTHORIZATION: &str = "authorization";
 pub const FORWARD: &str = "raftq-forward";
 /// Set by the node that forwards a request, to prevent forwarding loops.
 pub const FORWARDED: &str = "raftq-forwarded";
+/// Set by a node that forwards a request from its admin socket.
+pub const ADMIN_TICKET: &str = "raftq-admin-ticket";
+/// The member whose status the client wants.
+const NODE: &str = "raftq-node";
 /// A response header with the token's expiry time in Unix milliseconds. Sent only if the token expires soon.
 pub const TOKEN_EXPIRES: &str = "raftq-token-expires";
 /// The user name that the client reports. The name is not verified.
@@ -88,6 +92,7 @@ pub struct RequestOptions {
     pub if_not_leader: FollowerPolicy,
     pub principal: Arc<str>,
     pub credentials: Credentials,
+    pub admin_ticket: Option<Box<str>>,
     /// The path with its query, as the client sent it.
     pub path: Box<str>,
     key: Option<ClientKey>,
@@ -128,6 +133,7 @@ impl RequestOptions {
             if_not_leader: follower_policy(&values)?,
             principal: parse_principal(header_text(USER, values.user)?)?,
             credentials: values.authorization.map(Credentials::from_header).unwrap_or_default(),
+            admin_ticket: header_text(ADMIN_TICKET, values.admin_ticket)?.map(Box::from),
             key: header_text(KEY, values.key)?.map(parse_idempotency_key).transpose()?,
             method: method.clone(),
             path: uri.path_and_query().map_or("/", |path| path.as_str()).into(),
@@ -203,6 +209,7 @@ struct RequestHeaders<'h> {
     user: Option<&'h [u8]>,
     key: Option<&'h [u8]>,
     authorization: Option<&'h [u8]>,
+    admin_ticket: Option<&'h [u8]>,
 }
 
 impl<'h> RequestHeaders<'h> {
@@ -226,6 +233,7 @@ impl<'h> RequestHeaders<'h> {
             USER => &mut self.user,
             KEY => &mut self.key,
             AUTHORIZATION => &mut self.authorization,
+            ADMIN_TICKET => &mut self.admin_ticket,
             _ => return Ok(()),
         };
         match field.replace(value) {
@@ -245,6 +253,11 @@ fn header_text<'h>(name: &str, value: Option<&'h [u8]>) -> Result<Option<&'h str
 pub fn parent_job(headers: &HeaderMap) -> Result<Option<JobId>, ApiError> {
     let text = header_text(PARENT_JOB, headers.get(PARENT_JOB).map(|value| value.as_bytes()))?;
     text.map(|text| parse_number(PARENT_JOB, text).map(JobId)).transpose()
+}
+
+pub fn requested_node(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
+    let text = header_text(NODE, headers.get(NODE).map(HeaderValue::as_bytes))?;
+    text.map(|text| parse_number(NODE, text)).transpose()
 }
 
 fn parse_number(name: &str, text: &str) -> Result<u64, ApiError> {

@@ -363,7 +363,8 @@ impl ApiRequest {
     /// Redirects or forwards the request if another node is the leader. Handlers that read before they propose call
     /// this first, because only the leader can propose and the read would be wasted elsewhere.
     pub async fn leader_only(&self) -> Result<(), ApiError> {
-        match self.http.other_leader().filter(|_| !self.should_use_peer_port()) {
+        let can_relay = || self.is_relayed_as_administrator() && !self.http.forwarder.is_unreachable();
+        match self.http.other_leader().filter(|_| !self.should_use_peer_port() || can_relay()) {
             Some(leader) => Err(self.send_to_leader(leader).await),
             None => Ok(()),
         }
@@ -371,7 +372,8 @@ impl ApiRequest {
 
     /// Redirects the client to the leader, or forwards the request if the client requested forwarding.
     pub async fn send_to_leader(&self, leader: LeaderInfo) -> ApiError {
-        if self.is_authorized_only_here() {
+        let is_relayed = self.is_relayed_as_administrator();
+        if self.is_authorized_only_here() && !is_relayed {
             let message = format!(
                 "this request needs the leader: use the admin socket of node {}, or connect to {} with a token",
                 leader.id, leader.api
@@ -381,14 +383,21 @@ impl ApiRequest {
 
         match self.context.if_not_leader {
             FollowerPolicy::Reject => ApiError::no_leader(),
-            FollowerPolicy::Redirect => {
+            FollowerPolicy::Redirect if !is_relayed => {
                 ApiError::Redirect { leader, scheme: self.caller.scheme(), path: self.context.path.to_string() }
             }
-            FollowerPolicy::Forward => match self.http.forwarder.forward(self, &leader).await {
-                Ok(response) => ApiError::Forwarded(Box::new(response)),
-                Err(error) => error,
-            },
+            FollowerPolicy::Redirect | FollowerPolicy::Forward => {
+                match self.http.forwarder.forward(self, &leader).await {
+                    Ok(response) => ApiError::Forwarded(Box::new(response)),
+                    Err(error) => error,
+                }
+            }
         }
+    }
+
+    /// Returns whether the request is from an admin socket, and keeps its permissions when it is forwarded.
+    pub fn is_relayed_as_administrator(&self) -> bool {
+        matches!(self.principal, Principal::AdminSocket) && self.http.node.feature_level().rules().admin_tickets
     }
 
     /// Returns whether the client's only credential is this node's admin socket, and other nodes require a token.

@@ -6,7 +6,7 @@ use raftq_api::{
     AddMember, AddMemberResponse, ClusterStatus, ErrorBody, InitCluster, InitClusterResponse, Nothing,
     PromoteMemberResponse, RemoveMemberResponse, SnapshotResponse, Transfer, TransferResponse,
 };
-use raftq_raft::{Consistency, InsecurePolicy, MembershipError};
+use raftq_raft::{Consistency, InsecurePolicy, LeaderInfo, MembershipError};
 use raftq_types::access::Role;
 use tokio::time::Instant;
 
@@ -17,6 +17,7 @@ use crate::{
         request::{
             ApiRequest, SETTINGS_POLL,
             body::WithBody,
+            headers,
             params::MemberPath,
             response::{JsonResponse, JsonResult},
         },
@@ -30,6 +31,10 @@ use crate::{
 /// Returns this node's local view. A linearizable read would fail in an unhealthy cluster, which must still be able to
 /// report status.
 pub async fn status(call: ApiRequest) -> JsonResult<ClusterStatus> {
+    if let Some(id) = headers::requested_node(&call.headers)?.filter(|id| *id != call.http.node.id()) {
+        return Err(relay_to_member(&call, id).await);
+    }
+
     let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
     let scope = call.read_scope();
     let (pool, auth) =
@@ -38,6 +43,17 @@ pub async fn status(call: ApiRequest) -> JsonResult<ClusterStatus> {
     let whole = cluster::cluster_status(&status, auth, call.http.local_users.as_ref(), &call.http.tls, pool);
     let shown = if call.principal.is_missing_role(Role::Read) { redact_status(whole) } else { whole };
     Ok(JsonResponse::json(&shown).at_index(status.applied))
+}
+
+/// Serves a client that cannot reach the member, such as a client of the admin socket or of a tunnel.
+async fn relay_to_member(call: &ApiRequest, id: u64) -> ApiError {
+    let Some(member) = call.http.node.status().members.into_iter().find(|member| member.id == id) else {
+        return ApiError::Http(ErrorBody::new("not_found", format!("node {id} is not a member")).with("id", id));
+    };
+    match call.http.forwarder.forward(call, &LeaderInfo { id, api: member.api }).await {
+        Ok(response) => ApiError::Forwarded(Box::new(response)),
+        Err(_) => ApiError::new("unavailable", format!("node {id} is not responding")),
+    }
 }
 
 /// Initializes the cluster. Responds once the initial settings are applied, so that the client can change the pool
