@@ -49,15 +49,15 @@ use raftq_api::ErrorBody;
 
 use self::{
     commands::{
-        auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, join, list, logs, modify,
-        node, pool, priority, queues, rerun, results, runners, schedule, show, signal, stats, status, submit, token,
-        wait, watch, worker,
+        auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, join, list, login, logs,
+        modify, node, pool, priority, queues, rerun, results, runners, schedule, show, signal, stats, status, submit,
+        token, wait, watch, worker,
     },
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{ColorWhen, Console},
     parse::{completion, implicit_separator, suggestions, units},
-    requests::{cluster_id_check, credentials, token_expiry, token_source},
+    requests::{cluster_id_check, credential_store, token_expiry, token_source},
     subcommands::Command,
 };
 
@@ -107,8 +107,8 @@ struct GlobalArgs {
         value_parser = units::parse_path()
     )]
     token_file: Option<PathBuf>,
-    /// Directory with the servers, the CA and the token, from `raftq cluster init` or `raftq join` [default:
-    /// ~/.config/raftq/cluster, if it exists and no server is specified]
+    /// Directory with the servers, the CA and the token, from `raftq login`, `raftq cluster init` or `raftq join`
+    /// [default: the login for the specified server, or ~/.config/raftq/cluster]
     #[arg(
         long,
         global = true,
@@ -135,11 +135,9 @@ struct GlobalArgs {
 
 impl GlobalArgs {
     /// Whether the user has specified the servers. The parsed value alone cannot tell if they equal the default.
-    fn has_servers(&self) -> bool {
+    fn names_servers() -> bool {
         let is_flag = |word: OsString| word == "--server" || word.as_bytes().starts_with(b"--server=");
-        self.server.join(",") != SERVERS_DEFAULT
-            || std::env::var_os("RAFTQ_SERVER").is_some()
-            || std::env::args_os().take_while(|word| word != "--").any(is_flag)
+        std::env::var_os("RAFTQ_SERVER").is_some() || std::env::args_os().take_while(|word| word != "--").any(is_flag)
     }
 }
 
@@ -169,11 +167,10 @@ pub fn run() -> ExitCode {
         }
         _ => Console::detect(cli.common.json).with_color(cli.common.color),
     };
-    let has_servers = cli.common.has_servers();
     let has_credentials = cli.common.credentials.is_some();
     let with_credentials = || {
         let mut common = cli.common.clone();
-        credentials::apply(&mut common, has_servers).map(|()| common)
+        credential_store::apply(&mut common).map(|()| common)
     };
     let outcome = match command {
         Command::Node(noun) => node::run(noun.args),
@@ -186,7 +183,15 @@ pub fn run() -> ExitCode {
         Command::Completions(args) => generated::completions(output, args),
         Command::Man(args) => generated::man(args),
         Command::Certs(args) => certs::run(output, args),
-        command => with_credentials().and_then(|common| run_client_command(&common, command)),
+        Command::Login => login::run(output, cli.common.clone()),
+        // These commands connect to the members directly, or pass their addresses to other machines.
+        command @ (Command::Runners(_) | Command::Bench(_) | Command::Drill(_)) => {
+            with_credentials().and_then(|common| run_client_command(&common, command))
+        }
+        command => {
+            let mut common = cli.common.clone();
+            credential_store::apply_or_use_socket(&mut common).and_then(|()| run_client_command(&common, command))
+        }
     };
     match outcome {
         Ok(exit) => exit.into(),
@@ -239,16 +244,14 @@ fn run_client_command(common: &GlobalArgs, command: Command) -> CliResult {
     let context =
         CliContext::new(common, Console::detect(common.json).with_color(common.color))?.warn_if_token_exposed(common);
     let (client, output) = (context.client.clone(), context.output);
-    // `login` reads its token from standard input.
     let credentials = context.credentials.clone();
-    let is_login = matches!(command, Command::Login);
     let outcome =
         runtime.block_on(cluster_id_check::with_cluster_id_check(client.clone(), output, dispatch(context, command)));
     token_expiry::ExpiryWarning::default().print_if_due(&client, output);
     if let Some(credentials) = credentials.filter(|_| outcome.is_ok() && client.trust_store().is_some()) {
         runtime.block_on(credentials.refresh(&client));
     }
-    outcome.map_err(|failure| if is_login { failure } else { token_source::add_source_hint(failure, common) })
+    outcome.map_err(|failure| token_source::add_source_hint(failure, common))
 }
 
 async fn dispatch(context: CliContext, command: Command) -> CliResult {
@@ -295,7 +298,6 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Cluster(args) => cluster::run(&context, args).await,
         Command::Token(args) => token::token(&context, args).await,
         Command::Auth(args) => auth::auth(&context, args).await,
-        Command::Login => token::login(&context, &context.servers()).await,
         Command::Drill(args) => bench::drill::run(&context, args).await,
         Command::Bench(args) => bench::run(&context, args).await,
         Command::Node(_)
@@ -306,6 +308,7 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         | Command::Completions(_)
         | Command::Man(_)
         | Command::Join(_)
+        | Command::Login
         | Command::Certs(_) => unreachable!("run() handles these commands"),
     }
 }

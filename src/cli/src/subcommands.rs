@@ -264,9 +264,9 @@ pub enum Command {
     /// Show or change whether the cluster requires tokens
     #[command(after_help = "Examples:\n  raftq auth\n  raftq auth observe\n  raftq auth require")]
     Auth(auth::AuthArgs),
-    /// Store an API token for later commands
+    /// Store a token, the addresses and the CA of a cluster for later commands
     #[command(after_help = "Reads the token from standard input.\n\n\
-                            Examples:\n  raftq login")]
+                            Examples:\n  raftq --server 10.0.0.1:7401 --ca api-ca.pem login\n  raftq login")]
     Login,
     /// Explain why a job is not running, including the root cause among its dependencies and children
     #[command(after_help = "Examples:\n  raftq why 17")]

@@ -81,6 +81,8 @@ impl JoinArgs {
 struct Cluster {
     client: Client,
     ca: CaFingerprint,
+    /// The addresses in the join command.
+    given_servers: Vec<String>,
     /// This machine's address on the way to the cluster.
     local_address: IpAddr,
 }
@@ -117,6 +119,7 @@ async fn connect(layout: &Layout, given: &str, ticket: JoinTicket) -> Result<Clu
         let address = address.ok_or_else(|| CliError::usage("invalid address of a node: expected HOST:PORT"))?;
         servers.push(address.to_string());
     }
+    let given_servers = servers.clone();
     let known = std::fs::read_to_string(layout.config_dir.join(KNOWN_SERVERS)).unwrap_or_default();
     let known = known.strip_prefix(&ticket.ca.to_string()).unwrap_or_default().split_whitespace();
     let known: Vec<String> = known.map(str::to_owned).filter(|server| !servers.contains(server)).collect();
@@ -131,7 +134,7 @@ async fn connect(layout: &Layout, given: &str, ticket: JoinTicket) -> Result<Clu
     let trust = client.endpoint(ShowCa).send().await?;
     layout.write_config(KNOWN_SERVERS, &format!("{}\n{}\n", ticket.ca, trust.servers.join("\n")))?;
     client.learn_members(Instant::now() + CONNECT_TIMEOUT).await;
-    Ok(Cluster { client, ca: ticket.ca, local_address })
+    Ok(Cluster { client, ca: ticket.ca, given_servers, local_address })
 }
 
 /// Returns the first server that presents the CA, the CA's certificate, and this machine's address.
@@ -241,6 +244,7 @@ async fn join_as_worker(output: Console, cluster: &Cluster, service: &Service<'_
             secret
         }
     };
+    owner.run(|| credentials.add_servers(&cluster.given_servers))?;
     service.start().await?;
     output.outcome("Joined the cluster as a worker.", &json!({ "token": secret.id() }))?;
     Ok(ExitKind::Ok)

@@ -14,6 +14,7 @@ pub mod inspect;
 #[cfg(feature = "server")]
 pub mod join;
 pub mod list;
+pub mod login;
 pub mod logs;
 pub mod modify;
 #[cfg(feature = "server")]

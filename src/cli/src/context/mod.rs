@@ -32,7 +32,7 @@ pub struct CliContext {
     /// The files that the user specified, for commands that run in another directory.
     pub ca: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
-    /// The directory from which the command has its CA, if there is one.
+    /// The directory from which the command has the cluster's own CA, if there is one.
     pub credentials: Option<CredentialsDir>,
     pub has_token: bool,
     timeout: Option<Duration>,
@@ -54,7 +54,10 @@ impl CliContext {
         let absolute = |path: &Option<PathBuf>| path.as_deref().and_then(|path| std::path::absolute(path).ok());
         let (ca, token_file) = (absolute(&common.ca), absolute(&common.token_file));
         let credentials = common.credentials.as_deref().map(CredentialsDir::new);
-        let credentials = credentials.filter(|directory| directory.has_ca(ca.as_deref()));
+        let credentials = credentials.filter(|directory| directory.has_cluster_ca() && directory.has_ca(ca.as_deref()));
+        if credentials.is_some() && client.trust_store().is_some() {
+            client.trust_members();
+        }
         Ok(Self {
             client,
             output,

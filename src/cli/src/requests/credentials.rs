@@ -1,14 +1,16 @@
 //! A directory with everything that a client needs in order to reach one cluster (`--credentials`).
 //!
 //! ```text
-//!   servers      the members' client addresses, one per line
+//!   servers      the client addresses, one per line. They have a scheme if there is no ca.pem
+//!   learned      the servers that only the cluster has reported. An update never removes any other server
+//!   login        marks a directory from `raftq login`, and lists further addresses that select it
 //!   ca.pem       the CA certificates
-//!   ca-version   identifies ca.pem, so that an outdated node cannot replace it with an older one
+//!   ca-version   exists if the nodes hold the CA, and keeps an outdated node from replacing it with an older one
 //!   token        and token.new, while the cluster may not know the token yet
 //! ```
 //!
-//! `raftq cluster init` creates one for the administrator, and `raftq join` for a worker. Commands that use the
-//! directory keep it current.
+//! `raftq login` and `raftq cluster init` create one for a user, and `raftq join` for a worker. If the nodes hold the
+//! CA, commands that use the directory keep it current. The Python and TypeScript clients read it too.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -23,16 +25,18 @@ use raftq_client::Client;
 use raftq_common::{
     net::Authority,
     small_file::{self, PRIVATE_MODE, PUBLIC_MODE},
+    tls::CaFingerprint,
     token::Secret,
 };
 use tokio::time::Instant;
 
-use super::token_source;
-use crate::{GlobalArgs, error::CliError};
+use crate::error::CliError;
 
-/// The name of the default directory, below the user's raftq settings.
-pub const DEFAULT_NAME: &str = "cluster";
+pub const HTTP: &str = "http://";
+pub const HTTPS: &str = "https://";
 const SERVERS: &str = "servers";
+const LEARNED: &str = "learned";
+const LOGIN: &str = "login";
 const CA: &str = "ca.pem";
 const CA_VERSION: &str = "ca-version";
 const TOKEN: &str = "token";
@@ -42,27 +46,6 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub struct CredentialsDir(PathBuf);
-
-/// Fills in the server, the CA and the token that the user has not specified. The default directory applies only if
-/// the user names no server, so that its token is never sent to another cluster by default. Afterward,
-/// `common.credentials` is set only if the directory is the source of the servers or was named.
-pub fn apply(common: &mut GlobalArgs, has_servers: bool) -> Result<(), CliError> {
-    let default =
-        || Some(token_source::config_directory()?.join(DEFAULT_NAME)).filter(|path| path.join(TOKEN).exists());
-    let Some(path) = common.credentials.clone().or_else(|| if has_servers { None } else { default() }) else {
-        return Ok(());
-    };
-    let directory = CredentialsDir::new(&path);
-    if !has_servers {
-        common.server = directory.servers()?;
-    }
-    common.ca.get_or_insert_with(|| path.join(CA));
-    if common.token_file.is_none() && std::env::var_os(token_source::VARIABLE).is_none() {
-        common.token_file = Some(path.join(TOKEN));
-    }
-    common.credentials = Some(path);
-    Ok(())
-}
 
 /// Returns the part of a token that the cluster stores.
 pub fn digest_of(secret: &Secret) -> TokenDigest {
@@ -74,6 +57,14 @@ impl CredentialsDir {
         Self(path.to_owned())
     }
 
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub fn ca_path(&self) -> PathBuf {
+        self.0.join(CA)
+    }
+
     pub fn token_path(&self) -> PathBuf {
         self.0.join(TOKEN)
     }
@@ -83,12 +74,56 @@ impl CredentialsDir {
         std::path::absolute(self.0.join(CA)).ok().as_deref() == ca
     }
 
+    /// Whether the nodes hold the CA, which therefore identifies the cluster.
+    pub fn has_cluster_ca(&self) -> bool {
+        self.0.join(CA_VERSION).exists()
+    }
+
+    pub fn has_token(&self) -> bool {
+        self.token_path().exists()
+    }
+
+    pub fn is_from_login(&self) -> bool {
+        self.0.join(LOGIN).exists()
+    }
+
+    /// Returns the scheme of the servers, or `None` if they use TLS with the directory's CA.
+    pub fn scheme(&self) -> Option<&'static str> {
+        let servers = self.read(SERVERS).filter(|_| !self.ca_path().exists())?;
+        [HTTP, HTTPS].into_iter().find(|scheme| servers.starts_with(scheme))
+    }
+
+    /// Whether this is an address of the directory's cluster.
+    pub fn knows(&self, server: &str) -> bool {
+        contains(&self.addresses(SERVERS), server) || contains(&self.addresses(LOGIN), server)
+    }
+
+    /// Whether the directory has one of the CAs in a PEM bundle.
+    pub fn trusts_any(&self, bundle: &str) -> bool {
+        let stored = CaFingerprint::all_in(&self.ca().unwrap_or_default());
+        CaFingerprint::all_in(bundle).iter().any(|ca| stored.contains(ca))
+    }
+
+    /// Whether a PEM bundle has CAs, and the directory has all of them.
+    pub fn trusts_all(&self, bundle: &str) -> bool {
+        let stored = CaFingerprint::all_in(&self.ca().unwrap_or_default());
+        let offered = CaFingerprint::all_in(bundle);
+        !offered.is_empty() && offered.iter().all(|ca| stored.contains(ca))
+    }
+
+    /// Renames the directory, replacing `target`.
+    pub fn move_to(&self, target: &Self) -> Result<(), CliError> {
+        target.create()?;
+        let moved = fs::remove_dir_all(&target.0).and_then(|()| fs::rename(&self.0, &target.0));
+        moved.map_err(|error| file_error("move", &self.0, &error))
+    }
+
     pub fn create(&self) -> Result<(), CliError> {
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
         created.map_err(|error| file_error("create", &self.0, &error))
     }
 
-    fn servers(&self) -> Result<Vec<String>, CliError> {
+    pub fn servers(&self) -> Result<Vec<String>, CliError> {
         let path = self.0.join(SERVERS);
         let text = small_file::read_to_string(&path).map_err(|error| file_error("read", &path, &error))?;
         Ok(text.split_whitespace().map(str::to_owned).collect())
@@ -115,25 +150,36 @@ impl CredentialsDir {
         if stored > Some(trust.ca_version) {
             return Ok(false);
         }
-        let is_responder = |server: &String| Authority::parse(server) == Authority::parse(responder);
-        let mut trust = trust.clone();
-        if !trust.servers.is_empty()
-            && !trust.servers.iter().any(is_responder)
-            && let Some(known) = self.servers().unwrap_or_default().into_iter().find(is_responder)
-        {
-            trust.servers.insert(0, known);
-        }
-        self.overwrite(&trust).map(|()| true)
+        self.store(trust, responder).map(|()| true)
     }
 
     /// Stores the CA and the servers, possibly those of another cluster.
     pub fn overwrite(&self, trust: &ClusterTrust) -> Result<(), CliError> {
-        self.write(CA, &trust.ca, PUBLIC_MODE)?;
-        self.write(CA_VERSION, &format!("{}\n", trust.ca_version), PUBLIC_MODE)?;
-        if trust.servers.is_empty() {
-            return Ok(());
+        if !self.trusts_any(&trust.ca) {
+            self.remove(&[SERVERS, LEARNED, LOGIN])?;
         }
-        self.write(SERVERS, &(trust.servers.join("\n") + "\n"), PUBLIC_MODE)
+        self.store(trust, "")
+    }
+
+    /// Stores servers and a CA that the cluster does not update.
+    pub fn overwrite_fixed(&self, servers: &[String], ca: Option<&str>) -> Result<(), CliError> {
+        self.remove(&[CA_VERSION, LEARNED, LOGIN])?;
+        match ca {
+            Some(ca) => self.write(CA, ca, PUBLIC_MODE)?,
+            None => self.remove(&[CA])?,
+        }
+        self.write_addresses(SERVERS, servers)
+    }
+
+    /// Adds addresses that the user has supplied, such as a load balancer's. No update removes them.
+    pub fn add_servers(&self, configured: &[String]) -> Result<(), CliError> {
+        self.write_addresses(LEARNED, &self.addresses_except(LEARNED, configured))?;
+        self.write_addresses(SERVERS, &[configured.to_vec(), self.addresses_except(SERVERS, configured)].concat())
+    }
+
+    /// Records that the user has chosen this directory's token, and can select it with any of these addresses.
+    pub fn record_login(&self, members: &[String]) -> Result<(), CliError> {
+        self.write_addresses(LOGIN, &[members.to_vec(), self.addresses_except(LOGIN, members)].concat())
     }
 
     /// Updates the CA and the servers after a command. A failure is ignored, because the next command tries again.
@@ -171,6 +217,45 @@ impl CredentialsDir {
         fs::remove_file(self.token_path()).map_err(|error| file_error("delete", &self.token_path(), &error))
     }
 
+    /// Replaces the CA and the learned servers. `first` stays if it is listed, and the next command starts with it.
+    fn store(&self, trust: &ClusterTrust, first: &str) -> Result<(), CliError> {
+        self.write(CA, &trust.ca, PUBLIC_MODE)?;
+        self.write(CA_VERSION, &format!("{}\n", trust.ca_version), PUBLIC_MODE)?;
+        if trust.servers.is_empty() {
+            return Ok(());
+        }
+
+        // A directory from 0.13.0 does not say which servers were learned.
+        let old_learned = if self.read(LEARNED).is_some() { self.addresses(LEARNED) } else { trust.servers.clone() };
+        let is_first = |server: &String| Authority::parse(server) == Authority::parse(first);
+        let (mut learned, configured): (Vec<_>, Vec<_>) =
+            self.addresses(SERVERS).into_iter().partition(|server| contains(&old_learned, server));
+        learned.retain(|server| is_first(server) && !contains(&trust.servers, server));
+        learned.extend(trust.servers.iter().filter(|server| !contains(&configured, server)).cloned());
+        self.write_addresses(LEARNED, &learned)?;
+
+        let mut servers = [configured, learned].concat();
+        servers.sort_by_key(|server| !is_first(server));
+        self.write_addresses(SERVERS, &servers)
+    }
+
+    fn addresses(&self, name: &str) -> Vec<String> {
+        self.read(name).unwrap_or_default().split_whitespace().map(str::to_owned).collect()
+    }
+
+    fn addresses_except(&self, name: &str, excluded: &[String]) -> Vec<String> {
+        self.addresses(name).into_iter().filter(|server| !contains(excluded, server)).collect()
+    }
+
+    fn write_addresses(&self, name: &str, addresses: &[String]) -> Result<(), CliError> {
+        self.write(name, &(addresses.join("\n") + "\n"), PUBLIC_MODE)
+    }
+
+    fn remove(&self, names: &[&str]) -> Result<(), CliError> {
+        let mut paths = names.iter().map(|name| self.0.join(name)).filter(|path| path.exists());
+        paths.try_for_each(|path| fs::remove_file(&path).map_err(|error| file_error("delete", &path, &error)))
+    }
+
     fn read(&self, name: &str) -> Option<String> {
         small_file::read_to_string(&self.0.join(name)).ok()
     }
@@ -188,6 +273,10 @@ pub fn file_error(action: &str, path: &Path, error: &io::Error) -> CliError {
     CliError::usage(format!("cannot {action} {}: {error}", path.display()))
 }
 
+fn contains(servers: &[String], server: &str) -> bool {
+    servers.iter().any(|known| Authority::parse(known) == Authority::parse(server))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -198,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn update_with_outdated_members_keeps_the_responder() {
+    fn update_with_outdated_members_keeps_responder_and_configured_servers() {
         let directory = tempfile::tempdir().expect("created");
         let credentials = CredentialsDir::new(directory.path());
         credentials.overwrite(&trust(&["new:1", "new:2"])).expect("written");
@@ -208,7 +297,11 @@ mod tests {
         };
 
         assert_eq!(update(&["old:1", "old:2"], "new:2"), ["new:2", "old:1", "old:2"]);
-        assert_eq!(update(&["new:1", "new:2"], "new:2"), ["new:1", "new:2"]);
+        assert_eq!(update(&["new:1", "new:2"], "new:2"), ["new:2", "new:1"]);
         assert_eq!(update(&["new:1", "new:2"], "tunnel:1"), ["new:1", "new:2"], "--server applies to one command");
+
+        credentials.add_servers(&["balancer:1".to_owned(), "new:2".to_owned()]).expect("written");
+        assert_eq!(update(&["new:2", "new:3"], "balancer:1"), ["balancer:1", "new:2", "new:3"]);
+        assert_eq!(update(&["new:4"], "new:4"), ["new:4", "balancer:1", "new:2"]);
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod batches;
 pub mod cluster_id_check;
+pub mod credential_store;
 pub mod credentials;
 pub mod decoded;
 pub mod failures;

@@ -2,9 +2,8 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
+    fs, io,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -14,14 +13,25 @@ use raftq_common::{small_file, token::Secret};
 
 use crate::{GlobalArgs, error::CliError};
 
-pub const VARIABLE: &str = "RAFTQ_TOKEN";
-/// The errors that mean that `raftq login` has stored nothing for this user.
+const VARIABLE: &str = "RAFTQ_TOKEN";
+/// The errors that mean that this user has no `credentials.toml`.
 const ABSENT: [io::ErrorKind; 3] =
     [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::PermissionDenied];
 
 /// The token of a command, from the first of: `--token-file` or RAFTQ_TOKEN_FILE, RAFTQ_TOKEN, `raftq login`.
 pub fn find(common: &GlobalArgs) -> Result<Option<Secret>, CliError> {
     Ok(find_with_source(common)?.map(|(secret, _)| secret))
+}
+
+/// Returns whether a flag or a variable provides the token.
+pub fn is_specified(common: &GlobalArgs) -> bool {
+    common.token_file.is_some() || std::env::var_os(VARIABLE).is_some()
+}
+
+/// Returns whether `credentials.toml` has a token for one of the servers.
+pub fn has_legacy_token(servers: &[String]) -> bool {
+    let stored = store_path().and_then(|path| read(&path).ok()).unwrap_or_default();
+    servers.iter().any(|server| stored.contains_key(server_key(server)))
 }
 
 /// Adds the token's source to an authentication error, because a stale variable is the usual cause.
@@ -77,22 +87,13 @@ fn read_error(path: &Path, error: &io::Error) -> CliError {
     CliError::usage(format!("cannot read a token from {}: {error}", path.display()))
 }
 
-/// Stores a token for the given servers.
-pub fn save_token(servers: &[String], secret: &Secret) -> Result<PathBuf, CliError> {
-    let path =
-        store_path().ok_or_else(|| CliError::usage("this user has no home directory; use --token-file instead"))?;
-    let mut stored = read(&path)?;
-    stored.extend(servers.iter().map(|server| (server_key(server).to_owned(), secret.reveal().to_owned())));
-    write(&path, &stored).map_err(|error| CliError::usage(format!("cannot write {}: {error}", path.display())))?;
-    Ok(path)
-}
-
 /// Strips the scheme from a server address, because the token is the same with and without TLS.
 fn server_key(server: &str) -> &str {
     let server = server.trim();
     server.strip_prefix("https://").or(server.strip_prefix("http://")).unwrap_or(server).trim_end_matches('/')
 }
 
+/// `raftq login` wrote this file up to 0.13.0. It maps addresses to tokens.
 fn store_path() -> Option<PathBuf> {
     Some(config_directory()?.join("credentials.toml"))
 }
@@ -113,16 +114,6 @@ fn read(path: &Path) -> Result<BTreeMap<String, String>, CliError> {
         Err(error) if ABSENT.contains(&error.kind()) => Ok(BTreeMap::new()),
         Err(error) => Err(read_error(path, &error)),
     }
-}
-
-/// Writes a temporary file and renames it, so that readers never see a partial file.
-fn write(path: &Path, stored: &BTreeMap<String, String>) -> io::Result<()> {
-    let directory = path.parent().unwrap_or(path);
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    let new = directory.join(format!(".credentials.{}", std::process::id()));
-    let text = toml::to_string(stored).map_err(io::Error::other)?;
-    OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?.write_all(text.as_bytes())?;
-    fs::rename(&new, path)
 }
 
 #[cfg(test)]

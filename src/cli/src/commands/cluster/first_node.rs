@@ -1,35 +1,30 @@
 //! `raftq cluster init --host`: creates a cluster with TLS and tokens, whose first node is this machine.
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use raftq_api::{
-    AuthRequest, TokenRequest,
-    endpoints::{ClusterTrust, CreateToken, InitCluster, MachineKind, SetAuth, ShowAuth, ShowCa, ShowCluster},
+    AuthRequest,
+    endpoints::{InitCluster, MachineKind, SetAuth, ShowAuth, ShowCluster},
 };
 use raftq_client::Client;
 use raftq_common::{
     clock::Clock,
     tls::{CaPair, Keyring},
-    token::Secret,
 };
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::InitArgs;
+use super::{InitArgs, first_login::log_in};
 use crate::{
     error::{CliError, CliResult, ExitKind},
     output::Console,
     parse::units,
-    requests::{
-        credentials::{self, CredentialsDir},
-        join_ticket, token_source,
-    },
-    setup::{self, Account, Layout, NodeAddresses, NodeFiles, Service, persist},
+    requests::join_ticket,
+    setup::{self, Layout, NodeAddresses, NodeFiles, Service, persist},
 };
 
 /// The name in the peer certificates. It needs no choice, because the CA identifies the cluster.
 const CLUSTER_NAME: &str = "raftq";
-const ADMINISTRATOR: &str = "admin";
 /// A single node listens for members of an existing cluster before it creates a cluster.
 const INIT_WAIT: Duration = Duration::from_secs(8);
 
@@ -89,47 +84,6 @@ async fn create_cluster(client: &Client, deadline: Instant) -> Result<Option<Str
         client.endpoint(ShowCluster).send().await
     });
     Ok(status.await?.cluster)
-}
-
-/// Creates an administrator's token, and returns the directory that has it. The token never expires, because root can
-/// create another one on this machine at any time.
-async fn log_in(client: &Client, layout: &Layout, deadline: Instant) -> Result<PathBuf, CliError> {
-    let secret = Secret::draw();
-    let request = TokenRequest {
-        id: secret.id().into(),
-        name: ADMINISTRATOR.into(),
-        user: None,
-        roles: vec!["admin".into()],
-        queues: Vec::new(),
-        speaks_for_others: false,
-        run_as: None,
-        sha256: secret.hexadecimal_digest().into(),
-        expires_at: None,
-    };
-    client.endpoint(CreateToken).body(&request).deadline(deadline).send().await?;
-    let trust = client.endpoint(ShowCa).deadline(deadline).send().await?;
-    if !layout.is_packaged {
-        return save(Account::current(), layout.config_dir.join(ADMINISTRATOR), &trust, &secret);
-    }
-    let own = token_source::config_directory().ok_or_else(|| CliError::usage("root has no home directory"))?;
-    let Some((account, home)) = Account::behind_sudo() else {
-        return save(Account::current(), own.join(credentials::DEFAULT_NAME), &trust, &secret);
-    };
-    // If sudo has kept the caller's home directory, root must not create files there.
-    if !own.starts_with(&home) {
-        save(Account::current(), own.join(credentials::DEFAULT_NAME), &trust, &secret)?;
-    }
-    save(account, home.join(".config/raftq").join(credentials::DEFAULT_NAME), &trust, &secret)
-}
-
-fn save(account: Account, path: PathBuf, trust: &ClusterTrust, secret: &Secret) -> Result<PathBuf, CliError> {
-    let directory = CredentialsDir::new(&path);
-    account.run(|| {
-        directory.create()?;
-        directory.overwrite(trust)?;
-        directory.save_token(secret)
-    })?;
-    Ok(path)
 }
 
 fn instructions(layout: &Layout, credentials: &str, node: &str, worker: &str) -> String {

@@ -6,6 +6,8 @@ mod backup;
 mod backup_dir;
 mod ca;
 #[cfg(feature = "server")]
+mod first_login;
+#[cfg(feature = "server")]
 mod first_node;
 mod level_pin;
 mod recover;

@@ -1,15 +1,15 @@
-//! `raftq token` and `raftq login`: API tokens and their permissions (docs/operations/tokens.md).
+//! `raftq token`: API tokens and their permissions (docs/operations/tokens.md).
 
 mod revoke;
 
-use std::{io::Read, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use clap::Subcommand;
 use serde_json::json;
 
 use raftq_api::{
-    EditTokenRequest, LoginRequest, RevokeRequest, TokenRequest, TokenView, WallMs,
-    endpoints::{CreateToken, DeleteToken, EditToken, ListTokens, LogIn, RevokeToken, TokenRecord},
+    EditTokenRequest, RevokeRequest, TokenRequest, TokenView, WallMs,
+    endpoints::{CreateToken, DeleteToken, EditToken, ListTokens, RevokeToken, TokenRecord},
 };
 
 use raftq_common::{clock::Clock, token::Secret};
@@ -18,7 +18,6 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::units,
-    requests::token_source,
 };
 
 #[derive(Debug, clap::Args)]
@@ -326,27 +325,6 @@ async fn renew(context: &CliContext, id: &str, overlap: Duration, expires: Token
     issue_token(context, request, tenant).await?;
     let end = RevokeRequest { at: Some(time_from_now(overlap)), release: false };
     context.request(RevokeToken(id.to_owned())).body(&end).send().await?;
-    Ok(ExitKind::Ok)
-}
-
-/// Reads a token from standard input, validates the token, and stores it for later commands.
-pub async fn login(context: &CliContext, servers: &[String]) -> CliResult {
-    if std::io::IsTerminal::is_terminal(&std::io::stdin()) {
-        context.output.note("paste the token, then press Enter and Ctrl-D");
-    }
-    let mut text = String::new();
-    std::io::stdin().take(1_000).read_to_string(&mut text)?;
-    let secret = Secret::parse(&text).map_err(|problem| CliError::usage(problem.to_string()))?;
-    // Without the token, the client would identify itself as the local user.
-    let client = context.client.clone_with_token(secret.clone())?;
-    let request = LoginRequest { token: secret.reveal().into() };
-    let response = client.endpoint(LogIn).body(&request).deadline(context.deadline()).send().await?;
-    let path = match &context.credentials {
-        Some(credentials) => credentials.save_token(&secret)?,
-        None => token_source::save_token(servers, &secret)?,
-    };
-    let user = response.you.as_ref().map_or("", |you| &*you.user);
-    context.output.note(&format!("logged in as {user}; the token is stored in {}", path.display()));
     Ok(ExitKind::Ok)
 }
 

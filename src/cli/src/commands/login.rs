@@ -1,0 +1,153 @@
+//! `raftq login`: stores a token, together with the addresses and the CA of its cluster.
+
+use std::{
+    io::{IsTerminal, Read},
+    time::Duration,
+};
+
+use raftq_api::{
+    LoginRequest,
+    endpoints::{ClusterTrust, LogIn, ShowCa},
+};
+use raftq_client::{Client, ClientError, Options};
+use raftq_common::{small_file, token::Secret};
+use tokio::time::Instant;
+
+use crate::{
+    GlobalArgs,
+    error::{CliError, CliResult, ExitKind},
+    output::Console,
+    requests::{
+        credential_store::{self, CredentialStore},
+        credentials::{CredentialsDir, HTTP, HTTPS, file_error},
+    },
+};
+
+/// A member that takes longer to respond cannot be named later.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Reads a token from standard input, validates the token, and stores it for later commands.
+pub fn run(output: Console, mut common: GlobalArgs) -> CliResult {
+    let selected = credential_store::select(&common);
+    let existing = selected.as_ref().filter(|directory| directory.servers().is_ok());
+    if let Some(directory) = existing {
+        credential_store::apply_connection(&mut common, directory)?;
+    }
+    let keeps_connection = existing.is_some_and(|directory| {
+        !GlobalArgs::names_servers() && common.ca.as_ref().is_none_or(|ca| *ca == directory.ca_path())
+    });
+
+    let secret = read_token(output)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let client = connect(&common, &secret)?;
+    let request = LoginRequest { token: secret.reveal().into() };
+    let response = runtime.block_on(client.endpoint(LogIn).body(&request).send())?;
+
+    let directory = match selected {
+        Some(directory) => directory,
+        None => choose_directory(output, &common.server)?,
+    };
+    if keeps_connection {
+        directory.record_login(&[])?;
+    } else {
+        runtime.block_on(save_connection(&directory, &common, &client, &secret))?;
+    }
+    let path = directory.save_token(&secret)?;
+
+    let user = response.you.as_ref().map_or("", |you| &*you.user);
+    output.note(&format!("logged in as {user}; the token is stored in {}", path.display()));
+    Ok(ExitKind::Ok)
+}
+
+fn read_token(output: Console) -> Result<Secret, CliError> {
+    if std::io::stdin().is_terminal() {
+        output.note("paste the token, then press Enter and Ctrl-D");
+    }
+    let mut text = String::new();
+    std::io::stdin().take(1_000).read_to_string(&mut text)?;
+    Secret::parse(&text).map_err(|problem| CliError::usage(problem.to_string()))
+}
+
+fn connect(common: &GlobalArgs, secret: &Secret) -> Result<Client, ClientError> {
+    let mut options = Options::new(common.server.clone());
+    options.timeout = common.timeout.unwrap_or(options.timeout);
+    Client::with_token(options, common.ca.as_deref(), Some(secret.clone()))
+}
+
+/// A login replaces an earlier one at the same address, but never moves commands without flags to another address.
+fn choose_directory(output: Console, servers: &[String]) -> Result<CredentialsDir, CliError> {
+    let store = CredentialStore::of_user()
+        .ok_or_else(|| CliError::usage("this user has no home directory; specify a directory with --credentials"))?;
+    let has_address = |directory: &CredentialsDir| servers.iter().any(|server| directory.knows(server));
+    if let Some(directory) = store.directories().into_iter().find(has_address) {
+        return Ok(directory);
+    }
+
+    let default = store.default_directory();
+    if !default.has_token() {
+        return Ok(default);
+    }
+    let server = servers.first().map_or("", String::as_str);
+    output.note(&format!(
+        "commands without flags still use the cluster in {}; select this one with --server {server}",
+        default.path().display()
+    ));
+    Ok(store.other_directory(server))
+}
+
+async fn save_connection(
+    directory: &CredentialsDir,
+    common: &GlobalArgs,
+    client: &Client,
+    secret: &Secret,
+) -> Result<(), CliError> {
+    let servers: Vec<String> = client.servers().split(", ").map(str::to_owned).collect();
+    if let Some(trust) = fetch_cluster_ca(common, client, secret).await? {
+        directory.create()?;
+        directory.forget_token()?;
+        directory.overwrite(&trust)?;
+        directory.add_servers(&servers)?;
+        return directory.record_login(&[]);
+    }
+
+    let ca_path = common.ca.as_ref().filter(|_| client.trust_store().is_some());
+    let ca = ca_path.map(|path| small_file::read_to_string(path).map_err(|error| file_error("read", path, &error)));
+    let ca = ca.transpose()?;
+    let scheme = match (&ca, client.trust_store()) {
+        (Some(_), _) => "",
+        (None, Some(_)) => HTTPS,
+        (None, None) => HTTP,
+    };
+    let servers: Vec<String> = servers.iter().map(|server| format!("{scheme}{server}")).collect();
+
+    client.learn_members(client.deadline()).await;
+    client.confirm_members(Instant::now() + MEMBER_TIMEOUT).await;
+    let members: Vec<String> = client.confirmed_servers().split(',').map(str::to_owned).collect();
+
+    // After an interruption, the previous token must not go to the new servers.
+    directory.create()?;
+    directory.forget_token()?;
+    directory.overwrite_fixed(&servers, ca.as_deref())?;
+    directory.record_login(&members)
+}
+
+/// Returns the CA that the nodes hold, unless they hold none or the servers present another CA's certificate.
+async fn fetch_cluster_ca(
+    common: &GlobalArgs,
+    client: &Client,
+    secret: &Secret,
+) -> Result<Option<ClusterTrust>, CliError> {
+    let verifier = connect(common, secret)?;
+    let Some(store) = verifier.trust_store() else { return Ok(None) };
+    match client.endpoint(ShowCa).send().await {
+        Ok(trust) => store.replace(&trust.ca)?,
+        Err(ClientError::Refused(_)) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    }
+
+    match verifier.endpoint(ShowCa).send().await {
+        Ok(trust) => Ok(Some(trust)),
+        Err(ClientError::Unreachable { .. }) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
