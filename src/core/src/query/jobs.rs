@@ -19,6 +19,7 @@ use raftq_types::{
 };
 
 use crate::{
+    query::read_budget,
     rows::{Counters, StartFailureStreak, WorkerRecord},
     scheduler::legacy,
     state::{State, access::AccessState, indexes::QueueIndex, pauses, schedules::Schedules, totals::TotalsByQueue},
@@ -55,6 +56,7 @@ fn merge_sorted<T: Copy + Ord, L: Iterator<Item = T>, R: Ord>(
             None => drop(PeekMut::pop(head)),
         }
     }
+    read_budget::charge(merged.len() as u64 * read_budget::EDGE);
     merged
 }
 
@@ -65,6 +67,7 @@ impl State {
     }
 
     pub fn job(&self, id: JobId) -> Option<&Job> {
+        read_budget::charge(read_budget::JOB);
         self.live.get(&id).map(|job| &**job)
     }
 
@@ -74,7 +77,10 @@ impl State {
 
     /// Live jobs with IDs above `after`, in ascending order.
     pub fn jobs_after(&self, after: JobId) -> impl Iterator<Item = &Job> {
-        self.live.range(JobId(after.0.saturating_add(1))..).map(|(_, job)| &**job)
+        self.live
+            .range(JobId(after.0.saturating_add(1))..)
+            .map(|(_, job)| &**job)
+            .inspect(|_| read_budget::charge(read_budget::EDGE))
     }
 
     /// Returns at most `limit` IDs above `after`, in ascending order. The cost is the page size plus one lookup for
@@ -213,7 +219,7 @@ impl State {
 
     /// Returns the live jobs that still wait for this job by ID.
     pub fn dependents(&self, id: JobId) -> impl Iterator<Item = JobId> {
-        self.dependencies.dependents_of(id)
+        self.dependencies.dependents_of(id).inspect(|_| read_budget::charge(read_budget::EDGE))
     }
 
     /// Returns whether a live job depends on this job.

@@ -11,6 +11,7 @@ pub mod limits;
 pub mod once;
 mod pool_view;
 pub mod queue_position;
+pub mod read_budget;
 mod ready_kinds;
 pub mod resubmitted_list;
 pub mod revisions;

@@ -8,6 +8,7 @@ use std::{
 use raftq_types::ids::JobId;
 
 use crate::{
+    query::read_budget,
     rows::{Cost, batches::BatchId},
     state::State,
 };
@@ -65,7 +66,8 @@ impl Waiters {
         }
 
         let callbacks = by_batch.into_iter().flatten().map(|(callback, _)| callback);
-        by_group.into_iter().flatten().chain(callbacks).filter(move |waiter| *waiter != id)
+        let waiters = by_group.into_iter().flatten().chain(callbacks);
+        waiters.filter(move |waiter| *waiter != id).inspect(|_| read_budget::charge(read_budget::EDGE))
     }
 }
 

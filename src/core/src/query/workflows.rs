@@ -2,7 +2,7 @@
 
 use raftq_types::{ids::JobId, workflow::Child};
 
-use crate::state::State;
+use crate::{query::read_budget, state::State};
 
 impl State {
     /// Returns whether the queue has a job that could use the slot of a run that is only waiting.
@@ -12,12 +12,16 @@ impl State {
 
     /// Returns the unfinished jobs that this job's steps wait for.
     pub fn awaited_children(&self, id: JobId) -> impl Iterator<Item = Child> {
-        self.waits.children_of(id)
+        self.waits.children_of(id).inspect(|_| read_budget::charge(read_budget::EDGE))
     }
 
-    /// Returns whether a child is canceled once the jobs for which `has_ended` holds have ended.
-    pub fn is_orphaned_by(&self, child: JobId, has_ended: impl Fn(JobId) -> bool) -> bool {
-        let is_abandoned = || self.waits.slots_of(child).all(|(step, _)| has_ended(step.job));
-        self.waits.is_step_child(child) && is_abandoned()
+    /// Returns the jobs whose steps wait for this job, once for each wait.
+    pub fn waiting_parents(&self, child: JobId) -> impl Iterator<Item = JobId> {
+        self.waits.slots_of(child).map(|(step, _)| step.job).inspect(|_| read_budget::charge(read_budget::EDGE))
+    }
+
+    /// Returns how many waits must be abandoned before this job is canceled, or `None` if no step created the job.
+    pub fn waits_until_orphaned(&self, child: JobId) -> Option<usize> {
+        self.waits.is_step_child(child).then(|| self.waiting_parents(child).count())
     }
 }

@@ -1,13 +1,13 @@
 //! The lock around the replicated state. Waiting for this lock never stalls an async runtime.
 //!
-//! The apply thread can hold the lock for seconds, and so can an expensive query. A reader that must wait, or that
+//! The apply thread can hold the lock for a long time on a slow disk. A reader that must wait, or that
 //! expects to take long, first hands its runtime's other tasks to another thread. Each such reader occupies a thread,
 //! so requests wait asynchronously in [`StateLock::admit`] while too many readers do.
 //!
 //! An async lock would avoid those threads. But a task owns an async lock from its wakeup until it runs, so the apply
 //! thread would wait for a busy runtime after every entry.
 
-use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
@@ -20,6 +20,8 @@ const NEVER_POISONED: &str = "a panic under the write lock aborts the process";
 
 pub struct StateLock<T> {
     lock: RwLock<T>,
+    /// Held by the writer while it waits for `lock`.
+    turnstile: Mutex<()>,
     blocking_readers: watch::Sender<usize>,
 }
 
@@ -28,7 +30,7 @@ struct BlockingReader<'a>(&'a watch::Sender<usize>);
 
 impl<T> StateLock<T> {
     pub fn new(value: T) -> Self {
-        Self { lock: RwLock::new(value), blocking_readers: watch::Sender::new(0) }
+        Self { lock: RwLock::new(value), turnstile: Mutex::new(()), blocking_readers: watch::Sender::new(0) }
     }
 
     /// Waits until another reader can block without exceeding the limit on threads.
@@ -45,7 +47,14 @@ impl<T> StateLock<T> {
 
     /// Only the apply thread writes, and it runs no async tasks.
     pub fn write(&self) -> RwLockWriteGuard<'_, T> {
+        let _waiting = self.turnstile.lock().expect(NEVER_POISONED);
         self.lock.write().expect(NEVER_POISONED)
+    }
+
+    /// Blocks until a waiting writer has the lock. Releasing the lock only wakes the writer, so a reader that took it
+    /// again immediately would win every time.
+    pub fn yield_to_writer(&self) {
+        drop(self.turnstile.lock());
     }
 
     /// Runs `read` on this thread, while another thread takes over the runtime's other tasks.

@@ -42,6 +42,7 @@ use crate::{
         lock::StateLock,
         rows::{META, PinnedRows, with_rows},
         spec_cache::SpecCache,
+        view::ReadCounters,
     },
     storage::{Batch, StorageError, Store, StoreSnapshot},
     types::{LogId, Membership, SnapshotMeta, StoredMembership},
@@ -181,6 +182,7 @@ pub struct Replica {
     /// The newest feature level that this node supports.
     pub supported_level: FeatureLevel,
     current: StateLock<CurrentState>,
+    pub read_counters: Arc<ReadCounters>,
     /// The store of `current`, for readers that must not wait for apply.
     store: Mutex<Arc<Store>>,
     marked_rows: Mutex<Option<MarkedRows>>,
@@ -210,6 +212,8 @@ pub struct ReadGuard<'a> {
     fatal_error: &'a FatalErrorSlot,
     /// Pinned on first use, because most readers need only the state.
     rows: OnceCell<Arc<PinnedRows>>,
+    /// Counts the rows that are read after the lock is released.
+    pub(super) counters: Option<&'a Arc<ReadCounters>>,
 }
 
 impl Replica {
@@ -233,6 +237,7 @@ impl Replica {
         Ok(Self {
             supported_level,
             current: StateLock::new(current),
+            read_counters: Arc::default(),
             store: Mutex::new(store),
             marked_rows: Mutex::default(),
             summary,
@@ -251,7 +256,7 @@ impl Replica {
 
     /// The current state, under the read lock.
     pub fn read(&self) -> ReadGuard<'_> {
-        ReadGuard { current: self.current(), fatal_error: &self.fatal_error, rows: OnceCell::new() }
+        ReadGuard { current: self.current(), fatal_error: &self.fatal_error, rows: OnceCell::new(), counters: None }
     }
 
     /// Subscribes to changes of the last applied index.
@@ -409,7 +414,10 @@ impl ReadGuard<'_> {
 
     /// The rows at the same index. They can outlive this `ReadGuard`.
     pub fn rows(&self) -> &Arc<PinnedRows> {
-        self.rows.get_or_init(|| Arc::new(PinnedRows::new(self.current.store.pin(), self.fatal_error.clone())))
+        self.rows.get_or_init(|| {
+            let rows = PinnedRows::new(self.current.store.pin(), self.fatal_error.clone());
+            Arc::new(rows.counted_in(self.counters.cloned()))
+        })
     }
 }
 

@@ -18,6 +18,7 @@ use std::{
 };
 
 use raftq_core::{
+    query::read_budget,
     row_keys,
     rows::{Row, RowChanges, RowKey, RowReader, search::SearchTerm},
 };
@@ -31,7 +32,10 @@ use raftq_types::{
 
 use crate::{
     fatal::{FatalError, FatalErrorSlot},
-    state::job_deletion::{delete_job_rows, delete_prefixes},
+    state::{
+        job_deletion::{delete_job_rows, delete_prefixes},
+        view::ReadCounters,
+    },
     storage::{
         Batch, ColumnFamilySpec, StorageError, Store, StoreSnapshot,
         key::{KeyDecoder, KeyEncoder},
@@ -62,6 +66,7 @@ pub struct StoredRows(Arc<Store>);
 pub struct PinnedRows {
     pinned: StoreSnapshot,
     fatal_error: FatalErrorSlot,
+    counters: Option<Arc<ReadCounters>>,
 }
 
 /// Runs `work` on the store's current rows.
@@ -82,7 +87,11 @@ fn unwind_on_error<T>(result: Result<T, StorageError>) -> T {
 
 impl PinnedRows {
     pub fn new(pinned: StoreSnapshot, fatal_error: FatalErrorSlot) -> Self {
-        Self { pinned, fatal_error }
+        Self { pinned, fatal_error, counters: None }
+    }
+
+    pub(crate) fn counted_in(self, counters: Option<Arc<ReadCounters>>) -> Self {
+        Self { counters, ..self }
     }
 
     pub fn pinned(&self) -> &StoreSnapshot {
@@ -92,17 +101,33 @@ impl PinnedRows {
     /// Like [`RowReader::scan`], but stops before `to`, which must be a key of the same kind.
     pub fn scan_to(&self, from: &RowKey, to: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
         let (_, end) = encode_key(to);
-        expect_readable(scan(from, visit, &mut |family, _, from, visit| {
+        self.charged_scan(from, visit, &mut |family, _, from, visit| {
             self.stop_on_error(self.pinned.scan_to(family, from, &end, visit))
-        }));
+        });
     }
 
     /// Like [`PinnedRows::scan_to`], but in descending order.
     pub fn scan_reverse(&self, from: &RowKey, to: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
         let (_, end) = encode_key(to);
-        expect_readable(scan(from, visit, &mut |family, _, from, visit| {
+        self.charged_scan(from, visit, &mut |family, _, from, visit| {
             self.stop_on_error(self.pinned.scan_reverse(family, from, &end, visit))
-        }));
+        });
+    }
+
+    fn charge_row(&self) {
+        match &self.counters {
+            Some(counters) if !read_budget::is_running() => counters.add(read_budget::ROW),
+            _ => read_budget::charge(read_budget::ROW),
+        }
+    }
+
+    fn charged_scan(&self, from: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool, scan_bytes: ScanFn<'_>) {
+        self.charge_row();
+        let mut charged_visit = |key, row| {
+            self.charge_row();
+            visit(key, row)
+        };
+        expect_readable(scan(from, &mut charged_visit, scan_bytes));
     }
 
     /// Stops the node if a read failed, because a reader's panic would terminate only its own task.
@@ -125,14 +150,15 @@ impl RowReader for StoredRows {
 impl RowReader for PinnedRows {
     fn get(&self, key: &RowKey) -> Option<Row> {
         let (family, bytes) = encode_key(key);
+        self.charge_row();
         expect_readable(self.stop_on_error(self.pinned.get(family, &bytes))).map(|bytes| decode_row(&bytes))
     }
 
     fn scan(&self, from: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
         let pinned = &self.pinned;
-        expect_readable(scan(from, visit, &mut |family, prefix, from, visit| {
+        self.charged_scan(from, visit, &mut |family, prefix, from, visit| {
             self.stop_on_error(pinned.scan(family, prefix, from, visit))
-        }));
+        });
     }
 }
 

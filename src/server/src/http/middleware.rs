@@ -50,6 +50,7 @@ use super::{
     metrics::route_label,
     request::{
         ApiRequest, headers,
+        read::abort_error,
         response::{IndexedResponse, ResponseIndex},
     },
 };
@@ -228,7 +229,10 @@ fn panic_to_response<T>(
     handler: impl Future<Output = Result<T, ApiError>>,
 ) -> impl Future<Output = Result<T, ApiError>> {
     AssertUnwindSafe(handler).catch_unwind().map(move |result| {
-        result.unwrap_or_else(|_| {
+        result.unwrap_or_else(|payload| {
+            if let Some(error) = abort_error(&*payload) {
+                return Err(error);
+            }
             tracing::error!(route, "a handler panicked");
             Err(ApiError::internal())
         })

@@ -18,6 +18,7 @@ pub mod joined_workers;
 pub mod queues;
 pub mod read_scope;
 pub mod redaction;
+pub mod stepwise;
 pub mod table_plan;
 #[cfg(test)]
 pub mod testing;

@@ -65,7 +65,7 @@ impl Authenticator {
         }
     }
 
-    fn is_authorized_in(&self, access: &AccessState, principal: &Principal) -> bool {
+    pub(in crate::http) fn is_authorized_in(&self, access: &AccessState, principal: &Principal) -> bool {
         let is_required = access.mode == AuthMode::Require;
         match principal {
             Principal::AdminSocket => true,

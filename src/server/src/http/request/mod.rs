@@ -4,6 +4,7 @@ pub mod body;
 pub mod headers;
 pub mod params;
 mod raw_body;
+pub mod read;
 pub mod response;
 pub mod signature;
 
@@ -21,7 +22,7 @@ use raftq_api::{
 };
 use raftq_calendar::{Direction, ReferenceTime};
 use raftq_common::encoding;
-use raftq_raft::{CommittedResponse, Companion, LeaderInfo, ProposeError, StateView};
+use raftq_raft::{CommittedResponse, Companion, LeaderInfo, ProposeError};
 use raftq_types::{
     access::{AuthMode, denial::Denial, permissions::AccessAction},
     applied::CommandResponse,
@@ -47,7 +48,6 @@ use super::{
     conn::disconnect::DisconnectWatcher,
     error::ApiError,
     request::headers::{FollowerPolicy, RequestOptions, TIME_ZONE, forwarded_headers},
-    state::request_summary,
 };
 use crate::views::{read_scope::ReadScope, redaction::Redaction};
 
@@ -116,8 +116,8 @@ async fn run_blocking_erased(work: Box<dyn FnOnce() -> ErasedResult + Send>) -> 
 
     match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(result) => Ok(result),
-        // The middleware converts the panic into a response and logs the route.
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The middleware converts a real panic into a response and logs the route.
+        Err(Ok(panic)) => Err(read::abort_error(&*panic).unwrap_or_else(|| std::panic::resume_unwind(panic))),
         Err(Err(_)) => Err(ApiError::internal()),
     }
 }
@@ -457,25 +457,6 @@ impl ApiRequest {
             let direction = if is_future { Direction::Future } else { Direction::Past };
             reference.as_ref().ok()?.parse_span(text, direction)
         }
-    }
-
-    /// Returns a pinned view of the entire state at the requested consistency level.
-    pub async fn view(&self) -> Result<StateView, ApiError> {
-        let view = self.http.view(self.context.consistency, 0, self.context.deadline).await?;
-        self.authorize_read()?;
-        Ok(view)
-    }
-
-    /// Checks that the state that this node has applied by now still permits the request. A long poll calls this after
-    /// each read, because the client can lose access between the end of [`Self::wait`] and that read.
-    pub fn authorize_read(&self) -> Result<(), ApiError> {
-        let sender = (&self.principal, &self.context.credentials);
-        let summary = request_summary(&self.context, self.permission);
-        let authorized = self
-            .http
-            .node
-            .with_state(|reading| self.http.authenticator.authorize_read(reading.state(), sender, summary));
-        authorized.inspect_err(|error| audit::log_denial(&self.http, &self.context, self.caller.address(), error))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Follows dependencies and children downstream: which jobs a cancellation cascades to, and how many jobs a failure blocks.
 //!
-//! These functions run under the state lock, so they follow each dependency once. In particular, a dependency on a group
+//! These functions follow each dependency once. In particular, a dependency on a group
 //! is not followed again for each member.
 
 use std::{
@@ -21,15 +21,38 @@ use raftq_types::{
 };
 
 use super::read::{read_submitter, stored_spec};
-use crate::views::redaction::Redaction;
+use crate::views::{redaction::Redaction, stepwise::Stepwise};
 
 /// Predicts the effect of a cancel without changing the state.
-struct CancelCascade<'a> {
-    state: &'a State,
-    rows: &'a dyn RowReader,
+#[derive(Default)]
+struct CancelCascade {
+    /// A stack, so a job's checks run in the reverse order of their addition.
+    checks: Vec<CascadeCheck>,
+    /// The jobs that end although the cancel does not name them.
+    dependents: Vec<JobId>,
+    /// For each child, [`State::waits_until_orphaned`] minus the waits of canceled parents.
+    waits_left: BTreeMap<JobId, Option<usize>>,
     canceled: BTreeSet<JobId>,
     visited: Waiters,
     groups: BTreeMap<Arc<str>, AffectedGroup>,
+}
+
+/// One step of a prediction. Any number of jobs can wait for one job, so each of them is a separate step.
+#[derive(Clone, Copy)]
+enum CascadeCheck {
+    /// Finds what a canceled job affects. Its children are canceled in the given way.
+    Canceled(JobId, CancelHow),
+    Child(Child, CancelHow),
+    Dependent {
+        id: JobId,
+        on: JobId,
+    },
+    GroupWaiter {
+        id: JobId,
+        member: JobId,
+    },
+    GroupMember(JobId),
+    RejectsGroup(JobId),
 }
 
 /// A group of which the cancel affects a member.
@@ -44,63 +67,53 @@ struct AffectedGroup {
 }
 
 /// Returns the other jobs that finish if these jobs are canceled, in ascending order. Jobs that the token cannot see are
-/// omitted. `rows` must match `state`.
+/// omitted.
 ///
 /// A suspended dependent is not listed, because its status does not change until a retry.
-pub fn canceled_with(
-    state: &State,
-    rows: &dyn RowReader,
-    ids: &[JobId],
-    how: CancelHow,
-    redaction: &Redaction,
-) -> Vec<JobId> {
-    let is_visible = |job: &&Job| redaction.is_job_visible(rows, job);
-    let targets = ids.iter().filter_map(|id| state.job(*id)).filter(|job| is_canceled_by(job, how));
-    let canceled = targets.clone().map(|job| job.id).collect();
-
-    // A token that must not see a job's variables cannot cancel the job either.
-    let can_cancel = |id: &JobId| !redaction.applies_to(read_submitter(rows, *id).as_deref());
-    let affects_others =
-        |id: JobId| waiters_of(state, id).next().is_some() || state.awaited_children(id).next().is_some();
-    let affecting = targets.filter(|job| affects_others(job.id)).filter(is_visible).map(|job| job.id);
+pub fn canceled_with(view: &impl Stepwise, ids: &[JobId], how: CancelHow, redaction: &Redaction) -> Vec<JobId> {
     // Only `kill` is passed on to children.
     let for_children = if matches!(how, CancelHow::Kill | CancelHow::Force) { how } else { CancelHow::AfterOp };
-    let mut pending: Vec<(JobId, CancelHow)> = affecting.filter(can_cancel).map(|id| (id, for_children)).collect();
+    let mut canceled = BTreeSet::new();
+    let checks = view.select(ids.iter().copied(), |state, rows, id| {
+        let job = state.job(id).filter(|job| is_canceled_by(state, job, how) && canceled.insert(id))?;
+        let affects_others = waiters_of(state, id).next().is_some() || state.awaited_children(id).next().is_some();
 
-    let mut cascade = CancelCascade { state, rows, canceled, visited: Waiters::default(), groups: BTreeMap::new() };
-    let mut dependents = BTreeSet::new();
-    while let Some((id, how)) = pending.pop() {
-        let children = cascade.cancel_children_of(id, how).into_iter().map(|child| (child, how));
-        let others = cascade.cancel_dependents_of(id).into_iter().map(|other| (other, CancelHow::AfterOp));
-        for (dependent, how) in children.chain(others) {
-            dependents.insert(dependent);
-            pending.push((dependent, how));
-        }
+        // A token that must not see a job's variables cannot cancel the job either.
+        let can_cancel =
+            || redaction.is_job_visible(rows, job) && !redaction.applies_to(read_submitter(rows, id).as_deref());
+        (affects_others && can_cancel()).then_some(CascadeCheck::Canceled(id, for_children))
+    });
+    if checks.is_empty() {
+        return Vec::new();
     }
 
-    dependents.into_iter().filter_map(|id| state.job(id)).filter(is_visible).map(|job| job.id).collect()
+    let mut cascade = CancelCascade { checks, canceled, ..CancelCascade::default() };
+    view.repeat(|state, rows| cascade.check_next(state, rows));
+
+    cascade.dependents.sort_unstable();
+    view.select(cascade.dependents, |state, rows, id| redaction.is_job_visible(rows, state.job(id)?).then_some(id))
 }
 
 /// Counts the jobs that wait for these jobs, directly or through other jobs and groups. Follows at most `edges_max`
 /// dependencies, so the count is a lower bound in a very large graph.
-pub fn count_blocked(state: &State, ids: &[JobId], edges_max: usize, is_counted: impl Fn(&Job) -> bool) -> u64 {
-    let mut visited: BTreeSet<JobId> = ids.iter().copied().collect();
-    let mut group_waiters = Waiters::default();
+pub fn count_blocked(view: &impl Stepwise, ids: &[JobId], edges_max: usize, is_counted: impl Fn(&Job) -> bool) -> u64 {
+    let roots: BTreeSet<JobId> = ids.iter().copied().collect();
+    let mut visited = Waiters::default();
     let mut pending = ids.to_vec();
     let mut edges_left = edges_max;
     let mut count = 0;
 
-    while edges_left > 0
-        && let Some(id) = pending.pop()
-    {
-        for dependent in state.dependents(id).chain(group_waiters.visit_groups_of(state, id)).take(edges_left) {
-            edges_left -= 1;
-            if visited.insert(dependent) {
-                pending.push(dependent);
-                count += u64::from(state.job(dependent).is_some_and(&is_counted));
-            }
+    view.repeat(|state, _| {
+        let id = pending.pop()?;
+        if visited.jobs.insert(id) {
+            count += u64::from(!roots.contains(&id) && state.job(id).is_some_and(&is_counted));
+
+            let known = pending.len();
+            pending.extend(state.dependents(id).chain(visited.visit_groups_of(state, id)).take(edges_left));
+            edges_left -= pending.len() - known;
         }
-    }
+        Some(())
+    });
     count
 }
 
@@ -111,85 +124,96 @@ pub fn waiters_of(state: &State, id: JobId) -> impl Iterator<Item = JobId> {
     state.dependents(id).chain(group_waiters)
 }
 
-fn is_canceled_by(job: &Job, how: CancelHow) -> bool {
+fn is_canceled_by(state: &State, job: &Job, how: CancelHow) -> bool {
     match how {
         _ if job.status() != Status::Running => true,
+        // A running workflow stops at its next step.
+        _ if state.rules().reliable_compensation && job.has_steps() => true,
         CancelHow::Waiting => false,
         CancelHow::Kill | CancelHow::Force => true,
         CancelHow::AfterOp => job.current() + 1 < job.ops.len(),
     }
 }
 
-impl CancelCascade<'_> {
-    /// Marks and returns the jobs that this job's steps created, and that are canceled with it.
-    fn cancel_children_of(&mut self, id: JobId, how: CancelHow) -> Vec<JobId> {
-        let state = self.state;
-        let is_orphaned = |child: &Child| match state.rules().settles_before_claims {
-            true => state.is_orphaned_by(child.id, |parent| parent == id || self.canceled.contains(&parent)),
-            false => child.is_owned,
-        };
-
-        // The orphan check comes last, because it visits every parent of a shared child.
-        let mut ended: Vec<JobId> = state
-            .awaited_children(id)
-            .filter(|child| !self.canceled.contains(&child.id))
-            .filter(|child| state.job(child.id).is_some_and(|job| is_canceled_by(job, how)))
-            .filter(is_orphaned)
-            .map(|child| child.id)
-            .collect();
-        ended.retain(|child| self.canceled.insert(*child));
-        ended
-    }
-
-    /// Marks and returns the jobs that finish because this job is canceled.
-    fn cancel_dependents_of(&mut self, id: JobId) -> Vec<JobId> {
-        let state = self.state;
-        let rejects_cancel = |dependency: &Dependency| dependency.on == id && !dependency.accepts(Status::Canceled);
-        let direct =
-            state.dependents(id).filter(|dependent| pending_dependencies(state, *dependent).any(rejects_cancel));
-        let mut ended: Vec<JobId> = direct.collect();
-        ended.extend(self.cancel_group_member(id));
-        ended.retain(|dependent| self.canceled.insert(*dependent));
-        ended
-    }
-
-    /// Counts a canceled member in its groups, and returns the jobs that reject the outcome of those groups.
-    fn cancel_group_member(&mut self, id: JobId) -> Vec<JobId> {
-        let state = self.state;
-        let is_awaited = Waiters::default().visit_groups_of(state, id).next().is_some();
-        if !is_awaited || !state.level().rules().group_outcomes {
-            return Vec::new();
-        }
-
-        for waiter in self.visited.visit_groups_of(state, id) {
-            if !self.canceled.contains(&waiter) {
-                self.record_thresholds(waiter, id);
+impl CancelCascade {
+    /// Returns `None` if no check is left.
+    fn check_next(&mut self, state: &State, rows: &dyn RowReader) -> Option<()> {
+        match self.checks.pop()? {
+            CascadeCheck::Canceled(id, how) => self.add_checks_of(state, id, how),
+            CascadeCheck::Child(child, how) => {
+                if self.abandon(state, child) && state.job(child.id).is_some_and(|job| is_canceled_by(state, job, how))
+                {
+                    self.cancel(child.id, how);
+                }
             }
+            CascadeCheck::Dependent { id, on } => {
+                let rejects_cancel =
+                    |dependency: &Dependency| dependency.on == on && !dependency.accepts(Status::Canceled);
+                if pending_dependencies(state, id).any(rejects_cancel) {
+                    self.cancel(id, CancelHow::AfterOp);
+                }
+            }
+            CascadeCheck::GroupWaiter { id, .. } if self.canceled.contains(&id) => {}
+            CascadeCheck::GroupWaiter { id, member } => self.record_thresholds(state, rows, id, member),
+            CascadeCheck::GroupMember(id) => self.count_canceled_member(rows, id),
+            CascadeCheck::RejectsGroup(id) => self.cancel(id, CancelHow::AfterOp),
         }
+        Some(())
+    }
 
-        let mut rejecting_waiters = Vec::new();
-        for name in stored_spec(self.rows, id).iter().flat_map(|spec| &spec.groups) {
+    fn cancel(&mut self, id: JobId, how: CancelHow) {
+        if self.canceled.insert(id) {
+            self.dependents.push(id);
+            self.checks.push(CascadeCheck::Canceled(id, how));
+        }
+    }
+
+    fn add_checks_of(&mut self, state: &State, canceled: JobId, how: CancelHow) {
+        self.checks.extend(state.dependents(canceled).map(|id| CascadeCheck::Dependent { id, on: canceled }));
+        self.checks.extend(state.awaited_children(canceled).map(|child| CascadeCheck::Child(child, how)));
+
+        // The member is counted once the thresholds of its waiters are known.
+        let is_awaited = Waiters::default().visit_groups_of(state, canceled).next().is_some();
+        if is_awaited && state.rules().group_outcomes {
+            self.checks.push(CascadeCheck::GroupMember(canceled));
+            let waiters = self.visited.visit_groups_of(state, canceled);
+            self.checks.extend(waiters.map(|id| CascadeCheck::GroupWaiter { id, member: canceled }));
+        }
+    }
+
+    /// Ends one wait for a child, and returns whether that orphans the child.
+    fn abandon(&mut self, state: &State, child: Child) -> bool {
+        if !state.rules().settles_before_claims {
+            return child.is_owned;
+        }
+        let waits = self.waits_left.entry(child.id).or_insert_with(|| state.waits_until_orphaned(child.id));
+        *waits = waits.and_then(|count| count.checked_sub(1));
+        *waits == Some(0)
+    }
+
+    /// Counts a canceled member in its groups, and finds the jobs that then reject the outcome of those groups.
+    fn count_canceled_member(&mut self, rows: &dyn RowReader, id: JobId) {
+        for name in stored_spec(rows, id).iter().flat_map(|spec| &spec.groups) {
             let group = self.groups.entry(Arc::clone(name)).or_default();
             group.canceled_members += 1;
             while let Some(waiters) = group.waiters_by_threshold.first_entry()
                 && *waiters.key() <= group.canceled_members
             {
-                rejecting_waiters.extend(waiters.remove());
+                self.checks.extend(waiters.remove().into_iter().map(CascadeCheck::RejectsGroup));
             }
         }
-        rejecting_waiters
     }
 
     /// Records when the waiter rejects the outcome of each group through which it waits for `member`.
-    fn record_thresholds(&mut self, waiter: JobId, member: JobId) {
-        for dependency in pending_dependencies(self.state, waiter) {
+    fn record_thresholds(&mut self, state: &State, rows: &dyn RowReader, waiter: JobId, member: JobId) {
+        for dependency in pending_dependencies(state, waiter) {
             // A dependency on a group that lists no status accepts every outcome.
             if !dependency.accept.is_empty()
                 && let Some(position) = dependency.group_position()
-                && self.state.awaits_member(waiter, position, member)
-                && let Some(spec) = stored_spec(self.rows, waiter)
+                && state.awaits_member(waiter, position, member)
+                && let Some(spec) = stored_spec(rows, waiter)
                 && let Some((_, name)) = group_dependencies(&spec).find(|(other, _)| *other == position)
-                && let Some(threshold) = self.rejection_threshold(dependency.accept, &name, &spec)
+                && let Some(threshold) = self.rejection_threshold(state, rows, dependency.accept, &name, &spec)
             {
                 self.groups.entry(name).or_default().waiters_by_threshold.entry(threshold).or_default().push(waiter);
             }
@@ -198,10 +222,17 @@ impl CancelCascade<'_> {
 
     /// Returns how many members must be canceled before `accept` rejects every outcome that the group can still have, or
     /// `None` if no number is enough.
-    fn rejection_threshold(&mut self, accept: FinalStatuses, name: &Arc<str>, waiter: &Spec) -> Option<u64> {
+    fn rejection_threshold(
+        &mut self,
+        state: &State,
+        rows: &dyn RowReader,
+        accept: FinalStatuses,
+        name: &Arc<str>,
+        waiter: &Spec,
+    ) -> Option<u64> {
         let user = waiter.submitted_by.as_deref();
         let group = self.groups.entry(Arc::clone(name)).or_default();
-        let read_counts = || self.state.group_for(self.rows, name, user, |_| true).map(|summary| summary.counts);
+        let read_counts = || state.group_for(rows, name, user, |_| true).map(|summary| summary.counts);
         let counts = (*group.counts_by_user.entry(user.map(str::to_owned)).or_insert_with(read_counts))?;
 
         if counts.errors > 0 {
@@ -264,7 +295,8 @@ mod tests {
     /// a few rows for each job of the queue.
     fn cancel(queue: &mut TestQueue, ids: &[JobId]) -> Vec<JobId> {
         let rows = CountingRows { rows: queue.rows(), reads: Cell::new(0) };
-        let predicted = canceled_with(queue.state(), &rows, ids, CancelHow::Waiting, &Redaction::default());
+        let predicted =
+            canceled_with(&(queue.state(), &rows as &dyn RowReader), ids, CancelHow::Waiting, &Redaction::default());
         let mut jobs: Vec<JobId> = queue.state().jobs_after(JobId(0)).map(|job| job.id).collect();
         assert!(rows.reads.get() <= 6 * jobs.len(), "{} reads for {} jobs", rows.reads.get(), jobs.len());
 
@@ -327,7 +359,7 @@ mod tests {
             let third = queue.submit_all(&vec![member_after("c", "b", &["success"]); size]);
             queue.submit_all(&vec![after("group:c", &["canceled"]); size]);
 
-            assert_eq!(count_blocked(queue.state(), &first, 3 * size, |_| true), 3 * size as u64);
+            assert_eq!(count_blocked(&queue, &first, 3 * size, |_| true), 3 * size as u64);
             assert_eq!(cancel(&mut queue, &first), [second, third].concat());
         }
     }
@@ -342,8 +374,8 @@ mod tests {
         queue.submit(after(cleanup.0, &["success"]));
         let held = queue.submit(after(root.0, &["success"]));
         queue.apply(Command::Bury { ids: vec![held], reason: None });
-        assert_eq!(count_blocked(queue.state(), &[root], usize::MAX, |_| true), 5);
-        assert_eq!(count_blocked(queue.state(), &[root], 2, |_| true), 2);
+        assert_eq!(count_blocked(&queue, &[root], usize::MAX, |_| true), 5);
+        assert_eq!(count_blocked(&queue, &[root], 2, |_| true), 2);
         assert_eq!(cancel(&mut queue, &[root]), [second, third]);
     }
 
@@ -365,6 +397,6 @@ mod tests {
         let hidden = queue.submit(json!({ "kind": "x", "queue": "prod", "depends": [[root.0, ["success"]]] }));
         let visible = queue.submit(after(hidden.0, &["success"]));
         let scoped = Redaction { user: None, scope: Some(reader_scope("default")) };
-        assert_eq!(canceled_with(queue.state(), queue.rows(), &[root], CancelHow::Waiting, &scoped), [visible]);
+        assert_eq!(canceled_with(&queue, &[root], CancelHow::Waiting, &scoped), [visible]);
     }
 }

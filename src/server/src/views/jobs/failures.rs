@@ -12,7 +12,7 @@ use std::{
 };
 
 use raftq_api::{FailureGroupView, FailureSelector, FailuresResponse, Field, JobDetails, attempt_signal};
-use raftq_core::{State, query::jobs::LiveJobFilter, rows::RowReader};
+use raftq_core::{query::jobs::LiveJobFilter, rows::RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
     fail_reason::{DEPENDENCY, SIGNAL},
@@ -25,6 +25,7 @@ use super::{
     read::{self, AtIndex},
     select::{IdCursor, JobSelector},
 };
+use crate::views::stepwise::Stepwise;
 
 /// The scan returns partial results after this many failed jobs or after `SCAN_TIME_MAX`.
 const JOBS_MAX: usize = 2_000;
@@ -35,6 +36,8 @@ const CHUNK: usize = 500;
 /// How many suspended or delayed jobs are searched for failures that block other jobs, and how many of those are read.
 const SUSPENDED_EXAMINED_MAX: usize = 100_000;
 const BLOCKING_JOBS_MAX: usize = 500;
+/// How many waiters of one failure are searched for a job that the token can see.
+const WAITERS_EXAMINED_MAX: usize = 100;
 /// How many dependencies all groups together follow to count the jobs that they block.
 const EDGES_MAX: usize = 1_000_000;
 const GROUPS_MAX: usize = 50;
@@ -86,7 +89,7 @@ pub fn group_failures(view: &StateView, query: &FailureQuery) -> AtIndex<Failure
         added: BTreeSet::new(),
     };
     // A failure that blocks other jobs must be reported even if the scan would not reach it.
-    let blocking = read::query_state(view, |state| grouper.blocking_failures(state, is_visible)).value;
+    let blocking = grouper.blocking_failures(view, is_visible);
     grouper.blocking.extend(&blocking);
     let blocking = read::read_jobs(view, &blocking, &selection.with_filter_fields(&[]));
     for mut parts in blocking.value.into_iter().flatten() {
@@ -95,20 +98,32 @@ pub fn group_failures(view: &StateView, query: &FailureQuery) -> AtIndex<Failure
         }
     }
     let after = grouper.scan_newest(view).map(|id| id.to_string());
-    read::query_state(view, |state| FailuresResponse { groups: grouper.rank(state, is_visible), after })
+    let groups = grouper.rank(view, is_visible);
+    read::query_state(view, |_| FailuresResponse { groups, after })
 }
 
 impl FailureGrouper<'_> {
-    fn blocking_failures(&self, state: &State, is_visible: impl Fn(&Job) -> bool) -> Vec<JobId> {
+    fn blocking_failures(&self, view: &StateView, is_visible: impl Fn(&Job) -> bool) -> Vec<JobId> {
         let selection = &self.query.selection;
         let statuses =
             [Status::Buried, Status::Delayed].into_iter().filter(|status| selection.includes_status(*status));
         let listings = statuses.map(|status| LiveJobFilter { queue: selection.queue.as_deref(), status: Some(status) });
-        let newest = listings.flat_map(|listing| state.ids_before(listing, JobId(u64::MAX), SUSPENDED_EXAMINED_MAX));
-        let is_wanted = |job: &&Job| is_visible(job) && selection.matches_job(job) && self.is_in_time_range(job);
-        let has_waiters = |id: &JobId| waiters_of(state, *id).any(|waiter| state.job(waiter).is_some_and(&is_visible));
-        let wanted = newest.filter_map(|id| state.job(id)).filter(is_wanted).map(|job| job.id);
-        wanted.filter(has_waiters).take(BLOCKING_JOBS_MAX).collect()
+        let newest = view.select(listings, |state, _, listing| {
+            Some(state.ids_before(listing, JobId(u64::MAX), SUSPENDED_EXAMINED_MAX))
+        });
+        let mut newest = newest.into_iter().flatten();
+
+        let is_wanted = |job: &Job| is_visible(job) && selection.matches_job(job) && self.is_in_time_range(job);
+        let mut blocking = Vec::new();
+        view.repeat(|state, _| {
+            let id = newest.next()?;
+            let waiters = || waiters_of(state, id).take(WAITERS_EXAMINED_MAX).filter_map(|waiter| state.job(waiter));
+            if state.job(id).is_some_and(is_wanted) && waiters().any(&is_visible) {
+                blocking.push(id);
+            }
+            (blocking.len() < BLOCKING_JOBS_MAX).then_some(())
+        });
+        blocking
     }
 
     fn is_in_time_range(&self, job: &Job) -> bool {
@@ -213,12 +228,14 @@ impl FailureGrouper<'_> {
     }
 
     /// Sorts the groups by the number of jobs that they block, and then by size.
-    fn rank(self, state: &State, is_visible: impl Fn(&Job) -> bool) -> Vec<FailureGroupView> {
-        let blocks_any = |group: &&FailureGroup| group.live.iter().any(|id| waiters_of(state, *id).next().is_some());
-        let edges_max = EDGES_MAX / self.groups.values().filter(blocks_any).count().max(1);
-        let with_blocks = |FailureGroup { view, live, .. }| FailureGroupView {
-            blocks: count_blocked(state, &live, edges_max, &is_visible),
-            ..view
+    fn rank(self, view: &StateView, is_visible: impl Fn(&Job) -> bool) -> Vec<FailureGroupView> {
+        let blocking_groups = view.select(self.groups.values(), |state, _, group| {
+            group.live.iter().find_map(|id| waiters_of(state, *id).next())
+        });
+        let edges_max = EDGES_MAX / blocking_groups.len().max(1);
+        let with_blocks = |group: FailureGroup| FailureGroupView {
+            blocks: count_blocked(view, &group.live, edges_max, &is_visible),
+            ..group.view
         };
         let mut groups: Vec<FailureGroupView> = self.groups.into_values().map(with_blocks).collect();
         let is_root_cause = |group: &FailureGroupView| &*group.fail_reason != DEPENDENCY;

@@ -199,7 +199,7 @@ impl BulkSelection {
         mut chunk: BulkChunk,
     ) -> Result<BulkChunk, ApiError> {
         while let Some(boundary) = chunk.next {
-            let view = call.http.view(Consistency::Local, chunk.index, call.context.deadline).await?;
+            let view = call.view_at(Consistency::Local, chunk.index, call.context.deadline).await?;
             let result = read::query_state(&view, |state| {
                 let pairs = chunk.chosen.iter().filter_map(|(id, _)| Some((*id, state.oldest_dependent(*id)?)));
                 pairs.filter(|(id, dependent)| dependent < id).collect::<Vec<_>>()

@@ -17,10 +17,7 @@ use raftq_types::{
 };
 
 use crate::{
-    http::{
-        error::ApiError,
-        request::{ApiRequest, run_blocking},
-    },
+    http::{error::ApiError, request::ApiRequest},
     views::jobs::dependents::canceled_with,
 };
 
@@ -72,12 +69,9 @@ impl Cascade {
 async fn read_dependents(call: &ApiRequest, ids: Vec<JobId>, how: CancelHow) -> Result<Vec<JobId>, ApiError> {
     // The leader's state already contains every acknowledged write, so a cancel needs no extra round trip.
     let view = match call.http.is_leader() {
-        true => call.http.view(Consistency::Local, 0, call.context.deadline).await?,
+        true => call.view_at(Consistency::Local, 0, call.context.deadline).await?,
         false => call.view().await?,
     };
     let redaction = call.redaction();
-    run_blocking(move || {
-        Ok(view.query(|reading| canceled_with(reading.state(), &**reading.rows(), &ids, how, &redaction)))
-    })
-    .await
+    call.run_reader(view, move |view| Ok(canceled_with(view, &ids, how, &redaction))).await
 }

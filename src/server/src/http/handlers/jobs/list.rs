@@ -85,11 +85,6 @@ pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiReque
         };
         let (response, has_match) = if is_small { read()? } else { run_blocking(read).await? };
 
-        // The token may have been revoked during a wait.
-        if waiter.is_some() {
-            call.authorize_read()?;
-        }
-
         // If the wait ends without a change, the empty page is the response.
         let Some(waiter) = waiter.as_mut().filter(|_| !has_match && !call.http.waiters.is_shut_down()) else {
             return Ok(response);
@@ -99,7 +94,7 @@ pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiReque
         }
 
         // The first read had the requested consistency, and the local state only moves forward from there.
-        view = call.http.view(Consistency::Local, 0, until.max(call.context.deadline)).await?;
+        view = call.view_at(Consistency::Local, 0, until.max(call.context.deadline)).await?;
     }
 }
 

@@ -61,7 +61,7 @@ impl<'a> ListWaiter<'a> {
 
         // The notification is created before the read, so that a job that settles in between ends the wait.
         let woken = waiter.changed().notified();
-        let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
+        let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
         let are_unsettled = view.with_state(|reading| {
             waiter.keys().iter().all(|id| reading.state().job(*id).is_some_and(|job| !is_settled(job.status())))
         });
@@ -74,8 +74,7 @@ impl<'a> ListWaiter<'a> {
         if !node.is_read_confirmed(read_start) {
             return call.view().await;
         }
-        call.authorize_read()?;
-        Ok(view)
+        call.view_at(Consistency::Local, 0, until.max(call.context.deadline)).await
     }
 
     /// Forgets the changes so far. Call this before each read.
@@ -130,7 +129,7 @@ async fn wait_for_match(
         let listing = ListMode::ExplicitIds(changed);
         let probe =
             ListRequest { listing, selection: request.selection.clone(), fields: [Field::Id].into(), ..*request };
-        let view = call.http.view(Consistency::Local, 0, until.max(call.context.deadline)).await?;
+        let view = call.view_at(Consistency::Local, 0, until.max(call.context.deadline)).await?;
         if run_blocking(move || Ok(!probe.execute(&view).value.jobs.is_empty())).await? {
             return Ok(true);
         }

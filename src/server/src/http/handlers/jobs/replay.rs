@@ -54,9 +54,8 @@ pub async fn replay(
         view = local_view(&call, index).await?;
     }
 
-    // The lease may have ended during the wait, and the token may have been revoked.
+    // The lease may have ended during the wait.
     let WithRows { index, rows, value: details } = find_leased(&call, &view, id, LeaseId(params.lease))?;
-    call.authorize_read()?;
 
     let history = HistoryReader::new(&call.http.node, &view);
     run_blocking(move || {
@@ -127,5 +126,5 @@ async fn wait_for_change(
 }
 
 async fn local_view(call: &ApiRequest, index: u64) -> Result<StateView, ApiError> {
-    call.http.view(Consistency::Local, index, Instant::now() + call.context.timeout).await
+    call.view_at(Consistency::Local, index, Instant::now() + call.context.timeout).await
 }

@@ -52,9 +52,8 @@ pub async fn wait(
         // Register before reading, so that no change is missed.
         changed.as_mut().enable();
 
-        let local_view = call.http.view(Consistency::Local, index, call.context.deadline.max(until));
+        let local_view = call.view_at(Consistency::Local, index, call.context.deadline.max(until));
         let polled = poll_job(&params, &call, &Box::pin(local_view).await?, id, &projection)?;
-        call.authorize_read()?;
         index = match polled {
             PollResult::Changed(reply) => return Ok(reply),
             PollResult::Unchanged { index } => index,

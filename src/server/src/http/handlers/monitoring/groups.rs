@@ -66,14 +66,13 @@ pub async fn show(
     loop {
         let (wanted, next_read) = (name.clone(), Instant::now() + REREAD_INTERVAL);
         let AtIndex { index, value } = read_groups(&call, view, move |reader| reader.describe(&wanted)).await?;
-        call.authorize_read()?;
         let group = value.ok_or_else(|| ApiError::new("not_found", format!("there is no group '{name}'")))?;
         let is_final = group.settled || call.http.waiters.is_shut_down();
         if is_final || !matches!(call.wait(until, applied.changed()).await, Some(Ok(()))) {
             return Ok(JsonResponse::json(&group).at_index(index));
         }
         tokio::time::sleep_until(next_read.min(until)).await;
-        view = call.http.view(Consistency::Local, index, until.max(call.context.deadline)).await?;
+        view = call.view_at(Consistency::Local, index, until.max(call.context.deadline)).await?;
     }
 }
 

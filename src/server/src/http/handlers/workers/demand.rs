@@ -45,14 +45,13 @@ pub async fn demand(QueryParams(params): QueryParams<DemandQuery>, call: ApiRequ
     loop {
         newest.mark_unchanged();
         let result = query_state(&view, |state| demand::demand(state, &wanted, scope.as_ref()));
-        call.authorize_read()?;
         let pause = Instant::now() + REREAD_INTERVAL;
         let is_last = !result.value.demand.is_empty() || pause > until || call.http.waiters.is_shut_down();
         if is_last || !matches!(call.wait(until, newest.changed()).await, Some(Ok(()))) {
             return Ok(JsonResponse::json(&result.value).at_index(result.index));
         }
         tokio::time::sleep_until(pause).await;
-        view = call.http.view(Consistency::Local, 0, until.max(call.context.deadline)).await?;
+        view = call.view_at(Consistency::Local, 0, until.max(call.context.deadline)).await?;
     }
 }
 

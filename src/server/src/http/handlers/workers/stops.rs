@@ -40,7 +40,6 @@ pub async fn watch(
     let mut view = Box::pin(call.view()).await?;
     loop {
         let (index, list) = list_stops(&call, &view, &worker);
-        call.authorize_read()?;
         if list.version != params.since.unwrap_or(0) || call.wait(until, changes.changed()).await.is_none() {
             return Ok(JsonResponse::json(&list).at_index(index));
         }
@@ -48,7 +47,7 @@ pub async fn watch(
             Box::pin(call.leader_only()).await?;
             return Err(ApiError::no_leader());
         }
-        view = Box::pin(call.http.view(Consistency::Local, index, call.context.deadline.max(until))).await?;
+        view = Box::pin(call.view_at(Consistency::Local, index, call.context.deadline.max(until))).await?;
     }
 }
 
