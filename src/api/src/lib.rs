@@ -127,6 +127,8 @@ pub use messages::rerun::{RerunJobsRequest, RerunJobsResponse, RerunResult};
 #[doc(hidden)]
 pub use messages::results::{ResultPage, ResultRecord};
 pub use messages::retention::{DeleteAfter, QueueRetentionView};
+#[doc(hidden)]
+pub use messages::runs::RunNumber;
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
 #[doc(hidden)]

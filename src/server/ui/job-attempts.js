@@ -1,4 +1,4 @@
-// The section of the job panel that lists the attempts, each with its error and output.
+// The section of the job panel that lists the runs, each with its error and output.
 
 import { number, urlOf } from "./api.js";
 import { capitalize, joined } from "./controls.js";
@@ -23,7 +23,7 @@ export class JobAttempts {
   render(job) {
     const items = job.ops.flatMap((op) => op.history.map((attempt) => this.#item(job, op, attempt)));
     this.node.hidden = items.length === 0;
-    render(this.node, h("h3", {}, "Attempts"), h("ul.attempts", {}, items));
+    render(this.node, h("h3", {}, "Runs"), h("ul.attempts", {}, items));
   }
 
   /**
@@ -33,14 +33,10 @@ export class JobAttempts {
    */
   #item(job, op, attempt) {
     const key = `${op.index}.${attempt.attempt}.${attempt.lease}`;
-    // An interruption, such as a leader change, does not count as an attempt and has no number.
-    const name = [
-      job.ops.length > 1 && `op ${op.index}`,
-      attempt.attempt ? `attempt ${attempt.attempt}` : "not counted",
-    ];
+    const name = [job.ops.length > 1 && `op ${op.index}`, attempt.run ? `run ${attempt.run}` : "outcome"];
     const tone = attempt.fail_reason ? "failed" : "succeeded";
     const isLatest = attempt === op.history.at(-1);
-    const error = !["signal", "interrupted"].includes(attempt.fail_reason ?? "") && attempt.error;
+    const error = attempt.fail_reason !== "signal" && attempt.error;
     // The panel's output section already shows the latest attempt.
     const isShownAbove = isLatest && job.ops.length === 1 && !isRunning(job);
     const streams = isShownAbove ? [] : STREAMS.filter(([stream]) => attempt[stream]);
@@ -97,8 +93,8 @@ function facts(attempt) {
  * @param {Attempt} attempt
  * @param {string} stream
  */
-function downloadLink({ id }, op, { lease, attempt }, stream) {
+function downloadLink({ id }, op, { lease, attempt, run }, stream) {
   const selector = lease ? `lease=${lease}` : `op=${op.index}&attempt=${attempt}`;
   const href = urlOf(`/v1/jobs/${id}/output/${stream}?${selector}`);
-  return h("a", { href, download: `job-${id}-attempt-${attempt}-${stream}.txt` }, "Download");
+  return h("a", { href, download: `job-${id}-run-${run ?? attempt}-${stream}.txt` }, "Download");
 }

@@ -111,7 +111,7 @@ def test_show_running_job_has_progress_time_and_memory(page: Page, node: Node, g
       return bar?.offsetWidth > 40 && bar.getBoundingClientRect().right <= bar.closest("td").getBoundingClientRect().right;
     """
     page.expect(lambda: page.browser.run(is_bar_whole))
-    page.see(".attempts", "Attempt 1: exit code 1")
+    page.see(".attempts", "Run 1: exit code 1")
     times = node.get(f"jobs/{job}?fields=started_at,run_started_at,run_ms")
     assert times["run_started_at"] > times["started_at"] and times["run_ms"] is None
 
@@ -213,6 +213,6 @@ def test_edit_and_retry_command_keeps_output_and_gpu_of_earlier_attempt(page: Pa
     page.see_all(OUTPUT, ["passed"])
     page.see(".panel > header", "succeeded")
     page.click(".attempts button", "Show output")
-    page.see(".attempts li.failed", "Attempt 1: exit code 1", "GPU ", "test_total FAILED")
+    page.see(".attempts li.failed", "Run 1: exit code 1", "GPU ", "test_total FAILED")
     download = "return fetch(document.querySelector('.attempts a[download]').href).then((response) => response.text())"
     assert page.browser.run(download) == "test_total FAILED\n"

@@ -85,8 +85,9 @@ filterable! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(default)]
     #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Attempt"))]
+    #[cfg_attr(test, schemars(transform = schema::add_fields::<crate::RunNumber>))]
     pub struct AttemptRecord {
-        /// The attempt number, starting at 1.
+        /// The attempt number, starting at 1, or 0 if the run did not count as an attempt.
         pub attempt: u32,
         /// Null if no worker held the job.
         pub lease: Option<LeaseId>,

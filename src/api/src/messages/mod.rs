@@ -36,6 +36,7 @@ pub mod receipts;
 pub mod rerun;
 pub mod results;
 pub mod retention;
+pub mod runs;
 pub mod schedule;
 pub mod settings;
 pub mod signals;

@@ -54,7 +54,7 @@ impl Serialize for OpDoc<'_> {
         let attempts = self.parts.attempts.get(&number).map_or(&[][..], Vec::as_slice);
         map.serialize_entry("signal", &attempts.last().and_then(attempt_signal))?;
         map.serialize_entry("process_started", &attempts.last().and_then(attempt_process_started))?;
-        map.serialize_entry("history", &HistoryDoc(attempts))?;
+        map.serialize_entry("history", &HistoryDoc { attempts, recorded: runs.recorded })?;
         map.end()
     }
 }
@@ -135,11 +135,17 @@ fn non_empty(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }
 
-struct HistoryDoc<'a>(&'a [Attempt]);
+struct HistoryDoc<'a> {
+    attempts: &'a [Attempt],
+    /// Includes the records that are no longer retained.
+    recorded: u32,
+}
 
 #[derive(Serialize)]
 struct AttemptDoc<'a> {
     attempt: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    run: Option<u32>,
     lease: Option<LeaseId>,
     worker: Option<&'a str>,
     host: Option<&'a str>,
@@ -164,10 +170,12 @@ struct AttemptDoc<'a> {
 
 impl Serialize for HistoryDoc<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut list = serializer.serialize_seq(Some(self.0.len()))?;
-        for attempt in self.0 {
+        let mut list = serializer.serialize_seq(Some(self.attempts.len()))?;
+        let evicted = self.recorded.saturating_sub(self.attempts.len() as u32);
+        for (position, attempt) in (1..).zip(self.attempts) {
             list.serialize_element(&AttemptDoc {
                 attempt: attempt.number,
+                run: (attempt.lease.0 > 0).then_some(evicted + position),
                 lease: Some(attempt.lease).filter(|lease| lease.0 > 0),
                 worker: non_empty(&attempt.worker),
                 host: non_empty(&attempt.host),

@@ -1,15 +1,16 @@
 //! `raftq logs`: prints all or part of a job's output.
 
+use raftq_api::{ErrorBody, Field, OpRecord};
 use regex::bytes::{Regex, RegexBuilder};
 
 use crate::{
     context::CliContext,
-    error::CliResult,
+    error::{CliError, CliResult},
     job_output::{self, OutputFilter},
     parse::selector::Members,
     parse::selector::SelectorArgs,
-    requests::batches,
     requests::output_reader::StreamName,
+    requests::{batches, resolve_selector},
 };
 
 #[derive(Debug, clap::Args)]
@@ -33,7 +34,10 @@ pub struct LogsArgs {
     /// Print only lines that match this regular expression [default: all lines]
     #[arg(long, value_name = "PATTERN", value_parser = parse_pattern, allow_hyphen_values = true)]
     grep: Option<Regex>,
-    /// Print the output of this attempt. `raftq show` lists the attempts [default: the latest attempt]
+    /// Print the output of this run of one job. `raftq show` lists the runs that have ended [default: the latest run]
+    #[arg(long, value_name = "N", conflicts_with_all = ["attempt", "follow"])]
+    run: Option<u32>,
+    /// Print the output of this attempt. An interrupted run is not an attempt [default: the latest run]
     #[arg(long, value_name = "N")]
     attempt: Option<u64>,
     /// Print the output of this op, counting from 0 [default: the op that ran last]
@@ -59,7 +63,14 @@ impl LogsArgs {
             (_, true) => Some(StreamName::Stderr),
             (false, false) => None,
         };
-        OutputFilter { op: self.op, attempt: self.attempt, name, pattern: self.grep.clone(), tail: self.tail }
+        OutputFilter {
+            op: self.op,
+            attempt: self.attempt,
+            lease: None,
+            name,
+            pattern: self.grep.clone(),
+            tail: self.tail,
+        }
     }
 }
 
@@ -68,11 +79,40 @@ pub async fn run(context: &CliContext, args: LogsArgs) -> CliResult {
         return follow(context, args).await;
     }
     let selection = batches::with_members(context, &args.select, Members::Current).await?;
-    job_output::print_selection(context, &selection, &args.output_filter(), args.head).await
+    let filter = match args.run {
+        Some(number) => select_run(context, &selection, args.output_filter(), number).await?,
+        None => args.output_filter(),
+    };
+    job_output::print_selection(context, &selection, &filter, args.head).await
+}
+
+/// Narrows the filter to one run, which its lease identifies.
+async fn select_run(
+    context: &CliContext,
+    jobs: &SelectorArgs,
+    filter: OutputFilter,
+    number: u32,
+) -> Result<OutputFilter, CliError> {
+    let [id] = resolve_selector::resolve_for_printing(context, jobs).await?[..] else {
+        return Err(CliError::usage("--run needs exactly one job"));
+    };
+    let job = context.read_job(id, &[Field::Id, Field::Ops]).await?;
+
+    let has_run = |op: &OpRecord| op.history.iter().any(|run| run.lease.is_some());
+    let op = job.ops.iter().rfind(|op| filter.op.map_or_else(|| has_run(op), |index| index == u64::from(op.index)));
+    let lease = op.and_then(|op| job.runs(op).find(|(run, _)| *run == number)?.1.lease);
+    let Some((op, lease)) = op.zip(lease) else {
+        let message = format!("job {id} has no record of run {number}; `raftq show {id}` lists its runs");
+        return Err(CliError::Rejected(ErrorBody::new("not_found", message)));
+    };
+    Ok(OutputFilter { op: Some(op.index.into()), lease: Some(lease.0), ..filter })
 }
 
 /// `raftq logs -f` and `raftq tail`.
 pub async fn follow(context: &CliContext, args: LogsArgs) -> CliResult {
+    if args.run.is_some() {
+        return Err(CliError::usage("cannot follow a run that has ended; use `raftq logs --run`"));
+    }
     let selection = batches::with_members(context, &args.select, Members::Current).await?;
     job_output::follow_selection(context, &selection, &args.output_filter()).await
 }

@@ -8,6 +8,8 @@ use crate::requests::output_reader::{AttemptRef, StreamName};
 pub struct OutputFilter {
     pub op: Option<u64>,
     pub attempt: Option<u64>,
+    /// Selects one run.
+    pub lease: Option<u64>,
     /// The stream to show, or `None` for both streams.
     pub name: Option<StreamName>,
     /// Selects only lines that match this pattern.
@@ -19,7 +21,7 @@ pub struct OutputFilter {
 impl OutputFilter {
     /// Returns the newest attempt that the selection covers.
     pub fn attempt(&self) -> AttemptRef {
-        AttemptRef { op: self.op, number: self.attempt, lease: None }
+        AttemptRef { op: self.op, number: self.attempt, lease: self.lease }
     }
 
     pub fn includes(&self, name: StreamName) -> bool {
@@ -27,8 +29,8 @@ impl OutputFilter {
     }
 
     pub fn is_everything(&self) -> bool {
-        let Self { op, attempt, name, pattern, tail } = self;
-        op.is_none() && attempt.is_none() && name.is_none() && pattern.is_none() && tail.is_none()
+        let Self { op, attempt, lease, name, pattern, tail } = self;
+        op.is_none() && attempt.is_none() && lease.is_none() && name.is_none() && pattern.is_none() && tail.is_none()
     }
 }
 

@@ -18,11 +18,15 @@ pub async fn read(context: &CliContext, job: &JobJson, selection: &OutputFilter)
     let Some(op) = job.ops.iter().rfind(is_selected).filter(|op| !is_command(&op.kind)) else { return Ok(None) };
     let attempt = match selection.attempt {
         Some(number) => op.history.iter().rfind(|attempt| u64::from(attempt.attempt) == number),
+        None if selection.lease.is_some() => {
+            op.history.iter().find(|attempt| attempt.lease.map(|lease| lease.0) == selection.lease)
+        }
         None => op.history.last().filter(|_| op.worker.is_none()),
     };
     let is_wanted = |line: &&LogDoc| {
         (selection.op.is_none() || line.op == op.index)
-            && (selection.attempt.is_none() || attempt.is_some_and(|attempt| was_logged_by(line, attempt)))
+            && (selection.attempt.or(selection.lease).is_none()
+                || attempt.is_some_and(|attempt| was_logged_by(line, attempt)))
     };
     let lines = read_log(context, job.id()).await?;
     let lines = lines.iter().filter(is_wanted).map(|line| format!("{}  {}", units::format_time(line.at.0), line.text));

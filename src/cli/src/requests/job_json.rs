@@ -1,8 +1,8 @@
 //! A job as the API returns it, with the facts that commands derive from its fields.
 
 use raftq_api::{
-    AttemptRecord, BlockerView, Extended, JobLinks, JobRecord, JobState, JobStatus, OpRecord, Suspension, WaitCause,
-    last_line, spec::exec_args::output_files,
+    AttemptRecord, BlockerView, Extended, JobLinks, JobRecord, JobState, JobStatus, OpRecord, RunNumber, Suspension,
+    WaitCause, last_line, spec::exec_args::output_files,
 };
 use serde::{Deserialize, de::IgnoredAny};
 
@@ -26,6 +26,16 @@ impl JobJson {
 
     pub fn links(&self) -> JobLinks {
         Extended::<IgnoredAny, JobLinks>::deserialize(&self.raw).map(|job| job.extra).unwrap_or_default()
+    }
+
+    /// Returns an op's history with the number of each run. For older nodes, the oldest retained run is the first.
+    pub fn runs<'a>(&'a self, op: &'a OpRecord) -> impl Iterator<Item = (u32, &'a AttemptRecord)> {
+        let history = &self.raw["ops"][op.index as usize]["history"];
+        op.history.iter().enumerate().scan(0, move |number, (position, record)| {
+            let stated = Extended::<IgnoredAny, RunNumber>::deserialize(&history[position]);
+            *number = stated.ok().and_then(|stated| stated.extra.run).unwrap_or(*number + 1);
+            Some((*number, record))
+        })
     }
 
     pub fn succeeded(&self) -> bool {

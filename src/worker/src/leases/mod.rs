@@ -120,6 +120,7 @@ pub struct LeaseHolder {
     sends_output: bool,
     /// Whether the worker has reached the end of its lifetime.
     has_expired: bool,
+    interruption_cause: Option<&'static str>,
 }
 
 impl LeaseHolder {
@@ -136,6 +137,7 @@ impl LeaseHolder {
             loss_grace,
             sends_output: false,
             has_expired: false,
+            interruption_cause: None,
         }
     }
 
@@ -195,6 +197,11 @@ impl LeaseHolder {
     /// Attributes all later interruptions to the end of the worker's lifetime.
     pub fn mark_expired(&mut self) {
         self.has_expired = true;
+    }
+
+    /// Sets the cause that the history of later interruptions states, as a clause that can follow "because".
+    pub fn set_interruption_cause(&mut self, cause: &'static str) {
+        self.interruption_cause = Some(cause);
     }
 
     pub fn table(&self) -> &LeaseTable {
@@ -328,9 +335,15 @@ impl LeaseHolder {
 
         let was_interrupted = report.started && report.outcome == AttemptOutcome::Failure(FailureReason::Interrupted);
         let worker_expired = self.has_expired && was_interrupted;
+        // Without an exit status, the error already says what happened to the command.
+        let cause = self.interruption_cause.filter(|_| was_interrupted && report.signal.or(report.exit_code).is_some());
         let had_needs = self.table.handle_exit(lease, |log_seq| {
             let mut finish = actions::finish(report, remaining_updates, log_seq);
             if let LeaseAction::Failure { retryable, report, .. } = &mut finish.action {
+                if let Some(cause) = cause {
+                    report.error =
+                        Some(format!("{} because {cause}", report.error.as_deref().unwrap_or("stopped")).into());
+                }
                 report.facts.worker_expired = worker_expired;
                 report.facts.available_on_peer = is_on_peer;
                 // Below feature level 11, the log has no facts, and this flag has the same meaning.

@@ -3,7 +3,7 @@
 use raftq_api::{
     AttemptRecord, FieldDisplay, JobState, JobStatus, OpRecord, ReasonRecord, Suspension, spec::exec_args::output_files,
 };
-use raftq_types::job::is_command;
+use raftq_types::{fail_reason::INTERRUPTED, job::is_command};
 use serde_json::Value;
 
 use super::{DetailMode, has_display};
@@ -171,8 +171,10 @@ fn add_op(details: &mut Details, op: &OpRecord, job: &JobJson, mode: DetailMode)
     for (name, file) in output_files(&args, job.id()) {
         details.add(&humanize::label(name), file);
     }
-    for attempt in &op.history {
-        details.add(&format!("Attempt {}", attempt.attempt), summarize_attempt(attempt));
+    for (number, run) in job.runs(op) {
+        // A record without a worker only says why the op failed.
+        let label = if run.worker.is_some() { format!("Run {number}") } else { "Outcome".to_owned() };
+        details.add(&label, summarize_attempt(run));
     }
     details.add_optional("Worker", location(op.worker.as_deref(), op.host.as_deref()));
     details.add_optional("GPUs", op.worker.as_ref().map(|_| job.gpus.join(", ")));
@@ -194,8 +196,11 @@ fn summarize_attempt(attempt: &AttemptRecord) -> String {
     let elapsed = || attempt.ended_at?.checked_sub(attempt.started_at?);
     let duration =
         attempt.wall_ms.or_else(elapsed).map(|ms| format!(" after {}", humanize::duration(ms))).unwrap_or_default();
+    let is_interrupted = attempt.fail_reason.as_deref() == Some(INTERRUPTED);
+    let cause = attempt.error.as_deref().filter(|_| is_interrupted).and_then(raftq_api::last_line);
+    let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
     let parts = [
-        Some(attempt_outcome(attempt) + &duration),
+        Some(attempt_outcome(attempt) + &duration + &cause),
         attempt.started_at.or(attempt.ended_at).map(units::format_time),
         location(attempt.worker.as_deref(), attempt.host.as_deref()),
         (!attempt.gpus.is_empty()).then(|| format!("GPU {}", attempt.gpus.join("+"))),
@@ -252,7 +257,7 @@ mod tests {
             "Tenant acme",
             "",
             "Command make",
-            "Attempt 1 exit code 3 after 2.0s, w1, GPU 2+3, 20 MB",
+            "Run 1 exit code 3 after 2.0s, w1, GPU 2+3, 20 MB",
             "Stdout 50%\\x07",
         ];
         assert_eq!(lines(job), expected);

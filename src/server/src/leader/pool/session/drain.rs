@@ -17,7 +17,11 @@ const SERVICE_STOP_MARGIN: Duration = Duration::from_secs(45);
 
 impl<Q: QueueHandle> PoolSession<'_, Q> {
     pub(super) fn interrupt_if_overdue(&mut self) {
-        let PoolMode::Draining { until, grace: kind } = *self.mode.borrow() else { return };
+        let PoolMode::Draining { until, grace: kind } = *self.mode.borrow() else {
+            // The supervisor can stop a command before this session learns that its term is over.
+            return self.holder.set_interruption_cause("the pool's node lost the leadership");
+        };
+        self.holder.set_interruption_cause("a node was stopped or the leadership was transferred");
         if until > Instant::now() || std::mem::replace(&mut self.has_interrupted, true) {
             return;
         }
