@@ -55,6 +55,12 @@ pub struct ErrorDetails {
     next: Option<i64>,
     /// `timeout` of a removal: how much output the member still has to copy.
     output_mb: i64,
+    /// `timeout` of a transfer or removal: the jobs whose commands have been told to stop.
+    interrupted: Vec<JobId>,
+    /// `timeout` of a transfer or removal: the longest grace period of those jobs.
+    grace_ms: i64,
+    /// `timeout` of a transfer or removal: the node that gives up the leadership when those commands have exited.
+    leaving: i64,
     /// `conflict`: the number of jobs that the worker holds.
     held: i64,
     /// `conflict`: how long the worker is still presumed alive.

@@ -37,15 +37,19 @@ impl PoolDrainHandle {
     }
 
     /// Drains the pool. Returns when no job is running here and the queue has all reports, or a few seconds after
-    /// `wait` at the latest. Can be called again with a different `wait` while draining. The pool stops claiming jobs
-    /// until [`Self::resume`].
+    /// `wait` and the jobs' grace periods at the latest. Can be called again with a different `wait` while draining.
+    /// The pool stops claiming jobs until [`Self::resume`].
     pub async fn drain(&self, wait: Duration) -> DrainOutcome {
-        self.drain_with(wait, DrainGrace::Short).await
+        self.drain_with(wait, DrainGrace::Full).await
     }
 
-    /// Like [`Self::drain`], but also waits for the grace periods of the interrupted jobs.
-    pub(crate) async fn drain_for_shutdown(&self, wait: Duration) -> DrainOutcome {
-        self.drain_with(wait, DrainGrace::Full).await
+    /// Like [`Self::drain`], but interrupts the jobs immediately, and shortens their grace periods.
+    pub(crate) async fn interrupt(&self) -> DrainOutcome {
+        self.drain_with(Duration::ZERO, DrainGrace::Short).await
+    }
+
+    pub(crate) fn progress(&self) -> DrainProgress {
+        self.progress.borrow().clone()
     }
 
     async fn drain_with(&self, wait: Duration, grace: DrainGrace) -> DrainOutcome {

@@ -217,15 +217,15 @@ impl NodeComponents {
     async fn drain_and_transfer(&self, mut phase: watch::Receiver<ShutdownPhase>) {
         let handover = self.duties.drain_handle();
         let in_order = async {
-            handover.drain_for_shutdown(JOBS_TIMEOUT).await;
+            handover.drain(JOBS_TIMEOUT).await;
             shutdown_order::wait_for_permission(&self.node).await;
             // While this node waited, it may have become leader, and its pool may have claimed the jobs that the last
             // leader interrupted.
-            handover.drain_for_shutdown(JOBS_TIMEOUT).await;
+            handover.drain(JOBS_TIMEOUT).await;
         };
         tokio::select! {
             () = in_order => {}
-            _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Immediate) => drop(handover.drain(Duration::ZERO).await),
+            _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Immediate) => drop(handover.interrupt().await),
         }
         let leads_others = self.node.leader_term().is_some() && self.node.status().members.len() > 1;
         if !leads_others {
@@ -289,6 +289,15 @@ impl http::LocalPool for LocalPoolHandle {
 
     fn drain(&self, wait: Duration) -> BoxFuture<'_, Vec<JobId>> {
         Box::pin(async move { self.handover.drain(wait).await.interrupted })
+    }
+
+    fn interrupt(&self) -> BoxFuture<'_, Vec<JobId>> {
+        Box::pin(async move { self.handover.interrupt().await.interrupted })
+    }
+
+    fn interruptions(&self) -> (Vec<JobId>, Duration) {
+        let progress = self.handover.progress();
+        (progress.interrupted, progress.longest_grace)
     }
 
     fn resume(&self) {

@@ -6,34 +6,49 @@
 
 use std::time::Duration;
 
-use raftq_raft::Node;
+use raftq_common::os::systemd;
+use raftq_raft::{Consistency, Node};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
 
 use super::ShutdownPhase;
-use crate::leader::PoolDrainHandle;
+use crate::leader::{PoolDrainHandle, queue_handle::QueueHandle};
 
 /// How long running jobs can take to finish during a graceful shutdown (docs/operations/maintenance.md, Restart).
 pub(crate) const JOBS_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a follower waits for permission. A leader needs less time to drain its pool and transfer leadership.
+/// How long a follower waits for permission, unless a command needs its grace period. A leader needs less time to drain
+/// its pool and transfer leadership.
 const PERMISSION_TIMEOUT: Duration = Duration::from_secs(18);
+/// How long systemd must wait after each extension of that wait, including the rest of the shutdown.
+const SERVICE_STOP_EXTENSION: Duration = Duration::from_secs(60);
+const LEADER_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns once this node is allowed to stop. A leader can stop immediately.
 pub async fn wait_for_permission(node: &Node) {
-    let until = Instant::now() + PERMISSION_TIMEOUT;
+    let mut until = Instant::now() + PERMISSION_TIMEOUT;
     let mut is_logged = false;
     while !node.request_stop_permission().await {
         if Instant::now() >= until {
-            return tracing::warn!("stopping without the leader's permission: the request timed out");
+            if !is_pool_busy(node).await {
+                return tracing::warn!("stopping without the leader's permission: the request timed out");
+            }
+            until += PERMISSION_TIMEOUT;
+            systemd::notify(&format!("EXTEND_TIMEOUT_USEC={}", SERVICE_STOP_EXTENSION.as_micros()));
         }
         if !std::mem::replace(&mut is_logged, true) {
             tracing::info!("waiting for the leader's running jobs: the leader needs this node for its majority");
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Returns whether a working leader still runs commands. Their grace periods limit how long that can last.
+async fn is_pool_busy(node: &Node) -> bool {
+    let has_leader = node.view(Consistency::Linearizable, 0, Instant::now() + LEADER_CHECK_TIMEOUT).await.is_ok();
+    has_leader && QueueHandle::with_state(node, |state, _| state.pool_running() > 0)
 }
 
 /// Runs alongside the leader's duties. If a member that is required for the majority wants to stop, this drains the

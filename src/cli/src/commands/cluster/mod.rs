@@ -9,6 +9,7 @@ mod ca;
 mod first_login;
 #[cfg(feature = "server")]
 mod first_node;
+mod late_transfer;
 mod level_pin;
 mod recover;
 mod runbook_hints;
@@ -153,7 +154,7 @@ enum ClusterCommand {
     Transfer {
         /// ID of the new leader [default: the node with the most complete log]
         to: Option<u64>,
-        /// Transfer immediately, without waiting for running jobs
+        /// Transfer immediately, without waiting for running jobs or their grace periods
         #[arg(long)]
         now: bool,
     },
@@ -242,7 +243,10 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
         ClusterCommand::Transfer { to, now } => {
             let wait = if now { Duration::ZERO } else { HANDOVER_WAIT };
             let call = context.client.endpoint(endpoints::Transfer).body(&Transfer { to, now });
-            call_with_handover(context, call, wait, None).await?
+            match call_with_handover(context, call, wait, None).await {
+                Ok(response) => response,
+                Err(failure) => serde_json::json!(late_transfer::wait(context, failure).await?),
+            }
         }
         ClusterCommand::Snapshot => context.request(Snapshot).send_json().await?,
     };
@@ -288,7 +292,7 @@ async fn call_with_handover(
     wait: Duration,
     leaving: Option<u64>,
 ) -> Result<Value, CliError> {
-    let deadline = context.wait_deadline().unwrap_or_else(|| context.deadline() + wait);
+    let deadline = context.wait_deadline().unwrap_or_else(|| context.client.deadline() + wait);
     let within = (ATTEMPT_DEFAULT + wait).min(deadline.saturating_duration_since(Instant::now()));
     let mut calling = pin!(call.deadline(deadline).waiting(wait).send_raw());
     let response = match timeout(PROGRESS_NOTE_AFTER, calling.as_mut()).await {
@@ -358,7 +362,8 @@ async fn remove_after_copying(
                     context.output.note(&failure.to_string());
                 }
             }
-            Err(failure) => return Err(failure),
+            // The next leader removes the member.
+            Err(failure) => drop(late_transfer::wait(context, failure).await?),
             Ok(mut response) => {
                 let left = response.as_object_mut().and_then(|fields| fields.remove("output_left"));
                 if let Some(why) = left.as_ref().and_then(Value::as_str) {

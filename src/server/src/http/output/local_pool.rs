@@ -17,7 +17,14 @@ pub trait LocalPool: Send + Sync {
     fn output(&self, job: JobId, lease: LeaseId) -> BoxFuture<'_, Option<LiveOutput>>;
 
     /// Stops claiming, gives running commands up to `wait` to finish, and returns the jobs that had to be interrupted.
+    /// Those jobs also get their grace periods.
     fn drain(&self, wait: Duration) -> BoxFuture<'_, Vec<JobId>>;
+
+    /// Like [`Self::drain`], but without the wait and the grace periods.
+    fn interrupt(&self) -> BoxFuture<'_, Vec<JobId>>;
+
+    /// Returns the jobs that a drain has interrupted so far, and their longest grace period.
+    fn interruptions(&self) -> (Vec<JobId>, Duration);
 
     /// Resumes normal operation, if this node is the leader, after a leadership transfer has completed or failed.
     fn resume(&self);

@@ -273,6 +273,14 @@ impl LocalPool for NoPool {
         Box::pin(async { vec![INTERRUPTED] })
     }
 
+    fn interrupt(&self) -> BoxFuture<'_, Vec<JobId>> {
+        self.drain(Duration::ZERO)
+    }
+
+    fn interruptions(&self) -> (Vec<JobId>, Duration) {
+        (vec![INTERRUPTED], Duration::ZERO)
+    }
+
     fn resume(&self) {}
 }
 

@@ -134,7 +134,7 @@ pub enum PoolMode {
 /// The time between SIGTERM and SIGKILL for the jobs that a drain interrupts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DrainGrace {
-    /// At most two seconds, because a request or another member is waiting.
+    /// At most two seconds, because the operator does not want to wait.
     Short,
     /// Each job's own grace period, if it has one.
     Full,

@@ -1,7 +1,5 @@
 //! The cluster: GET /v1/cluster, POST /v1/cluster/init, members, transfer, snapshot; DELETE /v1/cluster/members/{id}
 
-use std::time::Duration;
-
 use raftq_api::{
     AddMember, AddMemberResponse, ClusterStatus, ErrorBody, InitCluster, InitClusterResponse, Nothing,
     PromoteMemberResponse, RemoveMemberResponse, SnapshotResponse, Transfer, TransferResponse,
@@ -10,7 +8,7 @@ use raftq_raft::{Consistency, InsecurePolicy, LeaderInfo, MembershipError};
 use raftq_types::access::Role;
 use tokio::time::Instant;
 
-use super::test_clock;
+use super::{handover::drain_pool, test_clock};
 use crate::{
     http::{
         error::ApiError,
@@ -101,7 +99,7 @@ pub async fn remove(MemberPath(id): MemberPath, call: ApiRequest) -> JsonResult<
     let removes_leader = id == node.id() && node.leader_term().is_some();
     if removes_leader {
         check_membership_result(&call, node.check_removable(id).await).await?;
-        pool.drain(job_drain_timeout(&call, false)).await;
+        drain_pool(&call, None).await?;
     }
     let removed = node.remove_member(id, call.context.deadline).await;
     if removes_leader {
@@ -114,19 +112,20 @@ pub async fn remove(MemberPath(id): MemberPath, call: ApiRequest) -> JsonResult<
 /// Transfers leadership. Running jobs can finish first, within the request's remaining time.
 pub async fn transfer(WithBody(call, request): WithBody<Transfer>) -> JsonResult<TransferResponse> {
     let (node, pool) = (&call.http.node, &call.http.pool);
+    // A transfer that names no other voter must not interrupt anything.
+    let members = node.status().members;
+    let has_target = members
+        .iter()
+        .any(|member| member.voter && member.id != node.id() && request.to.is_none_or(|to| to == member.id));
     let interrupted = match node.leader_term() {
-        Some(_) if request.to != Some(node.id()) => pool.drain(job_drain_timeout(&call, request.now)).await,
+        Some(_) if has_target && request.now => pool.interrupt().await,
+        Some(_) if has_target => drain_pool(&call, request.to).await?,
         _ => Vec::new(),
     };
     let transferred = node.transfer_leadership(request.to, call.context.deadline).await;
     pool.resume();
     let leader = check_membership_result(&call, transferred).await?;
     Ok(JsonResponse::json(&TransferResponse { interrupted, leader }))
-}
-
-fn job_drain_timeout(call: &ApiRequest, now: bool) -> Duration {
-    let left = call.context.deadline.saturating_duration_since(Instant::now());
-    if now { Duration::ZERO } else { Transfer::time_for_jobs(left) }
 }
 
 /// Takes a snapshot on the node that receives the request. Snapshots are local to each node.

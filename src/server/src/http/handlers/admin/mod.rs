@@ -5,6 +5,7 @@ pub mod backfill;
 pub mod backup;
 pub mod ca;
 pub mod cluster;
+mod handover;
 pub mod join;
 pub mod limits;
 pub mod policy;
