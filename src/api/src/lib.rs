@@ -28,6 +28,8 @@ mod error;
 mod filter;
 mod inferred_facts;
 pub mod json;
+#[doc(hidden)]
+pub mod long_commands;
 mod messages;
 #[cfg(test)]
 mod openapi;

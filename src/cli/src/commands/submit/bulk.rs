@@ -321,6 +321,7 @@ impl<'p> BatchReader<'p> {
                 ParsedJob::Invalid(text, _) => text.to_string(),
                 ParsedJob::Spec(spec) => {
                     self.references.add_limits(spec.limits.iter().map(|limit| &**limit));
+                    self.references.add_if_long(spec);
                     self.groups.add(spec);
                     let mut linked = self.links.resolve(spec, lines.len());
                     if self.omits_sweep_fields {

@@ -115,7 +115,8 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
         context.warn_about_timeout();
     }
     let SubmitArgs { conflict, atomic, wait, follow, new_batch, dry_run, .. } = args;
-    let (references, queue) = (args.spec.references(), args.spec.queue());
+    let mut references = args.spec.references();
+    let queue = args.spec.queue();
     let spec_args = args.spec.with_command_key(conflict.needs_key());
     let jobs = match (args.file, args.commands, args.array, args.table) {
         (Some(file), ..) => {
@@ -139,6 +140,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
             let mut spec = spec_args.into_spec()?;
             let mut groups = SubmittedGroups::default();
             groups.add(&spec);
+            references.add_if_long(&spec);
             conflict.apply(&mut spec);
             if new_batch && spec.groups.is_empty() {
                 return Err(CliError::usage(NO_GROUP));

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_api::{
-    Nothing, OwnedSchedule, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse,
-    ScheduleRequest, ScheduleView, endpoints::ScheduleQuery, write_environment,
+    Nothing, OwnedSchedule, PoolView, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse,
+    ScheduleRequest, ScheduleView, endpoints::ScheduleQuery, long_commands, write_environment,
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
@@ -57,6 +57,11 @@ fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> Jso
         None => {}
     }
     let mut schedule = found.describe(&call.http.history, &call.redaction(), is_whole);
+    if let Some(queue) = schedule.spec.as_deref().and_then(long_commands::queue_of) {
+        let pool = view.with_state(|reading| PoolView::from(reading.state().pool()));
+        let members = call.http.node.status().members.len();
+        schedule.notes.extend(long_commands::warning(&queue, &pool, members).map(Into::into));
+    }
     schedule.notes.extend(clock_skew::skew_warning(&call.http.node.status()).map(Into::into));
     Ok(JsonResponse::equivalent(&OwnedSchedule { schedule, application: found.application }).at_index(found.index))
 }

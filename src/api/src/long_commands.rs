@@ -1,0 +1,33 @@
+//! The warning about long commands in the pool, which starts them over whenever the leader changes.
+
+use std::sync::Arc;
+
+use raftq_types::job::is_command;
+
+use crate::{PoolView, Spec};
+
+/// A lease or an expected run time of this length marks a job as long.
+const LONG_S: u64 = 600;
+
+/// Returns the job's queue if the job is a long command.
+pub fn queue_of(spec: &Spec) -> Option<Arc<str>> {
+    let lease_s = spec.lease_ms.unwrap_or(0) / 1000;
+    let expected_s = spec.needs.as_ref().map_or(0, |needs| needs.time_s);
+    if lease_s.max(expected_s) < LONG_S {
+        return None;
+    }
+
+    let checked = Spec { environment: None, ..spec.clone() }.into_queue().ok()?;
+    checked.ops.iter().any(|op| is_command(&op.kind)).then_some(checked.queue)
+}
+
+/// Returns the warning for a long command in this queue, if the pool can claim it and the leader can change.
+pub fn warning(queue: &Arc<str>, pool: &PoolView, members: usize) -> Option<String> {
+    let is_served = pool.active && pool.size > 0 && pool.queues.contains(queue);
+    (is_served && members > 1).then(|| {
+        format!(
+            "the built-in pool serves queue `{queue}`, and interrupts its commands whenever the leader changes or \
+             stalls, regardless of their lease; submit long commands to a queue that only `raftq worker` serves"
+        )
+    })
+}
