@@ -149,6 +149,8 @@ pub use messages::submit::{
 #[doc(hidden)]
 pub use messages::title::{function_name, is_python_kind};
 pub use messages::wait_reason::{WaitCause, WaitReasonView};
+#[doc(hidden)]
+pub use messages::workers::eviction_advice;
 pub use messages::workers::{
     EvictRequest, EvictResponse, GpuView, UnhealthyView, UploadResponse, WorkerListResponse, WorkerPauseResponse,
     WorkerRegisteredResponse, WorkerRemovedResponse, WorkerResourcesView, WorkerType, WorkerView,

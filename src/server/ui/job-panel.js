@@ -28,7 +28,8 @@ import { render } from "./render.js";
 import { findRootCause, rootCauseCallout } from "./root-cause.js";
 import { currentRoute, href, jobHref } from "./routes.js";
 import { limitsOf, memoryTaken, runTime } from "./usage.js";
-import { fetchWorkerWarnings } from "./worker-status.js";
+import { evictButton } from "./worker-eviction.js";
+import { fetchUnresponsiveWorkers, workerWarning } from "./worker-status.js";
 
 const MAX_CHILDREN = 100;
 
@@ -39,7 +40,7 @@ const MAX_CHILDREN = 100;
  * @property {JobGraph} [graph]
  * @property {import("./root-cause.js").RootCause | null} [rootCause]
  * @property {Workflow | null} [workflow]
- * @property {string} [workerWarning]
+ * @property {RegisteredWorker} [lateWorker] The job's worker, if it is unresponsive.
  */
 
 export class JobPanel {
@@ -111,21 +112,21 @@ export class JobPanel {
 
   /** @param {Job} job */
   async #refreshProgress(job) {
-    const [workflow, children, workerWarnings] = await Promise.all([
+    const [workflow, children, lateWorkers] = await Promise.all([
       this.#workflow.get(String(job.version), () => fetchWorkflow(job)),
       fetchJobs(childIds(job).slice(0, MAX_CHILDREN), BRIEF_FIELDS),
-      fetchWorkerWarnings([job]),
+      fetchUnresponsiveWorkers([job]),
       (isRunning(job) || job.version !== this.#outputVersion) && this.#output.refresh(job),
     ]);
     this.#outputVersion = job.version;
-    Object.assign(this.#related, { workflow, workerWarning: workerWarnings.get(job.worker) });
+    Object.assign(this.#related, { workflow, lateWorker: lateWorkers.find(({ id }) => id === job.worker) });
     this.#renderSummary(job);
     render(this.#children, childrenSection(job, children));
   }
 
   /** @param {Job} job */
   #renderSummary(job) {
-    const { why = null, graph, rootCause, workflow, workerWarning } = this.#related;
+    const { why = null, graph, rootCause, workflow, lateWorker } = this.#related;
     render(
       this.#summary,
       h("p.dim.milestones", {}, joined(timeline(job, this.#output.liveMemoryMb))),
@@ -133,7 +134,7 @@ export class JobPanel {
       isRunning(job) && bar(job),
       // The ETA of a bar assumes that the job is running, and a suspended workflow is not.
       isPending(job) && job.step_count > 0 && bar({ ...job, run_started_at: now() }),
-      workerWarning && h("div.callout.failed", {}, h("p", {}, workerWarning)),
+      lateWorker && h("div.callout.failed", {}, h("p", {}, workerWarning(lateWorker)), evictButton(lateWorker)),
       explanation(job, why),
       handoverCallout(job),
       rootCause && rootCauseCallout(job, rootCause),

@@ -12,6 +12,7 @@ import { href, jobHref, queueHref } from "./routes.js";
 import { runningJobs } from "./running-jobs.js";
 import { change } from "./settings.js";
 import { deviceList } from "./worker-devices.js";
+import { evictButton } from "./worker-eviction.js";
 import { unresponsiveText } from "./worker-status.js";
 
 /** A worker with more slots gets a continuous bar instead of one mark per slot. */
@@ -44,7 +45,7 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
       "header",
       {},
       h("h2.truncate", {}, icon("workers"), title),
-      h("div.actions", {}, workerBadge(worker, isDisabled), pauseButton(worker)),
+      h("div.actions", {}, workerBadge(worker, isDisabled), evictButton(worker) ?? pauseButton(worker)),
     ),
     h(
       "div.worker-facts",

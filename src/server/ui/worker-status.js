@@ -19,7 +19,9 @@ export function unresponsiveText(worker) {
   const intervalMs = number(
     worker.metadata?.heartbeat_ms ?? (Number(worker.expires_in_ms) + silentMs) / RENEWALS_PER_TTL,
   );
-  return worker.type !== "pool" && silentMs > intervalMs + GRACE_MS ? `unresponsive for ${duration(silentMs)}` : "";
+  // A worker without a registration sends no heartbeats, so the cluster judges it by its leases.
+  const isLate = worker.silent ?? (worker.type !== "pool" && silentMs > intervalMs + GRACE_MS);
+  return isLate ? `unresponsive for ${duration(silentMs)}` : "";
 }
 
 /**
@@ -28,14 +30,27 @@ export function unresponsiveText(worker) {
  * @returns {Promise<Map<string | null, string>>}
  */
 export async function fetchWorkerWarnings(jobs) {
-  if (latest.isBarred || !jobs.some(isRunning)) return new Map();
+  const workers = await fetchUnresponsiveWorkers(jobs);
+  return new Map(workers.map((worker) => [worker.id, workerWarning(worker)]));
+}
+
+/** @param {RegisteredWorker} worker */
+export function workerWarning(worker) {
+  return `${worker.id} is ${unresponsiveText(worker)}`;
+}
+
+/**
+ * Returns all unresponsive workers, if any of the jobs is running.
+ * @param {Job[]} jobs
+ * @returns {Promise<RegisteredWorker[]>}
+ */
+export async function fetchUnresponsiveWorkers(jobs) {
+  if (latest.isBarred || !jobs.some(isRunning)) return [];
   // The warnings are supplementary, so a failed request must not hide the jobs.
   const { workers } = await /** @type {Promise<WorkerList>} */ (ask("/v1/workers")).catch(() => ({
     workers: [],
   }));
-  return new Map(
-    workers.filter(unresponsiveText).map((worker) => [worker.id, `${worker.id} is ${unresponsiveText(worker)}`]),
-  );
+  return workers.filter(unresponsiveText);
 }
 
 /**

@@ -122,6 +122,12 @@ pub struct EvictRequest {
     pub instance: Option<u64>,
 }
 
+/// Says what to do about a worker that holds leases without a sign of life.
+pub fn eviction_advice(worker: &str) -> String {
+    let command = crate::spec::exec_args::format_command_line(["raftq", "workers", "--forget", worker]);
+    format!("its jobs wait for their leases to expire; if it is dead, evict it with `{command}`")
+}
+
 /// The result of an eviction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -190,7 +190,7 @@ pub struct RerunChanges {
     set: Option<EditRequest>,
 }
 
-/// A registered worker.
+/// A worker that is registered or holds a lease.
 #[derive(JsonSchema)]
 pub struct Worker {
     #[schemars(flatten)]
@@ -206,6 +206,13 @@ pub struct Worker {
     metadata: Object,
     /// Milliseconds since 1970.
     last_seen_at: u64,
+    /// Present only if the worker holds leases without a registration. True if it has neither claimed a job nor
+    /// renewed a lease for 70 seconds, so that it may be dead.
+    #[schemars(transform = schema::optional)]
+    silent: bool,
+    /// Present only for a pool. A pool runs jobs only while its node is the leader.
+    #[schemars(transform = schema::optional)]
+    on_leader: bool,
 }
 
 /// A hash of a range of rows, for comparing members.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftq_types::{
     applied::{CommandResponse, Effect},
-    ids::{ClusterMs, JobId},
+    ids::JobId,
     job::Job,
     limits,
     refusal::Refusal,
@@ -13,6 +13,7 @@ use raftq_types::{
 use crate::{
     commands::{lease::expire, worker},
     context::ApplyContext,
+    query::holders::presumed_alive_until,
     rows::keys,
 };
 
@@ -87,10 +88,4 @@ pub fn evict_instance(context: &mut ApplyContext, id: &str, instance: u64) -> Co
         held.filter(|job| is_of_instance(job) && context.can_revoke_lease(job)).map(|job| job.id).collect();
     jobs.iter().for_each(|job| expire::expire_lease(context, *job));
     CommandResponse::Evicted { removed: false, jobs }
-}
-
-/// A worker does not have to register, so a claim or renewal also counts as a sign of life.
-fn presumed_alive_until(job: &Job) -> Option<ClusterMs> {
-    let lease = job.lease()?;
-    Some(ClusterMs(lease.deadline?.0.saturating_sub(lease.length_ms)).after(limits::WORKER_SILENCE_MS))
 }

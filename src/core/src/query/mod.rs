@@ -6,6 +6,7 @@ mod deadline;
 pub mod deferred_children;
 pub mod demand;
 pub mod groups;
+pub(crate) mod holders;
 pub mod jobs;
 pub mod limits;
 pub mod once;

@@ -105,7 +105,7 @@ pub struct Registration<'a> {
 }
 
 impl Registration<'_> {
-    /// Sends heartbeats and never returns. A worker without an entry still runs jobs but is not listed. Between
+    /// Sends heartbeats and never returns. A worker without an entry still runs jobs. Between
     /// heartbeats, refreshes the member list for the worker and its commands, which also detects a frozen leader. That
     /// takes only a trivial request if the cluster lists its members in a header. An idle worker refreshes only after a
     /// change of leader, because a cluster can have thousands of them. Its heartbeats serve both purposes, unless the

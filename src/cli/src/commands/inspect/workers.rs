@@ -68,6 +68,10 @@ pub async fn workers(context: &CliContext, args: WorkersArgs) -> CliResult {
         }
     }
     for worker in &response.workers {
+        if is_silent(worker) {
+            let advice = raftq_api::eviction_advice(&worker.id);
+            context.output.note(&format!("worker {} is silent, and {advice}", worker.id));
+        }
         if let Some(problem) = describe_problem(worker) {
             context.output.note(&format!("worker {} is unhealthy: {problem}", worker.id));
         }
@@ -140,9 +144,17 @@ fn render(workers: &[WorkerJson], activity: &WorkerActivity, render_context: Ren
     render_columns(&headings, &rows, render_context) + &devices::render_section(&devices, render_context)
 }
 
-fn status(worker: &WorkerView, pool: Option<&PoolView>) -> Cell {
-    if worker.paused || pool.is_some_and(|pool| !pool.active) {
+fn is_silent(worker: &WorkerJson) -> bool {
+    worker.raw["silent"] == true
+}
+
+fn status(worker: &WorkerJson, pool: Option<&PoolView>) -> Cell {
+    if is_silent(worker) {
+        Cell::new("silent", Style::Bad)
+    } else if worker.paused || pool.is_some_and(|pool| !pool.active) {
         Cell::new("paused", Style::Held)
+    } else if worker.raw["on_leader"] == false {
+        Cell::new("not leader", Style::Dim)
     } else if worker.unhealthy.is_some() || worker.trouble.is_some() {
         Cell::new("unhealthy", Style::Bad)
     } else if worker.held > 0 {

@@ -208,6 +208,7 @@ fn queue_problems(state: &State, now: WallMs, scope: Option<&ReadScope>) -> Vec<
         );
         problems.push(HealthProblemView::warning("tokens", text));
     }
+    problems.extend(silent_worker_problems(state, is_seen));
     problems.extend(panic_problem(state.faults(), scope));
     if scope.is_none() {
         problems.extend(unhealthy_worker_problem(state));
@@ -243,6 +244,17 @@ fn panic_problem(faults: &PanicRecord, scope: Option<&ReadScope>) -> Option<Heal
         "Postponed after an internal error: {description}. raftq will retry later. Please report this bug with the node logs."
     );
     Some(HealthProblemView::warning("fault", text))
+}
+
+/// Reports the workers that hold leases without a sign of life, each with one of its jobs.
+fn silent_worker_problems(state: &State, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblemView> {
+    let problem = |worker: &str| {
+        let job = state.leased_jobs(worker).find(|job| is_seen(&job.shape.queue))?;
+        let text = format!("Worker {worker} is silent, and {}.", raftq_api::eviction_advice(worker));
+        Some(HealthProblemView { job: Some(job.id), ..HealthProblemView::warning("worker_silent", text) })
+    };
+    let silent = state.unregistered_holders().into_iter().filter(|worker| state.is_silent_holder(worker));
+    silent.filter_map(problem).take(LISTED_MAX).collect()
 }
 
 /// Reports unhealthy workers.

@@ -49,10 +49,30 @@ pub fn list_workers(state: &State, viewer: &ViewerContext<'_>) -> Vec<Value> {
         if worker.is_pool() {
             let seen_at = if viewer.leader_pool == Some(id) { viewer.now } else { pool_stopped_at(state, worker).0 };
             fields.insert("last_seen_at".to_owned(), seen_at.into());
+            fields.insert("on_leader".to_owned(), (viewer.leader_pool == Some(id)).into());
         }
         Value::from(fields)
     };
-    state.workers().iter().map(describe).collect()
+
+    let holders = state.unregistered_holders().into_iter().filter_map(|id| describe_holder(state, id, viewer.scope));
+    state.workers().iter().map(describe).chain(holders).collect()
+}
+
+/// Describes a worker that only its leases reveal. Returns `None` if the token can see none of its jobs.
+fn describe_holder(state: &State, id: &str, scope: Option<&ReadScope>) -> Option<Value> {
+    let jobs = state.leased_jobs(id).filter(|job| scope.is_none_or(|scope| scope.includes_queue(&job.shape.queue)));
+    let newest = jobs.max_by_key(|job| state.last_heartbeat_at(job))?;
+    Some(json!({
+        "id": id,
+        "type": WorkerType::Remote,
+        "host": newest.lease()?.holder.host,
+        "paused": state.is_worker_paused(id),
+        "resources": null,
+        "last_seen_at": state.last_heartbeat_at(newest)?,
+        "expires_in_ms": 0,
+        "held": state.jobs_leased_by(id).count(),
+        "silent": state.is_silent_holder(id),
+    }))
 }
 
 fn describe_gpus(state: &State, name: &str, worker: &WorkerRecord, scope: Option<&ReadScope>) -> Vec<GpuView> {

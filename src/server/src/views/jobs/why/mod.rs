@@ -20,6 +20,8 @@ pub struct WhyContext {
     /// listed.
     buried: Vec<Blocker>,
     obstacles: Vec<Obstacle>,
+    /// The job's worker, if it shows no sign of life.
+    silent_holder: Option<Box<str>>,
     root_causes: Vec<RootCauseView>,
 }
 
@@ -31,6 +33,7 @@ impl WhyContext {
         };
         Self {
             buried: read::buried_in_awaited_groups(state, job.id),
+            silent_holder: job.lease().map(|lease| lease.holder.worker.clone()).filter(|id| state.is_silent_holder(id)),
             obstacles: obstacles::collect(state, job),
             root_causes: root_causes::find(state, rows, job.id, redaction),
         }
@@ -44,11 +47,12 @@ pub fn explain_job(
     context: WhyContext,
     redaction: &Redaction,
 ) -> WhyResponse {
-    let WhyContext { buried, obstacles, root_causes } = context;
+    let WhyContext { buried, obstacles, silent_holder, root_causes } = context;
     parts.blocked_by.extend(buried);
     redaction.redact_blockers(rows, parts);
     read::load_fields(rows, parts, &[Field::Ops, Field::Reasons]);
-    let why = released_text::why(parts, &obstacles);
+    let silence = silent_holder.map(|id| format!("worker {id} is silent, and {}", raftq_api::eviction_advice(&id)));
+    let why = released_text::why(parts, &obstacles).into_iter().chain(silence.clone()).collect();
     parts.wait_reasons.extend(obstacles.iter().map(Obstacle::to_view));
     let failure_limit = history::reached_failure_limit(parts);
     parts.wait_reasons.extend(failure_limit.map(|max_fails| WaitCause::MaxFails { max_fails }.into()));
@@ -56,7 +60,7 @@ pub fn explain_job(
         id: parts.job.id.0,
         status: parts.job.status().name().to_owned(),
         why,
-        explanation: explanation::explain(rows, parts),
+        explanation: explanation::explain(rows, parts).into_iter().chain(silence).collect(),
         wait_reasons: std::mem::take(&mut parts.wait_reasons),
         root_causes,
         ready_at: parts.ready_at.map(|at| at.0),
