@@ -147,6 +147,7 @@ impl WorkerTemplate {
         words.extend(self.pass_env.iter().map(|name| format!("--pass-env={name}")));
         if let Some(time_s) = time_s {
             words.extend(["--max-time".to_owned(), format!("{}s", worker_lifetime_s(time_s))]);
+            words.push("--extend-with-allocation".to_owned());
         }
         words.extend(["--exit-when-idle".to_owned(), "--idle-time".to_owned(), format!("{IDLE_S}s")]);
         words
@@ -197,7 +198,7 @@ mod tests {
         };
         let size = "c2m4096t60".parse().expect("a size");
         let expected = "#!/bin/sh\nexec '/opt/it'\"'\"'s/raftq' worker --server n1:7401,n2:7401 --queue 'etl,x$y' --ca /etc/ca.pem --token-file /etc/token \
-                        --slots 1 --cores 2 --ram 4096 --start-with-largest --max-time 5400s --exit-when-idle --idle-time 30s --name \"raftq-12ab-c2m4096t60-$ID\"\n";
+                        --slots 1 --cores 2 --ram 4096 --start-with-largest --max-time 5400s --extend-with-allocation --exit-when-idle --idle-time 30s --name \"raftq-12ab-c2m4096t60-$ID\"\n";
         assert_eq!(launch.script(size, 5520, "$ID"), expected);
         for (name, expected) in [
             ("raftq-12ab-c2m4096t60", Some(size)),

@@ -33,7 +33,7 @@ mod size;
 mod state;
 mod status;
 
-pub use backend::{Backend, BackendKind, lifetime_in_allocation};
+pub use backend::{AllocationTime, Backend, BackendKind};
 pub use controller::{Autoscaler, AutoscalerConfig};
 pub use launch::WorkerTemplate;
 pub use shape::WorkerShape;

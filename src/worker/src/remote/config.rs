@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use raftq_api::{ClaimedJob, Cores, LeasesAnswer, LeasesRequest};
 use raftq_client::Client;
 
-use crate::Capacity;
+use crate::{Capacity, autoscaler::AllocationTime};
 
 /// The maximum number of concurrent jobs that a user can configure.
 pub const SLOTS_MAX: u32 = 1000;
@@ -30,6 +30,10 @@ pub struct RemoteWorkerConfig {
     pub gpu_jobs_only: bool,
     /// The lifetime of the worker. The worker claims no job that needs more than the remaining time.
     pub max_time: Option<Duration>,
+    /// Also limits the lifetime, unless the batch system extends the allocation.
+    pub allocation: Option<AllocationTime>,
+    /// Whether such an extension also applies to `max_time`.
+    pub extend_with_allocation: bool,
     pub exit_when_idle: bool,
     /// With `exit_when_idle`, how long the worker waits for more jobs.
     pub idle_time: Option<Duration>,
@@ -38,6 +42,10 @@ pub struct RemoteWorkerConfig {
 }
 
 impl RemoteWorkerConfig {
+    pub(super) fn initial_lifetime(&self) -> Option<Duration> {
+        self.max_time.into_iter().chain(self.allocation.map(|time| time.for_worker)).min()
+    }
+
     /// Returns the capacity for jobs: the entire machine, or the part that the settings allow.
     pub(super) fn capacity_on(&self, machine: Capacity) -> Capacity {
         let slots_for_cores = self.cores.map(|cores| (cores.milli / 1000).clamp(1, SLOTS_MAX.into()) as u32);

@@ -55,6 +55,19 @@ impl Lifetime {
         self.interruptions.values().min().copied()
     }
 
+    /// When the next job is interrupted, either ahead of the shutdown or by it.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.next_interruption_at().or_else(|| self.ends_at?.checked_sub(DEFAULT_GRACE))
+    }
+
+    /// Postpones the end, but not beyond `latest`. The interruptions move with it.
+    pub fn extend(&mut self, extension: Duration, latest: Instant) {
+        let Some(ends_at) = &mut self.ends_at else { return };
+        let extension = extension.min(latest.saturating_duration_since(*ends_at));
+        *ends_at += extension;
+        self.interruptions.values_mut().for_each(|at| *at += extension);
+    }
+
     /// Returns the jobs to interrupt now, each with the time that it has left.
     pub fn take_interruptions(&mut self, now: Instant) -> Vec<(LeaseId, Duration)> {
         let left = self.ends_at.map(|at| at.saturating_duration_since(now)).unwrap_or_default();

@@ -1,5 +1,6 @@
 //! The worker's event loop, which claims jobs, reports to the cluster and decides when to exit.
 
+mod allocation;
 mod claims;
 mod config;
 mod gpu_overlap;
@@ -33,6 +34,7 @@ use raftq_types::job::GRACE_MS_DEFAULT;
 use tokio::time::Instant;
 
 use self::{
+    allocation::AllocationWatch,
     claims::Offer,
     gpu_overlap::GpuHardware,
     heartbeat::{OutputLoss, Registration, ReportedDiskSpace},
@@ -46,6 +48,7 @@ use self::{
 };
 use crate::{
     Capacity, Runner, SupervisorHandle,
+    autoscaler::AllocationTime,
     leases::{FinishedTasks, HolderInstruction, LeaseHolder, RejectionKind},
     resources::ResourceInventory,
 };
@@ -123,6 +126,8 @@ struct RemoteWorker<'a> {
     /// The last problem that was printed, so that an outage is reported once instead of on every retry.
     problem: Option<String>,
     lifetime: Lifetime,
+    allocation: Option<AllocationWatch>,
+    pending_allocation: PendingRequest<'a, Result<Option<AllocationTime>, String>>,
     // The next five fields describe the shutdown. They are not phases: a stopping worker can still hit a fault or
     // receive a signal.
     /// When the shutdown started. The worker stops claiming and exits after reporting everything.
@@ -160,7 +165,7 @@ pub async fn run(
     }
 
     let active_at = &Cell::new(Instant::now());
-    let time_s = config.max_time.map(|time| time.saturating_sub(DEFAULT_GRACE).as_secs());
+    let time_s = config.initial_lifetime().map(|time| time.saturating_sub(DEFAULT_GRACE).as_secs());
     let disk = &ReportedDiskSpace::new(capacity.disk_mb);
     let loss = OutputLoss::for_outputs(runner.outputs());
     let instance = rand::random_range(1..NUMBER_LIMIT);
@@ -250,7 +255,9 @@ impl<'a> RemoteWorker<'a> {
             not_before: now,
             reported_at: now,
             problem: None,
-            lifetime: Lifetime::new(config.max_time.map(|time| now + time)),
+            lifetime: Lifetime::new(config.initial_lifetime().map(|time| now + time)),
+            allocation: AllocationWatch::new(config, now),
+            pending_allocation: None,
             stopping_since: None,
             longest_grace: Duration::ZERO,
             fatal_error: None,
@@ -284,6 +291,7 @@ impl<'a> RemoteWorker<'a> {
             self.send_claim(now);
             self.send_withdrawal();
             self.send_stops_poll(now);
+            self.send_allocation_query(now);
 
             self.handle_next_event(&mut signals, self.wake_at(now)).await;
             self.check_lifetime(Instant::now());
@@ -297,6 +305,7 @@ impl<'a> RemoteWorker<'a> {
             response = await_response(&mut self.pending_claim) => self.handle_claim_response(response),
             () = await_response(&mut self.pending_withdrawal) => self.pending_withdrawal = None,
             response = await_response(&mut self.pending_stops) => self.handle_stops_response(response),
+            response = await_response(&mut self.pending_allocation) => self.handle_allocation_response(response),
             id = await_response(&mut self.pending_cluster_id) => {
                 self.pending_cluster_id = None;
                 self.holder.set_cluster_id(&id);
@@ -331,6 +340,7 @@ impl<'a> RemoteWorker<'a> {
             self.holder.prefetch_deadline().map(Instant::from_std),
             self.lifetime.time_for_jobs(now).filter(|_| !is_stopping).map(|time_left| now + time_left),
             self.lifetime.next_interruption_at(),
+            self.next_allocation_query_at(),
             self.next_withdrawal_at(),
             self.stops.retry_at(),
         ];

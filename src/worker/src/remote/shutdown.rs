@@ -55,6 +55,10 @@ impl RemoteWorker<'_> {
     fn mark_expired(&mut self) {
         if self.stopping_since.is_none() {
             self.holder.mark_expired();
+            self.holder.set_interruption_cause("the worker's allocation or --max-time ended");
+            if self.holder.table().running().next().is_some() {
+                self.context.observer.note("interrupting a job: this worker's allocation or --max-time is ending");
+            }
         }
     }
 

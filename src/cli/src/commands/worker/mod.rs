@@ -32,7 +32,7 @@ use raftq_api::Cores;
 use raftq_output::OutputLimits;
 use raftq_worker::{
     OutputSink, RunAsPolicy, SupervisorHandle, SupervisorOptions,
-    autoscaler::lifetime_in_allocation,
+    autoscaler::AllocationTime,
     parse_variable_name,
     remote::{self, RemoteWorkerConfig, SLOTS_MAX, WorkerContext},
     resources::{GpuSelection, NamedSupply, ResourceConfig},
@@ -87,6 +87,9 @@ pub struct WorkerArgs {
     /// on exit [default: until shortly before a Slurm or LSF allocation expires, or unlimited]
     #[arg(help_heading = "Lifetime", long, value_name = "TIME", value_parser = units::parse_duration)]
     max_time: Option<Duration>,
+    /// Extend --max-time if the Slurm or LSF allocation is extended
+    #[arg(help_heading = "Lifetime", long, requires = "max_time")]
+    extend_with_allocation: bool,
     /// Exit when there are no jobs to run
     #[arg(help_heading = "Lifetime", long)]
     exit_when_idle: bool,
@@ -145,6 +148,8 @@ impl WorkerArgs {
             start_with_largest: self.start_with_largest,
             gpu_jobs_only: self.gpu_jobs_only,
             max_time: self.max_time,
+            allocation: None,
+            extend_with_allocation: self.extend_with_allocation,
             exit_when_idle: self.exit_when_idle,
             idle_time: self.idle_time,
             lease: self.lease,
@@ -175,8 +180,8 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
         let sizes = [("--ram", args.ram), ("--disk", args.disk)];
         let mut warnings: Vec<String> = sizes.into_iter().filter_map(|(flag, size)| size?.warning(flag)).collect();
         let resources = resources.try_detect(&mut warnings).await;
-        match lifetime_in_allocation().await {
-            Ok(lifetime) => config.max_time = config.max_time.into_iter().chain(lifetime).min(),
+        match AllocationTime::at_startup().await {
+            Ok(allocation) => config.allocation = allocation,
             Err(problem) => warnings.push(problem),
         }
         warnings.iter().for_each(|warning| context.output.note(warning));

@@ -33,15 +33,37 @@ impl fmt::Display for BackendKind {
     }
 }
 
-/// Returns how long this process can run as a worker, if it is in an allocation that has a time limit. Only the batch
-/// system knows that limit, because a site or the user's options can override the requested one.
-pub async fn lifetime_in_allocation() -> Result<Option<Duration>, String> {
-    let left_s = match slurm::own_time_left_s().await {
-        Ok(None) => lsf::own_time_left_s().await,
-        known => known,
-    };
-    let left_s = left_s.map_err(|error| format!("cannot read the time limit of this allocation: {error}"))?;
-    Ok(left_s.map(|left_s| Duration::from_secs(worker_lifetime_s(left_s))))
+/// The time that is left of the allocation in which this process runs. Only the batch system knows the limit, because a
+/// site or the user's options can override the requested one.
+#[derive(Clone, Copy, Debug)]
+pub struct AllocationTime {
+    pub(crate) left: Duration,
+    /// How long a worker can run, so that it exits before the allocation expires.
+    pub(crate) for_worker: Duration,
+}
+
+impl AllocationTime {
+    /// Returns `None` without an allocation or a limit.
+    pub async fn at_startup() -> Result<Option<Self>, String> {
+        match slurm::original_time_left_s() {
+            Some(left_s) => Ok(Some(Self::from_seconds(left_s))),
+            None => Self::query().await,
+        }
+    }
+
+    /// Asks the batch system for the current limit.
+    pub(crate) async fn query() -> Result<Option<Self>, String> {
+        let left_s = match slurm::own_time_left_s().await {
+            Ok(None) => lsf::own_time_left_s().await,
+            known => known,
+        };
+        let left_s = left_s.map_err(|error| format!("cannot read the time limit of this allocation: {error}"))?;
+        Ok(left_s.map(Self::from_seconds))
+    }
+
+    pub(crate) fn from_seconds(left_s: u64) -> Self {
+        Self { left: Duration::from_secs(left_s), for_worker: Duration::from_secs(worker_lifetime_s(left_s)) }
+    }
 }
 
 /// A batch system, and how it starts workers.

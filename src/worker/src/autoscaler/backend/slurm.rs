@@ -75,21 +75,28 @@ fn parse_time_limit(text: &str) -> Option<u64> {
     Some(days.parse::<u64>().ok()? * 86_400 + clock)
 }
 
-/// Returns the time until this process's allocation expires, or `None` without an allocation or a limit.
+/// Returns the time until the end that the allocation had when it began. Slurm states it from version 23.02, which saves
+/// a request to the controller.
+pub fn original_time_left_s() -> Option<u64> {
+    env::var_os("SLURM_JOB_ID")?;
+    let end_s: u64 = env::var("SLURM_JOB_END_TIME").ok()?.parse().ok()?;
+    end_s.checked_sub(Clock::system().wall_ms() / 1000)
+}
+
+/// Returns the time until this process's allocation expires, or `None` if that is unknown or there is no allocation.
 pub async fn own_time_left_s() -> Result<Option<u64>, BackendError> {
     let Ok(id) = env::var("SLURM_JOB_ID") else { return Ok(None) };
-    // Slurm sets this variable from version 23.02, which saves a request to the controller.
-    if let Some(end_s) = env::var("SLURM_JOB_END_TIME").ok().and_then(|end| end.parse::<u64>().ok()) {
-        let now_s = Clock::system().wall_ms() / 1000;
-        return Ok(end_s.checked_sub(now_s));
-    }
     // One task of an array has the array's ID, which selects all of the tasks.
     let id = match (env::var("SLURM_ARRAY_JOB_ID"), env::var("SLURM_ARRAY_TASK_ID")) {
         (Ok(array), Ok(task)) => format!("{array}_{task}"),
         _ => id,
     };
     let arguments = ["--all", "--noheader", "--format=%L", "--jobs", &id].map(str::to_owned);
-    Ok(parse_time_limit(run("squeue", &arguments, "").await?.trim()))
+    Ok(match run("squeue", &arguments, "").await?.trim() {
+        // The worker asks again after a year.
+        "UNLIMITED" => Some(365 * 86_400),
+        left => parse_time_limit(left),
+    })
 }
 
 /// Queries only this user's entries, which is cheap for Slurm regardless of the queue length.
