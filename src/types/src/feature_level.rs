@@ -334,6 +334,9 @@ rules! {
         reliable_compensation,
         /// A claim holds a job whose batch has reached its failure limit, if that hold was postponed.
         claims_respect_halts,
+        /// Joined workers inherit the queues of their join token, and a departed one gives up its name and, at the limit,
+        /// its tokens.
+        replaceable_workers,
         /// A job with a revision replaces the jobs that have its unique key and another revision.
         keyed_rows,
         /// A dependency means the current job in a place, a resubmitted list repeats the jobs whose inputs have changed,

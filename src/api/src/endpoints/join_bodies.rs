@@ -38,6 +38,9 @@ pub struct NewJoinToken {
     pub kind: MachineKind,
     /// How long the token is valid.
     pub lifetime_ms: u64,
+    /// The queues that the workers can claim from, as names or as prefixes that end in `*`. The default is all queues.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub queues: Vec<Arc<str>>,
 }
 
 /// What a join command needs in addition to the token.
@@ -162,8 +165,12 @@ pub struct CaProgress {
     pub done: bool,
     /// The members that do not respond or do not use the latest change yet.
     pub waiting_for_nodes: Vec<u64>,
-    /// The token ID and the host of each joined worker that lacks the new CA.
+    /// The token ID and the host of each running worker that lacks the new CA.
     pub waiting_for_workers: Vec<String>,
+    /// The offline workers without which this request has continued. They must join again if they return.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub departed_workers: Vec<String>,
     /// The CA certificates of the client port, in PEM format.
     pub ca: String,
 }

@@ -47,9 +47,21 @@ pub async fn create_join_command(
     lifetime: Duration,
     deadline: Instant,
 ) -> Result<String, CliError> {
+    create_join_command_for_queues(client, kind, &[], lifetime, deadline).await
+}
+
+/// Like [`create_join_command`], but restricts the workers to `queues`, unless that list is empty.
+pub async fn create_join_command_for_queues(
+    client: &Client,
+    kind: MachineKind,
+    queues: &[String],
+    lifetime: Duration,
+    deadline: Instant,
+) -> Result<String, CliError> {
+    let queues = queues.iter().map(|queue| queue.as_str().into()).collect();
     let secret = Secret::draw();
     let lifetime_ms = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
-    let request = NewJoinToken { token: digest_of(&secret), kind, lifetime_ms };
+    let request = NewJoinToken { token: digest_of(&secret), kind, lifetime_ms, queues };
     let target = client.endpoint(CreateJoinToken).body(&request).deadline(deadline).send().await?;
     let mut servers = target.servers.join(",");
     // A shell would treat the brackets of an IPv6 address as a pattern.

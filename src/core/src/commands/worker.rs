@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
+    access::{TokenPurpose, TokenValidity},
     applied::{CommandResponse, Effect},
     command::{ClaimScope, NO_QUEUE, WorkerCapabilities, WorkerChange, WorkerRegistration},
     ids::ClusterMs,
@@ -19,6 +20,9 @@ use crate::{
     context::{ApplyContext, unschedulable},
     rows::{RegisteredWorker, WorkerDetails, WorkerRecord, keys},
 };
+
+/// After this time, `raftq worker` has missed a heartbeat.
+const MISSED_HEARTBEAT_MS: u64 = 15_000;
 
 pub fn change_worker(context: &mut ApplyContext, change: &WorkerChange) -> CommandResponse {
     let old_form = |id: &Arc<str>, info: &Json, ttl_ms, resources, queues: &[Arc<str>]| WorkerRegistration {
@@ -59,7 +63,7 @@ fn register(context: &mut ApplyContext, registration: &WorkerRegistration) -> Re
         limits::check_range("ttl_ms", *ttl_ms, 1, limits::WORKER_TTL_MS_MAX)?;
         limits::check_count("metadata.queues", queues.len(), limits::CLAIM_MAX as usize)?;
         check_not_pool(context, id)?;
-        check_owner(context, id)?;
+        check_owner(context, id).or_else(|refusal| replaces_owner(context, id).then_some(()).ok_or(refusal))?;
     }
     check(context, id, &info.0)?;
     capabilities.named_resources.check()?;
@@ -146,6 +150,23 @@ fn check_not_pool(context: &ApplyContext, id: &Arc<str>) -> Result<(), Refusal> 
 pub(super) fn check_owner(context: &ApplyContext, id: &Arc<str>) -> Result<(), Refusal> {
     let Some(owner) = context.state.workers.owner(id) else { return Ok(()) };
     context.check_owner(owner, || StateCause::WorkerNameTaken { name: (&**id).into() }.into())
+}
+
+/// Returns whether a host that has joined again asks for the name of its earlier worker, which has stopped.
+///
+/// Hostnames are not unique, so the earlier worker keeps its tokens and its leases.
+fn replaces_owner(context: &ApplyContext, id: &Arc<str>) -> bool {
+    let state = &*context.state;
+    let newest_token = |user: &str| {
+        let joined = state.access.tokens.values().filter(|token| matches!(token.purpose, TokenPurpose::Worker { .. }));
+        joined.filter(|token| *token.user == *user).max_by_key(|token| token.created_at)
+    };
+    let Some(old) = state.workers.owner(id).and_then(newest_token) else { return false };
+    let Some(new) = context.token_user().and_then(|user| newest_token(user)) else { return false };
+
+    let silent_ms = context.wall().0.saturating_sub(state.workers.all()[id].seen_at.0);
+    let has_stopped = silent_ms >= MISSED_HEARTBEAT_MS || old.state_at(context.wall()) != TokenValidity::Valid;
+    state.rules().replaceable_workers && old.name == new.name && has_stopped
 }
 
 fn check(context: &ApplyContext, id: &Arc<str>, info: &str) -> Result<(), Refusal> {

@@ -8,6 +8,7 @@ pub mod demand;
 pub mod groups;
 pub(crate) mod holders;
 pub mod jobs;
+mod joined_workers;
 pub mod limits;
 pub mod once;
 mod pool_view;

@@ -1,13 +1,21 @@
 //! The state of the joined workers, as their tokens show it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftq_common::tls::{Keyring, Rotation};
-use raftq_core::AccessState;
+use raftq_core::{AccessState, State};
 use raftq_types::{
     access::{Token, TokenId, TokenPurpose, TokenValidity},
     ids::WallMs,
+    limits::WORKER_SILENCE_MS,
 };
+
+/// The workers that could still connect but lack a CA, each as its token's ID and its host.
+#[derive(Default)]
+pub struct OutdatedWorkers {
+    pub running: Vec<String>,
+    pub departed: Vec<String>,
+}
 
 /// Whether this is a joined worker's token that should be replaced now. A renewal also records that the worker has
 /// stored the CA that a rotation has prepared.
@@ -20,12 +28,29 @@ pub fn is_due(token: &Token, keyring: &Keyring, now: WallMs) -> bool {
     lacks_ca || now.0 >= token.created_at.0.saturating_add(renew_after_ms)
 }
 
-/// Describes the workers that could still connect, but have not stored this version of the CA certificates.
-pub fn without_ca(access: &AccessState, version: u64, now: WallMs) -> Vec<String> {
+/// Finds the workers that have not stored this version of the CA certificates.
+pub fn without_ca(
+    state: &State,
+    version: u64,
+    now: WallMs,
+    last_used: impl Fn(&str) -> Option<WallMs>,
+) -> OutdatedWorkers {
+    let departed = departed_tokens(state, now);
     let is_behind =
         |token: &Token| matches!(token.purpose, TokenPurpose::Worker { ca_version } if ca_version < version);
-    let behind = newest_tokens(access, now).filter(|(_, token)| is_behind(token));
-    behind.map(|(id, token)| format!("{id} ({})", token.name)).collect()
+
+    let mut outdated = OutdatedWorkers::default();
+    for (id, token) in newest_tokens(state.access(), now).filter(|(_, token)| is_behind(token)) {
+        // A worker that is restarting has no registration.
+        let was_just_seen = last_used(id).is_some_and(|at| now.0.saturating_sub(at.0) < WORKER_SILENCE_MS);
+        let list = if departed.contains(id) && !was_just_seen { &mut outdated.departed } else { &mut outdated.running };
+        list.push(format!("{id} ({})", token.name));
+    }
+    outdated
+}
+
+pub fn departed_tokens(state: &State, now: WallMs) -> BTreeSet<&TokenId> {
+    state.departed_worker_tokens(now).map(|(id, _)| id).collect()
 }
 
 /// Returns the newest valid token of each joined worker.

@@ -9,7 +9,7 @@ use super::workflow::NewSteps;
 use crate::{
     access::{AuthMode, Role, permissions::AccessAction},
     command::{
-        CancelHow, Claim, Command, LeaseAction, LeaseActionModifier, LeaseItem, NewLogEntry, PolicyChange,
+        CancelHow, Claim, Command, JoinChange, LeaseAction, LeaseActionModifier, LeaseItem, NewLogEntry, PolicyChange,
         ScheduleChange, TokenChange, WorkerChange,
     },
     feature_level::Rules,
@@ -228,6 +228,9 @@ impl TokenChange {
         let roles = match self {
             Self::Edit { edit, .. } if edit.tenant.is_some() => {
                 return facts.requires(|rules| rules.token_tenants, "tenant");
+            }
+            Self::Join(change) if matches!(**change, JoinChange::CreateRestrictedJoinToken { .. }) => {
+                return facts.requires(|rules| rules.replaceable_workers, "queues");
             }
             Self::Join(_) => return facts.requires(|rules| rules.join_tokens, "join tokens"),
             Self::Edit { edit, .. } => edit.roles,

@@ -339,6 +339,11 @@ pub enum JoinChange {
         token: TokenSeed,
         ca_version: u64,
     },
+    /// Creates a join token whose workers can claim only from these queues.
+    CreateRestrictedJoinToken {
+        token: TokenSeed,
+        queues: Vec<Arc<str>>,
+    },
 }
 
 /// A new token whose permissions follow from its purpose.

@@ -29,6 +29,9 @@ pub struct JoinCommandArgs {
     /// Add workers instead of nodes
     #[arg(long)]
     worker: bool,
+    /// Comma-separated queues to which the workers are restricted. A name can end in `*` [default: all queues]
+    #[arg(long, short, value_delimiter = ',', requires = "worker")]
+    queue: Vec<String>,
     /// Time during which any number of machines can use the command
     #[arg(long, value_name = "TIME", default_value = join_ticket::LIFETIME_DEFAULT, value_parser = units::parse_duration)]
     expires: Duration,
@@ -42,7 +45,7 @@ pub struct RotateArgs {
     /// Complete a rotation that was prepared or interrupted
     #[arg(long)]
     finish: bool,
-    /// Do not wait for joined workers that are offline. Those workers must join again
+    /// Do not wait for running workers to store the new CA. Those that lack it must join again
     #[arg(long)]
     force: bool,
 }
@@ -59,7 +62,14 @@ pub struct AdoptArgs {
 
 pub async fn join_command(context: &CliContext, args: &JoinCommandArgs) -> CliResult {
     let kind = if args.worker { MachineKind::Worker } else { MachineKind::Node };
-    let command = join_ticket::create_join_command(&context.client, kind, args.expires, context.deadline()).await?;
+    let command = join_ticket::create_join_command_for_queues(
+        &context.client,
+        kind,
+        &args.queue,
+        args.expires,
+        context.deadline(),
+    )
+    .await?;
     match context.output.is_json() {
         true => context.output.json(&json!({ "command": command }))?,
         false => context.output.raw(format!("{command}\n").as_bytes())?,
@@ -137,6 +147,7 @@ async fn until_done(
                 if !progress.waiting_for_workers.is_empty() && !std::mem::replace(&mut has_mentioned_workers, true) {
                     context.output.note("waiting until the joined workers have the new CA, which takes up to 30 s");
                 }
+                note_departed_workers(context, &progress.departed_workers);
                 describe_obstacle(&progress)
             }
             Err(failure @ CliError::Client(ClientError::Timeout { .. } | ClientError::NoLeader { .. })) => {
@@ -148,6 +159,16 @@ async fn until_done(
             return Err(CliError::TimedOut(format!("cannot change the CAs yet: {obstacle}. Then {again}")));
         }
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn note_departed_workers(context: &CliContext, workers: &[String]) {
+    if !workers.is_empty() {
+        context.output.note(&format!(
+            "continuing without the offline workers {} ({} in total), which must join again if they return",
+            workers[..workers.len().min(LISTED_MAX)].join(", "),
+            workers.len()
+        ));
     }
 }
 

@@ -53,7 +53,7 @@ fn create(context: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<()
     if tokens.contains_key(id) {
         return Err(StateCause::TokenExists { name: (&**id).into() }.into());
     }
-    check_count("tokens", tokens.len() + 1, limits::TOKENS_MAX)?;
+    join::make_room(context, &new.user)?;
     let NewToken { name, user, roles, queues, speaks_for_others, run_as, digest, expires_at } = new.clone();
     let created_at = context.wall();
     let created_by = Arc::clone(&context.principal);
@@ -95,6 +95,10 @@ fn check_fields(roles: Roles, queues: &[Arc<str>]) -> Result<(), Refusal> {
     if roles.granted().next().is_none() {
         return Err(Constraint::NoRoles.at("roles"));
     }
+    check_queues(queues)
+}
+
+pub(super) fn check_queues(queues: &[Arc<str>]) -> Result<(), Refusal> {
     check_count("queues", queues.len(), limits::TOKEN_QUEUES_MAX)?;
     queues.iter().try_for_each(|reach| match reach.strip_suffix('*') {
         Some("") => Ok(()),

@@ -13,7 +13,7 @@ use raftq_types::{
     refusal::{Refusal, StateCause},
 };
 
-use super::access::{check_id, remove, store};
+use super::access::{check_id, check_queues, remove, store};
 use crate::context::ApplyContext;
 
 pub fn change(context: &mut ApplyContext, change: &JoinChange) -> Result<(), Refusal> {
@@ -23,9 +23,16 @@ pub fn change(context: &mut ApplyContext, change: &JoinChange) -> Result<(), Ref
             let new = from_seed(context, token, name, name, *purpose);
             insert(context, &token.id, new)
         }
+        JoinChange::CreateRestrictedJoinToken { token, queues } => {
+            check_queues(queues)?;
+            let name = TokenPurpose::JoinWorker.name().unwrap_or_default();
+            let new = from_seed(context, token, name, name, TokenPurpose::JoinWorker);
+            insert(context, &token.id, Token { queues: queues.clone(), ..new })
+        }
         JoinChange::ReserveNodeId { by: issuer, node } => reserve_node_id(context, issuer, *node),
         JoinChange::AddWorker { by: issuer, token, host, ca_version } => {
-            valid_token(context, issuer, |purpose| purpose == TokenPurpose::JoinWorker)?;
+            let join_token = valid_token(context, issuer, |purpose| purpose == TokenPurpose::JoinWorker)?;
+            let queues = if context.state.rules().replaceable_workers { join_token.queues } else { Vec::new() };
             let user = format!("worker-{}", token.id);
             // Renewals delete a worker's first token, whose ID must not let another machine become the same user.
             let tokens = &context.state.access.tokens;
@@ -33,7 +40,7 @@ pub fn change(context: &mut ApplyContext, change: &JoinChange) -> Result<(), Ref
                 return Err(StateCause::TokenExists { name: (&*token.id).into() }.into());
             }
             let new = from_seed(context, token, host, &user, TokenPurpose::Worker { ca_version: *ca_version });
-            insert(context, &token.id, Token { roles: Roles::from_roles([Role::Work]), ..new })
+            insert(context, &token.id, Token { roles: Roles::from_roles([Role::Work]), queues, ..new })
         }
         JoinChange::RenewWorker { by: issuer, token, ca_version } => renew_worker(context, issuer, token, *ca_version),
     }
@@ -56,6 +63,20 @@ pub fn check_expiry(context: &ApplyContext, id: &TokenId) -> Result<(), Refusal>
         ));
     }
     Ok(())
+}
+
+/// Checks that a new token of `user` fits. At the limit, a departed worker loses the token that ends first.
+///
+/// Nothing is removed sooner, because a machine that was only switched off should work when it returns.
+pub(super) fn make_room(context: &mut ApplyContext, user: &str) -> Result<(), Refusal> {
+    if context.state.access.tokens.len() >= limits::TOKENS_MAX && context.state.rules().replaceable_workers {
+        let departed = context.state.departed_worker_tokens(context.wall()).filter(|(_, token)| *token.user != *user);
+        let oldest = departed.min_by_key(|(_, token)| token.revoked_at.or(token.expires_at)).map(|(id, _)| id.clone());
+        if let Some(id) = oldest {
+            remove(context, &id);
+        }
+    }
+    check_count("tokens", context.state.access.tokens.len() + 1, limits::TOKENS_MAX)
 }
 
 fn is_worker(purpose: TokenPurpose) -> bool {
@@ -143,7 +164,7 @@ fn insert(context: &mut ApplyContext, id: &TokenId, token: Token) -> Result<(), 
     match tokens.get(id) {
         Some(existing) if existing.digest == token.digest => return Ok(()),
         Some(_) => return Err(StateCause::TokenExists { name: (&**id).into() }.into()),
-        None => check_count("tokens", tokens.len() + 1, limits::TOKENS_MAX)?,
+        None => make_room(context, &token.user)?,
     }
     store(context, id, token);
     Ok(())

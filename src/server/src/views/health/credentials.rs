@@ -6,7 +6,7 @@ use raftq_api::HealthProblemView;
 use raftq_common::tls::{CertificateReport, Keyring, NEW_HOST_HINT, Rotation, format_date, renewal_hint};
 use raftq_core::AccessState;
 use raftq_types::{
-    access::{Token, TokenPurpose, TokenValidity},
+    access::{Token, TokenId, TokenPurpose, TokenValidity},
     ids::WallMs,
 };
 
@@ -67,7 +67,7 @@ fn node_problems(node: u64, report: &CertificateReport, should_renew: bool, now_
 }
 
 /// The texts name no token, because only administrators can list tokens.
-pub fn token_problems(access: &AccessState, now: WallMs) -> Vec<HealthProblemView> {
+pub fn token_problems(access: &AccessState, departed: &BTreeSet<&TokenId>, now: WallMs) -> Vec<HealthProblemView> {
     let general = access
         .tokens
         .values()
@@ -82,6 +82,7 @@ pub fn token_problems(access: &AccessState, now: WallMs) -> Vec<HealthProblemVie
         ends_soon(token) && lifetime_ms(token) > EXPIRY_WARNING_MS && !renewed.contains(&(&*token.user, &*token.name))
     });
     let overdue = joined_workers::newest_tokens(access, now)
+        .filter(|(id, _)| !departed.contains(id))
         .map(|(_, token)| token)
         .filter(|token| ends_soon(token) && now.0.saturating_sub(token.created_at.0) > lifetime_ms(token) / 3 * 2);
     let problems = [
@@ -89,7 +90,7 @@ pub fn token_problems(access: &AccessState, now: WallMs) -> Vec<HealthProblemVie
         expiry_problem(
             overdue,
             "worker token",
-            "Start the workers, which then renew their tokens, or run `raftq token revoke ID` for retired machines.",
+            "A running worker should have renewed its token by now. See the worker's log.",
         ),
     ];
     problems.into_iter().flatten().collect()
@@ -155,7 +156,7 @@ mod tests {
             let numbered =
                 tokens.iter().enumerate().map(|(id, token)| (id.to_string().into(), Arc::new(token.clone())));
             let access = AccessState { tokens: numbered.collect(), ..AccessState::default() };
-            assert_eq!(token_problems(&access, NOW).len(), usize::from(is_reported), "{tokens:?}");
+            assert_eq!(token_problems(&access, &BTreeSet::new(), NOW).len(), usize::from(is_reported), "{tokens:?}");
         }
     }
 

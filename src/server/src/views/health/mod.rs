@@ -25,6 +25,7 @@ use super::{
         queues::{paused_queue_problems, unserved_queue_problems},
         stalled_queue::stalled_queue_problem,
     },
+    joined_workers::departed_tokens,
     queues::{
         pool_view,
         workers::{format_unhealthy_reason, unhealthy_reason},
@@ -62,7 +63,7 @@ pub fn check_health(state: &State, status: &RaftStatus, inputs: HealthInputs<'_>
     let mut problems: Vec<HealthProblemView> = inputs.unreachable_leader.into_iter().collect();
     problems.extend(cluster_problems(status));
     problems.extend(inputs.certificates);
-    problems.extend(credentials::token_problems(state.access(), now));
+    problems.extend(credentials::token_problems(state.access(), &departed_tokens(state, now), now));
     problems.extend(inputs.no_outputs.map(|why| output_problem(status.id, &why)));
     problems.extend(inputs.is_shedding.then(overload_problem));
     problems.extend(failing_queue_problems(&inputs.failing));
@@ -202,7 +203,8 @@ fn queue_problems(state: &State, now: WallMs, scope: Option<&ReadScope>) -> Vec<
         problems.push(HealthProblemView::warning("pool_off", "The built-in pool is disabled.".to_owned()));
     }
     let tokens = state.access().tokens.len();
-    if tokens * 100 >= TOKENS_MAX * NEARLY_FULL_PERCENT as usize {
+    let replaceable = if state.rules().replaceable_workers { state.departed_worker_tokens(now).count() } else { 0 };
+    if (tokens - replaceable) * 100 >= TOKENS_MAX * NEARLY_FULL_PERCENT as usize {
         let text = format!(
             "The cluster has {tokens} of at most {TOKENS_MAX} tokens. Delete unused tokens with `raftq token delete`."
         );

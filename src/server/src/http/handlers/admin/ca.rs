@@ -20,7 +20,7 @@ use crate::{
             response::{JsonResponse, JsonResult},
         },
     },
-    views::joined_workers,
+    views::joined_workers::{self, OutdatedWorkers},
 };
 
 /// The longest time that a joined worker needs to notice a rotation.
@@ -92,17 +92,24 @@ pub async fn rotate(WithBody(call, request): WithBody<CaRotation>) -> JsonResult
         return Ok(progress(&keyring, waiting_for_nodes));
     }
     let now_ms = call.http.node.clock().wall_ms();
-    let mut waiting_for_workers = Vec::new();
+    let mut outdated = OutdatedWorkers::default();
     if matches!(keyring.rotation, Rotation::Prepared { .. }) && !request.force {
-        let access = call.http.authenticator.access();
-        waiting_for_workers = joined_workers::without_ca(&access, keyring.version, WallMs(now_ms));
+        let view = call.view().await?;
+        let last_used = |id: &str| call.http.authenticator.last_used(id);
+        outdated = view.with_state(|reading| {
+            joined_workers::without_ca(reading.state(), keyring.version, WallMs(now_ms), last_used)
+        });
     }
+
+    let waiting_for_workers = outdated.running;
+    let mut departed_workers = Vec::new();
     if waiting_for_workers.is_empty() {
+        departed_workers = outdated.departed;
         let next = keyring.next_step(now_ms).map_err(|error| ApiError::new("conflict", error.to_string()))?;
         call.http.tls.keyring.offer_successor(Some(keyring.version), next);
     }
     let ca = keyring.api_bundle();
-    Ok(JsonResponse::json(&CaProgress { done: false, waiting_for_nodes, waiting_for_workers, ca }))
+    Ok(JsonResponse::json(&CaProgress { done: false, waiting_for_nodes, waiting_for_workers, departed_workers, ca }))
 }
 
 pub(super) fn active_keyring(call: &ApiRequest) -> Result<Arc<Keyring>, ApiError> {
@@ -158,6 +165,7 @@ fn progress(keyring: &Keyring, waiting_for_nodes: Vec<u64>) -> JsonResponse<CaPr
         done,
         waiting_for_nodes,
         waiting_for_workers: Vec::new(),
+        departed_workers: Vec::new(),
         ca: keyring.api_bundle(),
     })
 }

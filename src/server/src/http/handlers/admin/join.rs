@@ -45,11 +45,15 @@ pub async fn create_token(WithBody(call, request): WithBody<NewJoinToken>) -> Js
     check_range("lifetime_ms", request.lifetime_ms, 1, JOIN_TOKEN_LIFETIME_MAX_MS)?;
     call.leader_only().await?;
     let keyring = active_keyring(&call)?;
-    let purpose = match request.kind {
-        MachineKind::Node => TokenPurpose::JoinNode { last_node: 0 },
-        MachineKind::Worker => TokenPurpose::JoinWorker,
+    let token = request.token.into_seed(request.lifetime_ms)?;
+    let change = match (request.kind, request.queues.is_empty()) {
+        (MachineKind::Node, true) => {
+            JoinChange::CreateJoinToken { token, purpose: TokenPurpose::JoinNode { last_node: 0 } }
+        }
+        (MachineKind::Node, false) => return Err(ApiError::invalid("queues", "only workers can be restricted")),
+        (MachineKind::Worker, true) => JoinChange::CreateJoinToken { token, purpose: TokenPurpose::JoinWorker },
+        (MachineKind::Worker, false) => JoinChange::CreateRestrictedJoinToken { token, queues: request.queues },
     };
-    let change = JoinChange::CreateJoinToken { token: request.token.into_seed(request.lifetime_ms)?, purpose };
     let committed = tokens::propose_change(&call, TokenChange::Join(Box::new(change))).await?;
     let ca_sha256 = CaFingerprint::all_in(&keyring.signer.api.certificate).first().map(ToString::to_string);
     let target = JoinTarget { ca_sha256: ca_sha256.unwrap_or_default(), servers: ca::servers(&call) };
