@@ -94,6 +94,8 @@ pub use messages::job_actions::{
     JobAnswer, JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest,
     QueueView, RerunRequest, RetryRequest, StatusName, parse_status, statuses_meant,
 };
+#[doc(hidden)]
+pub use messages::job_deadline::JobDeadline;
 pub use messages::job_details::JobDetails;
 #[doc(hidden)]
 pub use messages::job_fields::FieldDisplay;
@@ -135,6 +137,8 @@ pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, Sch
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
 #[doc(hidden)]
 pub use messages::signals::{Recipient, SignalRequest, UniqueSignalRequest, UniqueSignalResponse};
+#[doc(hidden)]
+pub use messages::stats::StatsClock;
 pub use messages::stats::{HistoryResponse, LearnedNeedsView, RatesView, StatsResponse, TotalsView};
 #[doc(hidden)]
 pub use messages::steps::{ChildRecord, FinalRunView, RunningStepSpec, StepPage, StepRecord, StepSpec, StepVersion};
@@ -182,6 +186,8 @@ pub use releases::{ApiFeature, Release};
 pub use spec::command_key::{Inherited, command_key, does_the_same, inherited, is_first_part, job_key, whole_key};
 #[doc(hidden)]
 pub use spec::command_key::{revision_digest, text_digest};
+#[doc(hidden)]
+pub use spec::extras::{JobBatch, JobSpec, ScheduleSpec, ScheduledJob, SpecExtras};
 pub use spec::from_model::{Patch, differences};
 pub use spec::inline_environment::write_environment;
 pub use spec::redact::{hidden, hide_values};

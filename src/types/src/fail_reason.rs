@@ -21,6 +21,8 @@ pub const PRECEDING_OP: &str = "preceding_op";
 pub const DEPENDENCY: &str = "dependency";
 /// The job does not fit on any known worker.
 pub const RESOURCES_IMPOSSIBLE: &str = "resources_impossible";
+/// The job did not start by its deadline.
+pub const EXPIRED: &str = "expired";
 
 /// The reason of a final run that compensates for a cancellation.
 pub const CANCELED: &str = "canceled";
@@ -34,7 +36,7 @@ pub const OTHER: &str = "other";
 pub const NO_SPACE: &str = "there is no space left in ";
 
 /// The reasons for which a job fails permanently. [`OTHER`] is last.
-pub const TERMINAL_REASONS: [&str; 14] = [
+pub const TERMINAL_REASONS: [&str; 15] = [
     EXIT_NONZERO,
     SIGNAL,
     RAM,
@@ -48,6 +50,7 @@ pub const TERMINAL_REASONS: [&str; 14] = [
     START_FAILED,
     LOST_CONTACT,
     RESOURCES_IMPOSSIBLE,
+    EXPIRED,
     OTHER,
 ];
 

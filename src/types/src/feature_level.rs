@@ -334,6 +334,10 @@ rules! {
         reliable_compensation,
         /// A claim holds a job whose batch has reached its failure limit, if that hold was postponed.
         claims_respect_halts,
+        /// A job fails without a claim once it has missed its start deadline.
+        start_deadlines,
+        /// A claim that lists only the generic Python kind receives the calls of every function.
+        function_routing,
         /// Joined workers inherit the queues of their join token, and a departed one gives up its name and, at the limit,
         /// its tokens.
         replaceable_workers,

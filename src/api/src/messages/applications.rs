@@ -11,10 +11,10 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::schedule::{ScheduleRequest, ScheduleView};
+use super::schedule::ScheduleView;
 #[cfg(test)]
 use crate::openapi::schema;
-use crate::{PauseRequest, json::object};
+use crate::{JobSpec, PauseRequest, ScheduleSpec, json::object};
 
 /// Everything that an application declares.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -23,7 +23,8 @@ use crate::{PauseRequest, json::object};
 pub struct DeployRequest {
     /// The schedules by name, without `if_absent` and `unless_deployed`.
     #[serde(deserialize_with = "object::or_absent")]
-    pub schedules: BTreeMap<Arc<str>, ScheduleRequest>,
+    #[cfg_attr(test, schemars(with = "BTreeMap<Arc<str>, crate::ScheduleRequest>"))]
+    pub schedules: BTreeMap<Arc<str>, ScheduleSpec>,
     /// The limit groups by name. Each has a concurrency limit such as `4`, a rate such as `50/s`, or a list with both.
     #[serde(deserialize_with = "object::or_absent")]
     pub limits: BTreeMap<Arc<str>, DeclaredLimitSpec>,
@@ -65,6 +66,9 @@ pub struct DeployResponse {
 pub struct OwnedSchedule {
     #[serde(flatten)]
     pub schedule: ScheduleView,
+    /// Takes the place of the view's own `spec`, which lacks the newer fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spec: Option<Box<JobSpec>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub application: Option<Arc<str>>,
 }

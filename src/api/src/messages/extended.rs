@@ -3,7 +3,12 @@
 //! Programs write those structs as literals, so a new field would break them. serde's `flatten` can write two structs
 //! as one object, but cannot read it: it supports neither raw JSON values nor the rejection of unknown fields.
 
-use std::{borrow::Cow, fmt, marker::PhantomData, ops::Deref};
+use std::{
+    borrow::Cow,
+    fmt,
+    marker::PhantomData,
+    ops::{Deref, DerefMut},
+};
 
 use serde::{
     Deserialize, Deserializer, Serialize,
@@ -70,6 +75,12 @@ impl<Base, Extra> Deref for Extended<Base, Extra> {
 
     fn deref(&self) -> &Base {
         &self.base
+    }
+}
+
+impl<Base, Extra> DerefMut for Extended<Base, Extra> {
+    fn deref_mut(&mut self) -> &mut Base {
+        &mut self.base
     }
 }
 

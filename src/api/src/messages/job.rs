@@ -17,6 +17,7 @@ use serde::{
 
 use super::{
     job_actions::StatusName,
+    job_deadline::serialize_deadline,
     job_fields::{Field, FieldDisplay},
     job_links::links_of,
     op::OpDoc,
@@ -124,6 +125,9 @@ impl Serialize for JobDoc<'_> {
         }
         for (name, id) in links_of(&self.parts.job, self.fields) {
             map.serialize_entry(name, &id)?;
+        }
+        if is_whole {
+            serialize_deadline(&self.parts.job, &mut map)?;
         }
         if let Some(similar) = self.similar {
             map.serialize_entry("similar", &similar)?;

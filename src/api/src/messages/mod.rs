@@ -18,6 +18,7 @@ pub mod groups;
 pub mod health;
 pub mod job;
 pub mod job_actions;
+pub mod job_deadline;
 pub mod job_details;
 pub mod job_fields;
 pub mod job_links;

@@ -16,7 +16,11 @@ use serde::{Deserialize, Serialize};
 use super::submit::encode_environment;
 #[cfg(test)]
 use crate::openapi::schema;
-use crate::{error::ErrorBody, json::object, spec::Spec};
+use crate::{
+    error::ErrorBody,
+    json::object,
+    spec::{Spec, extras::JobSpec},
+};
 
 /// The default time zone of a cron expression.
 const TIME_ZONE_DEFAULT: &str = "UTC";
@@ -69,9 +73,14 @@ pub struct ScheduleDefinition {
 
 impl ScheduleRequest {
     /// Checks the form only. The calendar checks whether the timing makes sense.
-    pub fn into_queue(self) -> Result<ScheduleDefinition, Refusal> {
+    pub fn into_queue(mut self) -> Result<ScheduleDefinition, Refusal> {
+        let spec = self.spec.take().map(|spec| JobSpec::from(*spec));
+        self.define(spec)
+    }
+
+    pub(crate) fn define(&self, spec: Option<JobSpec>) -> Result<ScheduleDefinition, Refusal> {
         let timing = self.timing()?;
-        let Some(mut spec) = self.spec else {
+        let Some(mut spec) = spec else {
             return Err(Refusal::invalid("spec", "expected the spec of the schedule's jobs"));
         };
         let environment = spec

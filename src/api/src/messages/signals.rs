@@ -19,7 +19,7 @@ use super::{extended::extra_fields, job_status::MaybeKnown};
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
-    Spec,
+    JobSpec,
     json::{decode::decode, raw::validate_optional_json},
 };
 
@@ -111,7 +111,7 @@ impl UniqueSignalRequest {
 }
 
 fn decode_job(raw: &RawValue, unique: &Arc<str>) -> Result<Arc<job::Spec>, Refusal> {
-    let mut spec = decode::<Spec>(raw.get().as_bytes())?;
+    let mut spec = decode::<JobSpec>(raw.get().as_bytes())?;
     if spec.unique.get_or_insert_with(|| unique.clone()) != unique {
         return Err(Refusal::invalid("unique", "expected the signal's unique key, or none"));
     }

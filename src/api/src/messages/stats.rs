@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Stats"))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<StatsClock>))]
 pub struct StatsResponse {
     /// The number of buried jobs that did not fail, because they are on hold or unschedulable.
     #[cfg_attr(test, schemars(transform = schema::optional))]
@@ -35,6 +36,13 @@ pub struct StatsResponse {
     pub totals: TotalsView,
     /// The number of registered workers.
     pub workers: u64,
+}
+
+super::extended::extra_fields! {
+    pub struct StatsClock {
+        /// How much time the node's test clock has skipped. Omitted if it has skipped none.
+        pub skipped_ms: Option<u64>,
+    }
 }
 
 /// The measured resource usage of a resource group.

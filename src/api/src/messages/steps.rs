@@ -18,7 +18,7 @@ use super::job_status::JobStatus;
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
-    Spec,
+    JobSpec,
     json::{decode::decode, lossy_text, object, raw::validate_optional_json},
 };
 
@@ -145,7 +145,7 @@ pub(super) fn to_new_steps(specs: Vec<StepSpec>) -> Result<NewSteps, Refusal> {
 
 /// A failed child finishes by default, because its parent handles the failure.
 fn decode_child(raw: &RawValue) -> BatchItem {
-    let mut spec = decode::<Spec>(raw.get().as_bytes())?;
+    let mut spec = decode::<JobSpec>(raw.get().as_bytes())?;
     spec.on_failure.get_or_insert(OnFailure::Error);
     spec.into_queue().map(Arc::new).map_err(Refusal::short)
 }

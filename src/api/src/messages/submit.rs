@@ -25,12 +25,13 @@ use crate::{
     error::ErrorBody,
     json::{
         decode::{decode, is_object},
-        object::{self, Object},
+        object,
     },
     spec::{
         Spec,
         command_key::revision_digest,
         exec_args::check_lengths,
+        extras::JobSpec,
         inline_environment::{self, Environment},
     },
 };
@@ -129,15 +130,15 @@ pub fn decode_submission(body: &[u8], submitter: &str) -> Result<Submission, Ref
     if !is_object(body) {
         return Err(Refusal::invalid("body", "expected a JSON object: a spec, or {\"jobs\": [specs]}"));
     }
-    let lone = |spec: Spec| Submission { lone: true, ..Submission::of(std::iter::once(Ok(spec)), None, submitter) };
+    let lone = |spec: JobSpec| Submission { lone: true, ..Submission::of(std::iter::once(Ok(spec)), None, submitter) };
     // The first field usually tells which form it is. A batch may also begin with another field.
     if !begins_with_jobs(body)
         && let Ok(spec) = serde_json::from_slice(body)
     {
         return Ok(lone(spec));
     }
-    if let Ok(batch) = serde_json::from_slice::<DecodedBatch<Object<Spec>>>(body) {
-        return Ok(Submission::from_batch(batch, |Object(spec)| Ok(spec), submitter));
+    if let Ok(batch) = serde_json::from_slice::<DecodedBatch<JobSpec>>(body) {
+        return Ok(Submission::from_batch(batch, Ok, submitter));
     }
     match serde_json::from_slice::<BatchProbe<'_>>(body) {
         Ok(BatchProbe { jobs: Some(_) }) => decode_batch(body, submitter),
@@ -165,11 +166,11 @@ fn decode_batch(body: &[u8], submitter: &str) -> Result<Submission, Refusal> {
                 .unwrap_or(Refusal::invalid("jobs", "expected a list of specs")));
         }
     };
-    Ok(Submission::from_batch(batch, |raw| decode::<Spec>(raw.get().as_bytes()), submitter))
+    Ok(Submission::from_batch(batch, |raw| decode::<JobSpec>(raw.get().as_bytes()), submitter))
 }
 
 impl Submission {
-    fn from_batch<S>(batch: DecodedBatch<S>, read: impl Fn(S) -> Result<Spec, Refusal>, submitter: &str) -> Self {
+    fn from_batch<S>(batch: DecodedBatch<S>, read: impl Fn(S) -> Result<JobSpec, Refusal>, submitter: &str) -> Self {
         let specs =
             batch.jobs.into_iter().map(|job| read(job).map(|spec| with_default_policy(spec, batch.on_conflict)));
         let mut submission = Self::of(specs, batch.environment, submitter).once(batch.once);
@@ -180,7 +181,7 @@ impl Submission {
     }
 
     fn of(
-        specs: impl Iterator<Item = Result<Spec, Refusal>>,
+        specs: impl Iterator<Item = Result<JobSpec, Refusal>>,
         environment: Option<Environment>,
         submitter: &str,
     ) -> Self {
@@ -253,7 +254,7 @@ impl Submission {
 
 /// Applies the batch's conflict policy to a job that has no policy. A batch can mix jobs with and without unique keys,
 /// except with `skip_succeeded`, which promises that repeating the request runs nothing twice.
-fn with_default_policy(mut spec: Spec, default: Option<OnConflict>) -> Spec {
+fn with_default_policy(mut spec: JobSpec, default: Option<OnConflict>) -> JobSpec {
     if spec.unique.is_some() || default == Some(OnConflict::SkipSucceeded) {
         spec.on_conflict = spec.on_conflict.or(default);
     }
@@ -269,15 +270,14 @@ pub(crate) fn encode_environment(environment: &Environment) -> Result<(u128, Jso
 
 impl Spec {
     /// Checks whatever does not depend on the cluster's state.
-    pub fn check(mut self) -> Result<(), Refusal> {
-        self.environment.take().as_ref().map(encode_environment).transpose()?;
-        self.into_queue()?.check()
+    pub fn check(self) -> Result<(), Refusal> {
+        JobSpec::from(self).check()
     }
 }
 
 /// Decodes one spec that a finish submits.
 pub fn decode_spec(text: &[u8]) -> Result<Arc<job::Spec>, Refusal> {
-    decode::<Spec>(text)?.into_queue().map(Arc::new).map_err(Refusal::short)
+    decode::<JobSpec>(text)?.into_queue().map(Arc::new).map_err(Refusal::short)
 }
 
 /// The response to a submission, with one result per job, in order.

@@ -3,7 +3,7 @@
 //! A payload can have a megabyte, and a list has a thousand titles. This module therefore reads only the beginning of a
 //! payload, which a JSON parser would reject as incomplete. It relies on the submission having validated the JSON.
 
-use raftq_types::job::{KIND_SLEEP, OpSpec, Payload, Spec, is_command};
+use raftq_types::job::{KIND_PYTHON, KIND_SLEEP, OpSpec, Payload, Spec, is_command};
 
 use crate::spec::{exec_args::format_command_line, to_model::KIND_BODY};
 
@@ -17,7 +17,6 @@ const PAYLOAD_BYTES_MAX: usize = 8 << 10;
 /// The length of the longest escape sequence in JSON, which is a surrogate pair.
 const ESCAPE_BYTES_MAX: usize = 12;
 /// The kind of a Python function's jobs, which can be followed by a colon and the function.
-const KIND_PYTHON: &str = "python";
 /// Titles appear on shared screens, so they omit the values of arguments whose names contain one of these words.
 const SECRET_WORDS: [&str; 7] = ["password", "passwd", "secret", "token", "apikey", "authorization", "credential"];
 const ELLIPSIS: &str = "…";

@@ -12,6 +12,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::{
     Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil,
     command_key::{Inherited, append_work_digest, edited_revision, split_key, stored_spec_key},
+    extras::JobSpec,
     limit_groups,
     resources::to_amounts,
 };
@@ -67,7 +68,7 @@ impl Patch {
         }
         merge(&mut fields, &self.changes);
         let text = serde_json::to_vec(&fields).expect("JSON text encodes");
-        let new = decode::<Spec>(&text)?;
+        let new = decode::<JobSpec>(&text)?;
         let key = before.as_ref().map(|_| stored_spec_key(&new));
         let mut new = new.into_queue()?;
         if let (Some((first, before)), Some(key)) = (before, key) {
@@ -107,7 +108,7 @@ pub fn differences(new: &job::Spec, old: &job::Spec) -> Vec<Box<str>> {
 const WHEN: [&str; 2] = ["run_at_ms", "delay_ms"];
 
 fn spec_from_fields(fields: &RawFields) -> Option<Spec> {
-    serde_json::from_slice(&serde_json::to_vec(fields).ok()?).ok()
+    serde_json::from_slice::<JobSpec>(&serde_json::to_vec(fields).ok()?).ok().map(|spec| spec.base)
 }
 
 /// Updates a command-derived key when the command changes. Resubmitting the old command then creates a separate job,
@@ -183,7 +184,7 @@ fn patch_fields(patch: &[u8]) -> Result<RawFields, Refusal> {
 }
 
 fn stored_fields(spec: &job::Spec) -> RawFields {
-    let written = serde_json::to_vec(&Spec::from(spec)).expect("a spec is plain JSON");
+    let written = serde_json::to_vec(&JobSpec::of(spec)).expect("a spec is plain JSON");
     let mut fields: RawFields = serde_json::from_slice(&written).expect("a structure is an object");
     if spec.ops.len() == 1
         && let Some(ops) = fields.remove("ops")
@@ -275,7 +276,9 @@ mod tests {
     use super::*;
 
     fn stored(text: &str) -> job::Spec {
-        decode::<Spec>(text.as_bytes()).and_then(Spec::into_queue).unwrap_or_else(|refusal| panic!("{text}: {refusal}"))
+        decode::<JobSpec>(text.as_bytes())
+            .and_then(JobSpec::into_queue)
+            .unwrap_or_else(|refusal| panic!("{text}: {refusal}"))
     }
 
     fn patched(old: &job::Spec, patch: &str) -> Result<job::Spec, Refusal> {
@@ -295,6 +298,7 @@ mod tests {
             r#"{"argv": ["a", "b"], "cwd": "/srv", "env": {"A": "b"}, "needs": {"cores": 0.5}, "limits": ["x:2", "y"]}"#,
             r#"{"sleep": 1, "limits": ["a:5/s", "b:2", "b:1/h", "c"], "resources": {"gpu": 0.5}, "tenant": "acme"}"#,
             r#"{"sleep": 1, "groups": ["sweep"], "max_fails": 3}"#,
+            r#"{"ops": [{"sleep": 1}, {"sleep": 2}, {"sleep": 3}], "expire_ms": 5, "later_expire_ms": [null, 9]}"#,
             r#"{"sleep": 0.5, "run_at_ms": 7, "priority": "low", "unique": "u"}"#,
             r#"{"body": {"base64": "AP8="}, "delay_ms": 5, "meta": {"a": 1}}"#,
             r#"{"ops": [{"kind": "x", "args": [1]}, {"shell": "true", "priority": 3, "depends": [[4, ["error"]]]}]}"#,

@@ -7,6 +7,7 @@
 pub mod command_key;
 // Small modules that several others use.
 pub mod exec_args;
+pub(crate) mod extras;
 pub mod from_model;
 pub mod inline_environment;
 mod limit_groups;
@@ -40,6 +41,7 @@ use crate::openapi::schema;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<extras::SpecExtras>))]
 pub struct Spec {
     /// The queue from which workers claim the job.
     #[serde(skip_serializing_if = "Option::is_none")]

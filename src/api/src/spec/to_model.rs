@@ -192,6 +192,7 @@ impl Spec {
             max_fails: self.max_fails,
             time_limits_ms,
             grace_ms: grace_ms.transpose()?,
+            start_deadlines_ms: BTreeMap::new(),
         })
     }
 

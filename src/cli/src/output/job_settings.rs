@@ -22,8 +22,16 @@ pub fn add_fields(details: &mut Details, job: &Value, is_shown: impl Fn(&str, &V
     for (name, value) in fields {
         let is_set = !value.is_null() && value.as_array().is_none_or(|items| !items.is_empty());
         if is_set && is_shown(name, value) {
-            details.add(&humanize::label(name), format_setting(name, value));
+            details.add(&label(name), format_setting(name, value));
         }
+    }
+}
+
+fn label(name: &str) -> String {
+    match name {
+        "expire_ms" => "Start within".to_owned(),
+        "later_expire_ms" => "Later ops within".to_owned(),
+        _ => humanize::label(name),
     }
 }
 
@@ -33,6 +41,10 @@ fn format_setting(name: &str, value: &Value) -> String {
         "resources" => humanize::named_resources(value).join(", "),
         "backoff" => ["base_ms", "cap_ms"].map(|bound| humanize::value(bound, &value[bound])).join(" to "),
         "on_failure" if value == "bury" => "wait for a retry".to_owned(),
+        "later_expire_ms" => {
+            let deadlines = value.as_array().into_iter().flatten();
+            deadlines.map(|deadline| humanize::value(name, deadline)).collect::<Vec<_>>().join(", ")
+        }
         "grace_s" => value.as_f64().map(format_seconds).unwrap_or_default(),
         _ => humanize::value(name, value),
     }
@@ -51,7 +63,7 @@ pub fn is_default(name: &str, value: &Value) -> bool {
         "backoff" => json!({ "base_ms": 30_000, "cap_ms": 1_800_000 }),
         "effective_needs" => json!({ "cores": 0, "disk_mb": 0, "ram_mb": 0, "time_s": 0 }),
         "resources" => json!({}),
-        "priority" | "attempts" => return false,
+        "priority" | "attempts" | "expire_ms" => return false,
         // These fields are derived from the ops or are intended for programs.
         "kind" | "on_failure" | "changed_at" | "version" | "log_serial" => return true,
         _ => return matches!(value, Value::Bool(false)) || *value == 0,

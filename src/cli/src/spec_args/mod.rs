@@ -16,7 +16,7 @@ pub mod warnings;
 use std::collections::BTreeMap;
 
 use clap::Args;
-use raftq_api::{Amount, Body, NeedsSpec, ResourceAmounts, Spec, UniqueUntil, command_key};
+use raftq_api::{Amount, Body, JobSpec, NeedsSpec, ResourceAmounts, Spec, UniqueUntil, command_key};
 use raftq_types::{
     job::{KIND_SLEEP, is_command},
     resources::GPU,
@@ -81,7 +81,7 @@ pub fn flags() -> Vec<clap::Id> {
 
 impl SpecArgs {
     /// The spec of a job with one op. Commands run in the directory of the submission, unless `--cwd` names another.
-    pub fn into_spec(self) -> Result<Spec, CliError> {
+    pub fn into_spec(self) -> Result<JobSpec, CliError> {
         if let Some(RowRequest { flag, template, .. }) = self.job.row_requests().first() {
             return Err(CliError::usage(format!("cannot use `{flag} {template}`: a placeholder requires --table")));
         }
@@ -89,18 +89,18 @@ impl SpecArgs {
     }
 
     /// Returns what all rows of a table share, and the requests that differ between them.
-    pub fn into_table_spec(self) -> Result<(Spec, Vec<RowRequest>), CliError> {
+    pub fn into_table_spec(self) -> Result<(JobSpec, Vec<RowRequest>), CliError> {
         let requests = self.job.row_requests();
         Ok((self.into_shared_spec()?, requests))
     }
 
-    fn into_shared_spec(self) -> Result<Spec, CliError> {
+    fn into_shared_spec(self) -> Result<JobSpec, CliError> {
         let (work, directory) = self.build_work()?;
         let unique = match self.unique_command {
             true => Some(command_key(&work, directory.as_deref())),
             false => self.unique,
         };
-        Ok(Spec {
+        Ok(self.job.with_extras(Spec {
             unique: unique.map(Into::into),
             unique_until: self.until_start.then_some(UniqueUntil::Start),
             queue: self.queue.map(Into::into),
@@ -110,7 +110,7 @@ impl SpecArgs {
             needs: self.job.needs(),
             resources: self.job.resources()?,
             ..self.job.apply_settings(work)
-        })
+        }))
     }
 
     /// With `once`, derives the unique key from the command unless the job has an explicit key.
@@ -261,6 +261,13 @@ impl JobArgs {
             resource_group: self.resource_group.as_deref().map(Into::into),
             ..spec
         }
+    }
+
+    /// Adds the fields that [`Spec`] lacks.
+    fn with_extras(&self, spec: Spec) -> JobSpec {
+        let mut spec = JobSpec::from(spec);
+        spec.extra.expire_ms = self.expire.map(milliseconds);
+        spec
     }
 
     /// Returns the amounts of `--gpus` and `--resource`, including zeros.

@@ -5,7 +5,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use raftq_api::{Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, OnConflict, OnFailure, Priority, Rate, Spec};
+use raftq_api::{
+    Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, JobSpec, OnConflict, OnFailure, Priority, Rate, Spec,
+    SpecExtras,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Number, Value, value::to_raw_value};
 
@@ -41,6 +44,7 @@ pub struct NewJob<Target = ()> {
 #[derive(Clone, Debug, Default)]
 struct Draft {
     spec: Spec,
+    extras: SpecExtras,
     meta: Map<String, Value>,
     trace: TraceContext,
     key: Option<Arc<str>>,
@@ -177,6 +181,12 @@ impl<Target> NewJob<Target> {
         self.customize(|spec| spec.timeout_s = seconds(limit))
     }
 
+    /// Fails the job with the reason `expired` if it still waits for an attempt this long after its submission.
+    pub fn expire(mut self, deadline: Duration) -> Self {
+        self.draft.extras.expire_ms = Some(millis(deadline));
+        self
+    }
+
     /// Sets how long the handler has to return after the [time limit](Self::timeout), a cancellation or a shutdown.
     /// This replaces the worker's [stop timeout](crate::Worker::stop_timeout).
     pub fn grace(self, period: Duration) -> Self {
@@ -299,15 +309,15 @@ impl<Target> NewJob<Target> {
         (NewJob { draft: self.draft, target }, self.target)
     }
 
-    pub(super) fn into_spec(self) -> Result<Spec, ClientError> {
-        let Draft { mut spec, meta, error, .. } = *self.draft;
+    pub(super) fn into_spec(self) -> Result<JobSpec, ClientError> {
+        let Draft { mut spec, extras, meta, error, .. } = *self.draft;
         if let Some(error) = error {
             return Err(error);
         }
         if !meta.is_empty() {
             spec.meta = Some(to_raw_value(&meta).map_err(|error| encoding_error("the job's meta", &error))?);
         }
-        Ok(spec)
+        Ok(JobSpec::new(spec, extras))
     }
 
     fn after_success(self, on: JobRef) -> Self {

@@ -4,7 +4,7 @@ use std::{marker::PhantomData, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use raftq_api::{JobId, LimitDifference, SubmitOutcome, SubmitRequest, endpoints::SubmitJobs};
+use raftq_api::{JobBatch, JobId, LimitDifference, SubmitOutcome, endpoints::SubmitJobs};
 use serde::Deserialize;
 use serde_json::{
     Value,
@@ -90,7 +90,7 @@ impl Client {
             None => job,
         });
         let jobs = jobs.map(|job| self.finalize(job).into_spec()).collect::<Result<_, _>>()?;
-        let request = SubmitRequest { jobs, atomic: batch.atomic, once: batch.once, ..SubmitRequest::default() };
+        let request = JobBatch { jobs, atomic: batch.atomic, once: batch.once, ..JobBatch::default() };
         let results = self.submit_separately(&request, batch.key).await?;
         let errors = results.iter().filter_map(|result| result.as_ref().err());
         if let Some(error) = errors.filter(|_| batch.atomic).min_by_key(|error| error.code() == Some("aborted")) {
@@ -128,17 +128,17 @@ impl Client {
             return batcher::send(self, Bytes::from(item), None, self.deadline()).await;
         }
         let key = job.key();
-        let request = SubmitRequest { jobs: vec![job.into_spec()?], ..SubmitRequest::default() };
+        let request = JobBatch { jobs: vec![job.into_spec()?], ..JobBatch::default() };
         Box::pin(self.submit_separately(&request, key)).await?.swap_remove(0)
     }
 
     async fn submit_separately(
         &self,
-        request: &SubmitRequest,
+        request: &JobBatch,
         key: Option<Arc<str>>,
     ) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
         let mut call =
-            self.endpoint(SubmitJobs).body(request).map_call(|call| call.sent_by_job(running_job::current()));
+            self.endpoint(SubmitJobs).extended_body(request).map_call(|call| call.sent_by_job(running_job::current()));
         if let Some(key) = key {
             call = call.with_key(key);
         }

@@ -12,9 +12,9 @@ use http_body_util::BodyExt;
 use hyper::{HeaderMap, Request, StatusCode, http::request::Parts};
 use raftq_api::{
     AttemptRecord, Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, ErrorBody,
-    ErrorEnvelope, JobId, JobRecord, LeaseResult, LeasesAnswer, LeasesRequest, Nothing, OnConflict, OpRecord,
-    RunAnswer, ScheduleRequest, StopListResponse, StopView, SubmitAnswer, SubmitOutcome, SubmitRequest, SubmitResult,
-    UserJson, WallMs, decode,
+    ErrorEnvelope, JobBatch, JobId, JobRecord, LeaseResult, LeasesAnswer, LeasesRequest, Nothing, OnConflict, OpRecord,
+    RunAnswer, ScheduleRequest, ScheduleSpec, StopListResponse, StopView, SubmitAnswer, SubmitOutcome, SubmitRequest,
+    SubmitResult, UserJson, WallMs, decode,
     endpoints::{
         AddSchedule, CancelJob, ChangedJob, Claim, Endpoint, EnterWorker, JobListResponse, KickJob, ListGroupResults,
         ListInputs, ListJobs, ListSchedules, LogResponse, PauseSchedule, ROUTES, RemoveSchedule, RemoveWorker,
@@ -191,7 +191,9 @@ impl MemoryNode {
     }
 
     fn submit(&self, head: &Parts, body: Bytes) -> Response {
-        let request: SubmitRequest = decode(&body)?;
+        let JobBatch { jobs, atomic, once, environment } = decode(&body)?;
+        let jobs = self.change(|queue| jobs.into_iter().map(|job| queue.warnings.drop_extras(job)).collect());
+        let request = SubmitRequest { jobs, atomic, once, environment };
         let apply = || {
             let results = self.change(|queue| queue.submit(&request)).into_iter().map(|result| match result {
                 Ok((id, outcome)) => {
@@ -262,8 +264,11 @@ fn find_route(head: &Parts) -> Option<(Route, String)> {
     })
 }
 
-fn add_schedule(queue: &mut Queue, name: String, mut schedule: ScheduleRequest) -> Response {
-    schedule.clone().into_queue()?;
+fn add_schedule(queue: &mut Queue, name: String, request: ScheduleSpec) -> Response {
+    request.clone().into_queue()?;
+    let spec = request.extra.spec.map(|spec| Box::new(queue.warnings.drop_extras(*spec)));
+    let mut schedule = ScheduleRequest { spec, ..request.base };
+
     queue.warnings.warn("the test cluster ignores a schedule's timing; call run_schedule or use a TestNode");
     schedule.paused = schedule.paused.or_else(|| queue.schedules.get(&name)?.paused);
     queue.schedules.insert(name, schedule);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raftq_api::Spec;
+use raftq_api::{JobSpec, Spec};
 use serde_json::Value;
 
 /// The job fields that have the same effect as in a real cluster. Any other field, including a future one, is ignored.
@@ -45,7 +45,16 @@ impl Warnings {
             self.warn("a job that requests resources will not run, because a Worker offers none");
         }
         // The payload and the metadata can be JSON that `Value` cannot hold.
-        let options = serde_json::to_value(Spec { args: None, meta: None, ..spec.clone() });
+        self.check_fields(serde_json::to_value(Spec { args: None, meta: None, ..spec.clone() }));
+    }
+
+    /// Returns the part of a spec that the test cluster stores, and warns about the rest.
+    pub fn drop_extras(&mut self, spec: JobSpec) -> Spec {
+        self.check_fields(serde_json::to_value(&spec.extra));
+        spec.base
+    }
+
+    fn check_fields(&mut self, options: serde_json::Result<Value>) {
         let Ok(Value::Object(fields)) = options else { return };
         for name in fields.keys().filter(|name| !SUPPORTED_FIELDS.contains(&name.as_str())) {
             self.warn(&format!("the test cluster ignores the job field `{name}`; use a TestNode to test it"));

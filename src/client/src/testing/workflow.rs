@@ -229,10 +229,10 @@ impl Queue {
     }
 
     fn submit_children(&mut self, parent: JobId, step: &StepSpec) -> Result<Vec<Child>, ErrorBody> {
-        let Spec { tenant, priority, .. } = &self.job(parent)?.spec;
+        let Spec { tenant, priority, .. } = &self.job(parent)?.spec.clone();
         let mut request = SubmitRequest::default();
         for json in &step.jobs {
-            let mut spec: Spec = decode(json.get().as_bytes())?;
+            let mut spec = self.warnings.drop_extras(decode(json.get().as_bytes())?);
             spec.on_failure.get_or_insert(OnFailure::Error);
             (spec.tenant, spec.priority) = (spec.tenant.or_else(|| tenant.clone()), spec.priority.or(*priority));
             request.jobs.push(spec);

@@ -45,7 +45,7 @@ pub fn edit(context: &mut ApplyContext, id: JobId, edit: &JobEdit, needs_intent:
     }
 }
 
-/// Applies the start time of a job's spec, measured from now.
+/// Applies the start time and the start deadlines of a job's spec, measured from now.
 pub fn restart_delay(context: &mut ApplyContext, id: JobId) {
     // An edit finishes a job whose dependency failed while a delay still protected the job, before feature level 7.
     if context.live_job(id).is_none() {
@@ -54,7 +54,10 @@ pub fn restart_delay(context: &mut ApplyContext, id: JobId) {
     let spec = context.spec(id).expect("a live job has a spec");
     let not_before = context.not_before(spec.when);
     let submitted_at = context.submitted_at();
-    context.change(AuthorizedJob::system(id), |job, _| job.wait.set_not_before(not_before));
+    context.change(AuthorizedJob::system(id), |job, writer| {
+        job.wait.set_not_before(not_before);
+        job.restart_deadlines(writer.clocks.wall);
+    });
     context.put_spec(id, spec, submitted_at);
 }
 
@@ -201,6 +204,9 @@ fn replace(
         let failed_on = job.shape.failed_on.clone();
         job.shape = Arc::new(JobShape { ram_floor_mb, time_floor_s, failed_on, ..Arc::unwrap_or_clone(draft.shape) });
         job.policy = draft.policy;
+        if new.policy.start_deadlines_ms != old.policy.start_deadlines_ms {
+            job.restart_deadlines(writer.clocks.wall);
+        }
         attempt::set_spec_bytes(job, writer, draft.spec_bytes as usize);
         let unique = draft.extras.and_then(|extras| extras.unique);
         if unique != job.extras().unique {

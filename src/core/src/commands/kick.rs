@@ -121,7 +121,9 @@ pub(super) fn kick_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief
     }
     let not_before = original_start_time(context, &job);
     context.record_current_inputs(id, &deps);
+    let now = context.wall();
     context.revive(job, deps, |job| {
+        job.restart_deadlines(now);
         reset(job);
         job.wait = WaitState::until(not_before);
     });
@@ -179,7 +181,11 @@ fn kick_live(context: &mut ApplyContext, target: AuthorizedJob) -> Result<(), Re
         context.note_arrival(id);
     }
     context.rejoin_batches_if_superseded(id);
-    context.change(target, |job, _| {
+    context.change(target, |job, writer| {
+        // Only a retry asks for the work anew. Lifting a hold must not run a job that has gone stale.
+        if job.awaits_retry() {
+            job.restart_deadlines(writer.clocks.wall);
+        }
         reset(job);
         job.wait = WaitState::until(not_before);
     });

@@ -27,6 +27,7 @@ pub mod removal;
 pub mod retention;
 pub mod schedule;
 pub mod settle;
+pub mod start_deadline;
 pub mod submit;
 pub mod totals;
 pub mod worker;

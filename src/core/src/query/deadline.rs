@@ -42,7 +42,8 @@ impl State {
         ];
         let cluster = others.into_iter().chain([due]).flatten().min();
         let run_at = self.indexes.first_run_at().map(|(at, _)| at);
-        let wall = [run_at, self.retention_deadline()].into_iter().flatten().min();
+        let start_deadline = self.indexes.start_deadlines().next().map(|(at, _)| *at);
+        let wall = [run_at, start_deadline, self.retention_deadline()].into_iter().flatten().min();
         NextDeadline { cluster, wall }
     }
 

@@ -124,7 +124,8 @@ impl WorkerOffer {
     /// such a worker that declines all commands is assumed to claim any other job.
     pub fn accepts(&self, rules: &Rules, kind: &str, shape: &JobShape) -> bool {
         if let Some(claims) = &self.claims {
-            return claims.accepts(&shape.queue, kind);
+            let is_routed = rules.function_routing && claims.accepts_as_generic(&shape.queue, kind);
+            return is_routed || claims.accepts(&shape.queue, kind);
         }
         match &self.queues[..] {
             [] => true,

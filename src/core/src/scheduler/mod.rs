@@ -50,6 +50,7 @@
 pub mod backfill;
 mod devices;
 mod forecast;
+mod functions;
 pub(crate) mod legacy;
 mod needs;
 pub mod placement;

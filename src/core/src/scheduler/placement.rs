@@ -162,9 +162,12 @@ fn has_room(job: &Job, needs: &Needs, free: &Free, named: &Supplies) -> bool {
 
 /// Returns whether the claim's kind and resource group filters match, and the worker can replay the job's steps.
 pub fn claim_accepts(claim: &Claim, kind: &Arc<str>, shape: &JobShape) -> bool {
+    claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(kind)) && claim_accepts_shape(claim, shape)
+}
+
+fn claim_accepts_shape(claim: &Claim, shape: &JobShape) -> bool {
     let is_in = |groups: &Vec<Arc<str>>| shape.resource_group.as_ref().is_some_and(|group| groups.contains(group));
-    claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(kind))
-        && claim.resource_groups.as_ref().is_none_or(is_in)
+    claim.resource_groups.as_ref().is_none_or(is_in)
         && (claim.steps || !shape.has_steps)
         && (claim.step_outcomes || !shape.needs_outcome_worker)
         && (!claim.gpu_jobs_only || shape.resources.contains_key(GPU))
@@ -173,7 +176,7 @@ pub fn claim_accepts(claim: &Claim, kind: &Arc<str>, shape: &JobShape) -> bool {
 impl State {
     /// Compares a job with a claim on its queue. Returns `None` if the claim does not accept the job.
     pub fn place_on_claim(&self, job: &Job, claim: &Claim, capacity: &Capacity) -> Option<Fit> {
-        if !claim_accepts(claim, &job.current_op().kind, &job.shape) {
+        if !self.claims_kind_of(claim, job) || !claim_accepts_shape(claim, &job.shape) {
             return None;
         }
         if !capacity.fits(self, job) {

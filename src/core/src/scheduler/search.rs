@@ -158,6 +158,9 @@ impl<'a> Search<'a> {
             for lot in kinds.iter().filter_map(|kind| lots.find(Label::Kind(kind.clone()), Some(root.id))) {
                 traversal.visit(lot, ProfileTurn::default(), &accepts);
             }
+            if self.state.claims_any_function(self.claim) {
+                self.state.function_lots(root).for_each(|lot| traversal.visit(lot, ProfileTurn::default(), &accepts));
+            }
         }
     }
 
@@ -217,11 +220,15 @@ impl<'a> Search<'a> {
             return None;
         }
 
-        let id = if self.is_visible(head) {
+        // A chain shares its class with the single calls of its function, and must not hide them.
+        let skips_chains = state.claims_any_function(self.claim);
+        let is_offered =
+            |id: JobId| self.is_visible(id) && (!skips_chains || state.claims_kind_of(self.claim, &state.live[&id]));
+        let id = if is_offered(head) {
             head
         } else {
             let class = state.indexes.class_of(&state.live[&head])?;
-            class.iter().map(|(_, id)| id).find(|id| self.is_visible(*id))?
+            class.iter().map(|(_, id)| id).find(|id| is_offered(*id))?
         };
         let job = &*state.live[&id];
         if state.rules().backfilling { Some(job) } else { legacy::starvation::offered_job(state, job) }

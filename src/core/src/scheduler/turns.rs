@@ -7,7 +7,7 @@
 
 use raftq_types::{
     command::Claim,
-    job::{Job, Needs},
+    job::{FUNCTION_KIND_PREFIX, Job, Needs},
     resources::GPU,
 };
 
@@ -49,7 +49,8 @@ impl State {
 
     fn could_take(&self, profile: &JobProfile, claim: &Claim, capacity: &Capacity) -> bool {
         let cores_milli = u32::try_from(profile.cores * 1000).unwrap_or(u32::MAX);
-        claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(&profile.kind))
+        let is_routed = self.claims_any_function(claim) && profile.kind.starts_with(FUNCTION_KIND_PREFIX);
+        (is_routed || claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(&profile.kind)))
             && (!claim.gpu_jobs_only || profile.resources.contains_key(GPU))
             && capacity.free.fits(&Needs { cores_milli, ram_mb: profile.ram_gb * 1024, ..Needs::default() })
             && capacity.named.fits(&profile.resources)

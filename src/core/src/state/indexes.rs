@@ -37,6 +37,7 @@ pub struct JobIndexes {
     /// Lease deadlines and delays.
     due: BTreeSet<(ClusterMs, JobId)>,
     run_at: BTreeSet<(WallMs, JobId)>,
+    start_deadlines: BTreeSet<(WallMs, JobId)>,
     /// Leases without a deadline, which belong to the current pool.
     pool: BTreeSet<JobId>,
     /// Leased jobs by holder. A few holders have many jobs, so each holder is compared once instead of once per job.
@@ -112,6 +113,9 @@ impl JobIndexes {
         if let Some(start) = run_at(job, status) {
             self.run_at.insert((start, job.id));
         }
+        if let Some(deadline) = job.expires_at() {
+            self.start_deadlines.insert((deadline, job.id));
+        }
 
         self.with_exclusions += usize::from(!job.excluded_workers().is_empty());
         if let Some(unique) = &job.extras().unique {
@@ -148,6 +152,9 @@ impl JobIndexes {
         }
         if let Some(start) = run_at(job, status) {
             self.run_at.remove(&(start, job.id));
+        }
+        if let Some(deadline) = job.expires_at() {
+            self.start_deadlines.remove(&(deadline, job.id));
         }
 
         self.with_exclusions -= usize::from(!job.excluded_workers().is_empty());
@@ -334,6 +341,11 @@ impl JobIndexes {
 
     pub fn run_at(&self) -> impl Iterator<Item = &(WallMs, JobId)> {
         self.run_at.iter()
+    }
+
+    /// The waiting jobs that can expire, in order.
+    pub fn start_deadlines(&self) -> impl Iterator<Item = &(WallMs, JobId)> {
+        self.start_deadlines.iter()
     }
 
     /// Jobs under leases without a deadline.

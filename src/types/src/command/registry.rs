@@ -14,6 +14,7 @@ use crate::{
     ids::{ClusterMs, JobId, WallMs},
     job::Json,
     resources::{DeviceIds, Supplies},
+    spec::{FUNCTION_KIND_PREFIX, KIND_PYTHON},
 };
 
 /// The placeholder queue of a worker that does not run commands from any queue. No real queue has this name.
@@ -110,6 +111,14 @@ pub struct ClaimScope {
 impl ClaimScope {
     pub fn accepts(&self, queue: &str, kind: &str) -> bool {
         self.queues.contains(queue) && self.accepts_kind(kind)
+    }
+
+    /// Returns whether the kind is that of a Python function, and the worker lists only the generic kind.
+    pub fn accepts_as_generic(&self, queue: &str, kind: &str) -> bool {
+        let is_generic = |kinds: &BTreeSet<Arc<str>>| kinds.len() == 1 && kinds.contains(KIND_PYTHON);
+        kind.starts_with(FUNCTION_KIND_PREFIX)
+            && self.kinds.as_ref().is_some_and(is_generic)
+            && self.queues.contains(queue)
     }
 
     pub fn accepts_kind(&self, kind: &str) -> bool {

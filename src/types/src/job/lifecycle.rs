@@ -43,6 +43,7 @@ static NO_EXTRAS: JobExtras = JobExtras {
     stream: None,
     mailbox: None,
     lineage: None,
+    deadlines_restarted_at: None,
 };
 
 impl OpStatus {

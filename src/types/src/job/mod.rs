@@ -14,6 +14,7 @@ mod lease;
 mod lifecycle;
 pub(crate) mod lineage;
 pub(crate) mod mailbox;
+mod start_deadline;
 mod state;
 pub(crate) mod step_state;
 mod stored_wait;
@@ -148,6 +149,8 @@ pub struct JobExtras {
     pub stream: Option<Box<StreamState>>,
     pub mailbox: Option<Box<Mailbox>>,
     pub lineage: Option<Box<Lineage>>,
+    /// The time from which the start deadlines count, if that is no longer the submission.
+    pub deadlines_restarted_at: Option<WallMs>,
 }
 
 /// The state of a job's stream ([`crate::stream`]).
@@ -161,7 +164,10 @@ pub struct StreamState {
 
 extended_layout!(JobExtras {
     [unique], log_serial, log_dropped, log_bytes, output_bytes, reasons, waits
-} adds { replaced_by, workflow, superseded_by, place_taken_by, step_state, stream, mailbox, lineage });
+} adds {
+    replaced_by, workflow, superseded_by, place_taken_by, step_state, stream, mailbox, lineage,
+    deadlines_restarted_at
+});
 
 /// How often a job was released by its holder, buried for any reason, and kicked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -44,6 +44,10 @@ pub const KIND_EXEC_TO_FILES: &str = "exec_to_files";
 /// Like [`KIND_EXEC`], for commands that specify a user or an environment file. This is a separate kind for the same
 /// reason as `KIND_EXEC_TO_FILES`.
 pub const KIND_EXEC_AS: &str = "exec_as";
+/// The generic kind of Python functions, whose arguments name the function.
+pub const KIND_PYTHON: &str = "python";
+/// The beginning of each Python function's own kind.
+pub const FUNCTION_KIND_PREFIX: &str = "python:";
 
 /// Whether ops of this kind run a command.
 pub fn is_command(kind: &str) -> bool {
@@ -141,12 +145,14 @@ pub struct RunPolicy {
     pub time_limits_ms: BTreeMap<u32, u64>,
     /// How long an op can take to stop. `None` uses [`GRACE_MS_DEFAULT`].
     pub grace_ms: Option<u64>,
+    /// How long after the submission the ops can still start, by position. Requires feature level 14.
+    pub start_deadlines_ms: BTreeMap<u32, u64>,
 }
 
 extended_layout!(RunPolicy {
     on_failure, rerun_on_loss, retries, lost_limit, backoff_base_ms, backoff_cap_ms, no_retry_after_ms, lease_ms,
     needs_override, [resource_group]
-} adds { max_fails, time_limits_ms, grace_ms });
+} adds { max_fails, time_limits_ms, grace_ms, start_deadlines_ms });
 
 pub const LEASE_MS_DEFAULT: u64 = 60_000;
 pub const LEASE_MS_MIN: u64 = 100;
@@ -174,13 +180,14 @@ impl RunPolicy {
             max_fails: None,
             time_limits_ms: BTreeMap::new(),
             grace_ms: None,
+            start_deadlines_ms: BTreeMap::new(),
         }
     }
 }
 
 order_by!(
     RunPolicy: on_failure, rerun_on_loss, retries, lost_limit, needs_override, resource_group, backoff_base_ms,
-    backoff_cap_ms, no_retry_after_ms, lease_ms, max_fails, time_limits_ms, grace_ms
+    backoff_cap_ms, no_retry_after_ms, lease_ms, max_fails, time_limits_ms, grace_ms, start_deadlines_ms
 );
 
 /// The target of a dependency, as specified by the submitter.

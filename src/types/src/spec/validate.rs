@@ -52,6 +52,7 @@ impl Spec {
         require(rules.group_outcomes || !awaits_outcome, "a dependency on the outcome of a group")?;
         require(rules.group_outcomes || self.policy.max_fails.is_none(), "max_fails")?;
         require(rules.enforced_stops || self.policy.grace_ms.is_none(), "grace_s")?;
+        require(rules.start_deadlines || self.policy.start_deadlines_ms.is_empty(), "expire_ms")?;
         let limits_application = self.policy.time_limits_ms.keys().any(|op| !self.runs_command(*op));
         require(rules.enforced_stops || !limits_application, "timeout_s for this kind")?;
         require(rules.forced_users_are_inherited || self.forced_user.is_none(), "run_as for descendants")?;
@@ -236,6 +237,9 @@ impl RunPolicy {
         check_range("no_retry_after_ms", self.no_retry_after_ms.unwrap_or(0), 0, limits::DELAY_MS_MAX)?;
         check_range("lease_ms", self.lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
         check_range("grace_s", self.grace_ms.unwrap_or(0), 0, GRACE_MS_MAX)?;
+        for (op, deadline_ms) in &self.start_deadlines_ms {
+            check_range(if *op == 0 { "expire_ms" } else { "later_expire_ms" }, *deadline_ms, 0, limits::DELAY_MS_MAX)?;
+        }
         check_range("needs_override", self.needs_override, needs_override::LEARNED, needs_override::OWN)?;
         self.resource_group.as_deref().map_or(Ok(()), |group| check_name("resource_group", group))
     }

@@ -52,6 +52,7 @@ macro_rules! fields {
         #[serde(default)]
         #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Job", transform = schema::optional_fields))]
         #[cfg_attr(test, schemars(transform = schema::add_fields::<crate::JobLinks>))]
+        #[cfg_attr(test, schemars(transform = schema::add_fields::<crate::JobDeadline>))]
         pub struct JobRecord {
             $(
                 $(#[doc = $doc])+

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use raftq_api::{
-    ErrorBody, Missed, Overlap, ScheduleRequest, ScheduleView, TakenView,
+    ErrorBody, Missed, Overlap, ScheduleRequest, ScheduleSpec, ScheduleView, TakenView,
     endpoints::{AddSchedule, ListSchedules, PauseSchedule, RemoveSchedule, ResumeSchedule, RunSchedule, ShowSchedule},
 };
 use raftq_client::ClientError;
 use serde_json::json;
 
+use self::view::ShownSchedule;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -134,10 +135,10 @@ enum OverlapArg {
 }
 
 impl AddArgs {
-    fn into_request(self) -> Result<ScheduleRequest, CliError> {
+    fn into_request(self) -> Result<ScheduleSpec, CliError> {
         let mut spec = self.spec.into_spec()?;
         spec.on_conflict = self.on_conflict.map(Into::into);
-        Ok(ScheduleRequest {
+        let settings = ScheduleRequest {
             cron: self.cron.map(Into::into),
             time_zone: self.time_zone.map(Into::into),
             every_ms: self.every.map(|every| u64::try_from(every.as_millis()).unwrap_or(u64::MAX)),
@@ -152,8 +153,9 @@ impl AddArgs {
             paused: self.paused.then_some(true),
             if_absent: !self.replace,
             unless_deployed: false,
-            spec: Some(Box::new(spec)),
-        })
+            spec: None,
+        };
+        Ok(ScheduleSpec::with_job(settings, spec))
     }
 }
 
@@ -163,21 +165,21 @@ pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
             context.warn_about_timeout();
             add.spec.warnings().iter().for_each(|remark| context.output.note(remark));
             let (name, replaces) = (add.schedule.clone(), add.replace);
-            match context.request(AddSchedule(name.clone())).body(&add.into_request()?).send_decoded().await {
+            match context.request(AddSchedule(name.clone())).extended_body(&add.into_request()?).send_as().await {
                 Ok(schedule) => show(context, &schedule),
                 Err(failure) if replaces => Err(failure.with_flag_names()),
                 Err(failure) => Err(add_replace_hint(failure.with_flag_names(), &name)),
             }
         }
         ScheduleCommand::List => list(context).await,
-        ScheduleCommand::Show { name } => show(context, &context.request(ShowSchedule(name)).send_decoded().await?),
+        ScheduleCommand::Show { name } => show(context, &context.request(ShowSchedule(name)).send_as().await?),
         ScheduleCommand::Remove { name } => {
             let response = context.request(RemoveSchedule(name.clone())).send_json().await?;
             context.output.outcome(&format!("Removed schedule {name}."), &response)?;
             Ok(ExitKind::Ok)
         }
-        ScheduleCommand::Pause { name } => show(context, &context.request(PauseSchedule(name)).send_decoded().await?),
-        ScheduleCommand::Resume { name } => show(context, &context.request(ResumeSchedule(name)).send_decoded().await?),
+        ScheduleCommand::Pause { name } => show(context, &context.request(PauseSchedule(name)).send_as().await?),
+        ScheduleCommand::Resume { name } => show(context, &context.request(ResumeSchedule(name)).send_as().await?),
         ScheduleCommand::Run { name } => submit_now(context, &name).await,
         ScheduleCommand::Backfill(args) => backfill::run(context, args).await,
     }
@@ -236,7 +238,7 @@ async fn list(context: &CliContext) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
-fn show(context: &CliContext, response: &Decoded<ScheduleView>) -> CliResult {
+fn show(context: &CliContext, response: &Decoded<ShownSchedule>) -> CliResult {
     let schedule = &response.typed;
     let application = response.raw["application"].as_str();
     if context.output.is_json() {
@@ -263,7 +265,7 @@ fn show(context: &CliContext, response: &Decoded<ScheduleView>) -> CliResult {
     }
     record.extend(schedule.last_job.map(|job| ("last job", job.to_string())));
     let created = format!("{} by {}", units::format_time(schedule.created_at), schedule.created_by);
-    record.extend([("created", created), ("spec", json!(schedule.spec).to_string())]);
+    record.extend([("created", created), ("spec", json!(schedule.extra.spec).to_string())]);
     record.extend(application.map(|name| ("application", name.to_owned())));
     record.extend(schedule.notes.iter().map(|note| ("note", note.to_string())));
     context.output.record(&record)?;

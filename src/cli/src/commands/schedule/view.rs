@@ -1,6 +1,6 @@
 //! The terminal views of `raftq schedule`.
 
-use raftq_api::{Missed, OpRecord, Overlap, ScheduleView, TakenView};
+use raftq_api::{Extended, Missed, OpRecord, Overlap, ScheduleView, ScheduledJob, TakenView};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -13,6 +13,8 @@ use crate::{
     },
     parse::units,
 };
+
+pub type ShownSchedule = Extended<ScheduleView, ScheduledJob>;
 
 pub fn render_list(schedules: &[ScheduleView], context: RenderContext) -> String {
     if schedules.is_empty() {
@@ -33,7 +35,7 @@ pub fn render_list(schedules: &[ScheduleView], context: RenderContext) -> String
     render_columns(&headings, &schedules.iter().map(row).collect::<Vec<_>>(), context)
 }
 
-pub fn describe(schedule: &ScheduleView, application: Option<&str>, now: u64) -> Details {
+pub fn describe(schedule: &ShownSchedule, application: Option<&str>, now: u64) -> Details {
     let mut details = Details::default();
     details.add("Schedule", &*schedule.name);
     details.add("When", timing(schedule));
@@ -55,7 +57,7 @@ pub fn describe(schedule: &ScheduleView, application: Option<&str>, now: u64) ->
     for note in &schedule.notes {
         details.add_styled("Note", note, Style::Held);
     }
-    if let Some(spec) = &schedule.spec {
+    if let Some(spec) = &schedule.extra.spec {
         details.start_section();
         describe_spec(&mut details, &json!(spec));
     }

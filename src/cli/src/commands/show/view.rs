@@ -55,7 +55,8 @@ pub fn describe(job: &JobJson, stored_failure: Option<&str>, mode: DetailMode, n
 }
 
 fn is_dedicated(name: &str) -> bool {
-    has_display(name, FieldDisplay::Dedicated) || matches!(name, "continued_as" | "successor" | "failure_owner")
+    has_display(name, FieldDisplay::Dedicated)
+        || matches!(name, "continued_as" | "successor" | "failure_owner" | "expires_at")
 }
 
 fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>, now: u64) {
@@ -121,6 +122,7 @@ fn add_times(details: &mut Details, job: &JobJson, now: u64) {
     let submitter = job.submitted_by.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
     details.add_optional("Submitted", time(job.received_at).map(|at| at + &submitter));
     details.add_optional("Starts", time(job.ready_at));
+    details.add_optional("Expires", time(job.raw["expires_at"].as_u64()));
     details.add_optional("Started", time(job.started_at));
     details.add_optional("Failed", time(job.failed_at.filter(|_| job.ended_at.is_none())));
     details.add_optional("Finished", time(job.ended_at));

@@ -27,7 +27,10 @@ use serde_json::{Value, json};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::{format::sanitize, vocabulary::count_jobs},
+    output::{
+        format::{RenderContext, sanitize},
+        vocabulary::count_jobs,
+    },
     requests::{decoded::Decoded, failures, job_json::JobJson, node_statuses::collect_statuses},
 };
 
@@ -97,7 +100,7 @@ fn print(context: &CliContext, snapshot: &StatusSnapshot, again: bool) -> Result
     if context.output.is_json() {
         return Ok(context.output.json(&snapshot.json())?);
     }
-    let render_context = context.output.render_context();
+    let render_context = RenderContext { now: snapshot.at, ..context.output.render_context() };
     let rendered = if context.output.is_terminal() {
         view::render(snapshot, render_context)
     } else {
@@ -136,7 +139,10 @@ impl StatusSnapshot {
             fetch_failures(context),
         )?;
         let oldest = fetch_oldest_jobs(context, &queues).await?;
-        Ok(Self { drain, pool, stats, workers, queues, oldest, failures, failure_groups, schedules, ..snapshot })
+
+        // A test node's timestamps are ahead of this machine's clock by the time that the node has skipped.
+        let at = at.saturating_add(stats.raw["skipped_ms"].as_u64().unwrap_or(0));
+        Ok(Self { at, drain, pool, stats, workers, queues, oldest, failures, failure_groups, schedules, ..snapshot })
     }
 
     fn has_leader(&self) -> bool {

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_api::{Depends, ErrorBody, JobId, JobRef, Spec, SubmitResult};
+use raftq_api::{Depends, ErrorBody, JobId, JobRef, JobSpec, Spec, SubmitResult};
 
 use super::job_reader::ParsedJob;
 
@@ -29,10 +29,10 @@ pub struct DependencyResolver {
 
 impl DependencyResolver {
     /// The spec with its dependencies resolved. `at` is the job's index in its batch.
-    pub fn resolve(&self, spec: &Spec, at: usize) -> Spec {
+    pub fn resolve(&self, spec: &JobSpec, at: usize) -> JobSpec {
         let mut spec = spec.clone();
-        let ops = spec.ops.iter_mut().flatten().flat_map(|op| &mut op.depends);
-        for depends in spec.depends.iter_mut().chain(ops) {
+        let ops = spec.base.ops.iter_mut().flatten().flat_map(|op| &mut op.depends);
+        for depends in spec.base.depends.iter_mut().chain(ops) {
             if let Some(id) = self.id_of(&depends.on, at) {
                 depends.on = JobRef::Id(id);
             }

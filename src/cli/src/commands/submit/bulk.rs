@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{ErrorBody, JobId, Spec, SubmitAnswer, SubmitResult, endpoints::SubmitJobs, job_key};
+use raftq_api::{ErrorBody, JobId, JobSpec, SubmitAnswer, SubmitResult, endpoints::SubmitJobs, job_key};
 use raftq_client::ClientError;
 use serde_json::{Value, json};
 
@@ -383,7 +383,7 @@ fn sweep_group(options: &BulkOptions) -> Option<&str> {
     template.spec.groups.first().map(|group| &**group)
 }
 
-fn serialize_spec(spec: &Spec) -> String {
+fn serialize_spec(spec: &JobSpec) -> String {
     serde_json::to_string(spec).expect("specs encode")
 }
 

@@ -1,6 +1,6 @@
 //! `raftq submit --dry-run`: prints the first commands, without contacting the cluster.
 
-use raftq_api::{Spec, spec::exec_args::format_command_line};
+use raftq_api::{JobSpec, spec::exec_args::format_command_line};
 use serde_json::json;
 
 use super::job_reader::{JobList, JobReader, ParsedJob};
@@ -12,7 +12,7 @@ use crate::{
 
 const JOBS_PRINTED_MAX: u64 = 10;
 
-pub fn print_job(context: &CliContext, spec: Spec) -> CliResult {
+pub fn print_job(context: &CliContext, spec: JobSpec) -> CliResult {
     spec.clone().check().map_err(|rejection| CliError::Rejected(rejection.into()).with_flag_names())?;
     print(context, &spec)?;
     note_count(context, 1);
@@ -38,7 +38,7 @@ pub fn print_list(context: &CliContext, list: &JobList) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
-fn print(context: &CliContext, spec: &Spec) -> Result<(), CliError> {
+fn print(context: &CliContext, spec: &JobSpec) -> Result<(), CliError> {
     let command = spec.argv.as_ref().map(|argv| format_command_line(argv.iter().map(String::as_str)));
     match command.or_else(|| spec.shell.clone()).filter(|_| !context.output.is_json()) {
         Some(command) => context.output.line(&command)?,

@@ -7,7 +7,7 @@ use std::{
     slice,
 };
 
-use raftq_api::{ErrorBody, Spec, decode};
+use raftq_api::{ErrorBody, JobSpec, Spec, decode};
 use raftq_common::encoding;
 
 use super::{
@@ -28,7 +28,7 @@ pub struct InputJob {
 }
 
 pub enum ParsedJob {
-    Spec(Box<Spec>),
+    Spec(Box<JobSpec>),
     /// An invalid spec, which the cluster rejects.
     Invalid(Box<str>, ErrorBody),
 }
@@ -107,17 +107,22 @@ impl<'l> JobReader<'l> {
     }
 
     pub fn next(&mut self) -> Result<Option<InputJob>, SyntaxError> {
-        let job = |line: u64, spec: Spec| InputJob { line, what: ParsedJob::Spec(Box::new(spec)) };
+        let job = |line: u64, template: &SpecTemplate, spec: Spec| InputJob {
+            line,
+            what: ParsedJob::Spec(Box::new(JobSpec::new(spec, template.extras.clone()))),
+        };
         Ok(match self {
             Self::Specs(specs, directory) => specs.next()?.map(|found| parse_job(found, *directory)),
             Self::Commands(lines, template) => {
-                lines.next()?.map(|(line, command)| job(line, template.with_line(command)))
+                lines.next()?.map(|(line, command)| job(line, template, template.with_line(command)))
             }
-            Self::Array(indexes, template) => indexes.next().map(|index| job(*index, template.with_index(*index))),
+            Self::Array(indexes, template) => {
+                indexes.next().map(|index| job(*index, template, template.with_index(*index)))
+            }
             Self::Table(rows, jobs) => {
                 let Some(row) = rows.next() else { return Ok(None) };
                 let line = jobs.line(row);
-                Some(job(line, jobs.spec(row).map_err(|what| SyntaxError { line, what })?))
+                Some(job(line, &jobs.template, jobs.spec(row).map_err(|what| SyntaxError { line, what })?))
             }
         })
     }
@@ -134,7 +139,7 @@ impl<'l> JobReader<'l> {
 }
 
 fn parse_job(found: RawSpec, directory: Option<&str>) -> InputJob {
-    let what = match decode::<Spec>(found.text.as_bytes()) {
+    let what = match decode::<JobSpec>(found.text.as_bytes()) {
         Ok(mut spec) => {
             if let Some(directory) = directory {
                 spec.submitted_in(directory);

@@ -16,9 +16,7 @@ mod table;
 
 use std::path::PathBuf;
 
-use raftq_api::{
-    Field, JobStatus, OnConflict, Spec, SubmitOutcome, SubmitRequest, SubmitResult, endpoints::SubmitJobs,
-};
+use raftq_api::{Field, JobBatch, JobSpec, JobStatus, OnConflict, SubmitOutcome, SubmitResult, endpoints::SubmitJobs};
 use raftq_client::EndpointCall;
 use serde_json::json;
 
@@ -176,7 +174,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
 }
 
 /// Validates the job first, because an empty batch counts as a success.
-async fn start_batches(context: &CliContext, spec: &Spec) -> Result<(), CliError> {
+async fn start_batches(context: &CliContext, spec: &JobSpec) -> Result<(), CliError> {
     spec.clone().check().map_err(|rejection| CliError::Rejected(rejection.into()).with_flag_names())?;
     for group in &spec.groups {
         batches::start(context, group).await?;
@@ -225,7 +223,7 @@ fn print_job_id(context: &CliContext, id: u64, existed: bool, follow: bool) -> R
 }
 
 /// Submits one job and reports how an existing job was handled. Returns the ID and whether the job already existed.
-async fn submit_job(context: &CliContext, spec: Spec, once: bool) -> Result<(u64, bool), CliError> {
+async fn submit_job(context: &CliContext, spec: JobSpec, once: bool) -> Result<(u64, bool), CliError> {
     let result = send(context, spec, once).await?;
     let (id, existed) = into_accepted(&result)?;
     let mut ignored = IgnoredSettings::default();
@@ -237,7 +235,7 @@ async fn submit_job(context: &CliContext, spec: Spec, once: bool) -> Result<(u64
     Ok((id, existed))
 }
 
-async fn send(context: &CliContext, mut spec: Spec, once: bool) -> Result<SubmitResult, CliError> {
+async fn send(context: &CliContext, mut spec: JobSpec, once: bool) -> Result<SubmitResult, CliError> {
     // Without a retry, a failed job would keep its key and block every nightly submission until someone intervened.
     if spec.unique.is_some() && spec.on_conflict.is_none() && !once {
         if !legacy::cluster_rules(context).await?.conflict_policies {
@@ -245,8 +243,8 @@ async fn send(context: &CliContext, mut spec: Spec, once: bool) -> Result<Submit
         }
         spec.on_conflict = Some(OnConflict::RetryFailed);
     }
-    let request = SubmitRequest { jobs: vec![spec], once, ..SubmitRequest::default() };
-    let response = context.request(SubmitJobs).map_call(from_running_job).body(&request).send().await?;
+    let request = JobBatch { jobs: vec![spec], once, ..JobBatch::default() };
+    let response = context.request(SubmitJobs).map_call(from_running_job).extended_body(&request).send().await?;
     Ok(response.results.into_iter().next().unwrap_or_default())
 }
 

@@ -1,12 +1,12 @@
 //! Emulates the conflict policy `retry_failed` with up to three submissions.
 
-use raftq_api::{Field, JobId, JobStatus, Spec, SubmitOutcome, SubmitRequest, SubmitResult, endpoints::SubmitJobs};
+use raftq_api::{Field, JobBatch, JobId, JobSpec, JobStatus, SubmitOutcome, SubmitResult, endpoints::SubmitJobs};
 
 use crate::{context::CliContext, error::CliError, requests::job_json::JobJson};
 
 /// Submits a job. If a failed job holds the unique key, retries or replaces that job according to `spec`.
-pub async fn submit_or_retry(context: &CliContext, spec: &Spec) -> Result<SubmitResult, CliError> {
-    let request = SubmitRequest { jobs: vec![spec.clone()], ..SubmitRequest::default() };
+pub async fn submit_or_retry(context: &CliContext, spec: &JobSpec) -> Result<SubmitResult, CliError> {
+    let request = JobBatch { jobs: vec![spec.clone()], ..JobBatch::default() };
     let first = submit(context, &request).await?;
     let Some(holder) = first.id.filter(|_| first.existed == Some(true)) else { return Ok(first) };
     let job = read_job(context, holder).await;
@@ -14,7 +14,7 @@ pub async fn submit_or_retry(context: &CliContext, spec: &Spec) -> Result<Submit
     if job.status != JobStatus::Buried || job.rerun_on_loss == Some(false) {
         return Ok(first);
     }
-    let second = submit(context, &SubmitRequest { once: true, ..request.clone() }).await?;
+    let second = submit(context, &JobBatch { once: true, ..request.clone() }).await?;
     if second.id == Some(holder) {
         let is_retried = read_job(context, holder).await.status != JobStatus::Buried;
         return Ok(SubmitResult { outcome: is_retried.then_some(SubmitOutcome::Retried), ..second });
@@ -23,8 +23,8 @@ pub async fn submit_or_retry(context: &CliContext, spec: &Spec) -> Result<Submit
     if second.existed == Some(true) { submit(context, &request).await } else { Ok(second) }
 }
 
-async fn submit(context: &CliContext, request: &SubmitRequest) -> Result<SubmitResult, CliError> {
-    let response = context.request(SubmitJobs).body(request).send().await?;
+async fn submit(context: &CliContext, request: &JobBatch) -> Result<SubmitResult, CliError> {
+    let response = context.request(SubmitJobs).extended_body(request).send().await?;
     Ok(response.results.into_iter().next().unwrap_or_default())
 }
 

@@ -19,7 +19,7 @@ use crate::{
         lease::{release::is_canceling, stop},
         legacy,
         placement::{devices, reservation, unschedulable},
-        queue_retention, retention,
+        queue_retention, retention, start_deadline,
         submit::deferred_children,
         worker, workflow,
     },
@@ -54,8 +54,9 @@ fn run_due_work(context: &mut ApplyContext, wall_clock: WallClockTrust) {
         .run_background_task(BackgroundTask::BuryImpossible, |context| unschedulable::recheck_jobs(context, chunk))
         .unwrap_or(0);
 
-    // While the leader distrusts its wall clock, it must not start or delete jobs by that clock.
+    // While the leader distrusts its wall clock, it must not start, fail or delete jobs by that clock.
     if wall_clock == WallClockTrust::Trusted {
+        chunk -= start_deadline::expire_overdue_jobs(context, chunk);
         chunk -= queue_due_jobs(context, chunk);
         context.run_background_task(BackgroundTask::ArchiveAndDelete, |context| {
             queue_retention::apply_policies(context);

@@ -13,6 +13,7 @@ use raftq_types::{
 use crate::{
     commands::{
         admin::{fair, limit},
+        start_deadline,
         workflow::orphans,
     },
     context::{ApplyContext, authorized_job::AuthorizedJob, job_log, writer::JobRowWriter},
@@ -76,9 +77,11 @@ impl<'a> ClaimContext<'a> {
         self.has_withdrawn_jobs && !context.has_budget()
     }
 
-    /// Applies the job's postponed cancellation or hold, and returns whether it had one.
+    /// Applies the job's postponed cancellation, hold or expiry, and returns whether it had one.
     pub fn withdraw_if_due(&mut self, context: &mut ApplyContext, id: JobId) -> bool {
-        let is_withdrawn = orphans::cancel_if_due(context, id) || context.hold_if_due(id);
+        let is_withdrawn = orphans::cancel_if_due(context, id)
+            || context.hold_if_due(id)
+            || start_deadline::expire_if_due(context, id);
         self.has_withdrawn_jobs |= is_withdrawn;
         is_withdrawn
     }
@@ -115,13 +118,13 @@ impl<'a> ClaimContext<'a> {
 
 /// Returns whether a job can be prefetched. The job must need nothing but a slot. It must also be safe to rerun,
 /// because it is unknown whether the job ran if the worker is lost. A failure limit could not put a prefetched job on
-/// hold.
+/// hold, and a start deadline could not fail it.
 pub fn can_prefetch(context: &ApplyContext, id: JobId) -> bool {
     let job = context.live_job(id).expect("a ready job is live");
     let needs_only_a_slot =
         job.limits().is_empty() && job.shape.resources.is_empty() && context.state.needs(job) == Needs::default();
     let can_rerun = if context.state.rules().recalls { job.survives_loss() } else { job.policy.rerun_on_loss };
-    needs_only_a_slot && can_rerun && job.policy.max_fails.is_none()
+    needs_only_a_slot && can_rerun && job.policy.max_fails.is_none() && job.expires_at().is_none()
 }
 
 fn begin_lease(job: &mut Job, writer: &mut JobRowWriter, claim: &Claim, lease: Lease) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{OwnedSchedule, ScheduleView, Spec, hidden, hide_values};
+use raftq_api::{JobSpec, OwnedSchedule, ScheduleView, Spec, hidden, hide_values};
 use raftq_core::rows::{RowReader, TypedRows, keys};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::{
@@ -31,6 +31,7 @@ pub fn list_schedules(view: &StateView, history: &History, scope: Option<&ReadSc
         let known = state.schedules().all().iter();
         let owned = known.map(|(name, schedule)| OwnedSchedule {
             schedule: schedule_view(history, name, schedule),
+            spec: None,
             application: state.owners().of_schedule(name).cloned(),
         });
         owned.collect::<Vec<_>>()
@@ -70,27 +71,23 @@ impl ScheduleWithRows {
         is_in_scope(&*self.rows, &self.name, scope)
     }
 
-    /// Describes the schedule with its spec and upcoming runs. With `is_whole`, the spec is complete enough to redefine
-    /// the schedule.
-    pub fn describe(&self, history: &History, redaction: &Redaction, is_whole: bool) -> ScheduleView {
-        let Self { rows, name, schedule, now, .. } = self;
-        let spec = match rows.read(keys::ScheduleSpec(Arc::clone(name))) {
-            Some(spec) if redaction.applies_to(Some(&schedule.created_by)) => {
-                Some(Box::new(redact_spec(&**rows, spec, is_whole)))
-            }
-            Some(spec) => {
-                let shown = Spec::from(&*spec);
-                Some(Box::new(if is_whole { with_omitted_fields(&**rows, &spec, shown) } else { shown }))
-            }
-            None => None,
-        };
-        let notes = redefinition_note(schedule, *now).into_iter().map(Into::into).collect();
-        ScheduleView {
-            next: Some(upcoming_runs(schedule, *now)),
-            notes,
-            spec,
-            ..schedule_view(history, name, schedule)
+    /// Returns the spec of the schedule's jobs. With `is_whole`, it is complete enough to redefine the schedule.
+    pub fn spec(&self, redaction: &Redaction, is_whole: bool) -> Option<JobSpec> {
+        let spec = self.rows.read(keys::ScheduleSpec(Arc::clone(&self.name)))?;
+        let mut shown = JobSpec::of(&spec);
+        if redaction.applies_to(Some(&self.schedule.created_by)) {
+            shown.base = redact_spec(&*self.rows, spec, is_whole);
+        } else if is_whole {
+            shown.base = with_omitted_fields(&*self.rows, &spec, shown.base);
         }
+        Some(shown)
+    }
+
+    /// Describes the schedule with its upcoming runs.
+    pub fn describe(&self, history: &History) -> ScheduleView {
+        let Self { name, schedule, now, .. } = self;
+        let notes = redefinition_note(schedule, *now).into_iter().map(Into::into).collect();
+        ScheduleView { next: Some(upcoming_runs(schedule, *now)), notes, ..schedule_view(history, name, schedule) }
     }
 }
 

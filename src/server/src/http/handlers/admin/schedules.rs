@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftq_api::{
     Nothing, OwnedSchedule, PoolView, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse,
-    ScheduleRequest, ScheduleView, endpoints::ScheduleQuery, long_commands, write_environment,
+    ScheduleSpec, ScheduleView, endpoints::ScheduleQuery, long_commands, write_environment,
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
@@ -56,19 +56,21 @@ fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> Jso
         Some(_) => call.http.observe(&call.context, &call.principal, "queue"),
         None => {}
     }
-    let mut schedule = found.describe(&call.http.history, &call.redaction(), is_whole);
+    let mut schedule = found.describe(&call.http.history);
     if let Some(queue) = schedule.spec.as_deref().and_then(long_commands::queue_of) {
         let pool = view.with_state(|reading| PoolView::from(reading.state().pool()));
         let members = call.http.node.status().members.len();
         schedule.notes.extend(long_commands::warning(&queue, &pool, members).map(Into::into));
     }
     schedule.notes.extend(clock_skew::skew_warning(&call.http.node.status()).map(Into::into));
-    Ok(JsonResponse::equivalent(&OwnedSchedule { schedule, application: found.application }).at_index(found.index))
+    let spec = found.spec(&call.redaction(), is_whole).map(Box::new);
+    Ok(JsonResponse::equivalent(&OwnedSchedule { schedule, spec, application: found.application })
+        .at_index(found.index))
 }
 
 pub async fn put(
     NamePath(name): NamePath,
-    WithBody(call, request): WithBody<ScheduleRequest>,
+    WithBody(call, request): WithBody<ScheduleSpec>,
 ) -> JsonResult<ScheduleView> {
     let if_absent = request.if_absent;
     // No deploy can exist at an older level.
@@ -83,7 +85,7 @@ pub async fn put(
 }
 
 /// Converts a request, and checks its timing against the calendar.
-pub(super) fn check_definition(request: ScheduleRequest) -> Result<ScheduleDefinition, Refusal> {
+pub(super) fn check_definition(request: ScheduleSpec) -> Result<ScheduleDefinition, Refusal> {
     let mut checked = request.into_queue()?;
     if let Timing::Cron { expression, .. } = &mut checked.definition.timing {
         *expression = definition::to_stored_form(expression)?.into();

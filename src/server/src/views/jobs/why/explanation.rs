@@ -152,6 +152,7 @@ fn describe_last_attempt(parts: &JobDetails) -> Vec<String> {
         }
         None => return Vec::new(),
         Some(fail_reason::RESOURCES_IMPOSSIBLE) if !parts.job.has_failed() => return Vec::new(),
+        Some(fail_reason::EXPIRED) if attempt.number == 0 => "the job missed its start deadline".to_owned(),
         Some(fail_reason::INTERRUPTED) => "the last attempt was interrupted and did not use a retry".to_owned(),
         Some(fail_reason::LOST_CONTACT) if parts.job.is_in_doubt() => {
             "the last attempt was interrupted or lost, and the job must not run twice".to_owned()

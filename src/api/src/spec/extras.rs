@@ -1,0 +1,110 @@
+//! The job fields that [`Spec`] cannot gain because it is released, and the requests that carry them.
+
+use std::collections::BTreeMap;
+
+#[cfg(test)]
+use raftq_types::limits;
+use raftq_types::{
+    job::{self, RunPolicy},
+    refusal::Refusal,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{Spec, inline_environment::Environment};
+use crate::{
+    ScheduleDefinition, ScheduleRequest,
+    messages::{
+        extended::{Extended, extra_fields},
+        submit::encode_environment,
+    },
+};
+
+/// A spec with all of its fields.
+pub type JobSpec = Extended<Spec, SpecExtras>;
+
+/// A schedule's definition, whose `spec` is in the extra fields instead of the base.
+pub type ScheduleSpec = Extended<ScheduleRequest, ScheduledJob>;
+
+extra_fields! {
+    pub struct SpecExtras {
+        /// The start deadline. The job fails with the reason `expired` if its first op still waits for an attempt this
+        /// long after the submission.
+        ///
+        /// Requires feature level 14.
+        #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
+        pub expire_ms: Option<u64>,
+        /// Like `expire_ms`, for each op after the first. Null means that an op has no deadline.
+        pub later_expire_ms: Option<Vec<Option<u64>>>,
+    }
+}
+
+extra_fields! {
+    pub struct ScheduledJob {
+        #[cfg_attr(test, schemars(with = "Spec"))]
+        pub spec: Option<Box<JobSpec>>,
+    }
+}
+
+/// A [`crate::SubmitRequest`] whose specs have all fields.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct JobBatch {
+    pub jobs: Vec<JobSpec>,
+    #[serde(default)]
+    pub atomic: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub once: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<Environment>,
+}
+
+impl SpecExtras {
+    pub fn of(policy: &RunPolicy) -> Self {
+        let deadlines = &policy.start_deadlines_ms;
+        let last_op = deadlines.keys().next_back().filter(|op| **op > 0);
+        Self {
+            expire_ms: deadlines.get(&0).copied(),
+            later_expire_ms: last_op.map(|last| (1..=*last).map(|op| deadlines.get(&op).copied()).collect()),
+        }
+    }
+
+    fn into_deadlines(self, op_count: usize) -> Result<BTreeMap<u32, u64>, Refusal> {
+        let later = self.later_expire_ms.unwrap_or_default();
+        if later.len() >= op_count {
+            return Err(Refusal::invalid("later_expire_ms", "expected at most one entry for each op after the first"));
+        }
+
+        let deadlines = (0..).zip(std::iter::once(self.expire_ms).chain(later));
+        Ok(deadlines.filter_map(|(op, deadline_ms)| Some((op, deadline_ms?))).collect())
+    }
+}
+
+impl JobSpec {
+    pub fn of(spec: &job::Spec) -> Self {
+        Self::new(Spec::from(spec), SpecExtras::of(&spec.policy))
+    }
+
+    /// See [`Spec::into_queue`].
+    pub fn into_queue(self) -> Result<job::Spec, Refusal> {
+        let mut spec = self.base.into_queue()?;
+        spec.policy.start_deadlines_ms = self.extra.into_deadlines(spec.ops.len())?;
+        Ok(spec)
+    }
+
+    /// Checks whatever does not depend on the cluster's state.
+    pub fn check(mut self) -> Result<(), Refusal> {
+        self.base.environment.take().as_ref().map(encode_environment).transpose()?;
+        self.into_queue()?.check()
+    }
+}
+
+impl ScheduleSpec {
+    pub fn with_job(settings: ScheduleRequest, job: JobSpec) -> Self {
+        Self::new(ScheduleRequest { spec: None, ..settings }, ScheduledJob { spec: Some(Box::new(job)) })
+    }
+
+    /// See [`ScheduleRequest::into_queue`].
+    pub fn into_queue(self) -> Result<ScheduleDefinition, Refusal> {
+        self.base.define(self.extra.spec.map(|spec| *spec))
+    }
+}
