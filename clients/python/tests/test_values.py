@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Generic, Literal, NamedTuple, NewType, Optional, TypedDict, TypeVar, Union
 from uuid import UUID
 
@@ -128,6 +129,8 @@ def echo_of(client: raftq.Client, annotation: Any, seen: list[Any], **options: A
     ("annotation", "value"),
     [
         (UUID, ID),
+        (bytes, b"\xff\0"),
+        (Path, Path("reports/1.csv")),
         (UserId, ID),
         (datetime, NOON),
         (time, time(1, 2)),

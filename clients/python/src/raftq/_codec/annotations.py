@@ -11,10 +11,11 @@ import sys
 import types
 import typing
 from collections.abc import Callable, Mapping
+from pathlib import PurePath
 from typing import Any
 
 from .._introspection import own_annotations
-from .base import SCALARS, Converter, Unresolved, Untyped, enumeration, literal
+from .base import SCALARS, Converter, Unresolved, Untyped, enumeration, file_path, literal
 from .containers import Deferred, Dictionary, Field, FixedTuple, Items, Model, Nullable, OneOf, Record
 
 #: The converters that replace the type variables of a generic class or alias.
@@ -90,6 +91,8 @@ def _select(annotation: Any, namespace: dict[str, Any], variables: Variables) ->
 def _for_class(kind: Any, variables: Variables) -> Converter:  # noqa: PLR0911
     if kind in SCALARS:
         return SCALARS[kind]
+    if issubclass(kind, PurePath):
+        return file_path(kind)
     if issubclass(kind, enum.Enum):
         return enumeration(kind)
     if hasattr(kind, "model_validate_json") and hasattr(kind, "model_dump"):

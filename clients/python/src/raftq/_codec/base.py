@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import base64
 import datetime
 import decimal
 import enum
+import pathlib
 import re
 import reprlib
 import uuid
@@ -110,6 +112,10 @@ def enumeration(kind: type[enum.Enum]) -> Scalar:
     return Scalar(kind.__name__, lambda value: kind(value).value, read)
 
 
+def file_path(kind: type[pathlib.PurePath]) -> Scalar:
+    return Scalar(kind.__name__, lambda value: str(_only(value, pathlib.PurePath, str)), lambda data: kind(_only(data, str)))
+
+
 def literal(choices: tuple[Any, ...]) -> Scalar:
     def data_of(choice: Any) -> Any:
         return choice.value if isinstance(choice, enum.Enum) else choice
@@ -151,6 +157,15 @@ def _read_datetime(data: Any) -> datetime.datetime:
     return datetime.datetime.fromisoformat(_iso(data))
 
 
+def _write_bytes(value: Any) -> Any:
+    """Uses the form of a binary `body`. A job's body can also be text, which is never converted."""
+    return value if isinstance(value, str) else {"base64": base64.b64encode(_only(value, bytes, bytearray)).decode()}
+
+
+def _read_bytes(data: Any) -> Any:
+    return data if isinstance(data, (bytes, str)) else base64.b64decode(_only(data, dict).get("base64"), validate=True)
+
+
 def _plain(name: str, kind: type) -> Scalar:
     return Scalar(name, lambda value: _only(value, kind), lambda data: _only(data, kind))
 
@@ -159,6 +174,7 @@ SCALARS: dict[Any, Scalar] = {
     type(None): _plain("None", type(None)),
     bool: _plain("bool", bool),
     str: _plain("str", str),
+    bytes: Scalar("bytes", _write_bytes, _read_bytes),
     int: Scalar("int", lambda value: _only(value, int, but=bool), _read_int),
     float: Scalar("float", _number, lambda data: float(_number(data))),
     decimal.Decimal: Scalar(
