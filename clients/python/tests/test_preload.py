@@ -14,7 +14,9 @@ from test_runtime import app as app  # noqa: PLC0414  Makes the fixture availabl
 import raftq
 
 COUNT_IMPORTS = """
-import os
+import os, random, sys
+# Like the generator of NumPy, this one keeps its state in a fork.
+sys.modules["numpy.random"] = random.Random(1)
 print("imported")
 with open("imports", "a") as file:
     print(os.getpid(), file=file)
@@ -30,6 +32,11 @@ def describe():
     import random
     assert os.getsid(0) == os.getpid() == state["started in"]
     return [os.getpid(), os.getppid(), random.random()]
+
+@task
+def draw():
+    import sys
+    return sys.modules["numpy.random"].random()
 """
 
 
@@ -43,6 +50,7 @@ def test_replacements_are_forked_without_another_import(app: App, tmp_path: path
     with pytest.raises(raftq.JobFailed, match="exit code 3"):
         tasks.crash.delay().get(60)
     children, parents, numbers = zip(*(tasks.describe.delay().get(60) for _ in range(5)))
+    assert tasks.draw.delay().get(60) != tasks.draw.delay().get(60)
     app.worker.terminate()
     assert (app.worker.communicate(timeout=60)[0], app.worker.returncode) == ("imported\n", 0)
     assert len(set(children)) == len(set(numbers)) == 5

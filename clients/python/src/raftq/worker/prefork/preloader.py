@@ -50,6 +50,12 @@ def _handle(verb: str, pid: int = 0) -> int | None:
     return None
 
 
+def _reseed_numpy() -> None:
+    """Python reseeds `random` after a fork, but NumPy would draw the same numbers in every child."""
+    if "numpy.random" in sys.modules:
+        sys.modules["numpy.random"].seed()
+
+
 def main() -> None:
     """The entry point: `python -m raftq.worker.prefork.preloader FD MODULE...`."""
     number, *modules = sys.argv[1:]
@@ -70,6 +76,7 @@ def main() -> None:
         os.setsid()
         signal.signal(signal.SIGTERM, on_sigterm or signal.SIG_DFL)
         become_subreaper()
+        _reseed_numpy()
         messages, results = (Channel(inherited_socket(descriptor)) for descriptor in descriptors)
         serve(messages, results, client)
 
