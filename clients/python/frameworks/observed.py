@@ -36,6 +36,10 @@ def write_telemetry() -> None:
         "events": [item.payload.json for item in items if item.type == "event"],
         "sentry spans": [span for item in items if item.type == "span" for span in item.payload.json["items"]],
     }
+    # Version 2 sends transactions instead of spans.
+    for event in (item.payload.json for item in items if item.type == "transaction"):
+        status = event["contexts"]["trace"].get("status", "").removeprefix("internal_")
+        telemetry["sentry spans"].append({"name": event["transaction"], "status": status})
     with open(os.path.join(os.environ["TELEMETRY"], f"{os.getpid()}.json"), "w") as file:
         json.dump(telemetry, file)
 
@@ -71,7 +75,8 @@ def act(how: str) -> Any:
 
 def submit() -> None:
     """Prints the job IDs and both trace IDs. The process that is killed has no earlier telemetry to lose."""
-    with provider.get_tracer("shop").start_as_current_span("request") as span, sentry_sdk.start_span(name="request") as other:
+    start = sentry_sdk.start_transaction if sentry_sdk.VERSION.startswith("2.") else sentry_sdk.start_span
+    with provider.get_tracer("shop").start_as_current_span("request") as span, start(name="request") as other:
         jobs = {how: act.delay(how).id for how in ("kill", "raise", "snooze")}
         jobs["hang"] = act.using(timeout_s=1, grace_s=60).delay("hang").id
         keyed = act.using(idempotency_key="observed", queue="unserved")
