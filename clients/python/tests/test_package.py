@@ -16,6 +16,8 @@ from package import PACKAGE, install, run
 def test_readme_runs_as_typed(cluster: Cluster, tmp_path: pathlib.Path, kind: str) -> None:
     site = install(kind, tmp_path)
     page = (PACKAGE / "README.md").read_text()
+    assert sorted(path.name for path in site.glob("*.dist-info/licenses/*")) == ["LICENSE-APACHE", "LICENSE-MIT"]
+    assert "](." not in page, "a package index cannot resolve relative links"
     (module,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     (console,) = re.findall(r"```console\n(\$ raftq-python.*?)```", page, re.DOTALL)
     (tmp_path / "tasks.py").write_text(module.replace("127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403", cluster.servers))
