@@ -29,6 +29,7 @@ from django.utils import timezone
 import raftq
 from raftq.django import delay_on_commit, get_client
 from raftq.django.backend import RaftqBackend, with_options
+from raftq.testing import Node
 
 MANAGE = str(HERE / "shop/manage.py")
 
@@ -293,6 +294,23 @@ def test_unique_task_after_a_failure_runs_again(tasks: Any) -> None:
             result, _ = [reserve.enqueue(failures=0) for _ in range(2)]
         assert finished(result).status == TaskResultStatus.SUCCESSFUL
     assert get_client().count(unique=f"django:{result.id}") == 2
+
+
+def test_periodic_task_is_deployed_and_runs_in_the_fixture(tasks: Any) -> None:
+    client = get_client()
+    changes = client.deploy("shop", dry_run=True)
+    assert [change.name for change in changes] == ["orders.tasks.audit", "audit"]
+    with Node() as node, node.worker(client):
+        node.advance(timedelta(days=1))
+        job = client.job(1).wait(60)
+        assert (job.result, job.fields["ops"][0]["priority"]) == ("job-1", -5)
+        result = finished(tasks.audit.using(queue_name="urgent").enqueue())
+        assert result.return_value == result.id
+
+    with pytest.raises(TypeError, match="for one call"):
+        with_options(tasks.audit, cron="@daily")
+    with pytest.raises(TypeError, match="missing a required argument"):
+        with_options(cron="@daily")(tasks.read)
 
 
 def test_fetched_result_equals_the_enqueued_result(tasks: Any) -> None:

@@ -1,18 +1,19 @@
-"""Runs the examples in docs/clients/django.md, with tokens that have only the necessary roles."""
+"""Runs the examples in docs/clients/django.md on a cluster with TLS, and with tokens that have only the necessary roles."""
 
 from __future__ import annotations
 
-import os
+import pathlib
 import re
 import subprocess
 import sys
-import tempfile
 
+import django
 import pytest
 from conftest import HERE, PATIENCE_S, running
+from joined_cluster import JoinedCluster
+from local_cluster import binary
 
-from raftq.testing import Node
-
+PAGE = (HERE.parent / "django.md").read_text()
 BASE_SETTINGS = """
 SECRET_KEY = "test"
 INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "shop"]
@@ -34,45 +35,40 @@ print([welcome.get_result(result.id).return_value for result in results], remind
 """
 
 
-def test_examples_with_minimal_tokens_run(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> None:
-    tmp_path = tmp_path_factory.mktemp("project")
-    settings, tasks, exports, functions, tests = re.findall(
-        r"```python\n(.*?)```", (HERE.parent / "django.md").read_text(), re.DOTALL
-    )
-    (tmp_path / "shop").mkdir()
+def write_project(directory: pathlib.Path) -> None:
+    page = PAGE if django.VERSION >= (6,) else PAGE.replace("from django.tasks", "from django_tasks")
+    settings, tasks, exports, periodic, functions, *tests = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    (directory / "shop").mkdir()
     for name, text in {
         "settings": BASE_SETTINGS + settings,
-        "tasks": tasks,
+        "tasks": tasks + periodic,
         "exports": exports,
         "reminders": functions,
-        "tests": tests,
+        "tests": "".join(tests),
     }.items():
-        (tmp_path / f"shop/{name}.py").write_text(text)
-    # The node puts its data, and therefore its socket, in this directory.
-    data = tmp_path_factory.mktemp("node")
-    monkeypatch.setattr(tempfile, "tempdir", str(data))
-    with Node() as node:
-        (socket,) = data.glob("*/data/admin.sock")
-        admin = [os.environ["RAFTQ_BIN"], "--server", f"unix:{socket}"]
-        tokens = {
-            role: subprocess.check_output([*admin, "token", "create", role, "--role", role], text=True).strip()
-            for role in ("admin", "submit", "work")
-        }
-        subprocess.check_call([*admin, "auth", "require", "--same-user"])
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTQ_")}
-        environment.update(RAFTQ_SERVER=node.address, DJANGO_SETTINGS_MODULE="shop.settings")
-        command = ["-m", "django", "raftq_worker", "--slots", "1", "--import", "shop.reminders"]
-        with running(*command, cwd=tmp_path, env={**environment, "RAFTQ_TOKEN": tokens["work"]}):
-            environment["RAFTQ_TOKEN"] = tokens["submit"]
-            printed = subprocess.check_output([sys.executable, "-c", PROGRAM], cwd=tmp_path, env=environment, timeout=PATIENCE_S)
-    assert printed == b"['welcome, ann', 'welcome, ann'] come back, bob\n"
-    # The node has stopped, so a job that escaped from the test switch would fail the test.
-    tested = subprocess.run(
-        [sys.executable, "-m", "django", "test", "shop.tests"],
-        cwd=tmp_path,
-        env=environment,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert (tested.returncode, "Ran 1 test" in tested.stderr) == (0, True), tested.stderr
+        (directory / f"shop/{name}.py").write_text(text)
+
+
+def test_examples_with_minimal_tokens_run(tmp_path_factory: pytest.TempPathFactory) -> None:
+    project = tmp_path_factory.mktemp("project")
+    write_project(project)
+
+    def environment(role: str) -> dict[str, str]:
+        variables = {"DJANGO_SETTINGS_MODULE": "shop.settings", "RAFTQ_BIN": str(binary())}
+        return {**cluster.client_environment(cluster.token_file(role, role)), **variables}
+
+    def run(role: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+        options = {"cwd": project, "env": environment(role), "timeout": PATIENCE_S}
+        done = subprocess.run([sys.executable, *arguments], capture_output=True, text=True, check=False, **options)
+        assert done.returncode == 0, done.stderr
+        return done
+
+    ((deploy, changes),) = re.findall(r"raftq-python (deploy .*?)\n(.*?)```", PAGE, re.DOTALL)
+    worker = ["-m", "django", "raftq_worker", "--slots", "1", "--import", "shop.reminders"]
+    with JoinedCluster(tmp_path_factory.mktemp("cluster"), 1) as cluster, running(*worker, cwd=project, env=environment("work")):
+        assert run("submit", "-c", PROGRAM).stdout == "['welcome, ann', 'welcome, ann'] come back, bob\n"
+        assert run("operate", "-m", "raftq", *deploy.split()).stdout == changes
+        assert run("operate", "-m", "raftq", *deploy.split(), "shop.tasks").stdout == changes.replace("create   ", "unchanged")
+
+    # The cluster has stopped, so a job that escaped from the test switch or the fixture would fail its test.
+    assert "Ran 2 tests" in run("submit", "-m", "django", "test", "shop.tests").stderr

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pathlib
 import socket
 import sysconfig
+from datetime import timedelta
 
 import pytest
 from conftest import Run, eventually
@@ -27,7 +28,7 @@ def report():
 
 
 def test_deploy_changes_limits_and_prunes_and_old_worker_does_not_undo_it(
-    run: Run, client: raftq.Client, tmp_path: pathlib.Path
+    run: Run, client: raftq.Client, tmp_path: pathlib.Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     def deploy(module: str, options: str, *flags: str) -> list[str]:
         (tmp_path / f"{module}.py").write_text(MODULE.format(name="deployed", options=options, result=None))
@@ -45,11 +46,52 @@ def test_deploy_changes_limits_and_prunes_and_old_worker_does_not_undo_it(
     assert deploy("second", second, "--prune", "--dry-run") == ["remove schedule deployed", "update limit deployed"]
     assert [change.action for change in client.deploy("shop", limits={"deployed": 2})] == ["obsolete", "update"]
     assert schedules() == ["deployed"]
-    assert [change.action for change in client.deploy("shop", prune=True)] == ["remove", "remove"]
+    assert [change.action for change in client.deploy("shop", prune=True)] == ["obsolete", "obsolete"]
+    assert "it has loaded no functions" in caplog.text
+    assert [change.action for change in client.deploy("shop", prune=True, force=True)] == ["remove", "remove"]
 
     client.task("deployed", queue="deployed", cron="@yearly")(lambda: None)
     sync_schedules(client, client.functions.schedules, lambda _: True)
     assert schedules() == []
+    assert "a deploy has removed its schedule" in caplog.text
+
+
+def test_deploy_after_a_failed_import_prunes_only_with_force(run: Run, client: raftq.Client, tmp_path: pathlib.Path) -> None:
+    client.deploy("partial", limits={"partial": 1})
+    (tmp_path / "store").mkdir()
+    (tmp_path / "store/__init__.py").write_text("from . import working")
+    (tmp_path / "store/working.py").write_text(MODULE.format(name="working", options="", result=None))
+    (tmp_path / "store/broken.py").write_text("@missing.task\ndef report(): ...")
+    (tmp_path / "empty.py").write_text("import raftq\nclient = raftq.Client()")
+
+    for arguments, action in ((["store"], "obsolete"), (["empty", "--force"], "remove")):
+        output, errors = run("-m", "raftq", "deploy", *arguments, "--app", "partial", "--prune").communicate(timeout=60)
+        assert output.split() == [action, "limit", "partial"], errors
+
+
+def test_deploy_declares_queue_settings(client: raftq.Client, queue: str) -> None:
+    with raftq.Client(client.servers, queue_settings={queue: {"fair": True, "delete_after_ms": timedelta(days=1)}}) as own:
+        changes = [change for dry_run in (True, False, False) for change in own.deploy("queues", dry_run=dry_run)]
+    assert changes == [("queue", queue, action) for action in ("update", "update", "unchanged")]
+    (listed,) = [one for one in client.queues() if one["name"] == queue]
+    assert (listed["fair"], listed["retention"]["delete_after_ms"]) == (True, 86_400_000)
+
+
+def test_defaults_apply_unless_a_function_or_a_call_overrides_them() -> None:
+    client = raftq.Client("127.0.0.1:1", defaults={"queue": "shop", "retries": 3, "time_zone": "Asia/Tokyo"})
+    plain = client.task("plain")(lambda: None)
+    periodic = client.task("periodic", retries=0, cron="@daily")(lambda: None)
+    assert plain.options == {"queue": "shop", "retries": 3}
+    assert plain.using(retries=1).options == {"queue": "shop", "retries": 1}
+    assert periodic.options == {"queue": "shop", "retries": 0, "cron": "@daily", "time_zone": "Asia/Tokyo"}
+    with pytest.raises(TypeError, match="the same unique"):
+        raftq.Client("127.0.0.1:1", defaults={"unique": "key"})
+
+
+def test_name_as_keyword_warns_at_the_decorator() -> None:
+    with pytest.warns(UserWarning, match="by position") as warned:
+        raftq.Client("127.0.0.1:1").task(name="shop.send")
+    assert [warning.filename for warning in warned] == [__file__]
 
 
 def test_deploy_of_two_rates_for_one_limit_is_rejected() -> None:
@@ -63,21 +105,25 @@ def test_deploy_of_two_rates_for_one_limit_is_rejected() -> None:
 def test_dev_starts_node_and_worker_and_reloads(run: Run, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFTQ_BIN", str(binary()))
     module = tmp_path / "developed.py"
-    module.write_text(MODULE.format(name="developed", options="", result="first"))
+    module.write_text(MODULE.format(name="developed", options='cron="@yearly"', result="first"))
     address = _reserve_address()
-    dev = run("-m", "raftq", "dev", "developed", "--api", address, "--slots", "1")
+    dev = run("-m", "raftq", "dev", "developed", "--api", address, "--slots", "1", "--ready-file", "ready")
     try:
         assert dev.stdout is not None
         assert dev.stdout.readline() == f"The web UI is at http://{address}/\n"
         client = raftq.Client(address)
         report = client.task("developed", queue="developed")(lambda: "")
         assert report.delay().get(60) == "first"
+        eventually(lambda: [schedule.get("application") for schedule in client.schedules()] == ["dev"], 60)
+        assert (tmp_path / "ready").exists()
         module.write_text(MODULE.format(name="developed", options="", result="the second"))
         eventually(lambda: report.delay().get(60) == "the second", 60)
+        eventually(lambda: not client.schedules(), 60)
         assert "pass another with --api" in run("-m", "raftq", "dev", "developed", "--api", address).communicate(timeout=60)[1]
     finally:
         dev.terminate()
     assert dev.wait(60) == 0
+    assert not (tmp_path / "ready").exists()
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", int(address.rpartition(":")[2])))
 

@@ -56,6 +56,31 @@ def test_worker_runs_functions_of_redirected_client(mock: Mock) -> None:
     assert (seen, mock.requests, client.servers, client.token) == (["up", "down"], [], mock.address, "secret")
 
 
+def test_attached_node_starts_each_test_empty_and_runs_schedules(monkeypatch: pytest.MonkeyPatch) -> None:
+    application = raftq.Client("127.0.0.1:1")
+    application.task("report", queue="reports", every_ms=86_400_000, limits=["reports:1/d"])(lambda: "done")
+    with Node(binary()) as shared:
+        monkeypatch.setenv("RAFTQ_TEST_SERVER", shared.address)
+        for _ in range(2):
+            with Node() as node, node.worker(application) as client:
+                assert (node.address, client.count(archived=True)) == (shared.address, 0)
+                node.advance(86_400)
+                assert [job.wait(60).archive().result for job in client.jobs()] == ["done"]
+
+                running = client.submit(kind="abandoned")
+                client.submit(kind="abandoned", depends=[[running.id, ["success"]]])
+                client.enter_worker("dead")
+                client.request("POST", "/v1/claim", {"worker": {"id": "dead"}, "ids": [running.id], "start": True})
+                client.pause("reports")
+
+
+def test_attach_without_test_clock_changes_nothing(client: raftq.Client, queue: str) -> None:
+    job = client.submit(queue=queue, kind="kept")
+    with pytest.raises(raftq.Conflict, match="test"), Node(address=client.servers.split(",")[0]):
+        pass
+    assert job.refresh().status == "queued"
+
+
 def test_killed_test_process_leaves_no_node_and_no_data(tmp_path: pathlib.Path) -> None:
     program = (
         "import os, raftq.testing\nwith raftq.testing.Node() as node: print(node.address, flush=True); os.kill(os.getpid(), 9)"

@@ -9,13 +9,14 @@ import sys
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
 
 from . import _commands
 from ._transport.contact import CONTACT_TIMEOUT_S
 from .client import Client
 from .errors import ApiError
 from .functions.loader import LoadError, load
-from .functions.schedules import sync_in_background
+from .functions.startup import started
 from .worker import Worker, log_setup, orphan_reaper
 from .worker.gpus import device_ids
 from .worker.lifespan import SHUTDOWN_S
@@ -39,16 +40,20 @@ def main(arguments: list[str] | None = None) -> int:
     dev = commands.add_parser(
         "dev", help="run a temporary node, and a worker that reloads on changes", epilog="Also accepts the options of `worker`."
     )
-    deploy = commands.add_parser("deploy", help="declare the schedules and limits of the modules' functions")
+    deploy = commands.add_parser("deploy", help="declare the application's schedules, limits and queue settings")
+    count = "*" if os.environ.get("DJANGO_SETTINGS_MODULE") else "+"
     for command in (worker, dev, deploy):
-        command.add_argument("modules", nargs="+", metavar="MODULE", help="a module to import, such as my.module")
+        command.add_argument("modules", nargs=count, metavar="MODULE", help="a module to import (default: the Django project)")
     _add_worker_options(worker)
     dev.add_argument(
         "--api", default=_commands.DEV_ADDRESS, metavar="HOST:PORT", help="the node's address (default: %(default)s)"
     )
     deploy.add_argument("--app", required=True, metavar="NAME", help="the application that owns the schedules and limits")
     deploy.add_argument("--prune", action="store_true", help="remove what the application no longer declares")
+    deploy.add_argument("--force", action="store_true", help="prune even if no function was loaded, or an import failed")
     deploy.add_argument("--dry-run", action="store_true", help="list the changes without making them")
+    # The address of the node that `dev` has started.
+    deploy.add_argument("--only-at", help=argparse.SUPPRESS)
     args, worker_options = parser.parse_known_args(arguments)
     if args.command == "dev":
         _check_arguments(parser, worker.parse_args([*args.modules, *worker_options]))
@@ -100,6 +105,7 @@ def _add_worker_options(worker: argparse.ArgumentParser) -> None:
         metavar="SECONDS",
         help="log an error after this long without a response from the cluster (default: %(default)g)",
     )
+    worker.add_argument("--ready-file", type=_ready_file, metavar="PATH", help="create this file once the worker can claim jobs")
     worker.add_argument("--reload", action="store_true", help="restart when a Python file changes (for development)")
     # Marks the process that `--reload` starts.
     worker.add_argument("--loaded", action="store_true", help=argparse.SUPPRESS)
@@ -122,7 +128,7 @@ def _work(parser: argparse.ArgumentParser, args: argparse.Namespace, arguments: 
         if arguments is None:
             orphan_reaper.reexec_with_marker(sys.argv[1:])
             orphan_reaper.watch()
-        return _run_in_threads(args)
+        return _run_in_threads(args, arguments)
     except LoadError as error:
         parser.error(str(error))
     except ApiError as error:
@@ -154,15 +160,15 @@ def _run_in_processes(args: argparse.Namespace) -> int:
     with closing(pool):
         found = pool.found
         client = Client(**found["client"])
-        with _worker(client, args, found["queues"], found["kinds"], in_processes=True) as worker:
-            sync_in_background(client, found["schedules"], worker.await_capability)
+        worker = _worker(client, args, found["queues"], found["kinds"], in_processes=True)
+        with started(client, worker, found["schedules"], args.ready_file):
             Dispatcher(pool, worker).run()
             worker.check()
     return 0
 
 
-def _run_in_threads(args: argparse.Namespace) -> int:
-    with _warning_if_slow(args.modules):
+def _run_in_threads(args: argparse.Namespace, arguments: list[str] | None = None) -> int:
+    with _warning_if_slow(args.modules), _restarting_for_gevent(sys.argv[1:] if arguments is None else arguments):
         client = load(args.modules)
     log_setup.set_default_levels()
     functions = client.functions
@@ -182,8 +188,7 @@ def _run_in_threads(args: argparse.Namespace) -> int:
             log.exception("cannot start a lifespan hook")
             raise LoadError(f"cannot start a lifespan hook: {error!r}") from None
         stack.callback(shutdown_limit.start)
-        stack.enter_context(worker)
-        sync_in_background(client, functions.schedules, worker.await_capability)
+        stack.enter_context(started(client, worker, functions.schedules, args.ready_file))
         worker.run(functions.run_in_thread)
     return 1 if functions.lifespan.is_aborted else 0
 
@@ -195,13 +200,33 @@ def _warning_if_slow(modules: list[str]) -> Iterator[None]:
         "still loading %s after %g s, so this worker runs no jobs yet; "
         'if a module waits for a job when it is imported, move that code under `if __name__ == "__main__":`'
     )
-    timer = threading.Timer(_SLOW_LOAD_S, log.warning, (message, ", ".join(modules), _SLOW_LOAD_S))
+    timer = threading.Timer(_SLOW_LOAD_S, log.warning, (message, _describe(modules), _SLOW_LOAD_S))
     timer.daemon = True
     timer.start()
     try:
         yield
     finally:
         timer.cancel()
+
+
+@contextmanager
+def _restarting_for_gevent(arguments: list[str]) -> Iterator[None]:
+    """Starts over if the block patches threads with gevent, which works only before this package creates its locks and queues."""
+    was_patched = _has_gevent_threads()
+    try:
+        yield
+    finally:
+        if _has_gevent_threads() and not was_patched:
+            os.execv(sys.executable, [sys.executable, "-m", "gevent.monkey", "--module", "raftq", *arguments])  # noqa: S606
+
+
+def _has_gevent_threads() -> bool:
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched("threading"))
+
+
+def _describe(modules: list[str]) -> str:
+    return ", ".join(modules) or "the Django project"
 
 
 def _abandon_shutdown() -> None:
@@ -214,7 +239,7 @@ def _worker(
 ) -> Worker:
     if args.queue:
         queues = args.queue.split(",")
-    log.info("running the functions of %s from the queues %s", ", ".join(args.modules), ", ".join(queues))
+    log.info("running the functions of %s from the queues %s", _describe(args.modules), ", ".join(queues))
     return Worker(
         client,
         queues,
@@ -230,6 +255,19 @@ def _worker(
         history_cache_mb=args.history_cache,
         contact_timeout=args.contact_timeout,
     )
+
+
+def _ready_file(text: str) -> Path:
+    """Checks that the file can be created, and removes the file of a worker that was killed."""
+    path = Path(text).absolute()
+    try:
+        path.touch()
+        if not path.is_file() or path.stat().st_size:
+            raise argparse.ArgumentTypeError(f"cannot use {text}: it exists and is not an empty file")
+        path.unlink()
+    except OSError as error:
+        raise argparse.ArgumentTypeError(f"cannot create {text}: {error.strerror}") from None
+    return path
 
 
 def _gpus(text: str) -> list[str]:

@@ -7,11 +7,13 @@ import logging
 import os
 import socket
 import sys
+from contextlib import nullcontext
 
 from ._transport.nodes import authority
 from ._transport.resolver import address
+from .client import Client
 from .errors import Error
-from .functions.loader import LoadError, load
+from .functions.loader import LoadError, NoFunctions, load
 from .testing import Node
 from .worker import log_setup
 from .worker.prefork import autoreload
@@ -26,7 +28,7 @@ class DevNode(Node):
     """A temporary node at a given address."""
 
     def __init__(self, api: str) -> None:
-        super().__init__()
+        super().__init__(address="")
         self._api = authority(api)
 
     def _choose_address(self) -> str:
@@ -41,7 +43,7 @@ class DevNode(Node):
 
 
 def dev(args: argparse.Namespace, worker_options: list[str]) -> int:
-    """Runs a node, and a worker that restarts after each change, until the worker is stopped."""
+    """Runs a node and a worker until the worker is stopped. Each change restarts the worker and deploys again."""
     logging.basicConfig(level=logging.INFO, format=log_setup.FORMAT)
     try:
         with DevNode(args.api) as node:
@@ -52,24 +54,40 @@ def dev(args: argparse.Namespace, worker_options: list[str]) -> int:
             if args.api != DEV_ADDRESS:
                 _say(f"To submit jobs, set RAFTQ_SERVER={node.address}")
             _say("Press Ctrl-C to stop. The node's jobs are then deleted.")
-            return autoreload.run([sys.executable, "-m", "raftq", "worker", *args.modules, *worker_options])
+
+            program = [sys.executable, "-m", "raftq"]
+            redeploy = [*program, "deploy", *args.modules, "--app", "dev", "--prune", "--force", "--only-at", node.address]
+            return autoreload.run([*program, "worker", *args.modules, *worker_options], redeploy)
     except (OSError, RuntimeError, ValueError) as error:
         return _fail(error)
 
 
 def deploy(args: argparse.Namespace) -> int:
-    """Prints one line for each schedule and limit."""
+    """Prints one line for each schedule, limit and queue."""
     try:
-        changes = load(args.modules).deploy(args.app, prune=args.prune, dry_run=args.dry_run)
+        client = _client_to_deploy(args)
+        # The application might name a real cluster in its code, which `dev` must never prune.
+        with client._redirected(args.only_at) if args.only_at else nullcontext():  # noqa: SLF001
+            changes = client.deploy(args.app, prune=args.prune, force=args.force, dry_run=args.dry_run)
     except (Error, LoadError, ValueError) as error:
         return _fail(error)
     for change in changes:
         _say(f"{change.action:<9}  {change.type:<8}  {change.name}")
     if any(change.action == "obsolete" for change in changes):
-        sys.stderr.write("The obsolete entries stay in effect. To remove them, add --prune.\n")
+        sys.stderr.write(f"The obsolete entries stay in effect. To remove them, add {'--force' if args.prune else '--prune'}.\n")
     if args.dry_run:
         sys.stderr.write("This was a dry run, so nothing has changed.\n")
     return 0
+
+
+def _client_to_deploy(args: argparse.Namespace) -> Client:
+    try:
+        return load(args.modules)
+    except NoFunctions as error:
+        clients = {candidate for candidate in error.candidates if isinstance(candidate, Client)}
+        if not args.force or len(clients) != 1:
+            raise
+        return clients.pop()
 
 
 def _say(line: str) -> None:

@@ -189,6 +189,7 @@ RELOCATED = {
     "raftq.__main__.Function": "raftq.functions.Function",
     "raftq.__main__.KIND": "raftq.functions.routing.GENERIC_KIND",
     "raftq.__main__._clients": "raftq.functions.loader._clients",
+    "raftq.__main__.define": "raftq.functions.schedules.sync_in_background",
     "raftq._transport.credentials._version": "raftq._transport.tls.file_version",
     "raftq._transport.nodes.address": "raftq._transport.resolver.address",
     "raftq.aio.CONNECT_S": "raftq._transport.connection.CONNECT_S",

@@ -29,6 +29,7 @@ from ._waiting import SharedWaiter
 from .errors import ApiError, Error, NotFound
 from .events import EventStream
 from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pending
+from .functions.application import Application, QueueSettings
 from .functions.chain import build_chain
 from .functions.deploy import Change, DeployOptions, deploy
 from .group import Group, JobArray, array_specs
@@ -61,6 +62,7 @@ class Client(BlockingTransport, PicklableClient):
     The API token comes from `token` or `token_file`, then from `RAFTQ_TOKEN_FILE`, then from `RAFTQ_TOKEN`.
 
     `encode` converts function arguments and results that are not JSON-serializable, for example `encode=str`.
+    `defaults` contains options for all functions, and `queue_settings` is what `deploy` declares for each queue.
     """
 
     def __init__(
@@ -73,13 +75,15 @@ class Client(BlockingTransport, PicklableClient):
         user: str | None = None,
         timeout: float = 10,
         encode: Callable[[Any], Any] | None = None,
+        defaults: FunctionOptions | None = None,
+        queue_settings: Mapping[str, QueueSettings] | None = None,
     ) -> None:
         BlockingTransport.__init__(self, NodeSelector(servers, ca, Credentials(token, token_file)), user, timeout)
         PicklableClient.__init__(self, self._nodes.given, ca, token, token_file, user, timeout)
         self._hooks = SubmitHooks()
         self._batcher = ThreadBatcher(self.call)
         self._waiter = SharedWaiter(self.session)
-        self.functions = FunctionRegistry(self, encode)
+        self.functions = FunctionRegistry(self, encode, Application(defaults, queue_settings))
 
     def _forget_parent(self) -> None:
         """Also discards the calls that the parent process has queued."""
@@ -162,7 +166,7 @@ class Client(BlockingTransport, PicklableClient):
         return Worker(self, queues, kinds, slots, lease=lease, grace=grace, name=name, gpus=gpus, resources=resources, **options)
 
     def deploy(self, application: str, **options: Unpack[DeployOptions]) -> list[Change]:
-        """Makes the schedules and limits of this client's functions those of `application`, in one step."""
+        """Declares this client's schedules, limits and queue settings for `application`, in one step."""
         return deploy(self, application, options)
 
     @overload
@@ -179,9 +183,7 @@ class Client(BlockingTransport, PicklableClient):
 
         With `kind`, the function serves the jobs of that kind from any language, and receives a job's payload as its argument.
         """
-        if callable(name):
-            return self.functions.decorator(None, options)(name)
-        return self.functions.decorator(name, options)
+        return self.functions.decorator(None, options)(name) if callable(name) else self.functions.decorator(name, options)
 
     def chain(self, first: Mapping[str, Any] | Function[[], Any], *others: Function[..., Any]) -> Pending[Any]:
         """Submits one job that calls functions in sequence, for example `client.chain(fetch.spec(url), parse, store)`.
@@ -197,11 +199,8 @@ class Client(BlockingTransport, PicklableClient):
 
             @client.around
             def connections(task):
-                connect()
-                try:
+                with database.connection():
                     yield
-                finally:
-                    disconnect()
 
         If the function raises an exception, the exception is raised at the `yield`. The hook can be an `async def`.
         """

@@ -85,6 +85,12 @@ async def hang_once(context: TaskContext) -> None:
         await asyncio.Event().wait()
 
 
+@with_options(every_ms=86_400_000, limits=["audit:1"])
+@task(takes_context=True, priority=5)
+def audit(context: TaskContext) -> str:
+    return context.task_result.id
+
+
 @task
 def return_a_set() -> set[int]:
     return {1}

@@ -3,7 +3,7 @@
     INSTALLED_APPS = [..., "raftq.django"]
     TASKS = {"default": {"BACKEND": "raftq.django.backend.RaftqBackend"}}
 
-Only the backend requires Django 6. The other parts also work with the functions of `@client.task` in Django 5.2.
+In Django 5.2, the backend requires `django-tasks`. The other parts also work with the functions of `@client.task` alone.
 """
 
 from ._commit import delay_on_commit

@@ -6,12 +6,34 @@ A connection belongs to a thread. Synchronous code uses the job's thread, and th
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
+from functools import cache, partial
 
 from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from django.db import close_old_connections, connections, reset_queries
 
+from ..client import Client
 from ..worker.failures import Failure
 from ..worker.task import Task
+
+
+@cache
+def manage_connections(client: Client) -> None:
+    """Makes the client's workers clean up around each job. Further calls change nothing."""
+    client.lifespan(partial(_cleaning_up, client))
+
+
+def _cleaning_up(client: Client) -> Iterator[None]:
+    """Adds the cleanup outside all other middleware and hooks, which can also use the database."""
+    if client.fake_cluster is not None:  # The fake runs jobs with the connection of the test's own transaction.
+        yield
+        return
+
+    pipeline = client.functions.pipeline
+    hooks = client.functions.failure_hooks.hooks
+    hooks[:] = [clean_up_around_hooks, *hooks, clean_up_around_hooks]
+    with pipeline.surrounded_by(clean_up_orm_thread), pipeline.surrounded_by(clean_up_job_thread):
+        yield
+    hooks[:] = [hook for hook in hooks if hook is not clean_up_around_hooks]
 
 
 def clean_up_job_thread(_: Task) -> Iterator[None]:

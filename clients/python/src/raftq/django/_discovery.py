@@ -25,13 +25,29 @@ def import_project(modules: Iterable[str] = ()) -> None:
     _record_tasks_of_other_backends()
 
 
+def raftq_backends() -> dict[str, Any]:
+    """Returns the backends of the `TASKS` setting that are raftq's, by alias."""
+    try:
+        from ._tasks_api import task_backends  # noqa: PLC0415  In Django 5.2, a project can use only raftq's own functions.
+    except ImportError:
+        return {}
+    from .backend import RaftqBackend  # noqa: PLC0415
+
+    backends = {alias: task_backends[alias] for alias in getattr(settings, "TASKS", {})}
+    return {alias: backend for alias, backend in backends.items() if isinstance(backend, RaftqBackend)}
+
+
+def as_declared(task: Any) -> Any:
+    """Returns the task as its module exports it. The backend sees a new task before `@with_options` has added its options."""
+    exported = getattr(sys.modules.get(task.func.__module__), task.name, None)
+    return exported if hasattr(exported, "job_options") and getattr(exported, "func", None) is task.func else task
+
+
 def _record_tasks_of_other_backends() -> None:
     """Django notifies only a task's default backend of its definition, but `using(backend=...)` can send any task to raftq."""
-    if "django.tasks" not in sys.modules:
-        return
-    task_class = sys.modules["django.tasks"].Task
+    task_classes = tuple(sys.modules[name].Task for name in ("django.tasks.base", "django_tasks.base") if name in sys.modules)
     # `isinstance` would evaluate lazy objects.
     for module in [module for module in list(sys.modules.values()) if type(module) is ModuleType]:
         for value in list(vars(module).values()):
-            if issubclass(type(value), task_class):
+            if issubclass(type(value), task_classes):
                 defined_tasks.setdefault(value.module_path, value)

@@ -2,27 +2,27 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from django.tasks import TaskContext, TaskResultStatus, task_backends
-from django.tasks.signals import task_finished, task_started
 from django.utils import timezone
-from django.utils.json import normalize_json
 
 from ..client import Client
 from ..errors import Error
+from ..functions.routing import is_function_kind
 from ..worker.failures import Failure
 from ..worker.signals import Stopped
 from ..worker.task import Fail, Task, as_fail
-from ._discovery import defined_tasks
+from ._discovery import as_declared, defined_tasks
 from ._limits import check_result, is_valid_queue
 from ._results import task_error, to_datetime, update, update_from_job
+from ._tasks_api import TaskContext, TaskResultStatus, normalize_json, signals, task_backends
 
 #: The running job and its `TaskResult`.
 _running: ContextVar[tuple[Task, Any]] = ContextVar("running")
@@ -30,29 +30,36 @@ _running: ContextVar[tuple[Task, Any]] = ContextVar("running")
 _signaling_clients: set[Client] = set()
 
 
-def register_tasks(client: Client, alias: str) -> None:
-    """Registers every task, whatever its default backend is, because `using(backend=...)` can send any task to `alias`."""
-    queues = task_backends[alias].queues
-    for task in list(defined_tasks.values()):
-        # The worker must not serve the queues of another backend.
-        is_served = task.queue_name in queues if queues else is_valid_queue(task.queue_name)
-        _register(client, task, task.queue_name if is_served else min(queues, default="default"))
-    _send_signals(client, alias)
+def register_tasks(client: Client, backend: Any, tasks: Iterable[Any]) -> None:
+    """Registers each task as a function, whatever its default backend is, because `using(backend=...)` can change that."""
+    for task in tasks:
+        if not client.functions.knows({"function": task.module_path}):
+            client.task(task.module_path, **_function_options(backend, as_declared(task)))(_body_of(task))
+    _send_signals(client, backend.alias)
 
 
-def register_for_test(client: Client, task: Any) -> None:
-    """Lets the in-memory fake run a task that is being enqueued."""
-    if not client.functions.knows({"function": task.module_path}):
-        _register(client, task, task.queue_name)
-    _send_signals(client, task.backend)
+def _function_options(backend: Any, task: Any) -> dict[str, Any]:
+    # The worker must not serve the queues of another backend.
+    is_served = task.queue_name in backend.queues if backend.queues else is_valid_queue(task.queue_name)
+    queue = task.queue_name if is_served else min(backend.queues, default="default")
+    if task.backend != backend.alias:  # The task's schedule and limits belong to its own backend.
+        return {"queue": queue}
+
+    declared = backend._options_of(task)  # noqa: SLF001  The method is private to this package.
+    # Only `enqueue` can turn a unique key into the ID of a result.
+    options = {name: value for name, value in declared.items() if name not in ("unique", "on_conflict")}
+    return {**options, "queue": queue, "priority": -int(task.priority)}
 
 
-def _register(client: Client, task: Any, queue: str) -> None:
-    # The worker awaits a returned coroutine, so this function serves both kinds of task.
-    @client.task(task.module_path, queue=queue)
+def _body_of(task: Any) -> Callable[..., Any]:
     def run(*args: Any, **kwargs: Any) -> Any:
         context = [TaskContext(task_result=_running.get()[1])] if task.takes_context else []
         return task.func(*context, *args, **kwargs)
+
+    async def run_async(*args: Any, **kwargs: Any) -> Any:
+        return await run(*args, **kwargs)
+
+    return run_async if inspect.iscoroutinefunction(task.func) else run
 
 
 def _send_signals(client: Client, alias: str) -> None:
@@ -72,18 +79,23 @@ def _send_signals(client: Client, alias: str) -> None:
 
 
 def _is_django_task(job: Task) -> bool:
-    return job.title in defined_tasks and "django" in job.args
+    return job.title in defined_tasks and is_function_kind(job.kind)
+
+
+def _call_of(job: Task) -> dict[str, Any]:
+    """Completes a call that `enqueue` did not submit, such as a periodic one. `get_result` rejects its guessable ID."""
+    return {"args": [], "kwargs": {}, "django": {"id": f"job-{job.id}", "run_after": None}, **job.args}
 
 
 def _result_name(job: Task) -> str | None:
-    return f"result {job.args['django']['id']}" if _is_django_task(job) else None
+    return f"result {_call_of(job)['django']['id']}" if _is_django_task(job) else None
 
 
 def _report_start_and_success(client: Client, backend: Any, job: Task) -> Iterator[None]:
     job.reporting.qualifies_reasons = True  # Django imports the class of a failed task's exception.
     result = _running_result(client, backend, job)
     _running.set((job, result))
-    task_started.send(type(backend), task_result=result)
+    signals.task_started.send(type(backend), task_result=result)
     try:
         yield
     except Stopped:
@@ -110,7 +122,7 @@ def _report_failure(client: Client, alias: str, failure: Failure) -> None:
 
 
 def _running_result(client: Client, backend: Any, job: Task) -> Any:
-    result = backend._restore_result(job.args, job.job)  # noqa: SLF001  The method is private to this package.
+    result = backend._restore_result(_call_of(job), job.job)  # noqa: SLF001  The method is private to this package.
     # A claim lacks the earlier attempts. The task can run without them, and a token with only the role `work` can't read them.
     if job.attempt > 1:
         with suppress(Error):
@@ -144,4 +156,4 @@ def _return_value(client: Client, job: Task) -> Any:
 def _finish(backend: Any, result: Any, status: Any) -> None:
     update(result, status=status, finished_at=timezone.now())
     # The work is done, so a broken receiver must not change the outcome. Django logs the receiver's error.
-    task_finished.send_robust(type(backend), task_result=result)
+    signals.task_finished.send_robust(type(backend), task_result=result)

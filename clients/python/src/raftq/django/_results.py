@@ -7,11 +7,10 @@ from datetime import datetime, timezone
 from typing import Any
 
 from django.conf import settings
-from django.tasks import TaskResult, TaskResultStatus
-from django.tasks.base import TaskError
 from django.utils import timezone as django_timezone
 
 from ..client import Job
+from ._tasks_api import TaskError, TaskResult, TaskResultStatus
 
 #: Represents a failure without an exception, such as a time limit, a lost worker or a cancellation.
 GENERIC_ERROR = "raftq.JobFailed"

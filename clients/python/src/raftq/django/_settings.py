@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
 from django.conf import settings
@@ -12,7 +13,7 @@ from ..client import Client
 from ..functions import options as function_options
 
 #: Each option is the `Client` argument of the same name in lowercase.
-CLIENT_OPTIONS = ("SERVERS", "CA", "TOKEN", "TOKEN_FILE", "USER", "TIMEOUT")
+CLIENT_OPTIONS = ("SERVERS", "CA", "TOKEN", "TOKEN_FILE", "USER", "TIMEOUT", "DEFAULTS", "QUEUE_SETTINGS")
 OPTIONS = (*CLIENT_OPTIONS, "JOB", "ENQUEUE_ON_COMMIT")
 #: The job fields that are the same for every task. Django's own API sets the queue, the priority and the start time.
 JOB_OPTIONS = (
@@ -56,11 +57,12 @@ def parse_options(alias: str, options: Mapping[str, Any]) -> BackendOptions:
     try:
         reject_unknown(options, OPTIONS)
         reject_unknown(options.get("JOB", {}), JOB_OPTIONS)
-        job = function_options.validate(options.get("JOB", {}))
+        defaults = {name: value for name, value in dict(options.get("DEFAULTS", {})).items() if name in TASK_OPTIONS}
+        job = function_options.validate({**defaults, **options.get("JOB", {})})
         arguments = {name.lower(): options[name] for name in CLIENT_OPTIONS if name in options}
         # The key includes the arguments, because tests can override the settings.
         key = (alias, repr(arguments))
-        client = _clients.get(key) or _clients.setdefault(key, Client(**arguments))
+        client = _clients.get(key) or _clients.setdefault(key, _new_client(alias, arguments))
     except (TypeError, ValueError) as error:
         raise ImproperlyConfigured(f"invalid TASKS[{alias!r}]['OPTIONS']: {error}") from None
     return BackendOptions(client, job, bool(options.get("ENQUEUE_ON_COMMIT", True)))
@@ -70,3 +72,15 @@ def reject_unknown(options: Mapping[str, Any], known: tuple[str, ...]) -> None:
     for name in options:
         if name not in known:
             raise ValueError(f"unknown option {name!r}: expected one of {', '.join(known)}")
+
+
+def _new_client(alias: str, arguments: Mapping[str, Any]) -> Client:
+    client = Client(**arguments)
+    client.functions.application.discover = partial(_discover, alias)
+    return client
+
+
+def _discover(alias: str) -> None:
+    from ._startup import Project  # noqa: PLC0415  That module imports this one.
+
+    Project(alias, [], []).register_all()

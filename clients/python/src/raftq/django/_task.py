@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import dataclasses
+import inspect
 from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from django.tasks import Task
-
 from ..functions import options as function_options
+from ..functions.schedules import FIELDS as SCHEDULE_OPTIONS
 from ._settings import TASK_OPTIONS, reject_unknown
+from ._tasks_api import Task
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -32,11 +33,23 @@ def with_options(task: Any = None, /, **options: Any) -> Any:
 
     Raises `ValueError` or `TypeError` if an option is unknown or invalid.
     """
-    reject_unknown(options, TASK_OPTIONS)
+    reject_unknown(options, (*TASK_OPTIONS, *SCHEDULE_OPTIONS))
     validated = function_options.validate(options)
     if task is None:
-        return partial(with_options, **options)
+        return partial(_copy_with, validated)
+    for name in sorted(validated.keys() & SCHEDULE_OPTIONS):
+        raise TypeError(f"cannot set {name} for one call: put @with_options({name}=...) above @task")
+    return _copy_with(validated, task)
+
+
+def _copy_with(options: Mapping[str, Any], task: Any) -> Any:
     if not isinstance(task, Task):
         raise TypeError(f"cannot set job options on {task!r}: expected a task; put @with_options above @task")
+    if options.keys() & SCHEDULE_OPTIONS:
+        try:
+            inspect.signature(task.func).bind(*([None] if task.takes_context else []))
+        except TypeError as error:
+            raise TypeError(f"cannot run {task.module_path} periodically: {error}") from None
+
     fields = {field.name: getattr(task, field.name) for field in dataclasses.fields(Task)}
-    return RaftqTask(**fields, job_options={**getattr(task, "job_options", {}), **validated})
+    return RaftqTask(**fields, job_options={**getattr(task, "job_options", {}), **options})

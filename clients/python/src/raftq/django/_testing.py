@@ -6,12 +6,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-import django
-from django.conf import settings
-
 from .._transport.request import Request
 from ..client import Client, Job
 from ..worker.failures import Failure
+from ._discovery import raftq_backends
 from ._settings import get_client
 
 #: One entry for each open `testing` block. Async tests enqueue from other threads, so this state is global.
@@ -30,7 +28,7 @@ def testing(*, run: bool = True, propagate: bool = False) -> Iterator[list[Job]]
     """
     with ExitStack() as stack:
         jobs = {}
-        for alias in dict.fromkeys(["default", *_raftq_aliases()]):
+        for alias in dict.fromkeys(["default", *raftq_backends()]):
             client = get_client(alias)
             jobs[alias] = stack.enter_context(client.testing(run=run))
             if propagate:
@@ -42,16 +40,6 @@ def testing(*, run: bool = True, propagate: bool = False) -> Iterator[list[Job]]
 
 # pytest would otherwise collect this function from each test module that imports it.
 vars(testing)["__test__"] = False
-
-
-def _raftq_aliases() -> list[str]:
-    if django.VERSION < (6,):
-        return []
-    from django.tasks import task_backends  # noqa: PLC0415  These modules require Django 6.
-
-    from .backend import RaftqBackend  # noqa: PLC0415
-
-    return [alias for alias in settings.TASKS if isinstance(task_backends[alias], RaftqBackend)]
 
 
 @contextmanager

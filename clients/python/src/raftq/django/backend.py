@@ -1,4 +1,4 @@
-"""The backend for `django.tasks`, which requires Django 6."""
+"""The backend for `django.tasks`, and for `django-tasks` in Django 5.2."""
 
 from __future__ import annotations
 
@@ -8,26 +8,23 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
-from django.tasks.backends.base import BaseTaskBackend
-from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
-from django.tasks.signals import task_enqueued
-from django.utils.json import normalize_json
-
 from .._legacy import submit_with_policy
 from ..client import Job
 from ..errors import NotFound
 from ..functions import options as function_options
 from ..functions.naming import job_name
 from ..functions.routing import kind_of
+from ..functions.schedules import FIELDS as SCHEDULE_OPTIONS
 from . import _commit
 from ._batch import CommittedJob
 from ._commit import after_commit
 from ._discovery import defined_tasks, import_project
-from ._execution import register_for_test
+from ._execution import register_tasks
 from ._limits import QUEUE_RULE, check_spec, is_valid_queue
 from ._results import new_result, to_datetime, update, update_from_job
 from ._settings import parse_options
 from ._task import RaftqTask, with_options
+from ._tasks_api import BaseTaskBackend, InvalidTask, TaskResultDoesNotExist, normalize_json, signals
 
 __all__ = ["RaftqBackend", "with_options"]
 
@@ -59,7 +56,7 @@ class RaftqBackend(BaseTaskBackend):
         """Submits the task. In a transaction, the submission happens on commit, unless `ENQUEUE_ON_COMMIT` is false."""
         self.validate_task(task)
         client = self._options.client
-        options = {**self._options.job, **getattr(task, "job_options", {})}
+        options = {name: value for name, value in self._options_of(task).items() if name not in SCHEDULE_OPTIONS}
         run_after = task.run_after and task.run_after.isoformat()
         call = {
             "function": task.module_path,
@@ -75,7 +72,7 @@ class RaftqBackend(BaseTaskBackend):
 
         def submit() -> None:
             if client.fake_cluster is not None:
-                register_for_test(client, task)
+                register_tasks(client, self, [defined_tasks[task.module_path]])
             # The job carries this time, so that every copy of the result has the same value.
             call["django"]["enqueued_at"] = time.time_ns() // 1_000_000
             full_spec = spec if policy is None else {**spec, "on_conflict": policy}
@@ -83,7 +80,7 @@ class RaftqBackend(BaseTaskBackend):
 
         def on_submitted() -> None:
             update(result, enqueued_at=to_datetime(call["django"]["enqueued_at"]))
-            task_enqueued.send(type(self), task_result=result)
+            signals.task_enqueued.send(type(self), task_result=result)
 
         if self._options.enqueue_on_commit:
             after_commit(submit)
@@ -101,6 +98,9 @@ class RaftqBackend(BaseTaskBackend):
         result = self._restore_result(job.fields["ops"][0]["args"], job.fields)
         update_from_job(result, job)
         return result
+
+    def _options_of(self, task: Any) -> dict[str, Any]:
+        return {**self._options.job, **getattr(task, "job_options", {})}
 
     def _newest_job(self, key: str) -> Job:
         client = self._options.client

@@ -36,6 +36,7 @@ from ..worker.middleware import A, Pipeline
 from ..worker.task import NEVER_RUNS, Fail, Task, discard_result, is_generator_function
 from . import options as function_options
 from . import plain_kind
+from .application import Application
 from .naming import job_name, qualified_name, unimportable_reason
 from .redefinition import Definition
 from .routing import GENERIC_KIND, WorkerDirectory, is_function_kind, kind_of
@@ -336,8 +337,9 @@ class Pending(Generic[T]):
 class FunctionRegistry:
     """The functions of one client, indexed by name."""
 
-    def __init__(self, client: Client, encode: Callable[[Any], Any] | None) -> None:
+    def __init__(self, client: Client, encode: Callable[[Any], Any] | None, application: Application | None = None) -> None:
         self.client = client
+        self.application = application or Application(None, None)
         self.unique_calls = UniqueCallSubmitter(client)
         self._encode = encoder(encode)
         self._aio: aio.Client | None = None
@@ -353,8 +355,7 @@ class FunctionRegistry:
 
     def decorator(self, name: str | None, options: Mapping[str, Any]) -> Decorator:
         """Returns a decorator that registers a function as `name`, or as `module:function` by default."""
-        if "idempotency_key" in options:
-            raise TypeError("cannot give all calls one idempotency_key: set it per call, as in f.using(idempotency_key=...)")
+        options = self.application.options_of(name, options)
 
         def decorate(body: Callable[..., Any]) -> Any:
             if is_generator_function(body):
@@ -450,7 +451,8 @@ class FunctionRegistry:
     @property
     def queues(self) -> list[str]:
         """The queues that the functions use."""
-        return sorted({function.options.get("queue", "default") for function in self._known.values()})
+        declared = {function.options.get("queue", "default") for function in self._known.values()}
+        return sorted(declared | self.application.extra_queues)
 
     @property
     def kinds(self) -> list[str]:

@@ -1,7 +1,8 @@
-"""Declares an application's schedules and limits as a set."""
+"""Declares an application's schedules, limits and queue settings as a set."""
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, Union
 
@@ -12,6 +13,8 @@ from .schedules import with_own_kind
 
 if TYPE_CHECKING:
     from ..client import Client
+
+log = logging.getLogger("raftq")
 
 #: A concurrency such as `4`, a rate such as `"50/s"`, or a list with one of each.
 Limit = Union[int, str, list[Union[int, str]]]
@@ -24,13 +27,15 @@ class DeployOptions(TypedDict, total=False):
     limits: Mapping[str, Limit]
     #: Whether to remove what the application declared before and no longer declares.
     prune: bool
+    #: Whether to prune even if the functions appear not to be loaded.
+    force: bool
     dry_run: bool
 
 
 class Change(NamedTuple):
     """What a deploy does to one name."""
 
-    #: `schedule` or `limit`.
+    #: `schedule`, `limit` or `queue`.
     type: str
     name: str
     #: `create`, `update`, `unchanged`, `remove`, or `obsolete` for what only `prune` would remove.
@@ -39,17 +44,40 @@ class Change(NamedTuple):
 
 def deploy(client: Client, application: str, options: DeployOptions) -> list[Change]:
     for name in options.keys() - DeployOptions.__annotations__.keys():
-        raise TypeError(f"invalid option {name}: expected schedules, limits, prune or dry_run")
+        raise TypeError(f"invalid option {name}: expected schedules, limits, prune, force or dry_run")
+
     functions = client.functions
+    functions.application.discover()
+    doubt = _reason_not_to_prune(client, options)
+
     schedules = {name: with_own_kind(name, schedule) for name, schedule in functions.schedules.items()}
     schedules.update((name, dict(schedule)) for name, schedule in options.get("schedules", {}).items())
     limits = options.get("limits", {})
-    body = {
+    body: dict[str, Any] = {
         "schedules": {name: _encoded(name, schedule) for name, schedule in schedules.items()},
         "limits": {**_limits_of(functions.limit_groups, limits), **limits},
-        "prune": options.get("prune", False),
+        "prune": options.get("prune", False) and doubt is None,
         "dry_run": options.get("dry_run", False),
     }
+    if functions.application.queue_settings:  # An older cluster would reject even an empty field.
+        body["queues"] = functions.application.queue_settings
+    changes = _send(client, application, body)
+
+    if doubt is not None and any(change.action == "obsolete" for change in changes):
+        log.warning("the deploy of %s prunes nothing, because %s; to prune anyway, force it", application, doubt)
+    return changes
+
+
+def _reason_not_to_prune(client: Client, options: DeployOptions) -> str | None:
+    """A function that was not loaded looks exactly like a function that was deleted."""
+    if options.get("force") or not options.get("prune"):
+        return None
+    if failed := client.functions.application.failed_imports:
+        return f"{', '.join(failed)} could not be imported"
+    return None if len(client.functions) or options.get("schedules") else "it has loaded no functions"
+
+
+def _send(client: Client, application: str, body: Mapping[str, Any]) -> list[Change]:
     request: Request[list[Change]] = write("PUT", f"/v1/applications/{segment(application)}", body, _changes)
     try:
         return client.call(request)

@@ -1,4 +1,4 @@
-"""Imports a worker's modules and discovers their functions."""
+"""Imports an application and discovers its functions, for `worker`, `dev` and `deploy`."""
 
 from __future__ import annotations
 
@@ -19,39 +19,82 @@ from .naming import module_name
 
 if TYPE_CHECKING:
     from ..client import Client
+    from ..django._startup import Project
 
 log = logging.getLogger("raftq")
 
 # A package can contain scripts that run on import, so discovery imports only the files that match this pattern.
 DECORATES = re.compile(rb"^[ \t]*@.*task|\.task\(", re.MULTILINE)
 EXCLUDED = re.compile(r"__main__|conftest|tests?|test_.*")
+# How a worker that started before an upgrade tells its new child processes to load the Django project.
+FORMER_DJANGO_MODULE = "raftq.django._worker"
 
 
 class LoadError(Exception):
     """The worker can't load the modules. The message explains why."""
 
 
+class NoFunctions(LoadError):
+    """The application has no functions. `candidates` contains the objects that could be its client."""
+
+    def __init__(self, message: str, candidates: Iterable[object]) -> None:
+        super().__init__(message)
+        self.candidates = list(candidates)
+
+
 def load(names: Iterable[str]) -> Client:
-    """Imports the modules, and returns the client with which their functions are registered."""
-    names = [module_name(name) for name in names]
+    """Imports the modules, or without any, the whole Django project. Returns the client of their functions."""
+    names = [module_name(name) for name in names if name != FORMER_DJANGO_MODULE]
     sys.path.insert(0, os.getcwd())
+    if not names:
+        return _set_up_django().load()
+
+    project = None
+    if os.environ.get("DJANGO_SETTINGS_MODULE"):
+        try:
+            project = _set_up_django()
+        except LoadError as error:
+            # The modules might not use Django, or might prepare the environment and set it up themselves.
+            log.warning("%s", error)
+    return _load_modules(names, project)
+
+
+def _set_up_django() -> Project:
+    try:
+        from ..django._startup import Project  # noqa: PLC0415  Django is optional.
+    except ImportError as error:
+        raise LoadError(f"cannot load the project in DJANGO_SETTINGS_MODULE: {error}") from None
+    return Project.set_up()
+
+
+def _load_modules(names: list[str], project: Project | None) -> Client:
     modules = [_import_required(name) for name in names]
     # A function inside a class or behind another decorator is not a module attribute, but is still registered.
     found = {client for module in modules for client in _clients(module)} or clients_with_functions()
     if not found:
         _import_submodules(modules)
         found = clients_with_functions()
+
     known = clients_with_functions()
-    for package in [module for module in modules if not _clients(module)]:
-        for name in _with_functions(package):
-            _import_optional(name)
+    packages = [module for module in modules if not _clients(module)]
+    failed = [name for package in packages for name in _with_functions(package) if not _import_optional(name)]
+    if project is not None:
+        project.register_imported()
+
     found = found or clients_with_functions()
     if clients_with_functions() - known - found:
         log.warning("skipping functions in %s that use another client: start one worker per client", ", ".join(names))
-    if len(found) == 1:
-        return found.pop()
-    why = "use several clients; start a worker for each" if found else "decorate no function with @client.task"
-    raise LoadError(f"{', '.join(names)} {why}")
+    if not found:
+        attributes = [value for module in modules for value in vars(module).values()]
+        raise NoFunctions(f"{', '.join(names)} decorate no function with @client.task", attributes)
+    if len(found) > 1:
+        raise LoadError(f"{', '.join(names)} use several clients; start a worker for each")
+
+    client = found.pop()
+    client.functions.application.failed_imports = failed
+    # The named modules are the whole application, even in a project that has more.
+    client.functions.application.discover = lambda: None
+    return client
 
 
 def _import_required(name: str) -> ModuleType:
@@ -89,9 +132,11 @@ def _with_functions(package: ModuleType) -> Iterator[str]:
                         yield ".".join([package.__name__, *parts])
 
 
-def _import_optional(name: str) -> None:
+def _import_optional(name: str) -> bool:
     """Imports a discovered module. A failure is only logged, because the user didn't request this module."""
     try:
         importlib.import_module(name)
     except (Exception, SystemExit):
         log.exception("cannot import %s, so this worker skips its functions", name)
+        return False
+    return True

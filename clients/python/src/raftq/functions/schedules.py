@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from .. import _legacy
 from .._transport.request import segment
-from ..errors import Conflict, Error, Forbidden, Invalid, TooLarge, Unauthorized
+from ..errors import Conflict, Error, Forbidden, Invalid, NotFound, TooLarge, Unauthorized
 from .routing import GENERIC_KIND, kind_of
 
 if TYPE_CHECKING:
@@ -36,11 +36,12 @@ def with_own_kind(name: str, wanted: Mapping[str, Any]) -> dict[str, Any]:
 
 def sync_in_background(
     client: Client, schedules: Mapping[str, dict[str, Any]], supports: Callable[[str], bool] = lambda _: False
-) -> None:
+) -> threading.Thread:
     """Runs `sync_schedules` in a background thread, so that the worker can start immediately."""
-    if schedules:
-        arguments = (client, dict(schedules), supports)
-        threading.Thread(target=sync_schedules, args=arguments, name="raftq schedules", daemon=True).start()
+    arguments = (client, dict(schedules), supports)
+    thread = threading.Thread(target=sync_schedules, args=arguments, name="raftq schedules", daemon=True)
+    thread.start()
+    return thread
 
 
 def sync_schedules(
@@ -68,9 +69,18 @@ def _define(client: Client, name: str, wanted: dict[str, Any]) -> None:
     except Conflict as error:
         if error.details.get("cause") != "deployed":
             raise
-        log.info("the schedule for %s is managed by `raftq-python deploy`", name)
+        _report_deployed(client, name)
     else:
         log.info("defined the schedule for %s", name)
+
+
+def _report_deployed(client: Client, name: str) -> None:
+    try:
+        client.request("GET", f"/v1/schedules/{segment(name)}")
+    except NotFound:
+        log.warning("%s does not run periodically: a deploy has removed its schedule; after a rollback, deploy again", name)
+    else:
+        log.info("the schedule for %s is managed by `raftq-python deploy`", name)
 
 
 def _define_on_older_cluster(client: Client, name: str, wanted: dict[str, Any]) -> None:

@@ -19,6 +19,8 @@ from typing import TYPE_CHECKING
 
 from .._transport.clock import now
 from ..errors import Error
+from ..functions.startup import started
+from .reset import reset
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -42,14 +44,29 @@ class Node:
     `binary` is the `raftq` program. The default is `RAFTQ_BIN`, then the `raftq` of this Python environment, and then the one on
     the `PATH`. `options` contains additional flags for `raftq node`, and `timeout` limits the startup and each later wait, in
     seconds.
+
+    With `address`, the block instead attaches to a running `raftq node --test-clock`, and first deletes that node's jobs and
+    schedules. The default is `RAFTQ_TEST_SERVER`, unless you pass `binary` or `options`.
     """
 
-    def __init__(self, binary: str | os.PathLike[str] | None = None, *, options: Iterable[str] = (), timeout: float = 60) -> None:
+    def __init__(
+        self,
+        binary: str | os.PathLike[str] | None = None,
+        *,
+        options: Iterable[str] = (),
+        timeout: float = 60,
+        address: str | None = None,
+    ) -> None:
         self._binary = os.fspath(binary or os.environ.get("RAFTQ_BIN") or _installed_binary() or "raftq")
         self._options = list(options)
         self._timeout = timeout
         self._cleanup = ExitStack()
         self._address: str | None = None
+
+        needs_own_node = bool(binary or self._options)
+        if address and needs_own_node:
+            raise ValueError("cannot combine address with binary or options: the node at that address is already running")
+        self._shared_address = os.environ.get("RAFTQ_TEST_SERVER") if address is None and not needs_own_node else address
 
     @property
     def address(self) -> str:
@@ -72,13 +89,16 @@ class Node:
 
     @contextmanager
     def worker(self, client: Client, *, queues: str | Iterable[str] | None = None, slots: int = 4) -> Iterator[Client]:
-        """Redirects `client` to this node, and runs its lifespan hooks and functions in threads of this process."""
+        """Redirects `client` to this node, creates its schedules, and runs its functions in threads of this process."""
         functions = client.functions
         with self.connect(client):
+            functions.application.discover()
             worker = client.worker(queues or functions.queues, functions.kinds, slots, grace=GRACE_S)
             thread = threading.Thread(target=worker.run, args=(functions.run_in_thread,), name="raftq test worker", daemon=True)
-            with functions.lifespan.running(worker.stop), worker:
+            with functions.lifespan.running(worker.stop), started(client, worker, functions.schedules) as schedules:
                 thread.start()
+                # The test might skip time next.
+                schedules.join(self._timeout)
                 yield client
             thread.join(GRACE_S)
 
@@ -108,9 +128,14 @@ class Node:
     def __enter__(self) -> Self:
         if self._address is not None:
             raise RuntimeError("cannot start the node: it is already running")
+        if self._shared_address:
+            self._attach(self._shared_address)
+            return self
+
         program = shutil.which(self._binary)
         if program is None:
-            raise FileNotFoundError(f"cannot find the program {self._binary!r}: install raftq, or set RAFTQ_BIN to its path")
+            hint = "install raftq, or set RAFTQ_BIN to its path; without Linux, set RAFTQ_TEST_SERVER to a node in a container"
+            raise FileNotFoundError(f"cannot find the program {self._binary!r}: {hint}")
         with ExitStack() as cleanup:
             directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="raftq-")))
             api = self._choose_address()
@@ -135,6 +160,15 @@ class Node:
 
     def __exit__(self, *_: object) -> None:
         self._cleanup.close()
+
+    def _attach(self, address: str) -> None:
+        with ExitStack() as cleanup:
+            self._address = address if "://" in address else f"http://{address}"
+            cleanup.callback(setattr, self, "_address", None)
+            with self.client() as client:
+                client.timeout = self._timeout
+                reset(client)
+            self._cleanup = cleanup.pop_all()
 
     def _choose_address(self) -> str:
         return _reserve_address()

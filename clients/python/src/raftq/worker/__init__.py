@@ -123,6 +123,8 @@ class Worker:
         self._ready: SimpleQueue[Task | None] = SimpleQueue()
         #: Called when tasks become ready, and when the worker stops.
         self.ring: Callable[[], None] = lambda: None
+        #: Called once, when the cluster has accepted the first claim.
+        self.on_ready: Callable[[], None] = lambda: None
         #: Counts of free slots for the next long poll, followed by `None` after a stop.
         self._free: SimpleQueue[int | None] = SimpleQueue()
         self._offers = OfferSender(client, self.name)
@@ -414,6 +416,7 @@ class Worker:
             self._heartbeat.enter(self.name, **entry, **declaration)
         if self._is_declared is None:
             self._has_capabilities.set()
+            self.on_ready()
         self._is_declared = is_declared
 
     def _claim_all(self) -> None:

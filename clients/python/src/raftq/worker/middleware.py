@@ -50,6 +50,16 @@ class Pipeline:
     def add_outermost(self, hook: Callable[[Task], Any]) -> None:
         self._hooks.insert(0, as_context_manager(hook))
 
+    @contextmanager
+    def surrounded_by(self, hook: Callable[[Task], Any]) -> Iterator[None]:
+        """Makes `hook` the outermost middleware for the duration of the block."""
+        self.add_outermost(hook)
+        added = self._hooks[0]
+        try:
+            yield
+        finally:
+            self._hooks.remove(added)
+
     def run(self, handle: Callable[[Task], object], task: Task, watch: CoroutineWatch | None = None) -> Any:
         """Calls `handle` and returns the result. Changes to context variables don't leak into the next job.
 

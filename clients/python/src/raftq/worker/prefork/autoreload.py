@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 import time
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import NoReturn
 
 log = logging.getLogger("raftq")
@@ -17,8 +17,11 @@ POLL_INTERVAL_S = 0.5
 EXIT_CODES: dict[int, int] = {signal.SIGTERM: 0, signal.SIGINT: 130}
 
 
-def run(command: list[str]) -> int:
-    """Runs the worker until it exits cleanly. A worker that fails to start is retried after the next change."""
+def run(command: list[str], companion: list[str] | None = None) -> int:
+    """Runs the worker until it exits cleanly. A worker that fails to start is retried after the next change.
+
+    The command `companion` runs next to each new worker.
+    """
     received: list[int] = []
 
     # An exception inside `subprocess` could orphan the worker or leave a lock held, so only a second signal raises one.
@@ -31,12 +34,14 @@ def run(command: list[str]) -> int:
         signal.signal(number, receive)
     while True:
         before = files()
-        with subprocess.Popen(command) as worker:
+        with subprocess.Popen(command) as worker, subprocess.Popen(companion) if companion else nullcontext() as other:
             try:
                 while not (changed := before ^ files()) and not received and worker.poll() != 0:
                     time.sleep(POLL_INTERVAL_S)
             finally:
                 worker.terminate()
+                if other is not None:
+                    other.kill()
         if received:
             return EXIT_CODES[received[0]]
         if not changed:

@@ -9,7 +9,6 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError, handle_default_options
-from django.db import connections
 
 from ....functions.loader import LoadError
 from ..._startup import Project
@@ -48,12 +47,9 @@ class Command(BaseCommand):
             )
         project = Project(options["backend"], options["modules"], [os.path.abspath(entry) for entry in sys.path])
         try:
-            client = project.load()
+            project.load()
         except (LoadError, ImproperlyConfigured) as error:
             raise CommandError(str(error), returncode=2) from None
-        # `using(queue_name=...)` can select any of the backend's queues. A `--queue` in `worker_options` takes precedence.
-        queues = sorted({*client.functions.queues, *(project.queues() or ())})
-        command = [sys.executable, "-m", "raftq", "worker", "raftq.django._worker", "--queue", ",".join(queues), *worker_options]
-        connections.close_all()
+        command = [sys.executable, "-m", "raftq", "worker", *worker_options]
         sys.stdout.flush()
         os.execve(sys.executable, command, project.environment())  # noqa: S606  No shell is needed.
