@@ -35,6 +35,14 @@ impl CertificateInfo {
             is_authority: certificate.is_ca(),
         })
     }
+
+    /// Whether one of the names, which can be wildcards, matches this host.
+    pub fn covers(&self, host: &str) -> bool {
+        self.names.iter().any(|name| match name.strip_prefix("*.") {
+            Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
+            None => name.eq_ignore_ascii_case(host),
+        })
+    }
 }
 
 fn common_name(name: &x509_parser::x509::X509Name<'_>) -> String {

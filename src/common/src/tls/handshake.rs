@@ -19,6 +19,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{
     error::TlsError,
+    external::{CLUSTER_CA_PROTOCOL, CertificateSelector, has_cluster_ca},
     files::{self, Credentials, format_date},
     provider::provider,
     stream::MaybeTlsStream,
@@ -125,10 +126,10 @@ fn plain_name(name: &str) -> String {
 }
 
 /// Builds the server configuration for the client port, which does not request client certificates.
-pub fn server_config(credentials: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
+pub fn server_config(own: &Credentials, external: Option<&Credentials>) -> Result<Arc<ServerConfig>, TlsError> {
     let builder =
         ServerConfig::builder_with_provider(provider()).with_protocol_versions(&VERSIONS).map_err(config_error)?;
-    let resolver = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&credentials.certified)));
+    let resolver = Arc::new(CertificateSelector { own: own.clone(), external: external.cloned() });
     let mut config = builder.with_no_client_auth().with_cert_resolver(resolver);
     // Some load balancers use HTTP/1.0 for health checks.
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
@@ -139,8 +140,10 @@ pub fn server_config(credentials: &Credentials) -> Result<Arc<ServerConfig>, Tls
 pub fn client_config(roots: Arc<RootCertStore>) -> Result<Arc<ClientConfig>, TlsError> {
     let builder =
         ClientConfig::builder_with_provider(provider()).with_protocol_versions(&VERSIONS).map_err(config_error)?;
+    let announcement = has_cluster_ca(&roots).then(|| CLUSTER_CA_PROTOCOL.to_vec());
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    config.alpn_protocols.extend(announcement);
     config.resumption = Resumption::in_memory_sessions(16);
     Ok(Arc::new(config))
 }

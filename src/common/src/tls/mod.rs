@@ -25,6 +25,7 @@ pub mod cert_dir;
 mod certificate;
 mod connector;
 mod error;
+mod external;
 mod files;
 mod handshake;
 mod handshake_limit;

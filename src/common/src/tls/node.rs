@@ -7,6 +7,7 @@ use std::sync::{
 
 use super::{
     error::TlsError,
+    external,
     files::{Credentials, PortFiles},
     handshake,
     keyring::KeyringSlot,
@@ -21,7 +22,7 @@ const EXPIRY_WARNING_S: u64 = 30 * 86_400;
 
 /// The advice for a node whose certificate does not cover the host that clients connect to.
 pub const NEW_HOST_HINT: &str = "issue a certificate for this host before the node becomes the leader, with `raftq certs renew --host` or your \
-     own CA (docs/operations/membership.md, `Move a node`)";
+     own CA (docs/reference/manual-membership.md, `Move a node manually`)";
 
 /// The TLS settings from a node's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +33,21 @@ pub struct TlsSettings {
     pub names: Option<PeerNamePattern>,
     /// The host that clients use to connect to this node.
     pub host: Option<String>,
+    /// A second certificate for the client port of a node that issues its own.
+    pub external: Option<PortFiles>,
+}
+
+impl TlsSettings {
+    pub(super) fn load_external(&self, now: u64) -> Result<Option<Credentials>, TlsError> {
+        let Some(files) = &self.external else { return Ok(None) };
+        let credentials = Credentials::load(files, now)?;
+
+        if credentials.certificate.names.iter().all(|name| name.parse::<std::net::IpAddr>().is_ok()) {
+            let why = "it has only IP addresses, but clients can ask for it only by hostname".to_owned();
+            return Err(TlsError::Unusable { path: files.certificate.clone(), why });
+        }
+        Ok(Some(credentials))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +70,7 @@ pub struct TlsPorts {
 /// A certificate in use. Times are in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveCertificate {
-    /// `api`, `peer`, `api-ca` or `peer-ca`.
+    /// `api`, `peer`, `api-ca`, `peer-ca` or `api-external`.
     pub purpose: &'static str,
     /// The expiry time, in seconds since 1970.
     pub ends: u64,
@@ -73,7 +89,7 @@ impl ActiveCertificate {
 impl TlsPorts {
     /// Reads and checks the files of both ports. `now` is in seconds since 1970.
     pub fn open(settings: &TlsSettings, id: u64, now: u64) -> Result<Self, TlsError> {
-        let api = api_port_config(&settings.api, settings.host.as_deref(), now)?;
+        let api = api_port_config(&settings.api, settings.load_external(now)?, settings.host.as_deref(), now)?;
         let peer = peer_port_config(&settings.peer, settings.names.as_ref(), id, now)?;
         Ok(Self { api: Arc::new(TlsPort::new(api)), peer: Arc::new(TlsPort::new(peer)), ..Self::default() })
     }
@@ -102,6 +118,11 @@ impl TlsPorts {
                 }));
             }
         }
+
+        if let Some(Credentials { certificate, .. }) = &self.api.config().external {
+            let lifetime_s = certificate.ends.saturating_sub(certificate.begins);
+            in_use.push(ActiveCertificate { purpose: external::PURPOSE, ends: certificate.ends, lifetime_s });
+        }
         in_use
     }
 
@@ -116,13 +137,18 @@ impl TlsPorts {
     }
 }
 
-pub fn api_port_config(settings: &PortSettings, host: Option<&str>, now: u64) -> Result<PortConfig, TlsError> {
+pub fn api_port_config(
+    settings: &PortSettings,
+    external: Option<Credentials>,
+    host: Option<&str>,
+    now: u64,
+) -> Result<PortConfig, TlsError> {
     if settings.mode == PortTlsMode::Off {
         return Ok(PortConfig::default());
     }
     let credentials = Credentials::load(&settings.files, now)?;
     let (server, client) = (
-        Some(handshake::server_config(&credentials)?),
+        Some(handshake::server_config(&credentials, external.as_ref())?),
         Some(handshake::client_config(Arc::clone(&credentials.roots))?),
     );
     let refused_at = host.filter(|host| !credentials.is_valid_for_host(host, now)).map(str::to_owned);
@@ -139,6 +165,7 @@ pub fn api_port_config(settings: &PortSettings, host: Option<&str>, now: u64) ->
         server,
         client,
         refused_at,
+        external,
         credentials: Some(credentials),
         ..PortConfig::default()
     })

@@ -18,7 +18,7 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
 };
 
-use super::{handshake::connect_tls, provider::provider};
+use super::{external::CLUSTER_CA_PROTOCOL, handshake::connect_tls, provider::provider};
 use crate::net;
 
 const FINGERPRINT_DIGITS: usize = 64;
@@ -68,7 +68,9 @@ pub async fn fetch_pinned_ca(address: &str, pin: &CaFingerprint) -> Result<(Stri
     let recorder = Arc::new(ChainRecorder::default());
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.map_err(io::Error::other)?.dangerous();
-    let config = builder.with_custom_certificate_verifier(recorder.clone()).with_no_client_auth();
+    let mut config = builder.with_custom_certificate_verifier(recorder.clone()).with_no_client_auth();
+    config.alpn_protocols = vec![b"http/1.1".to_vec(), CLUSTER_CA_PROTOCOL.to_vec()];
+
     let socket = net::connect(address).await?;
     let local = socket.local_addr()?.ip().to_canonical();
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -147,7 +149,7 @@ mod tests {
         // Anyone can append the public CA certificate to an unrelated chain.
         let chain = std::fs::read_to_string(&files.certificate).expect("text") + &genuine.api_bundle();
         std::fs::write(&files.certificate, chain).expect("written");
-        let config = handshake::server_config(&Credentials::load(&files, now()).expect("valid")).expect("valid");
+        let config = handshake::server_config(&Credentials::load(&files, now()).expect("valid"), None).expect("valid");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
 

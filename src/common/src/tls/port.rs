@@ -49,6 +49,8 @@ pub struct PortConfig {
     pub client: Option<Arc<ClientConfig>>,
     /// The credentials from which `server` and `client` were built.
     pub credentials: Option<Credentials>,
+    /// The certificate of an external CA, which `server` presents for its hostnames.
+    pub external: Option<Credentials>,
     /// The name pattern of peer certificates. `None` for the client port.
     pub names: Option<PeerNamePattern>,
     /// This node's advertised host, if the certificate does not cover it.

@@ -8,6 +8,8 @@ use std::{os::unix::fs::MetadataExt, path::Path, sync::atomic::Ordering};
 
 use super::{
     error::TlsError,
+    external,
+    files::PortFiles,
     mode::PortTlsMode,
     node::{TlsPorts, TlsSettings, api_port_config, peer_port_config},
 };
@@ -77,12 +79,17 @@ impl CertReloader {
     }
 
     fn read(&self, now: u64) -> Result<(), TlsError> {
-        let TlsSettings { api, peer, names, host } = &self.settings;
-        let api = api_port_config(api, host.as_deref(), now)?;
+        let TlsSettings { api, peer, names, host, .. } = &self.settings;
+
+        // A bad external certificate must not prevent the renewal of the certificates that the cluster depends on.
+        let loaded = self.settings.load_external(now);
+        let external = loaded.as_ref().map_or_else(|_| self.ports.api.config().external.clone(), Clone::clone);
+
+        let api = api_port_config(api, external, host.as_deref(), now)?;
         let peer = peer_port_config(peer, names.as_ref(), self.id, now)?;
         self.ports.api.set_config(api);
         self.ports.peer.set_config(peer);
-        Ok(())
+        loaded.map(drop)
     }
 
     fn finish(&mut self, stamps: FileStamps) {
@@ -122,6 +129,7 @@ impl CertReloader {
 /// node issues its own certificates.
 pub fn renewal_hint(purpose: &str, keyring_version: Option<u64>) -> &'static str {
     match (purpose.ends_with("-ca"), keyring_version) {
+        _ if purpose == external::PURPOSE => "replace the files that `tls.api` names",
         (true, Some(_)) => "replace the CAs with `raftq cluster rotate-ca`",
         (true, None) => "replace this CA as in docs/reference/manual-setup.md, `When certificates expire`",
         (false, Some(_)) => "its automatic renewal has failed, so see the node's log",
@@ -131,7 +139,7 @@ pub fn renewal_hint(purpose: &str, keyring_version: Option<u64>) -> &'static str
 
 fn stamps(settings: &TlsSettings) -> FileStamps {
     let used = [&settings.api, &settings.peer].into_iter().filter(|port| port.mode != PortTlsMode::Off);
-    used.flat_map(|port| port.files.all()).map(stamp).collect()
+    used.map(|port| &port.files).chain(&settings.external).flat_map(PortFiles::all).map(stamp).collect()
 }
 
 fn stamp(path: &Path) -> Option<(i64, i64, u64, u64)> {

@@ -37,7 +37,7 @@ impl Certificates {
         let directory = self.path(&format!("node{node}"));
         let [api, peer] =
             ["api", "peer"].map(|port| PortSettings { files: PortFiles::in_directory(&directory, port), mode });
-        TlsSettings { api, peer, names: None, host: Some("n.example".to_owned()) }
+        TlsSettings { api, peer, names: None, host: Some("n.example".to_owned()), external: None }
     }
 
     pub fn ports(&self, node: u64, mode: PortTlsMode) -> TlsPorts {

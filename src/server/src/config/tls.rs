@@ -24,7 +24,8 @@ settings! {
         ///
         /// Type: `off`, `optional`, `require`. Default: `require`.
         peer_mode: String = "RAFTQ_TLS_PEER_MODE",
-        /// Individual files for the client port: `certificate`, `key` and `ca`.
+        /// Individual files for the client port: `certificate`, `key` and `ca`. A node that holds the CA keys serves
+        /// this certificate [for its hostnames](../operations/certificates.md#serving-a-company-certificate).
         ///
         /// Type: table. Default: files in `dir`.
         api: RawTlsFiles,
@@ -76,7 +77,7 @@ impl RawTls {
         if peer.files.ca.is_none() && peer.mode != PortTlsMode::Off {
             return Err(ConfigError::TlsFile { port: "peer", file: "ca" });
         }
-        Ok(Some(TlsSettings { api, peer, names, host: Some(host.to_owned()) }))
+        Ok(Some(TlsSettings { api, peer, names, host: Some(host.to_owned()), external: None }))
     }
 }
 

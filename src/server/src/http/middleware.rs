@@ -313,11 +313,7 @@ fn is_known_host(host: &str, names: &[String]) -> bool {
 fn is_covered_by_certificate(http: &HttpState, host: &str) -> bool {
     let tls = http.tls.api.config();
     let host = without_port(host);
-    let names = tls.credentials.as_ref().map_or(&[][..], |own| &own.certificate.names);
-    names.iter().any(|name| match name.strip_prefix("*.") {
-        Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
-        None => name.eq_ignore_ascii_case(host),
-    })
+    tls.credentials.iter().chain(&tls.external).any(|served| served.certificate.covers(host))
 }
 
 fn without_port(host: &str) -> &str {

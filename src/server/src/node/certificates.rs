@@ -10,7 +10,9 @@ use std::{
     time::Duration,
 };
 
-use raftq_common::tls::{CertReloader, Keyring, PortFiles, PortTlsMode, TlsError, TlsPorts, TlsSettings, cert_dir};
+use raftq_common::tls::{
+    CertReloader, Keyring, PortFiles, PortSettings, PortTlsMode, TlsError, TlsPorts, TlsSettings, cert_dir,
+};
 use raftq_raft::Node;
 use tokio::time::timeout;
 
@@ -54,9 +56,10 @@ impl CertificateConfig {
         keyring_file::directory(&self.data_dir)
     }
 
-    /// The configured modes, with the files that the node issues.
+    /// The configured modes, with the files that the node issues. Call this after [`Self::issue`].
     fn issued_settings(&self) -> TlsSettings {
-        let mut settings = TlsSettings { names: None, ..self.settings.clone() };
+        let external = self.is_external("api", &self.settings.api).then(|| self.settings.api.files.clone());
+        let mut settings = TlsSettings { names: None, external, ..self.settings.clone() };
         for (name, port) in [("api", &mut settings.api), ("peer", &mut settings.peer)] {
             if port.mode != PortTlsMode::Off {
                 port.files = PortFiles::in_directory(&self.directory(), name);
@@ -66,16 +69,46 @@ impl CertificateConfig {
     }
 
     fn names_issued_files(&self) -> bool {
-        self.settings.api.files.certificate.starts_with(self.directory())
+        [&self.settings.api, &self.settings.peer].iter().any(|port| self.is_issued(port))
     }
 
-    /// The certificate keeps the names of the one that the operator provided before the cluster adopted its CA.
+    fn is_issued(&self, port: &PortSettings) -> bool {
+        port.files.certificate.starts_with(self.directory())
+    }
+
+    /// Whether a port's configured certificate is from another CA. After an adoption, the configuration still names
+    /// the old certificates of the cluster's own CA, which may have been deleted. A rotation keeps that CA's name.
+    fn is_external(&self, name: &str, port: &PortSettings) -> bool {
+        if port.mode == PortTlsMode::Off || self.is_issued(port) {
+            return false;
+        }
+
+        let issuer = |files: &PortFiles| cert_dir::read_certificate(&files.certificate).ok().map(|read| read.issuer);
+        let provided = issuer(&port.files);
+        let own = issuer(&PortFiles::in_directory(&self.directory(), name));
+        self.names_issued_files() || provided.is_some() && provided != own
+    }
+
+    fn check_peer_settings(&self) -> Result<(), TlsError> {
+        let message = "cannot use `tls.peer`: this node holds the CA keys and issues its own peer certificate; remove \
+                       the setting";
+        if self.is_external("peer", &self.settings.peer) { Err(TlsError::Rejected(message.to_owned())) } else { Ok(()) }
+    }
+
+    /// The certificate also has the names of the one that the operator provides, or provided before an adoption.
     fn issue(&self, keyring: &Keyring, now: u64) -> Result<(), TlsError> {
         let provided = cert_dir::read_certificate(&self.settings.api.files.certificate).ok();
-        let provided = provided.filter(|_| !self.names_issued_files()).map(|certificate| certificate.names);
-        let required = provided.unwrap_or_else(|| self.settings.host.iter().cloned().collect());
+        let provided = provided.filter(|_| !self.is_issued(&self.settings.api)).map(|certificate| certificate.names);
+        let advertised: Vec<String> = self.settings.host.iter().cloned().collect();
+        let required = provided.clone().filter(|_| !self.names_issued_files()).unwrap_or(advertised);
+
         let mut hosts = required.clone();
-        hosts.extend(self.names.iter().filter(|name| !required.contains(name)).cloned());
+        for name in self.names.iter().chain(provided.iter().flatten()) {
+            if !hosts.contains(name) {
+                hosts.push(name.clone());
+            }
+        }
+
         match keyring.issue(&self.directory(), self.id, &hosts, now) {
             // An adopted CA can be restricted to one domain.
             Err(error @ TlsError::Rejected(_)) => {
@@ -93,6 +126,7 @@ impl NodeCertificates {
         let settings = match &keyring {
             Some(keyring) => {
                 config.issue(keyring, now)?;
+                config.check_peer_settings()?;
                 config.issued_settings()
             }
             None if config.names_issued_files() && !config.directory().exists() => {
@@ -161,6 +195,7 @@ impl NodeCertificates {
         }
         self.config.issue(&keyring, now)?;
         self.reloader.apply_settings(self.config.issued_settings(), now);
+        self.config.check_peer_settings()?;
         if !self.ports.has_reload_failed() {
             self.issued_at = Some(now);
             self.ports.keyring.activate(keyring);
