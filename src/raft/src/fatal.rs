@@ -15,6 +15,7 @@ use futures::FutureExt;
 use raftq_types::feature_level::FeatureLevel;
 use tokio::sync::watch;
 
+use crate::hints::{REJOIN_HINT, REPLACE_HINT};
 use crate::storage::{ClusterId, StorageError};
 
 /// The type name that the Raft library puts before the message of an I/O error.
@@ -32,8 +33,7 @@ pub enum FatalError {
     Raft(String),
     #[error(
         "the Raft library failed; see the preceding log message. Nothing was deleted. Restart the node; if it keeps \
-         failing, save its data directory for analysis and replace the node: raftq cluster replace \
-         (docs/operations/membership.md, `Replace a node`)"
+         failing, save its data directory for analysis. {REPLACE_HINT}"
     )]
     RaftPanicked,
     #[error(
@@ -41,20 +41,20 @@ pub enum FatalError {
          node, and report the message"
     )]
     TaskPanicked { part: &'static str },
-    #[error("this node was removed from the cluster; its ID cannot be reused, so a new node needs a new ID")]
+    #[error("this node was removed from the cluster, and its ID cannot be reused. {REJOIN_HINT}")]
     Removed,
     #[error("{0}")]
     Wiped(String),
     #[error(
         "the data directory {} belongs to cluster {own}, but {at} belong to cluster {other}. Use this node's \
-         original data directory, or correct its [[member]] entries; if that directory is lost, start the node with \
-         an empty directory and a new ID: raftq cluster replace (docs/operations/membership.md, `Replace a node`)", path.display()
+         original data directory, or correct its [[member]] entries; if that directory is lost, replace the node. \
+         {REPLACE_HINT}", path.display()
     )]
     ClusterMismatch { path: PathBuf, own: ClusterId, other: ClusterId, at: String },
     /// A member of this node's cluster has bootstrapped a new cluster from the same disk.
     #[error(
-        "cannot rejoin: node {survivor} replaced this node's cluster with cluster {cluster} (raftq cluster recover). Move {} \
-         aside, restart this node, and add it with `raftq cluster add` (docs/operations/runbooks.md, `Two of three are down`)",
+        "cannot rejoin: node {survivor} replaced this node's cluster with cluster {cluster} (raftq cluster recover). The data in \
+         {} is obsolete. {REJOIN_HINT} (docs/operations/runbooks.md, `Two of three are down`)",
         path.display()
     )]
     Superseded { survivor: u64, cluster: ClusterId, path: PathBuf },
@@ -68,8 +68,7 @@ pub enum FatalError {
     Cloned { node: u64, at: String, path: PathBuf, api: String, peer: String },
     #[error(
         "this node's state differs from the other members' at index {index}; its data is preserved for analysis. \
-         Rejoin with an empty data directory and a new ID: raftq cluster replace (docs/operations/membership.md, `Replace a \
-         node`)"
+         {REPLACE_HINT}"
     )]
     Diverged { index: u64 },
     #[error(

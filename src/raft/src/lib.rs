@@ -71,6 +71,7 @@
 mod backup;
 mod collect_map;
 mod fatal;
+mod hints;
 mod leadership;
 mod log;
 mod maintenance;

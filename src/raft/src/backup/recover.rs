@@ -73,7 +73,9 @@ pub enum RecoverError {
          `raftq cluster restore` with a backup"
     )]
     NotMember,
-    #[error("cannot recover: the cluster has a leader; to replace a lost member, use `raftq cluster replace`")]
+    #[error(
+        "cannot recover: the cluster has a leader; replace lost members instead (docs/operations/membership.md, `Replace a node`)"
+    )]
     HasLeader,
     #[error(
         "cannot recover: a majority of the voters is running ({}) and can elect a leader; see `raftq cluster status`",

@@ -35,7 +35,7 @@ use crate::{
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The problem that a node reports while it belongs to no cluster.
 const NO_CLUSTER_MESSAGE: &str = "this node does not belong to a cluster yet; create a cluster with raftq cluster init or restore, or join a \
-     cluster with raftq cluster add";
+     cluster with raftq join (in a manual setup, raftq cluster add)";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout for the single entry that adds a learner or changes an address. Without a majority, the entry never
 /// commits.
@@ -71,7 +71,12 @@ impl NodeCore {
         // Every node invites the member with the lowest ID first. If two nodes bootstrap concurrently, one is therefore
         // rejected before it has changed anything.
         for (&id, member) in &members {
-            self.invite(id, member, Invitation { cluster }).await?;
+            if self.is_sole_founder() {
+                let accepted = self.handle_invitation(Invitation { cluster }).await;
+                accepted.map_err(|refusal| MembershipError::Failed(refusal.to_string()))?;
+            } else {
+                self.invite(id, member, Invitation { cluster }).await?;
+            }
         }
         self.raft.initialize(members).await.map_err(|e| MembershipError::Failed(e.to_string()))?;
         tracing::info!(%cluster, "cluster initialized");
@@ -203,6 +208,11 @@ impl NodeCore {
         self.membership().membership().voter_ids().collect()
     }
 
+    /// Such a node creates its cluster without the network, because behind NAT it may not reach its own address.
+    fn is_sole_founder(&self) -> bool {
+        matches!(&self.options.founders[..], [founder] if founder.id == self.options.id)
+    }
+
     fn is_id_retired(&self, id: u64) -> bool {
         self.replica.current().applied.spent.contains(&id)
     }
@@ -233,7 +243,10 @@ impl NodeCore {
         let mut members = BTreeMap::new();
         let mut pending_cluster = identity.cluster;
         for founder in &self.options.founders {
-            let reply = self.probe_peer(&founder.peer).await?;
+            let reply = match self.is_sole_founder() {
+                true => self.handle_probe(&self.envelope(founder.id, None)),
+                false => self.probe_peer(&founder.peer).await?,
+            };
             let peer = founder.peer.clone();
             let is_replacement = replacements == Replacements::Accept
                 && !members.contains_key(&reply.node)

@@ -50,7 +50,10 @@ pub enum MembershipError {
          data directory and another ID, and retry with that ID"
     )]
     IdRetired { id: u64 },
-    #[error("member {id} not found: the members are {}; add a member with `raftq cluster add`", NodeList(members))]
+    #[error(
+        "member {id} not found: the members are {}; to add one, see docs/operations/membership.md, `Add a node`",
+        NodeList(members)
+    )]
     UnknownMember { id: u64, members: BTreeSet<u64> },
     #[error("node {id} is not a voter, so it cannot become the leader; promote it with `raftq cluster promote {id}`")]
     Learner { id: u64 },
@@ -66,13 +69,13 @@ pub enum MembershipError {
     )]
     UnreplicatedOutputs { id: u64, mb: u64 },
     #[error(
-        "cannot remove node {id}: it is the last voter; add another voter first with `raftq cluster add --promote`"
+        "cannot remove node {id}: it is the last voter; add another voter first (docs/operations/membership.md, `Add a node`)"
     )]
     LastVoter { id: u64 },
     #[error(
-        "other machines can reach {address}, so anyone on the network could run commands on the nodes. To secure \
-         the cluster, create certificates (`raftq certs init`, `raftq certs node`) and add a [tls] section to each \
-         node. To keep the cluster on this machine, use addresses such as 127.0.0.1:7401. To accept the risk, use \
+        "other machines can reach {address}, so anyone on the network could run commands on the nodes. To create \
+         a secure cluster, run `raftq cluster init --host ADDRESS`, or give these nodes certificates from `raftq certs init`. \
+         To keep the cluster on this machine, use addresses such as 127.0.0.1:7401. To accept the risk, use \
          `raftq cluster init --insecure`, `insecure = true` in the nodes' configuration files, `raftq node \
          --insecure` or RAFTQ_INSECURE=1"
     )]

@@ -78,20 +78,26 @@ impl NodeCore {
     pub(crate) fn expected_member_error(&self) -> Option<MembershipError> {
         let member = self.expected_member.borrow().clone().filter(|member| member.at.elapsed() < EXPECTATION_LIFETIME);
         let ExpectedMember { cluster, node, disk, .. } = member?;
+        let problem = format!(
+            "this data directory is new, but the members of cluster {cluster} expect node {node} with disk {disk} here"
+        );
+        if self.options.tls.keyring.active().is_some() {
+            return Some(MembershipError::ExpectedMember(format!("{problem}. {}", crate::hints::REPLACE_HINT)));
+        }
+
         let id = self.options.id;
         let peer = &self.options.peer;
         let api = &self.options.api;
         let (then, new) = match id == node {
             true => (
                 "If that disk is lost, give this node an unused ID, remove the [[member]] entries from its \
-                 configuration, start it (docs/operations/membership.md, `Replace a node`), and run",
+                 configuration, start it (docs/reference/manual-membership.md, `Replace a node manually`), and run",
                 "NEW_ID".to_owned(),
             ),
             false => ("To replace that node with this node, run", id.to_string()),
         };
         Some(MembershipError::ExpectedMember(format!(
-            "this data directory is new, but the members of cluster {cluster} expect node {node} with disk {disk} \
-             here. {then}: raftq cluster replace {node} {new} --peer {peer} --api {api}"
+            "{problem}. {then}: raftq cluster replace {node} {new} --peer {peer} --api {api}"
         )))
     }
 

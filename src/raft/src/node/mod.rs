@@ -30,6 +30,7 @@ use self::opened_storage::OpenedStorage;
 use crate::{
     backup::last_backup::LastBackup,
     fatal::{FatalError, FatalErrorSlot},
+    hints::REJOIN_HINT,
     leadership::{
         fast_failover,
         leader_lease::LeaderLeaseClock,
@@ -78,14 +79,11 @@ pub enum OpenError {
     Timers(#[from] openraft::ConfigError),
     #[error("cannot start Raft: {0}")]
     Raft(String),
-    #[error(
-        "node {id} was removed from its cluster and its ID cannot be reused; start a new node with a new ID and \
-             add it"
-    )]
+    #[error("node {id} was removed from its cluster and its ID cannot be reused. {REJOIN_HINT}")]
     Removed { id: u64 },
     #[error(
-        "cannot start: another member replaced this node's cluster (raftq cluster recover). Move {} aside, restart this \
-         node, and add it with `raftq cluster add`. If the recovery was a mistake, stop the recovered cluster and \
+        "cannot start: another member replaced this node's cluster (raftq cluster recover). The data in {} is \
+         obsolete. {REJOIN_HINT}. If the recovery was a mistake, stop the recovered cluster and \
          delete {} (docs/operations/runbooks.md, `Two of three are down`)",
         data_dir.display(),
         marker.display()

@@ -97,9 +97,13 @@ pub enum PeerRejection {
     OtherNode { id: u64 },
     #[error("it belongs to another cluster")]
     OtherCluster,
-    #[error("its disk is not the disk that joined the cluster; if it was wiped, run raftq cluster replace")]
+    #[error(
+        "its disk is not the disk that joined the cluster; if it was wiped, see docs/operations/membership.md, `Replace a node`"
+    )]
     OtherDisk,
-    #[error("it does not belong to a cluster yet; if it was wiped, run raftq cluster replace")]
+    #[error(
+        "it does not belong to a cluster yet; if it was wiped, see docs/operations/membership.md, `Replace a node`"
+    )]
     Pristine,
     /// The receiver does not know the sender as a member. Its membership is that of log entry `membership`.
     #[error("it does not recognize the sender as a member")]

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use raftq_types::codec::CodecError;
 
+use crate::hints::REPLACE_HINT;
+
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     #[error(
@@ -11,14 +13,14 @@ pub enum StorageError {
     )]
     Locked { path: PathBuf },
     #[error(
-        "{path} is corrupt ({reason}); nothing was deleted. Save it for analysis, and rejoin with an empty data \
-         directory and a new ID: raftq cluster replace. If this is the only node, restore a backup instead \
+        "{path} is corrupt ({reason}); nothing was deleted. Save it for analysis. {REPLACE_HINT}. \
+         If this is the only node, restore a backup instead \
          (docs/operations/runbooks.md, `A file is corrupt`)"
     )]
     Corrupt { path: PathBuf, reason: String },
     #[error(
         "cannot use the data directory: {path} was {change} while the node was running. If you moved the data, move it \
-         back and restart the node; otherwise, use raftq cluster replace (docs/operations/membership.md, `Replace a node`)"
+         back and restart the node. {REPLACE_HINT}"
     )]
     Lost { path: PathBuf, change: &'static str },
     #[error(
@@ -29,14 +31,12 @@ pub enum StorageError {
     #[error("cannot read or write {path}: {reason}; check the disk and its permissions, then restart the node")]
     Io { path: PathBuf, reason: String },
     #[error(
-        "the data directory {path} is incomplete: {missing} is missing. If it was moved, move it back; if it is \
-         lost, empty the directory and rejoin with a new ID: raftq cluster replace (docs/operations/membership.md, `Replace a \
-         node`)"
+        "the data directory {path} is incomplete: {missing} is missing. If it was moved, move it back. {REPLACE_HINT}"
     )]
     StoreMissing { path: PathBuf, missing: &'static str },
     #[error(
-        "the two stores in {path} are from different disks ({reason}). Restore a matching pair, or empty the \
-         directory and rejoin with a new ID: raftq cluster replace (docs/operations/membership.md, `Replace a node`)"
+        "the two stores in {path} are from different disks ({reason}). Restore a matching pair if you have one. \
+         {REPLACE_HINT}"
     )]
     Mismatched { path: PathBuf, reason: String },
     #[error("{path} belongs to node {found}, but this is node {wanted}; correct the data directory or the ID")]
